@@ -22,11 +22,11 @@ from pawl.adapters.config import load_config
 from pawl.model.settings.machines import HostConfig
 
 KUBECTL = "kubectl --kubeconfig=/etc/kubernetes/admin.conf"
-PASSED_OVER = "--ignore-preflight-errors=SystemVerification"
+IGNORE_PREFLIGHT_FLAG = "--ignore-preflight-errors=SystemVerification"
 SOURCES = "/etc/apt/sources.list.d/kubernetes.list"
 
 
-class Book:
+class DocumentedUpgrade:
     def __init__(self, path: Path, version: str) -> None:
         self.config, self.version = load_config(path, offline=True), version
         self.ssh = ssh_of(self.config)
@@ -51,10 +51,10 @@ class Book:
         self.on(host, f"sed -i 's#/v[0-9.]*/deb#/v{minor}/deb#' {SOURCES}")
         self.packages(host, "kubeadm")
         if host == self.planes[0]:
-            self.on(host, f"kubeadm upgrade plan {PASSED_OVER}")
-            self.on(host, f"kubeadm upgrade apply v{self.version} --yes {PASSED_OVER}")
+            self.on(host, f"kubeadm upgrade plan {IGNORE_PREFLIGHT_FLAG}")
+            self.on(host, f"kubeadm upgrade apply v{self.version} --yes {IGNORE_PREFLIGHT_FLAG}")
         else:
-            self.on(host, f"kubeadm upgrade node {PASSED_OVER}")
+            self.on(host, f"kubeadm upgrade node {IGNORE_PREFLIGHT_FLAG}")
         drain = "--ignore-daemonsets --delete-emptydir-data"
         self.on(self.planes[0], f"{KUBECTL} drain {host.node_name} {drain}")
         self.packages(host, "kubelet", "kubectl")
@@ -67,4 +67,4 @@ class Book:
 
 
 if __name__ == "__main__":
-    Book(Path(sys.argv[1]), sys.argv[2]).run()
+    DocumentedUpgrade(Path(sys.argv[1]), sys.argv[2]).run()

@@ -14,10 +14,10 @@ from time import sleep
 
 from pawl.model.events import AnyEvent, EffectDone, StepDone
 
-AGAIN = ("snapshot", "drain-balancer", "enable-balancer")
+REPEATABLE_EFFECTS = ("snapshot", "drain-balancer", "enable-balancer")
 
 
-def killed(
+def run_with_kills(
     start: Callable[[], subprocess.Popen[str]],
     events: Callable[[], Sequence[AnyEvent]],
     chosen: random.Random,
@@ -57,7 +57,7 @@ def killed(
     raise AssertionError("unreachable")
 
 
-def twice(events: Iterable[AnyEvent]) -> list[str]:
+def repeated_work(events: Iterable[AnyEvent]) -> list[str]:
     """Return the steps and effects that the journal records as completed more than once.
 
     Two repetitions are allowed. A snapshot that was not verified before the kill is taken again. An
@@ -66,6 +66,7 @@ def twice(events: Iterable[AnyEvent]) -> list[str]:
     done = Counter(
         e.step if isinstance(e, StepDone) else f"{e.step}: {e.effect} {e.target}"
         for e in events
-        if isinstance(e, StepDone) or (isinstance(e, EffectDone) and e.effect not in AGAIN)
+        if isinstance(e, StepDone)
+        or (isinstance(e, EffectDone) and e.effect not in REPEATABLE_EFFECTS)
     )
     return [what for what, times in done.items() if times > 1]

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from pawl.report.evidence import AnyRecord, Request
-from pawl.report.measured import INTERNAL
+from pawl.report.measured import INTERNAL_LANES
 
 SLOW = 300.0
 """Latency in milliseconds above which a request is reported as slow."""
@@ -21,7 +21,7 @@ def late(records: Iterable[AnyRecord], begun: Sequence[tuple[float, str]]) -> li
     times = [at for at, _ in begun]
     found: dict[tuple[str, str, str], list[Request]] = {}
     for r in records:
-        if isinstance(r, Request) and r.lane not in INTERNAL and (not r.ok or r.ms > SLOW):
+        if isinstance(r, Request) and r.lane not in INTERNAL_LANES and (not r.ok or r.ms > SLOW):
             before = bisect_right(times, r.at)
             during = begun[before - 1][1] if before else "before"
             found.setdefault((during, r.lane, r.error or ", ".join(r.rules)), []).append(r)

@@ -22,7 +22,7 @@ from _traffic import Lane, Redis, http, websocket
 
 from pawl.lab import workloads
 from pawl.lab.cluster import Lab
-from pawl.lab.probe import SERVES, NotReady, wait
+from pawl.lab.probe import READY_TIMEOUT, NotReady, wait
 from pawl.lab.roles.load_balancer import NODE_PORTS
 
 NAMESPACE = workloads.NAMESPACE
@@ -42,18 +42,18 @@ def fixtures() -> list[workloads.Object]:
     """Return a single-replica app whose PDB blocks all evictions, and direct NodePort Services."""
     solo = workloads._deployment("solo", 1, {})
     solo["spec"]["template"]["spec"]["containers"][0]["image"] = "pawl.lab/web:1"
-    budget = workloads._budget("solo")
+    budget = workloads._pdb("solo")
     budget["spec"] = {"minAvailable": 1, "selector": {"matchLabels": {"app": "solo"}}}
     return [
         budget,
-        _door("solo", "solo", SOLO, 8080),
-        _door("echo", "web", ECHO, 8080),
-        _door("redis-door", "redis", REDIS, 6379),
+        _node_port_service("solo", "solo", SOLO, 8080),
+        _node_port_service("echo", "web", ECHO, 8080),
+        _node_port_service("redis-door", "redis", REDIS, 6379),
         solo,
     ]
 
 
-def _door(name: str, app: str, port: int, target: int) -> workloads.Object:
+def _node_port_service(name: str, app: str, port: int, target: int) -> workloads.Object:
     service = workloads._service(name, target, port)
     service["spec"]["externalTrafficPolicy"] = "Local"
     service["spec"]["selector"] = {"app": app}
@@ -91,9 +91,9 @@ class Api:
 
     def apply(self, items: Sequence[workloads.Object]) -> None:
         for item in items:
-            self("PATCH", workloads.place(item), item)
+            self("PATCH", workloads.api_path(item), item)
 
-    def settled(self, seconds: float = SERVES) -> None:
+    def settled(self, seconds: float = READY_TIMEOUT) -> None:
         """Wait until all pods of the namespace's Deployments and StatefulSets are Ready."""
         end = time.monotonic() + seconds
         while True:
@@ -108,7 +108,7 @@ class Api:
             assert time.monotonic() < end, f"not Ready: {waiting}"
             time.sleep(0.3)
 
-    def doors_open(self, seconds: float = SERVES) -> None:
+    def wait_for_node_ports(self, seconds: float = READY_TIMEOUT) -> None:
         """Wait until each pod is reachable through its node's NodePort.
 
         A node and its pods become Ready shortly before kube-proxy routes to them. Connections
@@ -118,12 +118,12 @@ class Api:
         for app, port in (("solo", SOLO), ("web", ECHO), ("redis", REDIS)):
             for pod in self("GET", f"{PODS}?labelSelector=app={app}")["items"]:
                 door = (pod["status"]["hostIP"], port)
-                while not _taken(door):
+                while not _accepts_connections(door):
                     assert time.monotonic() < end, f"{app}: cannot connect to {door}"
                     time.sleep(0.1)
 
 
-def _taken(door: tuple[str, int]) -> bool:
+def _accepts_connections(door: tuple[str, int]) -> bool:
     try:
         socket.create_connection(door, timeout=1).close()
     except OSError:

@@ -30,7 +30,7 @@ from pawl.simulator.ports import SimObserver
 from pawl.simulator.world import World
 
 HASH = "pod-template-hash"
-TELLS = 0.05
+WATCH_DELAY_SECONDS = 0.05
 """Seconds between a change and its watch event."""
 Objects = dict[str, dict[str, Any]]
 
@@ -78,7 +78,7 @@ class WorldTransport(httpx2.AsyncBaseTransport):
         more = str(start + limit) if start + limit < len(objects) else ""
         version = str(next(self._versions))
         if not selected:
-            self._at[version] = self._signs(name)
+            self._at[version] = self._fingerprints(name)
         meta = _encoded({"resourceVersion": version, "continue": more})
         items = b",".join(objects[start : start + limit])
         return self._answer(b'{"metadata":%s,"items":[%s]}' % (meta, items))
@@ -91,9 +91,9 @@ class WorldTransport(httpx2.AsyncBaseTransport):
         version = asked["resourceVersion"]
         end = asyncio.get_running_loop().time() + float(asked["timeoutSeconds"])
         while asyncio.get_running_loop().time() < end:
-            await asyncio.sleep(TELLS)
+            await asyncio.sleep(WATCH_DELAY_SECONDS)
             before = self._at[version]
-            now = self._signs(resource)
+            now = self._fingerprints(resource)
             changed = [k for k in now if before.get(k) != now[k]]
             gone = before.keys() - now.keys()
             if not changed and not gone:
@@ -114,7 +114,7 @@ class WorldTransport(httpx2.AsyncBaseTransport):
 
     # -- the world as objects ----------------------------------------------------------------
 
-    def _signs(self, resource: str) -> dict[str, object]:
+    def _fingerprints(self, resource: str) -> dict[str, object]:
         """Return a fingerprint of each object by key, which is cheaper than building the
         objects."""
         world = self._world
@@ -276,15 +276,15 @@ class ReadsByApi(SimKube):
         self.watch = self._api_kube.watch  # type: ignore[method-assign]
 
     async def pods_on(self, node: str) -> tuple[Pod, ...]:
-        await self._called()
+        await self._call_api()
         return await self._api_kube.pods_on(node)
 
     async def replica_status(self, namespace: str, owner: str) -> ReplicaStatus:
-        await self._called()
+        await self._call_api()
         return await self._api_kube.replica_status(namespace, owner)
 
     async def volumes_attached(self, node: str) -> int:
-        await self._called()
+        await self._call_api()
         return await self._api_kube.volumes_attached(node)
 
 
@@ -313,7 +313,7 @@ def session_over_api(
     certificate(directory)
     transport = WorldTransport(cluster.world, others)
     kubeconfig = kubeconfig_of(directory, "https://simulated")
-    client = KubeClient(kubeconfig, "", 30.0, way=lambda _, **_options: transport)
+    client = KubeClient(kubeconfig, "", 30.0, transport_factory=lambda _, **_options: transport)
     session = cluster.session()
     session.kube = ReadsByApi(session, client)
     session.workloads = ApiWorkloads(client)  # type: ignore[assignment]

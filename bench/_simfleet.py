@@ -23,21 +23,21 @@ from anyio import to_thread
 from msgspec.structs import replace
 
 from pawl.adapters.config.load import load_config
-from pawl.app.drive import Orders
-from pawl.app.fleet.worker import Worker, hand_on
+from pawl.app.drive import StopListener
+from pawl.app.fleet.worker import Worker, hand_over
 from pawl.app.orders import approve
-from pawl.app.progress import Progress, Result
+from pawl.app.progress import Progress, RunResult
 from pawl.app.run import run
-from pawl.app.wired.store import open_journal, shared
-from pawl.cli.screen import signals
+from pawl.app.wired.store import open_journal, shared_database
+from pawl.cli.screen import stop_on_signals
 from pawl.engine.effects import Effect
-from pawl.engine.runner import TICK, Stop
+from pawl.engine.runner import TICK_SECONDS, StopRequest
 from pawl.model.errors import Fenced
 from pawl.model.events import AnyEvent
 from pawl.model.plan import Target
 from pawl.model.settings.config import Config
 from pawl.ports.journal import Journal
-from pawl.simulator.checksums import pinned
+from pawl.simulator.checksums import plan_with_checksums
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.virtual import run_virtual
 
@@ -86,8 +86,10 @@ async def _plan(config: Config) -> None:
     cluster = _new(config)
     session = cluster.session()
     session.journal = RealTime(open_journal(config))
-    made = pinned(cluster.state(), Target(etcd="3.6.14", only=("etcd",)), cluster.config)
-    plan = replace(made, cluster=config.cluster).sealed()
+    made = plan_with_checksums(
+        cluster.state(), Target(etcd="3.6.14", only=("etcd",)), cluster.config
+    )
+    plan = replace(made, cluster=config.cluster).with_digest()
     session.journal.save_plan(plan)
     approve(session, plan, by="ana")
 
@@ -111,7 +113,7 @@ class RealTime:
         return getattr(self._journal, name)
 
 
-class Kept:
+class PersistedCluster:
     """A simulated cluster stored in a file. The last process to open it fences all other
     processes."""
 
@@ -139,7 +141,7 @@ class Kept:
         await asyncio.sleep(SETTLES)
         world = self.cluster.world
         world.advance()
-        world.forget()
+        world.clear_schedule()
         beside = self._file.with_name(f"{self._me} new")
         beside.write_bytes(pickle.dumps((asyncio.get_running_loop().time(), self.cluster)))
         beside.replace(self._file)
@@ -148,20 +150,20 @@ class Kept:
 class Waits(Progress):
     """A progress handler that sleeps in wall-clock time while a run waits for approval."""
 
-    def passing(self, step: str, why: str) -> None:
+    def progress(self, step: str, why: str) -> None:
         if "needs the approval" in why:
-            time.sleep(TICK)
+            time.sleep(TICK_SECONDS)
 
 
-async def drive(file: Path, what: str, orders: Orders) -> Result:
+async def drive(file: Path, what: str, orders: StopListener) -> RunResult:
     """Upgrade a simulated cluster in the same way that `pawl fleet work` upgrades a real one."""
 
-    async def go() -> Result:
-        config, kept = load_config(file, offline=True), Kept(file.parent)
+    async def go() -> RunResult:
+        config, kept = load_config(file, offline=True), PersistedCluster(file.parent)
         session = (await kept.open(config)).session()
         session.journal = RealTime(open_journal(config))
-        result = await run(session, what, progress=Waits(), orders=orders, hook=kept)
-        await hand_on(session, result)
+        result = await run(session, what, progress=Waits(), stop_listener=orders, hook=kept)
+        await hand_over(session, result)
         return result
 
     return await to_thread.run_sync(run_virtual, go())
@@ -182,10 +184,10 @@ def say(line: str) -> None:
 async def work(fleet: Path) -> None:
     """Work until a signal comes, as `pawl fleet work` does."""
     store = load_config(next(fleet.parent.glob("*/pawl.yaml")), offline=True).store
-    turns, ends = shared(store), Stop()
-    turns.asks_often()
+    turns, ends = shared_database(store), StopRequest()
+    turns.use_worker_timeout()
     async with anyio.create_task_group() as group:
-        group.start_soon(signals, ends, group.cancel_scope)
+        group.start_soon(stop_on_signals, ends, group.cancel_scope)
         await Worker(fleet, ["*"], turns, drive, say).work(ends)
         group.cancel_scope.cancel()
 

@@ -20,7 +20,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
 from pawl.probes.http1 import Http1Connection
-from pawl.probes.transport import Ask, DialFailed, NotProcessed, TryFailed
+from pawl.probes.transport import AttemptFailed, DialFailed, HttpRequest, NotProcessed
 
 DEADLINE = 10.0
 """Request timeout in seconds. The backend itself waits up to 8 s for Redis."""
@@ -83,12 +83,12 @@ async def _ask(found: Sequence[tuple[str, int]], turn: int, path: str) -> str:
             why = f"dial: {error or 'timeout'}"
             continue
         try:
-            ask = Ask("GET", path, headers={"connection": "close"})
+            ask = HttpRequest("GET", path, headers={"connection": "close"})
             status = (await connection.request(ask)).status
             return "" if status == 200 else f"status {status}"
         except NotProcessed:
             continue
-        except TryFailed as error:
+        except AttemptFailed as error:
             return str(error)
         finally:
             connection.close()

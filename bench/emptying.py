@@ -22,7 +22,7 @@ import pawl.steps
 from pawl.engine.runner import Runner
 from pawl.model.plan import Target
 from pawl.model.settings.policy import PolicyConfig, SoakConfig
-from pawl.simulator.checksums import pinned
+from pawl.simulator.checksums import plan_with_checksums
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.virtual import run_virtual
 
@@ -53,7 +53,7 @@ def others(pods: int) -> dict[str, list[bytes]]:
     }
 
 
-async def asked(nodes: int, around: dict[str, list[bytes]]) -> tuple[int, int, int]:
+async def measure_api_load(nodes: int, around: dict[str, list[bytes]]) -> tuple[int, int, int]:
     """Return the requests, response bytes and full list calls of a run that drains `nodes`
     nodes."""
     policy = PolicyConfig(approvals=(), soak=SoakConfig(etcd=1.0, control_plane=1.0, node=1.0))
@@ -63,7 +63,9 @@ async def asked(nodes: int, around: dict[str, list[bytes]]) -> tuple[int, int, i
             if component != "etcd" and "worker" not in host.roles:
                 host.install(component, NEW)
                 unit.version = NEW
-    plan = pinned(cluster.state(), Target(kubernetes=NEW, only=("nodes",)), cluster.config)
+    plan = plan_with_checksums(
+        cluster.state(), Target(kubernetes=NEW, only=("nodes",)), cluster.config
+    )
     with tempfile.TemporaryDirectory() as directory:
         session, api = session_over_api(cluster, Path(directory), around)
         session.journal.save_plan(plan)
@@ -85,8 +87,8 @@ def main() -> None:
     given = parser.parse_args()
     around = others(given.pods)
     began = time.process_time()
-    few = run_virtual(asked(given.nodes, around))
-    many = run_virtual(asked(2 * given.nodes, around))
+    few = run_virtual(measure_api_load(given.nodes, around))
+    many = run_virtual(measure_api_load(2 * given.nodes, around))
     each = [(b - a) / given.nodes for a, b in zip(few, many, strict=True)]
     once = [a - given.nodes * e for a, e in zip(few, each, strict=True)]
     print(f"{given.pods} pods\n")

@@ -23,10 +23,10 @@ import _simfleet
 from _simfleet import ASKS
 
 from pawl.adapters.config import load_config
-from pawl.app.fleet.told import Told
+from pawl.app.fleet.told import JournalSummary
 from pawl.app.wired.store import open_journal
-from pawl.fleet.calendar import calendar
-from pawl.fleet.decide import Member
+from pawl.fleet.calendar import predict_calendar
+from pawl.fleet.decide import RolloutMember
 from pawl.model.events import AnyEvent, Approved, RunEnded, RunStarted, StepStarted
 from pawl.model.settings.fleet import Wave
 from pawl.model.settings.schedule import Freeze, Schedule, Window
@@ -53,7 +53,7 @@ RESTARTS = 1.0
 """Seconds after which a killed worker is started again, as systemd does it."""
 LIMIT = 900.0
 """Maximum duration of the benchmark, in seconds."""
-AWAY = (60.0, 10.0)
+DATABASE_OUTAGE_SECONDS = (60.0, 10.0)
 """Durations of the database outages that start after one third and two thirds of the clusters."""
 
 
@@ -69,7 +69,7 @@ class Fleet:
         self.file = _simfleet.make(at, self.server.url, self.waves, asks="prod")
         configs = [load_config(f, offline=True) for f in sorted(at.glob("*/pawl.yaml"))]
         self.journals = {c.cluster: open_journal(c) for c in configs}
-        self.left = {name: (0, Told(journal)) for name, journal in self.journals.items()}
+        self.left = {name: (0, JournalSummary(journal)) for name, journal in self.journals.items()}
         self.approved: dict[str, float] = {}
         self.workers: list[subprocess.Popen[bytes]] = []
         self.hung: list[subprocess.Popen[bytes]] = []
@@ -80,7 +80,9 @@ class Fleet:
     def run(self) -> None:
         """Run until all clusters are upgraded or `LIMIT` seconds have passed."""
         ends = time.time() + LIMIT
-        outages = [(len(self.left) * (2 - n) // 3, away) for n, away in enumerate(AWAY)]
+        outages = [
+            (len(self.left) * (2 - n) // 3, away) for n, away in enumerate(DATABASE_OUTAGE_SECONDS)
+        ]
         kill = start = time.time()
         for _ in range(WORKERS):
             self.start()
@@ -128,7 +130,7 @@ class Fleet:
         """Grant pending approvals, and stop tracking clusters whose run has completed."""
         for name, (seen, told) in list(self.left.items()):
             journal = self.journals[name]
-            if (written := journal.written()) == seen:
+            if (written := journal.change_token()) == seen:
                 continue
             told.read()
             self.left[name] = written, told
@@ -168,12 +170,12 @@ def upgrade(size: int) -> None:
         most = most_at_once([e for n, e in events.items() if n.startswith(wave)])
         print(f"{wave}: at most {most} at work at once (cap {cap})")
     steps = {n: [e.at for e in found if isinstance(e, StepStarted)] for n, found in events.items()}
-    back = went_on(events.values(), fleet.outages)
+    back = resume_delays(events.values(), fleet.outages)
     following = {n: [at for at in steps[n] if at > given] for n, given in fleet.approved.items()}
     waited = [found[0] - fleet.approved[n] for n, found in following.items() if found]
 
     def gaps(lost: list[tuple[int, float]]) -> list[float]:
-        return stood_still(events.values(), lost, fleet.outages)
+        return stall_durations(events.values(), lost, fleet.outages)
 
     for what, seconds, wanted in (
         ("a run goes on after its worker was killed", gaps(fleet.kills), 5),
@@ -191,7 +193,7 @@ def most_at_once(runs: Iterable[tuple[AnyEvent, ...]]) -> int:
     return max(accumulate(change for _, change in marks), default=0)
 
 
-def stood_still(
+def stall_durations(
     runs: Iterable[tuple[AnyEvent, ...]],
     lost: Sequence[tuple[int, float]],
     outages: Sequence[tuple[float, float]],
@@ -211,7 +213,7 @@ def stood_still(
     return found
 
 
-def went_on(
+def resume_delays(
     runs: Iterable[tuple[AnyEvent, ...]], outages: Sequence[tuple[float, float]]
 ) -> list[float]:
     """Return the seconds from the end of a database outage until each affected run made progress.
@@ -241,7 +243,7 @@ def shown(seconds: list[float]) -> str:
 def schedule() -> None:
     """Print the time needed to schedule 200 clusters in three waves over three months."""
     members = [
-        Member(
+        RolloutMember(
             name=f"{wave.name}-{number}",
             wave=wave.name,
             seconds=(1.5 + number % 5 / 2) * HOUR,
@@ -260,7 +262,7 @@ def schedule() -> None:
         for number in range(size)
     ]
     read = time.perf_counter()
-    entries = calendar([wave for wave, _, _ in WAVES], members, NOW)
+    entries = predict_calendar([wave for wave, _, _ in WAVES], members, NOW)
     took = time.perf_counter() - read
     last = max(e.done or 0.0 for e in entries)
     begun = Counter(e.wave for e in entries if e.begins)

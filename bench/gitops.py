@@ -11,8 +11,9 @@ per second.
 
 `terraform` makes the same change in a module without `ignore_changes` and runs `terraform apply`.
 
-`killed` upgrades to the next minor version after `pawl`. The job repeatedly receives SIGKILL after
-a random delay, every second time with its child processes, and resumes in a new checkout.
+`run_with_kills` upgrades to the next minor version after `pawl`. The job repeatedly receives
+SIGKILL after a random delay, every second time with its child processes, and resumes in a new
+checkout.
 """
 
 from __future__ import annotations
@@ -35,12 +36,12 @@ from pathlib import Path
 from typing import Any
 
 from _forge import Forge
-from _kills import killed, twice
+from _kills import repeated_work, run_with_kills
 from roll import PAWL, call, figures
 
 from pawl.adapters.config import load_config
 from pawl.adapters.store import SqliteJournal
-from pawl.engine.run_journal import view_of
+from pawl.engine.run_journal import read_run_state
 from pawl.lab.machines import cgroups
 from pawl.model.events import AnyEvent
 from pawl.probes import process
@@ -160,14 +161,14 @@ class Bench:
         member."""
         self.forge.merge("dev", RELEASES[2])
         job = partial(self.forge.job, "apply", "envs/dev", "--no-probe")
-        killed(job, self.events, chosen, kills, LIVES * member, self.started)
-        print(f"\ndone twice: {twice(self.events()) or 'nothing'}\n")
+        run_with_kills(job, self.events, chosen, kills, LIVES * member, self.started)
+        print(f"\ndone twice: {repeated_work(self.events()) or 'nothing'}\n")
 
     def events(self) -> Sequence[AnyEvent]:
         """Return the events of the run to the last release, or none if that run has not started."""
         with closing(SqliteJournal(self.forge.at / "state/dev/journal.db")) as journal:
             run = journal.runs()[0]
-            there = journal.plan(view_of(journal, run).plan).target.etcd == RELEASES[2]
+            there = journal.plan(read_run_state(journal, run).plan).target.etcd == RELEASES[2]
             return journal.events(run) if there else ()
 
     def started(self, pid: int) -> list[int]:
@@ -207,7 +208,7 @@ def main() -> None:
     given = parser.parse_args()
     if os.geteuid() != 0:
         parser.error("a lab needs root")
-    ways = given.ways.split(",")
+    ways = given.paths.split(",")
     print(f"seed {given.seed}", flush=True)
     if {"pawl", "killed"} & set(ways):
         with raised(given.lab) as bench:

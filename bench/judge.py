@@ -22,12 +22,12 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 
 from pawl.measure.catalog import CATALOG
-from pawl.measure.gates import Gate
+from pawl.measure.gates import MetricCheck
 from pawl.measure.hypothesis import ALPHA
-from pawl.measure.judge import judge
+from pawl.measure.judge import evaluate_checks
 from pawl.measure.mann_whitney import mann_whitney
-from pawl.measure.reading import Reading, sum_up
-from pawl.measure.series import TREND, WARM_UP, Line, Sides
+from pawl.measure.reading import MetricResult, summarize_results
+from pawl.measure.series import TREND_WARM_UP_FACTOR, WARM_UP, Line, MetricComparison
 
 STEP, SOAK, LOOK = 15.0, 1800.0, 30.0
 RATE = 4
@@ -70,7 +70,7 @@ class Simulation:
         self._rng = rng
         self._steps = int(SOAK / STEP) + 1
         self._at = tuple(i * STEP for i in range(self._steps))
-        self._lines: list[tuple[Gate, str, list[Line], list[Line]]] = []
+        self._lines: list[tuple[MetricCheck, str, list[Line], list[Line]]] = []
         names = [f"node-{i}" for i in range(nodes)]
         new, old = names[: nodes // 2], names[nodes // 2 :]
         quirk = {n: rng.gauss(1, 0.02) for n in names}  # no two machines are quite equal
@@ -98,7 +98,7 @@ class Simulation:
             hit = fault is not None and fresh and position < fault.nodes
             mine = fault if hit and fault and fault.workload in (None, w) else None
             for gate, values in self._pod(base, traffic, quirk[node], fresh, heap, mine):
-                warm_up = WARM_UP * (TREND if GATES[gate].kind == "trend" else 1.0)
+                warm_up = WARM_UP * (TREND_WARM_UP_FACTOR if GATES[gate].kind == "trend" else 1.0)
                 start = int(warm_up / STEP) if fresh else 0
                 kept = [
                     (t, v)
@@ -183,9 +183,9 @@ class Simulation:
             values.append(value)
         return values
 
-    def sides(self, now: float) -> list[Sides]:
+    def sides(self, now: float) -> list[MetricComparison]:
         return [
-            Sides(
+            MetricComparison(
                 gate=gate,
                 group=group,
                 treated=tuple(line for t in treated if (line := _until(t, now)).at),
@@ -209,14 +209,14 @@ def _until(line: Line, now: float) -> Line:
     return Line(subject=line.subject, at=line.at[:end], values=line.values[:end])
 
 
-Answer = Callable[[Sequence[Sides]], list[Reading]]
+Answer = Callable[[Sequence[MetricComparison]], list[MetricResult]]
 
 
-def by_judge(sides: Sequence[Sides]) -> list[Reading]:
-    return list(sum_up(judge(sides), at=0.0, since=0.0).failed)
+def by_judge(sides: Sequence[MetricComparison]) -> list[MetricResult]:
+    return list(summarize_results(evaluate_checks(sides), at=0.0, since=0.0).failed)
 
 
-def by_ranks_alone(sides: Sequence[Sides]) -> list[Reading]:
+def by_ranks_alone(sides: Sequence[MetricComparison]) -> list[MetricResult]:
     """Run a naive canary analysis: pool all samples across nodes and run each test
     independently."""
     found = []
@@ -238,7 +238,7 @@ def by_ranks_alone(sides: Sequence[Sides]) -> list[Reading]:
         beyond = ratio > one.gate.ratio if up else ratio < one.gate.ratio_down
         if beyond and (ranks.greater if up else ranks.less) <= ALPHA:
             found.append(
-                Reading(
+                MetricResult(
                     gate=one.gate.name,
                     group=one.group,
                     kind="compare",
@@ -250,7 +250,7 @@ def by_ranks_alone(sides: Sequence[Sides]) -> list[Reading]:
     return found
 
 
-def watched(simulation: Simulation, answer: Answer) -> tuple[float | None, list[Reading], int]:
+def watched(simulation: Simulation, answer: Answer) -> tuple[float | None, list[MetricResult], int]:
     """Return (detection time, failed checks, poll count). A check must fail twice in a row."""
     before: set[str] = set()
     now, looks = WARM_UP + LOOK, 0

@@ -11,7 +11,8 @@ Requires root. Each method upgrades a new lab from Kubernetes 1.36.0 and etcd 3.
 
 `book` follows the kubeadm documentation (bench/_by_the_book.py) under `pawl watch-upgrade`.
 
-`killed` is the same as `pawl`, but `pawl run` receives SIGKILL at random times and is restarted.
+`run_with_kills` is the same as `pawl`, but `pawl run` receives SIGKILL at random times and is
+restarted.
 
 Each table is followed by the operations during which requests failed or were slow. Static pod
 restarts are counted in containerd's log. The tables include the host's load before each upgrade;
@@ -38,7 +39,7 @@ from typing import Any
 
 import _late
 import msgspec
-from _kills import killed, twice
+from _kills import repeated_work, run_with_kills
 from roll import PAWL, call, cell, ssh_of
 
 from pawl.adapters.config import load_config
@@ -55,7 +56,7 @@ BOOK = Path(__file__).with_name("_by_the_book.py")
 WAYS = ("pawl", "book", "killed")
 FROM, TO, ETCD = "1.36.0", "1.37.0", "3.7.0"
 CREATED = re.compile(r"ContainerMetadata{Name:([\w-]+),[^}]*} returns container id")
-AWAY = 1.0
+DOWNTIME_THRESHOLD_SECONDS = 1.0
 """Seconds without a response after which the API counts as down. It is probed ten times a
 second."""
 FIGURES = {
@@ -120,7 +121,9 @@ def pawl_killed(path: Path, kills: int, seed: int, seconds: float) -> Report:
     )
     print(f"seed {seed}")
     # An attempt lasts half of the maximum on average, and the last attempt is not killed.
-    killed(start, partial(events, path), random.Random(seed), kills, 2 * seconds / (kills + 1))
+    run_with_kills(
+        start, partial(events, path), random.Random(seed), kills, 2 * seconds / (kills + 1)
+    )
     return reported(path)
 
 
@@ -181,13 +184,17 @@ def figures(path: Path, told: Report) -> dict[str, Any]:
         if isinstance(r, Request) and r.lane == "api new" and r.ok
         if told.start <= (at := r.at + r.ms / 1000) <= told.end
     ]
-    away = [g.seconds for g in write_gaps([told.start, *answers, told.end]) if g.seconds > AWAY]
+    away = [
+        g.seconds
+        for g in write_gaps([told.start, *answers, told.end])
+        if g.seconds > DOWNTIME_THRESHOLD_SECONDS
+    ]
     lanes = {lane.name: lane for lane in m.lanes}
     new, kept = lanes["api new"], lanes["api reused"]
     soaks = sum(s.seconds or 0.0 for s in told.steps if s.kind == "soak")
     made = restarts(config, told.start)
     journal = events(path) if told.plan else ()
-    again = twice(journal)
+    again = repeated_work(journal)
     early = [lane.before.worst_ms for lane in (new, kept) if lane.before and lane.before.worst_ms]
     return {
         "acknowledged writes lost": m.etcd.lost,
@@ -277,8 +284,8 @@ def main() -> None:
     if given.table is None:
         if os.geteuid() != 0:
             parser.error("a lab needs root")
-        for _ in range(given.rolls):
-            for way in given.ways.split(","):
+        for _ in range(given.rollout_seconds):
+            for way in given.paths.split(","):
                 with given.results.open("a") as file:
                     file.write(json.dumps(roll(given, way)) + "\n")
     lines = (given.table or given.results).read_text().splitlines()

@@ -22,8 +22,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 from pawl.compat.adapters.manifests.linting import Linter
-from pawl.compat.knowledge.store import Knowledge
-from pawl.compat.lint.judge import Judge
+from pawl.compat.knowledge.store import ReleaseData
+from pawl.compat.lint.judge import ManifestChecker
 
 SIZE = 2048
 GONE = {"apiVersion": "policy/v1beta1", "kind": "PodDisruptionBudget"}
@@ -68,7 +68,7 @@ def measure(what: str, run: Callable[[Linter], None]) -> None:
     linter = None
     for _ in range(3):
         started, busy = time.perf_counter(), time.process_time()
-        linter = Linter(Judge(Knowledge(), "1.37"))
+        linter = Linter(ManifestChecker(ReleaseData(), "1.37"))
         run(linter)
         seconds.append(time.perf_counter() - started)
         cpu.append(time.process_time() - busy)

@@ -94,7 +94,7 @@ class Roll:
         self.api = Api(self.lab)
         self.api.apply(fixtures())
         self.api.settled()
-        self.api.doors_open()
+        self.api.wait_for_node_ports()
         self.redis_is_known()
         return self
 
@@ -309,9 +309,9 @@ def main() -> None:
         sys.exit("bench/move.py raises labs, and that needs root")
     results = []
     with given.results.open("a") as out:
-        for number in range(given.rolls):
-            for way in given.ways.split(","):
-                print(f"roll {number + 1} of {given.rolls}: {way}", file=sys.stderr)
+        for number in range(given.rollout_seconds):
+            for way in given.paths.split(","):
+                print(f"roll {number + 1} of {given.rollout_seconds}: {way}", file=sys.stderr)
                 with Roll(open_lab(given.lab)) as roll:
                     seen = roll.measure(WAYS[way])
                     result = {"way": way, "figures": figures(roll, seen), "told": told(seen)}

@@ -42,7 +42,7 @@ from pawl.model.settings.config import Config
 from pawl.model.settings.machines import HostConfig
 from pawl.probes import process
 from pawl.report import evidence
-from pawl.report.measured import Measured, measure
+from pawl.report.measured import ProbeResults, measure
 
 PAWL = (sys.executable, "-m", "pawl")
 CONTROL_PLANE = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
@@ -250,7 +250,7 @@ def ssh_of(config: Config) -> Callable[[HostConfig, str], list[str]]:
     return command
 
 
-def figures(m: Measured) -> dict[str, Any]:
+def figures(m: ProbeResults) -> dict[str, Any]:
     e, lanes = m.etcd, {lane.name: lane for lane in m.lanes}
     found: dict[str, Any] = {
         "seconds": round(m.end - m.start, 1),
@@ -386,11 +386,11 @@ def main() -> None:
         for product, version in (("etcd", given.etcd), ("kubernetes", given.kubernetes)):
             into = ("--into", directory)
             call(*PAWL, *FETCH, product, version, *into, quiet=True)
-        for number in range(given.rolls):
-            for way in given.ways.split(","):
+        for number in range(given.rollout_seconds):
+            for way in given.paths.split(","):
                 if sum(r["way"] == way for r in results) > number:
                     continue
-                found = roll(given, way, number == given.rolls - 1, cache)
+                found = roll(given, way, number == given.rollout_seconds - 1, cache)
                 results.append(found)
                 with given.results.open("a") as file:
                     file.write(json.dumps(found) + "\n")

@@ -83,16 +83,16 @@ def write_log(path: Path, megabytes: int) -> tuple[int, int]:
 
 
 def way_local(path: str) -> dict[str, float]:
-    from pawl.compat.adapters.scan.audit import local
-    from pawl.compat.knowledge.store import shipped
-    from pawl.compat.lint.judge import Judge
+    from pawl.compat.adapters.scan.audit import read_local_log
+    from pawl.compat.knowledge.store import default_release_data
+    from pawl.compat.lint.judge import ManifestChecker
     from pawl.compat.scan.api_verdicts import ApiVerdicts
-    from pawl.compat.scan.auditlog import needles
+    from pawl.compat.scan.auditlog import search_patterns
     from pawl.compat.scan.facts import Call
 
-    lens = ApiVerdicts(Judge(shipped(), "1.37"))
+    lens = ApiVerdicts(ManifestChecker(default_release_data(), "1.37"))
     started, busy = time.perf_counter(), time.process_time()
-    facts = local(Path(path), needles(lens, "1.36"))
+    facts = read_local_log(Path(path), search_patterns(lens, "1.36"))
     seconds = time.perf_counter() - started
     calls = [f for f in facts if isinstance(f, Call)]
     return {
@@ -104,10 +104,10 @@ def way_local(path: str) -> dict[str, float]:
 
 
 def way_grep(path: str) -> dict[str, float]:
-    from pawl.compat.adapters.scan.audit import MOST
+    from pawl.compat.adapters.scan.audit import MAX_RECORDS
     from pawl.compat.scan.auditlog import DEPRECATED
 
-    argv = ["grep", "-aF", "-c", "-m", str(MOST), "-e", DEPRECATED.decode(), "--", path]
+    argv = ["grep", "-aF", "-c", "-m", str(MAX_RECORDS), "-e", DEPRECATED.decode(), "--", path]
     started = time.perf_counter()
     done = subprocess.run(argv, env={"LC_ALL": "C"}, capture_output=True, check=True, text=True)
     return {"seconds": time.perf_counter() - started, "cpu": 0, "found": int(done.stdout)}
@@ -154,13 +154,13 @@ def way_live(kubeconfig: str, objects: str) -> dict[str, float]:
     from pawl.adapters.kube import KubeClient
     from pawl.compat.adapters.scan import LiveScan
     from pawl.compat.app.scanning import scan
-    from pawl.compat.knowledge.store import shipped
-    from pawl.compat.lint.judge import Judge
+    from pawl.compat.knowledge.store import default_release_data
+    from pawl.compat.lint.judge import ManifestChecker
     from pawl.compat.scan.collect import Collector
 
     async def run() -> int:
         client = KubeClient(Path(kubeconfig), "", 60.0)
-        collector = Collector(Judge(shipped(), "1.37"), now=time.time())
+        collector = Collector(ManifestChecker(default_release_data(), "1.37"), now=time.time())
         report = await scan(LiveScan(client, collector.verdicts, servers=()), collector)
         await client.aclose()
         if report.objects != int(objects) or report.not_read:
@@ -279,8 +279,8 @@ def main() -> int:
         print(json.dumps(WAYS[way](*argv)))
         return 0
     with tempfile.TemporaryDirectory() as name:
-        fast = audit_table(Path(name), given.megabytes, given.rolls)
-        small = live_table(Path(name), given.objects, given.rolls)
+        fast = audit_table(Path(name), given.megabytes, given.rollout_seconds)
+        small = live_table(Path(name), given.objects, given.rollout_seconds)
     said = {True: "reached", False: "MISSED"}
     print(f"\ntarget {TARGET_MB_S:g} MB/s: {said[fast]}; {TARGET_MB:g} MB and flat: {said[small]}")
     return 0 if fast and small else 1

@@ -91,7 +91,7 @@ async def measure(url: str, pid: int, working: list[Site], viewers: int) -> None
         while time.monotonic() - began < SECONDS:
             for site in working:
                 word = f"event-{len(written)}"
-                site.says(f"{word} of the bench.")
+                site.with_wait_reason(f"{word} of the bench.")
                 written[word] = time.monotonic()
             await anyio.sleep(1.0)
         cpu, memory = used(pid)
@@ -117,14 +117,14 @@ def main() -> None:
         for index in range(given.clusters):
             site = Site(Path(folder), f"cluster-{index:04}").planned()
             if index < AT_WORK:
-                working.append(site.approved().began(9))
+                working.append(site.approved().with_started_run(9))
                 continue
             if index % 100 == 0:
-                site.approved().began(2).ended("paused", "A gate has failed.")
+                site.approved().with_started_run(2).ended("paused", "A gate has failed.")
             elif index % 100 == 50:
                 pass  # it needs an approval
             elif index % 3:
-                site.approved().began(2).ended("done", "All done.")
+                site.approved().with_started_run(2).ended("done", "All done.")
             else:
                 site.approved()
             site.journal.close()

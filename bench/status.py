@@ -189,7 +189,7 @@ def way_plan(kubeconfig: Path, url: str) -> int:
     """Read the pods as `pawl plan` does, for the cluster state, add-ons and workload moves."""
     from pawl.adapters.kube import KubeClient, KubeReader
     from pawl.compat.adapters.inventory import workloads
-    from pawl.workloads.gather import PARTS, Gatherer
+    from pawl.workloads.gather import KIND_SCHEMAS, WorkloadCollector
     from pawl.workloads.kinds import PATHS
 
     async def read() -> int:
@@ -197,8 +197,8 @@ def way_plan(kubeconfig: Path, url: str) -> int:
         with client.gathered.gathering():
             facts = await KubeReader(client)._pods()
             running, _ = await workloads.pods(client)
-            gatherer = Gatherer()
-            async for page in client.pages(PATHS["Pod"], PARTS["Pod"]):
+            gatherer = WorkloadCollector()
+            async for page in client.pages(PATHS["Pod"], KIND_SCHEMAS["Pod"]):
                 gatherer.add("Pod", page)
         await client.aclose()
         same = len(facts) == sum(map(len, running.values())) == len(gatherer.facts().pods)
@@ -283,7 +283,10 @@ def kubeconfig_of(directory: Path, url: str) -> Path:
 
 def report(directory: Path, given: argparse.Namespace, size: int, url: str) -> int:
     kubeconfig = kubeconfig_of(directory, url)
-    print(f"{given.pods} pods, {size / 1e6:.0f} MB of JSON over TLS, median of {given.rolls}\n")
+    print(
+        f"{given.pods} pods, {size / 1e6:.0f} MB of JSON over TLS, median of "
+        f"{given.rollout_seconds}\n"
+    )
     print("| way | seconds | CPU seconds, import included | peak MB |\n| --- | --- | --- | --- |")
     good = True
     for way in WAYS:
@@ -291,7 +294,7 @@ def report(directory: Path, given: argparse.Namespace, size: int, url: str) -> i
             print("| official client | not installed | | |")
             continue
         runs = []
-        for _ in range(given.rolls if way == "pawl" else 1):
+        for _ in range(given.rollout_seconds if way == "pawl" else 1):
             argv = [sys.executable, __file__, "--measure", way, str(kubeconfig), url]
             done = subprocess.run(argv, check=True, capture_output=True, text=True)
             runs.append(json.loads(done.stdout))

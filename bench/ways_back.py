@@ -32,13 +32,13 @@ from kubeadm import approved, reported
 from roll import PAWL, call
 
 from pawl import open_session, status
-from pawl.app.rollback import Found, find_back
+from pawl.app.rollback import RollbackSelection, find_rollback
 from pawl.model.actions import UpgradeAddOns
 from pawl.model.actions.action import Swap
 from pawl.model.facts import marks
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.plan import Plan, decode
-from pawl.planning.etcd import coming_minor
+from pawl.planning.etcd import pending_cluster_minor
 from pawl.report.report import Report
 
 SETTLES = 330.0
@@ -58,18 +58,21 @@ Runs = dict[tuple[str, str], str]
 def runs(state: ClusterState) -> Runs:
     """Return the running version of each component, and which nodes and API servers are in
     service."""
-    etcd = coming_minor(state)
+    etcd = pending_cluster_minor(state)
     return {
         **{("etcd", m.host): f"{m.version} in {etcd} as {m.member_id}" for m in state.members},
         **{
             ("kube-apiserver", a.host): f"{a.version} as {a.emulation_version}"
             for a in state.api_servers
         },
-        **{("serves", a.host): str(state.serves(a.host)) for a in state.api_servers},
+        **{("serves", a.host): str(state.is_serving(a.host)) for a in state.api_servers},
         **{(c.component, c.host): str(c.version) for c in state.controllers},
         **{("kubelet", n.name): str(n.kubelet) for n in state.nodes},
         **{("kube-proxy", n.name): str(n.kube_proxy) for n in state.nodes},
-        **{("closed", n.name): str(marks.touched(n) or n.unschedulable) for n in state.nodes},
+        **{
+            ("closed", n.name): str(marks.is_tainted_or_cordoned(n) or n.unschedulable)
+            for n in state.nodes
+        },
         **{("add-on", a.workload): str(a.images) for a in state.add_ons},
     }
 
@@ -118,12 +121,12 @@ def run_until(argv: list[str], step: str) -> None:
         raise subprocess.CalledProcessError(run.returncode, argv)
 
 
-def nearest(path: Path) -> Found:
+def nearest(path: Path) -> RollbackSelection:
     """Return the rollback path that `pawl rollback` would use now, and the run that it reverts."""
 
-    async def find() -> Found:
+    async def find() -> RollbackSelection:
         async with open_session(path) as session:
-            return await find_back(session)
+            return await find_rollback(session)
 
     return anyio.run(find)
 
@@ -140,7 +143,7 @@ def noticed(*reports: Report) -> tuple[int, int, int]:
     return lost, failed["api new"] + failed["api reused"], failed["service web"]
 
 
-def go_back(path: Path, name: str, found: Found, wanted: Runs) -> bool:
+def go_back(path: Path, name: str, found: RollbackSelection, wanted: Runs) -> bool:
     """Roll back, print the result row, and return whether the cluster reached the expected
     state."""
     argv = [*PAWL, "rollback", "--yes", "--config", str(path)]

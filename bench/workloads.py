@@ -222,13 +222,13 @@ class Made:
 def measure(nodes: int, pods: int, surge: int) -> dict[str, Any]:
     import msgspec
 
-    from pawl.moves.planner import plan
+    from pawl.moves.planner import plan_pod_moves
     from pawl.moves.scenario import replace_all
-    from pawl.workloads.gather import PARTS, Gatherer
+    from pawl.workloads.gather import KIND_SCHEMAS, WorkloadCollector
 
-    made, gatherer = Made(nodes, pods), Gatherer()
+    made, gatherer = Made(nodes, pods), WorkloadCollector()
     decoding = 0.0
-    for kind, part in PARTS.items():
+    for kind, part in KIND_SCHEMAS.items():
         decoder = msgspec.json.Decoder(tuple[part, ...])  # type: ignore[valid-type]
         page: list[dict[str, Any]] = []
         for item in [*made.items(kind)] if kind != "Pod" else made.items(kind):
@@ -242,7 +242,7 @@ def measure(nodes: int, pods: int, surge: int) -> dict[str, Any]:
     decoding += time.process_time() - before
     read_memory = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
     started, busy = time.perf_counter(), time.process_time()
-    found = plan(facts, replace_all(facts, surge=surge))
+    found = plan_pod_moves(facts, replace_all(facts, surge=surge))
     return {
         "workloads": len(found.workloads),
         "pods": len(facts.pods),

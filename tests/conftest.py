@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 from hypothesis import HealthCheck, settings
 
-from pawl.app.output.suggested import forget
+from pawl.app.output.suggested import reset_options
 from support_postgres import SERVER, Postgres
 
 # Release data that the developer has installed must not affect the tests.
@@ -23,7 +23,7 @@ settings.load_profile("busy machine")
 @pytest.fixture(autouse=True)
 def nothing_given() -> None:
     """Reset the command-line options that an earlier test parsed."""
-    forget()
+    reset_options()
 
 
 @pytest.fixture(scope="session")

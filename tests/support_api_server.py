@@ -16,9 +16,9 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from support_pki import Authority
 from support_ports import free_ports
 
-STARTS = 600.0
+STARTUP_TIMEOUT_SECONDS = 600.0
 """Startup normally takes five seconds, but many times longer while test clusters are running."""
-ONE_MORE = {"KUBE_APISERVER_SERVE_REMOVED_APIS_FOR_ONE_RELEASE": "true"}
+SERVE_REMOVED_APIS_ENV = {"KUBE_APISERVER_SERVE_REMOVED_APIS_FOR_ONE_RELEASE": "true"}
 """Makes a release serve the APIs that it has just removed (k8s.io/apiserver, deleted_kinds.go)."""
 
 
@@ -50,21 +50,23 @@ def api_server(program: Path, etcd: Path, at: Path, *flags: str) -> Iterator[htt
     with ExitStack() as stack:
         log = stack.enter_context((at / "log").open("w"))
         for command in commands:
-            process = subprocess.Popen(command, stdout=log, stderr=log, env=ONE_MORE)
+            process = subprocess.Popen(command, stdout=log, stderr=log, env=SERVE_REMOVED_APIS_ENV)
             stack.callback(process.wait)
             stack.callback(process.kill)
         url = f"https://127.0.0.1:{port}"
-        client = httpx2.Client(base_url=url, verify=trust, timeout=STARTS, trust_env=False)
+        client = httpx2.Client(
+            base_url=url, verify=trust, timeout=STARTUP_TIMEOUT_SECONDS, trust_env=False
+        )
         stack.enter_context(client)
-        end = time.monotonic() + STARTS
-        while not _serves(client):
+        end = time.monotonic() + STARTUP_TIMEOUT_SECONDS
+        while not _is_ready(client):
             assert process.poll() is None, (at / "log").read_text()[-3000:]
             assert time.monotonic() < end, (at / "log").read_text()[-3000:]
             time.sleep(0.5)
         yield client
 
 
-def _serves(client: httpx2.Client) -> bool:
+def _is_ready(client: httpx2.Client) -> bool:
     with suppress(httpx2.TransportError):
         return all(client.get(p).is_success for p in ("/readyz", "/api/v1/namespaces/default"))
     return False

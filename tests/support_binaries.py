@@ -30,7 +30,7 @@ def binaries(component: str, version: str, into: Path) -> Path:
                 shutil.copy2(file.path, target)
 
     async def held() -> bool:
-        versions = await artifact_store(LAB_ARTIFACTS).resolver.held(component)
+        versions = await artifact_store(LAB_ARTIFACTS).resolver.local_versions(component)
         return version in [str(v) for v in versions]
 
     try:

@@ -33,7 +33,7 @@ class Case:
         text = (answer_file if answer_file.exists() else self.path).read_text(encoding="utf-8")
         return [value for name, value in _LINE.findall(text) if name == key]
 
-    def copied(self, to: Path) -> tuple[Path, str]:
+    def copy_to(self, to: Path) -> tuple[Path, str]:
         """Copy the case under `to`, and return the working directory and the command's argument."""
         if self.path.is_dir():
             return Path(shutil.copytree(self.path, to / self.path.name)), "."

@@ -23,7 +23,7 @@ from pawl.model.settings.load_balancer import LoadBalancerConfig
 from pawl.model.settings.machines import HostConfig, MachinesConfig, Role
 from pawl.model.settings.policy import BackupConfig, PolicyConfig
 from pawl.model.version import Minor
-from pawl.simulator.machine import release
+from pawl.simulator.machine import release_checksums
 
 TAKEN_AT = 1_790_000_000.0
 GB = 1_000_000_000
@@ -42,7 +42,7 @@ def _host(name: str, roles: tuple[str, ...], versions: dict[str, str], number: i
                 component=c,
                 runs=v,
                 chosen=v,
-                ready={v: release(c, v)},
+                ready={v: release_checksums(c, v)},
                 flags=(f"--name={name}",) if c == "etcd" else (),
                 state="up",
                 logs=f"journalctl -u {c}",

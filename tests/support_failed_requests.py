@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from pawl.report.lanes import BUCKETS, Slow
-from pawl.report.measured import Measured
+from pawl.report.lanes import BUCKETS, RequestSample
+from pawl.report.measured import ProbeResults
 
-SEEN_WITHIN = 2.0
+LEADER_DETECTION_SECONDS = 2.0
 """Maximum time for the prober to detect an etcd leader change on a heavily loaded host."""
 LOG_DELAY = 0.5
 """Seconds by which a timestamp in the load balancer's journal may differ from the event."""
@@ -35,7 +35,7 @@ def balancer_outages(log: str) -> list[Outage]:
 
 
 def failed_requests(
-    measured: Measured, outages: Sequence[Outage] = (), *, excuse_elections: bool = True
+    measured: ProbeResults, outages: Sequence[Outage] = (), *, excuse_elections: bool = True
 ) -> list[str]:
     """Return one line for each failed API request that has no excuse.
 
@@ -48,9 +48,12 @@ def failed_requests(
     changes = [leader.at for leader in measured.etcd.leaders[1:]] if measured.etcd else []
     bucket_seconds = (measured.end - measured.start) / BUCKETS
 
-    def dropped(r: Slow) -> bool:
+    def dropped(r: RequestSample) -> bool:
         late = r.error == "status 500" or r.error.startswith("no response within")
-        in_flight = any(-SEEN_WITHIN <= at - r.at <= r.ms / 1000 + SEEN_WITHIN for at in changes)
+        in_flight = any(
+            -LEADER_DETECTION_SECONDS <= at - r.at <= r.ms / 1000 + LEADER_DETECTION_SECONDS
+            for at in changes
+        )
         return excuse_elections and r.op in ("create", "patch", "delete") and late and in_flight
 
     def in_outage(at: float, seconds: float) -> bool:

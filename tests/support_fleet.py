@@ -20,15 +20,15 @@ from pawl.adapters.config import load_config
 from pawl.adapters.config.fleet import load_fleet
 from pawl.adapters.store import FileLock, SqliteJournal
 from pawl.app.fleet.launch import Launcher
-from pawl.engine.identity import holder
-from pawl.fleet.decide import Answer
+from pawl.engine.identity import holder_identity
+from pawl.fleet.decide import StartDecision
 from pawl.model.events import Approved, Paused, RunEnded, RunStarted, StepDone, StepStarted, Waiting
 from pawl.model.plan import SCHEMA, Plan, Target, digest_of
 from pawl.model.settings.policy import PolicyConfig
 from pawl.planning.planner import plan as make_plan
-from pawl.ports.lock import LockNote
+from pawl.ports.lock import LockRecord
 from pawl.report.evidence import Request, Started
-from pawl.web.board import Board
+from pawl.web.board import Dashboard
 from pawl.web.server import application
 from support_clusters import cluster, config
 
@@ -36,7 +36,7 @@ TO = Target(kubernetes="1.37.0", etcd="3.6.14")
 
 
 @cache
-def made() -> Plan:
+def healthy_cluster_plan() -> Plan:
     """Return the upgrade plan for a healthy simulated cluster."""
     state = cluster()
     return make_plan(state, TO, replace(config(state), policy=PolicyConfig()))
@@ -66,11 +66,11 @@ class Site:
         self.file.write_text(yaml.safe_dump(settings))
         self.state = Path(load_config(self.file, offline=True).state)
         self.journal = SqliteJournal(self.state / "journal.db")
-        source = replace(made().source, taken_at=time.time() - 600)
-        self.plan: Plan = replace(made(), cluster=name, source=source).sealed()
+        source = replace(healthy_cluster_plan().source, taken_at=time.time() - 600)
+        self.plan: Plan = replace(healthy_cluster_plan(), cluster=name, source=source).with_digest()
         self.run = f"run-{name}"
 
-    def of_another_pawl(self) -> Site:
+    def with_old_plan_schema(self) -> Site:
         """Give the plan an older schema version that this version of pawl cannot read."""
         plan = replace(self.plan, schema=SCHEMA - 1)
         self.plan = replace(plan, digest=digest_of(plan))
@@ -87,7 +87,7 @@ class Site:
             )
         return self
 
-    def began(
+    def with_started_run(
         self,
         steps: int,
         *,
@@ -106,8 +106,9 @@ class Site:
             waits: Whether the runner process waits for maintenance windows.
         """
         at = time.time() - ago
-        note = LockNote(
-            holder=by or (holder() if alive else f"{socket.gethostname()}/earlier-boot/1/1/1"),
+        note = LockRecord(
+            holder=by
+            or (holder_identity() if alive else f"{socket.gethostname()}/earlier-boot/1/1/1"),
             epoch=1,
             run=self.run,
         )
@@ -125,7 +126,7 @@ class Site:
                 self.journal.append(StepDone(at=at + 15.0, step=step.id, **stamp))
         return self
 
-    def says(self, why: str) -> Site:
+    def with_wait_reason(self, why: str) -> Site:
         """Record that the current step is waiting for the given reason."""
         self.journal.append(Waiting(at=time.time(), run=self.run, step="x", why=why))
         return self
@@ -136,7 +137,7 @@ class Site:
         self.journal.append(RunEnded(at=time.time(), run=self.run, outcome=outcome, why=why))
         return self
 
-    def probed(self, failed: int = 0) -> Site:
+    def with_probe_results(self, failed: int = 0) -> Site:
         """Write ten minutes of probe results, with `failed` failed requests in each lane."""
         folder, now = self.state / "probes", time.time()
         folder.mkdir()
@@ -153,8 +154,8 @@ class Site:
         (folder / "probe-20270101T000000Z.ndjson").write_bytes(lines)
         return self
 
-    def has_run(self) -> Site:
-        self.planned().approved().began(len(self.plan.steps), alive=False)
+    def with_completed_run(self) -> Site:
+        self.planned().approved().with_started_run(len(self.plan.steps), alive=False)
         return self.ended("done", "All done.")
 
 
@@ -170,15 +171,15 @@ ROLES = {"approve": ["leads"], "operate": ["leads"]}
 LEA = {"X-Forwarded-User": "lea", "X-Forwarded-Groups": "leads", "Sec-Fetch-Site": "same-origin"}
 
 
-class Launched(Launcher):
+class RecordingLauncher(Launcher):
     """A launcher that records the requested runs instead of starting them."""
 
     def __init__(self) -> None:
         super().__init__()
         self.runs: list[str] = []
 
-    def run(self, config: Path, state: Path, what: str) -> None:
-        self.runs.append(what)
+    def run(self, config: Path, state_dir: Path, plan_or_run: str) -> None:
+        self.runs.append(plan_or_run)
 
 
 def board_of(
@@ -187,45 +188,48 @@ def board_of(
     page: Mapping[str, object] | None = None,
     *,
     starts: bool = False,
-) -> Board:
+) -> Dashboard:
     """Return the board for all clusters under `at`, with the web UI behind a trusted proxy."""
     file = fleet_yaml(at, waves, trusted_proxies=["10.0.0.5"], **ROLES, **(page or {}))
-    return Board.of(load_fleet(file), starts=starts)
+    return Dashboard.from_fleet(load_fleet(file), starts_runs=starts)
 
 
-def browser(board: Board, launcher: Launcher) -> httpx2.AsyncClient:
+def browser(board: Dashboard, launcher: Launcher) -> httpx2.AsyncClient:
     """Return an HTTP client that is signed in as the user "lea" through the trusted proxy."""
     proxy = httpx2.ASGITransport(application(board, launcher), client=("10.0.0.5", 1))
     return httpx2.AsyncClient(transport=proxy, base_url="https://pawl", headers=LEA)
 
 
 @asynccontextmanager
-async def deciding(
-    board: Board, launcher: Launcher | None = None
+async def client_with_running_board(
+    board: Dashboard, launcher: Launcher | None = None
 ) -> AsyncIterator[httpx2.AsyncClient]:
     """Yield a signed-in HTTP client while the board polls its clusters and evaluates the campaign.
 
     If `launcher` is given, the board uses it to start the runs that are allowed to begin.
     """
-    async with browser(board, launcher or Launched()) as client, anyio.create_task_group() as group:
-        group.start_soon(board.keep_looking)
-        group.start_soon(board.keep_deciding, launcher)
+    async with (
+        browser(board, launcher or RecordingLauncher()) as client,
+        anyio.create_task_group() as group,
+    ):
+        group.start_soon(board.poll_forever)
+        group.start_soon(board.schedule_forever, launcher)
         yield client
         group.cancel_scope.cancel()
 
 
 @asynccontextmanager
-async def asked(
+async def client_with_decisions(
     at: Path,
     launcher: Launcher,
     waves: Sequence[str] = (),
     page: Mapping[str, object] | None = None,
-    **answers: Answer,
+    **answers: StartDecision,
 ) -> AsyncIterator[httpx2.AsyncClient]:
     """Yield a signed-in HTTP client for the clusters under `at`, with preset campaign decisions."""
     board = board_of(at, waves, page)
-    await board.look()
-    board.answers.update(answers)
+    await board.poll()
+    board.decisions.update(answers)
     async with browser(board, launcher) as client:
         yield client
     for seen in board.clusters.values():

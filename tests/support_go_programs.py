@@ -38,7 +38,7 @@ def inline(go: str, text: str) -> bytes:
     )  # fmt: skip
 
 
-def pointed(go: str, text: str, base: int) -> bytes:
+def pointer_build_info(go: str, text: str, base: int) -> bytes:
     """Encode build information for Go 1.13 to 1.17, which uses pointers to string headers.
 
     `base` is the virtual address of the first byte.

@@ -9,20 +9,20 @@ from typing import Any
 
 from pawl.compat.adapters.manifests.linting import Linter
 from pawl.compat.knowledge.queries import replacement
-from pawl.compat.knowledge.store import shipped
+from pawl.compat.knowledge.store import default_release_data
 from pawl.compat.lint.finding import LintFinding
-from pawl.compat.lint.judge import Judge
+from pawl.compat.lint.judge import ManifestChecker
 
 CORPUS = Path(__file__).parent / "fixtures" / "conversions.jsonl"
-MINORS = [str(row["minor"]) for row in shipped().sources[1:]]
-JUDGES = {minor: Judge(shipped(), minor) for minor in MINORS}
+MINORS = [str(row["minor"]) for row in default_release_data().sources[1:]]
+JUDGES = {minor: ManifestChecker(default_release_data(), minor) for minor in MINORS}
 
 
-def judged(old: str, to: str, body: dict[str, Any]) -> LintFinding | None:
+def lint_conversion(old: str, to: str, body: dict[str, Any]) -> LintFinding | None:
     """Lint an object at a minor version where `to` is its best replacement API; return the
     finding."""
     group, version, kind = old.split("/")
-    row = shipped().by_api[f"{group}/{version}" if group else version, kind]
+    row = default_release_data().by_api[f"{group}/{version}" if group else version, kind]
     for minor in reversed(MINORS):
         best = replacement(row, minor)
         if best and best.api == to:
@@ -37,5 +37,5 @@ def verdicts(rows: Iterable[dict[str, Any]]) -> Iterator[tuple[str, str, bool, L
     """Yield (old API, replacement apiVersion, whether the object is unchanged, lint finding)."""
     for row in rows:
         to = row["to"].rpartition("/")[0].strip("/")
-        if finding := judged(row["from"], to, row["object"]):
+        if finding := lint_conversion(row["from"], to, row["object"]):
             yield row["from"], to, row["same"], finding

@@ -20,7 +20,7 @@ from moto.server import ThreadedMotoServer
 from pawl.model.settings.aws import AwsGroupConfig
 
 REGION = "eu-central-1"
-NOBODY = {
+FAKE_AWS_ENV = {
     "AWS_ACCESS_KEY_ID": "nobody",
     "AWS_SECRET_ACCESS_KEY": "nothing",
     "AWS_DEFAULT_REGION": REGION,
@@ -37,24 +37,24 @@ GROUPS = (
 AutoScalingResponse.describe_instance_refreshes = lambda _: ActionResult({"InstanceRefreshes": []})
 
 
-class Trusting:
-    """A stub implementation of `Records` and `Arrivals` for hosts that exist only in moto."""
+class StubHosts:
+    """A stub implementation of `Records` and `HostAccess` for hosts that exist only in moto."""
 
     def __init__(self) -> None:
         self.kept: list[tuple[str, int, str]] = []
 
-    async def put_on_record(
+    async def record_drain_state(
         self, host: str, epoch: int, state: str, server: str, since: float | None = None
     ) -> None:
         self.kept.append((host, epoch, state))
 
-    async def connected(self, host: str, port: int) -> frozenset[str]:
+    async def connected_peers(self, host: str, port: int) -> frozenset[str]:
         return frozenset()
 
-    def knows(self, instance: str, address: str) -> bool:
+    def has_host_key(self, instance: str, address: str) -> bool:
         return True
 
-    async def greet(self, instance: str, name: str, address: str) -> None:
+    async def verify_login(self, instance: str, name: str, address: str) -> None:
         return
 
 
@@ -62,7 +62,7 @@ class Trusting:
 def moto() -> Iterator[str]:
     """Yield the URL of an empty moto server, with fake AWS credentials set in the environment."""
     before = dict(os.environ)
-    os.environ.update(NOBODY)
+    os.environ.update(FAKE_AWS_ENV)
     server = ThreadedMotoServer("127.0.0.1", 0, verbose=False)
     server.start()
     host, port = server.get_host_and_port()

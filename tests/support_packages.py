@@ -13,16 +13,16 @@ import tarfile
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
-from pawl.compat.knowledge.checksums import Sums
+from pawl.compat.knowledge.checksums import ReleaseChecksums
 from support_releases import program
 
 NAMES = ("kubelet", "kubeadm", "kubectl")
 
 
-def stand_in_checksums(project: str, version: str, platform: str) -> Sums:
+def stand_in_checksums(project: str, version: str, platform: str) -> ReleaseChecksums:
     """Return the checksums that upstream would publish if it released the fake binaries."""
     binaries = {name: hashlib.sha256(program(name, version)).hexdigest() for name in NAMES}
-    return Sums(
+    return ReleaseChecksums(
         project=project, version=version, platform=platform, binaries=binaries, source="test"
     )
 

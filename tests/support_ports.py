@@ -13,7 +13,7 @@ import socket
 from contextlib import suppress
 
 PORTS = range(20_000, 30_000)
-_KEPT: list[socket.socket] = []
+_RESERVATIONS: list[socket.socket] = []
 
 
 def free_port() -> int:
@@ -23,7 +23,7 @@ def free_port() -> int:
         with suppress(OSError), socket.socket() as probe:
             reservation.bind(f"\0pawl-test-port-{port}")
             probe.bind(("127.0.0.1", port))
-            _KEPT.append(reservation)
+            _RESERVATIONS.append(reservation)
             return port
         reservation.close()
     raise OSError(f"no free port among {PORTS}")

@@ -66,4 +66,4 @@ def journal_in(server: Postgres, cluster: str) -> Journal:
     from pawl.adapters.store.postgres import Database
     from pawl.adapters.store.postgres_journal import PostgresJournal
 
-    return PostgresJournal(Database(server.url, fresh=0.0), cluster)
+    return PostgresJournal(Database(server.url, cache_seconds=0.0), cluster)

@@ -19,8 +19,8 @@ from pathlib import Path
 from typing import Any
 
 from pawl.adapters.artifacts.catalog import GO_PACKAGES, expand
-from pawl.adapters.artifacts.local import Known
-from pawl.compat.knowledge.checksums import Sums
+from pawl.adapters.artifacts.local import ChecksumLookup
+from pawl.compat.knowledge.checksums import ReleaseChecksums
 from support_go_programs import elf, inline
 
 
@@ -49,14 +49,14 @@ def write_sums(directory: Path) -> None:
     (directory / "SHA256SUMS").write_text("".join(lines))
 
 
-class Quiet(http.server.BaseHTTPRequestHandler):
+class QuietHandler(http.server.BaseHTTPRequestHandler):
     """An HTTP request handler that does not log requests to standard error."""
 
     def log_message(self, format: str, *args: Any) -> None:
         return
 
 
-class _Files(Quiet, http.server.SimpleHTTPRequestHandler):
+class _Files(QuietHandler, http.server.SimpleHTTPRequestHandler):
     pass
 
 
@@ -75,7 +75,7 @@ def serving(handler: Callable[..., http.server.BaseHTTPRequestHandler]) -> Itera
 
 
 @contextmanager
-def release_place(directory: Path) -> Iterator[str]:
+def release_server(directory: Path) -> Iterator[str]:
     """Serve `directory` over HTTP on loopback and yield the server's URL."""
     with serving(partial(_Files, directory=str(directory))) as address:
         yield address
@@ -99,10 +99,10 @@ def silent_port() -> Iterator[str]:
 
 def publish_kubernetes(
     place: Path, version: str, names: Iterable[str], platform: tuple[str, str]
-) -> Sums:
+) -> ReleaseChecksums:
     """Write binaries in the layout of the Kubernetes download site, and return their checksums."""
     folder = place / f"v{version}" / "bin" / platform[0] / platform[1]
-    return Sums(
+    return ReleaseChecksums(
         project="kubernetes",
         version=version,
         platform="-".join(platform),
@@ -114,7 +114,9 @@ def publish_kubernetes(
     )
 
 
-def publish_archive(place: Path, project: str, version: str, platform: tuple[str, str]) -> Sums:
+def publish_archive(
+    place: Path, project: str, version: str, platform: tuple[str, str]
+) -> ReleaseChecksums:
     """Write a release archive in its project's upstream layout, and return its checksum.
 
     `project` is "etcd", or "kubernetes" for the Kubernetes server archive.
@@ -131,7 +133,7 @@ def publish_archive(place: Path, project: str, version: str, platform: tuple[str
             member = tarfile.TarInfo(f"{folder}/{binary}")
             member.size, member.mode = len(data), 0o755
             tar.addfile(member, io.BytesIO(data))
-    return Sums(
+    return ReleaseChecksums(
         project=project,
         version=version,
         platform=target,
@@ -140,7 +142,7 @@ def publish_archive(place: Path, project: str, version: str, platform: tuple[str
     )
 
 
-def known(*releases: Sums) -> Known:
+def known(*releases: ReleaseChecksums) -> ChecksumLookup:
     """Return a lookup with the checksums of these releases only, in place of the shipped ones."""
     rows = {(s.project, s.version, s.platform): s for s in releases}
     return lambda project, version, platform: rows.get((project, version, platform))

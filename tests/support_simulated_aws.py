@@ -16,7 +16,7 @@ from typing import Any
 import msgspec
 
 from pawl.adapters.aws import groups
-from pawl.adapters.aws.api import failure
+from pawl.adapters.aws.api import classify_error
 from pawl.adapters.aws.balancer import AwsBalancer
 from pawl.adapters.aws.machines import AwsMachines
 from pawl.adapters.aws.targets import TargetGroup
@@ -26,21 +26,21 @@ from pawl.model.facts.cluster import BalancerMember, ClusterState, Machine, Unre
 from pawl.model.settings.aws import AwsConfig, AwsGroupConfig
 from pawl.model.settings.load_balancer import LoadBalancerConfig
 from pawl.model.settings.machines import HostConfig
-from pawl.ports.machines import Image
-from pawl.ports.observer import EVERYTHING, Part
+from pawl.ports.machines import MachineImage
+from pawl.ports.observer import ALL_PARTS, StatePart
 from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.hosts import BALANCER
-from pawl.simulator.ports import SimObserver, make
+from pawl.simulator.ports import SimObserver, create_machine
 from pawl.simulator.process import SSH, PawlProcess
-from pawl.simulator.world import Entry, World
+from pawl.simulator.world import BalancerEntry, World
 
 CALL = 0.1
-LATE = 2.0
+CONSISTENCY_DELAY_SECONDS = 2.0
 """Seconds until a change is visible in AWS API responses."""
-STILL_SENDS = 170.0
+DEREGISTRATION_LAG_SECONDS = 170.0
 """Seconds for which a deregistered target still receives new connections; 120 to 300 in
 practice."""
-REGISTERS = 200.0
+REGISTRATION_LAG_SECONDS = 200.0
 """Seconds until a registered target receives its first connection; 180 to 300 in practice."""
 DELAY = 300.0
 """Seconds for which a target stays in `draining` (deregistration_delay.timeout_seconds)."""
@@ -100,7 +100,7 @@ class SimAws:
             for host in lifecycles:
                 running_versions = world.hosts[host].current
                 version = running_versions.get("kube-apiserver") or running_versions["kubelet"]
-                self.tags[host] = {groups.NAME: host, groups.VERSION: version}
+                self.tags[host] = {groups.NAME_TAG: host, groups.VERSION_TAG: version}
             size = len(lifecycles)
             self.groups[name] = SimGroup(role, size, size, size + 1, lifecycles)
         self.groups["api"].targets = (ARN,)
@@ -115,14 +115,14 @@ class SimAws:
     def answer(self, service: str, operation: str, arguments: Answer) -> Answer:
         self.calls.append((service, operation))
         if self._random.random() < self.refuses:
-            raise failure(service, operation, "Throttling", "Rate exceeded")
+            raise classify_error(service, operation, "Throttling", "Rate exceeded")
         act = getattr(self, f"_{operation}")
         reads = operation.startswith("describe")
         if reads:
             return dict(act(**arguments))
         seen = self._groups_now()
         answer = dict(act(**arguments))
-        self._before.append((self.world.now + LATE, seen))
+        self._before.append((self.world.now + CONSISTENCY_DELAY_SECONDS, seen))
         return answer
 
     # -- load balancer ---------------------------------------------------------------------------
@@ -158,10 +158,10 @@ class SimAws:
         for each in Targets:
             name = _name(each["Id"])
             target = self._turn(name, "initial")
-            self.world.balancer.setdefault(name, Entry(host=name, admin="maint"))
+            self.world.balancer.setdefault(name, BalancerEntry(host=name, admin="maint"))
             if not self.world.api_ready(name):
                 self.world.violations.append(f"API server {name} was registered unready")
-            self._later(REGISTERS, name, target.turn, "healthy", "ready")
+            self._later(REGISTRATION_LAG_SECONDS, name, target.turn, "healthy", "ready")
             self.world.changed("register", name)
         return {}
 
@@ -171,13 +171,13 @@ class SimAws:
             if name not in self.targets or self.targets[name].state in ("", "draining"):
                 continue
             target = self._turn(name, "draining")
-            self._judge(name)
-            self._later(STILL_SENDS, name, target.turn, "draining", "drain")
+            self._check_health_termination(name)
+            self._later(DEREGISTRATION_LAG_SECONDS, name, target.turn, "draining", "drain")
             self._later(DELAY, name, target.turn, "", "drain")
             self.world.changed("deregister", name)
         return {}
 
-    def _judge(self, name: str) -> None:
+    def _check_health_termination(self, name: str) -> None:
         for group in self.groups.values():
             stays = group.checked == "EC2" or "HealthCheck" in group.suspended
             if name in group.lifecycles and not stays:
@@ -279,7 +279,7 @@ class SimAws:
             message = (
                 f"New SetDesiredCapacity value {DesiredCapacity} is above max value {group.most}"
             )
-            raise failure("autoscaling", "set_desired_capacity", "ValidationError", message)
+            raise classify_error("autoscaling", "set_desired_capacity", "ValidationError", message)
         group.desired = DesiredCapacity
         self.world.later(LAUNCH, lambda: self._launch(AutoScalingGroupName))
         return {}
@@ -293,24 +293,24 @@ class SimAws:
         ):
             return
         tags = {k: group.tags[k] for k in group.born if k in group.tags}
-        name = tags.get(groups.NAME) or f"i-{self._random.getrandbits(32):08x}"
+        name = tags.get(groups.NAME_TAG) or f"i-{self._random.getrandbits(32):08x}"
         if name in self.world.hosts:
             self.world.violations.append(f"two machines are named {name}")
             return
         flags = {
-            key.removeprefix(groups.FLAGS): tuple(value.split())
+            key.removeprefix(groups.FLAGS_TAG_PREFIX): tuple(value.split())
             for key, value in tags.items()
-            if key.startswith(groups.FLAGS)
+            if key.startswith(groups.FLAGS_TAG_PREFIX)
         }
-        versions = {"kubernetes": tags[groups.VERSION]}
-        image = Image(
+        versions = {"kubernetes": tags[groups.VERSION_TAG]}
+        image = MachineImage(
             versions=versions,
             flags=flags,
-            epoch=int(tags.get(groups.EPOCH, "0")),
-            replaces=tags.get(groups.REPLACES, ""),
+            epoch=int(tags.get(groups.EPOCH_TAG, "0")),
+            replaces=tags.get(groups.REPLACES_TAG, ""),
         )
         group.lifecycles[name], self.tags[name] = "Pending", tags
-        make(self.world, name, group.role, "default", image)
+        create_machine(self.world, name, group.role, "default", image)
         self.world.later(BOOT, lambda: self._boots(group, name))
 
     def _boots(self, group: SimGroup, name: str) -> None:
@@ -334,7 +334,7 @@ class SimAws:
         if group.desired <= group.least:
             message = "Terminating instance without replacement will violate group's min size"
             operation = "terminate_instance_in_auto_scaling_group"
-            raise failure("autoscaling", operation, "ValidationError", message)
+            raise classify_error("autoscaling", operation, "ValidationError", message)
         group.desired -= 1
         group.lifecycles[name] = "Terminating"
         for unit, service in self.world.hosts[name].units.items():
@@ -357,22 +357,22 @@ class _Caller:
         self._process = process
 
     async def __call__(self, service: str, operation: str, /, **arguments: Any) -> Answer:
-        await self._process.turn(CALL)
+        await self._process.spend(CALL)
         return self._aws.answer(service, operation, arguments)
 
 
 class SimArrivals:
-    """A simulated `Arrivals` that tracks whether the SSH host keys of new machines are known."""
+    """A simulated `HostAccess` that tracks whether the SSH host keys of new machines are known."""
 
     def __init__(self, process: PawlProcess) -> None:
         self._process = process
         self._known = {h.address for h in process.world.hosts.values() if h.up}
 
-    def knows(self, instance: str, address: str) -> bool:
+    def has_host_key(self, instance: str, address: str) -> bool:
         return address in self._known
 
-    async def greet(self, instance: str, name: str, address: str) -> None:
-        world = await self._process.turn(SSH)
+    async def verify_login(self, instance: str, name: str, address: str) -> None:
+        world = await self._process.spend(SSH)
         world.host(name)
         self._known.add(address)
 
@@ -386,16 +386,16 @@ class AwsObserver(SimObserver):
         self._inventory = inventory
 
     async def observe(self, known: ClusterState | None = None) -> ClusterState:
-        return await self._completed(await super().observe(known), known, EVERYTHING)
+        return await self._completed(await super().observe(known), known, ALL_PARTS)
 
     async def refresh(
-        self, state: ClusterState, *hosts: str, parts: frozenset[Part] = EVERYTHING
+        self, state: ClusterState, *hosts: str, parts: frozenset[StatePart] = ALL_PARTS
     ) -> ClusterState:
         fresh = await super().refresh(state, *hosts, parts=parts)
         return await self._completed(fresh, state, parts)
 
     async def _completed(
-        self, state: ClusterState, known: ClusterState | None, parts: frozenset[Part]
+        self, state: ClusterState, known: ClusterState | None, parts: frozenset[StatePart]
     ) -> ClusterState:
         balancer: tuple[BalancerMember, ...] = ()
         machines: tuple[Machine, ...] = known.machines if known is not None else ()
@@ -417,7 +417,7 @@ class AwsObserver(SimObserver):
             hosts=tuple(h for h in state.hosts if h.name in there),
             api_servers=tuple(a for a in state.api_servers if a.host in there),
             controllers=tuple(c for c in state.controllers if c.host in there),
-            unread=(*(u for u in state.unread if _is_there(u, there)), *unread),
+            unread=(*(u for u in state.unread if _source_exists(u, there)), *unread),
         )
 
 
@@ -454,7 +454,7 @@ class AwsCluster(SimCluster):
         return session
 
 
-def _is_there(unread: Unread, hosts: set[str]) -> bool:
+def _source_exists(unread: Unread, hosts: set[str]) -> bool:
     """Return False if the unavailable data source is on a machine that no longer exists."""
     on = unread.source.split()[-1]
     return on in hosts or not unread.source.startswith(("host ", "kube-apiserver on "))

@@ -52,11 +52,11 @@ class Rig:
     def machines(self) -> TerraformMachines:
         return TerraformMachines(self.terraform())
 
-    def raised(self, etcd: str) -> None:
+    def create_members(self, etcd: str) -> None:
         """Apply the module for the first time, creating three members with the given etcd
         version."""
         shutil.copytree(LAB, self.module)
-        self.want(etcd)
+        self.set_desired_version(etcd)
 
         async def apply() -> None:
             terraform = self.terraform()
@@ -67,7 +67,7 @@ class Rig:
         anyio.run(apply)
         self.done(forget=True)
 
-    def want(self, etcd: str) -> None:
+    def set_desired_version(self, etcd: str) -> None:
         """Set the desired etcd version in the variables file, as a pull request would."""
         values = {"lab": "none", "members": MEMBERS, "etcd": etcd}
         (self.module / "versions.auto.tfvars.json").write_text(json.dumps(values))

@@ -20,7 +20,7 @@ from pawl.compat.adapters.manifests.trees import Unparsable
 from pawl.compat.adapters.manifests.values import documents
 from pawl.model.integers import parse_int
 from pawl.model.settings.policy import PolicyConfig
-from pawl.workloads.admission import DAEMON_TOLERATIONS, admits
+from pawl.workloads.admission import DAEMON_TOLERATIONS, node_mismatch
 from pawl.workloads.facts import (
     HOSTNAME,
     ZONE,
@@ -28,33 +28,33 @@ from pawl.workloads.facts import (
     Controller,
     Node,
     Pod,
+    PodShape,
     Requirement,
-    Shape,
     Workloads,
 )
-from pawl.workloads.gather import PARTS, Gatherer
+from pawl.workloads.gather import KIND_SCHEMAS, WorkloadCollector
 from pawl.workloads.owners import HASH, ROLLOUT_HASH
 
 CLUSTER_SCOPED = (
     "Namespace", "Node", "CSINode", "CSIDriver", "StorageClass", "PersistentVolume",
     "ValidatingWebhookConfiguration", "MutatingWebhookConfiguration",
 )  # fmt: skip
-LEAST = 3
+MIN_NODES = 3
 SYSTEM = {"kubernetes.io/os": "linux", "kubernetes.io/arch": "amd64"}
 
-Asking = tuple[Shape, int]
+PodDemand = tuple[PodShape, int]
 """A pod template and its number of pods."""
 
 
-def gathered(manifests: str) -> Workloads:
+def parse_workloads(manifests: str) -> Workloads:
     """Return the objects of the manifests, as if the API server had listed them."""
-    gatherer = Gatherer()
+    gatherer = WorkloadCollector()
     items: list[Any] = []
     try:
         items = [item for _, item in documents(manifests.encode()) if item]
     except Unparsable as error:
         gatherer.unread("manifests", str(error))
-    for kind, part in PARTS.items():
+    for kind, part in KIND_SCHEMAS.items():
         for item in (i for i in items if i.get("kind") == kind):
             meta = item["metadata"]
             namespace = "" if kind in CLUSTER_SCOPED else meta.get("namespace") or "default"
@@ -69,15 +69,15 @@ def gathered(manifests: str) -> Workloads:
 def serve(monkeypatch: pytest.MonkeyPatch, facts: Workloads) -> None:
     """Make `pawl workloads` read `facts` instead of a cluster."""
 
-    async def live(_config: object) -> app.Seen:
-        return app.Seen(facts, PolicyConfig())
+    async def live(_config: object) -> app.WorkloadSnapshot:
+        return app.WorkloadSnapshot(facts, PolicyConfig())
 
     monkeypatch.setattr(app, "live", live)
 
 
 def cluster_of(manifests: str) -> Workloads:
     """Return a cluster in which the workloads of the manifests are running."""
-    facts = gathered(manifests)
+    facts = parse_workloads(manifests)
     existing_pods = [p for p in facts.pods if p.node or p.uid]
     standalone_pods = [p for p in facts.pods if not (p.node or p.uid)]
     owners = {p.owner for p in facts.pods}
@@ -136,15 +136,15 @@ def _claims(
 
 def _pods(c: Controller, nodes: Sequence[Node], turn: Iterator[int]) -> list[Pod]:
     if c.kind == "DaemonSet":
-        places = [n for n in nodes if not admits(n, c.shape, DAEMON_TOLERATIONS)]
+        places = [n for n in nodes if not node_mismatch(n, c.shape, DAEMON_TOLERATIONS)]
     else:
         places = _places(c.shape, c.replicas, nodes, turn)
     return [_pod(c, i, node) for i, node in enumerate(places)]
 
 
-def _places(shape: Shape, count: int, nodes: Sequence[Node], turn: Iterator[int]) -> list[Node]:
+def _places(shape: PodShape, count: int, nodes: Sequence[Node], turn: Iterator[int]) -> list[Node]:
     """Pick `count` nodes round-robin, preferring nodes on which the pods can be scheduled."""
-    fitting = [n for n in nodes if not admits(n, shape)] or nodes
+    fitting = [n for n in nodes if not node_mismatch(n, shape)] or nodes
     return [fitting[next(turn) % len(fitting)] for _ in range(count)]
 
 
@@ -166,10 +166,10 @@ def _pod(c: Controller, i: int, node: Node) -> Pod:
     )
 
 
-def nodes_for(asking: Sequence[Asking]) -> tuple[Node, ...]:
+def nodes_for(asking: Sequence[PodDemand]) -> tuple[Node, ...]:
     """Return nodes that can run all the given pods, except for unsatisfiable constraints."""
     plain = Node(name="", labels={**SYSTEM, **_common(asking)})
-    pools: dict[tuple[tuple[str, str], ...], int] = defaultdict(int, {(): LEAST})
+    pools: dict[tuple[tuple[str, str], ...], int] = defaultdict(int, {(): MIN_NODES})
     for shape, count in asking:
         own = tuple(sorted(_labels(plain, shape).items()))
         apart = count if shape.anti_affinity or shape.spread or shape.host_ports else 1
@@ -185,12 +185,12 @@ def nodes_for(asking: Sequence[Asking]) -> tuple[Node, ...]:
     return tuple(found)
 
 
-def _common(asking: Sequence[Asking]) -> dict[str, str]:
+def _common(asking: Sequence[PodDemand]) -> dict[str, str]:
     """Return node labels that put all nodes in one topology domain for each pod affinity term."""
     return {t.key: "assumed" for shape, _ in asking for t in shape.affinity}
 
 
-def _large(node: Node, asking: Sequence[Asking]) -> Node:
+def _large(node: Node, asking: Sequence[PodDemand]) -> Node:
     """Return the node with capacity for every pod twice, so that replacements can run alongside."""
     extended: dict[str, int] = defaultdict(int)
     for shape, count in asking:
@@ -206,19 +206,19 @@ def _large(node: Node, asking: Sequence[Asking]) -> Node:
     )
 
 
-def _labels(plain: Node, shape: Shape) -> dict[str, str]:
+def _labels(plain: Node, shape: PodShape) -> dict[str, str]:
     """Return the labels that a default node needs to run the pod, or {} if no labels would help."""
-    if not admits(plain, shape):
+    if not node_mismatch(plain, shape):
         return {}
     chosen = dict(shape.node_selector)
     for expressions in [t.expressions for t in shape.node_terms] or [()]:
-        required = {**dict(_given(expressions)), **chosen}
-        if not admits(replace(plain, labels={**plain.labels, **required}), shape):
+        required = {**dict(_matching_labels(expressions)), **chosen}
+        if not node_mismatch(replace(plain, labels={**plain.labels, **required}), shape):
             return required
     return {}
 
 
-def _given(expressions: Sequence[Requirement]) -> Iterator[tuple[str, str]]:
+def _matching_labels(expressions: Sequence[Requirement]) -> Iterator[tuple[str, str]]:
     """Yield a matching label for each node selector requirement that needs one."""
     for e in expressions:
         if e.operator == "Exists":

@@ -13,7 +13,7 @@ from cyclopts.argument import Argument
 
 from pawl.cli.application import app
 from pawl.cli.command_list import COMMANDS
-from pawl.cli.options import CONFIG, shown_default
+from pawl.cli.options import CONFIG, format_default
 
 INTRO = """\
 # Commands
@@ -167,4 +167,4 @@ def _row(argument: Argument) -> str:
 
 def _default(argument: Argument) -> str:
     value = argument.field_info.default
-    return "" if value is argument.field_info.empty else shown_default(value) or ""
+    return "" if value is argument.field_info.empty else format_default(value) or ""

@@ -14,8 +14,8 @@ from typing import NamedTuple
 
 import msgspec
 
-from pawl.compat.knowledge.rows import newest
-from pawl.compat.knowledge.store import shipped
+from pawl.compat.knowledge.rows import latest_patches_by_minor
+from pawl.compat.knowledge.store import default_release_data
 from pawl.model.version import Minor
 from pawl.model.version_table import EMULATION_FLOOR, OLDEST_SUPPORTED
 
@@ -62,7 +62,11 @@ class Result(msgspec.Struct, forbid_unknown_fields=True):
 def minors(project: str) -> list[Minor]:
     """Return the supported minor versions of "kubernetes" or "etcd", oldest first."""
     oldest = OLDEST_SUPPORTED if project == "kubernetes" else Minor(3, 4)
-    return sorted(m for m in newest(shipped().releases) if m.major == oldest.major and m >= oldest)
+    return sorted(
+        m
+        for m in latest_patches_by_minor(default_release_data().releases)
+        if m.major == oldest.major and m >= oldest
+    )
 
 
 def simulated_upgrades() -> list[Upgrade]:

@@ -15,9 +15,9 @@ from pathlib import Path
 import anyio
 
 from pawl.app.wiring import open_session
-from pawl.model.settings.balancing import Times
+from pawl.model.settings.balancing import BalancerTiming
 from pawl.ports.balancer import Balancer
-from pawl.ports.machines import Image, Machines
+from pawl.ports.machines import MachineImage, Machines
 
 LOOK_EVERY = 2.0
 MOST = 900.0
@@ -26,11 +26,11 @@ MOST = 900.0
 async def stays(balancer: Balancer, name: str, epoch: int, silent: float) -> float:
     """Take a server out; return the seconds until its last new connection, once none has come for
     `silent` seconds."""
-    known = await balancer.given(name)
+    known = await balancer.connection_count(name)
     await balancer.drain(name, epoch)
     begun = last = anyio.current_time()
     while anyio.current_time() - last < silent and anyio.current_time() - begun < MOST:
-        given, now = await balancer.given(name), anyio.current_time()
+        given, now = await balancer.connection_count(name), anyio.current_time()
         if given != known:
             known, last = given, now
             print(f"{now - begun:5.0f} s  a new connection")
@@ -55,14 +55,14 @@ async def grows(machines: Machines, pool: str, version: str, epoch: int) -> tupl
     begun = anyio.current_time()
     try:
         try:
-            image = Image(versions={"kubernetes": version}, epoch=epoch)
+            image = MachineImage(versions={"kubernetes": version}, epoch=epoch)
             await machines.add("pawl-acceptance", "worker", pool, image)
         finally:
             made = anyio.current_time()
             await machines.remove("pawl-acceptance")
         return made - begun, anyio.current_time() - made
     finally:
-        await machines.give_back({})
+        await machines.clean_up({})
 
 
 async def main() -> None:
@@ -78,9 +78,9 @@ async def main() -> None:
         balancer, config = session.balancer, session.config.load_balancer
         if balancer is None or config is None or not config.kind.startswith("aws-"):
             raise SystemExit("load_balancer.kind in pawl.yaml is neither aws-nlb nor aws-elb")
-        if any(not state.serves(a.host) for a in state.api_servers):
+        if any(not state.is_serving(a.host) for a in state.api_servers):
             raise SystemExit("an API server does not serve: fix that first")
-        times: Times = config.times
+        times: BalancerTiming = config.times
         try:
             stayed = await stays(balancer, given.server, epoch, 2 * times.silent)
         finally:

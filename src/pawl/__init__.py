@@ -20,21 +20,21 @@ if TYPE_CHECKING:
     from pawl.app.status import status as status
     from pawl.app.wiring import open_session as open_session
 else:
-    _WHERE = {
+    _MODULE_BY_EXPORT = {
         "Goal": "plan",
         "Progress": "progress",
-        "approve": "orders",
+        "approve": "operator_commands",
         "open_session": "wiring",
         "plan": "plan",
         "report_on": "report",
         "run": "run",
         "status": "status",
     }
-    __all__ = ["__version__", *_WHERE]
+    __all__ = ["__version__", *_MODULE_BY_EXPORT]
 
     def __getattr__(name):
-        if name not in _WHERE:
+        if name not in _MODULE_BY_EXPORT:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
         from importlib import import_module
 
-        return getattr(import_module(f"pawl.app.{_WHERE[name]}"), name)
+        return getattr(import_module(f"pawl.app.{_MODULE_BY_EXPORT[name]}"), name)

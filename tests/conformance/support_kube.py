@@ -24,7 +24,7 @@ TCP_REPAIR = 19
 
 
 @dataclass(frozen=True)
-class Asked:
+class RecordedRequest:
     path: str
     query: dict[str, str]
     headers: dict[str, str]
@@ -37,8 +37,8 @@ class FakeApi:
     """A fake API server. `routes` maps each path to a response or a handler; other paths get
     404."""
 
-    routes: dict[str, Answer | Callable[[Asked], Answer]]
-    asked: list[Asked] = field(default_factory=list)
+    routes: dict[str, Answer | Callable[[RecordedRequest], Answer]]
+    asked: list[RecordedRequest] = field(default_factory=list)
     port: int = 0
     unanswered: dict[str, asyncio.StreamWriter] = field(default_factory=dict)
     """The most recent connection that is still waiting for a response, by path."""
@@ -55,7 +55,9 @@ class FakeApi:
                 headers = dict(lines)
                 await reader.readexactly(int(headers.get("content-length", 0)))
                 path, _, query = target.partition("?")
-                request = Asked(path, dict(parse_qsl(query)), headers, address, tuple(lines))
+                request = RecordedRequest(
+                    path, dict(parse_qsl(query)), headers, address, tuple(lines)
+                )
                 self.asked.append(request)
                 found = self.routes.get(f"{address}{path}") or self.routes.get(path)
                 status, body = (
@@ -93,7 +95,7 @@ class FakeApi:
 @asynccontextmanager
 async def fake_api(
     directory: Path,
-    routes: dict[str, Answer | Callable[[Asked], Answer]],
+    routes: dict[str, Answer | Callable[[RecordedRequest], Answer]],
     *,
     only_for: str = "",
     user: dict[str, Any] | None = None,

@@ -26,7 +26,7 @@ sshd:*:100:65534::/run/sshd:/usr/sbin/nologin
 ops:*:4242:4242::/:/bin/sh
 """
 SUDOERS = "Defaults !secure_path\nops ALL=(root) NOPASSWD: ALL\n"
-PLACE = "/mnt"
+MOUNT_POINT = "/mnt"
 """Mount point of `directory` for sshd and its users; the original path is accessible only to
 root."""
 
@@ -73,7 +73,7 @@ class Systemd:
         self._bin = Path(ssh.key).parent / "sshd-bin"
         self._unit = unit
 
-    def says(self, system: str, *, pid: int = 0, **units: str) -> None:
+    def set_state(self, system: str, *, pid: int = 0, **units: str) -> None:
         """Set the state that the fake systemctl reports.
 
         Args:
@@ -101,9 +101,9 @@ def keygen(path: Path, kind: str = "ed25519") -> None:
 
 
 START = f"""\
-mount --bind "$1" {PLACE}
-for file in passwd sudoers; do mount --bind {PLACE}/$file /etc/$file; done
-exec "$0" -D -e -f {PLACE}/sshd_config
+mount --bind "$1" {MOUNT_POINT}
+for file in passwd sudoers; do mount --bind {MOUNT_POINT}/$file /etc/$file; done
+exec "$0" -D -e -f {MOUNT_POINT}/sshd_config
 """
 
 
@@ -134,12 +134,12 @@ def sshd(
     (directory / "known_hosts").write_text(known)
     listen = "".join(f"ListenAddress {address}\n" for address in addresses)
     (directory / "sshd_config").write_text(
-        f"Port {port}\n{listen}HostKey {PLACE}/host\n"
-        f"AuthorizedKeysFile {PLACE}/authorized\nPidFile none\nStrictModes no\n"
+        f"Port {port}\n{listen}HostKey {MOUNT_POINT}/host\n"
+        f"AuthorizedKeysFile {MOUNT_POINT}/authorized\nPidFile none\nStrictModes no\n"
         "PasswordAuthentication no\nUsePAM no\nPermitRootLogin yes\n"
         # bash would read the home's .bashrc for each command when it thinks it is the first shell.
         f"MaxSessions {sessions}\n{more}"
-        f"SetEnv SHLVL=2 PATH={PLACE}/sshd-bin:/usr/sbin:/usr/bin:/sbin:/bin\n"
+        f"SetEnv SHLVL=2 PATH={MOUNT_POINT}/sshd-bin:/usr/sbin:/usr/bin:/sbin:/bin\n"
     )
     # Use a distinct name, because a test may store its own binaries under `directory`.
     bin_dir = directory / "sshd-bin"
@@ -148,7 +148,7 @@ def sshd(
     (bin_dir / "systemctl").chmod(0o755)
     (bin_dir / "login").write_text(login)
     (bin_dir / "login").chmod(0o755)
-    passwd = PASSWD.replace(":/bin/sh", f":{PLACE}/sshd-bin/login") if login else PASSWD
+    passwd = PASSWD.replace(":/bin/sh", f":{MOUNT_POINT}/sshd-bin/login") if login else PASSWD
     (directory / "passwd").write_text(passwd)
     (directory / "sudoers").write_text(sudoers)
     (directory / "sudoers").chmod(0o440)

@@ -13,7 +13,7 @@ from pawl.adapters.clock import SystemClock
 from pawl.adapters.hosts import Inventory
 from pawl.adapters.kube.client import KubeClient
 from pawl.adapters.observer.live import LiveObserver
-from pawl.app.watched import config_of, open_watched
+from pawl.app.watched import config_for_kubeconfig, open_watched
 from pawl.compat.app.api_only import open_kubeconfig
 from pawl.model.errors import Unreachable
 from pawl.probes.prober import read_config
@@ -124,7 +124,7 @@ async def test_without_static_pods_the_common_endpoint_tells(tmp_path: Path) -> 
 
 async def test_the_prober_is_told_where_the_kubeconfig_is_and_nothing_of_it(tmp_path: Path) -> None:
     async with fake_api(tmp_path, {}) as (api, kubeconfig), open_kubeconfig(kubeconfig) as cluster:
-        config = config_of(kubeconfig, cluster.config)
+        config = config_for_kubeconfig(kubeconfig, cluster.config)
     assert (config.cluster, config.api.kubeconfig) == ("t", str(kubeconfig))
     assert config.api.endpoint == f"https://127.0.0.1:{api.port}"
     assert config.with_role("etcd") == ()

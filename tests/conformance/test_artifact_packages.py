@@ -15,15 +15,15 @@ import pytest
 
 from pawl.adapters.artifacts.catalog import Platform
 from pawl.adapters.artifacts.factory import artifact_store
-from pawl.adapters.artifacts.local import Known
+from pawl.adapters.artifacts.local import ChecksumLookup
 from pawl.adapters.artifacts.packages import aptindex, openpgp, rpmindex
-from pawl.compat.knowledge.checksums import published
+from pawl.compat.knowledge.checksums import published_checksums
 from pawl.model.errors import ArtifactError
 from pawl.model.settings.artifacts import LAB_ARTIFACTS, ArtifactsConfig
 from pawl.model.version import Version
 from pawl.ports.artifacts import Artifact
 from support_packages import NAMES, index, publish_packages, stand_in_checksums
-from support_releases import Quiet, closed_port, program, release_place, serving
+from support_releases import QuietHandler, closed_port, program, release_server, serving
 
 V = "1.37.0"
 ARCH = Platform.here().arch
@@ -46,7 +46,7 @@ def fetch(
     tmp_path: Path,
     component: str = "kubelet",
     version: str = V,
-    known: Known = stand_in_checksums,
+    known: ChecksumLookup = stand_in_checksums,
     **given: str,
 ) -> Artifact:
     """What a cluster made by kubeadm gets with these settings of `artifacts`."""
@@ -68,7 +68,7 @@ def right(artifact: Artifact, place: Path, revision: str = "1.10") -> None:
 def test_a_repository_gives_programs_and_packages_of_the_newest_revision(
     place: Path, tmp_path: Path
 ) -> None:
-    with release_place(place.parent) as address:
+    with release_server(place.parent) as address:
         artifact = fetch(tmp_path, packages=f"{address}/{{minor}}/")
     right(artifact, place)
     assert artifact.source.startswith(f"packages ({address}")
@@ -82,7 +82,7 @@ def test_index_files_that_a_mirror_may_lack(place: Path, tmp_path: Path, lacks: 
     if lacks != "Release":
         release = (place / "Release").read_text().splitlines(keepends=True)
         (place / "Release").write_text("".join(r for r in release if not r.endswith(f" {lacks}\n")))
-    with release_place(place) as address:
+    with release_server(place) as address:
         right(fetch(tmp_path, packages=address), place)
 
 
@@ -109,15 +109,15 @@ def test_everything_else_comes_from_the_other_sources(place: Path, tmp_path: Pat
     with pytest.raises(ArtifactError, match="no source has kube-apiserver"):
         anyio.run(store.artifacts.fetch, "kubernetes", V)
     anyio.run(store.artifacts.fetch, "kubelet", V)
-    assert [str(v) for v in anyio.run(store.artifacts.held, "kubelet")] == [V]
-    assert anyio.run(store.artifacts.held, "kubernetes") == ()
-    assert anyio.run(store.resolver.held, "kubelet") == ()
+    assert [str(v) for v in anyio.run(store.artifacts.local_versions, "kubelet")] == [V]
+    assert anyio.run(store.artifacts.local_versions, "kubernetes") == ()
+    assert anyio.run(store.resolver.local_versions, "kubelet") == ()
 
 
 @pytest.mark.parametrize("what", ["Packages.gz", f"{ARCH}/kubeadm_{V}-1.10_{ARCH}.deb"])
 def test_a_changed_file_ends_the_fetch(place: Path, tmp_path: Path, what: str) -> None:
     (place / what).write_bytes((place / what).read_bytes() + b"\n")
-    with release_place(place) as address, pytest.raises(ArtifactError, match="SHA-256") as raised:
+    with release_server(place) as address, pytest.raises(ArtifactError, match="SHA-256") as raised:
         fetch(tmp_path, packages=address)
     assert f"{address}/{what}" in str(raised.value)
     assert not list((tmp_path / "cache").rglob("*.json"))
@@ -134,7 +134,7 @@ def test_what_is_not_there_is_named_with_what_is(place: Path, tmp_path: Path) ->
 
 def test_a_minor_that_was_not_released_there(place: Path, tmp_path: Path) -> None:
     why = r"/1\.38 has no Packages\.gz or Packages.*correct artifacts\.packages"
-    with release_place(place.parent) as address, pytest.raises(ArtifactError, match=why):
+    with release_server(place.parent) as address, pytest.raises(ArtifactError, match=why):
         fetch(tmp_path, version="1.38.0", packages=f"{address}/{{minor}}")
 
 
@@ -154,7 +154,7 @@ def test_no_address_is_asked_where_download_is_left_out(tmp_path: Path) -> None:
 def elsewhere(target: str) -> Iterator[str]:
     """A place that sends everybody on to another one."""
 
-    class Sends(Quiet):
+    class Sends(QuietHandler):
         def do_GET(self) -> None:
             self.send_response(302)
             self.send_header("Location", target)
@@ -222,7 +222,7 @@ def test_a_signature_is_verified(
 ) -> None:
     owner, other = signers
     owner.signs(place, beside=beside)
-    with release_place(place) as address:
+    with release_server(place) as address:
         with pytest.raises(ArtifactError, match="gpgv failed"):
             fetch(tmp_path, packages=address, packages_key=str(other.text))
         right(fetch(tmp_path, packages=address, packages_key=str(owner.text)), place)
@@ -321,9 +321,9 @@ def test_binary_that_differs_from_upstream_needs_explicit_trust(
     place: Path, tmp_path: Path, signers: tuple[Signer, Signer]
 ) -> None:
     signers[0].signs(place)
-    with release_place(place) as address:
+    with release_server(place) as address:
         with pytest.raises(ArtifactError, match=r"not the upstream binary.*packages_key"):
-            fetch(tmp_path, known=published, packages=address)
+            fetch(tmp_path, known=published_checksums, packages=address)
         trusted: list[dict[str, Any]] = [
             {"packages": address, "packages_key": str(signers[0].text)},
             {"packages": address, "sources": LAB_ARTIFACTS.sources},
@@ -331,7 +331,7 @@ def test_binary_that_differs_from_upstream_needs_explicit_trust(
         ]
         for settings in trusted:
             shutil.rmtree(tmp_path / "cache")
-            right(fetch(tmp_path, known=published, **settings), place)
+            right(fetch(tmp_path, known=published_checksums, **settings), place)
 
 
 @pytest.mark.parametrize("encoding", ["x9", "big5"])
@@ -340,8 +340,8 @@ def test_rpm_index_in_an_unsupported_encoding_lists_nothing(encoding: str) -> No
 
 
 def test_file_names_of_the_retired_repositories_are_recognized() -> None:
-    (deb,) = aptindex.named(["kubelet_1.24.3-00_amd64.deb"], {})
-    (rpm,) = rpmindex.named([f"{'0f' * 32}-kubelet-1.24.3-0.x86_64.rpm"], {})
+    (deb,) = aptindex.packages_from_file_names(["kubelet_1.24.3-00_amd64.deb"], {})
+    (rpm,) = rpmindex.packages_from_file_names([f"{'0f' * 32}-kubelet-1.24.3-0.x86_64.rpm"], {})
     for package in (deb, rpm):
         assert (package.name, package.architecture) == ("kubelet", "amd64")
         assert aptindex.newest([package], Version.parse("1.24.3")) == package

@@ -22,18 +22,18 @@ from pawl.adapters.artifacts.download import OfficialRelease
 from pawl.adapters.artifacts.gobuild import GoModules
 from pawl.adapters.artifacts.identity import check_identity
 from pawl.adapters.artifacts.local import LocalDirectory
-from pawl.adapters.artifacts.source import GivesWay, Provided, Request, Source
-from pawl.adapters.artifacts.unreachable import Reach
+from pawl.adapters.artifacts.source import Provided, Request, Source, SourceUnavailable
+from pawl.adapters.artifacts.unreachable import ReachabilityCache
 from pawl.compat.knowledge.checksums import published_releases
 from pawl.model.errors import ArtifactError
 from pawl.model.version import Version
-from pawl.ports.artifacts import silent
+from pawl.ports.artifacts import ignore_progress
 from support_releases import (
     closed_port,
     known,
     publish_archive,
     publish_kubernetes,
-    release_place,
+    release_server,
     write_go,
     write_programs,
     write_sums,
@@ -77,14 +77,14 @@ def download_serving(tmp: Path, stack: ExitStack) -> Source:
         publish_kubernetes(tmp / "k", HAS, binaries, platform),
         publish_archive(tmp / "e", "etcd", HAS, platform),
     )
-    kubernetes = stack.enter_context(release_place(tmp / "k"))
-    etcd = stack.enter_context(release_place(tmp / "e"))
-    reach = Reach(tmp / "reach.json")
+    kubernetes = stack.enter_context(release_server(tmp / "k"))
+    etcd = stack.enter_context(release_server(tmp / "e"))
+    reach = ReachabilityCache(tmp / "reach.json")
     return OfficialRelease(
         reach,
         kubernetes=kubernetes,
         etcd=etcd,
-        known=sums,
+        checksums=sums,
         origins={"kubernetes": kubernetes, "etcd": etcd},
     )
 
@@ -92,7 +92,7 @@ def download_serving(tmp: Path, stack: ExitStack) -> Source:
 def download_unreachable(tmp: Path) -> Source:
     place = closed_port()
     return OfficialRelease(
-        Reach(tmp / "reach.json"),
+        ReachabilityCache(tmp / "reach.json"),
         kubernetes=place,
         etcd=place,
         origins={"kubernetes": place, "etcd": place},
@@ -186,7 +186,7 @@ def stack() -> Iterator[ExitStack]:
 def provide(source: Source, component: str, version: str, into: Path) -> Provided:
     into.mkdir(exist_ok=True)
     request = Request(expand(component), Version.parse(version), HERE)
-    return anyio.run(source.provide, request, into, silent)
+    return anyio.run(source.provide, request, into, ignore_progress)
 
 
 @pytest.mark.parametrize("component", ["kubernetes", "etcd", "kubelet"])
@@ -195,7 +195,7 @@ def test_serves_every_binary_of_what_was_asked_and_no_more(
 ) -> None:
     source = harness.serving(tmp_path, stack)
     if component == "etcd" and not harness.has_etcd:
-        with pytest.raises(GivesWay, match=r"only Kubernetes and etcd 3\.4"):
+        with pytest.raises(SourceUnavailable, match=r"only Kubernetes and etcd 3\.4"):
             provide(source, component, HAS, tmp_path / "into")
         return
     provided = provide(source, component, HAS, tmp_path / "into")
@@ -218,12 +218,12 @@ def test_gives_way_for_a_version_that_it_does_not_have(
     harness: Harness, tmp_path: Path, stack: ExitStack
 ) -> None:
     source = harness.serving(tmp_path, stack)
-    with pytest.raises(GivesWay, match=r"9\.9\.9"):
+    with pytest.raises(SourceUnavailable, match=r"9\.9\.9"):
         provide(source, "kubelet", "9.9.9", tmp_path / "into")
 
 
 def test_gives_way_when_it_cannot_be_reached(harness: Harness, tmp_path: Path) -> None:
-    with pytest.raises(GivesWay):
+    with pytest.raises(SourceUnavailable):
         provide(harness.unreachable(tmp_path), "kubelet", HAS, tmp_path / "into")
 
 
@@ -245,8 +245,8 @@ def test_conda_forge_lists_only_complete_releases(tmp_path: Path, stack: ExitSta
 def test_official_releases_are_listed_only_if_the_site_serves_them(
     tmp_path: Path, stack: ExitStack
 ) -> None:
-    site = stack.enter_context(release_place(tmp_path))
-    source = OfficialRelease(Reach(tmp_path / "reach.json"), kubernetes=site)
+    site = stack.enter_context(release_server(tmp_path))
+    source = OfficialRelease(ReachabilityCache(tmp_path / "reach.json"), kubernetes=site)
     assert anyio.run(source.releases) == set()
     known_releases = published_releases("kubernetes", str(HERE))
     checksum = tmp_path / f"v{max(known_releases)}/bin/linux/{HERE.arch}/kubectl.sha256"

@@ -7,15 +7,15 @@ from collections.abc import Iterator
 import anyio
 import pytest
 
-from pawl.adapters.aws.api import AwsRefused, Boto
+from pawl.adapters.aws.api import AwsError, BotoClient
 from pawl.adapters.aws.balancer import AwsBalancer
-from pawl.adapters.aws.groups import INTERFERE
+from pawl.adapters.aws.groups import INTERFERING_PROCESSES
 from pawl.adapters.aws.machines import AwsMachines
 from pawl.adapters.aws.targets import ClassicBalancer, TargetGroup, Targets
 from pawl.model.errors import Unreachable
 from pawl.model.settings.machines import HostConfig
-from pawl.ports.machines import Image
-from support_moto import GROUPS, REGION, Account, Trusting, moto
+from pawl.ports.machines import MachineImage
+from support_moto import GROUPS, REGION, Account, StubHosts, moto
 
 
 @pytest.fixture(scope="module")
@@ -27,8 +27,8 @@ def account() -> Iterator[Account]:
 @pytest.mark.parametrize("kind", ["aws-nlb", "aws-elb"])
 def test_an_api_server_leaves_and_comes_back(account: Account, kind: str) -> None:
     async def go() -> None:
-        aws = Boto(REGION, account.url)
-        records = Trusting()
+        aws = BotoClient(REGION, account.url)
+        records = StubHosts()
         machines = await AwsMachines(aws, GROUPS, records, 5.0).list()
         hosts = [
             HostConfig(name=m.name, address=m.address, roles=("control-plane",))
@@ -49,7 +49,7 @@ def test_an_api_server_leaves_and_comes_back(account: Account, kind: str) -> Non
         out = {m.name for m in await balancer.members() if m.admin != "ready"}
         assert out == {"cp-2"}
         assert records.kept[-1] == ("cp-2", 7, "drain")
-        assert await balancer.given("cp-2") == 0
+        assert await balancer.connection_count("cp-2") == 0
         await balancer.remove("cp-1", 7)
         assert {m.name for m in await balancer.members() if m.admin == "ready"} == {"cp-3"}
 
@@ -58,16 +58,18 @@ def test_an_api_server_leaves_and_comes_back(account: Account, kind: str) -> Non
 
 def test_a_group_is_left_as_it_was(account: Account) -> None:
     async def go() -> None:
-        machines = AwsMachines(Boto(REGION, account.url), GROUPS, Trusting(), 5.0)
-        image = Image(versions={"kubernetes": "1.37.0"}, epoch=7)
+        machines = AwsMachines(BotoClient(REGION, account.url), GROUPS, StubHosts(), 5.0)
+        image = MachineImage(versions={"kubernetes": "1.37.0"}, epoch=7)
         await machines.add("worker-9", "worker", "default", image)
-        assert await machines.held({}) == (f"The group web resumes {', '.join(INTERFERE)}.",)
+        assert await machines.pending_cleanup({}) == (
+            f"The group web resumes {', '.join(INTERFERING_PROCESSES)}.",
+        )
         held = {p["ProcessName"] for p in account.group("web")["SuspendedProcesses"]}
-        assert held == {*INTERFERE}
+        assert held == {*INTERFERING_PROCESSES}
         await machines.remove("worker-9")
-        await machines.give_back({})
-        await machines.give_back({})
-        assert await machines.held({}) == ()
+        await machines.clean_up({})
+        await machines.clean_up({})
+        assert await machines.pending_cleanup({}) == ()
         group = account.group("web")
         assert group["SuspendedProcesses"] == []
         assert {t["Key"]: t["Value"] for t in group["Tags"]} == {
@@ -75,22 +77,24 @@ def test_a_group_is_left_as_it_was(account: Account) -> None:
             "pawl:epoch": "7",
         }
         upgraded = {f"worker-{n}": "1.36.4" for n in (1, 2, 3)}  # in place
-        assert await machines.held(upgraded) == (
+        assert await machines.pending_cleanup(upgraded) == (
             "The group web now launches machines with 1.36.4.",
         )
-        await machines.give_back(upgraded)
-        assert await machines.held(upgraded) == ()
-        assert await machines.held({"worker-1": "1.36.4"}) == (), "the others do not answer"
+        await machines.clean_up(upgraded)
+        assert await machines.pending_cleanup(upgraded) == ()
+        assert await machines.pending_cleanup({"worker-1": "1.36.4"}) == (), (
+            "the others do not answer"
+        )
 
     anyio.run(go)
 
 
 def test_what_aws_refuses_and_who_does_not_answer(account: Account) -> None:
     async def go() -> None:
-        with pytest.raises(AwsRefused) as refused:
-            await Boto(REGION, account.url)("ec2", "get_console_output", InstanceId="i-1")
+        with pytest.raises(AwsError) as refused:
+            await BotoClient(REGION, account.url)("ec2", "get_console_output", InstanceId="i-1")
         assert refused.value.code.startswith("InvalidInstanceID")
         with pytest.raises(Unreachable, match="cannot call AWS"):
-            await Boto(REGION, "http://127.0.0.1:1")("ec2", "describe_instances")
+            await BotoClient(REGION, "http://127.0.0.1:1")("ec2", "describe_instances")
 
     anyio.run(go)

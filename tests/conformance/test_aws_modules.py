@@ -15,7 +15,7 @@ import msgspec
 import pytest
 
 from support_aws import METHODS, message, serve
-from support_plans import Core
+from support_plans import TerraformCore
 
 ROOT = Path(__file__).parents[2]
 TYPES = msgspec.json.decode((ROOT / "tests/fixtures/aws_schema.json").read_bytes())["types"]
@@ -52,9 +52,9 @@ def provider() -> Iterator[str]:
     running.stop(None)
 
 
-def core(module: str, place: Path, provider: str) -> Core:
+def core(module: str, place: Path, provider: str) -> TerraformCore:
     shutil.copytree(ROOT / "deploy/aws", place / "aws")
-    made = Core(place / "aws" / module, provider)
+    made = TerraformCore(place / "aws" / module, provider)
     made.run("init", "-input=false")
     return made
 

@@ -14,14 +14,14 @@ import anyio
 import pytest
 from support_sshd import SSHD, sshd
 
-from pawl.adapters.balancer import MovingAddress
-from pawl.adapters.balancer.address import LOOK
+from pawl.adapters.balancer import VirtualIpBalancer
+from pawl.adapters.balancer.address import STATUS_SCRIPT
 from pawl.adapters.hosts import Connections, Inventory, SshHosts
 from pawl.model.settings.layout import LayoutConfig
 from pawl.model.settings.load_balancer import LoadBalancerConfig
 from pawl.model.settings.machines import HostConfig
 from pawl.model.settings.policy import TimeoutConfig
-from pawl.ports.hosts import Left
+from pawl.ports.hosts import OutOfServiceRecord
 
 pytestmark = pytest.mark.skipif(
     not Path(SSHD).exists() or os.geteuid() != 0, reason="needs sshd, and root for its logins"
@@ -45,7 +45,7 @@ def test_a_manifest_is_kept_until_it_is_put_back(tmp_path: Path) -> None:
             guard = SshHosts(connections, LayoutConfig(epoch=str(epoch)), TimeoutConfig())
             # Both hosts are this machine, so the other one has the address at once.
             config = LoadBalancerConfig(kind="address", address="127.0.0.1", mover=str(manifest))
-            balancer = MovingAddress(config, guard, lambda: planes, 6443)
+            balancer = VirtualIpBalancer(config, guard, lambda: planes, 6443)
             try:
                 for _ in range(2):
                     await balancer.drain("cp-1", 5)
@@ -54,7 +54,7 @@ def test_a_manifest_is_kept_until_it_is_put_back(tmp_path: Path) -> None:
                 record = Path(f"{epoch}.drained", "cp-1")
                 by, _, mover = record.read_text().splitlines()
                 record.write_text(f"{by}\nanother boot\n{mover}\n")
-                left = Left(what="drained", name="cp-1", epoch=5)
+                left = OutOfServiceRecord(what="drained", name="cp-1", epoch=5)
                 assert await guard.claim("cp-1", 6) == (left,), "a boot does not bring it back"
                 for _ in range(2):
                     await balancer.enable("cp-1", 6)
@@ -76,6 +76,6 @@ def test_sessions_through_the_address_are_counted(address: str) -> None:
         pytest.skip("this machine has no IPv6")
     port = server.getsockname()[1]
     with server, socket.create_connection((address, port)):
-        argv = ["sh", "-c", LOOK, "sh", address, str(port), "/nonexistent"]
+        argv = ["sh", "-c", STATUS_SCRIPT, "sh", address, str(port), "/nonexistent"]
         told = subprocess.run(argv, capture_output=True, text=True, check=True)
     assert told.stdout.split() == ["holds", "session"]

@@ -17,7 +17,7 @@ import pytest
 import support_haproxy
 from support_sshd import SSHD, sshd
 
-from pawl.adapters.balancer import MovingAddress
+from pawl.adapters.balancer import VirtualIpBalancer
 from pawl.adapters.hosts import Connections, Inventory, SshHosts
 from pawl.model.errors import Fenced
 from pawl.model.settings.layout import LayoutConfig
@@ -25,7 +25,7 @@ from pawl.model.settings.load_balancer import LoadBalancerConfig
 from pawl.model.settings.machines import HostConfig
 from pawl.model.settings.policy import TimeoutConfig
 from pawl.ports.balancer import Balancer
-from pawl.ports.hosts import Left
+from pawl.ports.hosts import OutOfServiceRecord
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.virtual import run_virtual
 from support_simulated_aws import AwsCluster
@@ -39,7 +39,7 @@ class Rig:
     """A balancer, and `claim`: an operator takes over the host that keeps what was drained."""
 
     balancer: Balancer
-    claim: Callable[[int], Awaitable[tuple[Left, ...]]]
+    claim: Callable[[int], Awaitable[tuple[OutOfServiceRecord, ...]]]
     patience: float
     """Seconds until an order shows."""
 
@@ -103,7 +103,7 @@ def moving_address(test: Test) -> None:
             layout = LayoutConfig(epoch=str(place / "var" / "epoch"))
             guard = SshHosts(connections, layout, TimeoutConfig())
             config = LoadBalancerConfig(kind="address", address="127.0.0.1", mover=str(manifest))
-            balancer = MovingAddress(config, guard, lambda: planes, 6443)
+            balancer = VirtualIpBalancer(config, guard, lambda: planes, 6443)
             try:
                 await test(Rig(balancer, lambda epoch: guard.claim(NAME, epoch), 30.0))
             finally:
@@ -138,11 +138,11 @@ def test_a_server_leaves_and_comes_back_and_orders_may_be_repeated(
 ) -> None:
     async def test(rig: Rig) -> None:
         await rig.stands("ready")
-        before = await rig.balancer.given(NAME)
+        before = await rig.balancer.connection_count(NAME)
         for _ in range(2):
             await rig.balancer.drain(NAME, 1)
             await rig.stands("drain", "maint")
-        after = await rig.balancer.given(NAME)
+        after = await rig.balancer.connection_count(NAME)
         assert before is None or (after is not None and after >= before)
         for _ in range(2):
             await rig.balancer.enable(NAME, 1)
@@ -165,7 +165,7 @@ def test_an_operator_that_is_behind_orders_nothing(balanced: Callable[[Test], No
 def test_what_was_drained_is_told_to_the_next_operator(balanced: Callable[[Test], None]) -> None:
     async def test(rig: Rig) -> None:
         await rig.balancer.drain(NAME, 5)
-        assert await rig.claim(6) == (Left(what="drained", name=NAME, epoch=5),)
+        assert await rig.claim(6) == (OutOfServiceRecord(what="drained", name=NAME, epoch=5),)
         await rig.balancer.enable(NAME, 6)
         assert await rig.claim(6) == ()
 

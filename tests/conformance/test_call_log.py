@@ -50,7 +50,7 @@ async def test_ssh_commands_are_logged_without_secrets(hosts: SshHosts, tmp_path
         await hosts.write_file("cp-1", file, None, SECRET, 1)
         assert await hosts.read_file("cp-1", file) == SECRET
         await connections.run("cp-1", hostile, timeout=60)
-        await connections.ask("cp-1", ["env", f"DB_PASSWORD=a {SECRET}", "false"], timeout=60)
+        await connections.query("cp-1", ["env", f"DB_PASSWORD=a {SECRET}", "false"], timeout=60)
         with pytest.raises(Unreachable):
             await connections.run("cp-1", ["sleep", "5"], timeout=0.1)
     text = path.read_text()

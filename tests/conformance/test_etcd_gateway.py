@@ -14,9 +14,9 @@ from pathlib import Path
 import pytest
 
 from pawl.adapters.etcd import EtcdReader, Gateway, GatewayEtcd
-from pawl.adapters.etcd.gateway import Range, Values
+from pawl.adapters.etcd.gateway import Range, RangePage
 from pawl.compat.adapters.scan import stored
-from pawl.compat.scan.encoded import Suspect
+from pawl.compat.scan.encoded import AtRiskResource
 from pawl.compat.scan.facts import Counted, Encoded, Missed
 from pawl.model.errors import StepFailed, Temporary, Unreachable
 from pawl.model.facts.cluster import EtcdMember
@@ -172,11 +172,11 @@ async def test_only_a_snapshot_that_is_still_ours_is_deleted(
     port: GatewayEtcd, tmp_path: Path
 ) -> None:
     snapshot = await port.snapshot("etcd-1", tmp_path, "shop")
-    assert await port.saved(snapshot.path, snapshot.size)
+    assert await port.snapshot_exists(snapshot.path, snapshot.size)
     await port.discard(snapshot.path, "0" * 64)
     assert snapshot.path.exists()
     await port.discard(snapshot.path, snapshot.sha256)
-    assert not await port.saved(snapshot.path, snapshot.size)
+    assert not await port.snapshot_exists(snapshot.path, snapshot.size)
 
 
 async def test_a_full_disk_here_is_no_fault_of_etcd(port: GatewayEtcd, tmp_path: Path) -> None:
@@ -300,13 +300,15 @@ async def test_downgrade_one_minor_and_its_cancel(
     await port.downgrade("cancel")  # repeated, it finds its work done
 
 
-CIDRS = Suspect(
+CIDRS = AtRiskResource(
     group="networking.k8s.io",
     resource="servicecidrs",
     kind="ServiceCIDR",
     versions={"networking.k8s.io/v1alpha1": "1.34"},
 )
-RULES = Suspect(group="example.com", resource="rules", kind="Rule", versions={"example.com/v1": ""})
+RULES = AtRiskResource(
+    group="example.com", resource="rules", kind="Rule", versions={"example.com/v1": ""}
+)
 
 
 async def test_the_versions_in_which_objects_lie_are_read_page_by_page(
@@ -315,7 +317,7 @@ async def test_the_versions_in_which_objects_lie_are_read_page_by_page(
     url, dead = f"https://127.0.0.2:{cluster.client}", "https://127.0.0.9:1"
 
     async def put(key: str, value: str) -> None:
-        await gateway.call(url, "kv/put", {"key": key.encode(), "value": value.encode()}, Values)
+        await gateway.call(url, "kv/put", {"key": key.encode(), "value": value.encode()}, RangePage)
 
     for number in range(7):
         version = "v1alpha1" if number % 2 else "v1"
@@ -327,7 +329,7 @@ async def test_the_versions_in_which_objects_lie_are_read_page_by_page(
     await put("/registry/servicecidrs0", old)
     await put("/registry/rules/r", "k8s:enc:kms:v2:key:…")
 
-    facts = await stored.read(gateway, [dead, url], stored.Store(), [CIDRS, RULES], limit=2)
+    facts = await stored.read(gateway, [dead, url], stored.StorageLayout(), [CIDRS, RULES], limit=2)
     assert facts == (
         Counted(what="values in etcd", objects=7),
         Encoded(
@@ -344,10 +346,10 @@ async def test_the_versions_in_which_objects_lie_are_read_page_by_page(
             "at rest",
         ),
     )
-    own = stored.Store(elsewhere=("networking.k8s.io/servicecidrs",))
+    own = stored.StorageLayout(overridden_resources=("networking.k8s.io/servicecidrs",))
     (missed,) = await stored.read(gateway, [url], own, [CIDRS])
     assert isinstance(missed, Missed)
     assert "a separate etcd cluster" in missed.why
-    (missed,) = await stored.read(gateway, [dead], stored.Store(), [CIDRS, RULES])
+    (missed,) = await stored.read(gateway, [dead], stored.StorageLayout(), [CIDRS, RULES])
     assert isinstance(missed, Missed)
     assert missed.where == "etcd/servicecidrs.networking.k8s.io"

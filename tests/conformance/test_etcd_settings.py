@@ -15,11 +15,11 @@ from msgspec.structs import replace
 
 from pawl.adapters.hosts.connection import Connections
 from pawl.adapters.hosts.etcd_settings import EtcdSettingsReader
-from pawl.app.discovery.hosts import Machine
-from pawl.app.discovery.layout import layout_of
+from pawl.app.discovery.hosts import DiscoveredHost
+from pawl.app.discovery.layout import detect_layout
 from pawl.model.facts import edits, etcd_flags
 from pawl.model.facts.etcd_settings import EtcdSettings
-from pawl.model.facts.survey import HostSeen, ProgramSeen
+from pawl.model.facts.survey import SurveyedComponent, SurveyedHost
 from pawl.model.plan import Target
 from pawl.rules.checks import etcd as checks
 from pawl.rules.checks.facts import Check, Facts
@@ -131,7 +131,7 @@ async def test_static_pod_with_missing_config_file_blocks_a_kubelet_upgrade(tmp_
     state = edits.installed(cluster(members=1), "etcd-1", "etcd", pod=True, settings=settings)
     target, host = Target(kubernetes="1.37.0"), state.host("etcd-1")
     (found,) = checks.setting_sources(Facts(state, target, config(state)))
-    assert (found.code, found.refuses) == ("PAWL-E029", True)
+    assert (found.code, found.is_blocking) == ("PAWL-E029", True)
     assert host is not None
     assert restart_blockers(host, state, target, config(state)) == (found,)
 
@@ -149,17 +149,17 @@ async def test_debian_unit_takes_settings_from_variables(tmp_path: Path) -> None
     assert "hunter2" not in repr(settings)
     assert not findings(checks.quota, settings)
     assert findings(checks.quota, EtcdSettings()) == ["PAWL-E007 blocker"]
-    program = ProgramSeen(
+    program = SurveyedComponent(
         component="etcd",
         unit="etcd.service",
         start=tuple(command.split()),
         files=(f"{tmp_path}/default",),
         settings=settings,
     )
-    programs = (program, ProgramSeen(component="kube-apiserver"))
-    seen = HostSeen(name="a", programs=programs)
-    layout, reasons = layout_of(
-        [Machine(name="a", address="a", roles=("control-plane", "etcd"), seen=seen)]
+    programs = (program, SurveyedComponent(component="kube-apiserver"))
+    seen = SurveyedHost(name="a", programs=programs)
+    layout, reasons = detect_layout(
+        [DiscoveredHost(name="a", address="a", roles=("control-plane", "etcd"), seen=seen)]
     )
     assert (layout["programs"]["etcd"]["variable"], reasons) == ("ETCD_", [])
 

@@ -27,7 +27,7 @@ ONLY_NEW = "--experimental-warning-unary-request-duration"
 
 def value_for(flag: str) -> str:
     """Return a value that the flag's type takes."""
-    bare = flag.removeprefix(etcd_flags.OLD)
+    bare = flag.removeprefix(etcd_flags.EXPERIMENTAL_PREFIX)
     if bare in etcd_flags.GATED or bare.startswith(("enable", "memory", "peer")):
         return "true"
     if bare.endswith(("duration", "interval", "time")):
@@ -51,9 +51,9 @@ def dropped(programs: dict[str, Path]) -> dict[str, str]:
 
 
 def refused(program: Path, flags: tuple[str, ...]) -> tuple[str, ...]:
-    poison = flagcheck.probe_of("etcd", flags).poison
+    poison = flagcheck.probe_of("etcd", flags).stop_flags
     ran = subprocess.run([program, *flags, *poison], capture_output=True, text=True, check=False)
-    return flagcheck.complaints("etcd", flags, ran.returncode, f"{ran.stdout}\n{ran.stderr}")
+    return flagcheck.validation_errors("etcd", flags, ran.returncode, f"{ran.stdout}\n{ran.stderr}")
 
 
 def test_flags_of_3_4_that_3_5_rejects_have_rules(
@@ -72,9 +72,9 @@ def test_flags_of_3_4_that_3_5_rejects_have_rules(
 
 def test_each_dropped_flag_has_the_successor_that_etcd_names(dropped: dict[str, str]) -> None:
     known = {*etcd_flags.GATED, *etcd_flags.RENAMED}
-    assert {flag.removeprefix(etcd_flags.OLD) for flag in dropped} == known
+    assert {flag.removeprefix(etcd_flags.EXPERIMENTAL_PREFIX) for flag in dropped} == known
     for flag, successor in dropped.items():
-        assert etcd_flags.taken_by(AFTER, (f"{flag}=true",)) == (
+        assert etcd_flags.for_version(AFTER, (f"{flag}=true",)) == (
             successor if "=" in successor else f"{successor}=true",
         )
 
@@ -86,11 +86,11 @@ def test_each_release_takes_what_it_is_given(
     programs = programs | {AFTER: binaries("etcd", AFTER, tmp_path) / "etcd"}
     old = tuple(f"{flag}={value_for(flag)}" for flag in dropped)
     assert refused(programs[AFTER], old)
-    new = etcd_flags.taken_by(AFTER, old)
+    new = etcd_flags.for_version(AFTER, old)
     assert not refused(programs[AFTER], new)
     assert not refused(programs[BOTH], new)
     assert not refused(programs[BOTH], old)
-    again = etcd_flags.taken_by(BEFORE, new)
+    again = etcd_flags.for_version(BEFORE, new)
     assert sorted(again) == sorted(old)
     assert not refused(programs[BEFORE], tuple(f for f in again if ONLY_NEW not in f))
 
@@ -161,7 +161,7 @@ def test_a_member_without_its_data_founds_no_cluster(
         Member(programs[BOTH], tmp_path, f"m{n}", (ports[2 * n], ports[2 * n + 1]))
         for n in range(3)
     ]
-    everybody = etcd_flags.naming_all([m.fact for m in members], third.alone)
+    everybody = etcd_flags.with_all_members([m.fact for m in members], third.alone)
     founding = everybody[:1]
     with first.runs(founding), second.runs(founding):
         with third.runs(founding) as it:

@@ -13,8 +13,8 @@ import pytest
 from test_etcd_gateway import HOSTS, Cluster
 
 from pawl.adapters.etcd import EtcdReader, Gateway, GatewayEtcd
-from pawl.adapters.etcd.gateway import EtcdBusy, Range, Values
-from pawl.adapters.hosts.forwarded import Forwarded
+from pawl.adapters.etcd.gateway import EtcdBusy, Range, RangePage
+from pawl.adapters.hosts.forwarded import SshTunnelTransport
 from pawl.model.facts.cluster import EtcdMember
 from pawl.model.settings.machines import HostConfig
 from pawl.model.version import Minor
@@ -102,7 +102,7 @@ async def test_hashes_are_equal_at_every_step_from_3_4_to_3_7(rig: Rig) -> None:
         previous = release
     assert min(revision for _, revision in seen) == -1
     assert len({value for value, _ in seen}) > len(RELEASES)
-    stored = await rig.gateway.call(rig.urls[0], "kv/range", {"key": b"first"}, Values)
+    stored = await rig.gateway.call(rig.urls[0], "kv/range", {"key": b"first"}, RangePage)
     assert stored.kvs[0].value == b"written by 3.4"
 
 
@@ -139,7 +139,7 @@ async def test_grpc_fallback_works_with_the_transport_for_ssh_forwarding(rig: Ri
             return 0  # connect directly
 
     connections, revision = Connections(), await rig.write("put", key=b"k")
-    gateway = Gateway(rig.cluster.config, 10, partial(Forwarded, connections))
+    gateway = Gateway(rig.cluster.config, 10, partial(SshTunnelTransport, connections))
     answer = await gateway.hash_kv(rig.urls[0], revision, 10)
     await gateway.aclose()
     assert answer == await rig.gateway.hash_kv(rig.urls[0], revision, 10)

@@ -10,14 +10,14 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
-from support_kube import Answer, Asked, FakeApi, fake_api
+from support_kube import Answer, FakeApi, RecordedRequest, fake_api
 from test_kube_watch import PODS, Script, bookmark, event, expired, listing, pod, quiet, until
 
 from pawl.adapters.kube import ApiKube, KubeClient
-from pawl.adapters.kube.client import PAGE
+from pawl.adapters.kube.client import PAGE_SIZE
 from pawl.adapters.kube.watch import FIRST_WAIT, WATCHED
 from pawl.adapters.kube.workloads import ApiWorkloads
-from pawl.ports.watch import Change
+from pawl.ports.watch import WatchEvent
 from pawl.workloads.pod_objects import MovingPod
 
 pytestmark = pytest.mark.anyio
@@ -26,7 +26,7 @@ BROKEN = (500, {"kind": "Status", "code": 500, "message": "etcdserver: no leader
 
 
 class Rig:
-    def __init__(self, api: FakeApi, client: KubeClient, heard: list[Change]) -> None:
+    def __init__(self, api: FakeApi, client: KubeClient, heard: list[WatchEvent]) -> None:
         self.api, self.client, self.heard = api, client, heard
         self._workloads = ApiWorkloads(client)
 
@@ -41,12 +41,12 @@ class Rig:
 
 
 @asynccontextmanager
-async def watched(directory: Path, pods: Callable[[Asked], Answer]) -> AsyncIterator[Rig]:
+async def watched(directory: Path, pods: Callable[[RecordedRequest], Answer]) -> AsyncIterator[Rig]:
     """`pods` answers for them; Rollouts are a kind that this cluster does not serve."""
     served = [path for path in WATCHED if path != ROLLOUTS]
     async with fake_api(directory, {**dict.fromkeys(served, quiet), PODS: pods}) as (api, path):
         client = KubeClient(path, "", 30.0)
-        heard: list[Change] = []
+        heard: list[WatchEvent] = []
         task = asyncio.create_task(ApiKube(client, FIRST_WAIT).watch(heard.append))
         try:
             await until(lambda: heard)
@@ -81,7 +81,7 @@ async def test_a_reading_knows_what_has_changed_since(tmp_path: Path) -> None:
 
 async def test_a_pod_that_goes_while_the_list_is_read_breaks_no_reading(tmp_path: Path) -> None:
     """A long list is read page by page, and a node that is emptied loses pods meanwhile."""
-    names = [f"pod-{n:04}" for n in range(PAGE + 2)]
+    names = [f"pod-{n:04}" for n in range(PAGE_SIZE + 2)]
     pods = listing("5", *(pod(name, "3") for name in names))
     async with watched(tmp_path, Script([pods], [])) as rig:
         await until(lambda: of_pods(rig) == 1)
@@ -102,9 +102,9 @@ async def test_after_a_gap_the_list_is_read_anew(tmp_path: Path) -> None:
 
 
 async def test_while_a_watch_hears_nothing_the_api_is_asked(tmp_path: Path) -> None:
-    asked: list[Asked] = []
+    asked: list[RecordedRequest] = []
 
-    def api(request: Asked) -> Answer:
+    def api(request: RecordedRequest) -> Answer:
         """Its watch breaks, and is there again once somebody has read the list."""
         if "watch" not in request.query:
             asked.append(request)

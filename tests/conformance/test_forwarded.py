@@ -13,7 +13,7 @@ from support_kube import fake_api
 from support_sshd import SSHD, sshd
 
 from pawl.adapters.hosts import Connections, Inventory
-from pawl.adapters.hosts.forwarded import Forwarded
+from pawl.adapters.hosts.forwarded import SshTunnelTransport
 from pawl.adapters.kube.client import KubeClient
 from pawl.model.errors import Unreachable
 from pawl.model.settings.access import SshConfig
@@ -29,7 +29,9 @@ H1 = HostConfig(name="h1", address="127.0.0.1", roles=("control-plane",))
 
 async def asked(ssh: SshConfig, kubeconfig: Path, *hosts: HostConfig) -> dict[str, Any]:
     connections = Connections(ssh, Inventory(hosts))
-    client = KubeClient(kubeconfig, "", 5.0, way=partial(Forwarded, connections))
+    client = KubeClient(
+        kubeconfig, "", 5.0, transport_factory=partial(SshTunnelTransport, connections)
+    )
     try:
         return await client.get("/version", dict[str, Any])
     finally:

@@ -25,7 +25,7 @@ from pawl.model.settings.access import SshConfig
 from pawl.model.settings.layout import LayoutConfig
 from pawl.model.settings.machines import HostConfig
 from pawl.model.settings.policy import TimeoutConfig
-from pawl.ports.hosts import Left, Release, StagedFile
+from pawl.ports.hosts import HostRelease, OutOfServiceRecord, StagedFile
 from support_ports import free_port
 
 pytestmark = [
@@ -80,9 +80,9 @@ def staged(path: Path, content: bytes) -> StagedFile:
     return StagedFile(name=path.name, path=path, sha256=hashlib.sha256(content).hexdigest())
 
 
-def release(component: str, version: str, content: bytes) -> Release:
+def release(component: str, version: str, content: bytes) -> HostRelease:
     sha256 = hashlib.sha256(content).hexdigest()
-    return Release(component=component, version=version, files={component: sha256})
+    return HostRelease(component=component, version=version, files={component: sha256})
 
 
 async def test_the_fence_keeps_the_highest_epoch(hosts: SshHosts, layout: LayoutConfig) -> None:
@@ -143,33 +143,35 @@ async def test_an_order_on_an_old_look_is_not_carried_out(
     hosts: SshHosts, runtime: Units, systemd: Systemd
 ) -> None:
     """It waited for the host's lock, say; what it was based on may be different by now."""
-    systemd.says("masked")  # whatever comes that far fails
+    systemd.set_state("masked")  # whatever comes that far fails
     now = await hosts.uptime("h1")
     for since in (now - 5.0, now + 5000.0):  # the host has been started anew since, in the second
         with pytest.raises(Temporary, match="the safety check expired"):
-            await runtime.stop("h1", "etcd", 1, 20, since=since)
+            await runtime.stop("h1", "etcd", 1, 20, checked_at_uptime=since)
     hosts._timeouts = TimeoutConfig(check_ttl=600.0)
     with pytest.raises(StepFailed, match="masked"):
-        await runtime.stop("h1", "etcd", 1, 20, since=now)
+        await runtime.stop("h1", "etcd", 1, 20, checked_at_uptime=now)
 
 
 async def test_a_link_that_is_slower_than_the_setting_is_not_refused_for_ever(
     hosts: SshHosts, runtime: Units, systemd: Systemd
 ) -> None:
     """Each order that came late gives the next one to this host more time, within a bound."""
-    systemd.says("masked")  # whatever comes that far fails
+    systemd.set_state("masked")  # whatever comes that far fails
     for refused in (True, True, False):
         error, why = (Temporary, "check expired") if refused else (StepFailed, "masked")
         with pytest.raises(error, match=why):
-            await runtime.stop("h1", "etcd", 1, 20, since=await hosts.uptime("h1") - 2.5)
+            await runtime.stop(
+                "h1", "etcd", 1, 20, checked_at_uptime=await hosts.uptime("h1") - 2.5
+            )
     with pytest.raises(Temporary, match="check expired"):
-        await runtime.stop("h1", "etcd", 1, 20, since=await hosts.uptime("h1") - 60.0)
+        await runtime.stop("h1", "etcd", 1, 20, checked_at_uptime=await hosts.uptime("h1") - 60.0)
 
 
 async def stopped_by_pawl(connections: Connections, layout: LayoutConfig) -> bool:
     """Whether the facts say so of etcd."""
     host = await HostReader(connections, layout, "/nonexistent", 5.0).read(H1)
-    return host.of("etcd").by_pawl
+    return host.component("etcd").by_pawl
 
 
 async def test_what_an_operator_left_stopped_runs_again_as_it_did(
@@ -186,14 +188,14 @@ async def test_what_an_operator_left_stopped_runs_again_as_it_did(
         await runtime.stage("h1", "etcd", each.version, [staged(tmp_path / "etcd", b"e")], 5)
     await runtime.switch("h1", old, 5)
     await runtime.set_flags("h1", "etcd", ["--name=a"], 5)
-    systemd.says("running", etcd="inactive")
-    await runtime.stop("h1", "etcd", 1, 5, back_to=old)
+    systemd.set_state("running", etcd="inactive")
+    await runtime.stop("h1", "etcd", 1, 5, restart_release=old)
     await runtime.switch("h1", new, 5)
     await runtime.set_flags("h1", "etcd", ["--name=a", "--new"], 5)
-    left = Left(what="stopped", name="etcd", epoch=5, version=old.version)
+    left = OutOfServiceRecord(what="stopped", name="etcd", epoch=5, version=old.version)
     assert await stopped_by_pawl(connections, layout)
     assert await hosts.claim("h1", 8) == (left,)
-    systemd.says("running", etcd="activating")
+    systemd.set_state("running", etcd="activating")
     await runtime.revive("h1", "etcd", 8)
     assert not await stopped_by_pawl(connections, layout)
     assert os.readlink(f"{layout.root}/etcd/current") == old.version
@@ -216,10 +218,10 @@ async def test_what_was_not_left_stopped(
     why: str,
 ) -> None:
     back_to = None if why == "for good" else release("etcd", "3.5.33", b"e")
-    systemd.says("running", etcd="inactive")
-    await runtime.stop("h1", "etcd", 1, 5, back_to=back_to)
+    systemd.set_state("running", etcd="inactive")
+    await runtime.stop("h1", "etcd", 1, 5, restart_release=back_to)
     if why == "it runs again":
-        systemd.says("running", etcd="active")
+        systemd.set_state("running", etcd="active")
     for record in Path(f"{layout.epoch}.stopped").glob("*/record"):
         if why == "the host was started anew":
             record.write_text(
@@ -229,7 +231,7 @@ async def test_what_was_not_left_stopped(
             record.write_text("5\n")
     assert not await stopped_by_pawl(connections, layout)
     assert await hosts.claim("h1", 5) == ()
-    systemd.says("running", etcd="inactive")
+    systemd.set_state("running", etcd="inactive")
     assert await hosts.claim("h1", 5) == (), "a person has stopped it since"
 
 
@@ -242,13 +244,13 @@ async def test_who_is_connected_to_a_port(hosts: SshHosts) -> None:
     """The host itself and whoever asks do not count: they would never fall silent."""
     listener = await asyncio.start_server(lambda r, w: None, "127.0.0.1", 0)
     port = listener.sockets[0].getsockname()[1]
-    assert await hosts.connected("h1", port) == frozenset()
+    assert await hosts.connected_peers("h1", port) == frozenset()
     made = [
         await asyncio.open_connection("127.0.0.1", port, local_addr=(at, 0))
         for at in ("127.0.0.1", "127.0.0.7")
     ]
     peer = made[1][1].get_extra_info("sockname")
-    assert await hosts.connected("h1", port) == {f"127.0.0.7:{peer[1]}"}
+    assert await hosts.connected_peers("h1", port) == {f"127.0.0.7:{peer[1]}"}
     for _, writer in made:
         writer.close()
     listener.close()
@@ -257,13 +259,17 @@ async def test_who_is_connected_to_a_port(hosts: SshHosts) -> None:
 async def test_a_server_that_a_cloud_has_drained_is_told_to_the_next_operator(
     hosts: SshHosts,
 ) -> None:
-    await hosts.put_on_record("h1", 20, "drain", "cp-1")
+    await hosts.record_drain_state("h1", 20, "drain", "cp-1")
     with pytest.raises(Fenced):
-        await hosts.put_on_record("h1", 19, "ready", "cp-1")
-    assert await hosts.claim("h1", 21) == (Left(what="drained", name="cp-1", epoch=20),)
-    await hosts.put_on_record("h1", 21, "returns", "cp-1")
-    assert await hosts.claim("h1", 21) == (Left(what="drained", name="cp-1", epoch=20),)
-    await hosts.put_on_record("h1", 21, "ready", "cp-1")
+        await hosts.record_drain_state("h1", 19, "ready", "cp-1")
+    assert await hosts.claim("h1", 21) == (
+        OutOfServiceRecord(what="drained", name="cp-1", epoch=20),
+    )
+    await hosts.record_drain_state("h1", 21, "returns", "cp-1")
+    assert await hosts.claim("h1", 21) == (
+        OutOfServiceRecord(what="drained", name="cp-1", epoch=20),
+    )
+    await hosts.record_drain_state("h1", 21, "ready", "cp-1")
     assert await hosts.claim("h1", 21) == ()
 
 
@@ -320,7 +326,7 @@ async def test_a_binary_that_is_too_slow_to_say_refuses_nothing(
     binary.chmod(0o755)
     runtime = Units(hosts, layout, TimeoutConfig(), probe_seconds=1.0)
     with pytest.raises(Unreachable, match=r"kubelet 1\.37\.0 on h1 did not finish .* within 1 s"):
-        await runtime.accepts_flags("h1", "kubelet", "1.37.0", ())
+        await runtime.flag_errors("h1", "kubelet", "1.37.0", ())
 
 
 async def test_a_place_from_which_nothing_may_run_is_told(
@@ -330,7 +336,7 @@ async def test_a_place_from_which_nothing_may_run_is_told(
     binary.parent.mkdir(parents=True)
     binary.write_text("#!/bin/sh\n")
     binary.chmod(0o644)
-    (said,) = await runtime.accepts_flags("h1", "kubelet", "1.37.0", ())
+    (said,) = await runtime.flag_errors("h1", "kubelet", "1.37.0", ())
     assert "Permission denied. Check whether `layout.root` is mounted noexec" in said
 
 
@@ -356,7 +362,9 @@ async def test_only_what_was_approved_is_switched_to(
     await runtime.switch("h1", release("etcd", "3.5.33", b"old"), 1)
     files = [staged(tmp_path / n, n.encode()) for n in ("etcd", "etcdctl")]
     await runtime.stage("h1", "etcd", "3.6.14", files, 1)
-    wanted = Release(component="etcd", version="3.6.14", files={f.name: f.sha256 for f in files})
+    wanted = HostRelease(
+        component="etcd", version="3.6.14", files={f.name: f.sha256 for f in files}
+    )
     program, tool = (Path(layout.root, "etcd", "3.6.14", f.name) for f in files)
     program.write_bytes(b"etcd and more")
     with pytest.raises(StepFailed, match="does not match the approved checksum"):
@@ -379,7 +387,7 @@ async def test_facts_tell_what_was_compared_until_it_changes(
     reader = HostReader(connections, layout, str(tmp_path), 5.0)
 
     async def known() -> object:
-        return (await reader.read(H1)).of("etcd").ready["3.6.14"]
+        return (await reader.read(H1)).component("etcd").ready["3.6.14"]
 
     program = Path(layout.root, "etcd", "3.6.14", "etcd")
     program.parent.mkdir(parents=True)
@@ -392,13 +400,13 @@ async def test_facts_tell_what_was_compared_until_it_changes(
     program.write_bytes(b"ETCD")
     os.utime(program, ns=(before.st_atime_ns, before.st_mtime_ns))
     assert await known() == {}, "of the same size and date"
-    assert await runtime.sums("h1", "etcd", "3.6.14") == release("etcd", "", b"ETCD").files
+    assert await runtime.checksums("h1", "etcd", "3.6.14") == release("etcd", "", b"ETCD").files
     await runtime.stage("h1", "etcd", "3.6.14", [file], 1)
     assert await known() == {"etcd": file.sha256}
     program.unlink()
     assert await known() == {}
-    assert await runtime.sums("h1", "etcd", "3.6.14") == {}
-    assert await runtime.sums("h1", "etcd", "3.7.1") == {}
+    assert await runtime.checksums("h1", "etcd", "3.6.14") == {}
+    assert await runtime.checksums("h1", "etcd", "3.7.1") == {}
 
 
 async def test_a_program_is_told_by_the_bytes_that_run(
@@ -413,15 +421,15 @@ async def test_a_program_is_told_by_the_bytes_that_run(
         systemd.runs(running.pid)
         program.unlink()
         program.write_bytes(b"another")
-        assert await runtime.program("h1", "etcd") == sha256
+        assert await runtime.running_checksum("h1", "etcd") == sha256
     finally:
         running.kill()
         running.wait()
     systemd.runs(0)
-    assert await runtime.program("h1", "etcd") == ""
-    systemd.says("silent")
+    assert await runtime.running_checksum("h1", "etcd") == ""
+    systemd.set_state("silent")
     with pytest.raises(StepFailed, match="Failed to connect"):
-        await runtime.program("h1", "etcd")
+        await runtime.running_checksum("h1", "etcd")
 
 
 async def test_a_guard_that_was_changed_is_not_used(
@@ -630,14 +638,14 @@ async def test_facts_of_a_host(
 def systemd(server: SshConfig) -> Iterator[Systemd]:
     made = Systemd(server)
     yield made
-    made.says("running")
+    made.set_state("running")
 
 
 async def test_units_as_systemd_tells_them(
     connections: Connections, layout: LayoutConfig, systemd: Systemd
 ) -> None:
     reader = HostReader(connections, layout, "/nonexistent", 5.0)
-    systemd.says("degraded", etcd="active", kubelet="failed")
+    systemd.set_state("degraded", etcd="active", kubelet="failed")
     host = await reader.read(H1)
     assert {i.component: (i.state, i.since, i.logs) for i in host.installed} == {
         "etcd": ("up", 7.0, "journalctl -u etcd.service"),
@@ -652,10 +660,10 @@ async def test_a_worker_of_kubeadm_tells_the_package_of_its_kubelet(
     query = Path(server.key).parent / "sshd-bin" / "dpkg-query"
     query.write_text("#!/bin/sh\necho installed 1.36.0-1.1\n")
     query.chmod(0o755)
-    systemd.says("running", kubelet="active")
+    systemd.set_state("running", kubelet="active")
     worker = msgspec.structs.replace(H1, roles=("worker",))
     reader = HostReader(connections, LayoutConfig(kind="kubeadm"), "/nonexistent", 5.0)
-    assert (await reader.read(worker)).of("kubelet").chosen == "1.36.0"
+    assert (await reader.read(worker)).component("kubelet").chosen == "1.36.0"
 
 
 async def test_a_control_plane_tells_which_api_server_its_controllers_ask(
@@ -670,7 +678,7 @@ async def test_a_control_plane_tells_which_api_server_its_controllers_ask(
         f"    volumeMounts: [{{name: conf, mountPath: {named}}}]\n"
         f"  volumes: [{{name: conf, hostPath: {{path: {named}}}}}]\n"
     )
-    systemd.says("running", kubelet="active")
+    systemd.set_state("running", kubelet="active")
     layout = LayoutConfig(kind="kubeadm", manifests=str(tmp_path))
     reader = HostReader(connections, layout, "/nonexistent", 5.0)
     control_plane = msgspec.structs.replace(H1, roles=("control-plane",))
@@ -695,7 +703,7 @@ async def test_missing_file_of_a_pod_is_named_by_its_host_path(
         "  volumes:\n  - hostPath:\n      path: /srv/certs/scheduler.crt\n    name: cert\n"
         f"  - name: pki\n    hostPath: \n      path: {tmp_path}/pki\n"
     )
-    systemd.says("running", kubelet="active")
+    systemd.set_state("running", kubelet="active")
     layout = LayoutConfig(kind="kubeadm", manifests=str(tmp_path))
     reader = HostReader(connections, layout, "/nonexistent", 5.0)
     host = await reader.read(msgspec.structs.replace(H1, roles=("control-plane",)))
@@ -708,14 +716,14 @@ async def test_a_host_that_goes_down_tells_nothing_of_its_units(
 ) -> None:
     """A unit that is down because all are is no answer, and nor is a systemd that says nothing."""
     reader = HostReader(connections, layout, "/nonexistent", 5.0)
-    systemd.says("stopping", etcd="active")
+    systemd.set_state("stopping", etcd="active")
     assert (await reader.read(H1)).reachable
-    systemd.says("stopping", etcd="inactive")
+    systemd.set_state("stopping", etcd="inactive")
     with pytest.raises(Unreachable, match="shutting down"):
         await reader.read(H1)
     with pytest.raises(Temporary, match="shutting down"):
         await runtime.start("h1", "etcd", 20)
-    systemd.says("silent")
+    systemd.set_state("silent")
     with pytest.raises(Unreachable, match="is not responding"):
         await reader.read(H1)
     with pytest.raises(Temporary, match="is not responding"):
@@ -725,10 +733,10 @@ async def test_a_host_that_goes_down_tells_nothing_of_its_units(
 async def test_a_systemd_that_is_too_busy_for_an_order_is_asked_again(
     runtime: Units, systemd: Systemd
 ) -> None:
-    systemd.says("busy")
+    systemd.set_state("busy")
     with pytest.raises(Temporary, match=r"is not responding: .*Connection timed out"):
         await runtime.stop("h1", "etcd", 1, 20)
-    systemd.says("masked")
+    systemd.set_state("masked")
     with pytest.raises(StepFailed, match=r"systemctl start failed: .*is masked") as refused:
         await runtime.start("h1", "etcd", 20)
     assert not isinstance(refused.value, Temporary)
@@ -747,7 +755,7 @@ async def test_a_start_that_waits_for_its_turn_has_not_failed(
             return next(states)
 
     runtime = Queued(hosts, layout, TimeoutConfig())
-    systemd.says("running")
+    systemd.set_state("running")
     if active == "inactive":
         await runtime.start("h1", "etcd", 20)
     else:

@@ -12,7 +12,7 @@ from support_sshd import SSHD, Systemd, sshd
 
 from pawl.adapters.hosts import Connections, Inventory
 from pawl.adapters.hosts.inuse import UseReader
-from pawl.compat.ports.inuse import Reading
+from pawl.compat.ports.inuse import HostConfigSnapshot
 from pawl.model.settings.access import SshConfig
 from pawl.model.settings.layout import LayoutConfig
 from pawl.model.settings.machines import HostConfig
@@ -48,7 +48,7 @@ def layout(base: Path) -> LayoutConfig:
     )
 
 
-async def read(connections: Connections, base: Path) -> Reading:
+async def read(connections: Connections, base: Path) -> HostConfigSnapshot:
     (reading,) = await UseReader(connections, layout(base), 20.0).read([H1])
     return reading
 
@@ -140,7 +140,7 @@ async def test_a_process_of_the_unit_tells_what_no_file_does_and_no_other_proces
     try:
         reading = await read(connections, tmp_path)
     finally:
-        Systemd(server).says("running")
+        Systemd(server).set_state("running")
         for each in (ours, theirs):
             each.kill()
             each.wait()
@@ -163,7 +163,7 @@ async def test_an_older_systemd_names_the_files_of_a_unit_too(
     try:
         reading = await read(connections, tmp_path)
     finally:
-        Systemd(server).says("running")
+        Systemd(server).set_state("running")
     assert f"{tmp_path}/its.env" in {f.path for f in reading.use.flags}
 
 

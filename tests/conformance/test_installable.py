@@ -61,11 +61,11 @@ async def staged(server: SshConfig, files: list[StagedFile], base: str) -> dict[
     try:
         await runtime.stage("h1", "kubelet", "1.37.0", files, 5)
     except StepFailed:
-        assert not await runtime.sums("h1", "kubelet", "1.37.0")
+        assert not await runtime.checksums("h1", "kubelet", "1.37.0")
         raise
     finally:
         await connections.aclose()
-    return dict(await runtime.sums("h1", "kubelet", "1.37.0"))
+    return dict(await runtime.checksums("h1", "kubelet", "1.37.0"))
 
 
 def test_packages_whose_needs_are_met_by_the_host_or_each_other_are_laid_there(

@@ -13,8 +13,8 @@ from support_sshd import SSHD, sshd
 
 from pawl.adapters.hosts import Connections, Inventory
 from pawl.compat.adapters.inventory import processes
-from pawl.compat.adapters.inventory.callers import Called, told
-from pawl.compat.adapters.scan.audit import Logs, of_flags
+from pawl.compat.adapters.inventory.callers import CallerSummary, summarize_calls
+from pawl.compat.adapters.scan.audit import AuditLogReader, audit_log_from_flags
 from pawl.compat.inventory.facts import WorkloadFact
 from pawl.model.settings.access import SshConfig
 from pawl.model.settings.machines import HostConfig
@@ -100,7 +100,7 @@ async def test_pod_cannot_impersonate_or_crowd_out_another_pod(
     connections: Connections, tmp_path: Path
 ) -> None:
     proc, hostile = tmp_path / "proc", UID.replace("0f9c", "1f9c")
-    for pid in range(1000, 1000 + processes.MOST):
+    for pid in range(1000, 1000 + processes.MAX_PROCESSES):
         process(proc, pid, f"0::/kubepods/pod{hostile}/a/pod{UID}\n", Path("/bin/busybox"))
     shutil.copy(str(GO), tmp_path / "impostor")
     process(proc, 10, f"0::/kubepods/pod{hostile}/a/pod{UID}\n", tmp_path / "impostor")
@@ -179,12 +179,12 @@ EXPECTED = {
 }
 
 
-async def called(logs: Logs) -> Called:
-    return told([fact async for facts in logs.read() for fact in facts])
+async def called(logs: AuditLogReader) -> CallerSummary:
+    return summarize_calls([fact async for facts in logs.read() for fact in facts])
 
 
-def there(connections: Connections, *flags: str) -> Logs:
-    return Logs(hosts=[of_flags("worker-1", flags)], connections=connections)
+def there(connections: Connections, *flags: str) -> AuditLogReader:
+    return AuditLogReader(hosts=[audit_log_from_flags("worker-1", flags)], connections=connections)
 
 
 async def test_audit_logs_fold_alike_on_a_host_and_here(
@@ -196,7 +196,7 @@ async def test_audit_logs_fold_alike_on_a_host_and_here(
         file.write(record("bob", "kubectl/v1.30") + "\n")
     for logs in (
         there(connections, "--v=2", f"--audit-log-path={log}"),
-        Logs(files=[log, packed]),
+        AuditLogReader(files=[log, packed]),
     ):
         found = await called(logs)
         assert (found.unread, found.logged) == ((), True)
@@ -212,7 +212,7 @@ async def test_a_log_that_is_not_there_is_told_and_a_server_without_one_is_not_u
     assert [u.source for u in absent.unread] == ["hosts/worker-1/no/such/audit.log"]
     none = await called(there(connections, "--v=2"))
     assert (none.unread, none.logged) == ((), False)
-    missing = await called(Logs(files=[tmp_path / "none"]))
+    missing = await called(AuditLogReader(files=[tmp_path / "none"]))
     assert "No such file" in missing.unread[0].why
 
 
@@ -221,7 +221,7 @@ async def test_lines_that_are_no_records_are_counted(
 ) -> None:
     log = tmp_path / "audit.log"
     log.write_text(f"{LOG[0]}\npanic: something\n{{}}\n")
-    for logs in (there(connections, f"--audit-log-path={log}"), Logs(files=[log])):
+    for logs in (there(connections, f"--audit-log-path={log}"), AuditLogReader(files=[log])):
         found = await called(logs)
         assert [u.why for u in found.unread] == ["2 audit records could not be parsed"]
         assert len(found.calls) == 1

@@ -18,19 +18,19 @@ from typing import Any
 import pytest
 
 from pawl.adapters.store import FileLock, SqliteJournal
-from pawl.adapters.store.append_only import _write_ahead
+from pawl.adapters.store.append_only import _enable_wal
 from pawl.model.errors import PawlError, Refused
 from pawl.model.events import Approved, Evidence, Paused, RunStarted, StepDone
 from pawl.model.plan import Plan, Source, Target, encode
 from pawl.ports.journal import Journal
-from pawl.ports.lock import LockNote
+from pawl.ports.lock import LockRecord
 from pawl.simulator.journal import MemoryJournal
 from support_postgres import journal_in
 
 
 def a_plan(cluster: str = "lab") -> Plan:
     source = Source(taken_at=1.0, fingerprint="f", versions={})
-    return Plan(cluster=cluster, target=Target(), source=source).sealed()
+    return Plan(cluster=cluster, target=Target(), source=source).with_digest()
 
 
 @pytest.fixture(params=["sqlite", "memory", "postgres"])
@@ -92,7 +92,7 @@ def test_whatever_is_written_can_be_noticed(fresh: Callable[[], Journal]) -> Non
         lambda: journal.append(StepDone(at=1.0, run="a", step="s")),
     ):
         write()
-        seen.add(journal.written())
+        seen.add(journal.change_token())
     assert len(seen) == 4
 
 
@@ -102,9 +102,9 @@ def test_how_a_run_began_and_ended_is_read_without_the_rest(fresh: Callable[[], 
     for event in events:
         journal.append(event)
         journal.append(StepDone(at=1.0, run="b", step="s"))
-    assert journal.ends("a", 2) == (events[0], *events[-2:])
-    assert journal.ends("a", 9) == tuple(events)
-    assert journal.ends("nobody", 2) == ()
+    assert journal.first_and_last("a", 2) == (events[0], *events[-2:])
+    assert journal.first_and_last("a", 9) == tuple(events)
+    assert journal.first_and_last("nobody", 2) == ()
 
 
 def test_runs_are_newest_first_and_approvals_are_no_run(fresh: Callable[[], Journal]) -> None:
@@ -190,11 +190,11 @@ def test_a_file_that_its_last_user_cleans_up_is_waited_for() -> None:
             return super().execute(*words)
 
     with closing(CleanedUp(":memory:")) as db:
-        _write_ahead(db, time.monotonic() + 60.0)
+        _enable_wal(db, time.monotonic() + 60.0)
         assert db.looks == 3
         db.looks = 0
         with pytest.raises(sqlite3.OperationalError, match="locked"):
-            _write_ahead(db, time.monotonic() - 1.0)
+            _enable_wal(db, time.monotonic() - 1.0)
 
 
 def test_modes_are_private(tmp_path: Path) -> None:
@@ -273,12 +273,12 @@ def test_a_read_only_database_is_a_sentence(tmp_path: Path) -> None:
 def test_the_file_lock_names_the_other_and_passes_its_note_on(tmp_path: Path) -> None:
     path = tmp_path / "lock"
     first, second = FileLock(path), FileLock(path)
-    assert first.acquire() == LockNote()
-    first.note(LockNote(holder="host/1", epoch=4, run="r"))
+    assert first.acquire() == LockRecord()
+    first.note(LockRecord(holder="host/1", epoch=4, run="r"))
     with pytest.raises(Refused, match="host/1, run r"):
         second.acquire()
     first.release()
-    assert second.acquire() == LockNote(holder="host/1", epoch=4, run="r")
+    assert second.acquire() == LockRecord(holder="host/1", epoch=4, run="r")
 
 
 def _append_many(journal: SqliteJournal) -> None:

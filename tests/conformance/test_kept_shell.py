@@ -37,21 +37,21 @@ def server(
 
 @pytest.fixture
 async def connections(server: SshConfig) -> AsyncIterator[Connections]:
-    made = Connections(server, Inventory([H1]), most=4 << 20)
+    made = Connections(server, Inventory([H1]), max_bytes=4 << 20)
     yield made
     await made.aclose()
 
 
 async def shell_of(connections: Connections) -> int:
     """Return the process id of the shell that runs the next question."""
-    return int((await connections.ask("h1", ["sh", "-c", "echo $PPID"], timeout=20)).out)
+    return int((await connections.query("h1", ["sh", "-c", "echo $PPID"], timeout=20)).out)
 
 
 async def test_one_shell_answers_them_all_as_root(connections: Connections) -> None:
     first = await shell_of(connections)
-    assert (await connections.ask("h1", ["id", "-u"], timeout=20)).out == "0\n"
-    assert (await connections.ask("h1", ["no-such-program"], timeout=20)).code == 127
-    assert (await connections.ask("h1", ["sh"], timeout=20, stdin="cd /tmp; exit 3")).code == 3
+    assert (await connections.query("h1", ["id", "-u"], timeout=20)).out == "0\n"
+    assert (await connections.query("h1", ["no-such-program"], timeout=20)).code == 127
+    assert (await connections.query("h1", ["sh"], timeout=20, stdin="cd /tmp; exit 3")).code == 3
     assert await shell_of(connections) == first
 
 
@@ -72,11 +72,11 @@ async def test_an_answer_is_that_of_a_session_of_its_own(
 ) -> None:
     alone = await connections.run("h1", argv, timeout=60, stdin=stdin)
     for _ in range(2):
-        assert await connections.ask("h1", argv, timeout=60, stdin=stdin) == alone
+        assert await connections.query("h1", argv, timeout=60, stdin=stdin) == alone
 
 
 async def test_questions_at_once_get_their_own_answers(connections: Connections) -> None:
-    asked = [connections.ask("h1", ["echo", str(n)], timeout=60) for n in range(6)]
+    asked = [connections.query("h1", ["echo", str(n)], timeout=60) for n in range(6)]
     assert [int(ran.out) for ran in await asyncio.gather(*asked)] == list(range(6))
 
 
@@ -85,8 +85,8 @@ async def test_an_answer_that_nobody_waits_for_is_not_taken_for_the_next(
 ) -> None:
     await shell_of(connections)
     with anyio.move_on_after(0.2):
-        await connections.ask("h1", ["sh", "-c", "sleep 0.5; echo late"], timeout=20)
-    assert (await connections.ask("h1", ["echo", "next"], timeout=20)).out == "next\n"
+        await connections.query("h1", ["sh", "-c", "sleep 0.5; echo late"], timeout=20)
+    assert (await connections.query("h1", ["echo", "next"], timeout=20)).out == "next\n"
 
 
 async def test_sessions_that_were_being_opened_are_not_left_open(tmp_path: Path) -> None:
@@ -95,7 +95,7 @@ async def test_sessions_that_were_being_opened_are_not_left_open(tmp_path: Path)
         for turns in range(1, 4):
             await connections.run("h1", ["true"], timeout=20)
             await asyncio.sleep(0.1)  # sshd counts a session for a moment after its end
-            asked = asyncio.create_task(connections.ask("h1", ["true"], timeout=20))
+            asked = asyncio.create_task(connections.query("h1", ["true"], timeout=20))
             for _ in range(turns):
                 await asyncio.sleep(0)
             asked.cancel()
@@ -106,7 +106,7 @@ async def test_sessions_that_were_being_opened_are_not_left_open(tmp_path: Path)
 
 async def test_a_nul_is_refused_and_not_dropped(connections: Connections) -> None:
     with pytest.raises(ValueError, match="NUL"):
-        await connections.ask("h1", ["cat"], timeout=20, stdin="a\0b")
+        await connections.query("h1", ["cat"], timeout=20, stdin="a\0b")
 
 
 async def test_a_shell_that_somebody_has_ended_is_replaced(connections: Connections) -> None:
@@ -117,8 +117,8 @@ async def test_a_shell_that_somebody_has_ended_is_replaced(connections: Connecti
 
 async def test_half_an_answer_is_none(connections: Connections) -> None:
     with pytest.raises(Unreachable, match="h1 returned incomplete output"):
-        await connections.ask("h1", ["sh", "-c", "echo half; kill -KILL $PPID"], timeout=20)
-    assert (await connections.ask("h1", ["echo", "back"], timeout=20)).out == "back\n"
+        await connections.query("h1", ["sh", "-c", "echo half; kill -KILL $PPID"], timeout=20)
+    assert (await connections.query("h1", ["echo", "back"], timeout=20)).out == "back\n"
 
 
 @pytest.mark.parametrize("argv", [["yes"], ["sh", "-c", "yes >&2"]])
@@ -126,8 +126,8 @@ async def test_an_answer_without_end_fills_no_memory(
     connections: Connections, argv: list[str]
 ) -> None:
     with pytest.raises(Unreachable, match="exceeded the limit"):
-        await connections.ask("h1", argv, timeout=60)
-    assert (await connections.ask("h1", ["echo", "x"], timeout=20)).out == "x\n"
+        await connections.query("h1", argv, timeout=60)
+    assert (await connections.query("h1", ["echo", "x"], timeout=20)).out == "x\n"
 
 
 async def test_it_gives_way_where_a_host_allows_one_session(tmp_path: Path) -> None:
@@ -136,7 +136,7 @@ async def test_it_gives_way_where_a_host_allows_one_session(tmp_path: Path) -> N
         await shell_of(connections)
         for _ in range(3):
             assert (await connections.run("h1", ["true"], timeout=20)).code == 0
-            slow = connections.ask("h1", ["sleep", "0.2"], timeout=20)
+            slow = connections.query("h1", ["sleep", "0.2"], timeout=20)
             both = await asyncio.gather(slow, connections.run("h1", ["true"], timeout=20))
             assert [ran.code for ran in both] == [0, 0]
         await connections.aclose()
@@ -147,10 +147,10 @@ async def test_late_output_of_a_leftover_process_is_discarded(connections: Conne
     with tempfile.TemporaryDirectory() as directory:
         go, done = Path(directory, "go"), Path(directory, "done")
         late = f"(until [ -e {go} ]; do sleep 0.05; done; echo a; echo b >&2; touch {done}) &"
-        await connections.ask("h1", ["sh", "-c", late], timeout=20)
+        await connections.query("h1", ["sh", "-c", late], timeout=20)
         go.touch()
         with anyio.fail_after(60):
             while not done.exists():
                 await anyio.sleep(0.05)
-    ran = await connections.ask("h1", ["echo", "next"], timeout=20)
-    assert (ran.out, ran.said) == ("next\n", "")
+    ran = await connections.query("h1", ["echo", "next"], timeout=20)
+    assert (ran.out, ran.error_line) == ("next\n", "")

@@ -20,18 +20,18 @@ from pawl.adapters.add_ons import LiveAddOns
 from pawl.adapters.clock import SystemClock
 from pawl.adapters.kube import ApiHolders, ApiKube, ApiLease, KubeClient, KubeReader
 from pawl.adapters.kube.apiserver import read_api_server
-from pawl.adapters.kube.objects import Anything, LeaseObject
+from pawl.adapters.kube.objects import IgnoredResponse, LeaseObject
 from pawl.adapters.kube.temporary_changes import ApiTemporaryChanges
-from pawl.engine.election import Election, Held
+from pawl.engine.election import Election, LeaseHeld
 from pawl.engine.lease_watch import LeaseWatch
 from pawl.model.errors import ConfigError, Unreachable
-from pawl.model.facts.add_ons import KUBE_PROXY, OF_KUBEADM
+from pawl.model.facts.add_ons import KUBE_PROXY, KUBEADM_ADD_ONS
 from pawl.model.facts.cluster import Taint
 from pawl.model.facts.marks import TEMPORARY_CHANGE_WAS
 from pawl.model.settings.machines import HostConfig
 from pawl.ports.kube import Pod
 from pawl.ports.lease import LEASES, LeaseRecord
-from pawl.ports.watch import Change, Gone, Put, WatchLost
+from pawl.ports.watch import Deleted, Upserted, WatchEvent, WatchLost
 from support_binaries import binaries
 from support_versions import OLD, OLD_MINOR
 
@@ -65,7 +65,7 @@ async def client(api: Api) -> AsyncIterator[KubeClient]:
 @pytest.fixture
 async def node(client: KubeClient) -> AsyncIterator[str]:
     body = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1"}}
-    await client.send("POST", "/api/v1/nodes", body, Anything)
+    await client.send("POST", "/api/v1/nodes", body, IgnoredResponse)
     yield "n1"
     await ApiKube(client).delete_node("n1")
 
@@ -82,7 +82,7 @@ async def pod(client: KubeClient, name: str, *tolerations: dict[str, str]) -> No
             "tolerations": tolerations,
         },
     }
-    await client.send("POST", "/api/v1/namespaces/default/pods", body, Anything)
+    await client.send("POST", "/api/v1/namespaces/default/pods", body, IgnoredResponse)
 
 
 async def only_node(client: KubeClient) -> object:
@@ -151,7 +151,7 @@ async def test_who_tolerates_a_cordon_is_told_from_others(client: KubeClient, no
     found = await kube.pods_on(node)
     for each in found:
         await kube.delete(each)
-    assert {p.name for p in found if p.tolerant} == {"all", "typha"}
+    assert {p.name for p in found if p.tolerates_cordon} == {"all", "typha"}
 
 
 async def test_eviction_by_uid_and_the_budget_that_says_no(client: KubeClient, node: str) -> None:
@@ -168,10 +168,10 @@ async def test_eviction_by_uid_and_the_budget_that_says_no(client: KubeClient, n
         "spec": {"minAvailable": 1, "selector": {"matchLabels": {"app": "web"}}},
     }
     path = "/apis/policy/v1/namespaces/default/poddisruptionbudgets"
-    await client.send("POST", path, budget, Anything)
+    await client.send("POST", path, budget, IgnoredResponse)
     status = {"status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}}
     await client.send(
-        "PATCH", "/api/v1/namespaces/default/pods/web-1/status", status, Anything, patch=True
+        "PATCH", "/api/v1/namespaces/default/pods/web-1/status", status, IgnoredResponse, patch=True
     )
     said = await kube.evict(found)
     assert not said.ok
@@ -180,14 +180,14 @@ async def test_eviction_by_uid_and_the_budget_that_says_no(client: KubeClient, n
     (read,) = (await KubeReader(client).read(())).budgets
     assert read.selected == ("default/web-1",)
     assert not read.observed  # no controller runs here
-    await client.send("DELETE", f"{path}/web", None, Anything)
+    await client.send("DELETE", f"{path}/web", None, IgnoredResponse)
     assert (await kube.evict(found)).ok
     assert (await kube.evict(found)).ok
 
 
 async def test_a_watch_sees_a_pod_come_and_go(client: KubeClient, node: str) -> None:
     kube = ApiKube(client)
-    seen: list[Change] = []
+    seen: list[WatchEvent] = []
 
     async def until(kind: type, name: str) -> Pod:
         async with asyncio.timeout(10):
@@ -204,14 +204,14 @@ async def test_a_watch_sees_a_pod_come_and_go(client: KubeClient, node: str) -> 
             while {c.what for c in seen} < {"pods", "nodes", "budgets", "volumes"}:
                 await asyncio.sleep(0.02)
         await pod(client, "seen-1")
-        made = await until(Put, "seen-1")
+        made = await until(Upserted, "seen-1")
         assert (made.node, made.ready) == (node, False)
         await kube.delete(made)
-        assert (await until(Gone, "seen-1")).uid == made.uid
+        assert (await until(Deleted, "seen-1")).uid == made.uid
         await kube.delete(made)  # gone already
         await kube.cordon(node, "pawl:r1")
         async with asyncio.timeout(10):
-            while not any(isinstance(c, Put) and c.what == "nodes" for c in seen):
+            while not any(isinstance(c, Upserted) and c.what == "nodes" for c in seen):
                 await asyncio.sleep(0.02)
         assert not [c for c in seen if isinstance(c, WatchLost)]
     finally:
@@ -236,9 +236,9 @@ async def test_what_is_lent_is_marked_and_given_back(client: KubeClient) -> None
     }
     sets = "/apis/apps/v1/namespaces/default/deployments"
     budgets = "/apis/policy/v1/namespaces/default/poddisruptionbudgets"
-    await client.send("POST", sets, deployment, Anything)
+    await client.send("POST", sets, deployment, IgnoredResponse)
     budget = {"metadata": {"name": "lent"}, "spec": {"selector": {"matchLabels": labels}}}
-    await client.send("POST", budgets, budget, Anything)
+    await client.send("POST", budgets, budget, IgnoredResponse)
     before = [await client.get(f"{p}/lent", dict[str, Any]) for p in (sets, budgets)]
     assert await temporary_changes.active() == ()
     for _ in range(2):
@@ -267,10 +267,10 @@ async def test_a_mark_that_was_written_over_is_taken_away_all_the_same(client: K
     """Every drain, and `pawl abort`, gives back all that is marked: none may fail over it."""
     temporary_changes = ApiTemporaryChanges(client, FixedClock())
     budgets = "/apis/policy/v1/namespaces/default/poddisruptionbudgets"
-    await client.send("POST", budgets, {"metadata": {"name": "over"}}, Anything)
+    await client.send("POST", budgets, {"metadata": {"name": "over"}}, IgnoredResponse)
     await temporary_changes.allow_unhealthy("default", "over", "pawl:r-1")
     forged = {"metadata": {"labels": {TEMPORARY_CHANGE_WAS: "x"}}}
-    await client.send("PATCH", f"{budgets}/over", forged, Anything, patch=True)
+    await client.send("PATCH", f"{budgets}/over", forged, IgnoredResponse, patch=True)
     (lent,) = await temporary_changes.active()
     await temporary_changes.revert(lent)
     assert await temporary_changes.active() == ()
@@ -289,16 +289,16 @@ async def test_a_rolling_update_of_a_daemonset_is_told_until_it_is_complete(
     spec = {"selector": {"matchLabels": labels}, "template": template}
     sets = "/apis/apps/v1/namespaces/default/daemonsets"
     rolled_out = partial(
-        ApiTemporaryChanges(client, FixedClock()).rolled_out, "default", "DaemonSet/proxy"
+        ApiTemporaryChanges(client, FixedClock()).rollout_blocker, "default", "DaemonSet/proxy"
     )
     assert await rolled_out() == "", "there is none"
-    await client.send("POST", sets, {"metadata": {"name": "proxy"}, "spec": spec}, Anything)
+    await client.send("POST", sets, {"metadata": {"name": "proxy"}, "spec": spec}, IgnoredResponse)
     assert "has not observed the change yet" in await rolled_out()
     counts = {"currentNumberScheduled": 3, "numberMisscheduled": 0, "desiredNumberScheduled": 3}
     for updated, ready, told in ((1, 3, "1 of 3"), (3, 2, "2 of 3"), (3, 3, "")):
         now = {"numberReady": ready, "updatedNumberScheduled": updated}
         body = {"status": {"observedGeneration": 1, **counts, **now}}
-        await client.send("PATCH", f"{sets}/proxy/status", body, Anything, patch=True)
+        await client.send("PATCH", f"{sets}/proxy/status", body, IgnoredResponse, patch=True)
         assert told in (await rolled_out() or told)
         assert bool(told) is bool(await rolled_out())
 
@@ -316,15 +316,15 @@ async def test_add_ons_are_read_and_get_other_images(client: KubeClient, tmp_pat
     spec = {"selector": {"matchLabels": labels}, "template": template}
     apps = "/apis/apps/v1/namespaces/kube-system"
     proxy = {"metadata": {"name": "kube-proxy"}, "spec": spec}
-    await client.send("POST", f"{apps}/daemonsets", proxy, Anything)
+    await client.send("POST", f"{apps}/daemonsets", proxy, IgnoredResponse)
     kept = {"addonmanager.kubernetes.io/mode": "Reconcile"}
     dns = {"metadata": {"name": "coredns", "labels": kept}, "spec": spec}
-    await client.send("POST", f"{apps}/deployments", dns, Anything)
+    await client.send("POST", f"{apps}/deployments", dns, IgnoredResponse)
 
     old = (("c", "proxy:v1.36.0"), ("beside", "logs:1"))
     await add_ons.set_images(KUBE_PROXY, old)
-    seen = (await KubeReader(client, tuple(OF_KUBEADM)).read(())).add_ons
-    assert seen == tuple([await add_ons.read(workload) for workload in OF_KUBEADM])
+    seen = (await KubeReader(client, tuple(KUBEADM_ADD_ONS)).read(())).add_ons
+    assert seen == tuple([await add_ons.read(workload) for workload in KUBEADM_ADD_ONS])
     assert [a.kept_by_others for a in seen] == [False, True]
     assert seen[0].images == old
     assert seen[0].rolling == f"{KUBE_PROXY}: its controller has not observed the change yet"
@@ -336,14 +336,14 @@ async def test_kubeadms_configuration_names_the_release_that_runs(client: KubeCl
     """Else a kubeadm two minors on refuses the cluster. What else stands there stays."""
     kube = ApiKube(client)
     assert await kube.kubeadm_config() == ""
-    await kube.tell_kubeadm("1.37.0")  # there is none
+    await kube.set_kubeadm_version("1.37.0")  # there is none
     held = "kind: ClusterConfiguration\nkubernetesVersion: v{}\nnetworking: {{}}\n"
     where = "/api/v1/namespaces/kube-system/configmaps"
     data = {"ClusterConfiguration": held.format("1.35.4")}
     body = {"metadata": {"name": "kubeadm-config"}, "data": data}
-    await client.send("POST", where, body, Anything)
+    await client.send("POST", where, body, IgnoredResponse)
     for version, named in (("1.37.0", "1.37.0"), ("1.36.2", "1.37.0")):
-        await kube.tell_kubeadm(version)
+        await kube.set_kubeadm_version(version)
         now = await client.get(f"{where}/kubeadm-config", dict[str, Any])
         assert now["data"] == {"ClusterConfiguration": held.format(named)}
         assert await kube.kubeadm_config() == held.format(named)
@@ -355,12 +355,12 @@ async def test_what_somebody_else_has_changed_since_stays_his(client: KubeClient
     await temporary_changes.scale("default", "Deployment/lent", "pawl:r-1")
     (lent,) = await temporary_changes.active()
     assert (lent.what, lent.previous, lent.owner) == ("scale", "3", "pawl:r-1")
-    await client.send("PATCH", path, {"spec": {"replicas": 7}}, Anything, patch=True)
+    await client.send("PATCH", path, {"spec": {"replicas": 7}}, IgnoredResponse, patch=True)
     await temporary_changes.revert(lent)
     now = await client.get(path, dict[str, Any])
     assert now["spec"]["replicas"] == 7
     assert await temporary_changes.active() == ()
-    await client.send("DELETE", path, None, Anything)
+    await client.send("DELETE", path, None, IgnoredResponse)
     await temporary_changes.revert(lent)  # gone: nothing to give back
 
 
@@ -388,7 +388,10 @@ async def test_webhooks_that_could_hold_up_a_drain(client: KubeClient) -> None:
     labels = {"guarded": "yes"}
     named = {"key": "kubernetes.io/metadata.name", "operator": "NotIn", "values": ["hooks"]}
     await client.send(
-        "POST", "/api/v1/namespaces", {"metadata": {"name": "hooks", "labels": labels}}, Anything
+        "POST",
+        "/api/v1/namespaces",
+        {"metadata": {"name": "hooks", "labels": labels}},
+        IgnoredResponse,
     )
     endpoints = {
         "addressType": "IPv4",
@@ -396,7 +399,7 @@ async def test_webhooks_that_could_hold_up_a_drain(client: KubeClient) -> None:
         "endpoints": [{"addresses": ["198.18.0.5"], "nodeName": "n1"}],
     }
     slices = "/apis/discovery.k8s.io/v1/namespaces/hooks/endpointslices"
-    await client.send("POST", slices, endpoints, Anything)
+    await client.send("POST", slices, endpoints, IgnoredResponse)
     hooks = [
         hook("pods", "pods"),
         hook("subresources", "pods/*"),
@@ -406,11 +409,11 @@ async def test_webhooks_that_could_hold_up_a_drain(client: KubeClient) -> None:
         hook("open", "pods", failurePolicy="Ignore"),
     ]
     path = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations"
-    await client.send("POST", path, {"metadata": {"name": "g"}, "webhooks": hooks}, Anything)
+    await client.send("POST", path, {"metadata": {"name": "g"}, "webhooks": hooks}, IgnoredResponse)
     try:
         facts = await KubeReader(client).read(())
     finally:
-        await client.send("DELETE", f"{path}/g", None, Anything)
+        await client.send("DELETE", f"{path}/g", None, IgnoredResponse)
     found = {w.name.split("/")[1].split(".")[0]: w for w in facts.webhooks}
     assert found.keys() == {"pods", "subresources", "all", "exempt", "widgets"}
     assert found["pods"].nodes == ("n1",)
@@ -437,23 +440,24 @@ async def test_the_lease_is_written_over_what_was_read_and_nothing_else(client: 
     assert await lease.read() == renewed
     taken = await lease.write(other, renewed)
     assert taken is not None
-    await client.send("DELETE", f"{LEASES}/pawl", None, Anything)
+    await client.send("DELETE", f"{LEASES}/pawl", None, IgnoredResponse)
     assert await lease.write(taken, taken) is None, "it is gone"
     assert await lease.read() is None
 
 
 async def test_a_deleted_lease_is_written_anew(client: KubeClient) -> None:
     election = Election(LeaseWatch(ApiLease(client, SystemClock())), "a")
-    assert await election.take(lambda now: 6) == 7
-    await client.send("DELETE", f"{LEASES}/pawl", None, Anything)
+    assert await election.acquire(lambda now: 6) == 7
+    await client.send("DELETE", f"{LEASES}/pawl", None, IgnoredResponse)
     assert await election.renew() == 7
-    with pytest.raises(Held, match="a is at work"):
-        await Election(LeaseWatch(ApiLease(client, SystemClock())), "b").take(lambda now: now)
+    with pytest.raises(LeaseHeld, match="a is at work"):
+        await Election(LeaseWatch(ApiLease(client, SystemClock())), "b").acquire(lambda now: now)
     await election.release()
     assert (
-        await Election(LeaseWatch(ApiLease(client, SystemClock())), "b").take(lambda now: now) == 8
+        await Election(LeaseWatch(ApiLease(client, SystemClock())), "b").acquire(lambda now: now)
+        == 8
     )
-    await client.send("DELETE", f"{LEASES}/pawl", None, Anything)
+    await client.send("DELETE", f"{LEASES}/pawl", None, IgnoredResponse)
 
 
 async def test_the_lease_of_a_holder_that_has_ended_is_freed_and_no_other(
@@ -471,7 +475,7 @@ async def test_the_lease_of_a_holder_that_has_ended_is_freed_and_no_other(
             "leaseTransitions": 3,
         },
     }
-    await client.send("POST", LEASES, body, Anything)
+    await client.send("POST", LEASES, body, IgnoredResponse)
     assert await holders.holder("kube-scheduler") == "cp-1_4f2a"
     assert not await holders.free("kube-scheduler", "cp-2_77aa")
     assert await holders.holder("kube-scheduler") == "cp-1_4f2a"
@@ -485,7 +489,7 @@ async def test_a_lease_that_etcd_cannot_write_is_nobodys_answer(
     api: Api, client: KubeClient
 ) -> None:
     election = Election(LeaseWatch(ApiLease(client, SystemClock())), "full")
-    await election.take(lambda now: now)
+    await election.acquire(lambda now: now)
 
     def alarm(action: str) -> None:
         body = {"action": action, "memberID": "1", "alarm": "NOSPACE"}

@@ -53,13 +53,13 @@ async def test_flags_gates_and_variables_are_read_where_kubeadm_puts_them(tmp_pa
     facts = await read(tmp_path, {DAEMONS: daemons(), MAP: CONFIG})
     assert facts.gate("A") == ["kube-proxy on DaemonSet kube-system/kube-proxy sets A=true"]
     assert facts.flag("config", {"kube-proxy"})
-    assert [v.name for use in facts.everywhere for v in use.variables] == ["KUBE_A"]
-    assert not facts.unseen(["kube-proxy"])
+    assert [v.name for use in facts.all_configurations for v in use.variables] == ["KUBE_A"]
+    assert not facts.unread_components(["kube-proxy"])
 
 
 @pytest.mark.parametrize("answers", [{}, {DAEMONS: daemons()}, {DAEMONS: daemons(), MAP: {}}])
 async def test_what_is_not_told_is_not_read(answers: dict[str, Any], tmp_path: Path) -> None:
-    assert (await read(tmp_path, answers)).unseen(["kube-proxy"])
+    assert (await read(tmp_path, answers)).unread_components(["kube-proxy"])
 
 
 async def test_a_tenants_program_of_that_name_does_not_count(tmp_path: Path) -> None:

@@ -9,13 +9,13 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
-from support_kube import Asked, fake_api
+from support_kube import RecordedRequest, fake_api
 
 from pawl.adapters.kube import ApiKube, KubeClient
 from pawl.adapters.kube.watch import FIRST_WAIT
 from pawl.model.errors import Unreachable
 from pawl.ports.kube import Pod
-from pawl.ports.watch import Change, Gone, Listed, Put, WatchedNode, WatchLost
+from pawl.ports.watch import Deleted, Listed, Upserted, WatchedNode, WatchEvent, WatchLost
 
 pytestmark = pytest.mark.anyio
 PODS = "/api/v1/pods"
@@ -39,7 +39,7 @@ def expired() -> bytes:
     return event("ERROR", {"kind": "Status", "code": 410, "message": "too old resource version"})
 
 
-def quiet(asked: Asked) -> tuple[int, object]:
+def quiet(asked: RecordedRequest) -> tuple[int, object]:
     """Kinds that nothing happens to."""
     return (200, None) if "watch" in asked.query else EMPTY
 
@@ -51,7 +51,7 @@ class Script:
         self.lists, self.watches = lists, watches
         self.asked: list[dict[str, str]] = []
 
-    def __call__(self, asked: Asked) -> tuple[int, object]:
+    def __call__(self, asked: RecordedRequest) -> tuple[int, object]:
         if "watch" not in asked.query:
             return 200, self.lists.pop(0)
         self.asked.append(asked.query)
@@ -64,14 +64,14 @@ def listing(version: str, *pods: dict[str, object]) -> dict[str, object]:
 
 @asynccontextmanager
 async def told(
-    directory: Path, script: Callable[[Asked], tuple[int, object]]
-) -> AsyncIterator[list[Change]]:
+    directory: Path, script: Callable[[RecordedRequest], tuple[int, object]]
+) -> AsyncIterator[list[WatchEvent]]:
     """All changes of pods so far; the watch lasts as long as the block."""
     others = ("/api/v1/nodes", "/apis/policy/v1/poddisruptionbudgets",
               "/apis/storage.k8s.io/v1/volumeattachments")  # fmt: skip
     async with fake_api(directory, {PODS: script, **dict.fromkeys(others, quiet)}) as (_, path):
         client = KubeClient(path, "", 30.0)
-        seen: list[Change] = []
+        seen: list[WatchEvent] = []
         task = asyncio.create_task(
             ApiKube(client, FIRST_WAIT).watch(
                 lambda c: seen.append(c) if c.what == "pods" else None
@@ -104,10 +104,10 @@ async def test_a_watch_goes_on_from_the_last_version_and_bookmarks_move_it(tmp_p
         first, second, third = seen
         assert isinstance(first, Listed)
         assert [p.name for p in first.items] == ["a"]
-        assert isinstance(second, Put)
+        assert isinstance(second, Upserted)
         assert isinstance(second.item, Pod)
         assert (second.item.name, second.item.node) == ("b", "n1")
-        assert isinstance(third, Gone)
+        assert isinstance(third, Deleted)
         assert third.item.name == "a"
     assert [q["resourceVersion"] for q in script.asked] == ["5", "9", "11"]
     assert {q["allowWatchBookmarks"] for q in script.asked} == {"true"}
@@ -137,7 +137,7 @@ async def test_a_silent_stream_names_the_time_that_was_waited(tmp_path: Path) ->
     async with fake_api(tmp_path, {PODS: (200, None)}) as (_, path):
         client = KubeClient(path, "", 30.0)
         with pytest.raises(Unreachable, match=r"within 0\.2 s"):
-            await anext(client.lines(PODS, client.addresses[0], silence=0.2))
+            await anext(client.lines(PODS, client.addresses[0], idle_timeout=0.2))
         await client.aclose()
 
 
@@ -149,7 +149,7 @@ async def test_an_object_that_holds_an_odd_letter_ends_no_watch(tmp_path: Path) 
     script = Script([listing("5")], [(200, f"{odd}\n".encode())])
     async with told(tmp_path, script) as seen:
         await until(lambda: len(script.asked) == 2)
-        assert [type(c) for c in seen] == [Listed, Put]
+        assert [type(c) for c in seen] == [Listed, Upserted]
 
 
 @pytest.mark.parametrize(
@@ -175,7 +175,7 @@ async def test_a_watch_that_always_ends_at_once_is_opened_after_a_pause(
     second."""
     asked: list[str] = []
 
-    def pods(request: Asked) -> tuple[int, object]:
+    def pods(request: RecordedRequest) -> tuple[int, object]:
         asked.append(request.query.get("watch", ""))
         return answer if "watch" in request.query else EMPTY
 
@@ -190,8 +190,8 @@ async def test_an_api_that_refuses_makes_it_blind_until_it_answers_again(tmp_pat
     broken = (500, {"kind": "Status", "code": 500, "message": "etcdserver: no leader"})
     script = Script([listing("5")], [broken, broken, (200, event("ADDED", pod("b", "6")))])
     async with told(tmp_path, script) as seen:
-        await until(lambda: any(isinstance(c, Put) for c in seen))
-        assert [type(c) for c in seen] == [Listed, WatchLost, WatchLost, Put]
+        await until(lambda: any(isinstance(c, Upserted) for c in seen))
+        assert [type(c) for c in seen] == [Listed, WatchLost, WatchLost, Upserted]
         assert isinstance(seen[1], WatchLost)
         assert "no leader" in seen[1].why
     assert [q["resourceVersion"] for q in script.asked][:3] == ["5", "5", "5"], "nothing is missed"
@@ -233,7 +233,7 @@ async def test_what_is_seen_of_a_node(tmp_path: Path) -> None:
     }
     node = {"metadata": meta, "spec": spec, "status": status}
 
-    def nodes(asked: Asked) -> tuple[int, object]:
+    def nodes(asked: RecordedRequest) -> tuple[int, object]:
         return (200, None) if "watch" in asked.query else (200, listing("5", node))
 
     others = (PODS, "/apis/policy/v1/poddisruptionbudgets",
@@ -241,7 +241,7 @@ async def test_what_is_seen_of_a_node(tmp_path: Path) -> None:
     routes = {"/api/v1/nodes": nodes, **dict.fromkeys(others, quiet)}
     async with fake_api(tmp_path, routes) as (_, path):
         client = KubeClient(path, "", 30.0)
-        seen: list[Change] = []
+        seen: list[WatchEvent] = []
         task = asyncio.create_task(ApiKube(client, FIRST_WAIT).watch(seen.append))
         await until(lambda: any(c.what == "nodes" for c in seen))
         task.cancel()
@@ -265,7 +265,7 @@ async def test_a_pod_that_goes_meanwhile_has_no_budget(tmp_path: Path) -> None:
     gone = Pod(namespace="shop", name="web-1", uid="1", node="n1")
     async with fake_api(tmp_path, {}) as (_, path):
         client = KubeClient(path, "", 30.0)
-        assert await ApiKube(client).allowances(gone) == {}
+        assert await ApiKube(client).allowed_disruptions(gone) == {}
         await client.aclose()
 
 
@@ -287,9 +287,11 @@ async def test_the_load_of_pods_where_somebody_measures_it(tmp_path: Path) -> No
     async with fake_api(tmp_path, routes) as (_, path):
         client = KubeClient(path, "", 30.0)
         kube = ApiKube(client)
-        assert await kube.loads("shop") == {"redis-0": pytest.approx(0.9)}
-        assert await kube.loads("elsewhere") == {}
+        assert await kube.cpu_utilization("shop") == {"redis-0": pytest.approx(0.9)}
+        assert await kube.cpu_utilization("elsewhere") == {}
         await client.aclose()
         hurried = KubeClient(path, "", 0.3)
-        assert await ApiKube(hurried).loads("silent") == {}, "a drain moves the metrics server too"
+        assert await ApiKube(hurried).cpu_utilization("silent") == {}, (
+            "a drain moves the metrics server too"
+        )
         await hurried.aclose()

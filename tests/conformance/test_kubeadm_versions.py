@@ -17,7 +17,7 @@ from support_sshd import SSHD, sshd
 
 from pawl.adapters.hosts import Connections, Inventory, SshHosts
 from pawl.adapters.kube.client import KubeClient
-from pawl.adapters.kube.objects import Anything
+from pawl.adapters.kube.objects import IgnoredResponse
 from pawl.adapters.kube.port import ApiKube
 from pawl.adapters.kubeadm.port import LiveKubeadm
 from pawl.model.errors import StepFailed
@@ -25,7 +25,7 @@ from pawl.model.facts import kubeadm_flags
 from pawl.model.settings.layout import KUBELET_CONFIG, LayoutConfig
 from pawl.model.settings.machines import HostConfig
 from pawl.model.settings.policy import TimeoutConfig
-from pawl.ports.hosts import Release
+from pawl.ports.hosts import HostRelease
 from support_binaries import binaries
 from support_versions import NEW, OLD
 
@@ -83,7 +83,7 @@ class Rig:
     kubeadm: LiveKubeadm
     directory: Path
 
-    async def stage(self, version: str, script: str = "") -> Release:
+    async def stage(self, version: str, script: str = "") -> HostRelease:
         """Stage the real kubeadm of a version, or a script in its place."""
         binary = self.directory / f"opt/kubelet/{version}/kubeadm"
         binary.parent.mkdir(parents=True, exist_ok=True)
@@ -94,12 +94,12 @@ class Rig:
         else:
             await asyncio.to_thread(binaries, "kubeadm", version, binary.parent)
         digest = hashlib.sha256(binary.read_bytes()).hexdigest()
-        return Release(component="kubelet", version=version, files={"kubeadm": digest})
+        return HostRelease(component="kubelet", version=version, files={"kubeadm": digest})
 
     async def put(self, collection: str, name: str, body: Json, **metadata: Any) -> None:
         await self.client.done("DELETE", f"{collection}/{name}", None, 404)
         body = {**body, "metadata": {"name": name, **metadata}}
-        await self.client.send("POST", collection, body, Anything)
+        await self.client.send("POST", collection, body, IgnoredResponse)
 
     async def data(self, name: str) -> Json:
         return dict((await self.client.get(f"{CORE}/configmaps/{name}", Json))["data"])
@@ -189,7 +189,7 @@ async def test_kubeadm_without_upgrade_phases_keeps_every_setting(
     kube = ApiKube(rig.client)
     assert coredns in await rig.kubeadm.list_images(HOST, version, await kube.kubeadm_config())
 
-    await kube.tell_kubeadm(version)
+    await kube.set_kubeadm_version(version)
     for part in ("apply", "kube-proxy", "coredns"):
         await rig.kubeadm.upgrade(HOST, part, release, 1)
 
@@ -213,7 +213,7 @@ async def test_kubeadm_without_upgrade_phases_keeps_every_setting(
     assert (await rig.spec("kube-proxy"))["minReadySeconds"] == 10
     node = await rig.client.get(f"/api/v1/nodes/{HOST}", Json)
     assert SOCKET.items() <= node["metadata"]["annotations"].items()
-    assert not await rig.client.every(f"{CORE}/secrets", Json), "no bootstrap token"
+    assert not await rig.client.list_all(f"{CORE}/secrets", Json), "no bootstrap token"
 
 
 @pytest.mark.parametrize("version", [OLD, NEW])
@@ -243,7 +243,9 @@ async def test_add_on_settings_survive_an_interruption_after_kubeadm(rig: Rig) -
         await asyncio.sleep(0.01)
     assert interrupted.cancel()
     reset = {"spec": {"template": {"spec": {"nodeSelector": None}}}}
-    await rig.client.send("PATCH", f"{WORKLOADS['coredns']}/coredns", reset, Anything, patch=True)
+    await rig.client.send(
+        "PATCH", f"{WORKLOADS['coredns']}/coredns", reset, IgnoredResponse, patch=True
+    )
     await rig.kubeadm.upgrade(HOST, "coredns", await rig.stage("1.30.3", "true"), 1)
     assert (await rig.spec("coredns"))["template"]["spec"]["nodeSelector"] == {"pool": "system"}
     assert list((rig.directory / "var/epoch.add-ons").iterdir()) == []
@@ -274,7 +276,7 @@ async def test_old_kube_proxy_pods_are_deleted_only_on_control_planes(rig: Rig) 
         spec = {"nodeName": node, "containers": [{"name": "a", "image": "a"}]}
         await rig.put(f"{CORE}/pods", name, {"spec": spec}, labels=labels)
     await rig.kubeadm.upgrade(HOST, "kube-proxy", await rig.stage("1.37.0", "true"), 1)
-    found = [pod["metadata"] for pod in await rig.client.every(f"{CORE}/pods", Json)]
+    found = [pod["metadata"] for pod in await rig.client.list_all(f"{CORE}/pods", Json)]
     assert [pod["name"] for pod in found if "deletionTimestamp" in pod] == ["old"]
 
 

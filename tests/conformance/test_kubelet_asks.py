@@ -10,7 +10,7 @@ import pytest
 from support_sshd import SSHD, Systemd, sshd
 
 from pawl.adapters.hosts import Connections, HostReader, Inventory
-from pawl.model.settings.layout import LayoutConfig, ProgramConfig
+from pawl.model.settings.layout import BinaryConfig, LayoutConfig
 from pawl.model.settings.machines import HostConfig
 
 pytestmark = pytest.mark.skipif(
@@ -27,13 +27,13 @@ def test_the_server_of_its_kubeconfig_is_told(tmp_path: Path) -> None:
         'KUBELET_ARGS="--bootstrap-kubeconfig=/nowhere \\\n'
         f'--root-dir=/nowhere \\\n--kubeconfig={kubeconfig}\\\n\t--v=2 \\\n "\n'
     )
-    way = ProgramConfig(file="/nowhere/kubelet", flags=str(flags), variable="KUBELET_ARGS")
+    way = BinaryConfig(file="/nowhere/kubelet", flags=str(flags), variable="KUBELET_ARGS")
     layout = LayoutConfig(kind="kubeadm", programs={"kubelet": way}, epoch=f"{tmp_path}/epoch")
     host = HostConfig(name="h1", address="127.0.0.1", roles=("worker",))
 
     async def run() -> None:
         with sshd(tmp_path) as ssh:
-            Systemd(ssh).says("running", kubelet="active")
+            Systemd(ssh).set_state("running", kubelet="active")
             connections = Connections(ssh, Inventory([host]))
             reader = HostReader(connections, layout, "/nonexistent", 30.0)
             try:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from pawl.lab.archive import closure
+from pawl.lab.archive import runtime_files
 from support_binaries import binaries
 from support_versions import OLD
 
@@ -18,7 +18,7 @@ from support_versions import OLD
 def test_scheduler_starts_in_its_image(tmp_path: Path) -> None:
     """conda-forge's build needs the dynamic loader, although it uses no shared library."""
     scheduler = binaries("kube-scheduler", OLD, tmp_path) / "kube-scheduler"
-    for file in closure(scheduler)[1:]:
+    for file in runtime_files(scheduler)[1:]:
         copy = tmp_path / file.relative_to("/")
         copy.parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(file, copy)

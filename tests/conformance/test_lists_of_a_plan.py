@@ -9,13 +9,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support_kube import Answer, Asked, FakeApi, fake_api
+from support_kube import Answer, FakeApi, RecordedRequest, fake_api
 
-from pawl.adapters.kube.objects import METADATA_LIST, Anything
+from pawl.adapters.kube.objects import METADATA_LIST, IgnoredResponse
 from pawl.app.plan import Goal, plan
 from pawl.app.status import status
 from pawl.app.wiring import Session
-from pawl.compat.app.watch import look_at
+from pawl.compat.app.watch import make_scanner
 from pawl.model.errors import Refused
 from pawl.model.settings.access import ApiConfig, EtcdConfig, SshConfig
 from pawl.model.settings.config import Config
@@ -80,7 +80,7 @@ class Cluster(dict[str, Answer]):
         return None
 
     @staticmethod
-    def _page(asked: Asked) -> Answer:
+    def _page(asked: RecordedRequest) -> Answer:
         resource = asked.path.rpartition("/")[2]
         more = resource == "pods" and "continue" not in asked.query
         items = OBJECTS.get(resource, [])
@@ -125,7 +125,7 @@ async def test_a_plan_lists_each_kind_once(tmp_path: Path) -> None:
 
 async def test_a_look_of_watch_lists_each_kind_once(tmp_path: Path) -> None:
     async def looked(session: Session) -> None:
-        seen = await look_at(session, "1.37")()
+        seen = await make_scanner(session, "1.37")()
         assert seen.target == "1.37"
 
     found = await asked(tmp_path, looked)
@@ -144,10 +144,10 @@ async def test_an_observation_reads_anew_and_values_of_config_maps_are_not_kept(
 ) -> None:
     async def observed_twice(session: Session) -> None:
         client = session.kube_client
-        with session.gathering():
+        with session.cached_lists():
             for _ in range(2):
                 await status(session)
-                await client.every(PATHS["ConfigMap"], Anything)
+                await client.list_all(PATHS["ConfigMap"], IgnoredResponse)
                 body = await client.raw(PATHS["ConfigMap"], {"limit": "9"}, accept=METADATA_LIST)
                 assert b"settings" in body
                 assert b"http://web" not in body

@@ -12,19 +12,19 @@ from pathlib import Path
 import anyio
 import pytest
 
-from pawl.adapters.aws.api import Boto
+from pawl.adapters.aws.api import BotoClient
 from pawl.adapters.aws.machines import AwsMachines
 from pawl.model.errors import Refused
 from pawl.model.facts.cluster import Machine
-from pawl.ports.machines import Image, Machines
+from pawl.ports.machines import MachineImage, Machines
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.virtual import run_virtual
-from support_moto import GROUPS, REGION, Account, Trusting, moto
+from support_moto import GROUPS, REGION, Account, StubHosts, moto
 from support_simulated_aws import AwsCluster
 from support_terraform import Rig
 
 OLD, NEW = "3.5.33", "3.6.14"
-WORKER = Image(versions={"kubernetes": "1.37.0"}, epoch=7)
+WORKER = MachineImage(versions={"kubernetes": "1.37.0"}, epoch=7)
 Test = Callable[[Machines], Awaitable[None]]
 
 
@@ -46,7 +46,7 @@ def declared(test: Test) -> None:
     """Terraform's real core over pretended machines: etcd members alone."""
     with tempfile.TemporaryDirectory() as place:
         rig = Rig(Path(place))
-        rig.raised(OLD)
+        rig.create_members(OLD)
         anyio.run(test, rig.machines())
 
 
@@ -68,7 +68,7 @@ def on_moto(test: Test) -> None:
     """The same groups through boto3."""
     with moto() as url:
         account = Account(url)
-        anyio.run(test, AwsMachines(Boto(REGION, url), GROUPS, Trusting(), 5.0))
+        anyio.run(test, AwsMachines(BotoClient(REGION, url), GROUPS, StubHosts(), 5.0))
         assert len(account.group("api")["Instances"]) == 3
 
 
@@ -118,7 +118,7 @@ def test_adding_it_again_makes_no_second_one(provided: Callable[[Test], None]) -
 def test_a_replaced_machine_keeps_its_name_and_address(replacing: Callable[[Test], None]) -> None:
     async def test(machines: Machines) -> None:
         (before,) = await named(machines, "etcd-1")
-        made = await machines.replace("etcd-1", Image(versions={"etcd": NEW}, epoch=7))
+        made = await machines.replace("etcd-1", MachineImage(versions={"etcd": NEW}, epoch=7))
         assert (made.name, made.address, made.roles) == (before.name, before.address, before.roles)
         assert made.identity != before.identity
         assert made.versions["etcd"] == NEW
@@ -140,7 +140,7 @@ def test_a_removed_machine_is_not_listed_and_may_be_removed_again(
 
 def test_new_machine_reports_what_it_replaces(provided: Callable[[Test], None]) -> None:
     async def test(machines: Machines) -> None:
-        image = Image(versions=WORKER.versions, epoch=7, replaces="old-id")
+        image = MachineImage(versions=WORKER.versions, epoch=7, replaces="old-id")
         await machines.add("worker-9", "worker", "default", image)
         recorded = {m.name: m.replaces for m in await machines.list() if m.replaces}
         assert recorded == {"worker-9": "old-id"}
@@ -151,9 +151,9 @@ def test_new_machine_reports_what_it_replaces(provided: Callable[[Test], None]) 
 def test_what_was_held_is_given_back_and_may_be_again(provided: Callable[[Test], None]) -> None:
     async def test(machines: Machines) -> None:
         await machines.add("worker-9", "worker", "default", WORKER)
-        await machines.give_back({})
-        assert await machines.held({}) == ()
-        await machines.give_back({})
+        await machines.clean_up({})
+        assert await machines.pending_cleanup({}) == ()
+        await machines.clean_up({})
 
     provided(test)
 

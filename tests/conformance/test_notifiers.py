@@ -10,14 +10,19 @@ import pytest
 from msgspec.structs import replace
 from support_receivers import Mailbox, Posts, https, smtp
 
-from pawl.app.fleet.followed import Followed
-from pawl.app.fleet.notifications import tell, telling
+from pawl.app.fleet.followed import TrackedCluster
+from pawl.app.fleet.notifications import notify_status, run_notifications
 from pawl.app.wiring import open_session
-from pawl.compat.adapters.notify import EmailNotifier, SlackNotifier, WebhookNotifier, notifiers
+from pawl.compat.adapters.notify import (
+    EmailNotifier,
+    SlackNotifier,
+    WebhookNotifier,
+    build_notifiers,
+)
 from pawl.compat.adapters.notify.secrets import Secret
 from pawl.compat.ports.notifier import Undeliverable
 from pawl.compat.watch.notifications import FindingsNotification
-from pawl.compat.watch.sighting import Sighting
+from pawl.compat.watch.sighting import TrackedFinding
 from pawl.model.errors import ConfigError
 from pawl.model.events import Resumed
 from pawl.model.findings import Severity
@@ -27,7 +32,7 @@ from support_pki import Authority
 
 pytestmark = pytest.mark.anyio
 TOKEN = "T0P-s3cret"
-SEEN = Sighting(
+SEEN = TrackedFinding(
     key="k1", source="pawl scan", code="api-removed", severity=Severity.BLOCKER, minor="1.37",
     subject="CronJob web/report", message="batch/v1beta1 is <gone> & done", owner="ada",
     remedy="Use batch/v1.",
@@ -190,18 +195,21 @@ async def test_what_a_run_needs_is_told_once_whoever_tells(
     )  # fmt: skip
 
     async def told_by_its_run() -> None:
-        async with open_session(site.file, offline=True) as session, telling(session, again=()):
+        async with (
+            open_session(site.file, offline=True) as session,
+            run_notifications(session, retry_delays=()),
+        ):
             pass  # a run that ends at once
 
     async def told_by_the_page() -> None:
-        seen = Followed(site.file, "shop")
-        await seen.look(time.time())
-        await tell(seen.session, seen.told, seen.standing, "https://fleet.example")
+        seen = TrackedCluster(site.file, "shop")
+        await seen.poll(time.time())
+        await notify_status(seen.session, seen.summary, seen.standing, "https://fleet.example")
         await seen.aclose()
 
     site.planned()
     await told_by_the_page()
-    site.approved().began(3).ended("paused", "The gates have failed.")
+    site.approved().with_started_run(3).ended("paused", "The gates have failed.")
     posts.status = [503]  # as if it had been killed before the notification was accepted
     await told_by_its_run()
     posts.status = [200]
@@ -216,9 +224,9 @@ async def test_what_a_run_needs_is_told_once_whoever_tells(
     await told_by_its_run()
     await told_by_the_page()
     landed = replace(site.plan.steps[-1], id="back/landed", after=())
-    digest, back = site.plan.digest, replace(site.plan, steps=(landed,)).sealed()
+    digest, back = site.plan.digest, replace(site.plan, steps=(landed,)).with_digest()
     site.plan, site.run = back, "run-back"
-    site.has_run()
+    site.with_completed_run()
     await told_by_its_run()
     notifications = [body for _, _, body in posts.received]
     assert [body["what"] for body in notifications] == [
@@ -240,10 +248,13 @@ async def test_a_plan_that_waits_is_told_though_a_newer_one_was_made(
     hook["url_file"] = held(tmp_path / "url", f"{posts.url}/hook")
     site = Site(tmp_path, "shop", watch={"notifiers": [hook], "runs": [{"notifier": "ops"}]})
     older = site.planned().plan
-    site.plan = replace(older, steps=older.steps[:-1]).sealed()
+    site.plan = replace(older, steps=older.steps[:-1]).with_digest()
     site.planned()
     for _ in range(2):
-        async with open_session(site.file, offline=True) as session, telling(session, older.digest):
+        async with (
+            open_session(site.file, offline=True) as session,
+            run_notifications(session, older.digest),
+        ):
             pass
     ((_, _, body),) = posts.received
     assert older.digest[:12] in body["text"]
@@ -256,11 +267,11 @@ async def test_the_end_of_a_run_is_told_again_when_nobody_heard_it(
     url = held(tmp_path / "url", f"{posts.url}/runs")
     hook = {"name": "ops", "kind": "webhook", "url_file": url, "ca": str(pki[0].ca)}
     site = Site(tmp_path, "shop", watch={"notifiers": [hook], "runs": [{"notifier": "ops"}]})
-    site.planned().approved().began(3).ended("failed", "The disk is full.")
+    site.planned().approved().with_started_run(3).ended("failed", "The disk is full.")
     posts.status = [429, 200]
     async with (
         open_session(site.file, offline=True) as session,
-        telling(session, again=(0.0, 0.0)),
+        run_notifications(session, retry_delays=(0.0, 0.0)),
     ):
         pass
     assert [body["what"] for _, _, body in posts.received] == 2 * ["has failed"]
@@ -271,8 +282,8 @@ async def test_a_run_goes_on_when_nobody_can_be_told(
 ) -> None:
     hook = {"name": "ops", "kind": "webhook", "url_file": str(tmp_path / "not-there")}
     site = Site(tmp_path, "shop", watch={"notifiers": [hook], "runs": [{"notifier": "ops"}]})
-    site.planned().approved().began(3).ended("paused", "The gates have failed.")
-    async with open_session(site.file, offline=True) as session, telling(session):
+    site.planned().approved().with_started_run(3).ended("paused", "The gates have failed.")
+    async with open_session(site.file, offline=True) as session, run_notifications(session):
         pass
     assert "notification failed: " in capsys.readouterr().err
 
@@ -289,7 +300,7 @@ def held(path: Path, text: str, mode: int = 0o600) -> str:
 async def test_secrets_come_from_a_file_or_the_environment(
     pki: tuple[Authority, Path, Path], posts: Posts, mailbox: Mailbox, tmp_path: Path
 ) -> None:
-    made = notifiers(
+    made = build_notifiers(
         [
             NotifierConfig(name="a", kind="slack", ca=str(pki[0].ca),
                            url_file=held(tmp_path / "url", f"{posts.url}/a")),
@@ -312,7 +323,7 @@ def test_every_notifier_that_cannot_be_used_is_told_at_once(tmp_path: Path) -> N
     open_file = held(tmp_path / "open", f"https://hooks.example/{TOKEN}", mode=0o644)
     plain = held(tmp_path / "plain", f"http://hooks.example/{TOKEN}")
     with pytest.raises(ConfigError) as refused:
-        notifiers(
+        build_notifiers(
             [
                 NotifierConfig(name="open", kind="webhook", url_file=open_file),
                 NotifierConfig(name="plain", kind="webhook", url_file=plain),

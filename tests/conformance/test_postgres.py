@@ -14,7 +14,7 @@ from typing import Any
 import anyio
 import pytest
 
-from pawl.engine.run_journal import Narrator, RunJournal
+from pawl.engine.run_journal import RunJournal, RunListener
 from pawl.model.errors import JournalLost, PawlError
 from pawl.model.events import StepDone
 from pawl.report.evidence import Note
@@ -28,7 +28,7 @@ def test_an_entry_that_commits_late_is_not_missed(postgres: Postgres, tmp_path: 
     import psycopg
 
     slow, quick, reader = (journal_in(postgres, str(tmp_path)) for _ in range(3))
-    slow.written()
+    slow.change_token()
     slow._database._db.autocommit = False  # type: ignore[attr-defined]
     slow.append(FIRST)
     other = Thread(target=quick.append, args=[SECOND])
@@ -47,7 +47,7 @@ def test_the_mark_on_a_pod_may_name_a_run_that_no_database_could_hold(
 ) -> None:
     """An annotation holds any text. With a NUL in it, the run had lost its journal."""
     unused: Any = None
-    record = RunJournal(journal_in(postgres, str(tmp_path)), unused, unused, "a", Narrator())
+    record = RunJournal(journal_in(postgres, str(tmp_path)), unused, unused, "a", RunListener())
     assert not record.intended("a\0", "release", "eve/p")
 
 
@@ -55,13 +55,13 @@ def test_who_ends_or_falls_silent_lets_go_of_its_clusters(postgres: Postgres) ->
     from pawl.adapters.store.postgres import Database
 
     one, other = Database(postgres.url), Database(postgres.url)
-    assert one.take("eu-1")
-    assert one.take("eu-1"), "who has it may take it again"
-    assert not other.take("eu-1")
-    one.give_back("eu-1")
+    assert one.claim("eu-1")
+    assert one.claim("eu-1"), "who has it may take it again"
+    assert not other.claim("eu-1")
+    one.release("eu-1")
     assert other.taken("eu-1")
     one.close()
-    while not other.take("eu-1"):
+    while not other.claim("eu-1"):
         time.sleep(0.05)
 
 
@@ -99,11 +99,11 @@ def test_what_is_written_after_a_failover_that_lost_entries_is_read(
 
 
 def test_a_worker_that_hangs_is_missed_soon(postgres: Postgres) -> None:
-    from pawl.adapters.store.postgres import SILENT_WORKER, Database
+    from pawl.adapters.store.postgres import WORKER_IDLE_SESSION_TIMEOUT, Database
 
     worker = Database(postgres.url)
-    worker.asks_often()
-    assert worker.ask("SHOW idle_session_timeout") == [(f"{SILENT_WORKER}s",)]
+    worker.use_worker_timeout()
+    assert worker.execute("SHOW idle_session_timeout") == [(f"{WORKER_IDLE_SESSION_TIMEOUT}s",)]
 
 
 def test_a_standby_that_is_not_promoted_yet_is_waited_for(
@@ -119,7 +119,7 @@ def test_a_standby_that_is_not_promoted_yet_is_waited_for(
         admin.execute("CREATE ROLE worker SUPERUSER LOGIN")
         database = Database(postgres.url.replace("pawl@", "worker@"))
         journal = PostgresJournal(database, str(tmp_path))
-        assert database.take("eu-4")
+        assert database.claim("eu-4")
         journal.append(FIRST)
         admin.execute("ALTER ROLE worker SET default_transaction_read_only = on")
         admin.execute("SELECT pg_terminate_backend(%s)", [database._db.info.backend_pid])  # type: ignore[union-attr]
@@ -140,16 +140,16 @@ def test_what_others_took_during_an_outage_is_taken_back_once_it_is_free(
     from pawl.adapters.store.postgres import Database
 
     one, other, third = (Database(postgres.url) for _ in range(3))
-    assert one.take("eu-3")
+    assert one.claim("eu-3")
     with psycopg.connect(postgres.url) as admin:
         admin.execute("SELECT pg_terminate_backend(%s)", [one._db.info.backend_pid])
-    while not other.take("eu-3"):
+    while not other.claim("eu-3"):
         time.sleep(0.05)
-    one.look()
-    assert (one.take("eu-3"), one.lost()) == (False, 1)
-    other.give_back("eu-3")
-    one.look()
-    assert not third.take("eu-3")
+    one.refresh()
+    assert (one.claim("eu-3"), one.lost_count()) == (False, 1)
+    other.release("eu-3")
+    one.refresh()
+    assert not third.claim("eu-3")
 
 
 def test_a_lock_of_somebody_else_is_waited_for_as_a_database_that_is_away(
@@ -157,13 +157,15 @@ def test_a_lock_of_somebody_else_is_waited_for_as_a_database_that_is_away(
 ) -> None:
     import psycopg
 
-    from pawl.adapters.store.postgres import Database, key
+    from pawl.adapters.store.postgres import Database, advisory_lock_key
     from pawl.adapters.store.postgres_journal import PostgresJournal
 
-    patient, hasty = (Database(postgres.url, patience, locked=0.1) for patience in (60.0, 0.0))
-    assert patient.take("eu-5")
+    patient, hasty = (
+        Database(postgres.url, patience, lock_timeout=0.1) for patience in (60.0, 0.0)
+    )
+    assert patient.claim("eu-5")
     with psycopg.connect(postgres.url, autocommit=True) as admin:
-        admin.execute("SELECT pg_advisory_lock(%s)", [key(f"turn {tmp_path}")])
+        admin.execute("SELECT pg_advisory_lock(%s)", [advisory_lock_key(f"turn {tmp_path}")])
         admin.execute("SET idle_session_timeout = '20s'")  # so that a test that fails ends too
         with pytest.raises(JournalLost, match="lock timeout"):
             PostgresJournal(hasty, str(tmp_path)).append(FIRST)
@@ -171,75 +173,75 @@ def test_a_lock_of_somebody_else_is_waited_for_as_a_database_that_is_away(
         journal = PostgresJournal(patient, str(tmp_path))
         journal.append(SECOND)
     assert journal.events("a") == (SECOND,)
-    assert patient.lost() == 0, "it has kept its connection, and so its clusters"
+    assert patient.lost_count() == 0, "it has kept its connection, and so its clusters"
 
 
 def test_a_statement_that_takes_too_long_is_ended(postgres: Postgres) -> None:
     from pawl.adapters.store.postgres import Database
 
-    database = Database(postgres.url, patience=0.0, slow=1.0)
+    database = Database(postgres.url, reconnect_timeout=0.0, statement_timeout=1.0)
     with pytest.raises(JournalLost, match="statement timeout"):
-        database.ask("SELECT pg_sleep(10)")
-    assert database.ask("SELECT 1") == [(1,)], "for others the database is not away"
+        database.execute("SELECT pg_sleep(10)")
+    assert database.execute("SELECT 1") == [(1,)], "for others the database is not away"
 
 
 def test_a_server_that_hangs_is_left_for_a_new_connection(postgres: Postgres) -> None:
     """Its kernel still answers, so neither TCP nor the server's own timeouts end the wait."""
     from pawl.adapters.store.postgres import Database
 
-    database = Database(postgres.url, locked=0.1, slow=1.0)
-    assert database.take("eu-6")
-    [(hangs,)] = database.ask("SELECT pg_backend_pid()")
+    database = Database(postgres.url, lock_timeout=0.1, statement_timeout=1.0)
+    assert database.claim("eu-6")
+    [(hangs,)] = database.execute("SELECT pg_backend_pid()")
     os.kill(hangs, signal.SIGSTOP)
     wakes = Timer(12.0, os.kill, [hangs, signal.SIGCONT])  # so that a test that fails ends too
     wakes.start()
     try:
-        assert database.ask("SELECT pg_backend_pid()") != [(hangs,)]
+        assert database.execute("SELECT pg_backend_pid()") != [(hangs,)]
     finally:
         wakes.cancel()
         os.kill(hangs, signal.SIGCONT)
-    assert database.lost() == 1
+    assert database.lost_count() == 1
 
 
 def test_who_makes_the_tables_is_not_waited_for_without_end(postgres: Postgres) -> None:
     import psycopg
 
-    from pawl.adapters.store.postgres import Database, key
+    from pawl.adapters.store.postgres import Database, advisory_lock_key
 
     url = f"{postgres.url.rpartition('/')[0]}/empty"
     with psycopg.connect(postgres.url, autocommit=True) as admin:
         admin.execute("CREATE DATABASE empty")
     with psycopg.connect(url, autocommit=True) as other:
-        other.execute("SELECT pg_advisory_lock(%s)", [key("tables")])
+        other.execute("SELECT pg_advisory_lock(%s)", [advisory_lock_key("tables")])
         other.execute("SET idle_session_timeout = '20s'")
         with pytest.raises(JournalLost, match=r"cannot be opened.*lock timeout"):
-            Database(url, patience=0.0, locked=0.1).ask("SELECT 1")
-    assert Database(url).ask("SELECT count(*) FROM pawl.events") == [(0,)]
+            Database(url, reconnect_timeout=0.0, lock_timeout=0.1).execute("SELECT 1")
+    assert Database(url).execute("SELECT count(*) FROM pawl.events") == [(0,)]
 
 
 def test_old_measurements_are_deleted_however_many_they_are(
     postgres: Postgres, tmp_path: Path
 ) -> None:
-    from pawl.adapters.store.fleet_prober import FORGOTTEN, FleetProber
+    from pawl.adapters.store.fleet_prober import DELETE_BATCH_ROWS, FleetProber
     from pawl.adapters.store.postgres import Database
 
     database, cluster = Database(postgres.url), str(tmp_path)
-    database.ask(
+    database.execute(
         "INSERT INTO pawl.probes SELECT %s, 'old', n, n, 0, 0, '' FROM generate_series(0, %s) n",
         cluster,
-        FORGOTTEN,
+        DELETE_BATCH_ROWS,
     )
     anyio.run(FleetProber(tmp_path, tmp_path, database, cluster).keep)
-    assert not database.ask("SELECT 1 FROM pawl.probes WHERE cluster = %s", cluster)
+    assert not database.execute("SELECT 1 FROM pawl.probes WHERE cluster = %s", cluster)
 
 
 def test_a_database_that_is_not_there_is_a_sentence() -> None:
     pytest.importorskip("psycopg")
-    from pawl.adapters.store.postgres import database
+    from pawl.adapters.store.postgres import shared_database
 
     for _ in range(2):
         with pytest.raises(PawlError, match=r"pawl@127.0.0.1 cannot be opened.*not affected"):
-            database("postgresql://127.0.0.1:1/pawl").ask("SELECT 1")
+            shared_database("postgresql://127.0.0.1:1/pawl").execute("SELECT 1")
 
 
 def test_a_database_that_stays_away_is_waited_for_once() -> None:
@@ -248,28 +250,28 @@ def test_a_database_that_stays_away_is_waited_for_once() -> None:
     pytest.importorskip("psycopg")
     from pawl.adapters.store.postgres import Database
 
-    database = Database("postgresql://127.0.0.1:1/pawl", patience=60.0)
+    database = Database("postgresql://127.0.0.1:1/pawl", reconnect_timeout=60.0)
     database._held[1] = 1
-    database._away = 1.0, "It was waited for long ago."
+    database._outage = 1.0, "It was waited for long ago."
     began = time.monotonic()
     with pytest.raises(PawlError, match="cannot be opened"):
-        database.ask("SELECT 1")
+        database.execute("SELECT 1")
     assert time.monotonic() - began < 30.0
 
 
 def test_a_clock_that_is_off_is_told_and_deletes_nothing(
     postgres: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    from pawl.adapters.store.fleet_prober import KEPT, FleetProber
+    from pawl.adapters.store.fleet_prober import RETENTION_SECONDS, FleetProber
     from pawl.adapters.store.postgres import Database
 
     database, now = Database(postgres.url), time.time()
     prober = FleetProber(tmp_path, tmp_path, database, str(tmp_path))
     (tmp_path / "probe-1.ndjson").write_text(f'["n",{now},"api","slow"]\n')
     anyio.run(prober.stop)
-    assert database.clock_off() == ""
-    monkeypatch.setattr(time, "time", lambda: now + 2 * KEPT)
-    assert re.search(r"clock differs by \+15552\d\d\d s", database.clock_off())
+    assert database.clock_skew_error() == ""
+    monkeypatch.setattr(time, "time", lambda: now + 2 * RETENTION_SECONDS)
+    assert re.search(r"clock differs by \+15552\d\d\d s", database.clock_skew_error())
     anyio.run(prober.keep)
     assert [r.at for r in prober.records(now, now)] == [now]
 
@@ -279,7 +281,7 @@ def test_what_a_prober_has_measured_is_found_on_every_machine(
 ) -> None:
     """Each line once, also one that was half written when it was copied; of probers that were alive
     at the time alone."""
-    from pawl.adapters.store.fleet_prober import KEPT, FleetProber
+    from pawl.adapters.store.fleet_prober import RETENTION_SECONDS, FleetProber
     from pawl.adapters.store.postgres import Database
 
     def prober(machine: str) -> FleetProber:
@@ -302,7 +304,7 @@ def test_what_a_prober_has_measured_is_found_on_every_machine(
     assert not list(elsewhere.records(now - 900.0, now - 600.0))
     (tmp_path / "old").mkdir()
     (tmp_path / "old/probe-0.ndjson").write_text(f'["n",{now},"api","forgotten"]\n')
-    os.utime(tmp_path / "old/probe-0.ndjson", (now - 2 * KEPT,) * 2)
+    os.utime(tmp_path / "old/probe-0.ndjson", (now - 2 * RETENTION_SECONDS,) * 2)
     anyio.run(prober("old").stop)
     assert len(list(elsewhere.records(now, now + 5.0))) == 4, "it would come back with each run"
     written = (tmp_path / "one/probe-1.ndjson").read_bytes()

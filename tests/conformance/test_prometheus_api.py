@@ -23,7 +23,7 @@ import pytest
 
 from pawl.adapters.prometheus import PrometheusMetrics
 from pawl.adapters.prometheus.http import Http
-from pawl.adapters.prometheus.rulefiles import load_rules, seconds
+from pawl.adapters.prometheus.rulefiles import load_rules, parse_duration
 from pawl.model.errors import ConfigError, Unreachable
 from pawl.model.settings.metrics import MetricsConfig
 from pawl.ports.metrics import MetricsRefused
@@ -311,7 +311,7 @@ def test_rules_from_files(tmp_path: Path) -> None:
         "A pod is not ready",
     )
     assert (second.name, second.hold) == ("Slow", 5400.0)
-    assert seconds("250ms") == 0.25
+    assert parse_duration("250ms") == 0.25
     (tmp_path / "other.yaml").write_text("a: 1\n")
     (tmp_path / "empty.yaml").write_text("groups: [{name: c, rules: [{alert: NoExpr}]}]\n")
     with pytest.raises(ConfigError) as caught:

@@ -11,10 +11,10 @@ import yaml
 
 from pawl.adapters.hosts.runtimes.manifest import Manifest
 from pawl.adapters.kube.kubeadm_config import for_listing_images, with_api_server_flags
-from pawl.compat.app.kubeadm_config import parsed
+from pawl.compat.app.kubeadm_config import parse_config
 from pawl.model.version import Minor
 from pawl.model.version_table import KUBEADM_COREDNS
-from pawl.rules.kubeadm_manifests import by_hand
+from pawl.rules.kubeadm_manifests import manual_flags
 from support_binaries import binaries
 from support_versions import NEW, OLD
 
@@ -62,14 +62,14 @@ def test_flags_of_kubeadm_are_told_from_a_persons(
     for phase in (("control-plane", "all"), ("etcd", "local")):
         argv = [kubeadm, "init", "phase", *phase, f"--rootfs={tmp_path}", "--config=/config.yaml"]
         subprocess.run(argv, check=True, capture_output=True)
-    config = parsed(yaml.safe_dump(kept))
+    config = parse_config(yaml.safe_dump(kept))
     assert config
     for component in COMPONENTS:
         text = (tmp_path / f"etc/kubernetes/manifests/{component}.yaml").read_text()
         flags = Manifest(text, component).flags
-        assert by_hand(component, flags, config) == ()
+        assert manual_flags(component, flags, config) == ()
         changed = (*flags, "--v=4", "--emulated-version=1.36")
-        assert by_hand(component, changed, config) == ("--v",)
+        assert manual_flags(component, changed, config) == ("--v",)
 
 
 @pytest.mark.parametrize("version", ["1.24.3", "1.30.3"])
@@ -83,11 +83,11 @@ def test_flags_of_an_old_kubeadm_are_not_reported_as_manual_edits(
     for phase in (("control-plane", "all"), ("etcd", "local")):
         argv = [kubeadm, "init", "phase", *phase, f"--rootfs={tmp_path}", "--config=/config.yaml"]
         subprocess.run(argv, check=True, capture_output=True)
-    config = parsed(yaml.safe_dump(cluster))
+    config = parse_config(yaml.safe_dump(cluster))
     assert config
     for component in COMPONENTS:
         text = (tmp_path / f"etc/kubernetes/manifests/{component}.yaml").read_text()
-        assert by_hand(component, Manifest(text, component).flags, config) == ()
+        assert manual_flags(component, Manifest(text, component).flags, config) == ()
 
 
 @pytest.mark.parametrize(("api", "version"), [("v1beta3", OLD), ("v1beta4", NEW)])

@@ -26,7 +26,7 @@ import yaml
 from support_sshd import sshd
 
 from pawl.app.wiring import open_session
-from pawl.model.backup import Backup, Kept
+from pawl.model.backup import Backup, BackupRecord
 from pawl.model.settings.access import SshConfig
 from pawl.planning.ways_back import restore
 from support_binaries import binaries
@@ -217,7 +217,10 @@ def test_rollback_script_restores_data_and_binary_and_verifies_them(
 
     async def generate() -> str:
         async with open_session(rig.config) as session:
-            made, versions = Kept(run="r", at=0.0, backup=backup), {("etcd", h): old for h in HOSTS}
+            made, versions = (
+                BackupRecord(run="r", at=0.0, backup=backup),
+                {("etcd", h): old for h in HOSTS},
+            )
             state = await session.observe()
             return restore.script(state, session.config, made, versions, rig.argv("verify"))
 

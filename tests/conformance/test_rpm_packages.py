@@ -21,7 +21,7 @@ from pawl.model.errors import ArtifactError
 from pawl.model.settings.artifacts import ArtifactsConfig
 from pawl.ports.artifacts import Artifact
 from support_packages import NAMES, stand_in_checksums
-from support_releases import program, release_place
+from support_releases import program, release_server
 
 OLD, NEW = "1.36.0", "1.37.0"
 PROCESSOR = {"amd64": "x86_64", "arm64": "aarch64"}[Platform.here().arch]
@@ -87,7 +87,7 @@ def fetch(cache: Path, version: str, packages: str) -> Artifact:
 def test_a_repository_gives_programs_and_packages_of_the_newest_revision(
     place: Path, tmp_path: Path
 ) -> None:
-    with release_place(place) as address:
+    with release_server(place) as address:
         artifact = fetch(tmp_path / "online", NEW, address)
     names = ["kubeadm", "kubeadm.rpm", "kubectl.rpm", "kubelet", "kubelet.rpm"]
     assert [f.name for f in artifact.files] == names
@@ -230,6 +230,6 @@ def test_what_a_host_lacks_is_named_before_anything_stops(place: Path, tmp_path:
     build(tmp_path / "needs", "kubelet", NEW, requires="Requires: kubernetes-cni >= 1.9")
     needs = next((tmp_path / "needs").rglob("*.rpm"))
     shutil.copy(needs, machine.at / NEW / "kubelet.rpm")
-    said = machine.run("sh", "-c", installable.ASK, "sh", str(machine.at / NEW), "kubelet.rpm")
-    (lacks,) = installable.lacking(said.stdout, frozenset(NAMES))
+    said = machine.run("sh", "-c", installable.DRY_RUN, "sh", str(machine.at / NEW), "kubelet.rpm")
+    (lacks,) = installable.unmet_dependencies(said.stdout, frozenset(NAMES))
     assert lacks.startswith(f"kubernetes-cni >= 1.9 is needed by kubelet-{NEW}")

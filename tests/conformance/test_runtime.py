@@ -22,10 +22,10 @@ from pawl.adapters.hosts import Connections, HostReader, Inventory, SshHosts, St
 from pawl.model.errors import Fenced, StepFailed, Temporary
 from pawl.model.facts.cluster import Installed
 from pawl.model.settings.access import SshConfig
-from pawl.model.settings.layout import LayoutConfig, ProgramConfig
+from pawl.model.settings.layout import BinaryConfig, LayoutConfig
 from pawl.model.settings.machines import HostConfig
 from pawl.model.settings.policy import TimeoutConfig
-from pawl.ports.hosts import Hosts, Left, Release, Runtime, StagedFile
+from pawl.ports.hosts import HostRelease, Hosts, OutOfServiceRecord, Runtime, StagedFile
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.virtual import run_virtual
 
@@ -85,14 +85,14 @@ def over_ssh(server: SshConfig, unit: str, *, plain: bool = False) -> Callable[[
             program.parent.mkdir()
             program.write_text(PROGRAM.format(OLD))
             program.chmod(0o755)
-            way = ProgramConfig(file=str(program), flags=f"{base}/etcd.env", variable="ETCD_")
+            way = BinaryConfig(file=str(program), flags=f"{base}/etcd.env", variable="ETCD_")
             layout = msgspec.structs.replace(layout, programs={"etcd": way})
         connections = Connections(server, Inventory([h1]))
         hosts = SshHosts(connections, layout, TimeoutConfig())
         reader = HostReader(connections, layout, "/nonexistent", 10.0)
 
         async def read() -> Installed:
-            return (await reader.read(h1)).of("etcd")
+            return (await reader.read(h1)).component("etcd")
 
         try:
             await test(Rig("h1", hosts, Units(hosts, layout, TimeoutConfig()), read))
@@ -101,7 +101,7 @@ def over_ssh(server: SshConfig, unit: str, *, plain: bool = False) -> Callable[[
 
     def go(test: Test) -> None:
         systemd = Systemd(server, unit)
-        systemd.says("running", etcd="active")
+        systemd.set_state("running", etcd="active")
         with tempfile.TemporaryDirectory(
             dir="/dev/shm" if Path("/dev/shm").is_dir() else None
         ) as d:
@@ -142,7 +142,7 @@ def static_pods(server: SshConfig, tmp_path: Path) -> Callable[[Test], None]:
         reader = HostReader(connections, layout, "/nonexistent", 10.0)
 
         async def read() -> Installed:
-            return (await reader.read(h1)).of("etcd")
+            return (await reader.read(h1)).component("etcd")
 
         try:
             await test(Rig("h1", hosts, StaticPods(hosts, layout, TimeoutConfig()), read))
@@ -165,14 +165,14 @@ def provided(request: pytest.FixtureRequest) -> Callable[[Test], None]:
     return found
 
 
-async def laid(rig: Rig, version: str, directory: Path, epoch: int = 5) -> Release:
+async def laid(rig: Rig, version: str, directory: Path, epoch: int = 5) -> HostRelease:
     """Stage a program that is no other's; returns it as a release."""
     file = directory / "etcd"
     file.write_text(PROGRAM.format(version))
     sha256 = hashlib.sha256(file.read_bytes()).hexdigest()
     files = [StagedFile(name="etcd", path=file, sha256=sha256)]
     await rig.runtime.stage(rig.host, "etcd", version, files, epoch)
-    return Release(component="etcd", version=version, files={"etcd": sha256})
+    return HostRelease(component="etcd", version=version, files={"etcd": sha256})
 
 
 def test_what_is_staged_lies_ready_and_changes_nothing(
@@ -184,8 +184,8 @@ def test_what_is_staged_lies_ready_and_changes_nothing(
             release = await laid(rig, NEW, tmp_path)
         now = await rig.read()
         assert now.ready[NEW] == release.files
-        assert await rig.runtime.sums(rig.host, "etcd", NEW) == release.files
-        assert await rig.runtime.sums(rig.host, "etcd", "3.7.0") == {}
+        assert await rig.runtime.checksums(rig.host, "etcd", NEW) == release.files
+        assert await rig.runtime.checksums(rig.host, "etcd", "3.7.0") == {}
         assert (now.chosen, now.flags, now.state) == (before.chosen, before.flags, "up")
 
     provided(test)
@@ -199,8 +199,8 @@ def test_a_start_runs_what_was_switched_to_and_nothing_else(
         for release in (old, new, new):
             await rig.runtime.switch(rig.host, release, 5)
             assert (await rig.read()).chosen == release.version
-        other = Release(component="etcd", version=OLD, files=new.files)
-        missing = Release(component="etcd", version="3.7.0", files=new.files)
+        other = HostRelease(component="etcd", version=OLD, files=new.files)
+        missing = HostRelease(component="etcd", version="3.7.0", files=new.files)
         for wrong in (other, missing):
             with pytest.raises(StepFailed):
                 await rig.runtime.switch(rig.host, wrong, 5)
@@ -224,7 +224,7 @@ def test_stop_and_start_find_their_work_done(provided: Callable[[Test], None]) -
             await rig.runtime.stop(rig.host, "etcd", 5.0, 5)
             found = await rig.read()
             assert (found.state, found.up, found.by_pawl) == ("down", False, False)
-            assert await rig.runtime.program(rig.host, "etcd") == ""
+            assert await rig.runtime.running_checksum(rig.host, "etcd") == ""
         for _ in range(2):
             await rig.runtime.start(rig.host, "etcd", 5)
             assert (await rig.read()).up
@@ -242,11 +242,11 @@ def test_what_an_operator_left_stopped_runs_again_as_it_did(
         old, new = [await laid(rig, v, tmp_path) for v in (OLD, NEW)]
         await runtime.switch(host, old, 5)
         await runtime.set_flags(host, "etcd", ["--name=a"], 5)
-        await runtime.stop(host, "etcd", 5.0, 5, back_to=old)
+        await runtime.stop(host, "etcd", 5.0, 5, restart_release=old)
         await runtime.switch(host, new, 5)
         await runtime.set_flags(host, "etcd", ["--name=a", "--new"], 5)
         assert (await rig.read()).by_pawl
-        left = Left(what="stopped", name="etcd", epoch=5, version=OLD)
+        left = OutOfServiceRecord(what="stopped", name="etcd", epoch=5, version=OLD)
         assert await rig.hosts.claim(host, 8) == (left,)
         await runtime.revive(host, "etcd", 8)
         found = await rig.read()
@@ -288,7 +288,7 @@ def test_a_stop_on_an_old_look_is_not_carried_out(provided: Callable[[Test], Non
     async def test(rig: Rig) -> None:
         since = await rig.hosts.uptime(rig.host) - 60.0
         with pytest.raises(Temporary):
-            await rig.runtime.stop(rig.host, "etcd", 1.0, 5, since=since)
+            await rig.runtime.stop(rig.host, "etcd", 1.0, 5, checked_at_uptime=since)
         assert (await rig.read()).up
 
     provided(test)
@@ -316,7 +316,7 @@ def test_a_container_runtime_is_asked_only_for_what_may_have_changed(
 
         async def runs(version: str, *wanted: str) -> None:
             asked.write_text("")
-            assert (await reader.read(h1, first)).of("etcd").runs == version
+            assert (await reader.read(h1, first)).component("etcd").runs == version
             assert tuple(asked.read_text().split()) == wanted
 
         async def changed(when: str) -> None:

@@ -13,7 +13,7 @@ import pytest
 from support_sshd import SSHD, sshd
 
 from pawl.adapters.hosts import Connections, Inventory
-from pawl.compat.adapters.scan.audit import AuditLog, remote
+from pawl.compat.adapters.scan.audit import AuditLog, read_remote_log
 from pawl.compat.scan.auditlog import DEPRECATED
 from pawl.compat.scan.facts import Audited, Call, Missed, Note, ScanFact
 from pawl.model.settings.access import SshConfig
@@ -56,7 +56,7 @@ async def read(server: SshConfig, path: str, days: float = 7.0) -> tuple[ScanFac
     connections = Connections(server, Inventory((HOST,)))
     try:
         log = AuditLog(host="cp-1", path=path)
-        return await remote(connections, log, [DEPRECATED], days)
+        return await read_remote_log(connections, log, [DEPRECATED], days)
     finally:
         await connections.aclose()
 
@@ -111,6 +111,6 @@ async def test_a_host_that_does_not_answer_is_not_read(server: SshConfig, tmp_pa
     gone = HostConfig(name="cp-1", address="127.0.0.9", roles=("control-plane",))
     connections = Connections(server, Inventory((gone,)))
     log = AuditLog(host="cp-1", path="/audit.log")
-    (missed,) = await remote(connections, log, [DEPRECATED], 7.0)
+    (missed,) = await read_remote_log(connections, log, [DEPRECATED], 7.0)
     assert isinstance(missed, Missed)
     await connections.aclose()

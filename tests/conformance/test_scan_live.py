@@ -12,21 +12,21 @@ from typing import Any
 
 import msgspec
 import pytest
-from support_kube import Answer, Asked, FakeApi, fake_api
+from support_kube import Answer, FakeApi, RecordedRequest, fake_api
 
 from pawl.adapters.kube import KubeClient
-from pawl.adapters.kube.helm import LARGEST, Revision, in_use, unpack
-from pawl.compat.adapters.scan import LiveScan, Server
+from pawl.adapters.kube.helm import MAX_RELEASE_BYTES, Revision, in_use, unpack
+from pawl.compat.adapters.scan import ApiServerAddress, LiveScan
 from pawl.compat.app.scanning import scan
-from pawl.compat.knowledge.store import shipped
+from pawl.compat.knowledge.store import default_release_data
 from pawl.compat.lint.finding import Report
-from pawl.compat.lint.judge import Judge
+from pawl.compat.lint.judge import ManifestChecker
 from pawl.compat.scan.collect import Collector
-from pawl.compat.scan.objects import LAST_APPLIED, seconds
+from pawl.compat.scan.objects import LAST_APPLIED, epoch_seconds
 from pawl.compat.scan.rules import plan_findings
 
 pytestmark = pytest.mark.anyio
-NOW = seconds("2026-11-24T00:00:00Z")
+NOW = epoch_seconds("2026-11-24T00:00:00Z")
 FORBIDDEN: Answer = (403, {"kind": "Status", "code": 403, "message": "secrets is forbidden"})
 METADATA = "as=PartialObjectMetadataList"
 EMPTY: Answer = (200, {"metadata": {}, "items": None})
@@ -83,7 +83,7 @@ def job(name: str, *entries: dict[str, object], **more: object) -> dict[str, obj
     return {"metadata": {"name": name, "namespace": "a", "managedFields": entries, **more}}
 
 
-def cronjobs(asked: Asked) -> Answer:
+def cronjobs(asked: RecordedRequest) -> Answer:
     """Metadata on three pages; the token of the second expires once, as after a compaction."""
     if METADATA not in asked.headers["accept"]:
         return EMPTY
@@ -155,7 +155,7 @@ def stored(name: str, revision: int, status: str, release_: str = "web") -> dict
     return {"metadata": {"name": name, "namespace": "a", "labels": labels}}
 
 
-def secrets(asked: Asked) -> Answer:
+def secrets(asked: RecordedRequest) -> Answer:
     if asked.query.get("labelSelector") != "owner=helm":
         return FORBIDDEN
     items = [
@@ -280,8 +280,10 @@ async def scanned(
 ) -> tuple[Report, FakeApi]:
     async with fake_api(directory, routes_) as (api, kubeconfig):
         client = KubeClient(kubeconfig, "", timeout)
-        collector = Collector(Judge(shipped(), target), now=NOW)
-        servers = [Server(host=f"cp-{n}", url=f"https://127.0.0.{n}:{api.port}") for n in (1, 2)]
+        collector = Collector(ManifestChecker(default_release_data(), target), now=NOW)
+        servers = [
+            ApiServerAddress(host=f"cp-{n}", url=f"https://127.0.0.{n}:{api.port}") for n in (1, 2)
+        ]
         if announced:
             routes_["/apis/discovery.k8s.io/v1/namespaces/default/endpointslices"] = (
                 200,
@@ -386,7 +388,7 @@ async def test_each_api_server_is_asked_at_the_address_that_it_announces(tmp_pat
     assert any("on 127.0.0.2" in e for f in report.findings for e in f.evidence)
 
 
-def always_expired() -> Callable[[Asked], Answer]:
+def always_expired() -> Callable[[RecordedRequest], Answer]:
     """An API whose tokens have all expired, as have those that it gives instead."""
     token = {"metadata": {"continue": "another"}}
     answers = itertools.chain([(200, {"items": [], **token})], [(410, {"code": 410, **token})] * 99)
@@ -407,7 +409,7 @@ def always_expired() -> Callable[[Asked], Answer]:
     ],
 )  # fmt: skip
 async def test_a_source_that_fails_is_named_and_costs_the_others_nothing(
-    tmp_path: Path, path: str, answer: Answer | Callable[[Asked], Answer], where: str
+    tmp_path: Path, path: str, answer: Answer | Callable[[RecordedRequest], Answer], where: str
 ) -> None:
     report, _ = await scanned(tmp_path, {**routes(), path: answer}, timeout=0.5)
     assert where in {n.path for n in report.not_read}
@@ -467,7 +469,7 @@ async def test_a_configuration_that_kubeadm_no_longer_reads_is_to_be_migrated_fi
     }
     report, _ = await scanned(tmp_path, cluster, target="1.37")
     (told,) = [f for f in plan_findings(report.findings) if "kubeadm-config" in f.where]
-    assert (told.code, told.refuses, told.minor) == ("PAWL-S008", True, "1.37")
+    assert (told.code, told.is_blocking, told.minor) == ("PAWL-S008", True, "1.37")
     assert "with a kubeadm older than 1.37" in told.remedy
     assert "jsonpath='{.data.ClusterConfiguration}'" in told.remedy
     assert "kubeadm config migrate --old-config" in told.remedy
@@ -530,7 +532,7 @@ def test_revisions_that_an_upgrade_starts_from(states: list[str], expected: list
         base64.b64encode(b"not base64 \xff").decode(),
         base64.b64encode(base64.b64encode(gzip.compress(b"{}")[:-9])).decode(),
         base64.b64encode(base64.b64encode(gzip.compress(b'{"manifest": 3}'))).decode(),
-        base64.b64encode(base64.b64encode(gzip.compress(bytes(LARGEST + 1)))).decode(),
+        base64.b64encode(base64.b64encode(gzip.compress(bytes(MAX_RELEASE_BYTES + 1)))).decode(),
         base64.b64encode(base64.b64encode(b'{"config":' + b"[" * 20_000)).decode(),
     ],
     ids=["empty", "no base64", "not packed", "cut off", "no manifest", "too large", "too deep"],

@@ -15,7 +15,7 @@ import httpx2
 import pytest
 from support_kube import fake_api
 
-from pawl.adapters.bounded import SLOWEST, begin, paced
+from pawl.adapters.bounded import MIN_BYTES_PER_SECOND, stream_body, stream_request
 from pawl.adapters.etcd import Gateway
 from pawl.adapters.kube import KubeClient
 from pawl.model.errors import Unreachable
@@ -64,7 +64,7 @@ async def metrics(kube: KubeClient, _: Gateway, url: str) -> object:
 
 
 async def watched(kube: KubeClient, _: Gateway, url: str) -> object:
-    return [line async for line in kube.lines("/api/v1/pods", url, silence=SECONDS)]
+    return [line async for line in kube.lines("/api/v1/pods", url, idle_timeout=SECONDS)]
 
 
 async def status(_: KubeClient, etcd: Gateway, url: str) -> object:
@@ -78,7 +78,9 @@ async def snapshot(_: KubeClient, etcd: Gateway, url: str) -> object:
 @pytest.mark.parametrize("call", [listed, metrics, status, snapshot])
 async def test_an_answer_that_comes_byte_by_byte_is_given_up(tmp_path: Path, call: Call) -> None:
     """What came quickly at first earns no time for the rest."""
-    async with slowly(tmp_path, [OK + b" " * 100 * SLOWEST, *[b" "] * PIECES, b"{}"]) as clients:
+    async with slowly(
+        tmp_path, [OK + b" " * 100 * MIN_BYTES_PER_SECOND, *[b" "] * PIECES, b"{}"]
+    ) as clients:
         with pytest.raises(Unreachable, match="is too slow"):
             await call(*clients)
 
@@ -96,14 +98,16 @@ async def test_so_are_headers(tmp_path: Path) -> None:
         trusted = ssl.create_default_context(cafile=tmp_path / "ca.crt")
         async with httpx2.AsyncClient(verify=trusted, trust_env=False) as client:
             with pytest.raises(httpx2.ReadTimeout):
-                async with begin(client, "GET", url, SECONDS, before=0.0):
+                async with stream_request(client, "GET", url, SECONDS, setup_seconds=0.0):
                     pass
 
 
 @pytest.mark.parametrize("call", [listed, metrics, status, snapshot])
 async def test_a_large_answer_may_take_longer_than_the_deadline(tmp_path: Path, call: Call) -> None:
     line = json.dumps({"result": {"blob": base64.b64encode(b"db").decode()}}).encode()
-    async with slowly(tmp_path, [OK, *[b" " * SLOWEST] * PIECES, line + b"\n"]) as clients:
+    async with slowly(
+        tmp_path, [OK, *[b" " * MIN_BYTES_PER_SECOND] * PIECES, line + b"\n"]
+    ) as clients:
         assert await call(*clients)
 
 
@@ -115,9 +119,9 @@ async def test_a_watch_stays_open_however_little_it_hears(tmp_path: Path) -> Non
 async def test_a_stall_of_this_process_is_not_the_fault_of_the_server() -> None:
     async def body() -> AsyncIterator[bytes]:
         time.sleep(2 * SECONDS)
-        yield b" " * (SLOWEST // 2)
+        yield b" " * (MIN_BYTES_PER_SECOND // 2)
         await asyncio.sleep(0.001)
         yield b"{}"
 
     response = httpx2.Response(200, content=body(), request=httpx2.Request("GET", "https://api"))
-    assert len([piece async for piece in paced(response, SECONDS)]) == 2
+    assert len([piece async for piece in stream_body(response, SECONDS)]) == 2

@@ -54,7 +54,7 @@ async def test_a_login_has_its_own_deadline(server: SshConfig) -> None:
     """A long command has minutes, and a host that only takes connections must not use them up."""
     silent = await asyncio.start_server(lambda *_: None, "127.0.0.1", 0)
     port = silent.sockets[0].getsockname()[1]
-    connections = Connections(replace(server, port=port), Inventory([H1]), login=0.2)
+    connections = Connections(replace(server, port=port), Inventory([H1]), login_timeout=0.2)
     async with silent, asyncio.timeout(30):
         with pytest.raises(Unreachable, match="login timed out after"):
             await connections.run("h1", ["true"], timeout=300)

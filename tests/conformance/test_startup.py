@@ -356,7 +356,7 @@ def test_failed_restart_is_one_blocker_that_names_the_cause(machine: Machine, ca
     code, named, change = BLOCKED[case]
     change(machine)
     (found,) = machine.findings()
-    assert (found.code, found.refuses) == (f"PAWL-{code}", True)
+    assert (found.code, found.is_blocking) == (f"PAWL-{code}", True)
     assert named in found.sentence()
     assert found.subject.endswith(" on h")
 
@@ -383,14 +383,14 @@ def test_missing_tools_cause_no_finding(machine: Machine) -> None:
 
 def test_self_signed_certificate_without_its_key_is_a_warning(machine: Machine) -> None:
     machine.write("pki/kubelet.crt", machine.ca.certificate)
-    assert [(f.code, f.refuses) for f in machine.findings()] == [("PAWL-H014", False)]
+    assert [(f.code, f.is_blocking) for f in machine.findings()] == [("PAWL-H014", False)]
 
 
 def test_dependence_on_the_bootstrap_token_is_a_warning(machine: Machine) -> None:
     machine.embed(machine.client(-1))
     machine.rotated.unlink()
     machine.bootstrap()
-    assert [(f.code, f.refuses) for f in machine.findings()] == [("PAWL-H003", False)]
+    assert [(f.code, f.is_blocking) for f in machine.findings()] == [("PAWL-H003", False)]
 
 
 @pytest.mark.parametrize(
@@ -404,7 +404,7 @@ def test_dependence_on_the_bootstrap_token_is_a_warning(machine: Machine) -> Non
 def test_kubelet_that_is_not_restarted_causes_warnings(machine: Machine, target: Target) -> None:
     machine.swap_on()
     machine.embed(machine.client(-1))
-    assert [f.refuses for f in machine.findings(target)] == [False, False]
+    assert [f.is_blocking for f in machine.findings(target)] == [False, False]
 
 
 def test_stopped_component_is_never_kept_from_starting(machine: Machine) -> None:
@@ -438,7 +438,7 @@ def test_files_named_in_api_server_configuration_must_exist(machine: Machine) ->
         "--admission-control-config-file=/in/admission.yaml",
         "--authorization-config=/in/authz.yaml",
     )
-    assert [(f.code, f.subject) for f in machine.findings() if f.refuses] == [
+    assert [(f.code, f.subject) for f in machine.findings() if f.is_blocking] == [
         ("PAWL-H014", f"{machine.root}/pki/{name} on h")
         for name in ("security.yaml", "webhook.conf")
     ]

@@ -21,7 +21,7 @@ from pawl.model.settings.access import SshConfig
 from pawl.model.settings.layout import LayoutConfig
 from pawl.model.settings.machines import HostConfig
 from pawl.model.settings.policy import TimeoutConfig
-from pawl.ports.hosts import Release, StagedFile
+from pawl.ports.hosts import HostRelease, StagedFile
 
 pytestmark = [
     pytest.mark.skipif(not Path(SSHD).exists(), reason="needs sshd"),
@@ -66,7 +66,7 @@ async def test_a_pod_has_its_files_where_its_manifest_mounts_them(
     )
     program.chmod(0o755)
     pods = StaticPods(SshHosts(connections, layout, TimeoutConfig()), layout, TimeoutConfig())
-    assert await pods.accepts_flags("h1", "etcd", "3.7.0", ["--x"]) == ("unknown flag: --x",)
+    assert await pods.flag_errors("h1", "etcd", "3.7.0", ["--x"]) == ("unknown flag: --x",)
 
 
 async def test_binary_outside_the_root_directory_is_not_executed(
@@ -74,7 +74,7 @@ async def test_binary_outside_the_root_directory_is_not_executed(
 ) -> None:
     pods = StaticPods(SshHosts(connections, layout, TimeoutConfig()), layout, TimeoutConfig())
     with pytest.raises(StepFailed, match="not a valid component and version"):
-        await pods.accepts_flags("h1", "/bin/true", "/tmp", [])
+        await pods.flag_errors("h1", "/bin/true", "/tmp", [])
 
 
 async def test_the_time_to_end_is_set_while_the_pod_is_away(
@@ -83,19 +83,19 @@ async def test_the_time_to_end_is_set_while_the_pod_is_away(
     """And whoever takes over starts it as it was."""
     pods = StaticPods(SshHosts(connections, layout, TimeoutConfig()), layout, TimeoutConfig())
     reader = HostReader(connections, layout, "/none", 10.0)
-    before = (await reader.read(H1)).of("etcd")
-    ran = Release(component="etcd", version=before.chosen, files={})
+    before = (await reader.read(H1)).component("etcd")
+    ran = HostRelease(component="etcd", version=before.chosen, files={})
     for start, grace in ((pods.revive, None), (pods.start, 70.0)):
-        await pods.stop("h1", "etcd", 10.0, 1, back_to=ran)
+        await pods.stop("h1", "etcd", 10.0, 1, restart_release=ran)
         await pods.set_flags("h1", "etcd", [*before.flags, "--new"], 1, grace=70)
         await start("h1", "etcd", 1)
-        now = (await reader.read(H1)).of("etcd")
+        now = (await reader.read(H1)).component("etcd")
         assert (now.grace, "--new" in now.flags) == (grace, bool(grace))
 
 
 ETCD = {"etcd": hashlib.sha256(b"#!/bin/sh\necho etcd Version: 3.7.0\n").hexdigest()}
 FILES = [StagedFile(name=name, path=None, sha256=sha256) for name, sha256 in ETCD.items()]
-RELEASE = Release(component="etcd", version="3.7.0", files=ETCD)
+RELEASE = HostRelease(component="etcd", version="3.7.0", files=ETCD)
 
 
 async def test_an_image_that_was_removed_since_is_pulled_and_compared_again(
@@ -124,7 +124,7 @@ async def test_an_image_that_was_removed_since_is_pulled_and_compared_again(
     with pytest.raises(StepFailed, match="does not match the approved checksum"):
         await pods.stage("h1", "etcd", "3.7.0", FILES, 1)
     reader = HostReader(connections, layout, "/none", 10.0)
-    assert (await reader.read(H1)).of("etcd").chosen == "3.6.14"
+    assert (await reader.read(H1)).component("etcd").chosen == "3.6.14"
 
 
 async def test_no_pod_starts_from_an_image_that_was_changed_at_the_last_moment(
@@ -144,7 +144,7 @@ async def test_no_pod_starts_from_an_image_that_was_changed_at_the_last_moment(
     assert not manifest.exists()
     build.unlink()
     await pods.start("h1", "etcd", 1)
-    await pods.stop("h1", "etcd", 5.0, 1, back_to=RELEASE)
+    await pods.stop("h1", "etcd", 5.0, 1, restart_release=RELEASE)
     build.write_text("echo changed")
     with pytest.raises(StepFailed, match=r"etcd:3\.7\.0-0 on h1 now refers to a different image"):
         await pods.revive("h1", "etcd", 2)
@@ -208,7 +208,7 @@ async def test_a_program_that_an_image_lacks_is_brought(
     with pytest.raises(StepFailed, match=r"etcd:3\.5\.21-0 does not contain etcdutl"):
         await pods.stage("h1", "etcd", "3.5.21", [replace(f, path=None) for f in files], 1)
     await pods.stage("h1", "etcd", "3.5.21", files, 1)
-    assert await pods.sums("h1", "etcd", "3.5.21") == {f.name: f.sha256 for f in files}
+    assert await pods.checksums("h1", "etcd", "3.5.21") == {f.name: f.sha256 for f in files}
 
 
 async def test_a_program_is_taken_out_of_the_layers_of_cri_o(
@@ -243,7 +243,7 @@ imagefsinfo*) echo '"fsId": {{"mountpoint": "{store}-images"}},' ;;
     with pytest.raises(StepFailed, match="does not contain etcdutl"):
         await pods.stage("h1", "etcd", "3.7.0", files, 1)
     await pods.stage("h1", "etcd", "3.7.0", files[:1], 1)
-    assert await pods.sums("h1", "etcd", "3.7.0") == {"etcd": etcd}
+    assert await pods.checksums("h1", "etcd", "3.7.0") == {"etcd": etcd}
 
 
 async def test_a_copy_of_a_manifest_is_told(
@@ -292,7 +292,7 @@ async def test_an_image_that_would_start_another_program_than_is_compared(
     pods = StaticPods(SshHosts(connections, layout, TimeoutConfig()), layout, TimeoutConfig())
     with pytest.raises(StepFailed, match="may run a binary other than /usr/local/bin/etcd"):
         await pods.stage("h1", "etcd", "3.7.0", [replace(f, path=released) for f in FILES], 1)
-    assert not await pods.sums("h1", "etcd", "3.7.0")
+    assert not await pods.checksums("h1", "etcd", "3.7.0")
 
 
 async def test_host_without_crictl_is_read_from_its_manifests(
@@ -303,4 +303,4 @@ async def test_host_without_crictl_is_read_from_its_manifests(
     (Path(server.key).parent / "sshd-bin/crictl").unlink()
     host = await HostReader(connections, layout, "/nonexistent", 10.0).read(H1)
     assert host.missing_tools == ("crictl",)
-    assert (host.of("etcd").state, host.of("etcd").runs) == ("up", "3.6.14")
+    assert (host.component("etcd").state, host.component("etcd").runs) == ("up", "3.6.14")

@@ -15,7 +15,7 @@ from support_sshd import SSHD, sshd
 
 from pawl.adapters.hosts import Connections, Inventory
 from pawl.adapters.hosts.survey import survey
-from pawl.adapters.kube.apiserver import OWN_SLICES
+from pawl.adapters.kube.apiserver import DEFAULT_ENDPOINT_SLICES
 from pawl.app.discovery.read import discover
 from pawl.model.errors import ConfigError, Refused
 from pawl.model.settings.access import SshConfig
@@ -118,12 +118,12 @@ async def test_units_static_pods_and_haproxy_are_seen(server: SshConfig, tmp_pat
     assert (etcd.unit, etcd.flag("--data-dir")) == ("etcd.service", "/d")
     assert etcd.start == ("/opt/pawl/etcd/current/etcd", "$FLAGS")
     assert etcd.files == ("/etc/etcd/etcd.env", "/etc/etcd/old.env")
-    scheduler = seen.of("kube-scheduler")
+    scheduler = seen.component("kube-scheduler")
     assert scheduler
     assert (scheduler.unit, scheduler.flags) == ("", ("--leader-elect",))
-    assert seen.loose, "no package has that file here"
+    assert seen.unpackaged, "no package has that file here"
     assert seen.manifests == str(manifests)
-    assert seen.of("kube-apiserver") is None  # a workload's, or it would have a manifest
+    assert seen.component("kube-apiserver") is None  # a workload's, or it would have a manifest
     assert "server cp-1 10.0.0.11:6443" in seen.balancer
     assert "secret" not in seen.balancer
     assert "option httpchk GET /healthz\nhttp-check send uri /readyz\n\tdefault-" in seen.balancer
@@ -178,7 +178,7 @@ async def asked(
     routes: dict[str, Any] = {
         "/api/v1/namespaces/kube-system/configmaps/kubeadm-config": (200, kubeadm),
         "/api/v1/nodes": (200, {"items": nodes}),
-        OWN_SLICES: (200, {"items": []}),
+        DEFAULT_ENDPOINT_SLICES: (200, {"items": []}),
     }
     async with fake_api(directory, routes) as (_, kubeconfig):
         await discover(kubeconfig, ssh, balancer=balancer)

@@ -14,18 +14,18 @@ import anyio
 import pytest
 
 from pawl.model.errors import Refused, StepFailed, Unreachable
-from pawl.ports.machines import Image
+from pawl.ports.machines import MachineImage
 from support_terraform import Rig
 
 OLD, NEW = "3.5.33", "3.6.14"
 REPLACED = f"replace etcd-1 {NEW} 7"
-IMAGE = Image(versions={"etcd": NEW}, epoch=7)
+IMAGE = MachineImage(versions={"etcd": NEW}, epoch=7)
 
 
 @pytest.fixture
 def rig(tmp_path: Path) -> Rig:
     rig = Rig(tmp_path)
-    rig.raised(OLD)
+    rig.create_members(OLD)
     return rig
 
 
@@ -38,7 +38,7 @@ def soon(what: Callable[[], object]) -> None:
 
 def test_a_changed_version_touches_no_machine_until_pawl_replaces_it(rig: Rig) -> None:
     async def test() -> None:
-        rig.want(NEW)
+        rig.set_desired_version(NEW)
         terraform = rig.terraform()
         plain = await terraform.plan()
         terraform.discard()
@@ -51,7 +51,7 @@ def test_a_changed_version_touches_no_machine_until_pawl_replaces_it(rig: Rig) -
         assert (made.address, made.versions) == (before["etcd-1"].address, {"etcd": NEW})
         after = {m.name: m for m in await machines.list()}
         assert after == {**before, "etcd-1": made}
-        back = await machines.replace("etcd-1", Image(versions={"etcd": OLD}, epoch=8))
+        back = await machines.replace("etcd-1", MachineImage(versions={"etcd": OLD}, epoch=8))
         assert back.versions == {"etcd": OLD}
 
     anyio.run(test)
@@ -88,7 +88,9 @@ def test_module_receives_the_checksums_of_the_plan(rig: Rig) -> None:
     checksums = {"etcd": {"etcd": "a" * 64, "etcdutl": "b" * 64}}
 
     async def test() -> None:
-        await rig.machines().replace("etcd-1", Image(versions={"etcd": NEW}, checksums=checksums))
+        await rig.machines().replace(
+            "etcd-1", MachineImage(versions={"etcd": NEW}, checksums=checksums)
+        )
         image = await rig.terraform().output("image")
         assert image["etcd-1"]["sha256sums"] == f"{'a' * 64}  etcd\n{'b' * 64}  etcdutl"
 
@@ -113,11 +115,11 @@ def test_machines_are_declared_in_git(rig: Rig) -> None:
 def test_a_plan_that_does_more_is_not_applied(rig: Rig) -> None:
     main = rig.module / "main.tf"
     main.write_text(main.read_text().replace("  lifecycle { ignore_changes = [input] }\n", ""))
-    rig.want(NEW)
+    rig.set_desired_version(NEW)
 
     async def test() -> None:
         machines = rig.machines()
-        for ask in (machines.may_replace, machines.replace):
+        for ask in (machines.check_replaceable, machines.replace):
             with pytest.raises(StepFailed, match=r"etcd-2.* would be updated in place"):
                 await ask("etcd-1", IMAGE)
 

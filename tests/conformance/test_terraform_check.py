@@ -15,7 +15,7 @@ IGNORED = "  lifecycle { ignore_changes = [input] }\n"
 @pytest.fixture(scope="module")
 def rig(tmp_path_factory: pytest.TempPathFactory) -> Rig:
     rig = Rig(tmp_path_factory.mktemp("module"))
-    rig.raised("3.5.33")
+    rig.create_members("3.5.33")
     return rig
 
 

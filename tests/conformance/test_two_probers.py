@@ -24,7 +24,7 @@ from pawl.ports.lease import LeaseRecord
 from pawl.probes import process
 from pawl.probes.api import NAMESPACE
 from pawl.probes.etcdclient import PREFIX, b64
-from pawl.probes.moved import LOOK
+from pawl.probes.moved import POLL_SECONDS
 from pawl.report.evidence import AnyRecord, ReadBack, Request, Stopped, parse
 from pawl.report.measured import measure
 
@@ -90,7 +90,7 @@ def test_a_prober_ends_when_its_upgrade_moves_and_leaves_the_other_its_namespace
             while process.running(tmp_path / "one"):
                 time.sleep(0.1)
             ended = time.time()
-            while max((r.at for r in evidence(second)), default=0.0) < ended + LOOK + 1.0:
+            while max((r.at for r in evidence(second)), default=0.0) < ended + POLL_SECONDS + 1.0:
                 time.sleep(0.5)
         finally:
             assert process.stop(second)

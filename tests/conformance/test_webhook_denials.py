@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from support_kube import Answer, Asked, fake_api
+from support_kube import Answer, RecordedRequest, fake_api
 
 from pawl.adapters.clock import SystemClock
 from pawl.adapters.kube import ApiKube, ApiLease, KubeClient
@@ -28,7 +28,7 @@ async def test_a_denial_is_none_of_the_answers_that_mean_it_is_done(
     budget = {"reason": "DisruptionBudget", "message": "The disruption budget web needs 3"}
     denial = {"kind": "Status", "code": code, "message": SAID, "details": {"causes": [budget]}}
 
-    def there(asked: Asked) -> Answer:
+    def there(asked: RecordedRequest) -> Answer:
         if "content-type" in asked.headers:  # it is written
             return code, denial
         return 200, {"metadata": {"name": asked.path.rpartition("/")[2], "uid": "u1"}}

@@ -89,13 +89,13 @@ def socket(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
 
 def test_containers_and_their_versions_are_listed(socket: Path) -> None:
     listings = [
-        run(socket, f"{pods.ENDPOINT}crictl {command}").stdout
+        run(socket, f"{pods.CRICTL_PRELUDE}crictl {command}").stdout
         for command in (
             "ps -a -o json --label io.kubernetes.pod.namespace=kube-system",
             "images -o json",
         )
     ]
-    seen = pods.Seen(*(base64.b64encode(text.encode()).decode() for text in listings))
+    seen = pods.RuntimeState(*(base64.b64encode(text.encode()).decode() for text in listings))
     (container,) = seen.of("etcd", "cp-1")
     assert (container.state, container.since > 0) == ("CONTAINER_EXITED", True)
     assert seen.version(container, IMAGE) == "3.6.14"

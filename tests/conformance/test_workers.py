@@ -14,9 +14,9 @@ import _simfleet
 import msgspec
 
 from pawl.adapters.config import load_config
-from pawl.app.wired.store import open_journal, shared
-from pawl.engine.identity import holder
-from pawl.engine.run_journal import view_of
+from pawl.app.wired.store import open_journal, shared_database
+from pawl.engine.identity import holder_identity
+from pawl.engine.run_journal import read_run_state
 from pawl.model.events import RunStarted, StepFailed
 from pawl.ports.journal import Journal
 from pawl.probes.process import PID_FILE, Handle, directory
@@ -48,7 +48,7 @@ def journals(at: Path) -> list[Journal]:
 
 def outcomes(at: Path) -> list[str]:
     """How each run has ended that has begun."""
-    return [view_of(j, run).outcome for j in journals(at) for run in j.runs()]
+    return [read_run_state(j, run).outcome for j in journals(at) for run in j.runs()]
 
 
 def changed(at: Path) -> list[Path]:
@@ -129,9 +129,9 @@ def test_what_the_prober_of_a_killed_worker_measures_on_is_kept(
     measured = out / "probe-1.ndjson"
     from pawl.adapters.store.fleet_prober import FleetProber
 
-    elsewhere = FleetProber(file, tmp_path / "none", shared(postgres.url), config.cluster)
+    elsewhere = FleetProber(file, tmp_path / "none", shared_database(postgres.url), config.cluster)
     with subprocess.Popen(["sleep", "600"]) as left, worker(fleet) as restarted:
-        started = int(holder(left.pid).rpartition("/")[2])
+        started = int(holder_identity(left.pid).rpartition("/")[2])
         handle = Handle(pid=left.pid, started=started, file=str(measured))
         (out / PID_FILE).write_bytes(msgspec.json.encode(handle))
         measured.write_text('["n",1.0,"etcd","one"]\n')

@@ -13,8 +13,8 @@ from support_kube import fake_api
 from pawl.adapters.kube import KubeClient
 from pawl.adapters.kube.reader import KubeReader
 from pawl.adapters.kube.workloads import ApiWorkloads
-from pawl.compat.knowledge.store import shipped
-from pawl.compat.lint.judge import Judge
+from pawl.compat.knowledge.store import default_release_data
+from pawl.compat.lint.judge import ManifestChecker
 from pawl.compat.scan import plan_checks
 from pawl.compat.scan.collect import Collector
 from pawl.compat.scan.facts import ApiServiceFact, Missed
@@ -23,7 +23,7 @@ from pawl.model.facts.cluster import Workload
 from pawl.model.findings import Finding
 from pawl.model.plan import Target
 from pawl.moves.forecast import forecast_drains
-from pawl.moves.planner import plan
+from pawl.moves.planner import plan_pod_moves
 from pawl.moves.scenario import replace_all
 from pawl.rules import checks
 from pawl.rules.plan_evidence import PlanEvidence
@@ -125,7 +125,7 @@ async def verdicts(
         webhooks=read.webhooks,
         workloads=read.workloads,
     )
-    moves = forecast_drains(workloads, state, target, patience=900.0)
+    moves = forecast_drains(workloads, state, target, eviction_timeout=900.0)
     planned, scanned = (
         checks.run(checks.Facts(state, target, config(state), evidence=evidence, moves=forecast))
         for forecast in (moves, None)
@@ -133,7 +133,7 @@ async def verdicts(
     return Verdicts(
         [f for f in planned if f.code[5] in "WS"],
         [f for f in scanned if f.code[5] in "WS"],
-        [o.code for o in plan(workloads, replace_all(workloads)).blockers],
+        [o.code for o in plan_pod_moves(workloads, replace_all(workloads)).blockers],
     )
 
 
@@ -201,7 +201,7 @@ async def test_webhook_without_backend_blocks_only_if_it_matches_existing_pods(
 
 
 async def test_unavailable_metrics_server_is_one_warning(tmp_path: Path) -> None:
-    collector = Collector(Judge(shipped(), "1.37"), now=0.0)
+    collector = Collector(ManifestChecker(default_release_data(), "1.37"), now=0.0)
     collector.add(
         [
             Missed(where="live/metrics.k8s.io/v1beta1", why="its backend is unavailable"),
@@ -305,8 +305,8 @@ async def test_pod_that_is_controlled_by_another_pod_is_not_a_bare_pod(tmp_path:
 def test_scan_reports_an_unavailable_metrics_server_once() -> None:
     down = Workload(kind="Deployment", namespace="ns", name="a", desired=1, ready=0)
     state = replace(cluster(), workloads=(down, replace(down, name="other")))
-    collector = Collector(Judge(shipped(), "1.37"), now=0.0)
-    collector.keep(plan_checks.findings(state, (), "1.37", config(state), shipped()))
+    collector = Collector(ManifestChecker(default_release_data(), "1.37"), now=0.0)
+    collector.keep(plan_checks.findings(state, (), "1.37", config(state), default_release_data()))
     collector.add([ApiServiceFact(name="v1beta1.metrics.k8s.io", service="ns/a", available=False)])
     assert {f.name for f in collector.findings()} == {"v1beta1.metrics.k8s.io", "other"}
 

@@ -19,7 +19,7 @@ import boto3
 import pytest
 from _forge import Forge
 from faulty import OLD, Cluster
-from merge_rig import back_to_old, rolls_each_once
+from merge_rig import assert_merge_replaces_each_member, back_to_old
 from moto.ec2.models.instances import InstanceBackend
 
 from pawl.lab.cluster import Lab
@@ -109,5 +109,5 @@ def test_real_aws_provider_replaces_each_member(
         for verb in ("init", "apply -auto-approve"):  # pawl does not accept an empty state
             command = ["terraform", f"-chdir={there}", *verb.split(), "-input=false"]
             subprocess.run(command, env=forge.environment, check=True)
-        rolls_each_once(etcd_cluster, forge)
+        assert_merge_replaces_each_member(etcd_cluster, forge)
     machines.settled()

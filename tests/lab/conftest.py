@@ -50,7 +50,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     items.sort(key=lambda item: shared.get(item.path, ""), reverse=True)
 
 
-def _left_over() -> list[str]:
+def _orphaned_labs() -> list[str]:
     """Return the names of labs whose pytest process no longer exists."""
     found = []
     for path in default_root().glob("t*-*"):
@@ -75,7 +75,7 @@ def runs_keep_to_their_plans() -> Iterator[None]:
     """
     yield
     end_all()
-    assert journals.complaints() == []
+    assert journals.collect_problems() == []
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -103,7 +103,7 @@ def lab_maker(raised: dict[str, Lab]) -> Iterator[LabMaker]:
         if os.environ.get("CI"):
             raise
         pytest.skip(str(refused))
-    for name in _left_over():
+    for name in _orphaned_labs():
         open_lab(name).down()
     standing = os.environ.get("PAWL_TEST_LAB", "")
 

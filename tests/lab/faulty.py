@@ -25,7 +25,7 @@ import httpx2
 import msgspec
 import yaml
 from counterfeit import counterfeit
-from pawl_process import SETTLES, Event, Pawl, PawlRun
+from pawl_process import RECOVERY_TIMEOUT_SECONDS, Event, Pawl, PawlRun
 
 from pawl import open_session
 from pawl.adapters.etcd import EtcdReader
@@ -48,20 +48,22 @@ QUICK: dict[str, Any] = {
 
 A timeout costs nothing unless it expires. Tests that expect a timeout set their own.
 """
-IN_VAIN = {"recovery_timeout": 40}
+SHORT_RECOVERY_POLICY = {"recovery_timeout": 40}
 """Policy for a run that must fail because the cluster never recovers; outlasts transient errors."""
-NO_SSH = 255
+SSH_ERROR_EXIT_CODE = 255
 """The exit code that ssh returns for its own errors, as opposed to the remote command's."""
 
 
-def eventually(what: str, holds: Callable[[], bool], seconds: float = SETTLES) -> None:
+def eventually(
+    what: str, holds: Callable[[], bool], seconds: float = RECOVERY_TIMEOUT_SECONDS
+) -> None:
     end = time.monotonic() + seconds
     while not holds():
         assert time.monotonic() < end, f"{what}: not within {seconds:.0f} s"
         time.sleep(0.5)
 
 
-def vouch(directory: Path) -> None:
+def write_checksums(directory: Path) -> None:
     """Write SHA256SUMS for the artifacts in a directory. pawl rejects artifacts without
     checksums."""
     sums = directory / "SHA256SUMS"
@@ -120,7 +122,7 @@ class Cluster:
         for component in components:
             directory = local / component / release
             counterfeit(component, release, directory, when_run)
-            vouch(directory)
+            write_checksums(directory)
         # Use a separate cache so that no other test can receive the fake artifacts.
         return self.operator(
             environment={"PAWL_CACHE": str(local / "cache")},
@@ -133,9 +135,9 @@ class Cluster:
         fault."""
         return Pawl(self.lab.dir.config).status()
 
-    def whole(self) -> Any:
+    def complete_status(self) -> Any:
         """Wait until the entire cluster state can be read, and return it."""
-        return Pawl(self.lab.dir.config).whole()
+        return Pawl(self.lab.dir.config).complete_status()
 
     # -- machines
 
@@ -154,8 +156,10 @@ class Cluster:
         A single argument is treated as a shell command line. SSH connection failures are retried.
         """
         line = command[0] if len(command) == 1 else shlex.join(command)
-        end = time.monotonic() + SETTLES
-        while (done := self.ran(machine, line)).returncode == NO_SSH and time.monotonic() < end:
+        end = time.monotonic() + RECOVERY_TIMEOUT_SECONDS
+        while (
+            done := self.ran(machine, line)
+        ).returncode == SSH_ERROR_EXIT_CODE and time.monotonic() < end:
             time.sleep(1)
         assert done.returncode == 0, f"{line} on {machine}: {done.stdout}{done.stderr}"
         return done.stdout.strip()
@@ -193,13 +197,13 @@ class Cluster:
         """Run etcdctl against the host's own member, retrying on failure. Commands must be
         idempotent."""
         line = f". /etc/profile.d/pawl.sh; etcdctl {shlex.join(words)}"
-        end = time.monotonic() + SETTLES
+        end = time.monotonic() + RECOVERY_TIMEOUT_SECONDS
         while (done := self.ran(machine, line)).returncode != 0:
             assert time.monotonic() < end, f"{line} on {machine}: {done.stdout}{done.stderr}"
             time.sleep(1)
         return done.stdout.strip()
 
-    def _told(self) -> dict[str, dict[str, Any]]:
+    def _read_members(self) -> dict[str, dict[str, Any]]:
         """Return the reachable etcd members by host, in the format of `pawl status`.
 
         This queries only etcd, because a full status takes ten times as long and tests poll
@@ -214,9 +218,9 @@ class Cluster:
 
         return {m["host"]: m for m in anyio.run(read) if m["version"]}
 
-    def answering(self) -> dict[str, str]:
+    def reachable_versions(self) -> dict[str, str]:
         """Return the version of each currently reachable etcd member, by host."""
-        return {host: str(m["version"]) for host, m in self._told().items()}
+        return {host: str(m["version"]) for host, m in self._read_members().items()}
 
     def members(self, down: Collection[str] = ()) -> dict[str, dict[str, Any]]:
         """Wait until all etcd members except those in `down` respond, and return them by host."""
@@ -224,7 +228,7 @@ class Cluster:
 
         def told() -> bool:
             found.clear()
-            found.update(self._told())
+            found.update(self._read_members())
             return set(found) == set(self.hosts()) - set(down)
 
         eventually(f"all members except {sorted(down)} respond", told)
@@ -240,7 +244,9 @@ class Cluster:
         found: list[tuple[str, int]] = []
 
         def one() -> bool:
-            found[:] = [(host, m["term"]) for host, m in self._told().items() if m["leader"]]
+            found[:] = [
+                (host, m["term"]) for host, m in self._read_members().items() if m["leader"]
+            ]
             return len(found) == 1
 
         eventually("etcd has exactly one leader", one)
@@ -296,13 +302,13 @@ class Cluster:
         The lab is recreated first if fewer than `at_least` members run OLD, or if a failed test
         left a member unreachable.
         """
-        versions = self.answering()
+        versions = self.reachable_versions()
         if len(versions) < len(self.hosts()) or [*versions.values()].count(OLD) < at_least:
             self.etcd_all(OLD)
             versions = self.etcd_versions()
         return sorted(h for h, v in versions.items() if v == OLD)
 
-    def on_the_way(self, old: int, **over: Any) -> Pawl:
+    def operator_with_plan(self, old: int, **over: Any) -> Pawl:
         """Return a pawl instance with an approved plan to upgrade etcd to NEW.
 
         At least `old` members still run OLD. `over` is merged into the instance's pawl.yaml.
@@ -318,7 +324,7 @@ class Cluster:
         Recreating the lab takes a quarter of the time of a rolling upgrade. Callers must create new
         pawl instances afterward.
         """
-        if self.answering() != dict.fromkeys(self.hosts(), version):
+        if self.reachable_versions() != dict.fromkeys(self.hosts(), version):
             spec = self.lab.spec
             self.lab.down()
             self.lab.up(msgspec.structs.replace(spec, versions={**spec.versions, "etcd": version}))
@@ -327,12 +333,12 @@ class Cluster:
         assert self.etcd_versions() == dict.fromkeys(self.hosts(), version)
 
 
-def swaps(pawl: Pawl) -> list[str]:
+def upgrade_order(pawl: Pawl) -> list[str]:
     """Return the hosts of the most recent plan in upgrade order."""
     return [s["action"]["host"] for s in pawl.steps if "/swap/" in s["id"]]
 
 
-def until_swapped(run: PawlRun, host: str) -> None:
+def stop_after_upgrade_of(run: PawlRun, host: str) -> None:
     """Wait until the etcd member on `host` is upgraded, then stop the run at its next safe point.
 
     The run may also complete before the signal arrives. Other tests cover the later steps.
@@ -343,7 +349,7 @@ def until_swapped(run: PawlRun, host: str) -> None:
 
     run.until(done)
     run.process.send_signal(signal.SIGINT)
-    assert run.finish() in (0, 130), run.said()
+    assert run.finish() in (0, 130), run.diagnostics()
 
 
 def stopped(run: PawlRun, host: str) -> list[str]:
@@ -351,18 +357,18 @@ def stopped(run: PawlRun, host: str) -> list[str]:
     return [t for t in run.done("stop") if t.startswith(f"{host}/")]
 
 
-def going_on(pawl: Pawl) -> PawlRun:
+def start_when_lease_is_free(pawl: Pawl) -> PawlRun:
     """Start a run, retrying until it acquires the Lease.
 
     If the lock file of a killed pawl process was lost with its disk, that process's Lease must
     expire first.
     """
-    end = time.monotonic() + SETTLES
+    end = time.monotonic() + RECOVERY_TIMEOUT_SECONDS
     while True:
         run = PawlRun(pawl, "--no-probe")
         if next(run.events(), None) is not None:
             return run
-        assert "is working on this cluster" in run.why(), run.said()
+        assert "is working on this cluster" in run.why(), run.diagnostics()
         assert time.monotonic() < end, run.why()
         time.sleep(1)
 

@@ -22,7 +22,7 @@ from pawl.adapters.clock import SystemClock
 from pawl.app.run import run
 from pawl.app.wiring import open_session
 from pawl.cli.main import exit_code
-from pawl.cli.screen import RunScreen, signals
+from pawl.cli.screen import RunScreen, stop_on_signals
 from pawl.cli.screen import exit_code as code_of
 from pawl.engine.effects import Effect
 from pawl.model.errors import PawlError
@@ -75,7 +75,13 @@ async def main(config: Path, what: str, instants: list[str]) -> int:
         session.clock = clock  # before the session creates other objects
         hold, screen = Hold(instants, clock), RunScreen("json")
         result = await run(
-            session, what, progress=screen, orders=signals, wait=False, probe=False, hook=hold
+            session,
+            what,
+            progress=screen,
+            stop_listener=stop_on_signals,
+            wait=False,
+            probe=False,
+            hook=hold,
         )
         return code_of(result)
 

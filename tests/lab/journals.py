@@ -16,31 +16,31 @@ from support_order import failures, out_of_order
 
 CONFIGS: set[Path] = set()
 """Every pawl.yaml with which this session has run pawl."""
-_NAMED: list[str] = []
-_TOLD: dict[tuple[Path, str], int] = {}
+_EXPECTED_FAILURES: list[str] = []
+_CHECKED_EVENT_COUNTS: dict[tuple[Path, str], int] = {}
 """The number of events that were checked after earlier tests, by (journal path, run)."""
 
 
 def may_fail(*steps: str) -> None:
     """Allow steps whose IDs contain one of these substrings to fail in the current test."""
-    _NAMED.extend(steps)
+    _EXPECTED_FAILURES.extend(steps)
 
 
-def complaints() -> list[str]:
+def collect_problems() -> list[str]:
     """Return the problems in the current test's runs, and reset the state for the next test.
 
     Journals that the test deliberately deleted are skipped.
     """
-    named, found = _NAMED.copy(), []
-    _NAMED.clear()
+    named, found = _EXPECTED_FAILURES.copy(), []
+    _EXPECTED_FAILURES.clear()
     for path in {_journal_of(config) for config in CONFIGS if config.is_file()}:
         if not path.is_file():
             continue
         with closing(SqliteJournal(path)) as journal:
             for run in journal.runs():
                 events = journal.events(run)
-                before = _TOLD.get((path, run), 0)
-                _TOLD[path, run] = len(events)
+                before = _CHECKED_EVENT_COUNTS.get((path, run), 0)
+                _CHECKED_EVENT_COUNTS[path, run] = len(events)
                 if len(events) <= before:
                     continue
                 if plan := fold(events).plan:  # no plan if a verification pack blocked the run

@@ -19,26 +19,26 @@ def back_to_old(cluster: Cluster) -> None:
             cluster.members()
 
 
-def said(job: subprocess.Popen[str]) -> str:
+def job_output(job: subprocess.Popen[str]) -> str:
     """Wait for a CI job, assert that it succeeded, and return its output."""
     text, _ = job.communicate()
     assert job.returncode == 0, text
     return text
 
 
-def rolls_each_once(cluster: Cluster, forge: Forge) -> None:
+def assert_merge_replaces_each_member(cluster: Cluster, forge: Forge) -> None:
     """Assert that a merge replaces each etcd member of `dev` and keeps its data.
 
     The CI runner is killed midway, and the next job must complete the upgrade. The environment must
     have been declared with OLD.
     """
     before = {m.name: m.identity for m in cluster.lab.dir.machines()}
-    assert "already runs these versions" in said(forge.job("apply", "envs/dev"))
+    assert "already runs these versions" in job_output(forge.job("apply", "envs/dev"))
     assert before == {m.name: m.identity for m in cluster.lab.dir.machines()}, "adopted as it is"
     ids = {h: m["member_id"] for h, m in cluster.members().items()}
 
     forge.merge("dev", NEW)
-    assert "/swap/" in said(forge.job("plan", "envs/dev"))
+    assert "/swap/" in job_output(forge.job("plan", "envs/dev"))
     runner = forge.job("apply", "envs/dev")
     making = forge.at / "state" / "dev" / "terraform" / "machine"
     while not (making.exists() and making.read_text()):
@@ -47,7 +47,7 @@ def rolls_each_once(cluster: Cluster, forge: Forge) -> None:
     first = making.read_text()
     runner.kill()
     runner.communicate()
-    said(forge.job("apply", "envs/dev"))
+    job_output(forge.job("apply", "envs/dev"))
 
     members = cluster.members()
     assert {m["version"] for m in members.values()} == {NEW}
@@ -56,4 +56,4 @@ def rolls_each_once(cluster: Cluster, forge: Forge) -> None:
     assert {n for n in now if now[n].identity != before[n]} == set(cluster.hosts())
     assert all(now[host].epoch >= 1 for host in cluster.hosts()), "new machines need an epoch"
     assert first in cluster.hosts()
-    assert "already runs these versions" in said(forge.job("apply", "envs/dev"))
+    assert "already runs these versions" in job_output(forge.job("apply", "envs/dev"))

@@ -30,19 +30,19 @@ import pytest
 from pawl import open_session, status
 from pawl.cli.main import main
 from pawl.model.facts.cluster import ClusterState
-from pawl.report.measured import Measured
+from pawl.report.measured import ProbeResults
 from support_versions import NEWEST, OLD_MINOR
 
 Event = dict[str, Any]
 HELD = Path(__file__).with_name("held_run.py")
-HANG = 1800.0
+COMMAND_TIMEOUT_SECONDS = 1800.0
 """Seconds after which a command is considered hung. Runs take minutes, or longer on a shared
 host."""
-NOT_YET = (2, 3)
+RETRYABLE_PLAN_EXIT_CODES = (2, 3)
 """Exit codes of `pawl plan` when the plan is rejected or the cluster state is incomplete."""
-SETTLES = 180.0
+RECOVERY_TIMEOUT_SECONDS = 180.0
 """Seconds allowed for a cluster to recover from an injected fault or a stall."""
-HERE = ("plan", "changelog", "approve")
+IN_PROCESS_COMMANDS = ("plan", "changelog", "approve")
 """Commands that run inside the test process, because process startup would dominate their time."""
 RUNNING: list[subprocess.Popen[str]] = []
 """The runs that this session started. `end_all` kills any that a failed test left running."""
@@ -63,7 +63,7 @@ class Pawl:
         """With `apart`, run every command in a separate process so that nothing stays open
         afterward."""
         self.config = config
-        self._here = () if apart or environment else HERE
+        self._here = () if apart or environment else IN_PROCESS_COMMANDS
         journals.CONFIGS.add(config)
         self.environment = {**os.environ, "PYTHONUNBUFFERED": "1", **environment}
         self.minors = (OLD_MINOR, NEWEST[1].rpartition(".")[0])
@@ -74,7 +74,7 @@ class Pawl:
 
     def __call__(self, *words: str, ok: tuple[int, ...] = (0,)) -> str:
         done = self.ended(*words)
-        assert done.returncode in ok, _told(words, done)
+        assert done.returncode in ok, _describe_failure(words, done)
         return done.stdout
 
     def ended(self, *words: str) -> subprocess.CompletedProcess[str]:
@@ -87,10 +87,15 @@ class Pawl:
             assert isinstance(code, int)
             return subprocess.CompletedProcess(argv, code, out.getvalue(), errors.getvalue())
         return subprocess.run(
-            argv, capture_output=True, text=True, timeout=HANG, check=False, env=self.environment
+            argv,
+            capture_output=True,
+            text=True,
+            timeout=COMMAND_TIMEOUT_SECONDS,
+            check=False,
+            env=self.environment,
         )
 
-    def once(
+    def retry_until(
         self, well: Callable[[subprocess.CompletedProcess[str]], bool], *words: str
     ) -> subprocess.CompletedProcess[str]:
         """Repeat a command until its result satisfies `well`, and return that result.
@@ -98,9 +103,9 @@ class Pawl:
         A command can fail temporarily because of a leader election, a probe timeout or pods that
         are starting.
         """
-        end = time.monotonic() + SETTLES
+        end = time.monotonic() + RECOVERY_TIMEOUT_SECONDS
         while not well(done := self.ended(*words)):
-            assert time.monotonic() < end, _told(words, done)
+            assert time.monotonic() < end, _describe_failure(words, done)
             time.sleep(1)
         return done
 
@@ -117,9 +122,9 @@ class Pawl:
 
         return json.loads(msgspec.json.encode(anyio.run(read)))
 
-    def whole(self) -> Any:
+    def complete_status(self) -> Any:
         """Wait until the entire cluster state can be read, and return it."""
-        end = time.monotonic() + SETTLES
+        end = time.monotonic() + RECOVERY_TIMEOUT_SECONDS
         while (seen := self.status())["unread"]:
             assert time.monotonic() < end, seen["unread"]
             time.sleep(1)
@@ -146,10 +151,10 @@ class Pawl:
                 acks = [word for note in notes for word in ("--ack", note)]
                 ack_options = ("--by", "lab", "--note", "nothing of it here")
                 self("changelog", *self.minors, *acks, *ack_options, ok=(0, 2, 3))
-            return done.returncode not in NOT_YET
+            return done.returncode not in RETRYABLE_PLAN_EXIT_CODES
 
-        result = self.once(well, "plan", *words, "--out", str(out))
-        assert result.returncode == 0, _told(words, result)
+        result = self.retry_until(well, "plan", *words, "--out", str(out))
+        assert result.returncode == 0, _describe_failure(words, result)
         plan = json.loads(out.read_text())
         self.digest, self.steps = str(plan["digest"]), plan["steps"]
         if approve is None:
@@ -157,19 +162,19 @@ class Pawl:
         self("approve", self.digest, *approve)
         return self.digest
 
-    def measured(self, *run: str) -> Measured:
+    def measured(self, *run: str) -> ProbeResults:
         """Return the prober's measurements of the given run, or else of the newest one."""
-        return msgspec.convert(self.json("report", *run, ok=(0, 1, 3))["measured"], Measured)
+        return msgspec.convert(self.json("report", *run, ok=(0, 1, 3))["measured"], ProbeResults)
 
     def run(self, *words: str, ok: tuple[int, ...] = (0,)) -> str:
         """Run `pawl run` to completion, and return the reason that the run ended."""
         run = PawlRun(self, "--no-probe", *words)
         code = run.finish()
-        assert code in ok, f"ended with {code}\n{run.said()}"
+        assert code in ok, f"ended with {code}\n{run.diagnostics()}"
         return run.why()
 
 
-def _told(words: Sequence[str], done: subprocess.CompletedProcess[str]) -> str:
+def _describe_failure(words: Sequence[str], done: subprocess.CompletedProcess[str]) -> str:
     output = f"{done.stdout[-3000:]}\n{done.stderr}"
     return f"pawl {' '.join(words)} ended with {done.returncode}\n{output}"
 
@@ -216,7 +221,7 @@ class PawlRun:
         assert self.process.stderr is not None
         self.errors.extend(self.process.stderr)
 
-    def events(self, timeout: float = HANG) -> Iterator[Event]:
+    def events(self, timeout: float = COMMAND_TIMEOUT_SECONDS) -> Iterator[Event]:
         """Yield events until the process exits. Raise TimeoutError after `timeout` seconds in
         total."""
         end = time.monotonic() + timeout
@@ -228,8 +233,8 @@ class PawlRun:
                 raise TimeoutError(f"no end after {timeout} s; last: {self.seen[-3:]}") from None
             if line is None:
                 self._lines.put(None)  # for later readers
-                self.process.wait(HANG)
-                self._complaints.join(HANG)
+                self.process.wait(COMMAND_TIMEOUT_SECONDS)
+                self._complaints.join(COMMAND_TIMEOUT_SECONDS)
                 return
             event = json.loads(line)
             self.seen.append(event)
@@ -238,12 +243,12 @@ class PawlRun:
     def kill_at(self, chosen: Callable[[Event], bool]) -> Event | None:
         """Send SIGKILL at the first event that matches `chosen`; return it, or None if the run
         ended."""
-        found = self.meets(chosen)
+        found = self.find_event(chosen)
         if found is not None:
             self.kill()
         return found
 
-    def meets(self, chosen: Callable[[Event], bool]) -> Event | None:
+    def find_event(self, chosen: Callable[[Event], bool]) -> Event | None:
         """Return the next event that matches `chosen`, or None if the run ends first.
 
         The run continues in the meantime.
@@ -252,8 +257,8 @@ class PawlRun:
 
     def until(self, chosen: Callable[[Event], bool]) -> Event:
         """Return the next event that matches `chosen`, and fail the test if the run ends first."""
-        found = self.meets(chosen)
-        assert found is not None, f"the run ended before the expected event\n{self.said()}"
+        found = self.find_event(chosen)
+        assert found is not None, f"the run ended before the expected event\n{self.diagnostics()}"
         return found
 
     def until_held(self) -> Event:
@@ -280,7 +285,7 @@ class PawlRun:
             if e["event"] == "effect-done" and e["effect"] in (effects or (e["effect"],))
         ]
 
-    def told(self) -> str:
+    def all_reasons(self) -> str:
         """Return all of the run's wait reasons, followed by the reason that it ended.
 
         When two causes apply, the order in which the run reports them is not deterministic.
@@ -290,14 +295,14 @@ class PawlRun:
 
     def kill(self) -> None:
         self.process.send_signal(signal.SIGKILL)
-        self.process.wait(HANG)
+        self.process.wait(COMMAND_TIMEOUT_SECONDS)
 
-    def finish(self, timeout: float = HANG) -> int:
+    def finish(self, timeout: float = COMMAND_TIMEOUT_SECONDS) -> int:
         for _ in self.events(timeout):
             pass
         return self.process.returncode
 
-    def said(self) -> str:
+    def diagnostics(self) -> str:
         """Return the last 15 events and the error output, for use in an assertion message."""
         tail = "\n".join(json.dumps(e) for e in self.seen[-15:])
         return f"{tail}\n{''.join(self.errors)}"

@@ -30,7 +30,7 @@ from support_ports import free_ports
 
 ETCD_ADDRESSES = tuple(f"127.0.1.{i + 1}" for i in range(7))
 DAY = datetime.timedelta(days=1)
-STARTS = 300.0
+STARTUP_TIMEOUT_SECONDS = 300.0
 """Seconds allowed for a process to start or stop. On an idle host this takes a few seconds."""
 
 
@@ -127,7 +127,7 @@ class Rig:
             argv, stdin=subprocess.DEVNULL, stdout=log, stderr=log, cwd=self.directory
         )
 
-    def end(self, name: str, timeout: float = STARTS) -> float:
+    def end(self, name: str, timeout: float = STARTUP_TIMEOUT_SECONDS) -> float:
         """Send SIGTERM to a process, wait for it to exit, and return the elapsed seconds."""
         began = time.monotonic()
         process = self.running.pop(name)
@@ -180,7 +180,7 @@ class Rig:
         program = binary("kube-apiserver", version or self.kubernetes)
         self.spawn(f"api-{i}", [str(program), *flags])
 
-    def wait_ready(self, i: int, timeout: float = STARTS) -> None:
+    def wait_ready(self, i: int, timeout: float = STARTUP_TIMEOUT_SECONDS) -> None:
         """Wait until `/readyz` returns ok at the API server's own address."""
         pki = self.pki.directory
         url = f"https://127.0.0.1:{self.api_ports[i]}/readyz"
@@ -269,7 +269,9 @@ class Rig:
         self.running.clear()
 
 
-def wait_for_port(port: int, host: str = "127.0.0.1", timeout: float = STARTS) -> None:
+def wait_for_port(
+    port: int, host: str = "127.0.0.1", timeout: float = STARTUP_TIMEOUT_SECONDS
+) -> None:
     end = time.monotonic() + timeout
     while True:
         try:

@@ -31,7 +31,7 @@ from support_binaries import binaries
 from support_pki import Authority
 
 KUBERNETES, ETCD = "1.36.0", "3.5.33"
-STARTS = 300.0
+STARTUP_TIMEOUT_SECONDS = 300.0
 """Seconds allowed for a process to start. On an idle host this takes a few seconds."""
 SERVERS = {"cp-1": "127.0.0.1", "cp-2": "127.0.0.2"}
 POLICY = """\
@@ -95,7 +95,7 @@ class Rig:
              "--use-service-account-credentials", "--leader-elect=false", "--secure-port=0",
              f"--service-account-private-key-file={key}", f"--root-ca-file={self.authority.ca}"],
         )  # fmt: skip
-        end = time.monotonic() + STARTS
+        end = time.monotonic() + STARTUP_TIMEOUT_SECONDS
         while not self.call("GET", "/api/v1/namespaces/default/serviceaccounts")["items"]:
             assert time.monotonic() < end, (d / "controller-manager.log").read_text()[-1500:]
             time.sleep(0.2)
@@ -135,7 +135,7 @@ class Rig:
         self._processes.append(subprocess.Popen(argv, stderr=log, stdout=log))
 
     def _wait(self, address: str) -> None:
-        end = time.monotonic() + STARTS
+        end = time.monotonic() + STARTUP_TIMEOUT_SECONDS
         while True:
             try:
                 self.call("GET", "/readyz", address=address, raw=True)

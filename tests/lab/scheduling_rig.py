@@ -25,7 +25,7 @@ from probe_rig import Authority
 
 from pawl.adapters.kube.client import KubeClient, KubeRefused
 from pawl.model.errors import Unreachable
-from pawl.workloads.gather import PARTS
+from pawl.workloads.gather import KIND_SCHEMAS
 from support_ports import free_ports
 
 VERSION, ETCD = "1.36.0", "3.5.33"
@@ -34,7 +34,7 @@ CONTROLLERS = (
     "disruption-controller", "daemonset-controller", "serviceaccount-controller",
 )  # fmt: skip
 POLL = 0.1
-STARTS = 300.0
+STARTUP_TIMEOUT_SECONDS = 300.0
 """Seconds allowed for a process to start or for pods to be scheduled; a few on an idle host."""
 
 
@@ -123,7 +123,7 @@ def _kubeconfig(pki: Path, port: int) -> dict[str, Any]:
 def _wait_for(port: int, d: Path, server: subprocess.Popen[bytes]) -> None:
     context = ssl.create_default_context(cafile=f"{d}/pki/ca.crt")
     context.load_cert_chain(f"{d}/pki/admin.crt", f"{d}/pki/admin.key")
-    end = time.monotonic() + STARTS
+    end = time.monotonic() + STARTUP_TIMEOUT_SECONDS
     while True:
         try:
             url = f"https://127.0.0.1:{port}/readyz"
@@ -158,7 +158,7 @@ class Cluster:
     async def _kubelets(self) -> None:
         while True:
             try:
-                for pod in await self.client.every("/api/v1/pods", PARTS["Pod"]):
+                for pod in await self.client.list_all("/api/v1/pods", KIND_SCHEMAS["Pod"]):
                     await self._report(pod)
             except (KubeRefused, Unreachable):
                 pass
@@ -197,12 +197,14 @@ class Cluster:
                 await self.client.send("PATCH", own, status, dict[str, Any], patch=True)
 
     async def pods(self, app: str) -> list[Any]:
-        found = await self.client.every(
-            "/api/v1/namespaces/default/pods", PARTS["Pod"], {"labelSelector": f"app={app}"}
+        found = await self.client.list_all(
+            "/api/v1/namespaces/default/pods", KIND_SCHEMAS["Pod"], {"labelSelector": f"app={app}"}
         )
         return [p for p in found if p.metadata.deleted is None]
 
-    async def until(self, what: str, holds: Callable[[], Any], seconds: float = STARTS) -> Any:
+    async def until(
+        self, what: str, holds: Callable[[], Any], seconds: float = STARTUP_TIMEOUT_SECONDS
+    ) -> Any:
         end = time.monotonic() + seconds
         while True:
             found = await holds()

@@ -8,7 +8,7 @@ import anyio
 import pytest
 from test_lab import ssh
 
-from pawl.adapters.balancer import MovingAddress
+from pawl.adapters.balancer import VirtualIpBalancer
 from pawl.adapters.config import load_config
 from pawl.adapters.hosts import Connections, Inventory, SshHosts
 from pawl.lab.cluster import Lab
@@ -16,7 +16,7 @@ from pawl.model.errors import StepFailed
 from pawl.model.facts.cluster import BalancerMember
 from pawl.model.settings.layout import LayoutConfig
 from pawl.model.settings.load_balancer import LoadBalancerConfig
-from pawl.ports.hosts import Left
+from pawl.ports.hosts import OutOfServiceRecord
 
 HOSTS = ("cp-1", "worker-1")
 CONFIG = """\
@@ -58,7 +58,7 @@ def test_it_leaves_a_control_plane_before_that_stops(small_lab: Lab, address: st
         layout = LayoutConfig(epoch="/var/lib/pawl/address.epoch")  # other tests have their own
         guard = SshHosts(connections, layout, known.policy.timeouts)
         config = LoadBalancerConfig(kind="address", address=address)
-        balancer = MovingAddress(config, guard, lambda: planes, 6443, seconds=20.0)
+        balancer = VirtualIpBalancer(config, guard, lambda: planes, 6443, seconds=20.0)
 
         async def seen() -> list[tuple[str, bool, str]]:
             def told(m: BalancerMember) -> tuple[str, bool, str]:
@@ -71,7 +71,9 @@ def test_it_leaves_a_control_plane_before_that_stops(small_lab: Lab, address: st
             for _ in range(2):
                 await balancer.drain("cp-1", 5)
                 assert await seen() == [("cp-1", False, "drain"), ("worker-1", True, "ready")]
-            assert await guard.claim("cp-1", 6) == (Left(what="drained", name="cp-1", epoch=5),)
+            assert await guard.claim("cp-1", 6) == (
+                OutOfServiceRecord(what="drained", name="cp-1", epoch=5),
+            )
             with pytest.raises(StepFailed, match="no other control plane host took over"):
                 await balancer.drain("worker-1", 6)  # nobody else takes part
             # It takes part again, and has to notice that nobody else does.

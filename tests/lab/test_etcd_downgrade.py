@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import signal
 
-from faulty import NEW, OLD, Cluster, swaps
+from faulty import NEW, OLD, Cluster, upgrade_order
 from pawl_process import PawlRun
 
 from pawl.model.version import Minor
@@ -18,12 +18,12 @@ def test_a_begun_downgrade_is_cancelled_by_pawl_rollback(etcd_cluster: Cluster) 
     before = cluster.member_ids()
     pawl = cluster.operator()
     pawl.plan("--only", "etcd", "--etcd", OLD)
-    host = swaps(pawl)[0]
+    host = upgrade_order(pawl)[0]
     run = PawlRun(pawl, hold=[f"after start {host}/"])
     run.until_held()
     run.process.send_signal(signal.SIGINT)  # it ends with this member
     run.go()
-    assert run.finish() == 130, run.said()
+    assert run.finish() == 130, run.diagnostics()
     mixed = cluster.members()
     assert mixed[host]["version"] == OLD
     new = {h: m for h, m in mixed.items() if h != host}
@@ -69,10 +69,10 @@ def test_etcd_goes_down_a_minor_online(etcd_cluster: Cluster) -> None:
     pawl.plan("--only", "etcd", "--etcd", OLD)
     ids = [s["id"] for s in pawl.steps]
     assert ids.index(f"etcd/{OLD}/enable-downgrade") < ids.index(
-        f"etcd/{OLD}/swap/{swaps(pawl)[0]}"
+        f"etcd/{OLD}/swap/{upgrade_order(pawl)[0]}"
     )
     run = PawlRun(pawl, "--no-probe")
-    assert run.finish() == 0, run.said()
+    assert run.finish() == 0, run.diagnostics()
     notes = [e["note"] for e in run.seen if e["event"] == "step-done"]
     assert f"cluster version {MINOR_OLD} on all members." in notes
     after = cluster.members()

@@ -11,9 +11,9 @@ from itertools import count
 from typing import Any
 
 import pytest
-from faulty import IN_VAIN, Cluster, eventually
+from faulty import SHORT_RECOVERY_POLICY, Cluster, eventually
 from journals import may_fail
-from pawl_process import SETTLES, PawlRun
+from pawl_process import RECOVERY_TIMEOUT_SECONDS, PawlRun
 
 from pawl.lab import workloads
 from pawl.lab.cluster import Lab
@@ -22,7 +22,7 @@ from support_versions import NEW, NEW_MINOR, OLD, OLD_MINOR
 
 BROKEN, UNUSED = f"{OLD_MINOR}.9", f"{OLD_MINOR}.8"
 """Patch releases whose binaries the tests replace with scripts."""
-BUDGET = workloads._PLACES["PodDisruptionBudget"].format(namespace="pawl-lab", name="web")
+BUDGET = workloads._API_PATHS["PodDisruptionBudget"].format(namespace="pawl-lab", name="web")
 WEB = "/api/v1/namespaces/pawl-lab/pods?labelSelector=app%3Dweb"
 
 
@@ -51,7 +51,7 @@ def api(cluster: Cluster) -> Iterator[Callable[..., Any]]:
             found.append(prober.request(lab.machine(at).address(), method, path, body))
             return True
 
-        wait(f"an answer to {method} {path} at {at}", answered, SETTLES)
+        wait(f"an answer to {method} {path} at {at}", answered, RECOVERY_TIMEOUT_SECONDS)
         return found[0]
 
     yield request
@@ -59,7 +59,7 @@ def api(cluster: Cluster) -> Iterator[Callable[..., Any]]:
 
 
 def versions(cluster: Cluster) -> dict[str, set[str]]:
-    state = cluster.whole()
+    state = cluster.complete_status()
     return {
         "api": {a["version"] for a in state["api_servers"]},
         "acts as": {a["emulation_version"] for a in state["api_servers"]},
@@ -93,7 +93,7 @@ def test_an_api_server_that_is_never_ready_goes_back(cluster: Cluster) -> None:
 
 
 def test_a_balancer_that_cannot_be_reached_stops_before_the_stop(cluster: Cluster) -> None:
-    pawl = cluster.operator(policy=IN_VAIN)
+    pawl = cluster.operator(policy=SHORT_RECOVERY_POLICY)
     pawl.plan("--to", NEW, "--only", "control-plane")
     before = {h: cluster.since(h, "kube-apiserver") for h in ("cp-1", "cp-2")}
     run = PawlRun(pawl, hold=["before drain-balancer"])
@@ -101,8 +101,8 @@ def test_a_balancer_that_cannot_be_reached_stops_before_the_stop(cluster: Cluste
     cluster.ssh("lb", "systemctl stop haproxy")
     try:
         run.go()
-        assert run.finish() == 4, run.said()
-        assert "load balancer" in run.told(), run.said()
+        assert run.finish() == 4, run.diagnostics()
+        assert "load balancer" in run.all_reasons(), run.diagnostics()
         assert run.done("stop") == []
         assert {h: cluster.since(h, "kube-apiserver") for h in before} == before
     finally:
@@ -188,7 +188,7 @@ def test_the_two_step_control_plane_goes_back_with_all_that_was_written(
     pawl = cluster.operator()
     pawl.plan("--to", NEW, "--only", "control-plane", approve=("plan",))
     run = PawlRun(pawl, "--no-probe", "--no-wait")
-    assert run.finish() == 1, run.said()
+    assert run.finish() == 1, run.diagnostics()
     assert "needs the approval control-plane-finish" in run.why()
     assert versions(cluster) == {**BEFORE, "api": {NEW}}
     made = written(api)
@@ -217,7 +217,7 @@ def spread_out(api: Callable[..., Any]) -> dict[str, Any]:
     web = workloads._deployment("web", 3, {})
     for turn in count():
         web["spec"]["template"]["metadata"]["annotations"] = {"made": str(turn)}
-        api("PATCH", workloads.place(web), web)
+        api("PATCH", workloads.api_path(web), web)
         places: set[str] = set()
 
         def moved(turn: int = turn, places: set[str] = places) -> bool:
@@ -246,34 +246,34 @@ def test_a_budget_that_never_allows_gives_the_cordon_back(
     no surge: one that does is moved without asking the budget for anything."""
     web = spread_out(api)
     stiff = {"rollingUpdate": {"maxSurge": 0, "maxUnavailable": 1}, "type": "RollingUpdate"}
-    api("PATCH", workloads.place(web), {**web, "spec": {**web["spec"], "strategy": stiff}})
+    api("PATCH", workloads.api_path(web), {**web, "spec": {**web["spec"], "strategy": stiff}})
     pawl = cluster.counterfeited(
         UNUSED, "kubelet", "kube-proxy", when_run="exit 1", policy=within(eviction=40)
     )
     pawl.plan("--to", UNUSED, "--only", "nodes")
-    budget = workloads._budget("web")
+    budget = workloads._pdb("web")
     run = PawlRun(pawl, hold=["after cordon"])
     node = run.until_held()["target"]
     api("PATCH", BUDGET, {**budget, "spec": {**budget["spec"], "maxUnavailable": 0}})
     try:
         run.go()
-        assert run.finish() == 1, run.said()
+        assert run.finish() == 1, run.diagnostics()
         assert f"drain of {node} timed out after 40 s" in run.why(), run.why()
         assert "budget web needs" in run.why()
         assert "relax their PodDisruptionBudget, then run `pawl resume`." in run.why()
-        nodes = cluster.whole()["nodes"]
+        nodes = cluster.complete_status()["nodes"]
         assert not [n["name"] for n in nodes if n["unschedulable"] or n["cordoned_by"]]
         assert {n["kubelet"] for n in nodes} == {OLD}
         other = cluster.operator()
         never = "PAWL-W001 PodDisruptionBudget pawl-lab/web: never allows an eviction"
-        refused = other.once(
+        refused = other.retry_until(
             lambda d: d.returncode == 2 and never in d.stdout,
             *("plan", "--to", NEW, "--only", "nodes", "-o", "json"),
         )
         assert "it requires 3 of 3 pods" in refused.stdout
     finally:
         api("PATCH", BUDGET, budget)
-        api("PATCH", workloads.place(web), web)
+        api("PATCH", workloads.api_path(web), web)
 
 
 def test_a_node_that_is_never_ready_goes_back(cluster: Cluster) -> None:
@@ -289,10 +289,10 @@ def test_a_node_that_is_never_ready_goes_back(cluster: Cluster) -> None:
     why = pawl.run(ok=(4,))
     assert f"kubelet {BROKEN}1 on {hosts[0]} did not become healthy: " in why
     assert f"kubelet {OLD} runs there again" in why
-    nodes = cluster.whole()["nodes"]
+    nodes = cluster.complete_status()["nodes"]
     assert {n["kubelet"] for n in nodes} == {OLD}
     assert not any(n["unschedulable"] for n in nodes)
-    eventually("all are Ready", lambda: all(n["ready"] for n in cluster.whole()["nodes"]))
+    eventually("all are Ready", lambda: all(n["ready"] for n in cluster.complete_status()["nodes"]))
     assert cluster.since(hosts[1], "kubelet") == other
 
 
@@ -306,7 +306,7 @@ def test_a_control_plane_is_replaced_machine_by_machine(
     made = run.until_held()["target"]
     assert int(cluster.ssh(made, "cat /var/lib/pawl/*.epoch")) > 0, "born with its operator's epoch"
     run.go()
-    assert run.finish() == 0, run.said()
+    assert run.finish() == 0, run.diagnostics()
     assert versions(cluster) == {
         "api": {NEW},
         "acts as": {NEW_MINOR},
@@ -316,7 +316,7 @@ def test_a_control_plane_is_replaced_machine_by_machine(
     after = {m.name: m.identity for m in cluster.lab.dir.machines()}
     assert not {"cp-1", "cp-2"} & set(after)
     assert len(after) == len(before)
-    assert {b["host"] for b in cluster.whole()["balancer"]} == set(after) - set(before)
+    assert {b["host"] for b in cluster.complete_status()["balancer"]} == set(after) - set(before)
     assert api("GET", "/version")["gitVersion"] == f"v{NEW}"
 
 
@@ -327,7 +327,7 @@ def test_nodes_that_are_being_replaced_go_back(cluster: Cluster) -> None:
         first = cluster.operator()
         first.plan("--to", NEW, "--only", "control-plane")
         first.run()
-    workers = sorted(n["name"] for n in cluster.whole()["nodes"])
+    workers = sorted(n["name"] for n in cluster.complete_status()["nodes"])
     pawl = cluster.operator()
     pawl.plan("--to", NEW, "--only", "nodes", "--strategy", "nodes=replace")
     run = PawlRun(pawl, hold=["after delete-node"])
@@ -336,7 +336,7 @@ def test_nodes_that_are_being_replaced_go_back(cluster: Cluster) -> None:
     assert gone in workers
     said = pawl("rollback", "--yes", "--no-probe")
     assert "done: " in said, said
-    nodes = {n["name"]: n for n in cluster.whole()["nodes"]}
+    nodes = {n["name"]: n for n in cluster.complete_status()["nodes"]}
     assert len(nodes) == len(workers)
     assert set(workers) - set(nodes) == {gone}, "the others are the old ones"
     assert {n["kubelet"] for n in nodes.values()} == {OLD}

@@ -9,7 +9,17 @@ from __future__ import annotations
 import re
 
 import pytest
-from faulty import IN_VAIN, NEW, OLD, Cluster, Writer, eventually, stopped, swaps, until_swapped
+from faulty import (
+    NEW,
+    OLD,
+    SHORT_RECOVERY_POLICY,
+    Cluster,
+    Writer,
+    eventually,
+    stop_after_upgrade_of,
+    stopped,
+    upgrade_order,
+)
 from journals import may_fail
 from pawl_process import PawlRun, held
 
@@ -20,8 +30,8 @@ def test_the_leader_changes_between_check_and_stop(etcd_cluster: Cluster) -> Non
     """Once while pawl can still see it: it moves leadership away. And once in the very last
     instant, after its last look: etcd hands over on SIGTERM; nothing acknowledged is lost."""
     cluster = etcd_cluster
-    pawl = cluster.on_the_way(2)
-    host = swaps(pawl)[0]
+    pawl = cluster.operator_with_plan(2)
+    host = upgrade_order(pawl)[0]
     with Writer(cluster) as writer:
         run = PawlRun(pawl, hold=["after restore-proof", f"before stop {host}/"])
         run.until_held()
@@ -35,7 +45,7 @@ def test_the_leader_changes_between_check_and_stop(etcd_cluster: Cluster) -> Non
         term = cluster.lead(host)
         writer.has_written(10)
         run.go()
-        until_swapped(run, host)
+        stop_after_upgrade_of(run, host)
         assert cluster.has_left(host, term)
         writer.has_written(10)
     assert writer.lost() == set()
@@ -44,15 +54,15 @@ def test_the_leader_changes_between_check_and_stop(etcd_cluster: Cluster) -> Non
 
 def test_a_second_member_dies_while_one_is_stopped(etcd_cluster: Cluster) -> None:
     cluster = etcd_cluster
-    pawl = cluster.on_the_way(2, policy=IN_VAIN)
-    host, dead, *_ = swaps(pawl)
+    pawl = cluster.operator_with_plan(2, policy=SHORT_RECOVERY_POLICY)
+    host, dead, *_ = upgrade_order(pawl)
     may_fail(f"/swap/{dead}")
     run = PawlRun(pawl, hold=[f"after stop {host}/"])
     run.until_held()
     cluster.lab.power_off(dead)
     run.go()
     try:
-        assert run.finish() == 4, run.said()
+        assert run.finish() == 4, run.diagnostics()
         assert dead in run.why(), run.why()
         assert "then run `pawl resume`." in run.why()
         versions = cluster.etcd_versions(down={dead})
@@ -71,20 +81,20 @@ def held_before_its_move(cluster: Cluster) -> tuple[PawlRun, str, str]:
     for _ in range(3):
         old = cluster.old_members(1)
         cluster.lead(old[-1])
-        pawl = cluster.on_the_way(1)
+        pawl = cluster.operator_with_plan(1)
         if not any("/move-leader/" in step["id"] for step in pawl.steps):
             continue
         run = PawlRun(pawl, hold=["after restore-proof", "before move-leader"])
         run.until_held()
-        last = swaps(pawl)[-1]
+        last = upgrade_order(pawl)[-1]
         cluster.lead(last)
         run.go()
-        met = run.meets(held)
+        met = run.find_event(held)
         if met is not None and met["target"].startswith(f"{last} to "):
             return run, last, str(met["target"]).rpartition(" ")[2]
         if met is not None:
             run.go()
-        assert run.finish() == 0, run.said()
+        assert run.finish() == 0, run.diagnostics()
     raise AssertionError("three times the leadership moved by itself")
 
 
@@ -105,15 +115,15 @@ def test_the_transferee_dies_during_the_move_of_the_leader(etcd_cluster: Cluster
         assert cluster.has_left(leader, term)
     finally:
         cluster.lab.power_on(dead)
-    assert run.finish() == 0, run.said()
+    assert run.finish() == 0, run.diagnostics()
     assert set(cluster.etcd_versions().values()) == {NEW}
 
 
 def test_the_connection_drops_after_the_command_ran(etcd_cluster: Cluster) -> None:
     """sshd is killed on the host right after it has carried out the stop."""
     cluster = etcd_cluster
-    pawl = cluster.on_the_way(1)
-    host = swaps(pawl)[0]
+    pawl = cluster.operator_with_plan(1)
+    host = upgrade_order(pawl)[0]
     wrapper = "/usr/local/bin/systemctl"
     script = (
         '#!/bin/sh\n/usr/bin/systemctl "$@"\ncode=$?\n[ "$1" = stop ] || exit $code\n'
@@ -122,7 +132,7 @@ def test_the_connection_drops_after_the_command_ran(etcd_cluster: Cluster) -> No
     )
     cluster.write(host, wrapper, script, "755")
     run = PawlRun(pawl, "--no-probe")
-    until_swapped(run, host)
+    stop_after_upgrade_of(run, host)
     assert cluster.ssh(host, "ls /run/dropped"), "the connection was dropped"
     lost = [e["why"] for e in run.seen if e["event"] == "waiting" and "Retrying" in e["why"]]
     assert any(f"the SSH connection to {host} was lost" in why for why in lost), lost
@@ -135,14 +145,14 @@ def test_the_connection_drops_after_the_command_ran(etcd_cluster: Cluster) -> No
 def test_the_host_reboots_during_the_swap(etcd_cluster: Cluster) -> None:
     """After the new binary was put in place, before it was started."""
     cluster = etcd_cluster
-    pawl = cluster.on_the_way(1)
-    host = swaps(pawl)[0]
+    pawl = cluster.operator_with_plan(1)
+    host = upgrade_order(pawl)[0]
     run = PawlRun(pawl, hold=[f"after switch {host}/"])
     run.until_held()
     booted = cluster.ssh(host, "cat /proc/1/stat | cut -d' ' -f22")
     cluster.ran(host, "systemctl reboot")
     run.go()
-    until_swapped(run, host)
+    stop_after_upgrade_of(run, host)
     assert cluster.ssh(host, "cat /proc/1/stat | cut -d' ' -f22") != booted
     assert cluster.etcd_versions()[host] == NEW
 
@@ -173,7 +183,7 @@ def test_the_new_binary_goes_back_to_the_old_one_when_it(
     deadline = {"timeouts": {"member_healthy": seconds}}
     pawl = cluster.counterfeited(release, "etcd", when_run=when_run, policy=deadline)
     pawl.plan("--only", "etcd", "--etcd", release)
-    host = swaps(pawl)[0]
+    host = upgrade_order(pawl)[0]
     may_fail(f"/swap/{host}")
     others = [h for h in cluster.hosts() if h != host]
     before = {h: cluster.since(h, "etcd") for h in others}
@@ -191,18 +201,18 @@ def test_the_new_binary_goes_back_to_the_old_one_when_it(
 
 def test_nospace_stops_the_roll_before_a_member_is_touched(etcd_cluster: Cluster) -> None:
     cluster = etcd_cluster
-    pawl = cluster.on_the_way(1, policy=IN_VAIN)
+    pawl = cluster.operator_with_plan(1, policy=SHORT_RECOVERY_POLICY)
     before = {h: cluster.since(h, "etcd") for h in cluster.hosts()}
     run = PawlRun(pawl, hold=["after restore-proof"])
     run.until_held()
     cluster.raise_alarm("etcd-2", "NOSPACE")
     try:
         run.go()
-        assert run.finish() == 4, run.said()
+        assert run.finish() == 4, run.diagnostics()
         told = "etcd alarm NOSPACE is active: fix its cause and disarm it first"
-        assert told in run.told(), run.said()
+        assert told in run.all_reasons(), run.diagnostics()
         assert run.done("stop") == []
-        refused = cluster.operator().once(lambda d: d.returncode == 2, "plan", *WAY_THERE)
+        refused = cluster.operator().retry_until(lambda d: d.returncode == 2, "plan", *WAY_THERE)
         assert refused.stdout == ""
     finally:
         cluster.etcdctl("etcd-2", "alarm", "disarm")

@@ -18,7 +18,17 @@ from pathlib import Path
 
 import pytest
 import yaml
-from faulty import NEW, OLD, Cluster, eventually, going_on, stopped, swaps, until_swapped, vouch
+from faulty import (
+    NEW,
+    OLD,
+    Cluster,
+    eventually,
+    start_when_lease_is_free,
+    stop_after_upgrade_of,
+    stopped,
+    upgrade_order,
+    write_checksums,
+)
 from pawl_process import Pawl, PawlRun
 
 from pawl.cli.exit_codes import BUSY
@@ -70,7 +80,7 @@ def test_a_wrong_checksum_of_one_binary_installs_nothing(
     local = tmp_path / "etcd" / NEW
     fetch = [sys.executable, "-m", "pawl", *FETCH, "etcd", NEW, "--into", str(local)]
     subprocess.run(fetch, check=True, capture_output=True)
-    vouch(local)
+    write_checksums(local)
     broken = local / "etcdutl"
     data = bytearray(broken.read_bytes())
     data[len(data) // 2] ^= 1
@@ -89,7 +99,7 @@ def test_a_wrong_checksum_of_one_binary_installs_nothing(
 
 
 def test_of_two_pawls_at_once_one_is_refused_wherever_it_runs(etcd_cluster: Cluster) -> None:
-    first = etcd_cluster.on_the_way(1)
+    first = etcd_cluster.operator_with_plan(1)
     run = PawlRun(first, hold=["before snapshot"])
     run.until_held()
     twin = PawlRun(first, "--no-probe")
@@ -108,7 +118,7 @@ def test_root_may_log_in_as_well(etcd_cluster: Cluster) -> None:
     """All other tests of the lab log in as a user with sudo."""
     data = yaml.safe_load(etcd_cluster.lab.dir.config.read_text())
     assert data["ssh"]["user"] != "root"
-    etcd_cluster.on_the_way(1, ssh={"user": "root"}).run()
+    etcd_cluster.operator_with_plan(1, ssh={"user": "root"}).run()
     assert set(etcd_cluster.etcd_versions().values()) == {NEW}
 
 
@@ -178,24 +188,24 @@ def test_the_disk_of_the_journal_is(
     cluster = etcd_cluster
     cluster.old_members(1)
     with disk(kind, tmp_path / "disk") as (where, fix):
-        pawl = cluster.on_the_way(1, state=where / "state")
-        host = swaps(pawl)[0]
+        pawl = cluster.operator_with_plan(1, state=where / "state")
+        host = upgrade_order(pawl)[0]
         run = PawlRun(pawl, hold=[f"after stop {host}/"])
         run.until_held()
         fail(kind, where)
         run.go()
-        assert run.finish() == 4, run.said()
+        assert run.finish() == 4, run.diagnostics()
         assert sentence in run.why(), run.why()
         assert "The cluster is not affected" in run.why()
         assert run.done("switch") == []
         assert f"etcd on {host} was left out of service by this run, and runs" in run.why()
         assert cluster.active(host, "etcd") == "active"
         again = PawlRun(pawl, "--no-probe")
-        assert again.finish() == 4, again.said()
+        assert again.finish() == 4, again.diagnostics()
         assert "The cluster is not affected" in again.why() or "lock file" in again.why()
         fix()
-        run = going_on(pawl)
-        until_swapped(run, host)
+        run = start_when_lease_is_free(pawl)
+        stop_after_upgrade_of(run, host)
         assert run.done("revive") == []
     assert cluster.etcd_versions()[host] == NEW
 
@@ -203,7 +213,7 @@ def test_the_disk_of_the_journal_is(
 def test_a_pawl_that_slept_for_a_minute_does_nothing_more(etcd_cluster: Cluster) -> None:
     """SIGSTOP right before it stops a member; another takes over and lands; then SIGCONT."""
     cluster = etcd_cluster
-    sleeper, before = cluster.on_the_way(1), started(cluster)
+    sleeper, before = cluster.operator_with_plan(1), started(cluster)
     run = PawlRun(sleeper, hold=["before stop etcd-"])
     held = run.until_held()
     run.process.send_signal(signal.SIGSTOP)
@@ -220,7 +230,7 @@ def test_a_pawl_that_slept_for_a_minute_does_nothing_more(etcd_cluster: Cluster)
     epochs = {m: cluster.ssh(m, "cat /var/lib/pawl/*.epoch") for m in MEMBERS}
     run.process.send_signal(signal.SIGCONT)
     run.go()
-    assert run.finish() == BUSY, run.said()
+    assert run.finish() == BUSY, run.diagnostics()
     # It is told by whom it asks first: the host, or the Lease.
     fenced = r"a newer pawl process has taken over this cluster|[Tt]his process must stop"
     assert re.search(fenced, run.why()), (held, run.why())
@@ -232,23 +242,23 @@ def test_a_pawl_that_slept_for_a_minute_does_nothing_more(etcd_cluster: Cluster)
 def test_the_journal_is_deleted(etcd_cluster: Cluster, tmp_path: Path) -> None:
     """While a member is stopped: it is started as it was; whoever comes next makes a new plan."""
     cluster = etcd_cluster
-    pawl = cluster.on_the_way(1, state=tmp_path / "state")
-    host = swaps(pawl)[0]
+    pawl = cluster.operator_with_plan(1, state=tmp_path / "state")
+    host = upgrade_order(pawl)[0]
     run = PawlRun(pawl, hold=[f"after stop {host}/"])
     run.until_held()
     for file in (tmp_path / "state").glob("journal.db*"):
         file.unlink()
     run.go()
-    assert run.finish() == 4, run.said()
+    assert run.finish() == 4, run.diagnostics()
     assert "was deleted or replaced while in use. Restart pawl" in run.why()
     assert "The cluster is not affected" in run.why()
     assert cluster.active(host, "etcd") == "active"
     pawl.digest = ""
     assert "nothing to run: no run is unfinished and no new plan is approved" in pawl.run(ok=(4,))
     pawl.plan(*WAY_THERE)
-    assert swaps(pawl)[0] == host
-    run = going_on(pawl)
-    until_swapped(run, host)
+    assert upgrade_order(pawl)[0] == host
+    run = start_when_lease_is_free(pawl)
+    stop_after_upgrade_of(run, host)
     assert run.done("revive") == []
     assert stopped(run, host) == [f"{host}/etcd"]
     assert cluster.etcd_versions()[host] == NEW
@@ -257,12 +267,12 @@ def test_the_journal_is_deleted(etcd_cluster: Cluster, tmp_path: Path) -> None:
 def test_another_program_of_the_same_version_never_runs(etcd_cluster: Cluster) -> None:
     """It lies in the version's directory, says the right version, and would work."""
     cluster = etcd_cluster
-    run = PawlRun(cluster.on_the_way(1), hold=["before snapshot"])
+    run = PawlRun(cluster.operator_with_plan(1), hold=["before snapshot"])
     run.until_held()  # the release lies on all members by now
     run.kill()
     host = cluster.old_members(1)[-1]
     cluster.ssh(host, f"printf more >>/opt/pawl/etcd/{NEW}/etcd")
-    cluster.on_the_way(1).run()
+    cluster.operator_with_plan(1).run()
     assert set(cluster.etcd_versions().values()) == {NEW}
     assert len({cluster.ssh(m, "sha256sum </proc/$(pidof etcd)/exe") for m in MEMBERS}) == 1
 
@@ -274,7 +284,7 @@ def test_a_host_that_tells_a_clock_an_hour_off_is_refused(etcd_cluster: Cluster)
     script = "#!/bin/sh\nexec /usr/bin/date -d '+3600 seconds' \"$@\"\n"
     cluster.write("etcd-2", fake, script, "755")
     try:
-        refused = cluster.operator().once(lambda d: d.returncode == 2, "plan", *WAY_THERE)
+        refused = cluster.operator().retry_until(lambda d: d.returncode == 2, "plan", *WAY_THERE)
         told = re.search(
             r"PAWL-H005 host etcd-2: has a clock offset of \+(\d+\.\d) s \(limit 1\.0 s\)\.",
             refused.stderr,
@@ -292,8 +302,8 @@ def test_pawls_own_clock_jumps_forth_and_back_in_the_middle_of_a_swap(
 ) -> None:
     """The machines' clocks stay; it is the operator's that is set."""
     cluster = etcd_cluster
-    pawl = cluster.on_the_way(1)
-    host = swaps(pawl)[0]
+    pawl = cluster.operator_with_plan(1)
+    host = upgrade_order(pawl)[0]
     run = PawlRun(pawl, hold=[f"before stop {host}/", f"after switch {host}/"])
     run.until_held()
     run.go("clock 3600")
@@ -301,7 +311,7 @@ def test_pawls_own_clock_jumps_forth_and_back_in_the_middle_of_a_swap(
     run.until_held()
     run.go("clock -7200")
     run.go()
-    until_swapped(run, host)
+    stop_after_upgrade_of(run, host)
     stamps = [e["at"] for e in run.seen if "at" in e]
     assert max(stamps) - min(stamps) > 7000, "the clock was set"
     assert cluster.etcd_versions()[host] == NEW

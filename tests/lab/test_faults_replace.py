@@ -6,7 +6,7 @@ import asyncio
 from pathlib import Path
 
 import pytest
-from faulty import NEW, OLD, Cluster, swaps
+from faulty import NEW, OLD, Cluster, upgrade_order
 from journals import may_fail
 from pawl_process import PawlRun
 
@@ -49,7 +49,7 @@ def test_a_whole_roll_by_replacement_in_which_disks_are_not_attached(etcd_cluste
     cluster.etcdctl("etcd-1", "put", "kept", "on-its-disk")
     pawl = cluster.operator()
     pawl.plan("--only", "etcd", "--etcd", NEW, "--strategy", "etcd=replace")
-    first, second, third = swaps(pawl)
+    first, second, third = upgrade_order(pawl)
     may_fail(f"/swap/{first}", f"/swap/{second}")
 
     run = PawlRun(
@@ -64,7 +64,7 @@ def test_a_whole_roll_by_replacement_in_which_disks_are_not_attached(etcd_cluste
     with pytest.raises(Fenced, match=f"epoch {epoch - 1} is behind {epoch}"):
         asyncio.run(claim(pawl.config, first, epoch - 1))
     run.go()
-    assert run.finish() == 4, run.said()
+    assert run.finish() == 4, run.diagnostics()
     assert f"etcd member {first} came back with an empty data disk" in run.why(), run.why()
     assert "The other members are serving. Attach the original disk" in run.why()
     assert cluster.since(first, "etcd") == "0", "found before etcd was ever started there"
@@ -79,7 +79,7 @@ def test_a_whole_roll_by_replacement_in_which_disks_are_not_attached(etcd_cluste
     aside.with_name("etcd").mkdir(mode=0o700)
     (aside.with_name("etcd") / ".disk").touch()
     run.go()
-    assert run.finish() == 4, run.said()
+    assert run.finish() == 4, run.diagnostics()
     assert f"etcd member {second} came back with a" in run.why(), run.why()
     assert "data disk. pawl stopped it" in run.why()
     assert cluster.active(second, "etcd") in ("inactive", "failed"), "it may have panicked before"
@@ -87,7 +87,7 @@ def test_a_whole_roll_by_replacement_in_which_disks_are_not_attached(etcd_cluste
     own_disk(cluster, second, aside)
 
     run = PawlRun(pawl, "--no-probe")
-    assert run.finish() == 0, run.said()
+    assert run.finish() == 0, run.diagnostics()
     assert [t.split()[0] for t in run.done("replace-machine")] == [third]
     after = cluster.members()
     assert {m["version"] for m in after.values()} == {NEW}

@@ -16,10 +16,10 @@ from typing import Any
 import httpx2
 import pytest
 import yaml
-from pawl_process import SETTLES, Pawl
+from pawl_process import RECOVERY_TIMEOUT_SECONDS, Pawl
 
 from conftest import LabMaker
-from pawl.cli.commands.plan import NOT_READ
+from pawl.cli.commands.plan import UNAVAILABLE_DATA_CODES
 from pawl.lab.cluster import Lab
 
 TO = ("--to", "1.37.0", "--etcd", "3.6.14")
@@ -113,7 +113,7 @@ def api(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Iterator[httpx2.C
 def asked(api: httpx2.Client, method: str, path: str, **more: Any) -> httpx2.Response:
     """Asked again while the balancer has no server, or that no answer; what is made, or gone, by
     then was so by a try whose answer was lost."""
-    end = time.monotonic() + SETTLES
+    end = time.monotonic() + RECOVERY_TIMEOUT_SECONDS
     done = {"POST": (409,), "DELETE": (404,)}.get(method, ())
     while True:
         said = ""
@@ -134,7 +134,7 @@ def on(lab: Lab, machine: str, command: str) -> None:
     argv += ["-o", f"UserKnownHostsFile={lab.dir.ssh / 'known_hosts'}", "-o", "LogLevel=ERROR"]
     argv += ["-o", "StrictHostKeyChecking=yes", f"root@{lab.machine(machine).address()}", "--"]
     argv += [f"sh -c {shlex.quote(command)}"]
-    end = time.monotonic() + SETTLES
+    end = time.monotonic() + RECOVERY_TIMEOUT_SECONDS
     while (code := subprocess.run(argv, check=False).returncode) == 255 and time.monotonic() < end:
         time.sleep(1)  # it took no connection
     assert code == 0, command
@@ -153,10 +153,10 @@ def without_flags(lab: Lab, machine: str, component: str) -> None:
 
 def refused(pawl: Pawl, expected: Callable[[str], bool] = lambda reason: True) -> list[str]:
     """The reasons, once everything could be read, and they are of the kind that is expected."""
-    end = time.monotonic() + SETTLES
+    end = time.monotonic() + RECOVERY_TIMEOUT_SECONDS
     while True:
         reasons = list(pawl.json("plan", *TO, ok=(2, 3))["refused"])
-        if all(expected(r) and not r.startswith(tuple(NOT_READ)) for r in reasons):
+        if all(expected(r) and not r.startswith(tuple(UNAVAILABLE_DATA_CODES)) for r in reasons):
             return reasons
         assert time.monotonic() < end, "\n".join(reasons)
         time.sleep(1)
@@ -165,7 +165,7 @@ def refused(pawl: Pawl, expected: Callable[[str], bool] = lambda reason: True) -
 def settled(pawl: Pawl) -> dict[str, Any]:
     """The plan, once a restarted machine is well again: its API server, controllers that have lost
     their Lease meanwhile, nodes and workloads."""
-    made = pawl.once(lambda d: d.returncode == 0, "plan", *TO, "-o", "json")
+    made = pawl.retry_until(lambda d: d.returncode == 0, "plan", *TO, "-o", "json")
     return dict(json.loads(made.stdout))
 
 

@@ -23,11 +23,11 @@ import httpx2
 import pytest
 import yaml
 
-from pawl.compat.knowledge.rows import Api, key
-from pawl.compat.knowledge.store import shipped
+from pawl.compat.knowledge.rows import Api, minor_sort_key
+from pawl.compat.knowledge.store import default_release_data
 from support_api_server import api_server
 from support_binaries import binaries
-from support_mending import judged
+from support_mending import lint_conversion
 
 Object = dict[str, Any]
 Pair = tuple[Api, Api]
@@ -70,21 +70,21 @@ NOT_VARIED = ("apiVersion", "kind", "metadata", "status", "template", "jobTempla
 
 def pairs() -> Iterator[Pair]:
     """Yield what lint may fix at all."""
-    for api, to in shipped().conversions:
+    for api, to in default_release_data().conversions:
         version, _, kind = api.rpartition("/")
-        old = shipped().by_api[version, kind]
-        if not old.by_hand and old.name not in NOT_SENT and judged(api, to, {}):
-            yield old, shipped().by_api[to, kind]
+        old = default_release_data().by_api[version, kind]
+        if not old.by_hand and old.name not in NOT_SENT and lint_conversion(api, to, {}):
+            yield old, default_release_data().by_api[to, kind]
 
 
 def server_of(pair: Pair) -> str:
     """Return the newest release that serves both, else one that does when it is asked to keep what
     it has just removed; "" if there is none."""
-    first = max(key(api.introduced or "1.0") for api in pair)
-    removed = min(key(api.removed) for api in pair)
-    if removed == key("1.16"):  # which still had them behind a flag
+    first = max(minor_sort_key(api.introduced or "1.0") for api in pair)
+    removed = min(minor_sort_key(api.removed) for api in pair)
+    if removed == minor_sort_key("1.16"):  # which still had them behind a flag
         return "1.17.5"
-    minors = {release: key(release.rpartition(".")[0]) for release in SERVERS}
+    minors = {release: minor_sort_key(release.rpartition(".")[0]) for release in SERVERS}
     both = [release for release, minor in minors.items() if first <= minor < removed]
     kept = [release for release, minor in minors.items() if first <= minor == removed]
     return next(iter(both + kept), "")
@@ -174,7 +174,7 @@ class Server:
 
 
 def fixed(body: Object, old: Api, new: Api) -> bool:
-    finding = judged(f"{old.api_version}/{old.kind}", new.api_version, body)
+    finding = lint_conversion(f"{old.api_version}/{old.kind}", new.api_version, body)
     return finding is not None and finding.fixable
 
 
@@ -205,7 +205,10 @@ def test_what_lint_fixes_is_the_same_afterwards(release: str, tmp_path: Path) ->
 
 def test_a_server_tells_the_budget_that_would_select_every_pod(tmp_path: Path) -> None:
     """So the comparison can fail: lint once fixed this object."""
-    old, new = (shipped().by_api[f"policy/{v}", "PodDisruptionBudget"] for v in ("v1beta1", "v1"))
+    old, new = (
+        default_release_data().by_api[f"policy/{v}", "PodDisruptionBudget"]
+        for v in ("v1beta1", "v1")
+    )
     body = {"spec": {"minAvailable": 1, "selector": {"matchLabels": {}}}}
     with served(server_of((old, new)), tmp_path) as client:
         server = Server(client)

@@ -59,8 +59,8 @@ def lab(lab_maker: Callable[..., Lab]) -> Lab:
     balancer = str(made.spec.network.load_balancer)
     try:
         for item in edge():
-            prober.request(balancer, "PATCH", workloads.place(item) + "?fieldManager=t", item)
-        path = workloads.place(edge()[0])
+            prober.request(balancer, "PATCH", workloads.api_path(item) + "?fieldManager=t", item)
+        path = workloads.api_path(edge()[0])
         wait(
             "edge on each node",
             lambda: (
@@ -68,7 +68,7 @@ def lab(lab_maker: Callable[..., Lab]) -> Lab:
             ),
             60,
         )
-        wait("all of it to be measured", lambda: not prober.unmeasured(), 30)
+        wait("all of it to be measured", lambda: not prober.unscraped_targets(), 30)
     finally:
         prober.close()
     return made
@@ -92,7 +92,7 @@ def edge() -> list[workloads.Object]:
             "spec": {
                 "selector": {"matchLabels": labels},
                 "template": {
-                    "metadata": {"labels": labels, "annotations": workloads.SCRAPED},
+                    "metadata": {"labels": labels, "annotations": workloads.SCRAPE_ANNOTATIONS},
                     "spec": spec,
                 },
             },
@@ -193,16 +193,16 @@ def test_a_fault_on_a_new_node_alone_takes_it_back(
     run.until(swapped("worker-1"))
     fault(lab, "worker-1", 0.3)
     try:
-        assert run.finish(240) == 1, run.said()
+        assert run.finish(240) == 1, run.diagnostics()
     finally:
         fault(lab, "worker-1", 0)
     pauses = [e for e in run.seen if e["event"] == "paused"]
-    assert [p["by"] for p in pauses] == ["gates"], run.said()
+    assert [p["by"] for p in pauses] == ["gates"], run.diagnostics()
     why = str(pauses[0]["why"])
     assert why.startswith("A metric check failed: http 5xx of pawl-lab/DaemonSet/edge"), why
     assert "A rollback is available" in why
     assert not [e for e in run.seen if swapped("worker-2")(e)], "it went on"
-    assert kubelets(pawl) == dict.fromkeys(WORKERS, OLD), run.said()
+    assert kubelets(pawl) == dict.fromkeys(WORKERS, OLD), run.diagnostics()
     page, data = report(pawl, str(pauses[0]["run"]), tmp_path)
     failed = [r for r in data["gates"]["readings"] if r["verdict"] == "fail"]
     assert {(r["gate"], r["group"]) for r in failed} >= {("http-5xx", "pawl-lab/DaemonSet/edge")}
@@ -230,7 +230,7 @@ def test_a_quiet_run_with_its_packs_raises_no_alarm_and_lands(
 
     run = PawlRun(pawl, hold=["before cordon worker-2"])
     run_id = str(run.until(swapped("worker-1"))["run"])
-    assert silences(lab, run_id, "active") == {"worker-1"}, run.said()
+    assert silences(lab, run_id, "active") == {"worker-1"}, run.diagnostics()
     run.until_held()
 
     def edge_passes() -> bool:
@@ -241,7 +241,7 @@ def test_a_quiet_run_with_its_packs_raises_no_alarm_and_lands(
 
     wait("the new node's pod to be judged beside the old one's", edge_passes, 120)
     run.go()
-    assert run.finish(240) == 0, run.said()
+    assert run.finish(240) == 0, run.diagnostics()
     assert kubelets(pawl) == dict.fromkeys(WORKERS, NEW)
     assert not [e for e in run.seen if e["event"] == "paused"]
     assert not [e for e in run.seen if e["event"] == "gates-judged" and e["failed"]]

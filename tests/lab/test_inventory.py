@@ -23,7 +23,7 @@ from typing import Any
 
 import pytest
 import yaml
-from scan_rig import STARTS, Rig, rig
+from scan_rig import STARTUP_TIMEOUT_SECONDS, Rig, rig
 from support_receivers import Mailbox, Posts, https, smtp
 
 from pawl.cli.exit_codes import BUSY
@@ -162,7 +162,7 @@ def call_as_operator(cluster: Rig) -> None:
         headers={"Authorization": f"Bearer {token(cluster)}", "User-Agent": "widget-operator/1.4"},
     )
     context = ssl.create_default_context(cafile=str(cluster.authority.ca))
-    end = time.monotonic() + STARTS
+    end = time.monotonic() + STARTUP_TIMEOUT_SECONDS
     while True:
         try:
             with urllib.request.urlopen(request, context=context, timeout=60):
@@ -317,7 +317,7 @@ def test_as_a_service_it_serves_metrics_and_stops_at_sigterm(
         stderr=log, cwd=cluster.directory, env={**os.environ, "PYTHONPATH": str(ROOT / "src")},
     )  # fmt: skip
     try:
-        end = time.monotonic() + STARTS
+        end = time.monotonic() + STARTUP_TIMEOUT_SECONDS
         text = ""
         while "pawl_watch_last_round_timestamp_seconds{" not in text or not receivers[0].mails:
             assert process.poll() is None, Path(log.name).read_text()
@@ -333,7 +333,7 @@ def test_as_a_service_it_serves_metrics_and_stops_at_sigterm(
         assert second.returncode == BUSY
         assert "another pawl" in second.stderr
         process.send_signal(signal.SIGTERM)
-        assert process.wait(STARTS) == 0, Path(log.name).read_text()
+        assert process.wait(STARTUP_TIMEOUT_SECONDS) == 0, Path(log.name).read_text()
         assert "SIGTERM: stopping" in Path(log.name).read_text()
     finally:
         if process.poll() is None:

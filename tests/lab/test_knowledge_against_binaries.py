@@ -16,11 +16,11 @@ from typing import Any
 import httpx2
 import pytest
 import yaml
-from pawl_process import SETTLES
+from pawl_process import RECOVERY_TIMEOUT_SECONDS
 
 from conftest import LabMaker
-from pawl.compat.knowledge.rows import key
-from pawl.compat.knowledge.store import shipped
+from pawl.compat.knowledge.rows import minor_sort_key
+from pawl.compat.knowledge.store import default_release_data
 from pawl.lab.cluster import Lab
 
 MINOR, ETCD = "1.37", "3.6"
@@ -55,7 +55,7 @@ def help_of(lab: Lab, machine: str, component: str) -> set[str]:
     argv += ["-o", f"UserKnownHostsFile={lab.dir.ssh / 'known_hosts'}", "-o", "LogLevel=ERROR"]
     argv += ["-o", "StrictHostKeyChecking=yes", f"root@{lab.machine(machine).address()}", "--"]
     argv += [f"/opt/pawl/{component}/current/{component}", "--help"]
-    end = time.monotonic() + SETTLES
+    end = time.monotonic() + RECOVERY_TIMEOUT_SECONDS
     while True:
         done = subprocess.run(argv, capture_output=True, text=True, check=False)
         if done.returncode != 255 or time.monotonic() > end:  # else it took no connection
@@ -74,7 +74,7 @@ def test_what_is_on_by_default_is_what_the_api_server_serves(lab: Lab, tmp_path:
 
         def get(path: str) -> Any:
             """Asked again while the balancer has no server that is ready."""
-            end = time.monotonic() + SETTLES
+            end = time.monotonic() + RECOVERY_TIMEOUT_SECONDS
             while True:
                 try:
                     return api.get(path).raise_for_status().json()
@@ -92,13 +92,13 @@ def test_what_is_on_by_default_is_what_the_api_server_serves(lab: Lab, tmp_path:
             for resource in get(path)["resources"]:
                 if "/" not in resource["name"]:
                     live.add((group_version, resource["kind"]))
-    at = key(MINOR)
+    at = minor_sort_key(MINOR)
     table = {
         (row.api_version, row.kind)
-        for row in shipped().apis
+        for row in default_release_data().apis
         if row.what != "subresource"
         and row.default_served
-        and key(row.served_from) <= at < key(row.removed)
+        and minor_sort_key(row.served_from) <= at < minor_sort_key(row.removed)
     }
     assert live == table
 
@@ -115,12 +115,12 @@ def test_what_is_on_by_default_is_what_the_api_server_serves(lab: Lab, tmp_path:
     ],
 )
 def test_every_flag_of_the_binary_is_in_the_table(lab: Lab, component: str, machine: str) -> None:
-    at = key(ETCD if component == "etcd" else MINOR)
+    at = minor_sort_key(ETCD if component == "etcd" else MINOR)
     known = {
         row.flag
-        for row in shipped().flags
+        for row in default_release_data().flags
         if row.component == component
-        and key(row.removed) > at
-        and (not row.added or key(row.added) <= at)
+        and minor_sort_key(row.removed) > at
+        and (not row.added or minor_sort_key(row.added) <= at)
     }
     assert help_of(lab, machine, component) - known <= {"help", "version"}

@@ -85,13 +85,13 @@ def expired_kubelet_certificate(cluster: Cluster, machine: str) -> Iterator[None
 def test_plan_rejects_expired_kubelet_certificate(kubeadm_lab: Lab, tmp_path: Path) -> None:
     cluster = Cluster(kubeadm_lab, tmp_path)
     pawl = cluster.operator()
-    for host in pawl.whole()["hosts"]:
+    for host in pawl.complete_status()["hosts"]:
         assert (host["startup_problems"], host["missing"]) == ([], {})
         rotated = [c["subject"] for c in host["certificates"] if c["rotated"]]
         if {"control-plane", "worker"} & set(host["roles"]):
             assert any(f"CN=system:node:{host['name']}" in subject for subject in rotated)
     with expired_kubelet_certificate(cluster, "worker-1"):
-        refused = pawl.once(lambda done: done.returncode != 3, "plan", "--to", "1.37.0")
+        refused = pawl.retry_until(lambda done: done.returncode != 3, "plan", "--to", "1.37.0")
     assert refused.returncode == 2
     output = " ".join((refused.stdout + refused.stderr).split())
     assert f"PAWL-H003 certificate {KUBELET_CONF} on worker-1" in output
@@ -107,7 +107,7 @@ def test_certificate_broken_after_approval_stops_the_run_before_any_stop(
     may_fail("preflight")
     with expired_kubelet_certificate(cluster, "cp-2"):
         run = PawlRun(pawl, "--no-probe", "--no-wait")
-        assert run.finish() == 4, run.said()
+        assert run.finish() == 4, run.diagnostics()
     pawl("abort")
     assert f"PAWL-H003 certificate {KUBELET_CONF} on cp-2" in run.why()
     assert run.done("stop", "switch", "cordon", "drain-balancer") == []
@@ -136,7 +136,7 @@ def test_missing_coredns_image_stops_the_run_during_staging(
     try:
         pawl.plan("--to", "1.37.0", "--etcd", "3.6.14", "--strategy", "nodes=in-place")
         run = PawlRun(pawl, "--no-probe")
-        assert run.finish() == 4, run.said()
+        assert run.finish() == 4, run.diagnostics()
         pawl("abort")
     finally:
         set_kubeadm_config(cluster, config)
@@ -226,16 +226,18 @@ def test_no_request_fails_behind_a_balancer_that_only_asks_readyz(
     cluster.ssh("lb", STRICT)
     try:
         pawl = cluster.operator(load_balancer=HEALTH, probes=PROBES)
-        pawl.whole()
+        pawl.complete_status()
         pawl.plan("--to", "1.37.0", "--only", "control-plane", approve=("plan",))
         told = {s["disruption"] for s in pawl.steps if "/swap/" in s["id"]}
         assert told == {"none: the load balancer removes the server during its 5 s shutdown delay"}
         run = PawlRun(pawl, "--no-wait")
-        assert run.finish() == 1, run.said()
+        assert run.finish() == 1, run.diagnostics()
         assert "needs the approval control-plane-finish" in run.why()
         assert run.done("drain-balancer") == []
         pawl("abort")
-        servers = {(a["version"], a["emulation_version"]) for a in pawl.whole()["api_servers"]}
+        servers = {
+            (a["version"], a["emulation_version"]) for a in pawl.complete_status()["api_servers"]
+        }
         assert servers == {("1.37.0", "1.36")}
         measured = pawl.measured()
         assert next(lane for lane in measured.lanes if lane.name == "api new").requests > 100
@@ -255,14 +257,14 @@ def a_member_is_down(event: Event) -> bool:
 
 def assert_killed_upgrade_resumes(cluster: Cluster, pawl: Pawl, target: str) -> None:
     """Upgrade to `target`, kill pawl while an etcd member is down, resume, and check the result."""
-    before = pawl.whole()
+    before = pawl.complete_status()
     pawl.plan("--to", target, "--etcd", "3.6.14", "--strategy", "nodes=in-place")
     killed = PawlRun(pawl)
-    assert killed.kill_at(a_member_is_down), killed.said()
+    assert killed.kill_at(a_member_is_down), killed.diagnostics()
     run = PawlRun(pawl)
-    assert run.finish() == 0, run.said()
+    assert run.finish() == 0, run.diagnostics()
 
-    after = pawl.whole()
+    after = pawl.complete_status()
     ids = {m["host"]: m["member_id"] for m in before["members"]}
     assert {m["host"]: m["member_id"] for m in after["members"]} == ids
     assert {m["version"] for m in after["members"]} == {"3.6.14"}
@@ -319,5 +321,5 @@ def test_a_whole_upgrade_that_is_killed_midway_loses_nothing(
 
 def workers(pawl: Pawl) -> dict[str, str]:
     """Return the kubelet of each worker."""
-    nodes = pawl.whole()["nodes"]
+    nodes = pawl.complete_status()["nodes"]
     return {n["name"]: n["kubelet"] for n in nodes if n["name"].startswith("worker-")}

@@ -20,7 +20,7 @@ MANIFEST = "/etc/kubernetes/manifests/kube-apiserver.yaml"
 
 def api_server(pawl: Pawl) -> tuple[str, str]:
     """Return the release of the only API server, and the minor as which it acts."""
-    (server,) = pawl.whole()["api_servers"]
+    (server,) = pawl.complete_status()["api_servers"]
     return server["version"], server["emulation_version"]
 
 
@@ -45,7 +45,7 @@ def test_etcd_and_a_control_plane_are_upgraded(kubespray_lab: Lab, tmp_path: Pat
 
     pawl.plan("--to", "1.37.0", "--only", "control-plane")
     pawl.run()
-    assert {m["version"] for m in pawl.whole()["members"]} == {"3.6.14"}
+    assert {m["version"] for m in pawl.complete_status()["members"]} == {"3.6.14"}
     assert api_server(pawl) == ("1.37.0", "1.37")
     kept = ssh(kubespray_lab, "cp-1", "/opt/pawl/etcd/3.6.8/etcd", "--version")
     assert "3.6.8" in kept, "the way back"

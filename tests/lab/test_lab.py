@@ -16,7 +16,7 @@ import pytest
 from conftest import LabMaker
 from pawl.lab.cluster import Lab
 from pawl.lab.machines import cgroups, network
-from pawl.lab.probe import SERVES, NotReady, Prober, wait
+from pawl.lab.probe import READY_TIMEOUT, NotReady, Prober, wait
 from pawl.lab.roles.load_balancer import NODE_PORTS
 from pawl.model.errors import Refused
 
@@ -33,7 +33,7 @@ def ssh(lab: Lab, machine: str, *command: str, check: bool = True) -> str:
     argv += ["-o", "StrictHostKeyChecking=yes", f"root@{lab.machine(machine).address()}"]
     argv += ["--", *command]
     done = subprocess.run(argv, capture_output=True, text=True, check=False)
-    end = time.monotonic() + SERVES
+    end = time.monotonic() + READY_TIMEOUT
     while check and done.returncode and time.monotonic() < end:  # it, or its etcd, is busy
         time.sleep(1)
         done = subprocess.run(argv, capture_output=True, text=True, check=False)

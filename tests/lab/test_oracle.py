@@ -14,11 +14,11 @@ from pawl.adapters.hosts.oracle import CachedOracle
 from pawl.compat.inuse.documents import document
 from pawl.compat.inuse.facts import FlagUse, HostUse
 from pawl.compat.lint.node import Node
-from pawl.compat.ports.inuse import Reading
+from pawl.compat.ports.inuse import HostConfigSnapshot
 from pawl.model.settings.artifacts import LAB_ARTIFACTS
 from pawl.model.settings.machines import HostConfig
 from pawl.model.version import Version
-from pawl.rules.checks import FlagComplaint
+from pawl.rules.checks import FlagRejection
 
 VERSION = "1.37.0"
 HOSTS = [
@@ -44,12 +44,12 @@ SCHEDULER = b"kind: KubeSchedulerConfiguration\napiVersion: kubescheduler.config
 
 @pytest.fixture(scope="module", autouse=True)
 def _held() -> None:
-    held = asyncio.run(artifact_store(LAB_ARTIFACTS).resolver.held("kubernetes"))
+    held = asyncio.run(artifact_store(LAB_ARTIFACTS).resolver.local_versions("kubernetes"))
     if Version.parse(VERSION) not in held:
         pytest.skip(f"Kubernetes {VERSION} is not in the artefact cache")
 
 
-def reading(component: str, *flags: str, host: str = "cp-1", **files: bytes) -> Reading:
+def reading(component: str, *flags: str, host: str = "cp-1", **files: bytes) -> HostConfigSnapshot:
     contents = {f"/etc/kubernetes/{n}.yaml": data for n, data in files.items()}
     use = HostUse(
         host=host,
@@ -59,20 +59,25 @@ def reading(component: str, *flags: str, host: str = "cp-1", **files: bytes) -> 
         ),
         documents=tuple(document(Node(None, 1), component, "config", path) for path in contents),
     )
-    return Reading(use=use, contents=contents)
+    return HostConfigSnapshot(use=use, contents=contents)
 
 
-def asked(*readings: Reading, component: str, directory: Path | None = None) -> list[str]:
+def asked(
+    *readings: HostConfigSnapshot, component: str, directory: Path | None = None
+) -> list[str]:
     answer = complaints(*readings, component=component, directory=directory)
     assert answer is not None
     return [c.complaint for c in answer]
 
 
 def complaints(
-    *readings: Reading, component: str, version: str = VERSION, directory: Path | None = None
-) -> tuple[FlagComplaint, ...] | None:
+    *readings: HostConfigSnapshot,
+    component: str,
+    version: str = VERSION,
+    directory: Path | None = None,
+) -> tuple[FlagRejection, ...] | None:
     made = CachedOracle(artifact_store(LAB_ARTIFACTS).resolver, HOSTS, directory)
-    return asyncio.run(made.ask(readings, component, version))
+    return asyncio.run(made.validate(readings, component, version))
 
 
 def test_a_server_with_flags_that_it_takes_has_no_complaint() -> None:

@@ -11,7 +11,7 @@ from pathlib import Path
 import msgspec
 import pytest
 from failed_requests import failed_requests
-from probe_rig import STARTS, Rig
+from probe_rig import STARTUP_TIMEOUT_SECONDS, Rig
 
 from pawl.probes import process
 from pawl.report import evidence as ev
@@ -51,7 +51,7 @@ def test_a_drained_restart_loses_nothing_and_is_seen(rig: Rig) -> None:
     records = tuple(ev.parse(handle.path.read_bytes().splitlines()))
     measured = measure(records, records[0].at, records[-1].at)
     assert measured is not None
-    assert measured.whole
+    assert measured.exited_cleanly
     assert measured.etcd is not None
     assert measured.watch is not None
     assert failed_requests(measured) == []
@@ -70,7 +70,7 @@ def _ends_when_nobody_will_read_it(rig: Rig) -> None:
     try:
         handle.path.unlink()
         rig.close()
-        end = time.monotonic() + STARTS
+        end = time.monotonic() + STARTUP_TIMEOUT_SECONDS
         while process.running(handle.path.parent):
             assert time.monotonic() < end, "it measures for nobody"
             time.sleep(0.2)
@@ -84,11 +84,11 @@ def test_another_tool_s_upgrade_is_watched_by_a_kubeconfig_alone(rig: Rig, tmp_p
     out = tmp_path / "report"
     argv = [sys.executable, "-m", "pawl", "watch-upgrade", "--after", "1", "--out", str(out)]
     argv += ["--kubeconfig", str(rig.directory / "kubeconfig"), "--", "sh", "-c", ended]
-    done = subprocess.run(argv, capture_output=True, text=True, timeout=STARTS)
+    done = subprocess.run(argv, capture_output=True, text=True, timeout=STARTUP_TIMEOUT_SECONDS)
     assert done.returncode == 6, done.stderr
     made = msgspec.json.decode((out / "report.json").read_bytes(), type=Report)
     assert made.measured is not None, done.stderr
-    assert made.measured.whole
+    assert made.measured.exited_cleanly
     assert made.measured.etcd is None
     lanes = {lane.name: lane for lane in made.measured.lanes}
     assert min(lane.requests for lane in lanes.values()) > 10

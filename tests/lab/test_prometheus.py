@@ -33,12 +33,12 @@ from pawl.adapters.prometheus.http import Http
 from pawl.adapters.prometheus.rulefiles import load_rules
 from pawl.adapters.store import SqliteJournal
 from pawl.adapters.store.proofs import Proofs
-from pawl.gates.measurements import Measurer, Situation
-from pawl.gates.silencing import Silencer, Silencing
+from pawl.gates.measurements import ComparisonScope, MetricsCollector
+from pawl.gates.silencing import Silencer, SilenceSetup
 from pawl.measure.catalog import CATALOG
-from pawl.measure.judge import judge
-from pawl.measure.reading import Reading
-from pawl.measure.replay import History
+from pawl.measure.judge import evaluate_checks
+from pawl.measure.reading import MetricResult
+from pawl.measure.replay import BacktestResult
 from pawl.measure.rules import Rule
 from pawl.model.settings.metrics import MetricsConfig
 from pawl.ports.metrics import MetricsRefused
@@ -126,7 +126,9 @@ def live(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
         def log_message(self, *args: object) -> None:
             return
 
-    Site(directory, "shop").planned().approved().began(3).ended("failed", "The disk is full.")
+    Site(directory, "shop").planned().approved().with_started_run(3).ended(
+        "failed", "The disk is full."
+    )
     page = f"127.0.0.1:{free_port()}"
     serves = [sys.executable, "-m", "pawl", "serve", str(directory / "shop" / "pawl.yaml")]
     served = serve([*serves, "--listen", page], f"http://{page}/metrics")
@@ -251,15 +253,15 @@ def test_a_rule_is_judged_while_its_alert_is_only_pending(live: str) -> None:
     (alert,) = eventually(lambda: ask(live, lambda m: m.query(pending, time.time())))
     assert alert.labels["alertname"] == "LevelHigh"
 
-    def readings(**more: Any) -> tuple[Reading, ...]:
+    def readings(**more: Any) -> tuple[MetricResult, ...]:
         config = MetricsConfig(url=live, step=1.0, warm_up=2.0, **more)
         rule = Rule(name="Mine", expr="demo_level > 5", hold=900.0, source="mine.yaml")
         now = time.time()
-        situation = Situation(
+        situation = ComparisonScope(
             new=frozenset(), old=frozenset(), since=now - 5, begun=now - 3600, now=now
         )
         given = () if more else (rule,)
-        made = ask(live, lambda m: Measurer(m, config, (), given).measure(situation))
+        made = ask(live, lambda m: MetricsCollector(m, config, (), given).collect(situation))
         assert made.errors == ()
         return tuple(made.rules)
 
@@ -280,12 +282,12 @@ def test_rules_of_upstream_are_judged_long_before_their_alert_would_fire(live: s
     )
     config = MetricsConfig(url=live, step=1.0)
 
-    def readings() -> tuple[Reading, ...]:
+    def readings() -> tuple[MetricResult, ...]:
         now = time.time()
-        situation = Situation(
+        situation = ComparisonScope(
             new=frozenset(), old=frozenset(), since=now - 5, begun=now - 3600, now=now
         )
-        made = ask(live, lambda m: Measurer(m, config, (), rules).measure(situation))
+        made = ask(live, lambda m: MetricsCollector(m, config, (), rules).collect(situation))
         assert made.errors == ()
         assert len(made.rules) == len(rules) == 18, "the server takes each expression"
         return tuple(made.rules)
@@ -370,14 +372,14 @@ def config_of(url: str) -> MetricsConfig:
     return MetricsConfig(url=url, step=STEP, rate_window=60.0)
 
 
-def measured(past: tuple[str, float], new: frozenset[str], now: float) -> dict[str, Reading]:
+def measured(past: tuple[str, float], new: frozenset[str], now: float) -> dict[str, MetricResult]:
     url, _ = past
-    situation = Situation(
+    situation = ComparisonScope(
         new=new, old=frozenset(NODES) - new, since=now - SPAN, begun=now - SPAN, now=now
     )
-    made = ask(url, lambda m: Measurer(m, config_of(url), CATALOG).measure(situation))
+    made = ask(url, lambda m: MetricsCollector(m, config_of(url), CATALOG).collect(situation))
     assert made.errors == ()
-    return {r.key: r for r in judge(made.sides)}
+    return {r.key: r for r in evaluate_checks(made.comparisons)}
 
 
 def test_slower_pods_on_new_nodes_are_found_in_a_real_database(past: tuple[str, float]) -> None:
@@ -453,7 +455,7 @@ def test_history_proves_quiet_gates(configured: Path) -> None:
                if w["outcome"] == "fail")  # fmt: skip
     assert code in (0, 1)
     journal = SqliteJournal(configured.parent / ".pawl/shop/journal.db")
-    assert Proofs(journal).load() == msgspec.convert(found, History)
+    assert Proofs(journal).load() == msgspec.convert(found, BacktestResult)
 
 
 # -- silences -----------------------------------------------------------------------------------
@@ -515,15 +517,15 @@ def test_a_silence_is_held_renewed_and_lapses_by_itself(alertmanager: str) -> No
         starts=now, ends=now + 300, by="pawl:test",
     )  # fmt: skip
     fire(alertmanager, {"alertname": "Lapses"})
-    held = with_silences(alertmanager, lambda s: s.hold(wanted))
+    held = with_silences(alertmanager, lambda s: s.upsert(wanted))
     eventually(lambda: state_of(alertmanager, "Lapses") == "suppressed")
-    longer = with_silences(alertmanager, lambda s: s.hold(replace(held, ends=now + 600)))
+    longer = with_silences(alertmanager, lambda s: s.upsert(replace(held, ends=now + 600)))
     (active,) = with_silences(alertmanager, lambda s: s.active("pawl:test"))
     assert active.id == longer.id
     assert active.ends == pytest.approx(now + 600, abs=1.5)
     assert with_silences(alertmanager, lambda s: s.active("somebody else")) == ()
     # nobody renews it any more, as if pawl had died
-    with_silences(alertmanager, lambda s: s.hold(replace(longer, ends=time.time() + 8)))
+    with_silences(alertmanager, lambda s: s.upsert(replace(longer, ends=time.time() + 8)))
     eventually(lambda: state_of(alertmanager, "Lapses") == "active")
     assert with_silences(alertmanager, lambda s: s.active("pawl:test")) == ()
 
@@ -535,7 +537,7 @@ def test_a_silence_that_was_removed_is_made_anew(alertmanager: str) -> None:
         by="pawl:ends",
     )  # fmt: skip
     nowhere = "00000000-0000-0000-0000-000000000000"
-    again = with_silences(alertmanager, lambda s: s.hold(replace(wanted, id=nowhere)))
+    again = with_silences(alertmanager, lambda s: s.upsert(replace(wanted, id=nowhere)))
     assert again.id not in ("", nowhere)
 
 
@@ -553,17 +555,17 @@ def test_only_named_alerts_of_the_machine_that_is_worked_on(alertmanager: str) -
     async def turns() -> tuple[int, int]:
         http = Http("Alertmanager", alertmanager, MetricsConfig(url=alertmanager, timeout=60.0))
         silences = AlertmanagerSilences(http)
-        silencing = Silencing(silences=silences, alerts=("KubeletDown", "TargetDown"))
+        silencing = SilenceSetup(silences=silences, alerts=("KubeletDown", "TargetDown"))
 
         def silencer() -> Silencer:
             return Silencer(silencing, SystemClock(), "pawl:run", lambda: working, told.append)
 
-        await silencer().turn()
+        await silencer().reconcile()
         second = silencer()  # another process, after a crash: it takes over and makes none anew
-        await second.turn()
+        await second.reconcile()
         held = len(await silences.active("pawl:run"))
         working.clear()
-        await second.turn()
+        await second.reconcile()
         left = await silences.active("pawl:run")
         await http.aclose()
         return held, sum(s.ends - time.time() <= 301 for s in left)

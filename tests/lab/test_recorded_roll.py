@@ -19,10 +19,10 @@ from typing import Any
 import pytest
 from test_prometheus import ask, binary, prometheus
 
-from pawl.gates.measurements import Measurer, Situation
+from pawl.gates.measurements import ComparisonScope, MetricsCollector
 from pawl.measure.catalog import CATALOG
-from pawl.measure.judge import judge
-from pawl.measure.reading import Reading
+from pawl.measure.judge import evaluate_checks
+from pawl.measure.reading import MetricResult
 from pawl.model.settings.metrics import MetricsConfig
 
 RECORDED = Path(__file__).parents[1] / "fixtures" / "series"
@@ -73,16 +73,18 @@ def _whole(points: Sequence[tuple[int, float | None]]) -> dict[int, float]:
     return made
 
 
-def found(roll: Roll, gate: str, misled: str, directory: Path) -> tuple[Reading, float]:
+def found(roll: Roll, gate: str, misled: str, directory: Path) -> tuple[MetricResult, float]:
     """What the judge says, and the highest value of an expression that was misled."""
     with roll.served(directory) as (url, end):
         since = end - roll.length
-        situation = Situation(new=roll.new, old=frozenset(), since=since, begun=since, now=end)
+        situation = ComparisonScope(
+            new=roll.new, old=frozenset(), since=since, begun=since, now=end
+        )
         config = MetricsConfig(url=url, step=STEP, rate_window=60)
-        made = ask(url, lambda m: Measurer(m, config, [GATES[gate]]).measure(situation))
+        made = ask(url, lambda m: MetricsCollector(m, config, [GATES[gate]]).collect(situation))
         series: Any = ask(url, lambda m: m.range(misled, since, end, STEP))
     assert made.errors == ()
-    (reading,) = judge(made.sides)
+    (reading,) = evaluate_checks(made.comparisons)
     return reading, max(v for s in series for v in s.values)
 
 

@@ -14,7 +14,7 @@ KEY = "restored-or-not"
 
 def api_server(cluster: Cluster) -> tuple[str, str]:
     """(version, what it acts as) of the one API server."""
-    (server,) = cluster.whole()["api_servers"]
+    (server,) = cluster.complete_status()["api_servers"]
     return server["version"], server["emulation_version"]
 
 

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from scan_rig import STARTS, Rig, rig
+from scan_rig import STARTUP_TIMEOUT_SECONDS, Rig, rig
 
 from pawl.compat.scan.objects import LAST_APPLIED
 
@@ -272,7 +272,7 @@ def test_what_would_make_a_drain_wait_for_ever(cluster: Rig) -> None:
     held = {"metadata": {"name": "held", "finalizers": ["example.com/gone"]}}
     cluster.call("POST", configmaps, held)
     cluster.call("DELETE", f"{configmaps}/held")
-    end = time.monotonic() + STARTS
+    end = time.monotonic() + STARTUP_TIMEOUT_SECONDS
     while True:
         found_ = [b["status"] for b in cluster.call("GET", budgets)["items"]]
         if all(s.get("observedGeneration") and s.get("expectedPods") for s in found_):

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from _forge import Forge
 from faulty import OLD, Cluster
-from merge_rig import back_to_old, rolls_each_once
+from merge_rig import assert_merge_replaces_each_member, back_to_old
 
 
 def test_a_merge_makes_each_member_anew_and_a_killed_runner_costs_nothing(
@@ -16,4 +16,4 @@ def test_a_merge_makes_each_member_anew_and_a_killed_runner_costs_nothing(
     forge = Forge(tmp_path)
     pawl = etcd_cluster.operator(state=tmp_path / "state" / "dev")
     forge.declare("dev", pawl.config, OLD)
-    rolls_each_once(etcd_cluster, forge)
+    assert_merge_replaces_each_member(etcd_cluster, forge)

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import yaml
 from faulty import NEW, Cluster, eventually
-from pawl_process import HANG, Pawl
+from pawl_process import COMMAND_TIMEOUT_SECONDS, Pawl
 
 from pawl.adapters.config import load_config
 from pawl.app.wired.store import open_journal
@@ -93,12 +93,12 @@ def test_two_clusters_land_though_the_worker_of_one_is_killed(
     with one.works(clusters[0].lab.name) as first:
         eventually("the first worker begins", lambda: bool(events(left)))
         with two.works() as second:
-            eventually("a member is swapped", swapped, HANG)
+            eventually("a member is swapped", swapped, COMMAND_TIMEOUT_SECONDS)
             first.kill()
-            eventually("both upgrades are done", done, HANG)
+            eventually("both upgrades are done", done, COMMAND_TIMEOUT_SECONDS)
             eventually("its prober has ended", lambda: not one.measures(one.pawls[0]))
             second.terminate()
-            assert second.wait(HANG) == 0
+            assert second.wait(COMMAND_TIMEOUT_SECONDS) == 0
 
     drivers = [
         [e.operator.split("/")[0] for e in events(j) if isinstance(e, RunStarted)] for j in journals

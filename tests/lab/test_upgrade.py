@@ -53,7 +53,7 @@ def cluster(lab_maker: Callable[..., Lab]) -> Lab:
 
 def test_an_upgrade_that_is_killed_in_every_phase_lands(cluster: Lab, tmp_path: Path) -> None:
     pawl = Cluster(cluster, tmp_path).operator()
-    before = pawl.whole()
+    before = pawl.complete_status()
     pawl.plan("--to", KUBERNETES, "--etcd", ETCD, "--strategy", "nodes=replace")
     events: list[Event] = []
     killed = 0
@@ -70,10 +70,10 @@ def test_an_upgrade_that_is_killed_in_every_phase_lands(cluster: Lab, tmp_path: 
         left = left[next(i for i, instant in enumerate(now) if at(instant, met)) + 1 :]
     assert killed >= 8, f"only {killed} of {len(KILLS)} instants were met"
     run = PawlRun(pawl, "--no-probe")
-    assert run.finish() == 0, run.said()
+    assert run.finish() == 0, run.diagnostics()
     events += run.seen
 
-    after = pawl.whole()
+    after = pawl.complete_status()
     assert {m["version"] for m in after["members"]} == {ETCD}
     assert {m["storage_version"] for m in after["members"]} == {"3.6.0"}
     ids = {m["host"]: m["member_id"] for m in before["members"]}

@@ -130,15 +130,15 @@ def test_upgrade_under_load_loses_no_write_and_fails_no_request(
     pawl = cluster.operator(policy={"limits": {"min_api_servers": 2}}, probes=PROBES)
     pawl.minors = (upgrade.source, upgrade.target)
     customize(cluster)
-    before = pawl.whole()
+    before = pawl.complete_status()
     assert {server["version"] for server in before["api_servers"]} == {source}
     assert etcd_minors(before) == {upgrade.etcd[0]}
 
     pawl.plan(*plan_options(lab.spec), "--strategy", "nodes=in-place")
     run = PawlRun(pawl)
-    assert run.finish(timeout=3600) == 0, run.said()
+    assert run.finish(timeout=3600) == 0, run.diagnostics()
 
-    after = pawl.whole()
+    after = pawl.complete_status()
     assert {server["version"] for server in after["api_servers"]} == {target}
     for host in ("cp-1", "cp-2", "cp-3"):
         manifest = cluster.ssh(host, "cat", "/etc/kubernetes/manifests/kube-apiserver.yaml")

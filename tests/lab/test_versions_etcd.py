@@ -8,7 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from faulty import Cluster, swaps
+from faulty import Cluster, upgrade_order
 from pawl_process import PawlRun
 from test_kubeadm import PROBES
 from version_results import assert_no_user_impact, record
@@ -29,16 +29,16 @@ def test_etcd_3_4_rolls_back_one_member_and_upgrades_without_user_impact(
 ) -> None:
     cluster = Cluster(lab_maker("etcd34", etcd=OLD, etcd_members=3), tmp_path)
     pawl = cluster.operator(probes=PROBES)
-    before, member_ids = pawl.whole(), cluster.member_ids()
+    before, member_ids = pawl.complete_status(), cluster.member_ids()
     all_old = dict.fromkeys(cluster.hosts(), OLD)
     assert cluster.etcd_versions() == all_old
 
     pawl.plan("--etcd", NEW)
-    first = swaps(pawl)[0]
+    first = upgrade_order(pawl)[0]
     run = PawlRun(pawl)
     stop = run.until(lambda e: e["event"] == "effect-done" and e["effect"] == "stop")
     run.process.send_signal(signal.SIGINT)  # the run stops after this member
-    assert run.finish() == 130, run.said()
+    assert run.finish() == 130, run.diagnostics()
     assert cluster.etcd_versions() == all_old | {first: NEW}
     cluster.etcdctl(first, "put", "written-through-3.5", "yes")
 
@@ -50,8 +50,8 @@ def test_etcd_3_4_rolls_back_one_member_and_upgrades_without_user_impact(
 
     pawl.plan("--etcd", NEW)
     run = PawlRun(pawl)
-    assert run.finish() == 0, run.said()
-    after = pawl.whole()
+    assert run.finish() == 0, run.diagnostics()
+    after = pawl.complete_status()
     assert {(m["version"], m["cluster_version"]) for m in after["members"]} == {(NEW, "3.5.0")}
     assert cluster.member_ids() == member_ids
     measured = pawl.measured()

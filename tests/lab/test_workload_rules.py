@@ -20,12 +20,12 @@ from pawl.adapters.kube.workloads import gather_workloads
 from pawl.drain.order import workload_of
 from pawl.model.errors import PawlError
 from pawl.model.facts import marks
-from pawl.moves.planner import plan
+from pawl.moves.planner import plan_pod_moves
 from pawl.moves.scenario import Scenario
 from pawl.ports.kube import Pod, ReplicaStatus
-from pawl.workloads.budgets import study
+from pawl.workloads.budgets import analyze_pdbs
 from pawl.workloads.facts import Workloads
-from pawl.workloads.gather import PARTS
+from pawl.workloads.gather import KIND_SCHEMAS
 from pawl.workloads.objects import BudgetPart
 from pawl.workloads.owners import HASH
 
@@ -147,8 +147,10 @@ async def test_budgets_allow_what_was_worked_out(cluster: Cluster) -> None:
 
     async def settled() -> dict[str, tuple[int, int]]:
         read = await facts(cluster)
-        reached = study(read.budgets, read.pods, {c.key: c for c in read.controllers}).reach
-        found = await cluster.client.every(OF_BUDGETS, BudgetPart)
+        reached = analyze_pdbs(
+            read.budgets, read.pods, {c.key: c for c in read.controllers}
+        ).analyses
+        found = await cluster.client.list_all(OF_BUDGETS, BudgetPart)
         allowed = {f"default/{b.metadata.name}": b.allowed for b in found}
         said = {b.key: (allowed[b.key], reached[b.key].now) for b in read.budgets}
         return said if all(real == ours for real, ours in said.values()) else {}
@@ -171,11 +173,11 @@ async def test_a_released_pod_serves_until_its_successor_is_ready(cluster: Clust
     assert not before.ok
     assert before.budget == "s"
     assert mine.owner.startswith("ReplicaSet/s-")
-    assert await kube.replica_status("default", mine.owner) == ReplicaStatus(ready=1, wanted=1)
+    assert await kube.replica_status("default", mine.owner) == ReplicaStatus(ready=1, desired=1)
     for _ in range(2):
         assert await kube.release(mine, "pawl:r1")
     now = await kube.replica_status("default", mine.owner)
-    assert (now.wanted, now.ready) in ((1, 0), (1, 1))
+    assert (now.desired, now.ready) in ((1, 0), (1, 1))
 
     async def let_go() -> Pod | None:
         """The ReplicaSet's controller takes its name off the pod a moment later."""
@@ -197,8 +199,8 @@ async def test_a_released_pod_serves_until_its_successor_is_ready(cluster: Clust
     await cluster.until("the old pod is gone", lambda: none_released(kube))
     assert not await kube.release(mine, "pawl:r1")
     assert {p.metadata.uid for p in both} <= cluster.started
-    sets = await cluster.client.every(
-        "/apis/apps/v1/namespaces/default/replicasets", PARTS["ReplicaSet"],
+    sets = await cluster.client.list_all(
+        "/apis/apps/v1/namespaces/default/replicasets", KIND_SCHEMAS["ReplicaSet"],
         {"labelSelector": "app=s"},
     )  # fmt: skip
     assert [s.spec.replicas for s in sets] == [1]
@@ -214,7 +216,7 @@ async def none_released(kube: ApiKube) -> bool:
 
 async def full(kube: ApiKube, owner: str) -> bool:
     status = await kube.replica_status("default", owner)
-    return status.ready >= status.wanted
+    return status.ready >= status.desired
 
 
 async def test_the_label_given_back_ends_the_surplus(cluster: Cluster) -> None:
@@ -231,7 +233,7 @@ async def test_the_label_given_back_ends_the_surplus(cluster: Cluster) -> None:
     (successor,) = [p for p in three if p.metadata.uid not in known]
     await cheapest(cluster, successor.metadata.name)
     (loose,) = await kube.released()
-    await kube.take_back(loose)
+    await kube.reattach(loose)
     left = await running(cluster, "g", 2)
     assert await kube.released() == ()
     (again,) = [p for p in left if p.metadata.uid == mine.uid]
@@ -287,10 +289,10 @@ async def test_what_finds_no_place_stays_pending_for_real(cluster: Cluster) -> N
     kube = ApiKube(cluster.client)
     old = tuple(f"old-{i}" for i in range(3))
     for name in old:
-        await kube.taint(name, marks.CLOSED)
+        await kube.taint(name, marks.UPGRADE_TAINT)
     read = await facts(cluster)
     fresh = tuple(n for n in read.nodes if n.name.startswith("new-"))
-    made = plan(read, Scenario(old=old, new=fresh))
+    made = plan_pod_moves(read, Scenario(old=old, new=fresh))
     moved = {m.pod for m in made.moves}
     wanted = {
         app: sum(p.owner.endswith(f"/{app}") and p.key not in moved for p in read.pods)
@@ -339,7 +341,7 @@ async def test_two_budgets_on_one_pod_are_refused_always(cluster: Cluster) -> No
 
     async def known() -> bool:
         """To the cache from which the server judges evictions."""
-        found = await cluster.client.every(OF_BUDGETS, BudgetPart, {"resourceVersion": "0"})
+        found = await cluster.client.list_all(OF_BUDGETS, BudgetPart, {"resourceVersion": "0"})
         return {"t1", "t2"} <= {b.metadata.name for b in found}
 
     await cluster.until("both budgets are known", known)
@@ -368,10 +370,10 @@ async def test_one_replica_more_and_the_old_pod_is_the_one_that_goes(cluster: Cl
     three = await running(cluster, "one", 3)
 
     async def allows() -> bool:
-        return (await kube.allowances(mine)) == {"one": 1}
+        return (await kube.allowed_disruptions(mine)) == {"one": 1}
 
     await cluster.until("the budget has one to spare", allows)
-    await temporary_changes.choose(mine, "pawl:r1")
+    await temporary_changes.mark_for_scale_down(mine, "pawl:r1")
     await noticed()
     (lent,) = [x for x in await temporary_changes.active() if x.what == "scale"]
     await temporary_changes.revert(lent)
@@ -381,7 +383,7 @@ async def test_one_replica_more_and_the_old_pod_is_the_one_that_goes(cluster: Cl
     assert other.metadata.uid in {p.metadata.uid for p in left}
     assert await temporary_changes.active() == ()
     assert await kube.replica_status("default", "Deployment/one") == ReplicaStatus(
-        ready=2, wanted=2
+        ready=2, desired=2
     )
     for kind in ("deployments", "replicasets"):
         path = f"/apis/apps/v1/namespaces/default/{kind}"
@@ -398,7 +400,7 @@ async def test_its_own_rolling_update_is_begun_once(cluster: Cluster) -> None:
         await temporary_changes.restart("default", "Deployment/r", "pawl:r1")
 
     async def done() -> bool:
-        return not await temporary_changes.rolled_out("default", "Deployment/r")
+        return not await temporary_changes.rollout_blocker("default", "Deployment/r")
 
     await cluster.until("the rolling update is complete", done)
     (lent,) = [x for x in await temporary_changes.active() if x.what == "restart"]
@@ -406,8 +408,8 @@ async def test_its_own_rolling_update_is_begun_once(cluster: Cluster) -> None:
     await noticed()
     now = {p.metadata.uid for p in await running(cluster, "r", 2)}
     assert not now & before
-    sets = await cluster.client.every(
-        "/apis/apps/v1/namespaces/default/replicasets", PARTS["ReplicaSet"],
+    sets = await cluster.client.list_all(
+        "/apis/apps/v1/namespaces/default/replicasets", KIND_SCHEMAS["ReplicaSet"],
         {"labelSelector": "app=r"},
     )  # fmt: skip
     assert sorted(s.spec.replicas for s in sets) == [0, 2], "one restart, not three"

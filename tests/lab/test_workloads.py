@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from pawl_process import SETTLES, Pawl
+from pawl_process import RECOVERY_TIMEOUT_SECONDS, Pawl
 
 from pawl.lab.cluster import Lab
 from pawl.lab.probe import NotReady, wait
@@ -20,7 +20,7 @@ def test_the_labs_workloads_are_classified_and_their_edge_is_found(small_lab: La
             raise NotReady(str(made["unread"]))
         return True
 
-    wait("a complete list of the workloads", seen, SETTLES)
+    wait("a complete list of the workloads", seen, RECOVERY_TIMEOUT_SECONDS)
     found = {w["key"].partition("/")[2]: w for w in made["workloads"]}
     assert {k: (w["kind"], w["method"]) for k, w in found.items()} == {
         "Deployment/web": ("Deployment", "surge"),

@@ -13,13 +13,13 @@ from pathlib import Path
 from typing import Any
 
 from pawl.model.version import Version
-from pawl.report.measured import Measured
+from pawl.report.measured import ProbeResults
 
 RESULTS = Path(__file__).with_name("results")
 API_LANES = ("api new", "api reused")
 
 
-def assert_no_user_impact(measured: Measured) -> None:
+def assert_no_user_impact(measured: ProbeResults) -> None:
     """Assert that no etcd write was lost, no watch event was missed and no API request failed."""
     assert measured.etcd is not None
     assert measured.watch is not None
@@ -32,7 +32,7 @@ def assert_no_user_impact(measured: Measured) -> None:
 
 
 def record(
-    name: str, layout: str, before: Any, after: Any, measured: Measured, note: str = ""
+    name: str, layout: str, before: Any, after: Any, measured: ProbeResults, note: str = ""
 ) -> None:
     """Write the result of a test if recording is on. Call it after the test's last assertion.
 

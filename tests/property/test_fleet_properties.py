@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pawl.fleet.calendar import Entry, calendar
-from pawl.fleet.decide import Begin, Member, decide
+from pawl.fleet.calendar import CalendarEntry, predict_calendar
+from pawl.fleet.decide import RolloutMember, StartNow, decide
 from pawl.model.settings.fleet import Wave
 from pawl.model.settings.schedule import Schedule, Window
 from pawl.rules.windows import openings
@@ -18,7 +18,7 @@ NAMES = ("dev", "staging", "prod")
 
 
 @st.composite
-def campaigns(draw: st.DrawFn) -> tuple[tuple[Wave, ...], tuple[Member, ...]]:
+def campaigns(draw: st.DrawFn) -> tuple[tuple[Wave, ...], tuple[RolloutMember, ...]]:
     """Up to three waves of up to twelve clusters each, with nightly windows of some length."""
     waves = tuple(
         Wave(
@@ -37,7 +37,7 @@ def campaigns(draw: st.DrawFn) -> tuple[tuple[Wave, ...], tuple[Member, ...]]:
                 rule=f"FREQ=DAILY;BYHOUR={begins}", lasts=lasts * HOUR, first="1970-01-01"
             )
             members.append(
-                Member(
+                RolloutMember(
                     name=f"{wave.name}-{number}",
                     wave=wave.name,
                     seconds=draw(st.floats(60.0, 8 * HOUR)),
@@ -48,7 +48,7 @@ def campaigns(draw: st.DrawFn) -> tuple[tuple[Wave, ...], tuple[Member, ...]]:
     return waves, tuple(members)
 
 
-def at_work(entries: Sequence[Entry], wave: str, at: float) -> int:
+def at_work(entries: Sequence[CalendarEntry], wave: str, at: float) -> int:
     return sum(
         e.wave == wave and e.begins is not None and e.begins <= at < (e.done or 0.0)
         for e in entries
@@ -58,10 +58,10 @@ def at_work(entries: Sequence[Entry], wave: str, at: float) -> int:
 @settings(max_examples=60)
 @given(campaigns())
 def test_a_calendar_keeps_caps_windows_and_the_order_of_waves(
-    campaign: tuple[tuple[Wave, ...], tuple[Member, ...]],
+    campaign: tuple[tuple[Wave, ...], tuple[RolloutMember, ...]],
 ) -> None:
     waves, members = campaign
-    entries = calendar(waves, members, 0.0)
+    entries = predict_calendar(waves, members, 0.0)
     assert sorted(e.cluster for e in entries) == sorted(m.name for m in members)
     by_name = {m.name: m for m in members}
     for entry in entries:
@@ -85,11 +85,13 @@ def test_a_calendar_keeps_caps_windows_and_the_order_of_waves(
 
 @given(campaigns(), st.integers(0, 200))
 def test_never_more_may_begin_than_the_cap_leaves_room_for(
-    campaign: tuple[tuple[Wave, ...], tuple[Member, ...]], hour: int
+    campaign: tuple[tuple[Wave, ...], tuple[RolloutMember, ...]], hour: int
 ) -> None:
     waves, members = campaign
     answers = decide(waves, members, hour * HOUR)
     assert answers.keys() == {m.name for m in members}
     for wave in waves:
-        begins = [m for m in members if m.wave == wave.name and isinstance(answers[m.name], Begin)]
+        begins = [
+            m for m in members if m.wave == wave.name and isinstance(answers[m.name], StartNow)
+        ]
         assert len(begins) <= wave.cap

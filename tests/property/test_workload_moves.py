@@ -9,11 +9,11 @@ from hypothesis import strategies as st
 
 from pawl.model.settings.pace import Pace
 from pawl.moves.moves import MovePlan
-from pawl.moves.order import arrange
-from pawl.moves.planner import plan
+from pawl.moves.order import order_workloads
+from pawl.moves.planner import plan_pod_moves
 from pawl.moves.scenario import replace_all
-from pawl.moves.schedule import Job, schedule
-from pawl.moves.scheduler.placement import Refusal, Simulation
+from pawl.moves.schedule import MoveBatch, schedule
+from pawl.moves.scheduler.placement import SchedulerSimulation, Unschedulable
 from pawl.workloads.facts import (
     HOSTNAME,
     ZONE,
@@ -21,11 +21,11 @@ from pawl.workloads.facts import (
     Controller,
     Node,
     Pod,
+    PodShape,
     PodTerm,
     Selector,
-    Shape,
-    Spread,
-    Text,
+    SpreadConstraint,
+    TemplateValue,
     Volume,
     Workloads,
 )
@@ -61,14 +61,16 @@ def pods(draw: st.DrawFn) -> tuple[list[Pod], list[Claim], list[Volume]]:
         app = draw(st.sampled_from(["x", "y"]))
         attached = draw(st.booleans())
         key = draw(st.sampled_from([HOSTNAME, ZONE]))
-        shape = Shape(
+        shape = PodShape(
             cpu=draw(st.integers(0, 15)),
             memory=draw(st.integers(0, 15)),
             host_ports=(("TCP", 80),) if draw(st.integers(0, 4)) == 0 else (),
             anti_affinity=(term(draw(st.sampled_from(["x", "y"])), key),)
             if draw(st.integers(0, 3)) == 0
             else (),
-            spread=(Spread(key=key, max_skew=1, selector=Selector(labels=(("app", app),))),)
+            spread=(
+                SpreadConstraint(key=key, max_skew=1, selector=Selector(labels=(("app", app),))),
+            )
             if draw(st.integers(0, 4)) == 0
             else (),
         )
@@ -93,20 +95,20 @@ def test_placement_never_overcommits_and_keeps_every_rule(
     cluster: tuple[Node, ...], wanted: tuple[list[Pod], list[Claim], list[Volume]]
 ) -> None:
     own, claims, volumes = wanted
-    sim = Simulation(
+    sim = SchedulerSimulation(
         cluster,
         [n.name for n in cluster],
         claims={c.key: c for c in claims},
         volumes={v.name: v for v in volumes},
         classes={},
     )
-    sim.learn(own)
+    sim.register_rules(own)
     on: dict[str, list[Pod]] = defaultdict(list)
     by_name = {n.name: n for n in cluster}
     for p in own:
         try:
             target = sim.place(p.key, p)
-        except Refusal:
+        except Unschedulable:
             continue
         for other_node, others in on.items():
             for other in others:
@@ -164,7 +166,7 @@ def reachable(found: list[Edge]) -> dict[str, set[str]]:
 def test_the_order_is_a_topological_order_of_the_condensed_graph(
     found: list[Edge], ranks: list[int]
 ) -> None:
-    places = arrange(NAMES, found, dict(zip(NAMES, ranks, strict=True)))
+    places = order_workloads(NAMES, found, dict(zip(NAMES, ranks, strict=True)))
     below, at = reachable(found), {k: i for i, k in enumerate(places)}
     for a in NAMES:
         for b in NAMES:
@@ -181,8 +183,8 @@ def test_the_order_is_a_topological_order_of_the_condensed_graph(
 
 
 @st.composite
-def jobs(draw: st.DrawFn) -> list[Job]:
-    made: list[Job] = []
+def jobs(draw: st.DrawFn) -> list[MoveBatch]:
+    made: list[MoveBatch] = []
     rank = 0
     for i in range(draw(st.integers(1, 8))):
         rank += draw(st.integers(0, 1))
@@ -191,18 +193,18 @@ def jobs(draw: st.DrawFn) -> list[Job]:
         moves = draw(st.integers(1, 12))
         seconds, hold = draw(st.integers(1, 30)), draw(st.sampled_from([0, 0, 3]))
         made.append(
-            Job(
+            MoveBatch(
                 workload=f"w{i}",
                 rank=rank,
                 moves=moves,
                 registry=draw(st.sampled_from(["r1", "r2"])),
                 pulls=draw(st.integers(0, moves)),
-                at_once=draw(st.integers(1, 5)),
+                max_concurrent=draw(st.integers(1, 5)),
                 seconds=seconds,
-                hold=hold,
+                handover_seconds=hold,
                 gone=seconds + hold + 5 if hold else draw(st.sampled_from([0, 7, seconds])),
                 after=tuple(sorted(after)),
-                providers=tuple(sorted(after[:1])),
+                dependencies=tuple(sorted(after[:1])),
             )
         )
     return made
@@ -210,11 +212,11 @@ def jobs(draw: st.DrawFn) -> list[Job]:
 
 @settings(max_examples=150, deadline=None)
 @given(jobs(), st.sampled_from([0, 0, 1, 3]))
-def test_the_schedule_keeps_every_cap(made: list[Job], cap: int) -> None:
+def test_the_schedule_keeps_every_cap(made: list[MoveBatch], cap: int) -> None:
     pace = Pace(starts_share=0.5, pulls=2)
     clients: Counter[str] = Counter()
     for j in made:
-        for p in j.providers:
+        for p in j.dependencies:
             clients[p] += j.moves
     played = schedule(made, pace, clients, cap)
     by_name = {j.workload: j for j in made}
@@ -229,7 +231,7 @@ def test_the_schedule_keeps_every_cap(made: list[Job], cap: int) -> None:
         flying = [s[2] for s in spans if s[0] <= at < s[1]]
         assert len(flying) <= most
         for workload, count in Counter(j.workload for j in flying).items():
-            assert count <= by_name[workload].at_once
+            assert count <= by_name[workload].max_concurrent
         pulling = Counter(
             j.registry
             for j in made
@@ -238,15 +240,15 @@ def test_the_schedule_keeps_every_cap(made: list[Job], cap: int) -> None:
         )
         assert all(count <= pace.pulls for count in pulling.values())
         for provider in clients:
-            busy = sum(provider in j.providers for j in flying)
+            busy = sum(provider in j.dependencies for j in flying)
             assert busy <= pace.clients(clients[provider])
     ends = {j.workload: max(s[1] for s in spans if s[2] is j) for j in made}
     for start, _, j in spans:
         for before in made:
             if before.workload in j.after or before.rank < j.rank:
-                assert start >= ends[before.workload] + before.hold
-            if before.workload in j.after and before.workload in j.providers:
-                assert start >= ends[before.workload] + before.hold + pace.settle
+                assert start >= ends[before.workload] + before.handover_seconds
+            if before.workload in j.after and before.workload in j.dependencies:
+                assert start >= ends[before.workload] + before.handover_seconds + pace.settle
     assert played.seconds == max(s[0] + max(s[2].seconds, s[2].gone) for s in spans)
 
 
@@ -274,14 +276,14 @@ def clusters(draw: st.DrawFn) -> Workloads:
             name=f"w{i}",
             replicas=draw(st.integers(0, 5)),
             pod_labels=labels,
-            shape=Shape(
+            shape=PodShape(
                 cpu=draw(st.integers(0, 300)),
                 anti_affinity=(term(f"w{i}", draw(st.sampled_from([HOSTNAME, ZONE]))),)
                 if draw(st.booleans())
                 else (),
             ),
             annotations={"pawl.dev/depends-on": f"w{other}"},
-            texts=(Text(where="env A of container c", value="x"),),
+            template_values=(TemplateValue(where="env A of container c", value="x"),),
         )
         controllers.append(c)
         found += [
@@ -320,9 +322,9 @@ def starts_once(facts: Workloads, made: MovePlan) -> None:
 def test_each_pod_that_must_move_starts_exactly_once(
     facts: Workloads, surge: int, canary: bool
 ) -> None:
-    made = plan(facts, replace_all(facts, surge=surge, canary=canary))
+    made = plan_pod_moves(facts, replace_all(facts, surge=surge, canary=canary))
     starts_once(facts, made)
-    assert made == plan(facts, replace_all(facts, surge=surge, canary=canary))
+    assert made == plan_pod_moves(facts, replace_all(facts, surge=surge, canary=canary))
     tiers = {w.key: w.tier for w in made.workloads}
     cycles = {w.key: w.cycle for w in made.workloads}
     for e in made.graph.edges:

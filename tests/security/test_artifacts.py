@@ -27,18 +27,18 @@ from pawl.adapters.artifacts.download import OfficialRelease
 from pawl.adapters.artifacts.local import LocalDirectory
 from pawl.adapters.artifacts.resolver import CACHE, Resolver
 from pawl.adapters.artifacts.source import Files, Provided, Source
-from pawl.adapters.artifacts.unreachable import Reach
-from pawl.compat.knowledge.checksums import Sums
+from pawl.adapters.artifacts.unreachable import ReachabilityCache
+from pawl.compat.knowledge.checksums import ReleaseChecksums
 from pawl.model.errors import ArtifactError
 from pawl.model.settings.artifacts import LAB_ARTIFACTS, ArtifactsConfig
 from support_releases import (
-    Quiet,
+    QuietHandler,
     closed_port,
     known,
     program,
     publish_archive,
     publish_kubernetes,
-    release_place,
+    release_server,
     serving,
     write_programs,
     write_sums,
@@ -119,7 +119,7 @@ def place(tmp_path: Path) -> Iterator[tuple[Path, str]]:
     """(its directory, its address)."""
     directory = tmp_path / "place"
     directory.mkdir()
-    with release_place(directory) as address:
+    with release_server(directory) as address:
         yield directory, address
 
 
@@ -140,13 +140,15 @@ def fetched(tmp_path: Path, source: Source, component: str = "kubelet") -> bytes
     return artifact.file(expand(component)[0].binaries[0]).path.read_bytes()
 
 
-def official(tmp_path: Path, address: str, *sums: Sums, origin: str = "") -> OfficialRelease:
+def official(
+    tmp_path: Path, address: str, *sums: ReleaseChecksums, origin: str = ""
+) -> OfficialRelease:
     """Return a source with a mirror at `address`. By default, upstream is unreachable."""
     return OfficialRelease(
-        Reach(tmp_path / "reach"),
+        ReachabilityCache(tmp_path / "reach"),
         kubernetes=address,
         etcd=address,
-        known=known(*sums),
+        checksums=known(*sums),
         trusted=(AUTHORITY.certificate,),
         origins=dict.fromkeys(("kubernetes", "etcd"), origin or closed_port()),
     )
@@ -165,9 +167,9 @@ def test_a_script_with_its_own_checksum_is_neither_run_nor_taken(
     (tmp_path / "mine").mkdir()
     (tmp_path / "mine" / "kubelet").write_bytes(script)
     with pytest.raises(ArtifactError, match="was released with"):
-        fetched(tmp_path, LocalDirectory(tmp_path / "mine", known=known(release)))
+        fetched(tmp_path, LocalDirectory(tmp_path / "mine", checksums=known(release)))
     with pytest.raises(ArtifactError, match="has no known checksum"):
-        fetched(tmp_path, LocalDirectory(tmp_path / "mine", known=known()))
+        fetched(tmp_path, LocalDirectory(tmp_path / "mine", checksums=known()))
     write_sums(tmp_path / "mine")
     with pytest.raises(ArtifactError, match="not an ELF executable"):
         fetched(tmp_path, LocalDirectory(tmp_path / "mine"))
@@ -249,7 +251,7 @@ def test_new_patch_is_verified_by_the_upstream_checksum_file(
     publish_with_checksum_file(place[0], component)
     shutil.copytree(place[0], tmp_path / "origin")
     cache = Cache(tmp_path / "cache")
-    with release_place(tmp_path / "origin") as origin:
+    with release_server(tmp_path / "origin") as origin:
         source = official(tmp_path, place[1], origin=origin)
         anyio.run(Resolver(cache, (source,), max_bytes=1 << 30).fetch, component, V)
     cached = anyio.run(Resolver(cache, (CACHE,), max_bytes=1 << 30).fetch, component, V)
@@ -269,7 +271,7 @@ def test_checksum_file_of_a_mirror_is_not_trusted(
     with pytest.raises(ArtifactError, match=r"has no checksum.*cannot be reached"):
         fetched(tmp_path, official(tmp_path, place[1]), component)
     with (
-        release_place(tmp_path / "origin") as origin,
+        release_server(tmp_path / "origin") as origin,
         pytest.raises(ArtifactError, match="does not match the published release"),
     ):
         fetched(tmp_path, official(tmp_path, place[1], origin=origin), component)
@@ -307,7 +309,7 @@ def test_links_in_an_archive_lead_nowhere(tmp_path: Path, place: tuple[Path, str
         outside.size = 1
         tar.addfile(outside, io.BytesIO(b"x"))
     digest = hashlib.sha512(archive.read_bytes()).hexdigest()
-    sums = Sums(
+    sums = ReleaseChecksums(
         project="etcd", version=V, platform=str(HERE), archive=f"sha512:{digest}", source="t"
     )
     with pytest.raises(ArtifactError, match=r"does not contain .*/etcd"):
@@ -316,7 +318,7 @@ def test_links_in_an_archive_lead_nowhere(tmp_path: Path, place: tuple[Path, str
 
 
 def test_redirects_without_end_give_way(tmp_path: Path) -> None:
-    class Round(Quiet):
+    class Round(QuietHandler):
         def do_GET(self) -> None:
             self.send_response(302)
             self.send_header("location", f"{self.path}/on")
@@ -360,8 +362,8 @@ def test_production_never_uses_cached_unofficial_builds(
     cache = Cache(tmp_path / "cache")
     lab = Resolver(cache, (CACHE, Builder()), max_bytes=1 << 30)
     anyio.run(lab.fetch, "kubelet", V)
-    assert anyio.run(lab.held, "kubelet")
+    assert anyio.run(lab.local_versions, "kubelet")
     production = Resolver(cache, (CACHE,), max_bytes=1 << 30)
-    assert anyio.run(production.held, "kubelet") == ()
+    assert anyio.run(production.local_versions, "kubelet") == ()
     with pytest.raises(ArtifactError, match=origin):
         anyio.run(production.fetch, "kubelet", V)

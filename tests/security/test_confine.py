@@ -17,11 +17,11 @@ import pytest
 from pawl.adapters import confine
 from pawl.adapters.hosts.oracle import CachedOracle
 from pawl.compat.inuse.facts import FlagUse, HostUse
-from pawl.compat.ports.inuse import Reading
+from pawl.compat.ports.inuse import HostConfigSnapshot
 from pawl.model.errors import Unreachable
 from pawl.model.version import Version
 
-confined = pytest.mark.skipif(bool(confine.why_not()), reason=confine.why_not())
+confined = pytest.mark.skipif(bool(confine.sandbox_blocker()), reason=confine.sandbox_blocker())
 
 
 @pytest.fixture
@@ -29,7 +29,7 @@ def place() -> Iterator[Path]:
     """Below /tmp itself: pytest's own directories are closed to `nobody`."""
     with tempfile.TemporaryDirectory(dir="/tmp") as made:
         Path(made, "copy").write_text("ours\n")
-        confine.give(made)
+        confine.chown_to_sandbox_user(made)
         yield Path(made)
 
 
@@ -77,9 +77,9 @@ def test_roots_program_is_nobodys(place: Path) -> None:
 def test_a_place_that_it_cannot_enter_is_told_and_not_taken_for_an_answer(tmp_path: Path) -> None:
     tmp_path.chmod(0o700)
     done = run(tmp_path, "echo begun")
-    assert done.returncode == confine.REFUSED
+    assert done.returncode == confine.NOT_STARTED_STATUS
     assert done.stdout == ""
-    assert done.stderr.startswith(confine.SAYS)
+    assert done.stderr.startswith(confine.ERROR_PREFIX)
 
 
 class Held:
@@ -91,9 +91,9 @@ class Held:
 
 def ask(flags: Sequence[str], why_not: str) -> object:
     uses = tuple(FlagUse(component="kubelet", flag=f, path="/x", line=1) for f in flags)
-    oracle = CachedOracle(Held(), [], why_not=lambda: why_not)  # type: ignore[arg-type]
-    readings = [Reading(use=HostUse(host="w", flags=uses))]
-    return asyncio.run(oracle.ask(readings, "kubelet", "1.37.0"))
+    oracle = CachedOracle(Held(), [], sandbox_blocker=lambda: why_not)  # type: ignore[arg-type]
+    readings = [HostConfigSnapshot(use=HostUse(host="w", flags=uses))]
+    return asyncio.run(oracle.validate(readings, "kubelet", "1.37.0"))
 
 
 def test_where_nothing_can_be_confined_nothing_is_asked() -> None:

@@ -11,16 +11,16 @@ from typing import Any
 import httpx2
 import pytest
 
-from pawl.adapters.bounded import Lines, whole
+from pawl.adapters.bounded import LineSplitter, request_bounded
 from pawl.adapters.prometheus.http import Http
-from pawl.compat.adapters.scan.audit import AuditLog, blocks, remote
+from pawl.compat.adapters.scan.audit import AuditLog, read_blocks, read_remote_log
 from pawl.compat.scan.facts import Missed
 from pawl.model.errors import Unreachable
 from pawl.model.settings.metrics import MetricsConfig
 from pawl.model.settings.probes import ServiceProbe
 from pawl.probes.http1 import Http1Connection
 from pawl.probes.services import NodeList, ServiceLane
-from pawl.probes.transport import Ask, TryFailed
+from pawl.probes.transport import AttemptFailed, HttpRequest
 
 MB = 1 << 20
 ENDLESS = 320 * MB
@@ -85,16 +85,16 @@ def test_a_member_of_etcd_that_is_probed() -> None:
     async def go() -> None:
         async with talker(BODY, CHUNK) as (port, _):
             connection = await Http1Connection.open("127.0.0.1", port, None)
-            await connection.request(Ask("GET", "/metrics"))
+            await connection.request(HttpRequest("GET", "/metrics"))
 
-    with pytest.raises(TryFailed, match="64 MB"):
+    with pytest.raises(AttemptFailed, match="64 MB"):
         asyncio.run(go())
 
 
 def test_a_server_that_pawl_asks() -> None:
     async def go() -> None:
         async with talker(BODY, CHUNK) as (port, _), httpx2.AsyncClient() as client:
-            await whole(client, "GET", f"http://127.0.0.1:{port}/", 30.0, most=MB)
+            await request_bounded(client, "GET", f"http://127.0.0.1:{port}/", 30.0, max_bytes=MB)
 
     with pytest.raises(Unreachable, match="is too large"):
         asyncio.run(go())
@@ -119,7 +119,7 @@ def test_a_packed_answer_is_unpacked_once() -> None:
 
     async def go() -> httpx2.Response:
         async with httpx2.AsyncClient(transport=httpx2.MockTransport(answer)) as client:
-            return await whole(client, "GET", "http://a/", 30.0)
+            return await request_bounded(client, "GET", "http://a/", 30.0)
 
     got = asyncio.run(go())
     assert (got.status_code, got.content, got.headers["x-a"]) == (201, b"all", "b")
@@ -128,8 +128,8 @@ def test_a_packed_answer_is_unpacked_once() -> None:
 def test_lines_are_whole_however_their_pieces_come() -> None:
     text = b"one\n\ntwo\nthree"
     for size in range(1, len(text) + 1):
-        lines = Lines("cp-1")
-        got = [o for i in range(0, len(text), size) for o in lines.of(text[i : i + size])]
+        lines = LineSplitter("cp-1")
+        got = [o for i in range(0, len(text), size) for o in lines.feed(text[i : i + size])]
         assert (got, bytes(lines.rest)) == ([b"one", b"", b"two"], b"three"), size
 
 
@@ -156,7 +156,7 @@ class Host:
 def test_the_audit_log_of_a_host() -> None:
     host: Any = Host()
     log = AuditLog(host="cp-1", path="/var/log/audit.log")
-    [missed] = asyncio.run(remote(host, log, (b"x",), 7.0))
+    [missed] = asyncio.run(read_remote_log(host, log, (b"x",), 7.0))
     assert isinstance(missed, Missed)
     assert "a line of over 64 MB" in missed.why
     assert host.sent < 100 * MB
@@ -169,7 +169,7 @@ def test_marks_of_a_host_that_belong_to_no_file() -> None:
             return b"#first\t2026-12-01T00:00:00Z\n" if self.sent == 1 else b""
 
     host: Any = Liar()
-    [missed] = asyncio.run(remote(host, AuditLog(host="cp-1", path="/a"), (b"x",), 7.0))
+    [missed] = asyncio.run(read_remote_log(host, AuditLog(host="cp-1", path="/a"), (b"x",), 7.0))
     assert isinstance(missed, Missed)
     assert "was interrupted" in missed.why
 
@@ -186,4 +186,4 @@ def test_an_audit_log_that_somebody_fetched() -> None:
     file: Any = File()
 
     with pytest.raises(Unreachable, match="a line is longer than 64 MB"):
-        list(blocks(file))
+        list(read_blocks(file))

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from support_hostile import TEXTS, soon, texts
 
 from pawl.adapters.balancer import runtime
-from pawl.adapters.hosts import Ran, inuse, reader, survey
+from pawl.adapters.hosts import RemoteResult, inuse, reader, survey
 from pawl.model.errors import PawlError, Unreachable
 from pawl.model.settings.layout import LayoutConfig
 from pawl.model.settings.machines import HostConfig
@@ -44,11 +44,11 @@ answers = st.lists(
 
 
 def in_use(out: str) -> None:
-    gathered = inuse.Gathered("w-1", "FLAGS")
-    gathered.told(out)
-    gathered.settle()
-    gathered.told(out, gathered.wanted())
-    gathered.wanted()
+    gathered = inuse.UsageCollector("w-1", "FLAGS")
+    gathered.add_output(out)
+    gathered.merge_units()
+    gathered.add_output(out, gathered.pending_files())
+    gathered.pending_files()
     gathered.reading()
 
 
@@ -79,12 +79,12 @@ class Says:
     """Connections to a host that answers each command with the same."""
 
     def __init__(self, out: str) -> None:
-        self._ran = Ran(code=0, out=f"{out}\nend\n", err="\x01" * 10_000_000)
+        self._ran = RemoteResult(code=0, out=f"{out}\nend\n", err="\x01" * 10_000_000)
 
-    async def run(self, *_: object, **__: object) -> Ran:
+    async def run(self, *_: object, **__: object) -> RemoteResult:
         return self._ran
 
-    async def ask_timed(self, *_: object, **__: object) -> tuple[Ran, float, float]:
+    async def ask_timed(self, *_: object, **__: object) -> tuple[RemoteResult, float, float]:
         return self._ran, 0.0, 1.0
 
 

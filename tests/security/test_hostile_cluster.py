@@ -18,9 +18,9 @@ from test_shown import STEERS
 
 from conformance.support_kube import fake_api
 from pawl.app.watched import open_watched
-from pawl.cli.commands.report import write
+from pawl.cli.commands.report import write_report
 from pawl.cli.main import main
-from pawl.report.command import Ran, report_of
+from pawl.report.command import ExternalCommand, build_external_report
 from support_pki import Authority
 
 COMMANDS = (
@@ -155,8 +155,10 @@ async def test_the_report_of_another_tools_upgrade_obeys_no_text(text: str, tmp_
         ):
             states.append(await watched.observer.observe())
     assert all(s.nodes for s in states)
-    ran = Ran(words=("true",), start=0.0, end=1.0, until=states[-1].taken_at, code=0, by="ada")
-    write(report_of("r", ran, states, None), tmp_path / "report")
+    ran = ExternalCommand(
+        argv=("true",), start=0.0, end=1.0, until=states[-1].taken_at, code=0, by="ada"
+    )
+    write_report(build_external_report("r", ran, states, None), tmp_path / "report")
     for file in (tmp_path / "report").iterdir():
         assert not STEERS.search(file.read_text()), file.name
         assert file.suffix == ".json" or "<script>alert" not in file.read_text()

@@ -13,13 +13,13 @@ from msgspec.structs import replace
 from support_hostile import TEXTS, soon
 from test_shown import STEERS
 
-from pawl.adapters.config.draft import text_of
+from pawl.adapters.config.draft import render_config
 from pawl.adapters.kube.reader import hosts_of
-from pawl.app.discovery.draft import draft
+from pawl.app.discovery.draft import draft_config
 from pawl.model.errors import PawlError, Refused
-from pawl.model.facts.survey import NodeSeen, Survey
+from pawl.model.facts.survey import Survey, SurveyedNode
 from pawl.model.settings.machines import HostConfig
-from pawl.probes.services import eligible
+from pawl.probes.services import eligible_address
 from pawl.workloads.facts import CONTROL_PLANE
 from pawl.workloads.objects import NodePart
 from unit.test_discover import BALANCER, STACKED, cluster, kubespray, own_layout, pod
@@ -52,11 +52,11 @@ def test_init_writes_a_text_as_a_value_or_a_comment(text: str, layout: str) -> N
         for said in with_text(honest["hosts"][address], text):
             seen = msgspec.convert({**honest, "hosts": {**honest["hosts"], address: said}}, Survey)
             with soon(), suppress(PawlError):
-                made = draft(seen)
+                made = draft_config(seen)
                 drafts[repr(made)] = made
     assert drafts
     for made in drafts.values():
-        written = text_of(made.config, made.notes)
+        written = render_config(made.config, made.notes)
         assert yaml.safe_load(written) == made.config
         assert not STEERS.search(written)
 
@@ -67,21 +67,24 @@ def lying(seen: Survey, **fields: Any) -> Survey:
 
 
 def test_a_worker_chooses_no_setting_of_other_hosts() -> None:
-    assert draft(lying(SEEN["kubeadm"], rpm=True)).config == draft(SEEN["kubeadm"]).config
+    assert (
+        draft_config(lying(SEEN["kubeadm"], rpm=True)).config
+        == draft_config(SEEN["kubeadm"]).config
+    )
     with pytest.raises(Refused, match="kubelet on w-1"):
-        draft(lying(SEEN["units"], programs=(pod("kubelet"),), manifests="/etc/evil"))
+        draft_config(lying(SEEN["units"], programs=(pod("kubelet"),), manifests="/etc/evil"))
 
 
 @pytest.mark.parametrize("address", ["10.0.0.11", "10.0.0.31"])
 def test_init_takes_no_other_machine_for_that_of_a_worker(address: str) -> None:
     seen = SEEN["units"]
-    liar = replace(seen.api, nodes=(NodeSeen(name="w-1", address=address),))
+    liar = replace(seen.api, nodes=(SurveyedNode(name="w-1", address=address),))
     with pytest.raises(Refused, match=r"node w-1 reports the address of (cp|etcd)-1"):
-        draft(replace(seen, api=liar))
+        draft_config(replace(seen, api=liar))
 
 
 def test_init_names_a_worker_whose_machine_is_called_otherwise() -> None:
-    assert "w-1 is shop-7" in draft(lying(SEEN["kubeadm"], name="shop-7")).notes[0]
+    assert "w-1 is shop-7" in draft_config(lying(SEEN["kubeadm"], name="shop-7")).notes[0]
 
 
 def node(name: str, address: str) -> dict[str, Any]:
@@ -95,8 +98,8 @@ def node(name: str, address: str) -> dict[str, Any]:
 
 @pytest.mark.parametrize("text", TEXTS.values(), ids=TEXTS)
 def test_the_prober_asks_a_node_at_an_ip_address_alone(text: str) -> None:
-    assert eligible(node("w-1", "10.0.0.21")) == "10.0.0.21"
-    assert eligible(node("w-1", text)) == eligible(node("w-1", "::1%a..b")) == ""
+    assert eligible_address(node("w-1", "10.0.0.21")) == "10.0.0.21"
+    assert eligible_address(node("w-1", text)) == eligible_address(node("w-1", "::1%a..b")) == ""
 
 
 @pytest.mark.parametrize(

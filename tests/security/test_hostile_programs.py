@@ -37,5 +37,5 @@ def test_nothing_that_it_says_is_asked_for_beyond_a_megabyte(
         at, length = next(reading)
         while True:
             assert 0 <= at < 2**62
-            assert 0 <= length <= gobuild.MOST_TEXT
+            assert 0 <= length <= gobuild.MAX_READ_BYTES
             at, length = reading.send(next(data, b"")[:length])

@@ -18,10 +18,10 @@ from pawl.adapters import yaml_file
 from pawl.compat.adapters.manifests.linting import Linter
 from pawl.compat.adapters.manifests.trees import Unparsable
 from pawl.compat.adapters.manifests.values import documents
-from pawl.compat.knowledge.store import shipped
-from pawl.compat.lint.judge import Judge
+from pawl.compat.knowledge.store import default_release_data
+from pawl.compat.lint.judge import ManifestChecker
 from pawl.model.errors import ConfigError
-from pawl.moves.planner import plan
+from pawl.moves.planner import plan_pod_moves
 from pawl.moves.scenario import replace_all
 from pawl.moves.views import document
 from support_workloads import cluster_of
@@ -30,7 +30,7 @@ from support_workloads import cluster_of
 def answer(manifests: str) -> int:
     """Plan the drains of these objects, and return the number of unreadable ones."""
     facts = cluster_of(manifests)
-    made = plan(facts, replace_all(facts))
+    made = plan_pod_moves(facts, replace_all(facts))
     msgspec.json.encode(document(facts, made))
     return len(facts.unread)
 
@@ -85,7 +85,7 @@ def test_any_value_in_every_field_gets_an_answer(value: object) -> None:
     answer(everywhere(value))
 
 
-JUDGE = Judge(shipped(), "1.37")
+JUDGE = ManifestChecker(default_release_data(), "1.37")
 GONE = "{apiVersion: policy/v1beta1, kind: PodSecurityPolicy, spec: {a: 1}}"
 
 

@@ -10,21 +10,23 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support_hostile import TEXTS, Outside, changes_only, texts
 
-from pawl.adapters.hosts.oracle import laid_out, question_of
+from pawl.adapters.hosts.oracle import probe_input_for, stage_probe_input
 from pawl.compat.inuse.documents import FILES
 from pawl.compat.inuse.facts import FlagUse, HostUse
-from pawl.compat.ports.inuse import Reading
+from pawl.compat.ports.inuse import HostConfigSnapshot
 
 COMPONENTS = ("kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet")
 NAMES = (*FILES, "config-dir", "cert-dir", "service-account-signing-key-file", "v", "")
 
 
-def reading(component: str, named: list[tuple[str, str]], files: dict[str, bytes]) -> Reading:
+def reading(
+    component: str, named: list[tuple[str, str]], files: dict[str, bytes]
+) -> HostConfigSnapshot:
     flags = tuple(
         FlagUse(component=component, flag=f"--{name}={value}", path="/x", line=1)
         for name, value in named
     )
-    return Reading(use=HostUse(host="worker-1", flags=flags), contents=files)
+    return HostConfigSnapshot(use=HostUse(host="worker-1", flags=flags), contents=files)
 
 
 @given(
@@ -40,19 +42,19 @@ def test_for_any_reading_only_its_own_place_changes(
         place = Path(made, "place")
         place.mkdir()
         with changes_only(place):
-            laid_out(question_of(reading(component, named, files), component), place)
+            stage_probe_input(probe_input_for(reading(component, named, files), component), place)
 
 
 def test_a_copy_of_a_file_whose_name_leads_up_holds_its_bytes(tmp_path: Path) -> None:
     path = TEXTS["path up"]
     given = reading("kube-proxy", [("config", path)], {path: b"mode: ipvs\n"})
     with changes_only(tmp_path):
-        laid = laid_out(question_of(given, "kube-proxy"), tmp_path)
+        laid = stage_probe_input(probe_input_for(given, "kube-proxy"), tmp_path)
     (flag,) = laid.flags
     copy = Path(flag.partition("=")[2])
     assert copy.parent == tmp_path
     assert copy.read_bytes() == b"mode: ipvs\n"
-    assert laid.as_the_host_says(f"open {copy}: bad") == f"open {path}: bad"
+    assert laid.restore_host_paths(f"open {copy}: bad") == f"open {path}: bad"
 
 
 def test_the_watch_itself_stops_a_change_outside(tmp_path: Path) -> None:

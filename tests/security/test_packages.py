@@ -117,7 +117,7 @@ def test_a_package_that_lies_is_refused_and_leaves_nothing(what: str, tmp_path: 
 def test_a_bomb_is_given_up(make: Callable[[], bytes], tmp_path: Path) -> None:
     (tmp_path / "in").write_bytes(make())
     with pytest.raises(BadPackage, match="more than 2 MiB"):
-        unpack(tmp_path / "in", {KUBELET: tmp_path / "kubelet"}, most=1 << 21)
+        unpack(tmp_path / "in", {KUBELET: tmp_path / "kubelet"}, max_bytes=1 << 21)
     assert not (tmp_path / "kubelet").exists()
 
 
@@ -135,7 +135,7 @@ def test_xz_takes_no_more_memory_than_it_may(tmp_path: Path) -> None:
     unpack(tmp_path / "in", {KUBELET: tmp_path / "kubelet"})
     (tmp_path / "kubelet").unlink()
     with pytest.raises(BadPackage, match="cannot be unpacked"):
-        unpack(tmp_path / "in", {KUBELET: tmp_path / "kubelet"}, memory=1 << 26)
+        unpack(tmp_path / "in", {KUBELET: tmp_path / "kubelet"}, max_memory=1 << 26)
 
 
 @settings(max_examples=150, deadline=None, suppress_health_check=list(HealthCheck))
@@ -187,4 +187,4 @@ def test_another_program_under_its_name_is_refused(tmp_path: Path) -> None:
     )
     with pytest.raises(ArtifactError, match=r"is not kubelet 1\.37\.0: .* 1\.36\.0"):
         anyio.run(store.artifacts.fetch, "kubelet", "1.37.0")
-    assert anyio.run(store.artifacts.held, "kubelet") == ()
+    assert anyio.run(store.artifacts.local_versions, "kubelet") == ()

@@ -15,9 +15,9 @@ from support_hostile import TEXTS
 
 from pawl.model.events import RunStarted
 from pawl.model.findings import Finding, Severity
-from pawl.model.settings.page import PageConfig
-from pawl.web.access import Forbidden, visitor
-from support_fleet import Launched, Site, asked
+from pawl.model.settings.page import WebUiConfig
+from pawl.web.access import Forbidden, authenticate
+from support_fleet import RecordingLauncher, Site, client_with_decisions
 
 STEERS = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
 
@@ -44,15 +44,15 @@ def test_what_a_cluster_says_is_shown_and_obeyed_by_nothing(tmp_path: Path, text
     site = Site(tmp_path, "shop")
     said = text.encode("utf-8", "replace").decode()  # JSON of a journal holds no lone surrogates
     found = Finding(code="C1", severity=Severity.WARNING, subject=said, message=said, remedy="")
-    site.plan = replace(site.plan, findings=(found,)).sealed()
+    site.plan = replace(site.plan, findings=(found,)).with_digest()
     site.planned().approved()
     site.journal.append(
         RunStarted(at=time.time(), run=site.run, plan=site.plan.digest, operator=said)
     )
-    site.says(said)
+    site.with_wait_reason(said)
 
     async def go() -> None:
-        async with asked(tmp_path, Launched()) as client:
+        async with client_with_decisions(tmp_path, RecordingLauncher()) as client:
             for path in ("/", "/cluster/shop", f"/cluster/shop/plan/{site.plan.digest}"):
                 answer = await client.get(path)
                 assert answer.status_code == 200
@@ -78,7 +78,7 @@ def test_a_name_that_is_markup_is_text(tmp_path: Path) -> None:
     (tmp_path / name / "pawl.yaml").write_text("cluster: [")
 
     async def go() -> None:
-        async with asked(tmp_path, Launched(), (name,)) as client:
+        async with client_with_decisions(tmp_path, RecordingLauncher(), (name,)) as client:
             page = Seen((await client.get("/")).text)
             assert "img" not in {tag for tag, _ in page.tags}
             assert page.text.count(name) == 3, "as wave, as cluster, and in its file's path"
@@ -91,10 +91,12 @@ def test_a_name_that_is_markup_is_text(tmp_path: Path) -> None:
 
 def test_a_site_that_leads_its_own_name_to_a_tunnel_is_no_proxy() -> None:
     """The proxy is on the same machine, and somebody has `ssh -L 8484:127.0.0.1:8484` open."""
-    page = PageConfig(trusted_proxies=("127.0.0.1",))
+    page = WebUiConfig(trusted_proxies=("127.0.0.1",))
     said = {"x-forwarded-user": "lea", "host": "evil.example:8484"}
     with pytest.raises(Forbidden):
-        visitor("127.0.0.1", Headers(said), page)
+        authenticate("127.0.0.1", Headers(said), page)
     by_https = {**said, "host": "pawl.example.com", "sec-fetch-site": "none"}
-    assert visitor("127.0.0.1", Headers(by_https), page).name == "lea"
-    assert visitor("127.0.0.1", Headers({**said, "host": "127.0.0.1:8484"}), page).name == "lea"
+    assert authenticate("127.0.0.1", Headers(by_https), page).name == "lea"
+    assert (
+        authenticate("127.0.0.1", Headers({**said, "host": "127.0.0.1:8484"}), page).name == "lea"
+    )

@@ -17,10 +17,10 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from pawl.app.release_data import TRUSTED_KEY, status, update
 from pawl.compat.knowledge import bundle
-from pawl.compat.knowledge.checksums import published
-from pawl.compat.knowledge.store import shipped
+from pawl.compat.knowledge.checksums import published_checksums
+from pawl.compat.knowledge.store import default_release_data
 from pawl.model.errors import ArtifactError, ConfigError, Refused, Unreachable
-from support_releases import release_place
+from support_releases import release_server
 
 BUILT_IN = bundle.built_in().version
 SIGNER = Ed25519PrivateKey.generate()
@@ -63,7 +63,7 @@ def test_url_is_verified_with_the_trusted_key_and_needs_tls(site: Publisher) -> 
     site.publish()
     site.installed.parent.mkdir(mode=0o755)
     site.key.rename(site.installed.with_name(TRUSTED_KEY)).chmod(0o644)
-    with release_place(site.file.parent) as address:
+    with release_server(site.file.parent) as address:
         assert update(f"{address}/bundle.json", site.installed)[1] == BUILT_IN + 1
     with pytest.raises(Unreachable, match="use https") as caught:
         update("http://ana:secret@mirror.invalid/bundle.json", site.installed)
@@ -143,7 +143,7 @@ def test_built_in_data_takes_over_after_an_upgrade_of_pawl(site: Publisher) -> N
 
 
 def test_status_reports_outdated_data() -> None:
-    assert not status(shipped().as_of).outdated
+    assert not status(default_release_data().as_of).outdated
     assert status("2099-01-01").outdated
 
 
@@ -180,7 +180,7 @@ def test_installed_data_is_used_but_cannot_replace_built_in_checksums(site: Publ
     )
     assert f"Installed release data {BUILT_IN + 1}" in output
     latest, *rest = python("-c", PROBE).split()
-    built_in = published("etcd", "3.6.14", "linux-amd64")
+    built_in = published_checksums("etcd", "3.6.14", "linux-amd64")
     assert built_in is not None
     assert latest.endswith(".99")
     assert rest == ["crashes", checksum, built_in.archive]

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from pawl.model.backup import Backup, Kept
+from pawl.model.backup import Backup, BackupRecord
 from pawl.model.facts import edits
 from pawl.model.plan import Target
 from pawl.planning.planner import plan
@@ -34,7 +34,7 @@ def test_a_hostile_name_is_a_word_and_no_order(tmp_path: Path) -> None:
         edits.installed(STATE, first.host, "etcd", flags=(f"--data-dir=/var/{evil}",)),
         members=(replace(first, name=evil, peer_urls=(f"https://{evil}:2380",)), *rest),
     )
-    made = Kept(
+    made = BackupRecord(
         run=f"run-1\ntouch {bait}",
         at=0.0,
         backup=Backup(
@@ -47,7 +47,7 @@ def test_a_hostile_name_is_a_word_and_no_order(tmp_path: Path) -> None:
             proof="",
         ),
     )
-    versions = restore.restored(PLAN, state, made)
+    versions = restore.versions_after_restore(PLAN, state, made)
     script = restore.script(state, config(state), made, versions, ["true"])
     (tmp_path / "restore.sh").write_text(script)
     (tmp_path / "ssh").write_text(SSH.format(said=tmp_path / "said"))

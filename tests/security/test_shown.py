@@ -30,7 +30,7 @@ from pawl.model.findings import Finding, Severity
 from pawl.model.plan import Plan, Source, Target
 from pawl.model.similar_findings import merge_similar
 from pawl.workloads import quantity
-from pawl.workloads.mentions import Services
+from pawl.workloads.mentions import ServiceIndex
 
 STEERS = re.compile(
     r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u200e\u200f\u202a-\u202e\u2066-\u2069\ud800-\udfff]"
@@ -45,11 +45,11 @@ class Terminal(io.StringIO):
 
 @given(texts())
 def test_no_text_steers_a_terminal_and_json_keeps_its_value(said: str) -> None:
-    assert not STEERS.search(text.plain(said))
-    assert "\n" not in text.line(said)
-    assert text.plain(text.plain(said)) == text.plain(said)
+    assert not STEERS.search(text.escape_controls(said))
+    assert "\n" not in text.single_line(said)
+    assert text.escape_controls(text.escape_controls(said)) == text.escape_controls(said)
     written = json.dumps(said, ensure_ascii=False)
-    assert json.loads(text.plain(written)) == said
+    assert json.loads(text.escape_controls(written)) == said
 
 
 @given(texts())
@@ -60,20 +60,20 @@ def test_sentences_of_pawl_are_clean_whoever_has_said_a_part(said: str) -> None:
         code="X", severity=Severity.INFO, subject=said, message=said, remedy=said, where=said
     )
     assert not STEERS.search(str(error))
-    assert text.line(finding.sentence()) == finding.sentence()
-    assert text.line(unread.why) == unread.why
+    assert text.single_line(finding.sentence()) == finding.sentence()
+    assert text.single_line(unread.why) == unread.why
 
 
 READERS: dict[str, Callable[[str], object]] = {
-    "line": text.line,
+    "line": text.single_line,
     "markdown": text.markdown,
     "code": text.code,
     "findings that are alike": lambda said: merge_similar([("pod a", said), ("pod b", said)]),
     "image": images.parse,
     "image of a component": version_of,
     "quantity": quantity.parse,
-    "names of Services": lambda said: list(Services(()).named(said, "shop")),
-    "complaint of a binary": flagcheck.wherever_asked,
+    "names of Services": lambda said: list(ServiceIndex(()).named(said, "shop")),
+    "complaint of a binary": flagcheck.strip_environment_errors,
 }
 
 
@@ -104,7 +104,7 @@ def test_html_holds_the_text_and_no_tag_of_it(said: str) -> None:
     page.feed(f'<p title="{text.html(said)}">{text.html(said)}</p>')
     page.close()
     assert page.tags == ["p"]
-    assert page.data == text.plain(said)
+    assert page.data == text.escape_controls(said)
 
 
 @pytest.mark.parametrize("said", TEXTS.values(), ids=TEXTS)
@@ -161,7 +161,7 @@ def test_nothing_that_is_shown_is_a_command_to_a_ci_system(
     assert not re.search(r"##\w*\[|^\s*::[a-z-]+( .*)?::", log.getvalue(), re.MULTILINE)
     document = re.search(r"^\[\n.*^\]\n", log.getvalue(), re.MULTILINE | re.DOTALL)
     assert document
-    assert json.loads(document[0])[0]["source"] == text.line(said)
+    assert json.loads(document[0])[0]["source"] == text.single_line(said)
 
 
 @pytest.mark.parametrize(
@@ -187,12 +187,14 @@ def test_a_line_without_end_is_read_once() -> None:
 @pytest.mark.parametrize("said", TEXTS.values(), ids=TEXTS)
 def test_tables_show_markup_as_text(said: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """One such cell broke `pawl runs` for ever: the journal is append-only."""
-    shown = on_a_terminal(monkeypatch, lambda: tabular.lines([[said, "end"]], ["why", "last"]))
+    shown = on_a_terminal(
+        monkeypatch, lambda: tabular.print_table([[said, "end"]], ["why", "last"])
+    )
     assert not STEERS.search(shown)
     if len(said) < 100:
-        assert text.plain(said).split("\n")[0].split("\t")[0] in shown
+        assert text.escape_controls(said).split("\n")[0].split("\t")[0] in shown
     monkeypatch.setattr("sys.stdout", plain := io.StringIO())
-    tabular.lines([[said, "end"]], ["why", "last"])
+    tabular.print_table([[said, "end"]], ["why", "last"])
     assert len(plain.getvalue().splitlines()) == 2
 
 

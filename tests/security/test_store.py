@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
-from pawl.adapters.store.fleet_prober import AT_ONCE, FleetProber
+from pawl.adapters.store.fleet_prober import CHUNK_BYTES, FleetProber
 from pawl.adapters.store.postgres import Database
 from pawl.model.errors import PawlError
-from pawl.web.noticed import Noticed
+from pawl.web.noticed import UserImpact
 from support_clusters import cluster, config
 
 NO_TLS = b"N"
@@ -36,7 +36,7 @@ def test_a_database_that_cannot_prove_itself_is_told_nothing() -> None:
         port = server.getsockname()[1]
         url = f"postgresql://pawl@db.example:{port}/pawl?hostaddr=127.0.0.1"
         with pytest.raises(PawlError, match="SSL"):
-            Database(url, patience=0.0).ask("SELECT 1")
+            Database(url, reconnect_timeout=0.0).execute("SELECT 1")
         thread.join(10)
     assert told == [b""]
 
@@ -65,12 +65,12 @@ class Holds:
 
 
 @pytest.mark.parametrize(
-    "piece", [b"damaged", zlib.compress(b"\n" * (AT_ONCE + 1))], ids=["damaged", "too long"]
+    "piece", [b"damaged", zlib.compress(b"\n" * (CHUNK_BYTES + 1))], ids=["damaged", "too long"]
 )
 def test_measurements_that_no_prober_has_written_stop_no_page(tmp_path: Path, piece: bytes) -> None:
     """It had ended the looking at all clusters. A megabyte there can be a gigabyte unpacked."""
     database: Any = Holds(piece)
     prober = FleetProber(config(cluster()), tmp_path, database, "shop")
-    assert not Noticed(prober).read()
+    assert not UserImpact(prober).read()
     with pytest.raises(PawlError, match="measurements of shop are corrupt"):
         prober.read("probe-1", 0, 100)

@@ -51,5 +51,5 @@ async def test_what_refuses_a_plan_is_found_beside_it(
         facts = await ApiWorkloads(client).read()
         await client.aclose()
     state = cluster(workers=1, kubernetes="1.37.0", kubelet="1.36.0")
-    moves = forecast_drains(facts, state, Target(kubernetes="1.37.0"), patience=900.0)
+    moves = forecast_drains(facts, state, Target(kubernetes="1.37.0"), eviction_timeout=900.0)
     assert ("PAWL-W105", "pod tenant/web-1") in [(f.code, f.subject) for f in moves.findings()]

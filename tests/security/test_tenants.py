@@ -7,18 +7,26 @@ from support_hostile import soon
 
 from pawl.compat.adapters.scan import helm
 from pawl.compat.inventory import gobuild
-from pawl.compat.knowledge.store import shipped
-from pawl.compat.lint.judge import Judge
+from pawl.compat.knowledge.store import default_release_data
+from pawl.compat.lint.judge import ManifestChecker
 from pawl.compat.ownership import Ownership
-from pawl.compat.watch.notifications import ways
+from pawl.compat.watch.notifications import contacts_for
 from pawl.measure.series import finite
 from pawl.model.settings.pace import Pace
-from pawl.moves.planner import plan
-from pawl.moves.predicted_times import at_best, predicted
+from pawl.moves.planner import plan_pod_moves
+from pawl.moves.predicted_times import at_best, predict_move_times
 from pawl.moves.scenario import Scenario
-from pawl.rules.windows import shown
+from pawl.rules.windows import format_local_time
 from pawl.workloads import graph
-from pawl.workloads.facts import Controller, Peer, Policy, Selector, Service, Shape, Workloads
+from pawl.workloads.facts import (
+    Controller,
+    NetworkPolicy,
+    Peer,
+    PodShape,
+    Selector,
+    Service,
+    Workloads,
+)
 from pawl.workloads.graph import DEPENDS_ON, SYNC_WAVE, TRACKING
 from pawl.workloads.surroundings import Method
 
@@ -36,17 +44,20 @@ from pawl.workloads.surroundings import Method
 def test_an_owner_is_one_address_of_an_allowed_domain(owner: str) -> None:
     """A mail server took the first of these for two, and wrote to both."""
     mail = {"mail": ("shop.example",)}
-    assert ways("lea@shop.example", Ownership(), mail)[0].to == ("lea@shop.example",)
-    assert ways(owner, Ownership(), mail) == ()
+    assert contacts_for("lea@shop.example", Ownership(), mail)[0].to == ("lea@shop.example",)
+    assert contacts_for(owner, Ownership(), mail) == ()
 
 
 @pytest.mark.parametrize("method", ["evict", "surge"])
 def test_a_pod_that_ends_after_all_calendars_leaves_the_plan_an_end(method: Method) -> None:
     """Else neither the plan nor the page of all clusters can name the day on which it is done."""
-    shape = Shape(grace=2.0**63, pre_stop=2.0**63, first_probe=2.0**31)
+    shape = PodShape(grace=2.0**63, pre_stop=2.0**63, probe_delay_seconds=2.0**31)
     pod = Controller(kind="Deployment", namespace="ns", name="web", shape=shape, min_ready=2.0**31)
-    for times in (predicted(pod, method, (), 0, Pace()), at_best(pod, method, (), 0, Pace())):
-        assert "1970-01" in shown(times.seconds + times.gone, "UTC")
+    for times in (
+        predict_move_times(pod, method, (), 0, Pace()),
+        at_best(pod, method, (), 0, Pace()),
+    ):
+        assert "1970-01" in format_local_time(times.seconds + times.gone, "UTC")
 
 
 NOTHING_GOES = Scenario(old=(), new=())
@@ -67,7 +78,7 @@ def test_workloads_that_all_depend_on_each_other_are_soon_in_order() -> None:
     mesh = tuple(deployment("eve", f"d{i}", {DEPENDS_ON: "service/all"}) for i in range(100))
     front = Service(namespace="eve", name="all", selector=(("app", "a"),))
     with soon():
-        made = plan(Workloads(controllers=mesh, services=(front,)), NOTHING_GOES)
+        made = plan_pod_moves(Workloads(controllers=mesh, services=(front,)), NOTHING_GOES)
     assert {len(w.cycle) for w in made.workloads} == {100}
 
 
@@ -75,7 +86,9 @@ def test_a_long_list_of_dependencies_costs_no_more_in_a_large_cluster() -> None:
     others = (deployment("shop", f"d{i}", {}) for i in range(2000))
     names = ",".join(f"shop/{i}" for i in range(20_000))
     with soon():
-        graph.build(Workloads(controllers=(deployment("eve", "e", {DEPENDS_ON: names}), *others)))
+        graph.build_graph(
+            Workloads(controllers=(deployment("eve", "e", {DEPENDS_ON: names}), *others))
+        )
 
 
 @pytest.mark.parametrize("claim", ["policy", "sync wave"])
@@ -87,7 +100,7 @@ def test_nobody_waits_for_a_stranger_who_says_that_he_is_needed(
     web = deployment("shop", "web", {TRACKING: "shop:web"})
     first = {TRACKING: "shop:x", SYNC_WAVE: "-1"} if claim == "sync wave" else {}
     sick = deployment(namespace, "sick", first, app="sick")
-    from_all = Policy(
+    from_all = NetworkPolicy(
         namespace=namespace,
         name="p",
         subject=Selector(labels=(("app", "sick"),)),
@@ -98,7 +111,7 @@ def test_nobody_waits_for_a_stranger_who_says_that_he_is_needed(
         policies=(from_all,) if claim == "policy" else (),
         namespaces={"eve": {}, "shop": {}},
     )
-    before, after = plan(facts, NOTHING_GOES).workloads
+    before, after = plan_pod_moves(facts, NOTHING_GOES).workloads
     assert (before.key, after.key, after.tier) == (sick.key, web.key, before.tier + 1)
     assert after.providers == ((sick.key,) if waits else ())
 
@@ -107,7 +120,9 @@ def test_a_release_of_a_tenants_own_making_takes_no_gigabytes() -> None:
     """60 MB of it are 100 kB in the Secret."""
     head = "apiVersion: policy/v1beta1\nkind: PodSecurityPolicy\nmetadata: {name: a}\nspec: "
     with soon():
-        found, unread = helm._linted(Judge(shipped(), "1.37"), f"{head}[{'a,' * 30_000_000}]", "x")
+        found, unread = helm._lint_manifest(
+            ManifestChecker(default_release_data(), "1.37"), f"{head}[{'a,' * 30_000_000}]", "x"
+        )
     assert found == ()
     assert [n.why for n in unread] == ["contains an object too large for the API server"]
 

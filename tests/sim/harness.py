@@ -7,13 +7,13 @@ from typing import Any, TypeVar
 
 import pawl.steps
 from pawl.engine.effects import Effect, EffectHook
-from pawl.engine.run_journal import Narrator
-from pawl.engine.runner import Runner, Stop
+from pawl.engine.run_journal import RunListener
+from pawl.engine.runner import Runner, StopRequest
 from pawl.model.events import Approved, Paused, Resumed, RunEnded
 from pawl.model.plan import Plan, Target
 from pawl.moves.forecast import forecast_drains
 from pawl.rules.plan_evidence import PlanEvidence
-from pawl.simulator.checksums import pinned
+from pawl.simulator.checksums import plan_with_checksums
 from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.kubernetes.workloads import workload_facts
 from pawl.simulator.virtual import run_virtual
@@ -28,7 +28,7 @@ class Crash(BaseException):
     """Simulates SIGKILL: the pawl process stops immediately, without any cleanup."""
 
 
-class Watch:
+class EffectRecorder:
     """An effect hook that records effects and can crash before or after the effect at a given
     index."""
 
@@ -48,7 +48,7 @@ class Watch:
             raise Crash
 
 
-class CutEach:
+class CrashAtEachEffect:
     """An effect hook that crashes once before and once after each distinct effect."""
 
     def __init__(self) -> None:
@@ -82,18 +82,20 @@ def virtual(test: Callable[..., Awaitable[None]]) -> Callable[..., None]:
 
 
 def planned(cluster: SimCluster, target: Target = UP, **more: Any) -> Plan:
-    return pinned(cluster.state(), target, cluster.config, **more)
+    return plan_with_checksums(cluster.state(), target, cluster.config, **more)
 
 
-def nodes_planned(cluster: SimCluster, target: Target, **more: Any) -> Plan:
+def plan_with_drain_forecast(cluster: SimCluster, target: Target, **more: Any) -> Plan:
     """Build a plan that includes the drain forecast for the workloads, as `pawl plan` does."""
     state, world = cluster.state(), cluster.world
     policy = cluster.config.policy
     eviction_timeout = policy.timeouts.eviction
     moves = forecast_drains(
-        workload_facts(world), state, target, pace=policy.pace, patience=eviction_timeout
+        workload_facts(world), state, target, pace=policy.pace, eviction_timeout=eviction_timeout
     )
-    return pinned(state, target, cluster.config, evidence=PlanEvidence(moves=moves), **more)
+    return plan_with_checksums(
+        state, target, cluster.config, evidence=PlanEvidence(moves=moves), **more
+    )
 
 
 async def drive(
@@ -103,8 +105,8 @@ async def drive(
     session: SimSession | None = None,
     holder: str = "me",
     hook: EffectHook | None = None,
-    stop: Stop | None = None,
-    narrator: Narrator | None = None,
+    stop: StopRequest | None = None,
+    narrator: RunListener | None = None,
     lock: object | None = None,
     run: str = RUN,
     wait: bool = True,
@@ -121,7 +123,7 @@ async def drive(
         known_dead=lambda name: True,
         lock=lock or cluster.lock,  # type: ignore[arg-type]
         hook=hook,
-        narrator=narrator,
+        listener=narrator,
         stop=stop,
         wait_for_approval=wait,
     )

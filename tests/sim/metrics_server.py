@@ -23,7 +23,7 @@ LATENCY = 0.1
 
 
 @dataclass(frozen=True)
-class _Ran:
+class _PodLifetime:
     """A pod's node, its start and end times, and whether the node's kubelet is upgraded."""
 
     node: str
@@ -56,9 +56,9 @@ class SimMetrics:
         self.takes = 0.0
         """Duration of a range query, in seconds."""
         self.queries = 0
-        self._ran: dict[str, _Ran] = {}
+        self._ran: dict[str, _PodLifetime] = {}
 
-    def _pods(self) -> dict[str, _Ran]:
+    def _pods(self) -> dict[str, _PodLifetime]:
         """Return all past and current pods by name. Upgrading a kubelet replaces its node's pod."""
         now = self.world.now
         current = {f"web-{n.name}-{n.kubelet}": n for n in self.world.nodes.values()}
@@ -68,13 +68,15 @@ class SimMetrics:
         for name, node in current.items():
             if name not in self._ran:
                 new = node.kubelet != self.old
-                self._ran[name] = _Ran(node=node.name, since=now if new else self.since, new=new)
+                self._ran[name] = _PodLifetime(
+                    node=node.name, since=now if new else self.since, new=new
+                )
         return self._ran
 
-    def _there(self) -> dict[str, _Ran]:
+    def _running_pods(self) -> dict[str, _PodLifetime]:
         return {name: ran for name, ran in self._pods().items() if ran.until == math.inf}
 
-    def _value(self, query: str, pod: str, ran: _Ran, at: float) -> float | None:
+    def _value(self, query: str, pod: str, ran: _PodLifetime, at: float) -> float | None:
         if "duration_seconds_sum" in query:
             slow = ran.new and ran.node.startswith(self.worse)
             return LATENCY * (self.latency_on_new if slow else 1.0) * (1 + _noise(pod, round(at)))
@@ -88,11 +90,11 @@ class SimMetrics:
         self.queries += 1
         if self.takes:
             await anyio.sleep(self.takes)
-        self._answer()
+        self._raise_if_down()
         if self.empty:
             return ()
         if "histogram_quantile(0.99, sum by (instance, le) (rate(etcd_disk_wal" in query:
-            return self._line({"instance": "etcd-1"}, start, end, step, lambda at: 0.01)
+            return self._sample_series({"instance": "etcd-1"}, start, end, step, lambda at: 0.01)
         series: list[Series] = []
         for pod, ran in self._pods().items():
             labels = {"namespace": "shop", "pod": pod}
@@ -103,17 +105,19 @@ class SimMetrics:
                     "created_by_kind": "DaemonSet",
                     "created_by_name": "web",
                 }
-                series += self._line(labels, first, last, step, lambda at: 1.0)
+                series += self._sample_series(labels, first, last, step, lambda at: 1.0)
                 continue
-            series += self._line(labels, first, last, step, partial(self._value, query, pod, ran))
+            series += self._sample_series(
+                labels, first, last, step, partial(self._value, query, pod, ran)
+            )
         return tuple(series)
 
-    def _answer(self) -> None:
+    def _raise_if_down(self) -> None:
         if self.down or self.world.now < self.back_at:
             raise Unreachable("the metrics server at http://sim cannot be reached: it is down")
 
     @staticmethod
-    def _line(
+    def _sample_series(
         labels: dict[str, str],
         start: float,
         end: float,
@@ -132,7 +136,7 @@ class SimMetrics:
         )
 
     async def query(self, query: str, at: float) -> tuple[Series, ...]:
-        self._answer()
+        self._raise_if_down()
         if self.empty or not ("start_time" in query or query.startswith("kube_pod_info")):
             return ()
         owner = {"created_by_kind": "DaemonSet", "created_by_name": "web"}
@@ -142,5 +146,5 @@ class SimMetrics:
                 at=(at,),
                 values=(ran.since,),
             )
-            for pod, ran in self._there().items()
+            for pod, ran in self._running_pods().items()
         )

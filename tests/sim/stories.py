@@ -13,12 +13,12 @@ import sys
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
-from harness import RUN, UP, Crash, approve, drive, nodes_planned, planned, resume
+from harness import RUN, UP, Crash, approve, drive, plan_with_drain_forecast, planned, resume
 from msgspec.structs import replace
 
 from pawl.cli.live import PlainLines
 from pawl.engine.effects import Effect
-from pawl.engine.run_journal import view_of
+from pawl.engine.run_journal import read_run_state
 from pawl.model.errors import Refused
 from pawl.model.events import Aborted, Approved, Paused
 from pawl.model.facts.cluster import Certificate, ClusterState, DisruptionBudget, Webhook
@@ -26,7 +26,7 @@ from pawl.model.plan import Plan, Target, encode
 from pawl.model.settings.policy import PolicyConfig, SoakConfig
 from pawl.planning import render
 from pawl.planning.planner import plan as make_plan
-from pawl.planning.ways_back.steps import plan_back
+from pawl.planning.ways_back.steps import plan_rollback
 from pawl.report import markdown
 from pawl.report import report as report_model
 from pawl.simulator.cluster import SimCluster
@@ -66,11 +66,11 @@ def plan_files(plan: Plan, name: str = "plan") -> Files:
     return {f"{name}.json": encode(plan).decode(), f"{name}.txt": render.text(plan) + "\n"}
 
 
-async def lines(cluster: SimCluster, plan: Plan, run: str = RUN, kill: str = "") -> str:
+async def run_and_capture(cluster: SimCluster, plan: Plan, run: str = RUN, kill: str = "") -> str:
     """Run the plan and return the lines that `pawl run` prints; `kill` is "STEP EFFECT"."""
     out = io.StringIO()
     hook = KillBefore(*kill.split()) if kill else None
-    done = set(view_of(cluster.journal, run).done)
+    done = set(read_run_state(cluster.journal, run).done)
     try:
         await drive(cluster, plan, hook=hook, run=run, narrator=PlainLines(plan, done, out))
     except Crash:
@@ -86,14 +86,14 @@ def report(cluster: SimCluster, plan: Plan, run: str = RUN) -> str:
     return markdown.render(report_model.build(plan, events, None))
 
 
-async def landed(cluster: SimCluster, target: Target) -> Files:
+async def successful_upgrade(cluster: SimCluster, target: Target) -> Files:
     """Plan and run a successful upgrade, and return the plan, output and report files."""
-    plan = nodes_planned(cluster, target)
-    output = await lines(cluster, plan)
+    plan = plan_with_drain_forecast(cluster, target)
+    output = await run_and_capture(cluster, plan)
     return {**plan_files(plan), "run.txt": output, "report.md": report(cluster, plan)}
 
 
-def everywhere(strategy: str) -> Target:
+def target_with_strategy(strategy: str) -> Target:
     return replace(
         UP, etcd_strategy=strategy, control_plane_strategy=strategy, node_strategy=strategy
     )
@@ -104,30 +104,32 @@ def everywhere(strategy: str) -> Target:
 
 @story
 async def in_place() -> Files:
-    return await landed(SimCluster(elections=None, policy=QUICK), UP)
+    return await successful_upgrade(SimCluster(elections=None, policy=QUICK), UP)
 
 
 @story
 async def by_new_machines() -> Files:
-    return await landed(SimCluster(elections=None, policy=QUICK), everywhere("replace"))
+    return await successful_upgrade(
+        SimCluster(elections=None, policy=QUICK), target_with_strategy("replace")
+    )
 
 
 @story
 async def stacked_etcd() -> Files:
-    return await landed(SimCluster(elections=None, policy=QUICK, stacked=True), UP)
+    return await successful_upgrade(SimCluster(elections=None, policy=QUICK, stacked=True), UP)
 
 
 @story
 async def made_by_kubeadm() -> Files:
     """Upgrade a kubeadm cluster, whose static pods restart when the kubelet is upgraded."""
     cluster = SimCluster(elections=None, policy=QUICK, kubeadm=True, etcd_version="3.6.8")
-    return await landed(cluster, UP)
+    return await successful_upgrade(cluster, UP)
 
 
 @story
 async def one_of_each() -> Files:
     """Upgrade a single API server and a single etcd member. The plan warns about the downtime."""
-    return await landed(
+    return await successful_upgrade(
         SimCluster(elections=None, policy=QUICK, etcd=1, control_planes=1, workers=1), UP
     )
 
@@ -136,22 +138,22 @@ async def one_of_each() -> Files:
 async def two_minors() -> Files:
     cluster = SimCluster(elections=None, policy=QUICK, kubernetes="1.35.0", workers=2)
     plan = planned(cluster, UP, releases={"1.36": "1.36.0"})
-    output = await lines(cluster, plan)
+    output = await run_and_capture(cluster, plan)
     return {**plan_files(plan), "run.txt": output, "report.md": report(cluster, plan)}
 
 
 @story
 async def etcd_down_a_minor() -> Files:
     cluster = SimCluster(elections=None, policy=QUICK, etcd_version="3.6.14")
-    return await landed(cluster, Target(etcd="3.5.33", only=("etcd",)))
+    return await successful_upgrade(cluster, Target(etcd="3.5.33", only=("etcd",)))
 
 
 @story
 async def nodes_alone() -> Files:
     cluster = SimCluster(elections=None, policy=QUICK)
-    ready = nodes_planned(cluster, replace(UP, only=("etcd", "control-plane")))
+    ready = plan_with_drain_forecast(cluster, replace(UP, only=("etcd", "control-plane")))
     await drive(cluster, ready, run="run-0")
-    return await landed(cluster, Target(kubernetes="1.37.0", only=("nodes",)))
+    return await successful_upgrade(cluster, Target(kubernetes="1.37.0", only=("nodes",)))
 
 
 # -- interrupted upgrades -------------------------------------------------------------------------
@@ -162,7 +164,7 @@ async def approvals() -> Files:
     """Grant all approvals early, except for etcd's point of no return, so that the run has to
     wait."""
     cluster = SimCluster(elections=None, policy=replace(QUICK, approvals=PolicyConfig().approvals))
-    plan = nodes_planned(cluster, UP)
+    plan = plan_with_drain_forecast(cluster, UP)
     unapproved = io.StringIO()
     await drive(cluster, plan, wait=False, narrator=PlainLines(plan, set(), unapproved))
     approve(cluster, plan, "plan", "control-plane-finish")
@@ -172,17 +174,17 @@ async def approvals() -> Files:
     approve(cluster, plan, "etcd-last-member")
     resume(cluster)
     output = f"{unapproved.getvalue()}-- approved but for etcd --\n{waiting.getvalue()}"
-    output += f"-- approved --\n{await lines(cluster, plan)}"
+    output += f"-- approved --\n{await run_and_capture(cluster, plan)}"
     return {**plan_files(plan), "run.txt": output, "report.md": report(cluster, plan)}
 
 
 @story
 async def killed_and_resumed() -> Files:
     cluster = SimCluster(elections=None, policy=QUICK)
-    plan = nodes_planned(cluster, UP)
-    output = await lines(cluster, plan, kill="etcd/3.6.14/swap/etcd-3 start")
-    output += await lines(cluster, plan, kill="control-plane/1.37.0/swap/cp-2 start")
-    output += await lines(cluster, plan)
+    plan = plan_with_drain_forecast(cluster, UP)
+    output = await run_and_capture(cluster, plan, kill="etcd/3.6.14/swap/etcd-3 start")
+    output += await run_and_capture(cluster, plan, kill="control-plane/1.37.0/swap/cp-2 start")
+    output += await run_and_capture(cluster, plan)
     return {"run.txt": output, "report.md": report(cluster, plan)}
 
 
@@ -191,15 +193,15 @@ async def a_binary_that_is_never_ready() -> Files:
     """Fail the run and restore the old API server when the new version never becomes ready."""
     cluster = SimCluster(elections=None, policy=QUICK)
     cluster.world.never_ready.add(("kube-apiserver", "1.37.0"))
-    plan = nodes_planned(cluster, UP)
-    output = await lines(cluster, plan)
+    plan = plan_with_drain_forecast(cluster, UP)
+    output = await run_and_capture(cluster, plan)
     return {"run.txt": output, "report.md": report(cluster, plan)}
 
 
 @story
 async def paused_and_aborted() -> Files:
     cluster = SimCluster(elections=None, policy=QUICK)
-    plan = nodes_planned(cluster, UP)
+    plan = plan_with_drain_forecast(cluster, UP)
 
     class PauseAt(KillBefore):
         async def before(self, effect: Effect) -> None:
@@ -212,7 +214,7 @@ async def paused_and_aborted() -> Files:
     await drive(cluster, plan, hook=hook, narrator=PlainLines(plan, set(), out))
     now = cluster.world.now
     cluster.journal.append(Aborted(at=now, run=RUN, why="wrong window.", by="ana"))
-    output = out.getvalue() + await lines(cluster, plan)
+    output = out.getvalue() + await run_and_capture(cluster, plan)
     return {"run.txt": output, "report.md": report(cluster, plan)}
 
 
@@ -220,10 +222,12 @@ async def paused_and_aborted() -> Files:
 async def rolled_back() -> Files:
     """Roll back while the upgraded API servers still emulate the old minor version."""
     cluster = SimCluster(elections=None, policy=QUICK)
-    plan = nodes_planned(cluster, Target(kubernetes="1.37.0", only=("control-plane",)))
-    output = await lines(cluster, plan, kill="control-plane/1.37.0/swap/cp-3 start")
-    rollback_plan = plan_back(plan, view_of(cluster.journal, RUN), cluster.state(), cluster.config)
-    output += await lines(cluster, rollback_plan, "run-back")
+    plan = plan_with_drain_forecast(cluster, Target(kubernetes="1.37.0", only=("control-plane",)))
+    output = await run_and_capture(cluster, plan, kill="control-plane/1.37.0/swap/cp-3 start")
+    rollback_plan = plan_rollback(
+        plan, read_run_state(cluster.journal, RUN), cluster.state(), cluster.config
+    )
+    output += await run_and_capture(cluster, rollback_plan, "run-back")
     rollback_report = report(cluster, rollback_plan, "run-back")
     return {
         **plan_files(rollback_plan, "rollback"),
@@ -274,7 +278,7 @@ async def refused() -> Files:
     }
 
 
-def told(name: str) -> Files:
+def run_story(name: str) -> Files:
     """Run one story and return the contents of its files by file name."""
     return run_virtual(STORIES[name]())  # type: ignore[arg-type]
 
@@ -285,7 +289,7 @@ def write(names: list[str]) -> None:
         folder = GOLDEN / name
         shutil.rmtree(folder, ignore_errors=True)
         folder.mkdir(parents=True)
-        for file, text in told(name).items():
+        for file, text in run_story(name).items():
             (folder / file).write_text(text)
         print(f"wrote {name}")
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from harness import Crash, Watch, drive, planned, virtual
+from harness import Crash, EffectRecorder, drive, planned, virtual
 from test_races import aborts
 from test_takeover import running
 
@@ -21,7 +21,7 @@ def test_one_abort_leaves_everything_in_service(kubeadm: bool, planes: int) -> N
 
     @virtual
     async def go() -> None:
-        smooth, watch = new(), Watch()
+        smooth, watch = new(), EffectRecorder()
         assert (await drive(smooth, planned(smooth), hook=watch)).outcome == "done"
         instants = [
             (number, effect)
@@ -34,7 +34,7 @@ def test_one_abort_leaves_everything_in_service(kubeadm: bool, planes: int) -> N
             cluster = new()
             plan = planned(cluster)
             with pytest.raises(Crash):
-                await drive(cluster, plan, hook=Watch(number, "after"), holder="killed")
+                await drive(cluster, plan, hook=EffectRecorder(number, "after"), holder="killed")
             aborts(cluster)
             ended = await drive(cluster, plan, holder="aborting")
             closed = [n.name for n in cluster.state().nodes if n.unschedulable]

@@ -6,12 +6,12 @@ from contextlib import suppress
 from itertools import count
 
 import pytest
-from harness import RUN, Crash, CutEach, drive, planned, resume, versions, virtual
+from harness import RUN, Crash, CrashAtEachEffect, drive, planned, resume, versions, virtual
 from msgspec.structs import replace
 
 from pawl.app.plan import Goal
 from pawl.app.plan import plan as compute_plan
-from pawl.app.ways_back import nodes_back, take, ways_back
+from pawl.app.ways_back import find_rollback_options, plan_node_rollback, prepare_rollback
 from pawl.model.errors import Refused
 from pawl.model.facts.add_ons import KUBE_PROXY, at_release, name_of, release_of
 from pawl.model.facts.cluster import ClusterState
@@ -59,7 +59,7 @@ def installed(plan: Plan) -> list[str]:
 
 async def rolled_back(cluster: SimCluster) -> Plan:
     session = cluster.session("back")
-    back = (await take(await ways_back(session, RUN), session)).plan
+    back = (await prepare_rollback(await find_rollback_options(session, RUN), session)).plan
     assert back is not None
     ended = await drive(cluster, back, holder="back", run="run-back")
     assert ended.outcome == "done", ended.why
@@ -68,7 +68,7 @@ async def rolled_back(cluster: SimCluster) -> Plan:
 
 @virtual
 async def test_each_is_installed_once_in_its_turn_wherever_the_run_is_killed() -> None:
-    cluster, cut = small(CILIUM, INGRESS), CutEach()
+    cluster, cut = small(CILIUM, INGRESS), CrashAtEachEffect()
     plan = planned(cluster, UP)
     ids = [s.id for s in plan.steps]
     assert ids[1] == "images/1.37.0/stage"
@@ -171,7 +171,7 @@ async def test_kubeadms_go_back_to_their_images_and_forward_again() -> None:
     cluster.world.add_ons[KUBE_PROXY].broken.add("1.37.0")
     assert (await drive(cluster, planned(cluster, UP))).outcome == "failed"
     back = await rolled_back(cluster)
-    assert render.what(back) == "kube-proxy -> previous image, coredns -> previous image"
+    assert render.describe_target(back) == "kube-proxy -> previous image, coredns -> previous image"
     assert releases(cluster) == before
     cluster.world.add_ons[KUBE_PROXY].broken.clear()
     assert (await drive(cluster, planned(cluster, UP), run="run-2")).outcome == "done"
@@ -206,7 +206,7 @@ async def test_a_failed_gate_can_take_the_workers_of_kubeadm_back() -> None:
     cluster = small()
     assert (await drive(cluster, planned(cluster, UP))).outcome == "done"
     session = cluster.session("back")
-    back = await nodes_back(await ways_back(session, RUN), session)
+    back = await plan_node_rollback(await find_rollback_options(session, RUN), session)
     assert {s.action.node for s in back.steps} == {"", "worker-1", "worker-2"}
 
 
@@ -215,7 +215,7 @@ async def test_a_failed_gate_takes_back_the_add_on_that_came_last_and_no_node() 
     cluster = small(INGRESS)
     assert (await drive(cluster, planned(cluster, UP))).outcome == "done"
     session = cluster.session("back")
-    back = await nodes_back(await ways_back(session, RUN), session)
+    back = await plan_node_rollback(await find_rollback_options(session, RUN), session)
     assert [s.id for s in back.steps] == [f"back/add-ons/ingress-{OLD}/install", "back/landed"]
 
 
@@ -237,7 +237,7 @@ def test_a_dry_run_lists_the_installation() -> None:
         cluster = small(CILIUM)
         return planned(cluster, UP), cluster.state(), cluster.config
 
-    ended, changes, _ = twin.rehearse(*run_virtual(seen()))
+    ended, changes, _ = twin.simulate_run(*run_virtual(seen()))
     assert ended.outcome == "done", ended.why
     first = next(change for change in changes if change.verb != "stage")
     assert first.identity == ("install-add-on", f"{CILIUM.workload} 1.18.3")

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 from _simapi import session_over_api
-from harness import drive, nodes_planned, virtual
+from harness import drive, plan_with_drain_forecast, virtual
 from msgspec.structs import replace
 from test_faults import QUICK, nodes_only
 
-from pawl.model.actions import RetireNode, SwapNode
+from pawl.model.actions import RetireNode, UpgradeNode
 from pawl.simulator.cluster import SimCluster
 from pawl.workloads.kinds import PATHS
 
@@ -27,11 +27,11 @@ async def lists(directory: Path, workers: int, strategy: str) -> tuple[Counter[s
     directory.mkdir()
     cluster = SimCluster(workers=workers, etcd=1, control_planes=1, policy=QUICK)
     target = replace(nodes_only(cluster), node_strategy=strategy)
-    plan = nodes_planned(cluster, target)
+    plan = plan_with_drain_forecast(cluster, target)
     session, api = session_over_api(cluster, directory)
     ended = await drive(cluster, plan, session=session)
     assert ended.outcome == "done", ended.why
-    moved = [s for s in plan.steps if isinstance(s.action, SwapNode | RetireNode)]
+    moved = [s for s in plan.steps if isinstance(s.action, UpgradeNode | RetireNode)]
     return Counter({p: n for p, n in api.lists.items() if p not in BY_MACHINE}), len(moved)
 
 

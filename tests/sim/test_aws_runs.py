@@ -10,32 +10,32 @@ import msgspec
 import pytest
 from harness import (
     Crash,
-    CutEach,
-    Watch,
+    CrashAtEachEffect,
+    EffectRecorder,
     drive,
-    nodes_planned,
     pause,
+    plan_with_drain_forecast,
     planned,
     resume,
     versions,
     virtual,
 )
 
-from pawl.adapters.aws.api import failure
-from pawl.adapters.aws.groups import INTERFERE
+from pawl.adapters.aws.api import classify_error
+from pawl.adapters.aws.groups import INTERFERING_PROCESSES
 from pawl.adapters.aws.machines import AwsMachines
 from pawl.engine.effects import Effect
 from pawl.model.errors import StepFailed
 from pawl.model.events import Aborted, EffectDone, EffectIntended, StepDone
 from pawl.model.plan import Plan, Target
 from pawl.model.settings.layout import CONTROL_PLANE
-from pawl.ports.machines import Image
+from pawl.ports.machines import MachineImage
 from pawl.rules import predict
 from support_simulated_aws import (
     BOOT,
+    DEREGISTRATION_LAG_SECONDS,
     LAUNCH,
-    REGISTERS,
-    STILL_SENDS,
+    REGISTRATION_LAG_SECONDS,
     Answer,
     AwsCluster,
     SimArrivals,
@@ -94,13 +94,13 @@ def test_pods_that_connect_past_the_balancer_do_not_count(keeps_clients: bool) -
         balancer = cluster.session().balancer
         assert balancer is not None
         await balancer.drain("cp-1", 1)
-        await anyio.sleep(STILL_SENDS / 2)
-        seen = await balancer.given("cp-1")
-        await anyio.sleep(STILL_SENDS)
-        last = await balancer.given("cp-1")
+        await anyio.sleep(DEREGISTRATION_LAG_SECONDS / 2)
+        seen = await balancer.connection_count("cp-1")
+        await anyio.sleep(DEREGISTRATION_LAG_SECONDS)
+        last = await balancer.connection_count("cp-1")
         assert seen != last, "it went on sending"
         await anyio.sleep(30.0)
-        assert (await balancer.given("cp-1") == last) is not keeps_clients
+        assert (await balancer.connection_count("cp-1") == last) is not keeps_clients
 
     go()
 
@@ -110,7 +110,7 @@ async def test_groups_replace_their_machines_and_go_on_as_before() -> None:
     cluster = AwsCluster(refuses=0.02)
     cluster.aws.groups["web"].suspended.add("AZRebalance")  # by somebody else
     cluster.aws.groups["web"].hook = 45.0
-    plan = nodes_planned(cluster, NODES)
+    plan = plan_with_drain_forecast(cluster, NODES)
     ended = await drive(cluster, plan)
     assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
     assert versions(cluster)["kubelet"] == {"1.37.0"}
@@ -170,8 +170,8 @@ async def test_machines_of_a_patch_release_emulate_no_older_minor() -> None:
 
 @virtual
 async def test_a_crash_around_every_effect_makes_no_second_machine() -> None:
-    cluster, hook, crashes = AwsCluster(workers=2), CutEach(), 0
-    plan = nodes_planned(cluster, NODES)
+    cluster, hook, crashes = AwsCluster(workers=2), CrashAtEachEffect(), 0
+    plan = plan_with_drain_forecast(cluster, NODES)
     while True:
         try:
             ended = await drive(cluster, plan, hook=hook, holder=f"process-{crashes}")
@@ -194,13 +194,13 @@ async def test_a_group_makes_the_new_release_though_aws_was_busy_at_the_end() ->
     def throttled(service: str, operation: str, arguments: Answer) -> Answer:
         nonlocal busy
         if cluster.world.now < busy:
-            raise failure(service, operation, "Throttling", "Rate exceeded")
+            raise classify_error(service, operation, "Throttling", "Rate exceeded")
         if operation.startswith("terminate"):
             busy = cluster.world.now + 3.0
         return answer(service, operation, arguments)
 
     cluster.aws.answer = throttled  # type: ignore[method-assign]
-    ended = await drive(cluster, nodes_planned(cluster, NODES))
+    ended = await drive(cluster, plan_with_drain_forecast(cluster, NODES))
     assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
     assert (await settled(cluster, "web")).tags["pawl:kubernetes"] == "1.37.0"
 
@@ -231,9 +231,9 @@ async def test_what_was_upgraded_in_place_is_made_so_from_now_on() -> None:
 @virtual
 async def test_an_abort_gives_back_what_a_killed_run_has_suspended() -> None:
     cluster = AwsCluster()
-    plan = nodes_planned(cluster, NODES)
+    plan = plan_with_drain_forecast(cluster, NODES)
 
-    class Killed(Watch):
+    class Killed(EffectRecorder):
         async def after(self, effect: object) -> None:
             if getattr(effect, "name", "") == "add-machine":
                 raise Crash
@@ -241,13 +241,13 @@ async def test_an_abort_gives_back_what_a_killed_run_has_suspended() -> None:
     with pytest.raises(Crash):
         await drive(cluster, plan, hook=Killed())
     group = cluster.aws.groups["web"]
-    assert group.suspended == {*INTERFERE}
+    assert group.suspended == {*INTERFERING_PROCESSES}
     group.refresh = "InProgress"
     cluster.journal.append(Aborted(at=0.0, run="run-1", why="lunch.", by="test"))
     ended = await drive(cluster, plan)
     assert (ended.outcome, cluster.world.violations) == ("aborted", []), ended.why
     assert group.suspended == set()
-    assert f"The group web resumes {', '.join(INTERFERE)}." in ended.why
+    assert f"The group web resumes {', '.join(INTERFERING_PROCESSES)}." in ended.why
     assert "terminated without a drain by an instance refresh of the group web" in ended.why
 
 
@@ -255,12 +255,12 @@ async def test_an_abort_gives_back_what_a_killed_run_has_suspended() -> None:
 async def test_a_group_follows_its_load_while_a_run_is_paused() -> None:
     """Else it would have the size of last night all day, where the run goes on in the next one."""
     cluster = AwsCluster()
-    plan, group = nodes_planned(cluster, NODES), cluster.aws.groups["web"]
+    plan, group = plan_with_drain_forecast(cluster, NODES), cluster.aws.groups["web"]
 
-    class Pausing(Watch):
+    class Pausing(EffectRecorder):
         async def after(self, effect: Effect) -> None:
             if effect.name == "remove-machine":
-                assert group.suspended == {*INTERFERE}
+                assert group.suspended == {*INTERFERING_PROCESSES}
                 pause(cluster)
 
     ended = await drive(cluster, plan, hook=Pausing())
@@ -268,7 +268,7 @@ async def test_a_group_follows_its_load_while_a_run_is_paused() -> None:
     assert "The group web resumes AlarmNotification, ScheduledActions." in ended.why
     assert group.suspended == {"AZRebalance", "InstanceRefresh"}
     resume(cluster)
-    ended = await drive(cluster, plan, hook=Watch())
+    ended = await drive(cluster, plan, hook=EffectRecorder())
     assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
     assert group.suspended == set()
 
@@ -280,13 +280,13 @@ async def test_a_node_that_joined_meanwhile_is_told_to_be_old() -> None:
     group = cluster.aws.groups["web"]
     group.most = 4
 
-    class Fails(Watch):
+    class Fails(EffectRecorder):
         async def after(self, effect: Effect) -> None:
             if effect.name == "add-machine" and group.desired == 3:
                 group.desired = 4
                 cluster.aws._launch("web")
 
-    ended = await drive(cluster, nodes_planned(cluster, NODES), hook=Fails())
+    ended = await drive(cluster, plan_with_drain_forecast(cluster, NODES), hook=Fails())
     assert ended.outcome == "done", ended.why
     *_, landed = (e for e in cluster.journal.events("run-1") if isinstance(e, StepDone))
     (made,) = (name for name in group.lifecycles if name.startswith("i-"))
@@ -299,9 +299,9 @@ async def test_a_node_that_joined_meanwhile_is_told_to_be_old() -> None:
 @virtual
 async def test_no_step_begins_while_aws_replaces_machines_itself() -> None:
     cluster = AwsCluster()
-    plan, group = nodes_planned(cluster, NODES), cluster.aws.groups["web"]
+    plan, group = plan_with_drain_forecast(cluster, NODES), cluster.aws.groups["web"]
 
-    class Refreshed(Watch):
+    class Refreshed(EffectRecorder):
         async def after(self, effect: Effect) -> None:
             if effect.name == "add-machine":
                 group.refresh = "Pending"
@@ -324,13 +324,13 @@ async def test_an_order_that_aws_has_not_carried_out_is_told() -> None:
     cluster.aws._launch = lambda name: None  # type: ignore[method-assign]
     machines = cluster.session().machines
     assert machines is not None
-    image = Image(versions={"kubernetes": "1.37.0"})
+    image = MachineImage(versions={"kubernetes": "1.37.0"})
     with pytest.raises(StepFailed, match="AWS reports: InsufficientInstanceCapacity"):
         await machines.add("worker-9", "worker", "default", image)
-    *_, told = await machines.held({})
+    *_, told = await machines.pending_cleanup({})
     assert "was raised by one to 4" in told
-    await machines.give_back({})
-    assert await machines.held({}) == ()
+    await machines.clean_up({})
+    assert await machines.pending_cleanup({}) == ()
 
 
 @virtual
@@ -338,7 +338,7 @@ async def test_a_machine_that_was_born_otherwise_is_ended_without_another_in_its
     cluster = AwsCluster()
     machines = cluster.session().machines
     assert machines is not None
-    old, new = (Image(versions={"kubernetes": v}) for v in ("1.36.0", "1.37.0"))
+    old, new = (MachineImage(versions={"kubernetes": v}) for v in ("1.36.0", "1.37.0"))
     await machines.add("worker-9", "worker", "default", old)
     ends = "--instance-id i-worker-9 --should-decrement-desired-capacity"
     with pytest.raises(StepFailed, match=f"pawl:kubernetes is 1.36.0.*{ends}"):
@@ -349,7 +349,7 @@ async def test_a_machine_that_was_born_otherwise_is_ended_without_another_in_its
 async def test_a_group_without_room_for_one_more_is_told() -> None:
     cluster = AwsCluster()
     cluster.aws.groups["web"].most = 3
-    ended = await drive(cluster, nodes_planned(cluster, NODES))
+    ended = await drive(cluster, plan_with_drain_forecast(cluster, NODES))
     assert ended.outcome == "failed"
     assert "raise its max_size by one" in ended.why
     intended = [e for e in cluster.journal.events("run-1") if isinstance(e, EffectIntended)]
@@ -364,7 +364,7 @@ async def test_a_machine_has_its_whole_time_once_it_is_its_turn() -> None:
     process = cluster.session().process
     groups = cluster.config.aws.groups
     machines = AwsMachines(cluster.aws.of(process), groups, SimArrivals(process), 60.0)
-    image = Image(versions={"kubernetes": "1.37.0"}, epoch=1)
+    image = MachineImage(versions={"kubernetes": "1.37.0"}, epoch=1)
     async with anyio.create_task_group() as all_three:
         for name in ("worker-7", "worker-8", "worker-9"):
             all_three.start_soon(machines.add, name, "worker", "default", image)
@@ -397,7 +397,7 @@ def test_a_machine_that_aws_does_not_end_is_told_with_its_reason(
 
         def refuses(service: str, operation: str, arguments: Answer) -> Answer:
             if operation.startswith("terminate"):
-                raise failure(service, operation, code, said)
+                raise classify_error(service, operation, code, said)
             return answer(service, operation, arguments)
 
         cluster.aws.answer = refuses  # type: ignore[method-assign]
@@ -418,8 +418,16 @@ async def test_the_acceptance_script_measures_what_aws_does() -> None:
     balancer, machines = session.balancer, session.machines
     assert balancer is not None
     assert machines is not None
-    assert STILL_SENDS - 15 < await accept["stays"](balancer, "cp-1", 1, 60.0) < STILL_SENDS + 15
-    assert REGISTERS <= await accept["returns"](balancer, "cp-1", 1, 3) < REGISTERS + 15
+    assert (
+        DEREGISTRATION_LAG_SECONDS - 15
+        < await accept["stays"](balancer, "cp-1", 1, 60.0)
+        < DEREGISTRATION_LAG_SECONDS + 15
+    )
+    assert (
+        REGISTRATION_LAG_SECONDS
+        <= await accept["returns"](balancer, "cp-1", 1, 3)
+        < REGISTRATION_LAG_SECONDS + 15
+    )
     more, less = await accept["grows"](machines, "default", "1.36.0", 1)
     assert more > LAUNCH + BOOT
     assert less < 30.0

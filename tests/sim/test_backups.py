@@ -6,9 +6,9 @@ import pytest
 from harness import RUN, approve, drive, planned, virtual
 from msgspec.structs import replace
 
-from pawl.app.ways_back import ways_back
-from pawl.engine.run_journal import Narrator, view_of
-from pawl.engine.runner import Stop
+from pawl.app.ways_back import find_rollback_options
+from pawl.engine.run_journal import RunListener, read_run_state
+from pawl.engine.runner import StopRequest
 from pawl.model import backup
 from pawl.model.actions import BackupEtcd
 from pawl.model.events import AnyEvent, StepDone
@@ -22,8 +22,12 @@ QUICK = PolicyConfig(approvals=(), soak=SOAK)
 ASKS = PolicyConfig(approvals=("control-plane-finish",), soak=SOAK)
 
 
-def made(cluster: SimCluster, run: str = RUN) -> list[backup.Kept]:
-    return [k for k in backup.kept(cluster.journal.evidence(backup.EVIDENCE)) if k.run == run]
+def made(cluster: SimCluster, run: str = RUN) -> list[backup.BackupRecord]:
+    return [
+        k
+        for k in backup.recorded_backups(cluster.journal.evidence(backup.EVIDENCE))
+        if k.run == run
+    ]
 
 
 @pytest.mark.parametrize(("hours", "snapshots"), [(0.0, 1), (60.0, 2)])
@@ -38,7 +42,9 @@ def test_a_late_approval_is_met_with_a_new_snapshot(hours: float, snapshots: int
         approve(cluster, plan, "control-plane-finish")
         assert (await drive(cluster, plan)).outcome == "done"
         assert len(made(cluster)) == snapshots
-        began = view_of(cluster.journal, RUN).step("control-plane/1.37.0/finish/cp-3").started_at
+        began = (
+            read_run_state(cluster.journal, RUN).step("control-plane/1.37.0/finish/cp-3").started_at
+        )
         assert began is not None
         assert 0 < began - made(cluster)[-1].at < 60.0
         assert cluster.world.violations == []
@@ -50,12 +56,12 @@ def test_a_late_approval_is_met_with_a_new_snapshot(hours: float, snapshots: int
 async def test_a_run_that_lay_between_the_gate_and_its_act_passes_the_gate_again() -> None:
     cluster = SimCluster(policy=QUICK)
     plan = planned(cluster, Target(kubernetes="1.37.0"))
-    stop = Stop()
+    stop = StopRequest()
 
-    class AtTheGate(Narrator):
+    class AtTheGate(RunListener):
         def event(self, event: AnyEvent) -> None:
             if isinstance(event, StepDone) and event.step.endswith("point-of-no-return"):
-                stop.ask("It is Friday.")
+                stop.request("It is Friday.")
 
     assert (await drive(cluster, plan, stop=stop, narrator=AtTheGate())).outcome == "interrupted"
     assert len(made(cluster)) == 1
@@ -93,15 +99,15 @@ async def test_a_snapshot_that_is_gone_is_no_way_back_and_is_named() -> None:
     plan = planned(cluster, Target(kubernetes="1.37.0", only=("control-plane",)))
     assert (await drive(cluster, plan)).outcome == "done"
     cluster.world.etcd.snapshots.clear()
-    found = await ways_back(cluster.session(), RUN)
-    assert [w.exit.name for w in found.ways] == ["old-binary"]  # controllers
-    assert "backup-before-control-plane-finish" in found.lost[0]
+    found = await find_rollback_options(cluster.session(), RUN)
+    assert [w.exit.name for w in found.paths] == ["old-binary"]  # controllers
+    assert "backup-before-control-plane-finish" in found.missing_snapshots[0]
 
 
 def test_what_was_changed_since_is_not_ours() -> None:
-    """`outdated` names the oldest beyond `keep`, but none of a run that is not over."""
+    """`expired_backups` names the oldest beyond `keep`, but none of a run that is not over."""
     there = [
-        backup.Kept(
+        backup.BackupRecord(
             run=run,
             at=at,
             backup=backup.Backup(
@@ -110,9 +116,9 @@ def test_what_was_changed_since_is_not_ours() -> None:
         )
         for run, at in (("a", 1.0), ("b", 2.0), ("c", 3.0))
     ]
-    assert [k.run for k in backup.outdated(there, 1, ())] == ["b", "a"]
-    assert [k.run for k in backup.outdated(there, 1, ("a",))] == ["b"]
-    assert backup.outdated(there, 3, ()) == ()
+    assert [k.run for k in backup.expired_backups(there, 1, ())] == ["b", "a"]
+    assert [k.run for k in backup.expired_backups(there, 1, ("a",))] == ["b"]
+    assert backup.expired_backups(there, 3, ()) == ()
 
 
 @virtual

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from harness import UP, drive, nodes_planned, planned, virtual
+from harness import UP, drive, plan_with_drain_forecast, planned, virtual
 from test_faults import nodes_only
 from test_settling import running
 
@@ -44,7 +44,7 @@ async def test_what_its_budget_refuses_meanwhile_needs_no_other_plan(
     cluster = running(
         Deployment(namespace="shop", name="web", replicas=3, minimum=2, surges=surges), pace=Pace()
     )
-    plan = nodes_planned(cluster, nodes_only(cluster))
+    plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
     for pod in list(cluster.world.pods.pods.values())[:starting]:
         pod.ready_at = cluster.world.now + 60.0
     ended = await drive(cluster, plan)

@@ -8,12 +8,12 @@ from __future__ import annotations
 import contextlib
 
 import pytest
-from harness import RUN, Crash, CutEach, Watch, drive, planned, versions, virtual
+from harness import RUN, Crash, CrashAtEachEffect, EffectRecorder, drive, planned, versions, virtual
 from msgspec.structs import replace
 from test_rollback import QUICK, killed
 from test_ways_back import led_to, runs
 
-from pawl.app.ways_back import take, ways_back
+from pawl.app.ways_back import find_rollback_options, prepare_rollback
 from pawl.engine.effects import Effect
 from pawl.model.errors import Refused
 from pawl.model.plan import Plan, Target
@@ -48,13 +48,13 @@ async def test_plan_rollback_and_reports_state_that_the_rollback_is_best_effort(
     notes = build(plan, cluster.journal.events(RUN), None).notes
     assert len([note for note in notes if "best effort" in note]) == 2, "warning and rollback path"
 
-    found = await ways_back(cluster.session(), RUN)
-    assert [way.exit.name for way in found.ways] == ["best-effort", "snapshot"]
-    assert found.ways[1].kept == f"{HOP}/backup-before-canary"
-    back = (await take(found, cluster.session())).plan
+    found = await find_rollback_options(cluster.session(), RUN)
+    assert [way.exit.name for way in found.paths] == ["best-effort", "snapshot"]
+    assert found.paths[1].kept == f"{HOP}/backup-before-canary"
+    back = (await prepare_rollback(found, cluster.session())).plan
     assert back is not None
     assert [f.code for f in back.findings] == ["PAWL-C029"]
-    assert found.ways[1].kept in back.findings[0].remedy
+    assert found.paths[1].kept in back.findings[0].remedy
     assert (await drive(cluster, back, run="run-back")).outcome == "done"
     assert back.findings[0].message in build(back, cluster.journal.events("run-back"), None).notes
 
@@ -74,13 +74,17 @@ async def test_snapshot_remains_available_if_the_old_binary_fails(kubeadm: bool)
     before = runs(cluster.state())
     await with_canary(cluster)
     cluster.world.never_ready.add(("kube-apiserver@cp-1", "1.30.0"))
-    back = (await take(await ways_back(cluster.session(), RUN), cluster.session())).plan
+    back = (
+        await prepare_rollback(
+            await find_rollback_options(cluster.session(), RUN), cluster.session()
+        )
+    ).plan
     assert back is not None
     assert (await drive(cluster, back, run="run-back")).outcome == "failed"
 
-    found = await ways_back(cluster.session(), RUN)
-    snapshot = found.ways[-1]
-    assert (await take(found, cluster.session(), snapshot.kept)).commands
+    found = await find_rollback_options(cluster.session(), RUN)
+    snapshot = found.paths[-1]
+    assert (await prepare_rollback(found, cluster.session(), snapshot.kept)).commands
     cluster.world.never_ready.clear()
     assert await led_to(cluster, found, snapshot) == before
 
@@ -89,7 +93,7 @@ async def test_snapshot_remains_available_if_the_old_binary_fails(kubeadm: bool)
 async def test_unhealthy_canary_stops_the_run_before_the_second_api_server() -> None:
     cluster = old_cluster()
 
-    class FailDuringSoak(Watch):
+    class FailDuringSoak(EffectRecorder):
         async def after(self, effect: Effect) -> None:
             if effect.name == "enable-balancer":
                 cluster.world.later(15.0, lambda: cluster.world.stop(canary, "kube-apiserver"))
@@ -105,7 +109,7 @@ async def test_unhealthy_canary_stops_the_run_before_the_second_api_server() -> 
 async def test_both_snapshots_are_offered_after_the_point_of_no_return() -> None:
     cluster = old_cluster()
     await killed(cluster, TARGET, f"{HOP}/swap/cp-2", "enable-balancer")
-    newer, older = (await ways_back(cluster.session(), RUN)).ways
+    newer, older = (await find_rollback_options(cluster.session(), RUN)).paths
     assert newer.kept == f"{HOP}/backup-before-control-plane-finish"
     assert older.kept == f"{HOP}/backup-before-canary"
     assert ["best effort" in way.exit.how for way in (newer, older)] == [True, False]
@@ -121,13 +125,13 @@ async def test_every_offered_rollback_works_after_a_crash_within_a_step(
     cluster = old_cluster(kubeadm=kubeadm)
     before = runs(cluster.state())
     await killed(cluster, TARGET, f"{HOP}/swap/{host}", effect)
-    found = await ways_back(cluster.session(), RUN)
-    assert found.ways
+    found = await find_rollback_options(cluster.session(), RUN)
+    assert found.paths
     if host == "cp-2":
         still_old = effect in ("drain-balancer", "stop")
-        assert found.ways[0].exit.name == ("best-effort" if still_old else "snapshot")
-    for way in found.ways:
-        assert await led_to(cluster.copied(), found, way) == before, way
+        assert found.paths[0].exit.name == ("best-effort" if still_old else "snapshot")
+    for way in found.paths:
+        assert await led_to(cluster.copy(), found, way) == before, way
 
 
 @LAYOUTS
@@ -136,9 +140,13 @@ async def test_best_effort_rollback_survives_a_crash_around_every_effect(kubeadm
     cluster = old_cluster(kubeadm=kubeadm)
     before = runs(cluster.state())
     await with_canary(cluster)
-    back = (await take(await ways_back(cluster.session(), RUN), cluster.session())).plan
+    back = (
+        await prepare_rollback(
+            await find_rollback_options(cluster.session(), RUN), cluster.session()
+        )
+    ).plan
     assert back is not None
-    hook, ended, attempts = CutEach(), None, 0
+    hook, ended, attempts = CrashAtEachEffect(), None, 0
     while ended is None:
         attempts += 1
         with contextlib.suppress(Crash):

@@ -12,13 +12,13 @@ import dataclasses
 from collections import Counter
 
 import pytest
-from harness import UP, Crash, CutEach, Watch, drive, planned, versions, virtual
+from harness import UP, Crash, CrashAtEachEffect, EffectRecorder, drive, planned, versions, virtual
 from msgspec.structs import replace
 from test_whole_runs import NEW
 
 from pawl.engine.effects import Effect
 from pawl.model.events import RunStarted, StepStarted
-from pawl.report.ledger import ledger
+from pawl.report.ledger import list_temporary_changes
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.journal import MemoryJournal
 
@@ -55,10 +55,10 @@ def test_a_crash_around_every_effect(
             SimCluster(kubeadm=kubeadm, etcd_version=etcd, elections=None if kubeadm else 1)
             for _ in (1, 2)
         ]
-        watch = Watch()
+        watch = EffectRecorder()
         assert (await drive(smooth, planned(smooth, target), hook=watch)).outcome == "done"
         plan = planned(cut, target)
-        hook, crashes = CutEach(), 0
+        hook, crashes = CrashAtEachEffect(), 0
         while True:
             try:
                 ended = await drive(cut, plan, hook=hook, holder=f"process-{crashes}")
@@ -79,7 +79,7 @@ def test_a_crash_around_every_effect(
         assert not [p for p in cut.world.pods.pods.values() if p.released]
         assert not [n for n in cut.state().nodes if n.unschedulable or n.taints]
         assert {b.admin for b in cut.state().balancer} == {"ready"}
-        owed = [r for r in ledger(cut.journal.entries) if r.given_back is None]
+        owed = [r for r in list_temporary_changes(cut.journal.entries) if r.reverted_at is None]
         assert not owed, "the report says so of what was given back"
 
     go()
@@ -91,7 +91,7 @@ async def test_the_next_action_comes_within_ten_seconds() -> None:
     cluster = SimCluster()
     plan = planned(cluster)
     crashes = 0
-    hook = CutEach()
+    hook = CrashAtEachEffect()
     while crashes < 12:
         try:
             await drive(cluster, plan, hook=hook, holder=f"process-{crashes}")
@@ -115,7 +115,7 @@ async def test_a_lost_journal_costs_history_not_safety() -> None:
     cluster = SimCluster()
     plan = planned(cluster)
     with pytest.raises(Crash):
-        await drive(cluster, plan, hook=Watch(40, "before"), holder="first")
+        await drive(cluster, plan, hook=EffectRecorder(40, "before"), holder="first")
     cluster.journal = MemoryJournal()
     ended = await drive(cluster, plan, holder="second")
     assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why

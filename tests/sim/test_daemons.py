@@ -3,7 +3,7 @@ nobody."""
 
 from __future__ import annotations
 
-from harness import RUN, drive, nodes_planned, resume, virtual
+from harness import RUN, drive, plan_with_drain_forecast, resume, virtual
 from msgspec.structs import replace
 from test_faults import QUICK, nodes_only, quick
 
@@ -27,7 +27,7 @@ def with_daemons(*daemons: DaemonSet, deadline: float = DEADLINE) -> tuple[SimCl
         if pod.ready_at < float("inf"):
             pod.ready_at = 0.0
     target = replace(nodes_only(cluster), node_strategy="replace")
-    return cluster, nodes_planned(cluster, target)
+    return cluster, plan_with_drain_forecast(cluster, target)
 
 
 def moved(cluster: SimCluster) -> list[str]:

@@ -10,12 +10,12 @@ from harness import planned as simulated_plan
 from msgspec.structs import replace
 
 from pawl.app.gitops import bundle
-from pawl.app.gitops.planned import planned
-from pawl.app.plan import Goal, compute, plan, plan_with_state
-from pawl.app.plan_verification import executable
+from pawl.app.gitops.planned import plan_for_versions
+from pawl.app.plan import Goal, compute_plan, plan, plan_with_state
+from pawl.app.plan_verification import verified_plan
 from pawl.app.progress import SILENT
-from pawl.compat.knowledge.rows import newest
-from pawl.compat.knowledge.store import shipped
+from pawl.compat.knowledge.rows import latest_patches_by_minor
+from pawl.compat.knowledge.store import default_release_data
 from pawl.model.errors import ArtifactError, ConfigError, Refused
 from pawl.model.plan import Plan
 from pawl.model.version import Minor, Version
@@ -25,7 +25,7 @@ from pawl.simulator.virtual import run_virtual
 
 GOAL = Goal(kubernetes="1.37.0")
 HINT = "`--etcd keep`"
-KNOWN = newest(shipped().releases)
+KNOWN = latest_patches_by_minor(default_release_data().releases)
 
 
 def cluster(kubernetes: str = "1.36.0", etcd: str = "3.6.8", *, kubeadm: bool = True) -> SimCluster:
@@ -57,7 +57,7 @@ def messages(made: Plan) -> dict[str, str]:
 def test_default_etcd_version(kubernetes: str, etcd: str, goal: Goal, expected: str) -> None:
     async def make() -> Plan:
         sim = cluster(kubernetes, etcd)
-        return await compute(goal, sim.config, sim.state(), known=KNOWN)
+        return await compute_plan(goal, sim.config, sim.state(), newest_releases=KNOWN)
 
     made = run_virtual(make())
     assert made.target.etcd == expected
@@ -109,7 +109,9 @@ async def test_only_refusals_caused_by_the_default_name_the_opt_out() -> None:
     state = sim.state()
     state = replace(state, members=tuple(replace(m, alarms=("NOSPACE",)) for m in state.members))
     with pytest.raises(Refused) as refused:
-        await compute(replace(GOAL, strategies={"etcd": "replace"}), sim.config, state, known=KNOWN)
+        await compute_plan(
+            replace(GOAL, strategies={"etcd": "replace"}), sim.config, state, newest_releases=KNOWN
+        )
     hinted = {reason.split()[0]: HINT in reason for reason in refused.value.reasons}
     assert (hinted["PAWL-E021"], hinted["PAWL-E003"]) == (True, False)
 
@@ -121,7 +123,7 @@ async def test_missing_artifact_of_the_default_names_the_opt_out() -> None:
 
     sim = cluster()
     with pytest.raises(ArtifactError, match=HINT):
-        await compute(GOAL, sim.config, sim.state(), known=KNOWN, pin=missing)
+        await compute_plan(GOAL, sim.config, sim.state(), newest_releases=KNOWN, pin=missing)
 
 
 @pytest.mark.parametrize("etcd", ["", "keep"])
@@ -129,17 +131,17 @@ def test_plan_from_another_machine_passes_verification(etcd: str) -> None:
     async def verify() -> None:
         session = cluster().session()
         made, _ = await plan_with_state(session, replace(GOAL, etcd=etcd))
-        assert await executable(session, made, SILENT) == made
+        assert await verified_plan(session, made, SILENT) == made
 
     run_virtual(verify())
 
 
 @pytest.mark.parametrize(("entry", "expected"), [("", "3.7.0"), (', "etcd": "keep"', "")])
 def test_gitops_file_can_opt_out(entry: str, expected: str) -> None:
-    wanted = bundle.read(f'{{"kubernetes": "1.37.0"{entry}}}', "versions.json")
+    wanted = bundle.parse(f'{{"kubernetes": "1.37.0"{entry}}}', "versions.json")
 
     async def make() -> Plan:
-        return await planned(cluster().session(), wanted)
+        return await plan_for_versions(cluster().session(), wanted)
 
     made = run_virtual(make())
     assert (made.target.etcd, made.target.requested) == (expected, wanted)
@@ -147,19 +149,21 @@ def test_gitops_file_can_opt_out(entry: str, expected: str) -> None:
 
 def test_gitops_file_needs_a_version_besides_keep() -> None:
     with pytest.raises(ConfigError, match="specifies no version"):
-        bundle.read('{"etcd": "keep"}', "versions.json")
+        bundle.parse('{"etcd": "keep"}', "versions.json")
 
 
 @pytest.mark.parametrize("minor", range(24, 37))
 def test_cluster_with_kubeadms_own_etcd_gets_a_plan_for_the_next_minor(minor: int) -> None:
-    source, target = (required(shipped(), DEFAULT, Minor(1, n)) for n in (minor, minor + 1))
+    source, target = (
+        required(default_release_data(), DEFAULT, Minor(1, n)) for n in (minor, minor + 1)
+    )
     assert source
     assert target
 
     async def make() -> Plan:
         sim = cluster(f"1.{minor}.0", str(source))
-        return await compute(
-            Goal(kubernetes=f"1.{minor + 1}"), sim.config, sim.state(), known=KNOWN
+        return await compute_plan(
+            Goal(kubernetes=f"1.{minor + 1}"), sim.config, sim.state(), newest_releases=KNOWN
         )
 
     final = Version.parse(run_virtual(make()).target.etcd or str(source))
@@ -170,7 +174,9 @@ def test_cluster_with_kubeadms_own_etcd_gets_a_plan_for_the_next_minor(minor: in
 @virtual
 async def test_run_of_several_minors_ends_with_the_default_etcd() -> None:
     sim = cluster("1.31.4", "3.5.15")
-    made = await compute(Goal(kubernetes="1.34.3"), sim.config, sim.state(), known=KNOWN)
+    made = await compute_plan(
+        Goal(kubernetes="1.34.3"), sim.config, sim.state(), newest_releases=KNOWN
+    )
     ended = await drive(
         sim, simulated_plan(sim, made.target, releases={"1.32": "1.32.3", "1.33": "1.33.4"})
     )

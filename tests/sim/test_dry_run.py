@@ -9,7 +9,7 @@ from pawl.model.facts.cluster import ClusterState
 from pawl.model.plan import Plan
 from pawl.model.settings.policy import PolicyConfig
 from pawl.simulator.cluster import SimCluster
-from pawl.simulator.twin import rehearse
+from pawl.simulator.twin import simulate_run
 from pawl.simulator.virtual import run_virtual
 
 
@@ -22,7 +22,7 @@ def test_it_passes_points_of_no_return_at_which_a_run_waits_for_a_person() -> No
 
     plan, state, cluster = run_virtual(observed())
     assert {s.approval for s in plan.steps} == {"", "etcd-last-member", "control-plane-finish"}
-    ended, _, broken = rehearse(plan, state, cluster.config)
+    ended, _, broken = simulate_run(plan, state, cluster.config)
     assert (ended.outcome, broken) == ("done", ()), ended.why
 
 
@@ -37,7 +37,7 @@ def test_it_does_what_the_run_does() -> None:
         return cluster
 
     plan, state, cluster = run_virtual(observed())
-    ended, would, broken = rehearse(plan, state, cluster.config)
+    ended, would, broken = simulate_run(plan, state, cluster.config)
     assert (ended.outcome, broken) == ("done", ()), ended.why
     kept = {c.identity for c in would if c.verb not in UNCOUNTED}
     assert kept == set(changes(run_virtual(real())))

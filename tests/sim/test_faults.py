@@ -8,20 +8,20 @@ from pathlib import Path
 
 import anyio
 import pytest
-from harness import RUN, Crash, Watch, drive, pause, planned, resume, versions, virtual
+from harness import RUN, Crash, EffectRecorder, drive, pause, planned, resume, versions, virtual
 from msgspec.structs import replace
 from test_whole_runs import NEW
 
 from pawl.adapters.store import SqliteJournal
 from pawl.engine.effects import Effect
-from pawl.engine.runner import Stop
+from pawl.engine.runner import StopRequest
 from pawl.model import errors
 from pawl.model.errors import Fenced, PawlError, Refused
 from pawl.model.events import Aborted, Approved, StepDone, StepFailed
 from pawl.model.facts.cluster import Machine
 from pawl.model.plan import Target
 from pawl.model.settings.policy import PolicyConfig, SoakConfig, TimeoutConfig
-from pawl.ports.machines import Image
+from pawl.ports.machines import MachineImage
 from pawl.report import report
 from pawl.simulator.cluster import SimCluster, SimLock, SimSession
 from pawl.simulator.journal import MemoryJournal
@@ -205,7 +205,7 @@ async def test_a_new_machine_that_never_answers_is_not_taken_for_a_damaged_disk(
     session = cluster.session()
     made = session.machines.replace  # type: ignore[union-attr]
 
-    async def dies(name: str, image: Image) -> Machine:
+    async def dies(name: str, image: MachineImage) -> Machine:
         machine = await made(name, image)
         cluster.world.excused.add(name)
         cluster.world.power_off(name)
@@ -227,7 +227,7 @@ async def test_a_provider_that_refuses_leaves_no_member_stopped() -> None:
     cluster = quick()
     session = cluster.session()
 
-    async def refuses(name: str, image: Image) -> Machine:
+    async def refuses(name: str, image: MachineImage) -> Machine:
         raise errors.StepFailed("Terraform would do something else, so nothing was applied.")
 
     session.machines.replace = refuses  # type: ignore[method-assign, union-attr]
@@ -246,7 +246,7 @@ async def test_a_provider_that_refuses_and_keeps_the_disk_leaves_the_member_stop
     session = cluster.session()
     assert session.machines is not None
 
-    async def refuses(name: str, image: Image) -> Machine:
+    async def refuses(name: str, image: MachineImage) -> Machine:
         cluster.world.hosts[name].disk_has_data = False
         raise errors.StepFailed(
             "The old disk was detached, and there is no room for a new machine."
@@ -268,7 +268,7 @@ async def test_a_provider_that_refuses_the_way_back_leaves_no_member_stopped() -
     assert session.machines is not None
     makes = session.machines.replace
 
-    async def refuses_the_old(name: str, image: Image) -> Machine:
+    async def refuses_the_old(name: str, image: MachineImage) -> Machine:
         if image.versions["etcd"] == "3.6.14":
             return await makes(name, image)
         cluster.world.never_ready.clear()
@@ -289,10 +289,10 @@ async def test_no_member_is_stopped_for_a_machine_that_its_provider_would_not_ma
     session = cluster.session()
     assert session.machines is not None
 
-    async def refuses(name: str, image: Image) -> None:
+    async def refuses(name: str, image: MachineImage) -> None:
         raise errors.StepFailed("Somebody holds the state's lock.")
 
-    session.machines.may_replace = refuses  # type: ignore[method-assign]
+    session.machines.check_replaceable = refuses  # type: ignore[method-assign]
     ended = await drive(cluster, planned(cluster, ETCD_REPLACE), session=session)
     assert ended.outcome == "failed"
     assert "Somebody holds the state's lock." in ended.why
@@ -305,7 +305,7 @@ async def test_data_that_was_made_anew_since_the_plan_is_not_taken_for_a_wrong_d
     cluster = quick()
     plan = planned(cluster, ETCD_REPLACE)
     source = replace(plan.source, disks={**plan.source.disks, "etcd-2": "data-before"})
-    ended = await drive(cluster, replace(plan, source=source).sealed())
+    ended = await drive(cluster, replace(plan, source=source).with_digest())
     assert ended.outcome == "failed"
     assert "the data of etcd member etcd-2 was recreated after planning" in ended.why
     assert not [c for c in cluster.world.changes if c.verb in ("stop", "replace-machine")]
@@ -684,7 +684,7 @@ async def test_a_machine_made_anew_knows_its_operator_from_its_first_second() ->
     task = asyncio.create_task(stopped())
     await asyncio.sleep(60.0)
 
-    class DiesAfter(Watch):
+    class DiesAfter(EffectRecorder):
         async def after(self, effect: Effect) -> None:
             if effect.name == "replace-machine":
                 raise Crash
@@ -809,7 +809,7 @@ async def test_a_journal_lost_while_the_last_member_is_stopped() -> None:
     """A new plan cannot soak: what it would hold back is down already. A person is asked."""
     cluster = quick()
 
-    class Dies(Watch):
+    class Dies(EffectRecorder):
         async def after(self, effect: Effect) -> None:
             if (effect.name, effect.target) == ("stop", "etcd-1/etcd"):
                 raise Crash
@@ -843,12 +843,12 @@ async def test_pause_stops_at_a_safe_point_and_resume_goes_on() -> None:
 async def test_a_signal_interrupts_a_soak_at_once() -> None:
     cluster = SimCluster(policy=PolicyConfig(approvals=(), soak=SoakConfig(etcd=3600.0)))
     plan = planned(cluster, ETCD)
-    stop = Stop()
+    stop = StopRequest()
     began = cluster.session().clock.now()
 
     async def later() -> None:
         await asyncio.sleep(300.0)
-        stop.ask("SIGINT was received.")
+        stop.request("SIGINT was received.")
 
     task = asyncio.create_task(later())
     ended = await drive(cluster, plan, stop=stop)
@@ -881,7 +881,7 @@ async def test_abort_of_a_killed_run_finishes_what_was_half_done() -> None:
     cluster = quick()
     plan = planned(cluster, CONTROL_PLANE)
 
-    class KillAtSwitch(Watch):
+    class KillAtSwitch(EffectRecorder):
         async def after(self, effect: Effect) -> None:
             if effect.name == "switch":
                 raise Crash
@@ -902,7 +902,7 @@ async def test_abort_puts_back_what_the_run_drained_and_nothing_else() -> None:
     cluster = quick()
     plan = planned(cluster, CONTROL_PLANE)
 
-    class KillOnceDrained(Watch):
+    class KillOnceDrained(EffectRecorder):
         async def after(self, effect: Effect) -> None:
             if effect.name == "drain-balancer":
                 raise Crash
@@ -926,7 +926,7 @@ async def test_a_plan_that_needs_a_drained_server_first_asks_for_an_abort() -> N
     forward = Target(kubernetes="1.37.0", etcd="3.6.14")
     plan = planned(cluster, forward)
 
-    class KillOnceDrained(Watch):
+    class KillOnceDrained(EffectRecorder):
         async def after(self, effect: Effect) -> None:
             if effect.name == "drain-balancer" and "finish" in effect.step:
                 raise Crash

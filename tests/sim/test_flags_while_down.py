@@ -6,7 +6,7 @@ from __future__ import annotations
 from contextlib import suppress
 
 import pytest
-from harness import Crash, CutEach, drive, planned, virtual
+from harness import Crash, CrashAtEachEffect, drive, planned, virtual
 
 from pawl.model.plan import Target
 from pawl.simulator.cluster import SimCluster
@@ -45,7 +45,7 @@ async def test_flags_that_a_release_has_dropped_get_their_new_names_as_it_comes(
 
 @virtual
 async def test_so_they_do_when_pawl_is_killed_before_and_after_each_effect() -> None:
-    cluster, hook = by_kubeadm(), CutEach()
+    cluster, hook = by_kubeadm(), CrashAtEachEffect()
     plan, ended = planned(cluster, LAST), None
     while ended is None:
         with suppress(Crash):

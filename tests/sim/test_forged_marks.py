@@ -81,7 +81,7 @@ def accepting(plan: Plan, **fields: str) -> Plan:
         uid=BARE,
         waived="waived by Ada",
     )
-    return replace(plan, findings=(replace(about, **fields),)).sealed()
+    return replace(plan, findings=(replace(about, **fields),)).with_digest()
 
 
 @virtual

@@ -10,24 +10,24 @@ from typing import Any
 
 import msgspec
 import pytest
-from harness import Crash, Watch, planned, versions, virtual
+from harness import Crash, EffectRecorder, planned, versions, virtual
 from msgspec.structs import replace
 
 from pawl.app.orders import approve
 from pawl.app.plan import Goal, plan
-from pawl.app.progress import Result
-from pawl.app.rollback import find_back, go_back
+from pawl.app.progress import RunResult
+from pawl.app.rollback import find_rollback, run_rollback
 from pawl.app.run import abort, run
 from pawl.model import backup
 from pawl.model.accept import Waiver
-from pawl.model.actions import BackupEtcd, Preflight, Soak, SwapEtcdMember
+from pawl.model.actions import BackupEtcd, Preflight, Soak, UpgradeEtcdMember
 from pawl.model.errors import Refused
 from pawl.model.events import Evidence, RunStarted, StepStarted
 from pawl.model.findings import finding
 from pawl.model.graceful_stop import GracefulStop
 from pawl.model.plan import Plan, Step, Target
 from pawl.model.settings.policy import PolicyConfig, SoakConfig
-from pawl.rules.approvals import asked
+from pawl.rules.approvals import approval_names
 from pawl.simulator.cluster import SimCluster
 
 POLICY = PolicyConfig(soak=SoakConfig(etcd=10.0, control_plane=10.0, node=10.0))
@@ -39,10 +39,10 @@ def new_cluster(**options: Any) -> SimCluster:
     return SimCluster(policy=POLICY, elections=None, **options)
 
 
-async def run_elsewhere(cluster: SimCluster, stored: Plan, **options: Any) -> Result:
+async def run_elsewhere(cluster: SimCluster, stored: Plan, **options: Any) -> RunResult:
     worker = cluster.session()
     worker.journal.save_plan(stored)
-    approve(worker, stored, *asked(stored), by="anyone")
+    approve(worker, stored, *approval_names(stored), by="anyone")
     return await run(worker, stored.digest, wait=False, **options)
 
 
@@ -77,7 +77,7 @@ FORGERIES: dict[str, Callable[[Plan], Plan]] = {
         p, Soak, lambda s: replace(s, action=replace(s.action, seconds=0.0))
     ),
     "no approvals": lambda p: edit_steps(p, object, lambda s: replace(s, approval="")),
-    "all at once": lambda p: edit_steps(p, SwapEtcdMember, lambda s: replace(s, after=())),
+    "all at once": lambda p: edit_steps(p, UpgradeEtcdMember, lambda s: replace(s, after=())),
     "repeated step": lambda p: replace(p, steps=(*p.steps, p.steps[1])),
     "posing as a rollback": lambda p: replace(p, steps=(replace(p.steps[1], id="back/x"),)),
     "new checksums": lambda p: other_checksums(p, released=True),
@@ -100,7 +100,7 @@ async def test_forged_plans_are_refused_before_anything_changes() -> None:
     made = await plan(cluster.session(), EVERYTHING)
     for name, forge in FORGERIES.items():
         with pytest.raises(Refused, match="PAWL-P006"):
-            await run_elsewhere(cluster, forge(made).sealed())
+            await run_elsewhere(cluster, forge(made).with_digest())
         assert (cluster.world.changes, cluster.journal.runs()) == ([], ()), name
 
 
@@ -150,7 +150,7 @@ async def test_plan_without_evidence_runs_if_its_steps_are_the_same() -> None:
 async def crashed(cluster: SimCluster, goal: Goal = ETCD, effect: int = 6) -> Plan:
     made = await plan(cluster.session(), goal)
     with pytest.raises(Crash):
-        await run_elsewhere(cluster, made, hook=Watch(effect, "after"))
+        await run_elsewhere(cluster, made, hook=EffectRecorder(effect, "after"))
     return made
 
 
@@ -158,13 +158,13 @@ async def crashed(cluster: SimCluster, goal: Goal = ETCD, effect: int = 6) -> Pl
 async def test_run_resumes_elsewhere_after_a_forged_plan_was_put_into_its_journal() -> None:
     cluster = new_cluster()
     made = await crashed(cluster)
-    (run_id,), forged = cluster.journal.runs(), without(made, Soak).sealed()
+    (run_id,), forged = cluster.journal.runs(), without(made, Soak).with_digest()
     cluster.journal.save_plan(forged)
     cluster.journal.append(RunStarted(at=0.0, run=run_id, plan=forged.digest, operator="x"))
     with pytest.raises(Refused, match="PAWL-P006"):
         await run(cluster.session(), run_id, wait=False)
     with pytest.raises(Refused, match="PAWL-P006"):
-        await find_back(cluster.session(), run_id)
+        await find_rollback(cluster.session(), run_id)
     assert (await run(cluster.session(), made.digest, wait=False)).done
     assert versions(cluster)["etcd"] == {"3.6.14"}
 
@@ -172,7 +172,7 @@ async def test_run_resumes_elsewhere_after_a_forged_plan_was_put_into_its_journa
 @virtual
 async def test_abort_of_a_forged_run_executes_none_of_its_steps() -> None:
     cluster = new_cluster()
-    forged = without(await plan(cluster.session(), ETCD), Soak).sealed()
+    forged = without(await plan(cluster.session(), ETCD), Soak).with_digest()
     cluster.journal.save_plan(forged)
     cluster.journal.append(RunStarted(at=0.0, run="forged", plan=forged.digest, operator="x"))
     for step in forged.steps:
@@ -186,7 +186,7 @@ async def test_abort_of_a_forged_run_executes_none_of_its_steps() -> None:
 @virtual
 async def test_record_on_a_worker_node_is_not_trusted() -> None:
     cluster = new_cluster()
-    forged = without(await plan(cluster.session(), ETCD), Soak).sealed()
+    forged = without(await plan(cluster.session(), ETCD), Soak).with_digest()
     cluster.world.hosts["worker-1"].plans[cluster.world.epoch_file, forged.digest] = "running"
     with pytest.raises(Refused, match="PAWL-P006"):
         await run_elsewhere(cluster, forged)
@@ -198,11 +198,11 @@ async def test_stored_rollback_plan_is_verified() -> None:
     made = await plan(cluster.session(), ETCD)
     approve(cluster.session(), made, by="ana")
     await run(cluster.session(), made.digest, wait=False)  # up to the point of no return
-    back = (await find_back(cluster.session())).taken.plan
+    back = (await find_rollback(cluster.session())).taken.plan
     assert back is not None
     for forged in (without(back, BackupEtcd), other_checksums(back, released=False)):
         with pytest.raises(Refused, match="PAWL-P006"):
-            await run_elsewhere(cluster, forged.sealed())
+            await run_elsewhere(cluster, forged.with_digest())
     cluster.world.etcd.lead("etcd-3")
     await cluster.session().clock.sleep(30.0)
     assert (await run_elsewhere(cluster, back)).done
@@ -220,9 +220,9 @@ async def test_approvals_end_with_their_run(end: str) -> None:
     elif end == "done":
         assert (await run(session, run_id)).done
     else:
-        back = (await find_back(session)).taken.plan
+        back = (await find_rollback(session)).taken.plan
         assert back is not None
-        assert (await go_back(session, run_id, back, by="ana")).done
+        assert (await run_rollback(session, run_id, back, by="ana")).done
     runs = cluster.journal.runs()
     again = (await run(session, made.digest, wait=False)).ended
     assert again is not None
@@ -235,9 +235,9 @@ async def test_plan_that_was_rolled_back_is_verified_again() -> None:
     cluster = new_cluster()
     made, session = await crashed(cluster), cluster.session()
     (run_id,) = cluster.journal.runs()
-    back = (await find_back(session)).taken.plan
+    back = (await find_rollback(session)).taken.plan
     assert back is not None
-    assert (await go_back(session, run_id, back, by="ana")).done
+    assert (await run_rollback(session, run_id, back, by="ana")).done
     cluster.config = replace(cluster.config, policy=replace(POLICY, soak=SoakConfig(etcd=600.0)))
     with pytest.raises(Refused, match="PAWL-P006"):
         await run_elsewhere(cluster, made)
@@ -249,4 +249,4 @@ def test_snapshot_record_with_a_path_as_its_version_is_ignored() -> None:
         Evidence(at=0.0, run="r", name=backup.EVIDENCE, data=msgspec.json.encode(it).decode())
         for it in (real, replace(real, etcd="/tmp/place"))
     ]
-    assert [kept.backup for kept in backup.kept(records)] == [real]
+    assert [kept.backup for kept in backup.recorded_backups(records)] == [real]

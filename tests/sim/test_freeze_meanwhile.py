@@ -9,7 +9,7 @@ from pathlib import Path
 import anyio
 import pytest
 import yaml
-from harness import Watch
+from harness import EffectRecorder
 from msgspec.structs import replace
 from test_windows_of_runs import QUICK, approved
 
@@ -19,7 +19,7 @@ from pawl.app.progress import Progress
 from pawl.app.run import run
 from pawl.app.wiring import Session, open_session
 from pawl.engine.effects import Effect
-from pawl.engine.run_journal import view_of
+from pawl.engine.run_journal import read_run_state
 from pawl.model.errors import ConfigError
 from pawl.model.settings.config import Config
 from pawl.model.settings.schedule import Freeze
@@ -56,7 +56,7 @@ def reading(files: Session) -> SimSession:
     return session
 
 
-class Writes(Watch):
+class Writes(EffectRecorder):
     """Somebody writes before the first effect of this name, which takes ten seconds more."""
 
     def __init__(self, session: SimSession, effect: str, write: Callable[[], object]) -> None:
@@ -98,7 +98,7 @@ def test_a_mistake_ends_no_run_and_is_told_once(tmp_path: Path) -> None:
     site, said = Site(tmp_path, "dev-1"), list[str]()
 
     class Hears(Progress):
-        def says(self, line: str) -> None:
+        def on_message(self, line: str) -> None:
             said.append(line)
 
     async def go() -> None:
@@ -140,10 +140,10 @@ def test_a_drain_that_is_under_way_stops_too_unless_it_is_to_run_now(ordered: bo
 
         def write() -> None:
             session.config = frozen(session.config)
-            drains.extend(view_of(session.journal, session.journal.runs()[0]).running)
+            drains.extend(read_run_state(session.journal, session.journal.runs()[0]).running)
 
         result = await run(session, made, hook=Writes(session, "cordon", write))
-        view = view_of(session.journal, result.run)
+        view = read_run_state(session.journal, result.run)
         assert view.outcome == ("done" if ordered else "waiting")
         assert drains
         assert all(view.step(step).done for step in drains) == ordered

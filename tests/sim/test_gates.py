@@ -12,22 +12,22 @@ from metrics_server import SimMetrics
 from msgspec.structs import replace
 from test_faults import nodes_only
 
-from pawl.app.ways_back import WaysBack, nodes_back, ways_back
+from pawl.app.ways_back import RollbackOptions, find_rollback_options, plan_node_rollback
 from pawl.engine.effects import Effect, EffectHook, NoHook
-from pawl.engine.run_journal import view_of
-from pawl.gates.gate_watch import Gating
-from pawl.gates.measurements import Measurer
+from pawl.engine.run_journal import read_run_state
+from pawl.gates.gate_watch import MetricCheckSetup
+from pawl.gates.measurements import MetricsCollector
 from pawl.measure.catalog import CATALOG
-from pawl.measure.judge import judge
-from pawl.measure.reading import Reading
-from pawl.measure.series import Sides
+from pawl.measure.judge import evaluate_checks
+from pawl.measure.reading import MetricResult
+from pawl.measure.series import MetricComparison
 from pawl.model.actions import Soak
 from pawl.model.errors import Refused
 from pawl.model.events import (
     AnyEvent,
     Evidence,
-    GatesJudged,
-    GatesWatched,
+    HealthChecksEvaluated,
+    HealthChecksStarted,
     Paused,
     RunEnded,
     StepDone,
@@ -46,9 +46,9 @@ POLICY = PolicyConfig(
 )
 
 
-async def judge_here(sides: Sequence[Sides]) -> tuple[Reading, ...]:
+async def judge_here(sides: Sequence[MetricComparison]) -> tuple[MetricResult, ...]:
     """Without a thread, which does not live in virtual time."""
-    return judge(sides)
+    return evaluate_checks(sides)
 
 
 class Roll:
@@ -71,12 +71,12 @@ class Roll:
 
     def session(self, name: str) -> SimSession:
         session = self.cluster.session(name)
-        session.gating = Gating(
-            measurer=Measurer(
+        session.health_checks = MetricCheckSetup(
+            collector=MetricsCollector(
                 self.metrics, MetricsConfig(url="http://sim"), CATALOG, window=3600.0
             ),
-            held=self.held,
-            judge=judge_here,
+            advisory_reason=self.held,
+            evaluator=judge_here,
         )
         return session
 
@@ -109,7 +109,7 @@ async def test_a_quiet_roll_passes_its_gates_between_all_batches() -> None:
         between = [
             e.verdict
             for e in roll.events
-            if isinstance(e, GatesJudged) and earlier.at < e.at < later.at
+            if isinstance(e, HealthChecksEvaluated) and earlier.at < e.at < later.at
         ]
         assert "pass" in between, (earlier.step, later.step)
 
@@ -132,7 +132,9 @@ def test_the_last_nodes_are_judged_before_the_run_has_landed(strategy: str) -> N
         soaked = next(
             e for e in roll.events if isinstance(e, StepDone) and e.step == soaks(roll)[1]
         )
-        judged = [e for e in roll.events if isinstance(e, GatesJudged) and e.at <= soaked.at]
+        judged = [
+            e for e in roll.events if isinstance(e, HealthChecksEvaluated) and e.at <= soaked.at
+        ]
         assert judged[-1].verdict == "pass"
 
     go()
@@ -212,7 +214,7 @@ async def test_a_soak_does_not_end_before_it_was_judged_however_slow_the_judge_i
                 roll.metrics.takes = 60.0
 
     ended = await roll.go(hook=Slow())
-    judged = [e.at for e in roll.events if isinstance(e, GatesJudged)]
+    judged = [e.at for e in roll.events if isinstance(e, HealthChecksEvaluated)]
     assert max(later - earlier for earlier, later in pairwise(judged)) > POLICY.soak.node
     assert ended.outcome == "paused", ended.why
     assert roll.swapped == 1, "only the canary"
@@ -260,7 +262,7 @@ async def test_a_monitoring_that_is_down_pauses_and_blames_nothing() -> None:
     assert ended.outcome == "paused"
     assert "unavailable for 20 min" in ended.why
     assert "cannot be reached" in ended.why
-    told = next(e.why for e in roll.events if isinstance(e, GatesJudged))
+    told = next(e.why for e in roll.events if isinstance(e, HealthChecksEvaluated))
     assert "Meanwhile, etcd and control plane steps continue" in told
     assert "The run pauses after 20 min without metrics." in told
     assert roll.swapped <= 1
@@ -306,7 +308,7 @@ async def test_gates_that_are_not_proven_only_watch() -> None:
     ended = await roll.go()
     assert ended.outcome == "done"
     assert roll.pauses == []
-    judged = [e for e in roll.events if isinstance(e, GatesJudged)]
+    judged = [e for e in roll.events if isinstance(e, HealthChecksEvaluated)]
     failing = [e.failed for e in judged if e.failed]
     assert len(failing) > 5
     kept = [e for e in roll.events if isinstance(e, Evidence) and e.name == "gates"]
@@ -331,22 +333,26 @@ async def test_the_nodes_alone_go_back_after_a_fail() -> None:
     roll = Roll()
     roll.metrics.latency_on_new = 1.6
     assert (await roll.go()).outcome == "paused"
-    view = view_of(roll.cluster.journal, RUN)
+    view = read_run_state(roll.cluster.journal, RUN)
     assert view.paused_by == "gates"
     assert view.gates is not None
     assert view.gates.failed
-    found = await ways_back(roll.cluster.session(), RUN)
-    back = await nodes_back(found, roll.cluster.session())
+    found = await find_rollback_options(roll.cluster.session(), RUN)
+    back = await plan_node_rollback(found, roll.cluster.session())
     assert {s.phase for s in back.steps} <= {"nodes", "landed"}
     session = roll.session("back")
     ended = await drive(roll.cluster, back, run="run-back", session=session, holder="back")
     assert ended.outcome == "done", ended.why
-    watched = [e for e in roll.cluster.journal.events("run-back") if isinstance(e, GatesWatched)]
+    watched = [
+        e for e in roll.cluster.journal.events("run-back") if isinstance(e, HealthChecksStarted)
+    ]
     assert [e.blocking for e in watched] == [False], "gates stop nobody who goes back"
     assert roll.swapped == 0
-    nothing = WaysBack(plan=found.plan, view=found.view, state=found.state, ways=(), made={})
+    nothing = RollbackOptions(
+        plan=found.plan, view=found.view, state=found.state, paths=(), made={}
+    )
     with pytest.raises(Refused, match="PAWL-P008 No node has been changed"):
-        await nodes_back(nothing, roll.cluster.session())
+        await plan_node_rollback(nothing, roll.cluster.session())
 
 
 @virtual

@@ -11,19 +11,19 @@ from harness import Crash, virtual
 from msgspec.structs import replace
 
 from pawl.adapters.git import Git
-from pawl.app.gitops.landing import land
+from pawl.app.gitops.landing import apply_merged
 from pawl.app.gitops.promotion import promote, revert
-from pawl.app.gitops.proposing import origin, propose
-from pawl.app.packs import keep, make
-from pawl.app.progress import Result
+from pawl.app.gitops.proposing import describe_checkout, propose
+from pawl.app.packs import record_outcomes, run_checks
+from pawl.app.progress import RunResult
 from pawl.measure.pack import Check, Outcome, Pack, Phase
 from pawl.model.errors import ConfigError, Refused
 from pawl.model.settings.gitops import GitopsConfig
 from pawl.report import evidence
-from pawl.report.figures import LOST
-from pawl.report.proposal import text
+from pawl.report.figures import WRITES_LOST
+from pawl.report.proposal import render_comment
 from pawl.simulator.cluster import SimCluster, SimSession
-from pawl.terraform.plan import TerraformPlan, read
+from pawl.terraform.plan import TerraformPlan, parse_plan
 from support_plans import file_of
 
 OLD, NEW = {"etcd": "3.5.33"}, {"etcd": "3.6.14"}
@@ -73,11 +73,11 @@ def repo(tmp_path: Path) -> Repo:
     return Repo(tmp_path)
 
 
-async def landed(repo: Repo) -> tuple[SimSession, Git, Result]:
+async def landed(repo: Repo) -> tuple[SimSession, Git, RunResult]:
     """Return dev's session, the repository and the run that a merge of etcd 3.6.14 has begun."""
     session, git = repo.session("dev", SimCluster()), Git(repo.at)
     repo.commit("dev: etcd 3.6.14", dev=NEW)
-    result = await land(session, git, repo.at / "dev")
+    result = await apply_merged(session, git, repo.at / "dev")
     assert result
     return session, git, result
 
@@ -85,13 +85,16 @@ async def landed(repo: Repo) -> tuple[SimSession, Git, Result]:
 @virtual
 async def test_a_pull_request_tells_its_plan(repo: Repo) -> None:
     session = repo.session("dev", SimCluster())
-    assert "merging does not start an upgrade" in text(await propose(session, "dev"))
+    assert "merging does not start an upgrade" in render_comment(await propose(session, "dev"))
     git, folder = Git(repo.at), repo.at / "dev"
     head = f"commit {git.head().id[:12]}"
-    assert (origin(git, folder), origin(Git(repo.at.parent), folder)) == (head, "")
+    assert (describe_checkout(git, folder), describe_checkout(Git(repo.at.parent), folder)) == (
+        head,
+        "",
+    )
     repo.write(dev=NEW)
-    assert origin(git, folder) == f"{head}, with uncommitted changes"
-    said = text(replace(await propose(session, "dev"), commit=head))
+    assert describe_checkout(git, folder) == f"{head}, with uncommitted changes"
+    said = render_comment(replace(await propose(session, "dev"), commit=head))
     assert f"Planned from {head}." in said
     assert said.startswith("### dev: etcd 3.6.14\n")
     assert "etcd 3.5.33 -\\> 3.6.14" in said
@@ -101,7 +104,7 @@ async def test_a_pull_request_tells_its_plan(repo: Repo) -> None:
     repo.write(dev={"etcd": "3.9.1"})
     refused = await propose(session, "dev")
     assert refused.plan is None
-    assert "**Do not merge.** pawl refuses to run this:" in text(refused)
+    assert "**Do not merge.** pawl refuses to run this:" in render_comment(refused)
 
 
 @virtual
@@ -109,21 +112,21 @@ async def test_only_what_is_merged_runs(repo: Repo) -> None:
     session, git = repo.session("dev", SimCluster()), Git(repo.at)
     repo.write(dev=NEW)
     with pytest.raises(Refused, match="applies only merged changes"):
-        await land(session, git, repo.at / "dev")
+        await apply_merged(session, git, repo.at / "dev")
     repo.git("switch", "-qc", "etcd")
     repo.commit("dev: etcd 3.6.14", dev=NEW)
     with pytest.raises(Refused, match="is not on the protected branch main: merge it first"):
-        await land(session, git, repo.at / "dev")
+        await apply_merged(session, git, repo.at / "dev")
     session.config = replace(session.config, gitops=replace(repo.config("dev"), branch="etcd"))
     with pytest.raises(Refused, match="is not on the protected branch main"):
-        await land(session, git, repo.at / "dev")
+        await apply_merged(session, git, repo.at / "dev")
     with pytest.raises(Refused, match="the branch trunk is not in this checkout"):
-        await land(session, git, repo.at / "dev", branch="trunk")
+        await apply_merged(session, git, repo.at / "dev", branch="trunk")
     session.config = replace(session.config, gitops=repo.config("dev"))
     repo.git("switch", "-q", "--detach", "main")
     repo.git("branch", "-f", "main", "etcd")
     with pytest.raises(Refused, match=r"\(dev: etcd 3\.6\.14\) is newer and also changes"):
-        await land(session, git, repo.at / "dev")
+        await apply_merged(session, git, repo.at / "dev")
     assert session.journal.runs() == ()
 
 
@@ -134,10 +137,10 @@ async def test_dev_rolls_prod_follows_and_a_revert_says_what_it_can(repo: Repo) 
     with pytest.raises(Refused, match="dev has no runs"):
         promote(session, git, "dev", repo.config("prod"), "prod", {})
     repo.commit("dev: etcd 3.6.14", dev=NEW)
-    result = await land(session, git, repo.at / "dev")
+    result = await apply_merged(session, git, repo.at / "dev")
     assert result
     assert result.done
-    assert await land(session, git, repo.at / "dev") is None
+    assert await apply_merged(session, git, repo.at / "dev") is None
 
     session.config = replace(session.config, gitops=replace(repo.config("dev"), soak=3600.0))
     with pytest.raises(Refused, match=r"gitops.soak requires .* more"):
@@ -157,9 +160,9 @@ async def test_dev_rolls_prod_follows_and_a_revert_says_what_it_can(repo: Repo) 
     back = await revert(session, git, "dev")
     assert back.before == OLD
     assert (set(back.back), back.kept) == ({"etcd"}, {})
-    assert back.offered
-    repo.git("merge", "-q", back.offered.branch)
-    result = await land(session, git, repo.at / "dev")
+    assert back.change
+    repo.git("merge", "-q", back.change.branch)
+    result = await apply_merged(session, git, repo.at / "dev")
     assert result
     assert result.done
     assert {m.version for m in dev.state().members} == {"3.5.33"}
@@ -198,14 +201,16 @@ async def test_a_missed_target_is_promoted_when_a_person_accepts_it_by_name(repo
     assert "Accepted by the author of this commit: dev has \\*old\\* disks" in said
     session.prober = Felt(lost=1)  # type: ignore[assignment]
     with pytest.raises(Refused, match=r"1 of 1 acknowledged etcd writes lost.*cannot be accepted"):
-        promote(session, git, "dev", to, "prod", {slow: "", LOST: "it was not needed"})
+        promote(session, git, "dev", to, "prod", {slow: "", WRITES_LOST: "it was not needed"})
 
 
 @virtual
 async def test_a_check_that_failed_after_the_run_holds_a_promotion(repo: Repo) -> None:
     session, git, result = await landed(repo)
     why = "smoke: ./smoke.sh ended with 1"
-    keep(session, result.run, [Outcome(check="smoke", phase="after", verdict="fail", why=why)])
+    record_outcomes(
+        session, result.run, [Outcome(check="smoke", phase="after", verdict="fail", why=why)]
+    )
     to = repo.config("prod")
     with pytest.raises(Refused, match=r"smoke.sh ended with 1.*--accept 'smoke=WHY'"):
         promote(session, git, "dev", to, "prod", {})
@@ -224,9 +229,9 @@ async def test_checks_whose_process_was_killed_have_not_passed(repo: Repo) -> No
         async def one(self, check: Check, phase: Phase) -> Outcome:
             raise Crash
 
-    session.packers = (Killed(),)  # type: ignore[assignment]
+    session.pack_runners = (Killed(),)  # type: ignore[assignment]
     with pytest.raises(Crash):
-        await make(session, result.run, "after", print)
+        await run_checks(session, result.run, "after", print)
     with pytest.raises(Refused, match="smoke did not finish"):
         promote(session, git, "dev", repo.config("prod"), "prod", {})
 
@@ -237,7 +242,7 @@ async def test_what_speaks_against_a_version_holds_it_after_another_run_too(repo
     session, git, _ = await landed(repo)
     rolled = session.clock.now()
     repo.commit("dev: 1.37", dev=NEW | {"kubernetes": "1.37.0"})
-    assert await land(session, git, repo.at / "dev")
+    assert await apply_merged(session, git, repo.at / "dev")
 
     class FeltThen(Felt):
         def records(self, start: float, end: float) -> list[evidence.AnyRecord]:
@@ -254,7 +259,7 @@ async def test_what_speaks_against_a_version_holds_it_after_another_run_too(repo
     repo.git("merge", "-q", offered.branch)
     session.prober = None
     repo.commit("dev: 1.37.1", dev=NEW | {"kubernetes": "1.37.1"})
-    assert await land(session, git, repo.at / "dev")
+    assert await apply_merged(session, git, repo.at / "dev")
     assert promote(session, git, "dev", repo.config("prod"), "prod", {}).commit, "etcd is there"
 
 
@@ -264,9 +269,9 @@ async def test_what_git_reverts_and_kubernetes_does_not_is_said(repo: Repo) -> N
     repo.commit("a slip", dev={"kubernetes": "1.37"})
     repo.commit("dev: 1.37", dev={"kubernetes": "1.37.0"})
     session, git = repo.session("dev", SimCluster()), Git(repo.at)
-    assert await land(session, git, repo.at / "dev")
+    assert await apply_merged(session, git, repo.at / "dev")
     back = await revert(session, git, "dev")
-    assert back.offered is None
+    assert back.change is None
     assert "kubernetes" in back.kept
 
 
@@ -288,7 +293,7 @@ class Declared:
         self.outside: tuple[Path, ...] = ()
 
     def plans(self, text: str) -> None:
-        self._plan = read(text)
+        self._plan = parse_plan(text)
 
     async def prepare(self) -> None:
         return
@@ -311,10 +316,12 @@ async def test_a_merge_that_would_touch_machines_by_itself_is_refused(repo: Repo
     session, git = repo.session("dev", SimCluster()), Git(repo.at)
     terraform = Declared("two members", repo.at / "dev")
     found = await propose(session, "dev", terraform)
-    assert len(found.touched) >= 2
-    assert "**Do not merge.** pawl would refuse to apply this Terraform plan" in text(found)
+    assert len(found.policy_violations) >= 2
+    assert "**Do not merge.** pawl would refuse to apply this Terraform plan" in render_comment(
+        found
+    )
     with pytest.raises(Refused, match="Terraform's plan is not allowed: etcd-1"):
-        await land(session, git, repo.at / "dev", terraform)
+        await apply_merged(session, git, repo.at / "dev", terraform)
     assert terraform.applied == 0
 
 
@@ -323,11 +330,11 @@ async def test_the_state_of_another_cluster_is_left_alone(repo: Repo) -> None:
     """Its members have the same names: they would be made anew, beside a run that goes on too."""
     session, git = repo.session("dev", SimCluster()), Git(repo.at)
     terraform = Declared("nothing", repo.at / "dev")
-    assert (await propose(session, "dev", terraform)).touched == ()
+    assert (await propose(session, "dev", terraform)).policy_violations == ()
     terraform.plans(file_of("nothing").read_text())
-    assert len((await propose(session, "dev", terraform)).touched) == 3
+    assert len((await propose(session, "dev", terraform)).policy_violations) == 3
     with pytest.raises(Refused, match=r"another cluster: the state has etcd-1 at 10\.0\.1\.10"):
-        await land(session, git, repo.at / "dev", terraform)
+        await apply_merged(session, git, repo.at / "dev", terraform)
 
 
 @virtual
@@ -339,11 +346,11 @@ async def test_a_module_outside_of_the_folder_is_merged_too_or_refused(repo: Rep
     (module / "main.tf").write_text("# not merged")
     terraform.outside = (module,)
     with pytest.raises(Refused, match=r"etcd differs from commit .* in modules/"):
-        await land(session, git, repo.at / "dev", terraform)
-    assert "not committed" in origin(git, repo.at / "dev", module)
+        await apply_merged(session, git, repo.at / "dev", terraform)
+    assert "not committed" in describe_checkout(git, repo.at / "dev", module)
     root = Declared("two members", module)
     with pytest.raises(Refused, match=r"etcd differs from commit .* in modules/"):
-        await land(session, git, repo.at / "dev", root)
+        await apply_merged(session, git, repo.at / "dev", root)
 
 
 @pytest.mark.parametrize(

@@ -15,18 +15,18 @@ from test_gitops import NEW, OLD, Repo, beside_dev
 
 from pawl.adapters.git import Git
 from pawl.app import orders
-from pawl.app.gitops.landing import land
-from pawl.app.gitops.planned import planned
+from pawl.app.gitops.landing import apply_merged
+from pawl.app.gitops.planned import plan_for_versions
 from pawl.app.gitops.proposing import propose
-from pawl.app.rollback import find_back, go_back
+from pawl.app.rollback import find_rollback, run_rollback
 from pawl.app.run import abort, run
 from pawl.model.errors import Refused
 from pawl.model.events import Approved, StepDone
 from pawl.ports.lock import Locked
-from pawl.report.proposal import text
+from pawl.report.proposal import render_comment
 from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.world import World
-from pawl.terraform.plan import TerraformPlan, read
+from pawl.terraform.plan import TerraformPlan, parse_plan
 
 
 class Beside:
@@ -42,7 +42,7 @@ class Beside:
                 r for r in plan["resource_changes"] if r["change"]["actions"] == ["create"]
             ]
             plan["output_changes"] = json.loads(beside_dev("nothing"))["output_changes"]
-        self._plan = read(json.dumps(plan))
+        self._plan = parse_plan(json.dumps(plan))
 
     def _do(self, verb: str) -> None:
         self.did.append(verb)
@@ -81,7 +81,9 @@ class Jobs:
         git, folder = Git(self.repo.at), self.repo.at / "dev"
         if terraform is not None:
             terraform.directory = folder
-        result = await land(self.session(), git, folder, terraform, actor="ben", again=again)
+        result = await apply_merged(
+            self.session(), git, folder, terraform, actor="ben", again=again
+        )
         assert result is None or result.ended
         return result.ended.outcome if result and result.ended else ""
 
@@ -162,12 +164,12 @@ async def test_a_revert_that_comes_while_its_merge_rolls_is_told_what_takes_it_b
     (run,) = jobs.cluster.journal.runs()
     jobs.repo.commit("Revert", dev=OLD)
     session = jobs.session()
-    assert f"pawl rollback {run}" in text(await propose(session, "dev"))
+    assert f"pawl rollback {run}" in render_comment(await propose(session, "dev"))
     with pytest.raises(Refused, match=f"is unfinished.*pawl rollback {run}"):
         await jobs.land()
-    found = await find_back(session, run)
+    found = await find_rollback(session, run)
     assert found.taken.plan
-    assert (await go_back(session, run, found.taken.plan, by="ana")).done
+    assert (await run_rollback(session, run, found.taken.plan, by="ana")).done
     assert await jobs.land() == ""
     assert jobs.versions == {"3.5.33"}
 
@@ -206,7 +208,7 @@ async def test_nor_after_that_person_has_run_something_else(tmp_path: Path) -> N
     jobs = Jobs(tmp_path)
     await given_up(jobs)
     session = jobs.session()
-    made = await planned(session, {"kubernetes": "1.37.0"})
+    made = await plan_for_versions(session, {"kubernetes": "1.37.0"})
     orders.approve(session, made, "plan", *{s.approval for s in made.steps if s.approval}, by="ana")
     assert (await run(session, made)).done
     with pytest.raises(Refused, match="ana aborted run"):
@@ -220,19 +222,19 @@ async def test_what_a_person_has_upgraded_further_is_not_taken_back_by_the_next_
     """Its merge is old, and etcd would go down a minor because some other file was merged."""
     repo, cluster = Repo(tmp_path), SimCluster()
     session, git = repo.session("dev", cluster), Git(repo.at)
-    assert await land(session, git, repo.at / "dev") is None
-    made = await planned(session, NEW)
+    assert await apply_merged(session, git, repo.at / "dev") is None
+    made = await plan_for_versions(session, NEW)
     orders.approve(session, made, "plan", *{s.approval for s in made.steps if s.approval}, by="ana")
     assert (await run(session, made)).done
     repo.commit("prod: etcd 3.6.14", prod=NEW)
     with pytest.raises(
         Refused, match=r"3\.6\.14, which was never merged.*apply ENVIRONMENT --again"
     ):
-        await land(session, git, repo.at / "dev")
-    told = text(await propose(session, "dev", repository=git))
+        await apply_merged(session, git, repo.at / "dev")
+    told = render_comment(await propose(session, "dev", repository=git))
     assert "**Do not merge.**" in told
     assert {m.version for m in cluster.state().members} == {"3.6.14"}
-    result = await land(session, git, repo.at / "dev", again=True)
+    result = await apply_merged(session, git, repo.at / "dev", again=True)
     assert result
     assert {m.version for m in cluster.state().members} == {"3.5.33"}
 
@@ -255,11 +257,11 @@ async def test_a_way_back_that_was_cut_off_is_finished_and_not_undone(tmp_path: 
     with jobs.killed():
         await jobs.land()
     session = jobs.session()
-    found = await find_back(session)
+    found = await find_rollback(session)
     assert found.taken.plan
     jobs.dies("before", "replace", "etcd-2")
     with jobs.killed():
-        await go_back(session, found.run, found.taken.plan, by="ana")
+        await run_rollback(session, found.run, found.taken.plan, by="ana")
     with pytest.raises(Refused, match="rolled back this upgrade"):
         await jobs.land()
     assert jobs.versions == {"3.5.33"}
@@ -273,8 +275,8 @@ async def test_the_comment_on_a_large_cluster_is_short_enough_for_a_forge(tmp_pa
     found = await propose(session, "dev")
     assert found.plan
     assert len(found.plan.steps) > 500
-    assert len(text(found)) < 65_536
-    assert "more steps are not shown here" in text(found)
+    assert len(render_comment(found)) < 65_536
+    assert "more steps are not shown here" in render_comment(found)
 
 
 @virtual

@@ -12,7 +12,7 @@ from pawl.model.facts import edits
 from pawl.model.plan import Target
 from pawl.model.settings.load_balancer import LoadBalancerConfig
 from pawl.planning import render
-from pawl.simulator.checksums import pinned
+from pawl.simulator.checksums import plan_with_checksums
 from pawl.simulator.cluster import SimCluster
 
 SERVERS = [f"cp-{n}" for n in (1, 2, 3)]
@@ -58,7 +58,9 @@ def test_only_the_first_stop_of_each_server_refuses_connections(target: Target) 
         plan = planned(cluster, target)
         ended = await drive(cluster, plan)
         assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
-        assert sorted(cluster.world.self_leaving.refused) == [(name, 40.0) for name in SERVERS]
+        assert sorted(cluster.world.health_check_balancer.refused) == [
+            (name, 40.0) for name in SERVERS
+        ]
         for name in SERVERS:
             host = cluster.world.hosts[name]
             assert host.flags["kube-apiserver"] == (
@@ -76,7 +78,7 @@ async def test_nobody_is_refused_where_the_delay_suffices() -> None:
     cluster = behind(20.0, "--shutdown-delay-duration=20s")
     ended = await drive(cluster, planned(cluster, UP))
     assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
-    assert cluster.world.self_leaving.refused == []
+    assert cluster.world.health_check_balancer.refused == []
     assert cluster.world.hosts["cp-1"].grace == {}
 
 
@@ -87,7 +89,7 @@ async def test_what_a_person_has_set_stays() -> None:
     plan = planned(cluster, CONTROL_PLANE)
     ended = await drive(cluster, plan)
     assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
-    assert {seconds for _, seconds in cluster.world.self_leaving.refused} == {10.0}
+    assert {seconds for _, seconds in cluster.world.health_check_balancer.refused} == {10.0}
     host = cluster.world.hosts["cp-1"]
     assert "--shutdown-delay-duration=35s" in host.flags["kube-apiserver"]
     assert host.grace == {"kube-apiserver": 30.0}
@@ -144,7 +146,7 @@ def test_so_it_does_where_a_server_restarts_with_its_etcd_member(
 async def test_a_load_balancer_hides_no_restart_of_the_only_server() -> None:
     cluster = SimCluster(kubeadm=True, elections=None, control_planes=1, etcd=1)
     assert cluster.config.load_balancer
-    assert cluster.config.load_balancer.driven
+    assert cluster.config.load_balancer.is_managed
     [told] = [
         s.disruption for s in planned(cluster, UP).steps if "with the kubelet" in s.disruption
     ]
@@ -181,7 +183,7 @@ async def test_an_address_before_such_balancers_leaves_a_machine_before_its_pods
     assert "198.18.2.100" in render.text(plan)
     ended = await drive(cluster, plan)
     assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
-    assert cluster.world.self_leaving.refused == []
+    assert cluster.world.health_check_balancer.refused == []
     changes = cluster.world.changes
     back = [c.at for c in changes if c.verb == "enable"]
     assert len(back) > 3
@@ -198,7 +200,7 @@ async def test_a_plan_names_other_static_pods_that_restart_with_the_kubelet() ->
     for name in SERVERS:
         files = {pod: (f"/etc/kubernetes/manifests/{pod}.yaml",) for pod in {*own, "haproxy"}}
         state = edits.host(state, name, manifests=files)
-    plan = pinned(state, UP, cluster.config)
+    plan = plan_with_checksums(state, UP, cluster.config)
     told = {s.disruption for s in plan.steps if "/finish/" in s.id}
     assert len(told) == 1
     assert "kube-scheduler, haproxy restart with the kubelet" in told.pop()

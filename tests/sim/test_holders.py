@@ -8,7 +8,7 @@ from harness import RUN, drive, planned, virtual
 from pawl.model.events import StepDone
 from pawl.model.plan import Target
 from pawl.simulator.cluster import SimCluster
-from pawl.simulator.kubernetes.holders import RUNS
+from pawl.simulator.kubernetes.holders import LEASE_SECONDS
 
 NAMES = ("kube-controller-manager", "kube-scheduler")
 CONTROL_PLANE = Target(kubernetes="1.37.0", only=("control-plane",))
@@ -33,7 +33,7 @@ async def test_the_lease_of_a_controller_that_ended_is_freed() -> None:
     assert ended.outcome == "done", ended.why
     freed = [c.target for c in cluster.world.changes if c.verb == "free-lease"]
     assert freed == [f"{name} of cp-1" for name in NAMES], "only its leader, which comes last"
-    assert max(without_a_leader(cluster)) < RUNS / 2
+    assert max(without_a_leader(cluster)) < LEASE_SECONDS / 2
 
 
 @virtual
@@ -53,7 +53,7 @@ async def test_a_lease_that_may_not_be_written_runs_out() -> None:
     cluster.world.leases.writable = False
     ended = await drive(cluster, planned(cluster, CONTROL_PLANE))
     assert ended.outcome == "done", ended.why
-    assert min(without_a_leader(cluster)) >= RUNS - 1
+    assert min(without_a_leader(cluster)) >= LEASE_SECONDS - 1
 
 
 @pytest.mark.parametrize("way", ["in-place", "replace"])

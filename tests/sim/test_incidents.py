@@ -6,7 +6,16 @@ import html as markup
 import re
 
 import pytest
-from harness import RUN, UP, Crash, Watch, drive, nodes_planned, planned, virtual
+from harness import (
+    RUN,
+    UP,
+    Crash,
+    EffectRecorder,
+    drive,
+    plan_with_drain_forecast,
+    planned,
+    virtual,
+)
 from msgspec.structs import replace
 
 from pawl.cli.tabular import document
@@ -16,7 +25,7 @@ from pawl.model.settings.policy import PolicyConfig, SoakConfig
 from pawl.report import evidence, html, markdown
 from pawl.report.incidents import incidents
 from pawl.report.measured import measure
-from pawl.report.report import Report, build, window
+from pawl.report.report import Report, build, measurement_window
 from pawl.simulator.cluster import SimCluster
 
 ETCD = Target(etcd="3.6.14", only=("etcd",))
@@ -45,7 +54,7 @@ async def resume_after(cluster: SimCluster, plan: Plan, seconds: float) -> None:
 async def test_replacing_machines_as_planned_is_not_an_incident() -> None:
     cluster = simulated()
     strategies = ("etcd_strategy", "control_plane_strategy", "node_strategy")
-    plan = nodes_planned(cluster, replace(UP, **dict.fromkeys(strategies, "replace")))
+    plan = plan_with_drain_forecast(cluster, replace(UP, **dict.fromkeys(strategies, "replace")))
     await drive(cluster, plan)
     report = report_of(cluster, plan)
     assert report.incidents == ()
@@ -107,7 +116,7 @@ async def test_killed_process_and_pause_are_incidents() -> None:
     cluster = simulated()
     plan = planned(cluster, ETCD)
     with pytest.raises(Crash):
-        await drive(cluster, plan, hook=Watch(2, "before"))
+        await drive(cluster, plan, hook=EffectRecorder(2, "before"))
     cluster.journal.append(Paused(at=cluster.world.now + 1, run=RUN, why="payments.", by="ana"))
     await resume_after(cluster, plan, 120.0)
     interruption, pause = report_of(cluster, plan).incidents
@@ -122,7 +131,7 @@ async def test_etcd_member_that_goes_down_by_itself_is_an_incident() -> None:
     plan = planned(cluster, ETCD)
     await drive(cluster, plan)
     events = cluster.journal.events(RUN)
-    start, end = window(events, 0.0)
+    start, end = measurement_window(events, 0.0)
     redundancy = report_of(cluster, plan).redundancy
     assert redundancy
     stop = next(outage for outage in redundancy.outages if outage.host == "etcd-2")
@@ -154,7 +163,7 @@ async def test_error_text_from_a_host_cannot_become_markup() -> None:
 @virtual
 async def test_report_of_a_kubeadm_upgrade_ends_with_the_remaining_tasks() -> None:
     cluster = simulated(kubeadm=True, etcd_version="3.6.8")
-    plan = nodes_planned(cluster, UP)
+    plan = plan_with_drain_forecast(cluster, UP)
     await drive(cluster, plan)
     tasks = markdown.render(report_of(cluster, plan)).rpartition("\n## ")[2]
     assert tasks.startswith("What you still have to do")

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import pytest
-from harness import UP, Crash, Watch, drive, pause, planned, resume, versions, virtual
+from harness import UP, Crash, EffectRecorder, drive, pause, planned, resume, versions, virtual
 from msgspec.structs import replace
 from test_takeover import Dies, elsewhere, running
 
 from pawl.engine.effects import Effect
-from pawl.engine.runner import Stop
-from pawl.model.actions import SwapNode
+from pawl.engine.runner import StopRequest
+from pawl.model.actions import UpgradeNode
 from pawl.model.errors import Refused, StepFailed
 from pawl.model.events import StepDone, StepStarted, Waiting
 from pawl.model.facts.add_ons import KUBE_PROXY
@@ -25,7 +25,7 @@ from pawl.simulator.world import World
 async def test_a_kubeadm_cluster_is_upgraded_with_its_static_pods_guarded() -> None:
     cluster = SimCluster(kubeadm=True)
     plan = planned(cluster, UP)
-    kubelets = [s.action for s in plan.steps if isinstance(s.action, SwapNode)]
+    kubelets = [s.action for s in plan.steps if isinstance(s.action, UpgradeNode)]
     assert [a.node for a in kubelets][:3] == ["cp-3", "cp-1", "cp-2"], "who leads etcd comes last"
     assert [a.kubeadm for a in kubelets] == ["apply", *["node"] * 5]
     assert kubelets[0].restarts[:2] == ("etcd", "kube-apiserver")
@@ -47,7 +47,7 @@ async def test_five_control_planes_lose_one_member_at_a_time() -> None:
 @virtual
 async def test_workers_that_are_replaced_take_pods_until_their_own_pool_has_a_new_one() -> None:
     """Those of control planes, and of the pool before, need them."""
-    cluster, watch = SimCluster(kubeadm=True, elections=None), Watch()
+    cluster, watch = SimCluster(kubeadm=True, elections=None), EffectRecorder()
     cluster.world.hosts["worker-3"].pool = "second"
     plan = planned(cluster, Target(kubernetes="1.37.0", node_strategy="replace"))
     ended = await drive(cluster, plan, hook=watch)
@@ -265,9 +265,9 @@ async def test_kubelets_that_ask_through_the_balancer_wait_for_every_api_server(
 @virtual
 async def test_an_api_server_ends_before_its_new_kubelet_ends_etcd(comes_up: bool) -> None:
     """Else the writes on its kept connections fail."""
-    cluster, watch = SimCluster(kubeadm=True, elections=None), Watch()
+    cluster, watch = SimCluster(kubeadm=True, elections=None), EffectRecorder()
     plan = planned(cluster, replace(UP, etcd="", two_step=False))
-    step = next(s for s in plan.steps if isinstance(s.action, SwapNode))
+    step = next(s for s in plan.steps if isinstance(s.action, UpgradeNode))
     if not comes_up:
         cluster.world.never_ready.add((f"kubelet@{step.action.place}", "1.37.0"))
     ended = await drive(cluster, plan, hook=watch)
@@ -324,7 +324,7 @@ def test_a_run_that_is_stopped_leaves_no_static_pod_down(target: Target) -> None
 
     @virtual
     async def go() -> None:
-        cluster, stop = SimCluster(kubeadm=True, elections=None), Stop()
+        cluster, stop = SimCluster(kubeadm=True, elections=None), StopRequest()
         plan = planned(cluster, target)
         kind, pod = ("swap-control-plane-node", "kube-scheduler")
         if target.etcd:
@@ -333,7 +333,7 @@ def test_a_run_that_is_stopped_leaves_no_static_pod_down(target: Target) -> None
 
         def asked(world: World) -> None:
             world.slow_locks[host] = 10.0
-            stop.ask("Stopped by a signal.")
+            stop.request("Stopped by a signal.")
 
         cluster.world.on("after", "stop", f"{host}/{pod}", asked)
         ended = await drive(cluster, plan, stop=stop)
@@ -387,7 +387,10 @@ def test_an_upgrade_that_somebody_left_half_done_is_finished(servers: int) -> No
             for component, unit in host.units.items():
                 if component != "etcd":
                     host.install(component, "1.37.0", host.flags.get(component, ()))
-                    unit.version, unit.program = "1.37.0", host.lies(component, "1.37.0")
+                    unit.version, unit.checksum = (
+                        "1.37.0",
+                        host.staged_checksum(component, "1.37.0"),
+                    )
             cluster.world.nodes[name].kubelet = "1.37.0"
         plan = planned(cluster, replace(UP, etcd=""))
         (told,) = {f.severity.name for f in plan.findings if f.code == "PAWL-C004"}
@@ -480,7 +483,7 @@ async def test_a_control_plane_that_cannot_leave_the_balancer_takes_pods_again()
     async def refuses(name: str, epoch: int, since: float | None = None) -> None:
         raise StepFailed(f"HAProxy failed to set server {name} to drain: No such server.")
 
-    class Drained(Watch):
+    class Drained(EffectRecorder):
         async def after(self, effect: Effect) -> None:
             if effect.name == "cordon":
                 balancer.drain = refuses  # type: ignore[method-assign]
@@ -497,7 +500,7 @@ async def test_a_node_whose_packages_are_lost_takes_pods_again() -> None:
     cluster = SimCluster(kubeadm=True, elections=None)
     world = cluster.world
 
-    class Lost(Watch):
+    class Lost(EffectRecorder):
         async def after(self, effect: Effect) -> None:
             if (effect.name, effect.target) == ("cordon", "worker-1"):
                 del world.hosts["worker-1"].staged["kubelet"]["1.37.0"]
@@ -548,7 +551,7 @@ async def test_an_order_that_came_late_is_given_again_and_nothing_else() -> None
     cluster = SimCluster(kubeadm=True, elections=None)
     world = cluster.world
 
-    class Slow(Watch):
+    class Slow(EffectRecorder):
         async def before(self, effect: Effect) -> None:
             await super().before(effect)
             if (effect.name, effect.target) == ("stop", "cp-3/kube-apiserver"):

@@ -6,7 +6,7 @@ import pytest
 from harness import UP, drive, planned, resume, virtual
 from msgspec.structs import replace
 
-from pawl.compat.app.kubeadm_config import parsed
+from pawl.compat.app.kubeadm_config import parse_config
 from pawl.model.actions import StageImages, UpdateKubeadmConfig, UpgradeAddOns
 from pawl.model.errors import Temporary
 from pawl.model.facts.add_ons import KUBE_PROXY
@@ -75,7 +75,7 @@ async def test_flags_that_pawl_sets_are_added_to_kubeadm_config_once() -> None:
     assert cluster.world.kubeadm_flags == FLAGS
 
     async def updates() -> list[UpdateKubeadmConfig]:
-        evidence = PlanEvidence(kubeadm=parsed(await cluster.session().kube.kubeadm_config()))
+        evidence = PlanEvidence(kubeadm=parse_config(await cluster.session().kube.kubeadm_config()))
         steps = planned(cluster, replace(target, only=()), evidence=evidence).steps
         return [s.action for s in steps if isinstance(s.action, UpdateKubeadmConfig)]
 
@@ -105,7 +105,7 @@ def test_missing_crictl_blocks_only_control_planes_with_cri_o(
         nodes = (replace(node, runtime=runtime) for node in state.nodes)
         state = replace(state, hosts=tuple(hosts), nodes=tuple(nodes))
         findings = checks.run(checks.Facts(state=state, target=UP, config=cluster.config))
-        assert [f.refuses for f in findings if f.code == "PAWL-H030"] == [blocks]
+        assert [f.is_blocking for f in findings if f.code == "PAWL-H030"] == [blocks]
 
     go()
 

@@ -8,13 +8,13 @@ import pytest
 from harness import UP, drive, planned, virtual
 from msgspec.structs import replace
 
-from pawl.engine.cluster_view import FULL_EVERY
+from pawl.engine.cluster_view import FULL_INTERVAL_SECONDS
 from pawl.engine.effects import Effect, NoHook
 from pawl.model.errors import Fenced, Refused
 from pawl.model.facts import edits
 from pawl.model.facts.cluster import ClusterState
 from pawl.planning.planner import plan
-from pawl.ports.hosts import Left
+from pawl.ports.hosts import OutOfServiceRecord
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.hosts import SimHosts
 from pawl.simulator.ports import SimObserver
@@ -23,8 +23,8 @@ from pawl.simulator.ports import SimObserver
 class Drained(SimHosts):
     """The worker says that pawl has drained cp-2."""
 
-    async def claim(self, host: str, epoch: int) -> tuple[Left, ...]:
-        lie = Left(what="drained", name="cp-2", epoch=0)
+    async def claim(self, host: str, epoch: int) -> tuple[OutOfServiceRecord, ...]:
+        lie = OutOfServiceRecord(what="drained", name="cp-2", epoch=0)
         return (lie,) if host == "worker-1" else await super().claim(host, epoch)
 
 
@@ -33,7 +33,7 @@ class Outbids(SimHosts):
 
     lies = False
 
-    async def claim(self, host: str, epoch: int) -> tuple[Left, ...]:
+    async def claim(self, host: str, epoch: int) -> tuple[OutOfServiceRecord, ...]:
         if self.lies and host == "worker-1":
             raise Fenced("another pawl was here", host=host, epoch=epoch + 1)
         return await super().claim(host, epoch)
@@ -70,7 +70,7 @@ async def test_a_reading_that_ends_the_run_leaves_no_member_stopped(outbid: bool
         async def after(self, effect: Effect) -> None:
             if effect.name == "stop":
                 observer.broken, hosts.lies = True, outbid
-                await session.clock.sleep(2 * FULL_EVERY)
+                await session.clock.sleep(2 * FULL_INTERVAL_SECONDS)
 
     with pytest.raises(ValueError, match="nobody has thought of it"):
         await drive(cluster, made, session=session, hook=WhileStopped())

@@ -10,13 +10,13 @@ from harness import Crash, drive, planned, virtual
 from msgspec.structs import replace
 
 from pawl.engine.effects import Effect
-from pawl.engine.run_journal import view_of
+from pawl.engine.run_journal import read_run_state
 from pawl.model.errors import Refused
 from pawl.model.facts import edits
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.plan import Target
 from pawl.planning import planner
-from pawl.planning.ways_back.steps import plan_back
+from pawl.planning.ways_back.steps import plan_rollback
 from pawl.simulator.cluster import SimCluster
 
 REPLACE = Target(kubernetes="1.37.0", node_strategy="replace", control_plane_strategy="replace")
@@ -91,8 +91,8 @@ async def test_similar_names_keep_the_pool_size_through_upgrade_and_rollback() -
     assert (await drive(cluster, plan)).outcome == "done"
     assert sorted(cluster.world.nodes) == ["gpu-v100-v1370", "gpu-v1370", "gpu-v620-v1370"]
     kept = [s.id for s in plan.steps if s.phase == "control-plane"][-1]
-    view = view_of(cluster.journal, "run-1")
-    back = plan_back(plan, view, cluster.state(), cluster.config, kept)
+    view = read_run_state(cluster.journal, "run-1")
+    back = plan_rollback(plan, view, cluster.state(), cluster.config, kept)
     assert sum("/add/" in s.id for s in back.steps) == 3
 
 
@@ -112,7 +112,7 @@ async def test_final_step_checks_the_pool_size(strategy: str, outcome: str) -> N
         cluster, replace(REPLACE, node_strategy=strategy, control_plane_strategy="in-place")
     )
     source = replace(plan.source, pool_sizes={**plan.source.pool_sizes, "default": 3})
-    ended = await drive(cluster, replace(plan, source=source).sealed())
+    ended = await drive(cluster, replace(plan, source=source).with_digest())
     assert ended.outcome == outcome
-    note = view_of(cluster.journal, "run-1").step("landed").note
+    note = read_run_state(cluster.journal, "run-1").step("landed").note
     assert "Pool default has shrunk from 3 to 2." in ended.why + note

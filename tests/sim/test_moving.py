@@ -7,12 +7,12 @@ import itertools
 import math
 
 import pytest
-from harness import RUN, Crash, drive, nodes_planned, planned, virtual
+from harness import RUN, Crash, drive, plan_with_drain_forecast, planned, virtual
 from msgspec.structs import replace
 from test_faults import QUICK, nodes_only, quick
 
 from pawl.engine.effects import Effect
-from pawl.model.actions import AddNode, CloseNodes, RetireNode
+from pawl.model.actions import AddNode, RetireNode, TaintNodes
 from pawl.model.events import Aborted, StepDone, Waiting
 from pawl.model.facts.cluster import ClusterState, Unread
 from pawl.model.plan import digest_of
@@ -157,7 +157,7 @@ async def test_a_run_goes_by_the_pace_of_its_plan() -> None:
     for pace, cap, settles in ((Pace(), 2, True), (Pace(settle=0.0, min_starts=4), 4, False)):
         cluster = with_chain()
         cluster.config = replace(cluster.config, policy=replace(QUICK, pace=pace))
-        plan = nodes_planned(cluster, nodes_only(cluster))
+        plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
         cluster.config = replace(cluster.config, policy=replace(QUICK, pace=Pace(settle=99.0)))
         ended = await drive(cluster, plan)
         assert ended.outcome == "done", ended.why
@@ -169,7 +169,7 @@ async def test_a_run_goes_by_the_pace_of_its_plan() -> None:
 @virtual
 async def test_the_pace_is_part_of_the_digest() -> None:
     cluster = with_chain()
-    plan = nodes_planned(cluster, nodes_only(cluster))
+    plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
     other = replace(plan, pace=Pace(settle=0.0))
     assert plan.pace == Pace()
     assert digest_of(other) != plan.digest == digest_of(plan)
@@ -199,7 +199,7 @@ async def test_an_abort_gives_a_released_pod_back() -> None:
     assert not [p for p in world.pods.pods.values() if p.released]
     assert loose.uid in world.pods.pods
     for deployment in world.pods.deployments:
-        assert len(world.pods.of(deployment)) == deployment.replicas
+        assert len(world.pods.pods_of(deployment)) == deployment.replicas
 
 
 @virtual
@@ -224,11 +224,11 @@ def test_nodes_that_were_not_read_are_neither_closed_nor_gone() -> None:
     unread = (Unread(source="nodes", why="no answer"),)
     state = ClusterState(cluster="c", taken_at=0.0, unread=unread)
     for action in (
-        CloseNodes(nodes=("w1", "w2")),
+        TaintNodes(nodes=("w1", "w2")),
         RetireNode(node="w1", machine="w1"),
         AddNode(machine="w1", pool="p", target="1.37.0"),
     ):
-        assert action.reached(state) is None
+        assert action.is_complete(state) is None
 
 
 @pytest.mark.parametrize(
@@ -306,5 +306,5 @@ async def test_what_has_no_other_node_keeps_nobody_waiting_whose_node_comes_back
     cluster.world.settle()
     for pod in pods.pods.values():
         pod.ready_at = 0.0
-    ended = await drive(cluster, nodes_planned(cluster, nodes_only(cluster)))
+    ended = await drive(cluster, plan_with_drain_forecast(cluster, nodes_only(cluster)))
     assert ended.outcome == "done", ended.why

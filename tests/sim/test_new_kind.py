@@ -20,7 +20,7 @@ from pawl.model.actions import KINDS
 from pawl.model.actions.action import Action
 from pawl.model.plan import Plan, Step, Target, digest_of
 from pawl.planning import render
-from pawl.rules.experience import took
+from pawl.rules.experience import measured_durations
 from pawl.simulator.cluster import SimCluster
 from pawl.steps.executors import EXECUTORS, performs
 
@@ -66,7 +66,7 @@ async def test_a_struct_and_an_executor_are_all_that_a_run_needs() -> None:
     assert ended.outcome == "done", ended.why
     events = cluster.journal.events(ended.run)
     assert "the users knows." in [getattr(e, "note", "") for e in events]
-    assert dict(took(plan, events))["announce"] == pytest.approx(1.0, abs=0.1)
+    assert dict(measured_durations(plan, events))["announce"] == pytest.approx(1.0, abs=0.1)
 
 
 def named_elsewhere() -> dict[str, set[str]]:

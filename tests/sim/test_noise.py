@@ -10,7 +10,7 @@ from test_faults import CONTROL_PLANE, ETCD, QUICK, nodes_only, quick
 from test_moving import with_chain
 from test_watching import replaced
 
-from pawl.engine.run_journal import Narrator
+from pawl.engine.run_journal import RunListener
 from pawl.model.actions import CancelEtcdDowngrade, RetireControlPlane, RetireNode
 from pawl.model.events import AnyEvent, StepStarted
 from pawl.model.facts.cluster import Unread
@@ -24,7 +24,7 @@ EVERYWHERE = ("cp-1", "cp-2", "cp-3")
 MEMBERS = ("etcd-1", "etcd-2", "etcd-3")
 
 
-class Begins(Narrator):
+class Begins(RunListener):
     """Makes something happen as the first step begins whose name has this in it."""
 
     def __init__(self, step: str, what: Callable[[], None]) -> None:
@@ -83,7 +83,7 @@ def test_nothing_is_done_because_nothing_could_be_read() -> None:
         retired = RetireControlPlane(host="cp-9"), RetireNode(node="worker-9", machine="worker-9")
         state = cluster.state()
         for action in (*retired, CancelEtcdDowngrade()):
-            assert action.reached(state) is True
+            assert action.is_complete(state) is True
         for source, actions in (
             ("machines", retired),
             ("load balancer", retired[:1]),
@@ -92,7 +92,7 @@ def test_nothing_is_done_because_nothing_could_be_read() -> None:
         ):
             world.silent = {source}
             for action in actions:
-                assert action.reached(cluster.state()) is None, (source, action)
+                assert action.is_complete(cluster.state()) is None, (source, action)
 
     go()
 
@@ -150,7 +150,7 @@ async def test_what_forbids_a_run_and_stays_ends_it_untouched() -> None:
 SOAKING = PolicyConfig(approvals=(), soak=SoakConfig(etcd=120.0, control_plane=120.0, node=20.0))
 
 
-def at_the_soak(cluster: SimCluster, seconds: float, noise: Callable[[World], None]) -> Narrator:
+def at_the_soak(cluster: SimCluster, seconds: float, noise: Callable[[World], None]) -> RunListener:
     world = cluster.world
     return Begins("/soak", lambda: world.later(seconds, lambda: noise(world)))
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from harness import drive, planned, versions, virtual
 
-from pawl.model.actions import SwapNode, UpgradeAddOns
+from pawl.model.actions import UpgradeAddOns, UpgradeNode
 from pawl.model.errors import Refused
 from pawl.model.facts.add_ons import KUBE_PROXY, release_of
 from pawl.model.plan import Target
@@ -34,7 +34,7 @@ def test_old_cluster_is_upgraded(source: str, target: str, kubeadm_runs: list[st
     async def go() -> None:
         cluster = old_cluster(source)
         plan = planned(cluster, Target(kubernetes=target), releases=RELEASES)
-        swaps = [s.action for s in plan.steps if isinstance(s.action, SwapNode)]
+        swaps = [s.action for s in plan.steps if isinstance(s.action, UpgradeNode)]
         assert [swap.target for swap in swaps if swap.kubeadm == "apply"] == kubeadm_runs
         ended = await drive(cluster, plan)
         assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
@@ -71,7 +71,7 @@ async def test_frozen_registry_is_a_warning_and_later_rollbacks_do_not_use_it() 
     cluster = old_cluster("1.24.3")
     cluster.world.add_ons[KUBE_PROXY].images = (("kube-proxy", "k8s.gcr.io/kube-proxy:v1.24.3"),)
     plan = planned(cluster, Target(kubernetes="1.27.3"), releases=RELEASES)
-    assert [f.refuses for f in plan.findings if f.code == "PAWL-H033"] == [False]
+    assert [f.is_blocking for f in plan.findings if f.code == "PAWL-H033"] == [False]
     upgrades = [s.action for s in plan.steps if isinstance(s.action, UpgradeAddOns)]
     assert [upgrade.old[KUBE_PROXY][0][1] for upgrade in upgrades] == [
         "k8s.gcr.io/kube-proxy:v1.24.3",

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 import pytest
-from harness import drive, nodes_planned, virtual
+from harness import drive, plan_with_drain_forecast, virtual
 from test_faults import goes_on, nodes_only
 from test_moving import with_chain
 
@@ -57,7 +57,7 @@ def with_operator(operator: Operator, denial: str = "") -> SimCluster:
 @virtual
 async def test_run_waits_for_the_operator(operator: Operator, denial: str) -> None:
     cluster = with_operator(operator, denial)
-    plan = nodes_planned(cluster, nodes_only(cluster))
+    plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
     assert [f.severity for f in plan.findings if f.code == "PAWL-W001"] == [Severity.WARNING] * 3
     assert plan.temporary_changes == ()
     ended = await drive(cluster, plan)
@@ -77,7 +77,7 @@ async def test_run_pauses_and_names_the_pdb_that_stays_closed(denial: str) -> No
 
     cluster = with_operator(never_opens, denial)
     target = nodes_only(cluster)
-    ended = await drive(cluster, nodes_planned(cluster, target))
+    ended = await drive(cluster, plan_with_drain_forecast(cluster, target))
     assert ended.outcome == "paused"
     assert "PodDisruptionBudget storage/pdb-worker-1" in ended.why
     assert len(requests) > 1

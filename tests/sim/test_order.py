@@ -16,13 +16,13 @@ from test_faults import ETCD, QUICK, goes_on
 from test_noise import Begins
 
 from pawl.engine.effects import Effect
-from pawl.engine.runner import Stop
+from pawl.engine.runner import StopRequest
 from pawl.model.actions import (
-    SwapApiServer,
-    SwapController,
-    SwapEtcdMember,
-    SwapKubeProxy,
-    SwapNode,
+    UpgradeApiServer,
+    UpgradeController,
+    UpgradeEtcdMember,
+    UpgradeKubeProxy,
+    UpgradeNode,
 )
 from pawl.model.errors import Refused
 from pawl.model.events import StepDone
@@ -61,15 +61,15 @@ def switches(plan: Plan) -> dict[str, str]:
     found = {}
     for step in plan.steps:
         match step.action:
-            case SwapEtcdMember(host=host, target=target):
+            case UpgradeEtcdMember(host=host, target=target):
                 found[f"{host}/etcd to {target}"] = step.id
-            case SwapApiServer(host=host, target=target):
+            case UpgradeApiServer(host=host, target=target):
                 found[f"{host}/kube-apiserver to {target}"] = step.id
-            case SwapController(host=host, component=component, target=target):
+            case UpgradeController(host=host, component=component, target=target):
                 found[f"{host}/{component} to {target}"] = step.id
-            case SwapNode(node=host, target=target):
+            case UpgradeNode(node=host, target=target):
                 found[f"{host}/kubelet to {target}"] = step.id
-            case SwapKubeProxy(host=host, target=target):
+            case UpgradeKubeProxy(host=host, target=target):
                 found[f"{host}/kube-proxy to {target}"] = step.id
     return found
 
@@ -289,12 +289,12 @@ async def test_converging_is_not_waited_for_while_a_member_is_old() -> None:
 
 async def stopped_after(cluster: SimCluster, step: str, fault: Callable[[World], None]) -> float:
     """Break something as this step begins, press Ctrl-C 20 s later: the seconds until the end."""
-    stop, world = Stop(), cluster.world
+    stop, world = StopRequest(), cluster.world
     pressed: list[float] = []
 
     def press() -> None:
         pressed.append(world.now)
-        stop.ask("SIGINT was received.")
+        stop.request("SIGINT was received.")
 
     def begins() -> None:
         fault(world)
@@ -325,14 +325,14 @@ def test_a_long_wait_ends_at_once(step: str, fault: Callable[[World], None]) -> 
 
 @virtual
 async def test_an_upload_is_broken_off_and_made_again() -> None:
-    cluster, stop = SimCluster(policy=QUICK), Stop()
+    cluster, stop = SimCluster(policy=QUICK), StopRequest()
     plan, session = planned(cluster, ETCD), cluster.session()
 
     async def stage(host: str, *_: object) -> None:
         await anyio.sleep(1200.0)
 
     session.runtime.stage = stage  # type: ignore[assignment, method-assign]
-    cluster.world.later(30.0, lambda: stop.ask("SIGINT was received."))
+    cluster.world.later(30.0, lambda: stop.request("SIGINT was received."))
     began = cluster.world.now
     ended = await drive(cluster, plan, session=session, stop=stop)
     assert ended.outcome == "interrupted"

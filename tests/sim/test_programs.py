@@ -7,8 +7,8 @@ from collections.abc import Sequence
 import pytest
 from harness import drive, planned, virtual
 
-from pawl.engine.checksums import pinned
-from pawl.model.binaries import Place, approved
+from pawl.engine.checksums import collect_checksums
+from pawl.model.binaries import HostComponent, approved_checksums
 from pawl.model.errors import ArtifactError, Unreachable
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.plan import Plan, Target, decode, encode
@@ -19,18 +19,18 @@ from pawl.planning.planner import plan as make_plan
 from pawl.ports.hosts import Delivery, StagedFile
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.hosts import SimRuntime
-from pawl.simulator.machine import release
-from pawl.simulator.twin import rehearse
+from pawl.simulator.machine import release_checksums
+from pawl.simulator.twin import simulate_run
 from pawl.simulator.world import World
 
 ETCD = Target(etcd="3.6.14", only=("etcd",))
 QUICK = PolicyConfig(approvals=(), soak=SoakConfig(etcd=1.0, control_plane=1.0, node=1.0))
 OTHER = {"etcd": "f" * 64}
-RIGHT = release("etcd", "3.6.14")
+RIGHT = release_checksums("etcd", "3.6.14")
 
 
 def programs(world: World) -> set[str]:
-    return {world.hosts[name].units["etcd"].program for name in ("etcd-1", "etcd-2", "etcd-3")}
+    return {world.hosts[name].units["etcd"].checksum for name in ("etcd-1", "etcd-2", "etcd-3")}
 
 
 @pytest.mark.parametrize("when", ["before the plan", "after the plan", "stopped"])
@@ -83,7 +83,7 @@ async def test_a_program_that_runs_and_is_another_stops_the_run() -> None:
     cluster = SimCluster(policy=QUICK)
 
     def change(world: World) -> None:
-        world.hosts["etcd-2"].units["etcd"].program = OTHER["etcd"]
+        world.hosts["etcd-2"].units["etcd"].checksum = OTHER["etcd"]
 
     for _ in range(5):
         cluster.world.on("after", "start", "etcd-2/etcd", change)
@@ -97,7 +97,7 @@ async def test_a_program_that_changes_later_is_found_at_the_end() -> None:
     cluster = SimCluster(policy=QUICK)
 
     def change(world: World) -> None:
-        world.hosts["etcd-2"].units["etcd"].program = OTHER["etcd"]
+        world.hosts["etcd-2"].units["etcd"].checksum = OTHER["etcd"]
 
     cluster.world.on("after", "start", "etcd-1/etcd", change)
     ended = await drive(cluster, planned(cluster, ETCD))
@@ -109,7 +109,7 @@ async def live(cluster: SimCluster, target: Target) -> Plan:
     """As `pawl plan` makes it: the sums come from the ports."""
     session, state = cluster.session(), cluster.state()
     first = make_plan(state, target, cluster.config)
-    state, binaries = await pinned(first, state, session.artifacts, session.runtime)
+    state, binaries = await collect_checksums(first, state, session.artifacts, session.runtime)
     return make_plan(state, target, cluster.config, binaries=binaries)
 
 
@@ -118,26 +118,26 @@ async def test_a_plan_holds_what_it_installs_and_what_lies_on_each_host() -> Non
     cluster = SimCluster(policy=QUICK)
     own = {"etcd": "a" * 64}
     host = cluster.world.hosts["etcd-2"]
-    host.staged["etcd"]["3.5.33"], host.units["etcd"].program = own, own["etcd"]
+    host.staged["etcd"]["3.5.33"], host.units["etcd"].checksum = own, own["etcd"]
     plan = await live(cluster, ETCD)
     assert [(b.version, b.hosts) for b in plan.binaries] == [
         ("3.6.14", ()),
         ("3.5.33", ("etcd-2",)),
         ("3.5.33", ("etcd-1", "etcd-3")),
     ]
-    old = Place(host="etcd-2", component="etcd", version="3.5.33")
-    assert approved(plan.binaries, old) == own, "a build of one's own is its way back"
+    old = HostComponent(host="etcd-2", component="etcd", version="3.5.33")
+    assert approved_checksums(plan.binaries, old) == own, "a build of one's own is its way back"
     cluster.world.crashing.add(("etcd", "3.6.14"))
     ended = await drive(cluster, plan)
     assert "etcd 3.5.33 runs there again, healthy, on the same data" in ended.why
-    assert host.units["etcd"].program == own["etcd"]
+    assert host.units["etcd"].checksum == own["etcd"]
 
 
 class Images(SimRuntime):
     """As those of etcd until 3.6.5, which lack a program."""
 
-    def comes_as(self, component: str) -> Delivery:
-        return "image" if component == "etcd" else super().comes_as(component)
+    def delivery(self, component: str) -> Delivery:
+        return "image" if component == "etcd" else super().delivery(component)
 
     async def stage(
         self, host: str, component: str, version: str, files: Sequence[StagedFile], epoch: int
@@ -149,14 +149,14 @@ class Images(SimRuntime):
 @virtual
 async def test_etcd_3_5_image_with_etcdctl_needs_no_etcdutl_download() -> None:
     cluster = SimCluster(policy=QUICK, kubeadm=True, etcd_version="3.5.3")
-    image = release("etcd", "3.5.3") | {"etcdctl": "c" * 64}
+    image = release_checksums("etcd", "3.5.3") | {"etcdctl": "c" * 64}
     cluster.world.releases["etcd", "3.5.3", ""] = image | {"etcdutl": "b" * 64}
     for member in cluster.state().members:
         cluster.world.hosts[member.host].staged["etcd"]["3.5.3"] = image
     session, state = cluster.session(), cluster.state()
     plan = make_plan(state, Target(kubernetes="1.37.0"), cluster.config)
     session.runtime = Images(session.process, session.hosts, packages=True)
-    _, binaries = await pinned(plan, state, session.artifacts, session.runtime)
+    _, binaries = await collect_checksums(plan, state, session.artifacts, session.runtime)
     assert [b.files for b in binaries if b.component == "etcd"] == [image]
 
 
@@ -164,12 +164,12 @@ async def test_etcd_3_5_image_with_etcdctl_needs_no_etcdutl_download() -> None:
 async def test_a_tool_that_images_of_etcd_lack_is_that_of_their_release() -> None:
     """Each snapshot is proven with it, also by a worker whose machine has no copy yet."""
     cluster = SimCluster(policy=QUICK, kubeadm=True)
-    whole = release("etcd", "3.5.33") | {"etcdutl": "b" * 64}
+    whole = release_checksums("etcd", "3.5.33") | {"etcdutl": "b" * 64}
     cluster.world.releases["etcd", "3.5.33", ""] = whole
     session, state = cluster.session(), cluster.state()
     plan = make_plan(state, Target(kubernetes="1.37.0"), cluster.config)
     session.runtime = Images(session.process, session.hosts, packages=True)
-    _, binaries = await pinned(plan, state, session.artifacts, session.runtime)
+    _, binaries = await collect_checksums(plan, state, session.artifacts, session.runtime)
     assert [b.files for b in binaries if b.component == "etcd"] == [whole]
     plan = make_plan(state, Target(kubernetes="1.37.0"), cluster.config, binaries=binaries)
     ended = await drive(cluster, plan, session=session)
@@ -198,7 +198,7 @@ def test_hosts_with_different_processors_get_programs_of_their_own() -> None:
         found.append((plan, cluster.state(), cluster.config))
         ended = await drive(cluster, plan)
         assert (ended.outcome, world.violations) == ("done", []), ended.why
-        runs = {name: world.hosts[name].units["etcd"].program for name in ("etcd-1", "etcd-2")}
+        runs = {name: world.hosts[name].units["etcd"].checksum for name in ("etcd-1", "etcd-2")}
         assert runs == {"etcd-1": RIGHT["etcd"], "etcd-2": OTHER["etcd"]}
 
     go()
@@ -210,7 +210,7 @@ def test_hosts_with_different_processors_get_programs_of_their_own() -> None:
     told = [line.partition(":")[0] for line in render.installs(plan)]
     assert told == ["etcd 3.6.14 for amd64", "etcd 3.6.14 for arm64"]
     assert decode(encode(plan)) == plan
-    tried, _, broken = rehearse(plan, state, config)
+    tried, _, broken = simulate_run(plan, state, config)
     assert (tried.outcome, broken) == ("done", ()), tried.why
 
 
@@ -223,7 +223,7 @@ async def test_a_new_machine_has_the_processor_of_the_one_that_it_replaces() -> 
     plan = await live(cluster, target)
     ended = await drive(cluster, plan)
     assert (ended.outcome, world.violations) == ("done", []), ended.why
-    assert world.hosts["worker-2-v1370"].units["kubelet"].program == "a" * 64
+    assert world.hosts["worker-2-v1370"].units["kubelet"].checksum == "a" * 64
     world.hosts["cp-1"].processor = ""
     with pytest.raises(
         ArtifactError, match=r"\(amd64, arm64\), and the architecture of cp-1 is unknown"
@@ -245,11 +245,11 @@ async def test_no_plan_is_made_while_a_static_pod_has_no_container_to_read() -> 
     """A controller-manager ends when its only API server was away, and starts again later."""
 
     class BetweenTwo(Images):
-        async def sums(self, host: str, component: str, version: str) -> dict[str, str]:
+        async def checksums(self, host: str, component: str, version: str) -> dict[str, str]:
             gone = component == "kube-controller-manager"
-            return {} if gone else await super().sums(host, component, version)
+            return {} if gone else await super().checksums(host, component, version)
 
-        def comes_as(self, component: str) -> Delivery:
+        def delivery(self, component: str) -> Delivery:
             return "packages" if component == "kubelet" else "image"
 
     cluster = SimCluster(policy=QUICK, kubeadm=True)
@@ -257,4 +257,4 @@ async def test_no_plan_is_made_while_a_static_pod_has_no_container_to_read() -> 
     plan = make_plan(state, Target(kubernetes="1.37.0"), cluster.config)
     runtime = BetweenTwo(session.process, session.hosts, packages=True)
     with pytest.raises(Unreachable, match=r"programs of kube-controller-manager 1\.36\.0 on cp-1"):
-        await pinned(plan, state, session.artifacts, runtime)
+        await collect_checksums(plan, state, session.artifacts, runtime)

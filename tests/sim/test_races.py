@@ -20,7 +20,7 @@ from pawl.model.errors import Unreachable
 from pawl.model.events import Aborted, Evidence, StepDone, StepStarted
 from pawl.model.plan import Plan
 from pawl.model.settings.policy import LimitConfig, PolicyConfig
-from pawl.ports.kube import Evicted, Pod
+from pawl.ports.kube import EvictionResult, Pod
 from pawl.report.drain_times import drain_times
 from pawl.simulator import ports
 from pawl.simulator.cluster import SimCluster, SimSession
@@ -144,10 +144,10 @@ async def test_an_abort_gives_back_what_it_can_though_a_step_cannot_be_finished(
 async def test_what_was_read_before_a_step_ended_begins_nothing() -> None:
     """A full reading of a thousand machines takes seconds, and a step ends in the middle of it."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(cluster_view, "FULL_EVERY", 0.0)
+        patch.setattr(cluster_view, "FULL_INTERVAL_SECONDS", 0.0)
         patch.setattr(ports, "OBSERVE", 4.0)
         cluster, plan = five()
-        cluster.world.slow_readings = True
+        cluster.world.slow_reads = True
         ended = await drive(cluster, plan)
     assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
     again = [
@@ -199,11 +199,11 @@ async def test_an_eviction_that_fails_leaves_no_answer_of_another_unheard() -> N
     done: list[str] = []
 
     class Kube:
-        async def evict(self, pod: Pod) -> Evicted:
+        async def evict(self, pod: Pod) -> EvictionResult:
             if pod.name == "lost":
                 raise Unreachable("the API does not answer.")
             await anyio.sleep(1.0)
-            return Evicted(ok=True)
+            return EvictionResult(ok=True)
 
     @asynccontextmanager
     async def effect(name: str, target: str, *, on_host: bool) -> AsyncIterator[int]:

@@ -5,19 +5,19 @@ After every whole step: `test_ways_back.py`."""
 from __future__ import annotations
 
 import pytest
-from harness import RUN, UP, Crash, Watch, drive, planned, versions, virtual
+from harness import RUN, UP, Crash, EffectRecorder, drive, planned, versions, virtual
 from msgspec.structs import replace
 
-from pawl.app.ways_back import take, ways_back
+from pawl.app.ways_back import find_rollback_options, prepare_rollback
 from pawl.engine.effects import Effect
-from pawl.engine.run_journal import view_of
+from pawl.engine.run_journal import read_run_state
 from pawl.model.errors import Refused
 from pawl.model.events import Aborted
 from pawl.model.facts import edits, marks
 from pawl.model.plan import Plan, Target
 from pawl.model.settings.policy import PolicyConfig, SoakConfig
-from pawl.planning.ways_back.steps import plan_back
-from pawl.planning.ways_back.ways import open_ways
+from pawl.planning.ways_back.steps import plan_rollback
+from pawl.planning.ways_back.ways import available_rollbacks
 from pawl.simulator.cluster import SimCluster
 
 OLD = {
@@ -31,7 +31,7 @@ OLD = {
 QUICK = PolicyConfig(approvals=(), soak=SoakConfig(etcd=20.0, control_plane=20.0, node=10.0))
 
 
-class KillAt(Watch):
+class KillAt(EffectRecorder):
     """SIGKILL right after an effect of a step whose id begins with `step`."""
 
     def __init__(self, step: str, name: str) -> None:
@@ -52,8 +52,8 @@ async def killed(cluster: SimCluster, target: Target, step: str, effect: str) ->
 
 
 def way(cluster: SimCluster, plan: Plan, to_step: str = "") -> Plan:
-    view = view_of(cluster.journal, RUN)
-    return plan_back(plan, view, cluster.state(), cluster.config, to_step)
+    view = read_run_state(cluster.journal, RUN)
+    return plan_rollback(plan, view, cluster.state(), cluster.config, to_step)
 
 
 async def back(cluster: SimCluster, plan: Plan, to_step: str = "") -> None:
@@ -95,7 +95,7 @@ async def test_a_plan_that_only_cancels_a_downgrade_installs_nothing_and_runs() 
     await killed(cluster, down, "etcd/3.5.33/enable-downgrade", "enable-downgrade")
     up = planned(cluster, Target(etcd="3.6.14", only=("etcd",)))
     assert up.steps[1].id == "etcd/cancel-downgrade"
-    up = replace(up, binaries=()).sealed()
+    up = replace(up, binaries=()).with_digest()
     ended = await drive(cluster, up, holder="up", run="run-up")
     assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
     assert cluster.world.etcd.downgrade is None
@@ -134,8 +134,8 @@ def test_the_nearest_way_leads_back_from_the_middle_of_a_step(step: str, effect:
     async def go() -> None:
         cluster = SimCluster(policy=QUICK)
         await killed(cluster, UP, step, effect)
-        found = await ways_back(cluster.session(), RUN)
-        taken = await take(found, cluster.session())
+        found = await find_rollback_options(cluster.session(), RUN)
+        taken = await prepare_rollback(found, cluster.session())
         assert taken.plan is not None
         ended = await drive(cluster, taken.plan, holder="back", run="run-back")
         assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
@@ -214,7 +214,11 @@ def test_a_node_that_is_half_replaced_goes_back(effect: str) -> None:
         await back(cluster, plan)
         assert versions(cluster)["kubelet"] == {"1.36.0"}
         nodes = cluster.state().nodes
-        assert sorted(marks.base(n.name) for n in nodes) == ["worker-1", "worker-2", "worker-3"]
+        assert sorted(marks.base_name(n.name) for n in nodes) == [
+            "worker-1",
+            "worker-2",
+            "worker-3",
+        ]
         assert not [n for n in nodes if n.unschedulable or n.taints]
         assert {m.name for m in cluster.state().machines if "worker" in m.name} == {
             n.name for n in nodes
@@ -259,7 +263,7 @@ def test_a_finish_that_was_cut_off_counts_as_passed(effect: str) -> None:
         cluster = SimCluster(policy=QUICK)
         target = Target(kubernetes="1.37.0", only=("control-plane",))
         plan = await killed(cluster, target, "control-plane/1.37.0/finish/cp-1", effect)
-        (found,) = open_ways(plan, view_of(cluster.journal, RUN), cluster.state())
+        (found,) = available_rollbacks(plan, read_run_state(cluster.journal, RUN), cluster.state())
         assert found.restores
 
     go()
@@ -283,7 +287,7 @@ async def test_the_nearest_way_back_comes_first_and_the_others_lead_further() ->
     """etcd is done, API servers emulate: they go back alone, or with etcd's online downgrade."""
     cluster = SimCluster(policy=QUICK)
     plan = await killed(cluster, UP, "control-plane/1.37.0/swap/cp-2", "start")
-    near, far = open_ways(plan, view_of(cluster.journal, RUN), cluster.state())
+    near, far = available_rollbacks(plan, read_run_state(cluster.journal, RUN), cluster.state())
     assert (near.kept, near.exit.name) == ("etcd/3.6.14/converge", "old-binary")
     assert (far.kept, far.exit.name) == ("preflight", "downgrade")
     await back(cluster, plan, near.kept)
@@ -312,7 +316,9 @@ async def test_kubelets_of_control_planes_go_back_as_they_came() -> None:
     assert (await drive(cluster, plan)).outcome == "done"
     state = edits.balancer(cluster.state(), "cp-2", holds=True)
     kept = "control-plane/1.37.0/point-of-no-return"
-    steps = plan_back(plan, view_of(cluster.journal, RUN), state, cluster.config, kept).steps
+    steps = plan_rollback(
+        plan, read_run_state(cluster.journal, RUN), state, cluster.config, kept
+    ).steps
     planes = [s for s in steps if s.id.startswith("back/nodes/1.36.0/swap/cp-")]
     assert planes[-1].action.node == "cp-2"
     assert all("kube-apiserver" in s.disruption for s in planes)

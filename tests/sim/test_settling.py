@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from harness import drive, nodes_planned, virtual
+from harness import drive, plan_with_drain_forecast, virtual
 from msgspec.structs import replace
 from test_faults import QUICK, nodes_only, quick
 
@@ -28,7 +28,7 @@ def running(*deployments: Deployment, pace: Pace, limits: LimitConfig | None = N
 
 async def roll(cluster: SimCluster, strategy: str) -> None:
     target = replace(nodes_only(cluster), node_strategy=strategy)
-    plan = nodes_planned(cluster, target)
+    plan = plan_with_drain_forecast(cluster, target)
     ended = await drive(cluster, plan)
     assert ended.outcome == "done", ended.why
 

@@ -9,14 +9,14 @@ import asyncio
 from typing import Literal
 
 import pytest
-from harness import RUN, Crash, Watch, drive, pause, planned, versions, virtual
+from harness import RUN, Crash, EffectRecorder, drive, pause, planned, versions, virtual
 from msgspec.structs import replace
 from test_faults import CONTROL_PLANE, ETCD, QUICK, SleepBefore, nodes_only, quick
 from test_races import aborts
 
 from pawl.engine.effects import Effect
-from pawl.engine.election import DURATION
-from pawl.engine.run_journal import view_of
+from pawl.engine.election import LEASE_SECONDS
+from pawl.engine.run_journal import read_run_state
 from pawl.model.actions.action import Swap
 from pawl.model.errors import Fenced, PawlError, StepFailed
 from pawl.model.events import Waiting
@@ -24,12 +24,12 @@ from pawl.model.plan import Plan, Target
 from pawl.model.settings.layout import LayoutConfig
 from pawl.model.settings.load_balancer import LoadBalancerConfig
 from pawl.model.settings.policy import LimitConfig
-from pawl.planning.ways_back.steps import plan_back
+from pawl.planning.ways_back.steps import plan_rollback
 from pawl.simulator.cluster import SimCluster, SimLock, SimSession
 from pawl.simulator.world import World
 
 
-class Dies(Watch):
+class Dies(EffectRecorder):
     """SIGKILL right after one effect."""
 
     def __init__(self, name: str, target: str) -> None:
@@ -102,8 +102,8 @@ async def test_a_wrong_clock_forbids_no_way_back() -> None:
     plan = planned(cluster, ETCD)
     with pytest.raises(Crash):
         await drive(cluster, plan, hook=Dies("start", "etcd-2/etcd"))
-    view = view_of(cluster.journal, RUN)
-    back = plan_back(plan, view, cluster.state(), cluster.config)
+    view = read_run_state(cluster.journal, RUN)
+    back = plan_rollback(plan, view, cluster.state(), cluster.config)
     session = cluster.session()
     session.process.clock.offset = 60.0
     ended = await drive(cluster, back, session=session, run="run-2")
@@ -127,7 +127,7 @@ def test_a_dead_operator_with_a_wrong_clock_locks_nobody_out(offset: float) -> N
         died = cluster.world.now
         assert (await elsewhere(cluster, plan)).startswith("done"), "it took over"
         back = [c.at for c in cluster.world.changes if c.identity == ("start", "etcd-2/etcd")]
-        assert DURATION <= back[0] - died < 2 * DURATION
+        assert LEASE_SECONDS <= back[0] - died < 2 * LEASE_SECONDS
         assert cluster.world.violations == []
 
     go()
@@ -158,7 +158,7 @@ def test_who_takes_over_and_is_refused_leaves_nothing_stopped(
         plan = planned(cluster, target)  # type: ignore[arg-type]
         before = versions(cluster)
 
-        class DiesAtVerb(Watch):
+        class DiesAtVerb(EffectRecorder):
             async def after(self, effect: Effect) -> None:
                 if effect.name == verb and effect.target.startswith(unit):
                     raise Crash
@@ -190,7 +190,7 @@ def kind(effect: Effect) -> tuple[str, ...]:
 @virtual
 async def test_wherever_an_operator_dies_the_next_leaves_nothing_stopped() -> None:
     """Right after the first effect of each kind on each kind of machine, of a whole run."""
-    smooth, watch = quick(), Watch()
+    smooth, watch = quick(), EffectRecorder()
     assert (await drive(smooth, planned(smooth), hook=watch)).outcome == "done"
     first = {kind(e): e for e in reversed(watch.effects) if e.name in TAKES}
     assert {name for name, *_ in first} == set(TAKES)
@@ -427,7 +427,7 @@ async def test_a_member_is_not_stopped_on_an_old_look() -> None:
     plan = planned(cluster, ETCD)
     late: list[Effect] = []
 
-    class Slow(Watch):
+    class Slow(EffectRecorder):
         async def before(self, effect: Effect) -> None:
             if (effect.name, effect.target) == ("stop", "etcd-2/etcd") and not late:
                 late.append(effect)
@@ -452,7 +452,7 @@ def test_no_api_server_leaves_the_balancer_on_an_old_look(when: str) -> None:
         world, late = cluster.world, list[Effect]()
         plan = planned(cluster, CONTROL_PLANE)
 
-        class Slow(Watch):
+        class Slow(EffectRecorder):
             async def before(self, effect: Effect) -> None:
                 if effect.name == "drain-balancer" and not late:
                     late.append(effect)

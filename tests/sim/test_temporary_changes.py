@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections import Counter
 
 import pytest
-from harness import RUN, Crash, drive, nodes_planned, virtual
+from harness import RUN, Crash, drive, plan_with_drain_forecast, virtual
 from msgspec.structs import replace
-from test_crashes import CutEach
+from test_crashes import CrashAtEachEffect
 from test_faults import nodes_only, quick
 
 from pawl.engine.effects import Effect
@@ -48,10 +48,10 @@ def clean(cluster: SimCluster) -> None:
     """Nothing is loosened, released, chosen, closed; every pod is there."""
     pods = cluster.world.pods
     for d in pods.deployments:
-        assert (d.lent, d.always_allow) == ({}, False)
+        assert (d.temporary_changes, d.always_allow) == ({}, False)
         assert pods.serving(d) == d.replicas == 3
     assert not [p for p in pods.pods.values() if p.released or p.victim]
-    assert not [n for n in cluster.state().nodes if n.unschedulable or marks.closed(n)]
+    assert not [n for n in cluster.state().nodes if n.unschedulable or marks.has_upgrade_taint(n)]
 
 
 def done(cluster: SimCluster, verb: str) -> int:
@@ -79,7 +79,7 @@ async def test_what_blocks_for_ever_moves_without_a_dip(way: str) -> None:
     cluster = with_one(**fields)
     if way == "restart":
         on_one_node(cluster)
-    plan = nodes_planned(cluster, nodes_only(cluster))
+    plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
     ended = await drive(cluster, plan)
     assert ended.outcome == "done", ended.why
     assert done(cluster, verb) > 0
@@ -93,7 +93,7 @@ async def test_one_replica_more_starts_no_pod_twice() -> None:
     """The pod that goes is the old one, not the one that has just started."""
     cluster = with_one(stiff=True)
     before = set(cluster.world.pods.names)
-    plan = nodes_planned(cluster, nodes_only(cluster))
+    plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
     assert plan.temporary_changes == (PlannedChange(what="scale", workload=WEB),)
     assert (await drive(cluster, plan)).outcome == "done"
     started = set(cluster.world.pods.names) - before
@@ -105,13 +105,15 @@ async def test_one_replica_more_starts_no_pod_twice() -> None:
 async def test_an_autoscaler_at_its_end_is_a_persons_matter() -> None:
     cluster = with_one(stiff=True, most=3)
     with pytest.raises(Refused) as refused:
-        nodes_planned(cluster, nodes_only(cluster))
+        plan_with_drain_forecast(cluster, nodes_only(cluster))
     (reason,) = [r for r in refused.value.reasons if r.startswith("PAWL-W001")]
     assert "requires 3 of 3 pods" in reason
     for way in ("Set maxUnavailable: 1", "run more replicas", "delete it"):
         assert way in reason
     cluster = with_one(stiff=True, most=4)
-    assert (await drive(cluster, nodes_planned(cluster, nodes_only(cluster)))).outcome == "done"
+    assert (
+        await drive(cluster, plan_with_drain_forecast(cluster, nodes_only(cluster)))
+    ).outcome == "done"
     clean(cluster)
 
 
@@ -126,7 +128,7 @@ def sick() -> SimCluster:
 @virtual
 async def test_only_sick_pods_are_let_go_and_the_budget_is_as_before() -> None:
     cluster = sick()
-    plan = nodes_planned(cluster, nodes_only(cluster))
+    plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
     assert plan.temporary_changes == (PlannedChange(what="always-allow", workload=WEB),)
     ended = await drive(cluster, plan)
     assert ended.outcome == "done", ended.why
@@ -145,7 +147,10 @@ async def test_unhealthy_pods_block_a_drain_before_the_eviction_policy_exists(
     cluster = SimCluster(kubernetes=source)
     cluster.world.pods = sick().world.pods
     forecast = forecast_drains(
-        workload_facts(cluster.world), cluster.state(), Target(kubernetes=target), patience=60.0
+        workload_facts(cluster.world),
+        cluster.state(),
+        Target(kubernetes=target),
+        eviction_timeout=60.0,
     )
     (obstacle,) = (o for o in forecast.others if o.code == "W103")
     assert (obstacle.severity is Severity.BLOCKER) is refused
@@ -155,7 +160,7 @@ async def test_unhealthy_pods_block_a_drain_before_the_eviction_policy_exists(
 async def test_what_the_plan_does_not_name_is_not_loosened() -> None:
     """Tightened after the preflight: the run pauses, says what it waits for, touches nothing."""
     cluster = with_one(minimum=1)
-    plan = nodes_planned(cluster, nodes_only(cluster))
+    plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
     assert plan.temporary_changes == ()
 
     def tightens(world: object) -> None:
@@ -175,12 +180,14 @@ async def test_what_the_plan_does_not_name_is_not_loosened() -> None:
 async def test_what_is_loosened_when_an_answer_is_lost_is_given_back_all_the_same(way: str) -> None:
     """The drain begins again, and counts anew what it needs."""
     cluster = sick() if way == "sick" else with_one(**WAYS[way][0])
-    plan = nodes_planned(cluster, nodes_only(cluster))
+    plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
     session = cluster.session()
     pods_on, lost = session.kube.pods_on, []
 
     async def loses(node: str) -> tuple[Pod, ...]:
-        if len(lost) < 2 and any(d.lent or d.always_allow for d in cluster.world.pods.deployments):
+        if len(lost) < 2 and any(
+            d.temporary_changes or d.always_allow for d in cluster.world.pods.deployments
+        ):
             lost.append(node)
             raise Unreachable("the API does not answer.")
         return await pods_on(node)
@@ -194,7 +201,7 @@ async def test_what_is_loosened_when_an_answer_is_lost_is_given_back_all_the_sam
 
 def forgets(what: str, cluster: SimCluster) -> None:
     """Somebody writes the object's labels anew, and keeps its specification."""
-    cluster.world.pods.deployments[0].lent.pop(what, None)
+    cluster.world.pods.deployments[0].temporary_changes.pop(what, None)
 
 
 @pytest.mark.parametrize(
@@ -212,7 +219,7 @@ async def test_a_mark_that_vanished_is_no_zero_but_a_persons_matter(
     cluster = sick() if way == "sick" else with_one(**WAYS[way][0])
     if way == "restart":
         on_one_node(cluster)
-    plan = nodes_planned(cluster, nodes_only(cluster))
+    plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
     cluster.world.on("after", verb, "web", lambda world: forgets(what, cluster))
     ended = await drive(cluster, plan)
     assert ended.outcome == "failed"
@@ -226,7 +233,7 @@ async def test_a_mark_that_vanished_is_no_zero_but_a_persons_matter(
 @virtual
 async def test_a_mark_that_vanishes_later_does_not_add_replica_after_replica() -> None:
     cluster = with_one(**WAYS["scale"][0])
-    plan = nodes_planned(cluster, nodes_only(cluster))
+    plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
     cluster.world.on(
         "after", "scale", "web", lambda world: world.later(1.0, lambda: forgets("scale", cluster))
     )
@@ -242,7 +249,7 @@ async def test_a_mark_that_vanishes_later_does_not_add_replica_after_replica() -
 async def test_what_cannot_be_given_back_pauses_the_run() -> None:
     """The sick pods have gone, and nobody knows what the budget said before."""
     cluster = sick()
-    plan = nodes_planned(cluster, nodes_only(cluster))
+    plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
     for pod in cluster.world.pods.pods.values():
         what = f"{pod.namespace}/{pod.name}"
         cluster.world.on("after", "evict", what, lambda world: forgets("always-allow", cluster))
@@ -258,9 +265,9 @@ def test_a_crash_around_every_effect_leaves_nothing_loosened(way: str) -> None:
         cluster = with_one(**WAYS[way][0])
         if way == "restart":
             on_one_node(cluster)
-        plan = nodes_planned(cluster, nodes_only(cluster))
+        plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
         before = set(cluster.world.pods.names)
-        hook, crashes = CutEach(), 0
+        hook, crashes = CrashAtEachEffect(), 0
         while True:
             try:
                 ended = await drive(cluster, plan, hook=hook, holder=f"process-{crashes}")
@@ -288,10 +295,10 @@ def test_a_crash_around_every_effect_leaves_no_budget_open(how: str) -> None:
     async def go() -> None:
         cluster = sick()
         target = replace(nodes_only(cluster), node_strategy=how)
-        plan = nodes_planned(cluster, target)
+        plan = plan_with_drain_forecast(cluster, target)
         assert plan.temporary_changes == (PlannedChange(what="always-allow", workload=WEB),)
         before = set(cluster.world.pods.names)
-        hook, crashes = CutEach(), 0
+        hook, crashes = CrashAtEachEffect(), 0
         while True:
             try:
                 ended = await drive(cluster, plan, hook=hook, holder=f"process-{crashes}")
@@ -329,10 +336,10 @@ class CutAfter:
 @virtual
 async def test_an_abort_gives_back_what_was_loosened(way: str, effect: str) -> None:
     cluster = with_one(**WAYS[way][0])
-    plan = nodes_planned(cluster, nodes_only(cluster))
+    plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
     with pytest.raises(Crash):
         await drive(cluster, plan, hook=CutAfter(effect))
-    assert cluster.world.pods.deployments[0].lent
+    assert cluster.world.pods.deployments[0].temporary_changes
     cluster.journal.append(Aborted(at=0.0, run=RUN, why="changed our minds.", by="test"))
     ended = await drive(cluster, plan, holder="aborting")
     assert ended.outcome == "aborted"

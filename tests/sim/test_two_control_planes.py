@@ -29,7 +29,7 @@ def test_plan_announces_downtime_and_run_completes(target: Target, outages: int)
     async def go() -> None:
         cluster = two_control_planes()
         plan = planned(cluster, target)
-        assert plan.api_away == outages
+        assert plan.api_outages == outages
         assert sum("the API is down" in step.disruption for step in plan.steps) == outages
         assert "PAWL-E008" in {f.code for f in plan.findings}
         ended = await drive(cluster, plan)

@@ -6,24 +6,24 @@ import pytest
 from harness import virtual
 from msgspec.structs import replace
 
-from pawl.app.gitops.planned import planned
+from pawl.app.gitops.planned import plan_for_versions
 from pawl.app.orders import approve
 from pawl.app.plan import Goal, plan
 from pawl.app.run import run
 from pawl.compat.knowledge import bundle
-from pawl.compat.knowledge.store import shipped
+from pawl.compat.knowledge.store import default_release_data
 from pawl.model.errors import Refused
 from pawl.model.plan import Plan
 from pawl.model.settings.gitops import GitopsConfig
 from pawl.model.settings.policy import PolicyConfig, SoakConfig
 from pawl.model.version import Minor
 from pawl.planning import render
-from pawl.rules.approvals import asked
+from pawl.rules.approvals import approval_names
 from pawl.simulator.cluster import SimCluster
 
 POLICY = PolicyConfig(soak=SoakConfig(etcd=10.0, control_plane=10.0, node=10.0))
-KUBERNETES = Minor.parse(shipped().newest)
-ETCD = Minor.parse(shipped().releases[-1].minor)
+KUBERNETES = Minor.parse(default_release_data().newest)
+ETCD = Minor.parse(default_release_data().releases[-1].minor)
 
 
 def newest_cluster() -> SimCluster:
@@ -35,7 +35,7 @@ def newest_cluster() -> SimCluster:
 async def run_elsewhere(cluster: SimCluster, stored: Plan) -> None:
     worker = cluster.session()
     worker.journal.save_plan(stored)
-    approve(worker, stored, *asked(stored), by="anyone")
+    approve(worker, stored, *approval_names(stored), by="anyone")
     await run(worker, stored.digest, wait=False)
 
 
@@ -81,9 +81,9 @@ async def test_other_release_data_matters_only_if_the_plans_differ() -> None:
     other = replace(made, data_version=made.data_version + 1)
     rows = tuple(replace(b, files=dict.fromkeys(b.files, "0" * 64)) for b in made.binaries)
     with pytest.raises(Refused, match=r"(?s)PAWL-P006.*PAWL-K010"):
-        await run_elsewhere(cluster, replace(other, binaries=rows).sealed())
+        await run_elsewhere(cluster, replace(other, binaries=rows).with_digest())
     assert cluster.world.changes == []
-    await run_elsewhere(cluster, other.sealed())
+    await run_elsewhere(cluster, other.with_digest())
     assert cluster.world.changes
 
 
@@ -91,6 +91,6 @@ async def test_other_release_data_matters_only_if_the_plans_differ() -> None:
 async def test_gitops_plans_an_untested_minor_only_if_the_setting_allows_it() -> None:
     session, versions = newest_cluster().session(), {"kubernetes": f"{KUBERNETES + 1}.0"}
     with pytest.raises(Refused, match=r"PAWL-K003 .*gitops\.allow_untested"):
-        await planned(session, versions)
+        await plan_for_versions(session, versions)
     session.config = replace(session.config, gitops=GitopsConfig(allow_untested=True))
-    assert "PAWL-K007" in {f.code for f in (await planned(session, versions)).findings}
+    assert "PAWL-K007" in {f.code for f in (await plan_for_versions(session, versions)).findings}

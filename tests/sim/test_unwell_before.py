@@ -5,7 +5,7 @@ from __future__ import annotations
 from math import inf
 
 import pytest
-from harness import drive, nodes_planned, virtual
+from harness import drive, plan_with_drain_forecast, virtual
 from test_faults import nodes_only, quick
 
 from pawl.model.accept import Waiver
@@ -27,14 +27,14 @@ def with_workloads(*deployments: Deployment) -> SimCluster:
 
 
 def break_pod(world: World, deployment: Deployment, node: str) -> None:
-    next(p for p in world.pods.of(deployment) if p.node == node).ready_at = inf
+    next(p for p in world.pods.pods_of(deployment) if p.node == node).ready_at = inf
 
 
 @pytest.mark.parametrize(("replicas", "minimum"), [(2, None), (2, 1), (1, 1)])
 @virtual
 async def test_workload_without_ready_pods_is_a_warning(replicas: int, minimum: int | None) -> None:
     cluster = with_workloads(Deployment("dev", "broken", replicas, minimum, starts=inf))
-    plan = nodes_planned(cluster, nodes_only(cluster))
+    plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
     (found,) = [f for f in plan.findings if "dev/broken" in f.subject]
     assert found.severity is Severity.WARNING
     ended = await drive(cluster, plan)
@@ -45,7 +45,7 @@ async def test_workload_without_ready_pods_is_a_warning(replicas: int, minimum: 
 async def test_workload_that_breaks_between_plan_and_run_is_not_waited_for() -> None:
     app = Deployment("dev", "app", replicas=3)
     cluster = with_workloads(app)
-    plan = nodes_planned(cluster, nodes_only(cluster))
+    plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
     break_pod(cluster.world, app, "worker-3")
     ended = await drive(cluster, plan)
     assert ended.outcome == "done", ended.why
@@ -55,7 +55,7 @@ async def test_workload_that_breaks_between_plan_and_run_is_not_waited_for() -> 
 async def test_workload_that_breaks_during_the_run_pauses_it() -> None:
     app = Deployment("dev", "app", replicas=3)
     cluster = with_workloads(app)
-    plan = nodes_planned(cluster, nodes_only(cluster))
+    plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
     cluster.world.on(
         "after", "stage", "worker-1/kubelet 1.37.0", lambda w: break_pod(w, app, "worker-3")
     )
@@ -69,7 +69,7 @@ async def test_degraded_workload_surges_when_its_pdb_allows_no_eviction() -> Non
     app = Deployment("dev", "app", replicas=3, minimum=2)
     cluster = with_workloads(app)
     break_pod(cluster.world, app, "worker-3")
-    ended = await drive(cluster, nodes_planned(cluster, nodes_only(cluster)))
+    ended = await drive(cluster, plan_with_drain_forecast(cluster, nodes_only(cluster)))
     assert ended.outcome == "done", ended.why
     assert cluster.world.pods.lowest["app"] == 2
 
@@ -81,7 +81,7 @@ async def test_broken_pod_that_exhausts_a_pdb_is_one_blocker(minimum: int, surge
     cluster = with_workloads(app)
     break_pod(cluster.world, app, "worker-3")
     with pytest.raises(Refused) as refused:
-        nodes_planned(cluster, nodes_only(cluster))
+        plan_with_drain_forecast(cluster, nodes_only(cluster))
     assert [r.split()[0] for r in refused.value.reasons] == ["PAWL-W103"]
 
 
@@ -91,7 +91,7 @@ async def test_job_that_cannot_pull_its_image_is_evicted() -> None:
     cluster.world.pods.pods["job"] = SimPod(
         "dev", "backup-1", "job", "worker-2", "Job/backup", inf, waiting="ImagePullBackOff"
     )
-    plan = nodes_planned(cluster, nodes_only(cluster))
+    plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
     assert [f.code for f in plan.findings if "backup" in f.subject] == ["PAWL-W117"]
     ended = await drive(cluster, plan)
     assert ended.outcome == "done", ended.why
@@ -110,13 +110,13 @@ async def test_lived_in_cluster_needs_one_waiver_and_its_run_completes() -> None
     cluster.world.pods.pods["debug"] = SimPod("dev", "debug", "debug", "worker-2", "", 0.0)
     target = nodes_only(cluster)
     with pytest.raises(Refused) as refused:
-        nodes_planned(cluster, target)
+        plan_with_drain_forecast(cluster, target)
     assert [r.partition(":")[0] for r in refused.value.reasons] == ["PAWL-W105 pod dev/debug"]
 
     waiver = Waiver(
         code="PAWL-W105", subject="pod dev/debug", owner="ada", expires="2099-01-31", reason="Old."
     )
-    plan = nodes_planned(cluster, target, waivers=(waiver,))
+    plan = plan_with_drain_forecast(cluster, target, waivers=(waiver,))
     (downtime,) = [f for f in plan.findings if f.subject.endswith("/db")]
     assert downtime.code == "PAWL-W121"
     assert "worker-1" in downtime.message

@@ -10,11 +10,11 @@ from harness import virtual
 
 from pawl.app.orders import approve, pause
 from pawl.app.plan import Goal, plan
-from pawl.app.progress import Progress, Result
-from pawl.app.rollback import find_back, go_back
+from pawl.app.progress import Progress, RunResult
+from pawl.app.rollback import find_rollback, run_rollback
 from pawl.app.run import abort, resume, run
 from pawl.engine.effects import Effect
-from pawl.engine.runner import Stop
+from pawl.engine.runner import StopRequest
 from pawl.model.errors import JournalLost, Refused
 from pawl.model.events import AnyEvent, StepDone
 from pawl.model.plan import Plan
@@ -50,20 +50,20 @@ class Heard(Progress):
 
     def __init__(self) -> None:
         self.steps: list[str] = []
-        self.results: list[Result | None] = []
+        self.results: list[RunResult | None] = []
         self.said: list[str] = []
 
-    def begins(self, plan: Plan, done: frozenset[str]) -> None:
+    def on_start(self, plan: Plan, done: frozenset[str]) -> None:
         self.steps.append(f"{len(done)} done")
 
     def event(self, event: AnyEvent) -> None:
         if isinstance(event, StepDone):
             self.steps.append(event.step)
 
-    def ends(self, result: Result | None) -> None:
+    def on_end(self, result: RunResult | None) -> None:
         self.results.append(result)
 
-    def says(self, line: str) -> None:
+    def on_message(self, line: str) -> None:
         self.said.append(line)
 
 
@@ -83,7 +83,7 @@ class PausesAtTheFirstStop:
         return
 
 
-async def _paused(session: SimSession, probe: bool = True) -> Result:
+async def _paused(session: SimSession, probe: bool = True) -> RunResult:
     made = await plan(session, ETCD)
     approve(session, made, by="ana")
     return await run(session, made, hook=PausesAtTheFirstStop(session), probe=probe)
@@ -189,14 +189,16 @@ async def test_a_way_back_that_does_not_begin_leaves_no_traffic() -> None:
     session, prober = SimCluster().session(), Prober()
     session.prober = prober  # type: ignore[assignment]
     stopped = await _paused(session)
-    found = await find_back(session)
+    found = await find_rollback(session)
     assert found.taken.plan
 
-    async def somebody_else_has_it(_: Stop, __: anyio.CancelScope) -> None:
+    async def somebody_else_has_it(_: StopRequest, __: anyio.CancelScope) -> None:
         raise Refused(["another pawl holds the Lease"])
 
     with pytest.raises(Refused):
-        await go_back(session, stopped.run, found.taken.plan, by="ana", orders=somebody_else_has_it)
+        await run_rollback(
+            session, stopped.run, found.taken.plan, by="ana", stop_listener=somebody_else_has_it
+        )
     assert not prober.runs()
 
 
@@ -224,10 +226,10 @@ async def test_the_nearest_way_back_is_found_and_taken() -> None:
     cluster = SimCluster()
     session = cluster.session()
     forward = await _paused(session)
-    found = await find_back(session)
+    found = await find_rollback(session)
     assert found.run == forward.run
     assert found.taken.plan
-    back = await go_back(session, found.run, found.taken.plan, by="ana")
+    back = await run_rollback(session, found.run, found.taken.plan, by="ana")
     assert back.done
     assert {m.version for m in cluster.state().members} == {"3.5.33"}
 

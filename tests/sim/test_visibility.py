@@ -15,12 +15,12 @@ from harness import planned, virtual
 from msgspec.structs import replace
 
 from pawl.app.output.logs import log_to_file
-from pawl.app.progress import Result
+from pawl.app.progress import RunResult
 from pawl.app.run import abort, run
 from pawl.app.support_bundle import collect
 from pawl.cli.live import PlainLines
 from pawl.cli.screen import RunScreen
-from pawl.engine.run_journal import view_of
+from pawl.engine.run_journal import read_run_state
 from pawl.model.errors import StepFailed
 from pawl.model.events import EffectIntended, Evidence, Waiting
 from pawl.model.events import StepFailed as StepFailedEvent
@@ -73,7 +73,7 @@ def session_in(cluster: SimCluster, state: Path) -> SimSession:
 
 async def shown(
     cluster: SimCluster, session: SimSession, target: Target, output: str = "lines"
-) -> tuple[Result, Output, Output]:
+) -> tuple[RunResult, Output, Output]:
     out, err = Output(), Output()
     with redirect_stdout(out), redirect_stderr(err):
         result = await run(session, planned(cluster, target), progress=RunScreen(output))
@@ -136,7 +136,7 @@ async def test_journal_shows_the_current_wait_or_change() -> None:
     text = "\n".join(filter(None, activities))
     assert "/etcd (1 min 10 s)" in text
     assert "does not respond yet (connection refused) (1 min 10 s)" in text
-    assert current_activity(view_of(cluster.journal, result.run), 0.0) is None
+    assert current_activity(read_run_state(cluster.journal, result.run), 0.0) is None
 
 
 @virtual

@@ -9,12 +9,12 @@ from itertools import pairwise
 
 import anyio
 import pytest
-from harness import RUN, drive, nodes_planned, planned, resume, virtual
+from harness import RUN, drive, plan_with_drain_forecast, planned, resume, virtual
 from msgspec.structs import replace
 from test_faults import QUICK, nodes_only, quick
 from test_moving import with_chain
 
-from pawl.drain.invariants import APART
+from pawl.drain.invariants import WATCH_SKEW_SECONDS
 from pawl.model.events import EffectIntended, Paused, Quarantined, Resumed, Waiting
 from pawl.model.facts import marks
 from pawl.model.facts.cluster import Unread
@@ -101,7 +101,7 @@ async def test_a_pod_that_lands_on_a_closed_node_pauses_the_run() -> None:
     assert ended.outcome == "paused"
     assert "Pod shop/stray was scheduled on cordoned node worker-" in ended.why
     assert "would have to move twice" in ended.why
-    assert paused_at(cluster) - at[0] < APART + 0.5
+    assert paused_at(cluster) - at[0] < WATCH_SKEW_SECONDS + 0.5
 
 
 @pytest.mark.parametrize("strategy", ["in-place", "replace"])
@@ -114,7 +114,7 @@ def test_a_pod_that_tolerates_a_cordon_may_come_back_to_its_node(strategy: str) 
         pods = cluster.world.pods
         operator = pods.deployments[0]
         operator.tolerant = True
-        for pod in pods.of(operator):
+        for pod in pods.pods_of(operator):
             pod.tolerant = True
         target = replace(nodes_only(cluster), node_strategy=strategy)
         ended = await drive(cluster, planned(cluster, target))
@@ -132,7 +132,7 @@ async def test_drain_evicts_a_pod_with_node_name_in_its_template_once(surges: bo
     pods = cluster.world.pods
     pinned = pods.deployments[0]
     pinned.node_name, pinned.surges = "worker-1", surges
-    for pod in pods.of(pinned):
+    for pod in pods.pods_of(pinned):
         pod.node = "worker-1"
     with anyio.fail_after(600):
         ended = await drive(cluster, planned(cluster, nodes_only(cluster)))
@@ -153,7 +153,7 @@ async def test_a_pod_that_lands_on_a_node_which_has_just_opened_is_no_breach() -
                 namespace="shop", name="stray", uid="stray", node=node.name,
                 owner="ReplicaSet/stray-1", ready_at=world.now,
             )  # fmt: skip
-            world.later(APART - 0.2, lambda: setattr(node, "unschedulable", False))
+            world.later(WATCH_SKEW_SECONDS - 0.2, lambda: setattr(node, "unschedulable", False))
 
         world.later(3.0, bind)
 
@@ -337,7 +337,7 @@ async def test_a_provider_with_little_left_gets_clients_more_slowly(
     cluster = with_chain()
     paced(cluster, Pace(busy_cpu_share=busy))
     cluster.world.pods.loads = {f"back-{number}": 0.7 for number in range(99)}
-    ended = await drive(cluster, nodes_planned(cluster, nodes_only(cluster)))
+    ended = await drive(cluster, plan_with_drain_forecast(cluster, nodes_only(cluster)))
     assert ended.outcome == "done", ended.why
     told = [e.why for e in cluster.journal.entries if isinstance(e, Waiting)]
     assert any("uses 70% of its CPU" in w for w in told) is slower
@@ -346,7 +346,7 @@ async def test_a_provider_with_little_left_gets_clients_more_slowly(
 def hog(cluster: SimCluster, cpu: int) -> None:
     """Somebody else's pods, on every node that is open."""
     pods = cluster.world.pods
-    where = [n.name for n in pods.nodes.values() if pods.open(n)]
+    where = [n.name for n in pods.nodes.values() if pods.is_schedulable(n)]
     hogs = Deployment(namespace="else", name="hog", replicas=len(where))
     pods.deployments.append(hogs)
     for node in where:
@@ -374,7 +374,7 @@ async def test_room_that_somebody_takes_pauses_the_run_within_an_event() -> None
         if outcome == "paused":
             assert "0m CPU free in total" in ended.why
             assert "Free up capacity or add a node, then run `pawl resume`." in ended.why
-            assert paused_at(cluster) - at[0] < APART + 0.5
+            assert paused_at(cluster) - at[0] < WATCH_SKEW_SECONDS + 0.5
 
 
 @virtual
@@ -466,7 +466,7 @@ async def test_a_stubborn_node_stays_behind_and_the_rest_goes_on(way: str) -> No
     cluster = limited(1)
     stubborn(cluster, "worker-2")
     target = replace(nodes_only(cluster), node_strategy=way)
-    ended = await drive(cluster, nodes_planned(cluster, target))
+    ended = await drive(cluster, plan_with_drain_forecast(cluster, target))
     assert ended.outcome == "done", ended.why
     assert "1 node remains cordoned at the old version." in ended.why
     assert "drain of worker-2 timed out after" in ended.why
@@ -478,7 +478,7 @@ async def test_a_stubborn_node_stays_behind_and_the_rest_goes_on(way: str) -> No
     assert nodes["worker-2"].unschedulable
     others = [n for n in nodes.values() if n.name != "worker-2"]
     assert {n.kubelet for n in others} == {"1.37.0"}
-    assert not [n.name for n in others if n.unschedulable or marks.closed(n)]
+    assert not [n.name for n in others if n.unschedulable or marks.has_upgrade_taint(n)]
     assert cluster.world.violations == []
 
 
@@ -486,7 +486,7 @@ async def test_a_stubborn_node_stays_behind_and_the_rest_goes_on(way: str) -> No
 async def test_without_leave_for_it_a_stubborn_node_pauses_the_run() -> None:
     cluster = limited(0)
     stubborn(cluster, "worker-2")
-    plan = nodes_planned(cluster, nodes_only(cluster))
+    plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
     ended = await drive(cluster, plan)
     assert ended.outcome == "paused"
     assert "drain of worker-2 timed out after 60 s" in ended.why
@@ -504,7 +504,7 @@ async def test_a_second_stubborn_node_is_one_too_many() -> None:
     cluster = limited(1)
     stubborn(cluster, "worker-1")
     stubborn(cluster, "worker-2")
-    ended = await drive(cluster, nodes_planned(cluster, nodes_only(cluster)))
+    ended = await drive(cluster, plan_with_drain_forecast(cluster, nodes_only(cluster)))
     assert ended.outcome == "paused"
     assert "timed out after" in ended.why
 
@@ -524,7 +524,7 @@ async def test_a_machine_waits_for_its_volumes_to_be_let_go() -> None:
         world.later(90.0, gone)
 
     detaches(cluster.world)
-    ended = await drive(cluster, nodes_planned(cluster, target))
+    ended = await drive(cluster, plan_with_drain_forecast(cluster, target))
     assert ended.outcome == "done", ended.why
     gone = next(
         c.at for c in cluster.world.changes if (c.verb, c.target) == ("delete-node", "worker-1")
@@ -540,7 +540,7 @@ async def test_a_machine_whose_volumes_are_not_let_go_is_kept(seconds: float) ->
     cluster.config = replace(cluster.config, policy=policy)
     target = replace(nodes_only(cluster), node_strategy="replace")
     cluster.world.nodes["worker-1"].volumes = 2
-    ended = await drive(cluster, nodes_planned(cluster, target))
+    ended = await drive(cluster, plan_with_drain_forecast(cluster, target))
     assert ended.outcome == "failed"
     assert f"2 volumes are still attached to worker-1 after {seconds:.0f} s" in ended.why
     assert not [c for c in cluster.world.changes if c.verb in ("delete-node", "remove-machine")]

@@ -10,10 +10,10 @@ import pytest
 from harness import RUN, drive, virtual
 from test_add_ons import CILIUM, INGRESS, with_add_ons
 
-from pawl.app.ways_back import WaysBack, take, ways_back
-from pawl.engine.checksums import pinned
-from pawl.engine.run_journal import Narrator, view_of
-from pawl.engine.runner import Stop
+from pawl.app.ways_back import RollbackOptions, find_rollback_options, prepare_rollback
+from pawl.engine.checksums import collect_checksums
+from pawl.engine.run_journal import RunListener, read_run_state
+from pawl.engine.runner import StopRequest
 from pawl.model.events import AnyEvent, StepDone
 from pawl.model.facts import marks
 from pawl.model.facts.cluster import ClusterState
@@ -21,10 +21,10 @@ from pawl.model.plan import Plan, Target
 from pawl.model.settings.policy import PolicyConfig, SoakConfig
 from pawl.planning.planner import plan as make_plan
 from pawl.planning.ways_back import restore
-from pawl.planning.ways_back.ways import NOTHING, Way
+from pawl.planning.ways_back.ways import NOTHING, RollbackOption
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.machine import SimHost
-from pawl.simulator.twin import twin
+from pawl.simulator.twin import simulate_cluster
 from support_clusters import cluster as facts
 from support_clusters import config
 
@@ -42,7 +42,7 @@ REPLACE = Target(
 
 def stacked() -> SimCluster:
     state = facts(stacked=True, control_plane_nodes=True)
-    cluster = twin(state, config(state, policy=QUICK))
+    cluster = simulate_cluster(state, config(state, policy=QUICK))
     cluster.world.hosts["lb"] = SimHost(name="lb", address="198.18.4.1", roles=("load-balancer",))
     return cluster
 
@@ -100,19 +100,19 @@ async def as_pawl_plans(cluster: SimCluster, target: Target) -> Plan:
     """The plan with the sums that `pawl plan` finds, and no others."""
     session, state, conf = cluster.session(), cluster.state(), cluster.config
     plan = make_plan(state, target, conf, releases=RELEASES)
-    state, rows = await pinned(plan, state, session.artifacts, session.runtime)
+    state, rows = await collect_checksums(plan, state, session.artifacts, session.runtime)
     return make_plan(state, target, conf, releases=RELEASES, binaries=rows)
 
 
-class OneStep(Narrator):
+class OneStep(RunListener):
     """Ask the run to stop once a step has ended."""
 
-    def __init__(self, stop: Stop) -> None:
+    def __init__(self, stop: StopRequest) -> None:
         self._stop = stop
 
     def event(self, event: AnyEvent) -> None:
         if isinstance(event, StepDone):
-            self._stop.ask(f"{event.step} has ended.")
+            self._stop.request(f"{event.step} has ended.")
 
 
 async def step_by_step(cluster: SimCluster, plan: Plan) -> AsyncIterator[list[str]]:
@@ -120,11 +120,11 @@ async def step_by_step(cluster: SimCluster, plan: Plan) -> AsyncIterator[list[st
     all before them, and were not before."""
     passed = 0
     for _ in range(2 * len(plan.steps)):
-        stop = Stop()
+        stop = StopRequest()
         ended = await drive(cluster, plan, stop=stop, narrator=OneStep(stop))
         assert ended.outcome in ("done", "interrupted"), ended.why
         await cluster.session().clock.sleep(10.0)
-        view = view_of(cluster.journal, RUN)
+        view = read_run_state(cluster.journal, RUN)
         first = passed
         while passed < len(plan.steps) and view.step(plan.steps[passed].id).done:
             passed += 1
@@ -140,14 +140,18 @@ def runs(state: ClusterState) -> Runs:
     return {
         *(("etcd", m.host, f"{m.version} in {m.cluster_version}") for m in state.members),
         *(
-            ("kube-apiserver", marks.base(a.host), f"{a.version} as {a.emulation_version}")
+            ("kube-apiserver", marks.base_name(a.host), f"{a.version} as {a.emulation_version}")
             for a in state.api_servers
         ),
-        *((c.component, marks.base(c.host), str(c.version)) for c in state.controllers),
-        *(("kubelet", marks.base(n.name), str(n.kubelet)) for n in state.nodes),
-        *(("kube-proxy", marks.base(n.name), str(n.kube_proxy)) for n in state.nodes),
+        *((c.component, marks.base_name(c.host), str(c.version)) for c in state.controllers),
+        *(("kubelet", marks.base_name(n.name), str(n.kubelet)) for n in state.nodes),
+        *(("kube-proxy", marks.base_name(n.name), str(n.kube_proxy)) for n in state.nodes),
         *(("add-on", a.workload, str(a.images)) for a in state.add_ons),
-        *(("closed", n.name, "") for n in state.nodes if marks.touched(n) or n.unschedulable),
+        *(
+            ("closed", n.name, "")
+            for n in state.nodes
+            if marks.is_tainted_or_cordoned(n) or n.unschedulable
+        ),
     }
 
 
@@ -158,28 +162,28 @@ def with_servers_of(then: Runs, nearer: Runs) -> Runs:
     }
 
 
-async def led_to(cluster: SimCluster, found: WaysBack, way: Way) -> Runs:
+async def led_to(cluster: SimCluster, found: RollbackOptions, way: RollbackOption) -> Runs:
     """Take the way back as `pawl rollback` says it is taken; return what runs afterwards."""
     session = cluster.session("back")
-    taken = await take(found, session, way.kept)
+    taken = await prepare_rollback(found, session, way.kept)
     if taken.plan is not None:
         ended = await drive(cluster, taken.plan, holder="back", run="run-back")
         assert (ended.outcome, cluster.world.violations) == ("done", []), f"{way}: {ended.why}"
     if way.restores:
-        again = await ways_back(session, RUN)
-        if taken.then:
-            taken = await take(again, session, way.kept)
+        again = await find_rollback_options(session, RUN)
+        if taken.restore_follows:
+            taken = await prepare_rollback(again, session, way.kept)
         assert taken.plan is None, f"{way}: twice there was something to do before it"
         put_back(cluster, again, way)
     await session.clock.sleep(60.0)
     return runs(cluster.state())
 
 
-def put_back(cluster: SimCluster, found: WaysBack, way: Way) -> None:
+def put_back(cluster: SimCluster, found: RollbackOptions, way: RollbackOption) -> None:
     """Do what the commands of a restore do."""
     made, world = found.made[way.kept], cluster.world
-    versions = restore.restored(found.plan, found.state, made)
-    for order in restore.orders(found.state, versions):
+    versions = restore.versions_after_restore(found.plan, found.state, made)
+    for order in restore.restore_steps(found.state, versions):
         host = world.host(order.host)
         match order.do:
             case "lay":
@@ -220,15 +224,15 @@ def test_every_way_back_leads_where_it_says_after_every_step(name: str) -> None:
         taken: dict[bytes, Runs] = {}
         async for steps in step_by_step(cluster, plan):
             stood |= dict.fromkeys(steps, runs(cluster.state()))
-            found = await ways_back(cluster.session(), RUN)
-            nearest = found.ways[0].exit if found.ways else NOTHING
+            found = await find_rollback_options(cluster.session(), RUN)
+            nearest = found.paths[0].exit if found.paths else NOTHING
             assert plan.step(steps[-1]).exit == nearest, steps
             nearer = stood[steps[-1]]
-            for way in found.ways:
+            for way in found.paths:
                 # After a step that has changed nothing it is the same way from the same place.
                 key = msgspec.json.encode((way, sorted(stood[steps[-1]])))
                 if key not in taken:
-                    taken[key] = await led_to(cluster.copied(), found, way)
+                    taken[key] = await led_to(cluster.copy(), found, way)
                 kept = before_part(plan, way.kept) if way.restores else way.kept
                 expected = stood[kept]
                 if "API servers keep their version" in way.exit.how:
@@ -250,5 +254,5 @@ async def test_kubelets_of_control_planes_follow_in_a_plan_of_their_own_and_go_b
     assert plan.step("nodes/1.37.0/swap/cp-2")
     ended = await drive(cluster, plan)
     assert (first.outcome, ended.outcome) == ("done", "done"), ended.why
-    found = await ways_back(cluster.session(), RUN)
-    assert await led_to(cluster, found, found.ways[0]) == before
+    found = await find_rollback_options(cluster.session(), RUN)
+    assert await led_to(cluster, found, found.paths[0]) == before

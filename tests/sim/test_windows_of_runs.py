@@ -3,19 +3,19 @@
 from __future__ import annotations
 
 import pytest
-from harness import RUN, Crash, Watch, drive, planned, versions, virtual
+from harness import RUN, Crash, EffectRecorder, drive, planned, versions, virtual
 from msgspec.structs import replace
 from stories import KillBefore
 from test_use_cases import Prober
 
-from pawl.app.fleet.launch import driven
+from pawl.app.fleet.launch import has_live_runner
 from pawl.app.orders import approve, run_now
 from pawl.app.plan import Goal, plan
 from pawl.app.report import report_on
 from pawl.app.run import abort, resume, run
-from pawl.app.selection import again
+from pawl.app.selection import run_reference
 from pawl.engine.effects import Effect
-from pawl.engine.run_journal import view_of
+from pawl.engine.run_journal import read_run_state
 from pawl.model.events import RunEnded, RunStarted, StepFailed, StepStarted
 from pawl.model.plan import Target
 from pawl.model.settings.policy import PolicyConfig, SoakConfig
@@ -70,7 +70,7 @@ async def test_an_order_to_run_now_goes_over_windows_and_is_on_record() -> None:
     assert (await run(session, made)).done
 
 
-class Slow(Watch):
+class Slow(EffectRecorder):
     """Each binary takes two minutes more to stop than anybody has predicted."""
 
     def __init__(self, session: SimSession) -> None:
@@ -99,7 +99,7 @@ async def test_a_run_that_takes_longer_stops_between_two_steps_and_goes_on() -> 
     assert len(results) > 1
     made = session.journal.plan(digest)
     for event in session.journal.events(session.journal.runs()[0]):
-        if isinstance(event, StepStarted) and not made.step(event.step).action.ALWAYS:
+        if isinstance(event, StepStarted) and not made.step(event.step).action.NON_DISRUPTIVE:
             assert openings(policy.schedule, event.at)[0].begin <= event.at, event
 
 
@@ -110,7 +110,7 @@ async def test_the_journal_tells_whether_a_process_waits_for_the_next_window() -
     for wait in (False, True):
         result = await run(session, digest, hook=Slow(session), wait=wait)
         assert result.until
-        assert view_of(session.journal, result.run).waits == wait
+        assert read_run_state(session.journal, result.run).waits == wait
         await session.clock.sleep(result.until - session.clock.now())
 
 
@@ -178,7 +178,7 @@ async def test_who_goes_on_with_a_run_at_its_next_window_is_known_meanwhile() ->
     await stopped_by_its_window(session)
     for wait in (False, True):  # cron, and somebody's shell
         await run(session, RUN, wait=wait)
-        assert driven(session.lock, RUN) == wait
+        assert has_live_runner(session.lock, RUN) == wait
 
 
 @virtual
@@ -190,18 +190,20 @@ async def test_a_run_that_is_resumed_outside_of_its_window_waits_for_it() -> Non
     session.journal.append(StepFailed(step=made.steps[0].id, **failed))
     session.journal.append(RunEnded(outcome="failed", **failed))
     assert (await resume(session, RUN, by="ana")).until == EPOCH + 2 * HOUR
-    assert view_of(session.journal, RUN).outcome == "waiting"
-    assert driven(session.lock, RUN)
+    assert read_run_state(session.journal, RUN).outcome == "waiting"
+    assert has_live_runner(session.lock, RUN)
 
 
 @virtual
 async def test_a_run_that_is_aborted_while_it_waits_begins_nothing_anew() -> None:
     session = SimCluster(policy=NIGHTS).session()
     digest = await stopped_by_its_window(session)
-    assert again(session.journal, RUN, digest) == RUN
-    assert again(session.journal, "run-2", digest) == digest, "one that has not begun has no name"
+    assert run_reference(session.journal, RUN, digest) == RUN
+    assert run_reference(session.journal, "run-2", digest) == digest, (
+        "one that has not begun has no name"
+    )
     assert (await abort(session, RUN, by="ana")).aborted
     await session.clock.sleep(2 * HOUR)
-    result = await run(session, again(session.journal, RUN, digest))
+    result = await run(session, run_reference(session.journal, RUN, digest))
     assert result.ended
     assert (result.ended.outcome, session.journal.runs()) == ("aborted", (RUN,))

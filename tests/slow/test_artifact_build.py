@@ -50,7 +50,7 @@ def test_etcd_is_built_from_modules_and_runs(tmp_path: Path) -> None:
         assert "go.etcd.io/etcd/server/v3\tv3.6.14\th1:" in modules
 
     anyio.run(run)
-    counted = [p for p in seen if p.passing and p.text.endswith(" packages")]
+    counted = [p for p in seen if p.transient and p.text.endswith(" packages")]
     assert counted
     assert any(p.eta is not None for p in counted)
     assert not (tmp_path / "artifacts" / "go").exists()

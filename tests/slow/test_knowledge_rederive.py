@@ -59,9 +59,13 @@ def test_removed_kinds_are_absent_from_the_release_and_present_in_the_one_before
         before, after = set(extract.load(minor - 1)["kinds"]), kinds(minor)
     else:
         before, after = kinds(minor - 1), kinds(minor)
-    from pawl.compat.knowledge.store import shipped
+    from pawl.compat.knowledge.store import default_release_data
 
-    rows = [r for r in shipped().apis if r.removed == f"1.{minor}" and r.what != "subresource"]
+    rows = [
+        r
+        for r in default_release_data().apis
+        if r.removed == f"1.{minor}" and r.what != "subresource"
+    ]
     named = {f"{r.group}/{r.version}/{r.kind}" for r in rows}
     assert named == before - after - {
         k for k in before - after if extract.load(minor - 1)["kinds"][k]["what"] == "subresource"

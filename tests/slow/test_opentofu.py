@@ -8,8 +8,8 @@ from pathlib import Path
 import anyio
 import pytest
 
-from pawl.ports.machines import Image
-from support_plans import CASES, wrong
+from pawl.ports.machines import MachineImage
+from support_plans import CASES, mismatched_cases
 from support_terraform import Rig
 
 TOFU = ("tofu",)
@@ -33,13 +33,15 @@ pytestmark = pytest.mark.skipif(
 
 
 def test_its_plans_get_the_same_answers() -> None:
-    assert wrong(tuple(n for n in tuple(CASES)[::4] if n not in OTHERWISE), TOFU) == {}
+    assert mismatched_cases(tuple(n for n in tuple(CASES)[::4] if n not in OTHERWISE), TOFU) == {}
 
 
 def test_a_machine_is_made_anew_from_an_encrypted_state(tmp_path: Path) -> None:
     rig = Rig(tmp_path, TOFU, TF_ENCRYPTION=ENCRYPTION)
-    rig.raised("3.5.33")
-    made = anyio.run(rig.machines().replace, "etcd-1", Image(versions={"etcd": "3.6.14"}, epoch=7))
+    rig.create_members("3.5.33")
+    made = anyio.run(
+        rig.machines().replace, "etcd-1", MachineImage(versions={"etcd": "3.6.14"}, epoch=7)
+    )
     assert made.versions == {"etcd": "3.6.14"}
     assert rig.done() == ["power-off etcd-1", "replace etcd-1 3.6.14 7"]
     assert "etcd-1" not in (rig.module / "terraform.tfstate").read_text()

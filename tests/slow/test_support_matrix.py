@@ -8,8 +8,8 @@ from support_matrix import Upgrade, simulated_upgrades
 
 from pawl.app.plan import Goal, plan
 from pawl.app.run import run
-from pawl.compat.knowledge.rows import newest
-from pawl.compat.knowledge.store import shipped
+from pawl.compat.knowledge.rows import latest_patches_by_minor
+from pawl.compat.knowledge.store import default_release_data
 from pawl.lab.kubeadm.kubespray import PROGRAMS
 from pawl.model.actions import Soak
 from pawl.model.settings.layout import LayoutConfig
@@ -23,7 +23,7 @@ from pawl.simulator.virtual import run_virtual
 pytestmark = pytest.mark.full
 
 POLICY = PolicyConfig(approvals=(), soak=SoakConfig(etcd=1.0, control_plane=1.0, node=1.0))
-NEWEST = newest(shipped().releases)
+NEWEST = latest_patches_by_minor(default_release_data().releases)
 OLD_ETCD = {"3.4": "3.4.23", "3.5": "3.5.3", "3.6": "3.6.4"}
 """The source releases of etcd upgrades. The first two have no HashKV in their JSON gateway."""
 
@@ -47,7 +47,7 @@ def cluster_with(layout: str, kubernetes: str, etcd: str) -> SimCluster:
 
 async def upgrade_kubernetes(upgrade: Upgrade) -> None:
     """Start from a minor's first release, with the etcd version that its kubeadm installs."""
-    etcd = default_etcd.required(shipped(), default_etcd.DEFAULT, upgrade.source)
+    etcd = default_etcd.required(default_release_data(), default_etcd.DEFAULT, upgrade.source)
     cluster = cluster_with(upgrade.layout, f"{upgrade.source}.0", str(etcd))
     target = str(NEWEST[upgrade.target])
     soaks = await plan_and_run(cluster, Goal(kubernetes=target))

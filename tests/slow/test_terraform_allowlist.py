@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 import support_aws
-from pawl.terraform.plan import read
-from pawl.terraform.policy import problems, touched
+from pawl.terraform.plan import parse_plan
+from pawl.terraform.policy import apply_blockers, replacement_blockers
 from support_plans import (
     ATTACHED,
     IGNORED,
@@ -23,7 +23,7 @@ from support_plans import (
     OLD,
     OTHER,
     Case,
-    Core,
+    TerraformCore,
     edited,
 )
 
@@ -265,11 +265,11 @@ def verdict(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Verdict]:
     for name, text in (("disk", CHILD), ("run", resource("terraform_data.x", PROVISIONER))):
         (base / name).mkdir()
         (base / name / "main.tf").write_text(text)
-    Core(base, reattach).applied(Case(first=BASE))
+    TerraformCore(base, reattach).apply_initial(Case(first=BASE))
 
     def check(edits: Edits, *options: str, replace: bool = False) -> tuple[str, ...]:
         place = Path(shutil.copytree(base, tmp_path_factory.mktemp("case"), dirs_exist_ok=True))
-        core, text = Core(place, reattach), edited((base / "main.tf").read_text(), edits)
+        core, text = TerraformCore(place, reattach), edited((base / "main.tf").read_text(), edits)
         (place / "main.tf").write_text(text)
         if 'module "' in text:
             core.run("init")
@@ -277,8 +277,10 @@ def verdict(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Verdict]:
             image = json.dumps({"etcd-1": {"etcd": NEW, "epoch": "7"}})
             options += (f"-replace={MEMBER}", f"-var=image={image}")
         core.run("plan", "-input=false", "-no-color", "-out=p", f"-var=etcd={OLD}", *options)
-        plan = read(core.run("show", "-json", "p"))
-        return problems(plan, "etcd-1", {"etcd": NEW}) if replace else touched(plan)
+        plan = parse_plan(core.run("show", "-json", "p"))
+        return (
+            replacement_blockers(plan, "etcd-1", {"etcd": NEW}) if replace else apply_blockers(plan)
+        )
 
     yield check
     server.stop(None)

@@ -3,8 +3,8 @@ may say things otherwise, and pawl must answer as before. Some of them are enoug
 
 from __future__ import annotations
 
-from support_plans import CASES, wrong
+from support_plans import CASES, mismatched_cases
 
 
 def test_the_core_of_today_gets_the_same_answers() -> None:
-    assert wrong(tuple(CASES)[::4]) == {}
+    assert mismatched_cases(tuple(CASES)[::4]) == {}

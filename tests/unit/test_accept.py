@@ -13,8 +13,8 @@ from pawl.model import accept
 from pawl.model.dates import iso_date
 from pawl.model.errors import ConfigError, Refused
 from pawl.model.findings import Finding, Severity
-from pawl.model.plan import LeftOut, Plan, Target, decode, encode
-from pawl.model.release_notes import Item, Judged
+from pawl.model.plan import Plan, SkippedCheck, Target, decode, encode
+from pawl.model.release_notes import EvaluatedNote, ReleaseNote
 from pawl.planning.planner import plan
 from pawl.rules import checks
 from pawl.rules.plan_evidence import PlanEvidence
@@ -127,13 +127,15 @@ def test_a_day_without_quotes_stays_text_and_entries_of_lint_are_passed_over(
 
 
 def test_a_plan_whose_waiver_has_ended_may_not_begin() -> None:
-    assert accept.ended((WAIVER,), "2027-01-31") == ()
-    assert "ended on 2027-01-31" in accept.ended((WAIVER,), "2027-02-01")[0]
+    assert accept.expiry_errors((WAIVER,), "2027-01-31") == ()
+    assert "ended on 2027-01-31" in accept.expiry_errors((WAIVER,), "2027-02-01")[0]
 
 
 def test_acknowledgements_and_what_was_left_out_are_in_the_digest() -> None:
-    note = Judged(
-        item=Item(id="1-a", version="1.37.0", section="U", category="urgent", text="Mind this."),
+    note = EvaluatedNote(
+        item=ReleaseNote(
+            id="1-a", version="1.37.0", section="U", category="urgent", text="Mind this."
+        ),
         verdict="needs a person",
         evidence=("not known",),
         acknowledged="ada on 2026-11-24",
@@ -144,7 +146,7 @@ def test_acknowledgements_and_what_was_left_out_are_in_the_digest() -> None:
         whole.digest,
         made(known=PlanEvidence(notes=(replace(note, acknowledged="bob on 2026-11-24"),))).digest,
         made(known=PlanEvidence()).digest,
-        made(known=PlanEvidence(left_out=(LeftOut(what="scan", why="--no-scan"),))).digest,
+        made(known=PlanEvidence(left_out=(SkippedCheck(what="scan", why="--no-scan"),))).digest,
     }
     assert len(digests) == 4
 

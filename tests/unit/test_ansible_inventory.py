@@ -9,7 +9,7 @@ from cryptography.hazmat.primitives.asymmetric import ed25519
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from pawl.adapters.config import login
-from pawl.adapters.config.ansible import Listed, read
+from pawl.adapters.config.ansible import InventoryHost, read
 from pawl.cli.commands.init import init
 from pawl.model.errors import ConfigError, Unreachable
 
@@ -57,7 +57,7 @@ all:
 """
 
 
-def hosts(path: Path) -> dict[str, Listed]:
+def hosts(path: Path) -> dict[str, InventoryHost]:
     return {h.name: h for h in read(path)}
 
 
@@ -101,18 +101,18 @@ def test_both_forms_say_the_same(tmp_path: Path, name: str, text: str) -> None:
 def test_what_makes_no_sense_is_told(tmp_path: Path, line: str, said: str) -> None:
     (path := tmp_path / "hosts").write_text(line)
     with pytest.raises(ConfigError, match=said):
-        login.of(path, login.Login())
+        login.from_inventory(path, login.Login())
 
 
 def test_one_way_to_log_in_to_all_of_them(tmp_path: Path) -> None:
     (path := tmp_path / "hosts").write_text(INI)
     with pytest.raises(ConfigError, match=r"different users .* pass --ssh-user") as caught:
-        login.of(path, login.Login())
+        login.from_inventory(path, login.Login())
     assert "different ports (22 on node2, 2222 on node4)" in caught.value.problems[1]
     given = login.Login(user="me", port=2022)
-    assert login.of(path, given).jump == "ubuntu@203.0.113.7"
+    assert login.from_inventory(path, given).jump == "ubuntu@203.0.113.7"
     path.write_text(INI.replace("ansible_user=other", "").replace("ansible_port=2222", ""))
-    told = login.of(path, login.Login())
+    told = login.from_inventory(path, login.Login())
     outside = "ubuntu@95.54.0.12"
     assert told == login.Login(user="ubuntu", port=22, jump="ubuntu@203.0.113.7", outside=outside)
 
@@ -133,8 +133,8 @@ def test_a_jump_host_among_the_arguments_of_ssh(tmp_path: Path, arguments: str, 
     """As inventories have it that Terraform writes."""
     path = tmp_path / "hosts.yaml"
     path.write_text(f'all: {{hosts: {{n: }}, vars: {{ansible_ssh_common_args: "{arguments}"}}}}')
-    assert login.of(path, login.Login()).jump == jump
-    assert login.of(path, login.Login(), config=True).jump == ""
+    assert login.from_inventory(path, login.Login()).jump == jump
+    assert login.from_inventory(path, login.Login(), config=True).jump == ""
 
 
 def test_only_the_machines_of_the_cluster_count(tmp_path: Path) -> None:
@@ -151,9 +151,9 @@ def test_only_the_machines_of_the_cluster_count(tmp_path: Path) -> None:
         "    kube_node:\n"
         "      hosts: {'node[1:9]': {ansible_user: ops}}\n"
     )
-    assert login.of(path, login.Login()).user == "ops"
+    assert login.from_inventory(path, login.Login()).user == "ops"
     path.write_text("node ansible_connection=local\n")  # the machine on which Ansible ran
-    assert login.of(path, login.Login()) == login.Login()
+    assert login.from_inventory(path, login.Login()) == login.Login()
 
 
 def test_what_lies_in_group_vars_beside_it(tmp_path: Path) -> None:
@@ -167,11 +167,15 @@ def test_what_lies_in_group_vars_beside_it(tmp_path: Path) -> None:
     (tmp_path / "group_vars" / "kube_node").write_text("ansible_port: 2222\n")
     (tmp_path / "group_vars" / ".#all.yml").symlink_to("what an editor has open")
     (tmp_path / "group_vars" / "other.yml").write_text("ansible_port: 2223\n")
-    assert login.of(path, login.Login()) == login.Login(user="ops", port=2222, key=str(key))
+    assert login.from_inventory(path, login.Login()) == login.Login(
+        user="ops", port=2222, key=str(key)
+    )
     key.unlink()
-    assert login.of(path, login.Login()).key == "", "it is on the machine of a colleague"
+    assert login.from_inventory(path, login.Login()).key == "", (
+        "it is on the machine of a colleague"
+    )
     path.write_text("n ansible_ssh_private_key_file=~nobody-of-this-name/key\n")
-    assert login.of(path, login.Login()).key == ""
+    assert login.from_inventory(path, login.Login()).key == ""
 
 
 def test_groups_in_a_circle_and_endless_aliases(tmp_path: Path) -> None:
@@ -277,7 +281,7 @@ PRECEDENCE = {
 @pytest.mark.parametrize("case", PRECEDENCE)
 def test_inventory_directory_follows_ansible_precedence(tmp_path: Path, case: str) -> None:
     files, user, port = PRECEDENCE[case]
-    found = login.of(write_inventory(tmp_path, files), login.Login())
+    found = login.from_inventory(write_inventory(tmp_path, files), login.Login())
     assert (found.user, found.port) == (user, port)
 
 
@@ -299,10 +303,10 @@ def test_unresolvable_inventory_is_rejected(
     tmp_path: Path, name: str, text: str, error: str
 ) -> None:
     with pytest.raises(ConfigError, match=error):
-        login.of(write_inventory(tmp_path, {"hosts": ONE, name: text}), login.Login())
+        login.from_inventory(write_inventory(tmp_path, {"hosts": ONE, name: text}), login.Login())
 
 
 def test_encrypted_variable_file_is_reported_but_does_not_block(tmp_path: Path) -> None:
     files = {"hosts": "h ansible_user=ops", "group_vars/all/vault.yml": VAULT}
-    found = login.of(write_inventory(tmp_path, files), login.Login())
+    found = login.from_inventory(write_inventory(tmp_path, files), login.Login())
     assert (found.user, found.encrypted) == ("ops", (f"{tmp_path}/group_vars/all/vault.yml",))

@@ -4,7 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from pawl.adapters.artifacts.packages.aptindex import Package, named, newest, packages_of, sums_of
+from pawl.adapters.artifacts.packages.aptindex import (
+    Package,
+    newest,
+    packages_from_file_names,
+    packages_of,
+    release_checksums,
+)
 from pawl.model.version import Version
 
 SUM = "a" * 64
@@ -37,8 +43,8 @@ def test_sums_of_a_release_file() -> None:
         f"Origin: x\nMD5Sum:\n {'b' * 32} 1 Packages\nSHA256:\n {SUM}  12 ./Packages\n"
         f" {'B' * 64} 3 Packages.gz\nSHA512:\n {'c' * 128} 1 Packages\n"
     )
-    assert sums_of(release) == {"Packages": SUM, "Packages.gz": "b" * 64}
-    assert sums_of("Origin: x\n") == {}
+    assert release_checksums(release) == {"Packages": SUM, "Packages.gz": "b" * 64}
+    assert release_checksums("Origin: x\n") == {}
 
 
 def test_packages_of_an_index() -> None:
@@ -53,6 +59,6 @@ def test_packages_of_an_index() -> None:
 
 def test_packages_by_their_file_names() -> None:
     files = ["kubelet_1.37.0-1.1_amd64.deb", "kubelet.deb", "SHA256SUMS", "x_1_amd64.deb.part"]
-    (found,) = named(files, {files[0]: SUM})
+    (found,) = packages_from_file_names(files, {files[0]: SUM})
     assert (found.name, found.version, found.architecture) == ("kubelet", "1.37.0-1.1", "amd64")
     assert found.sha256 == SUM

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from pawl.adapters.artifacts.cache import IN_USE, Cache, Miss
+from pawl.adapters.artifacts.cache import PRUNE_GRACE_SECONDS, Cache, CacheMiss
 from pawl.adapters.artifacts.catalog import Platform
 from pawl.model.version import Version
 from pawl.ports.artifacts import Artifact
@@ -33,7 +33,7 @@ def put(cache: Cache, tmp: Path, component: str, content: bytes, version: Versio
     return cache.store(component, version, LINUX, {component: path}, "local (test)")
 
 
-def get(cache: Cache, component: str, version: Version = V) -> Artifact | Miss:
+def get(cache: Cache, component: str, version: Version = V) -> Artifact | CacheMiss:
     return cache.lookup(component, version, LINUX)
 
 
@@ -56,7 +56,7 @@ def test_what_was_stored_is_found_by_another_process_object(cache: Cache, tmp_pa
 
 
 def test_nothing_there_is_a_plain_miss(cache: Cache) -> None:
-    assert get(cache, "kubelet") == Miss()
+    assert get(cache, "kubelet") == CacheMiss()
 
 
 def test_directory_is_closed_to_others_and_binaries_are_executable_not_writable(
@@ -75,11 +75,11 @@ def test_a_damaged_object_is_named_and_discarded(
     path.chmod(0o755)
     path.write_bytes(damage)
     found = get(Cache(cache.root), "kubelet")
-    assert isinstance(found, Miss)
+    assert isinstance(found, CacheMiss)
     assert "kubelet 1.37.0 is damaged" in found.damage
     assert "discarded" in found.damage
     assert not path.exists()
-    assert get(cache, "kubelet") == Miss()
+    assert get(cache, "kubelet") == CacheMiss()
 
 
 def test_damage_after_verification_is_seen_by_the_same_process(
@@ -90,21 +90,21 @@ def test_damage_after_verification_is_seen_by_the_same_process(
     path.chmod(0o755)
     path.write_bytes(b"9876543210")
     os.utime(path, ns=(1, 1))
-    assert isinstance(get(cache, "kubelet"), Miss)
+    assert isinstance(get(cache, "kubelet"), CacheMiss)
 
 
 def test_a_lost_object_and_a_damaged_index_are_misses(cache: Cache, tmp_path: Path) -> None:
     put(cache, tmp_path, "kubelet", b"a").file("kubelet").path.unlink()
     lost = get(cache, "kubelet")
-    assert isinstance(lost, Miss)
+    assert isinstance(lost, CacheMiss)
     assert "lost" in lost.damage
     put(cache, tmp_path, "kubelet", b"a")
     entry = next((cache.root / "index").rglob("*.json"))
     entry.write_text(entry.read_text()[:40])
     broken = get(cache, "kubelet")
-    assert isinstance(broken, Miss)
+    assert isinstance(broken, CacheMiss)
     assert "cannot be read" in broken.damage
-    assert get(cache, "kubelet") == Miss()
+    assert get(cache, "kubelet") == CacheMiss()
 
 
 def test_an_index_cannot_lead_outside_of_the_cache(cache: Cache, tmp_path: Path) -> None:
@@ -112,7 +112,7 @@ def test_an_index_cannot_lead_outside_of_the_cache(cache: Cache, tmp_path: Path)
     entry = next((cache.root / "index").rglob("*.json"))
     digest = next(p.name for p in objects(cache))
     entry.write_text(entry.read_text().replace(digest, "../../../../etc/passwd"))
-    assert isinstance(get(cache, "kubelet"), Miss)
+    assert isinstance(get(cache, "kubelet"), CacheMiss)
     assert Path("/etc/passwd").exists()
 
 
@@ -133,11 +133,11 @@ def test_prune_takes_the_longest_unused_first_and_only_what_is_too_much(tmp_path
         put(cache, tmp_path, name, name.encode() * 100)
         clock.now += 10
     get(cache, "kubelet")
-    clock.now += IN_USE + 100
+    clock.now += PRUNE_GRACE_SECONDS + 100
     total = sum(item.size for item in cache.entries())
     removed = cache.prune(total - 1)
     assert [item.entry.component for item in removed] == ["kubectl"]
-    assert get(cache, "kubectl") == Miss()
+    assert get(cache, "kubectl") == CacheMiss()
     assert isinstance(get(cache, "kubelet"), Artifact)
     assert len(objects(cache)) == 2
 
@@ -146,7 +146,7 @@ def test_prune_spares_what_was_just_handed_out(tmp_path: Path) -> None:
     clock = Clock()
     cache = Cache(tmp_path / "cache", clock=clock)
     put(cache, tmp_path, "kubelet", b"a")
-    clock.now += IN_USE - 1
+    clock.now += PRUNE_GRACE_SECONDS - 1
     assert cache.prune(0) == ()
     assert [i.entry.component for i in cache.prune(0, grace=0)] == ["kubelet"]
     assert objects(cache) == []
@@ -156,11 +156,11 @@ def test_prune_keeps_an_object_that_another_entry_shares(tmp_path: Path) -> None
     clock = Clock()
     cache = Cache(tmp_path / "cache", clock=clock)
     put(cache, tmp_path, "kubelet", b"same")
-    clock.now += IN_USE + 1
+    clock.now += PRUNE_GRACE_SECONDS + 1
     put(cache, tmp_path, "kubectl", b"same")
     put(cache, tmp_path, "kube-proxy", b"other")
     cache.prune(len(b"other"))
-    assert get(cache, "kubelet") == Miss()
+    assert get(cache, "kubelet") == CacheMiss()
     assert isinstance(get(cache, "kubectl"), Artifact)
 
 
@@ -181,12 +181,12 @@ def test_a_write_that_is_killed_half_way_leaves_nothing_that_counts(tmp_path: Pa
         assert child.pid is not None
         os.kill(child.pid, signal.SIGKILL)
         child.join()
-    assert get(cache, "kubelet") == Miss()
+    assert get(cache, "kubelet") == CacheMiss()
     assert objects(cache) == []
     left = list((cache.root / "tmp").iterdir())
     assert left
     assert isinstance(put(cache, tmp_path, "kubelet", b"whole"), Artifact)
-    clock.now += IN_USE + 1
+    clock.now += PRUNE_GRACE_SECONDS + 1
     cache.prune(1 << 30)
     assert list((cache.root / "tmp").iterdir()) == []
 

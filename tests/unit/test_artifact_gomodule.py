@@ -17,7 +17,7 @@ from pawl.adapters.artifacts.gomodule import (
     upstream_modules,
 )
 from pawl.adapters.artifacts.gorun import PackageCounter
-from pawl.adapters.artifacts.local import parse_sums
+from pawl.adapters.artifacts.local import parse_checksums
 from pawl.model.version import Version
 from pawl.ports.artifacts import ArtifactProgress
 
@@ -76,7 +76,7 @@ def test_coredns_is_built_from_a_copy_with_fewer_plug_ins(tmp_path: Path) -> Non
     (upstream / "core/plugin").mkdir(parents=True)
     (upstream / "core/plugin/zplugin.go").write_text("package plugin\n")
     (upstream / "coredns.go").write_text("package main\n")
-    plugins.with_fewer(upstream, tmp_path / "copy")
+    plugins.copy_with_minimal_plugins(upstream, tmp_path / "copy")
     module = "github.com/coredns/coredns"
     text = (tmp_path / "copy/core/plugin/zplugin.go").read_text()
     assert f'_ "{module}/plugin/kubernetes"' in text
@@ -120,7 +120,7 @@ def test_kubernetes_is_stamped_with_its_version_and_etcd_is_not() -> None:
 
 def test_sums_are_read_as_sha256sum_writes_them() -> None:
     a, b = "a" * 64, "B" * 64
-    assert parse_sums(f"{a}  ./x\n{b} *y\nnonsense\n{a[:10]}  z\n") == {"x": a, "y": b.lower()}
+    assert parse_checksums(f"{a}  ./x\n{b} *y\nnonsense\n{a[:10]}  z\n") == {"x": a, "y": b.lower()}
 
 
 def test_counter_gives_an_eta_once_it_can_and_says_when_it_links(tmp_path: Path) -> None:
@@ -130,7 +130,7 @@ def test_counter_gives_an_eta_once_it_can_and_says_when_it_links(tmp_path: Path)
     counter.compiled("go: downloading golang.org/x/net v0.1.0")
     counter.compiled("# some message of the compiler")
     assert len(seen) == 1
-    assert seen[0].passing
+    assert seen[0].transient
     for n in range(20):
         now[0] = float(n)
         counter.compiled(f"example/p{n}")

@@ -15,18 +15,18 @@ from pawl.adapters.artifacts.factory import artifact_store, cache_home
 from pawl.adapters.artifacts.gobuild import GoModules
 from pawl.adapters.artifacts.local import LocalDirectory
 from pawl.adapters.artifacts.resolver import CACHE, Resolver
-from pawl.adapters.artifacts.source import Files, GivesWay, Provided, Request, Source
-from pawl.adapters.artifacts.transfer import REACH_WITHIN
-from pawl.adapters.artifacts.unreachable import REMEMBERED, Reach
+from pawl.adapters.artifacts.source import Files, Provided, Request, Source, SourceUnavailable
+from pawl.adapters.artifacts.transfer import RESPONSE_TIMEOUT_SECONDS
+from pawl.adapters.artifacts.unreachable import RETRY_AFTER_SECONDS, ReachabilityCache
 from pawl.model.errors import ArtifactError, ConfigError
 from pawl.model.settings.artifacts import ArtifactsConfig
 from pawl.model.version import Version
-from pawl.ports.artifacts import Artifact, ArtifactProgress, Report
+from pawl.ports.artifacts import Artifact, ArtifactProgress, ProgressCallback
 from support_releases import (
     closed_port,
     known,
     publish_kubernetes,
-    release_place,
+    release_server,
     silent_port,
     write_go,
     write_programs,
@@ -43,7 +43,7 @@ class Lines:
         self.all: list[str] = []
 
     def __call__(self, progress: ArtifactProgress) -> None:
-        if not progress.passing:
+        if not progress.transient:
             self.all.append(progress.text)
 
     @property
@@ -63,7 +63,7 @@ class Shelf:
         self._says = says
         self._wait = wait
 
-    async def provide(self, request: Request, into: Path, report: Report) -> Provided:
+    async def provide(self, request: Request, into: Path, report: ProgressCallback) -> Provided:
         self.asked.append(str(request))
         self.platforms.append(request.platform)
         await anyio.sleep(self._wait)
@@ -75,7 +75,7 @@ class Shelf:
             if c.name in self._components
         }
         if not served:
-            raise GivesWay("the shelf is empty")
+            raise SourceUnavailable("the shelf is empty")
         return served
 
 
@@ -126,7 +126,7 @@ def test_hosts_with_another_processor_get_programs_of_their_own(cache: Cache) ->
     shelf = Shelf("download", "kubelet")
     r = resolver(cache, CACHE, shelf)
     fetch(r, "kubelet")
-    anyio.run(partial(r.fetch, "kubelet", "1.37.0", processor=other))
+    anyio.run(partial(r.fetch, "kubelet", "1.37.0", architecture=other))
     assert [p.arch for p in shelf.platforms] == [HERE.arch, other]
 
 
@@ -174,8 +174,10 @@ def test_a_wrong_checksum_does_not_fall_through_to_the_next_source(
     kubelet = next((tmp_path / "k").rglob("kubelet"))
     kubelet.write_text("#!/bin/sh\necho evil\n")
     build = Shelf("build", "kubelet")
-    with release_place(tmp_path / "k") as place:
-        download = OfficialRelease(Reach(tmp_path / "reach"), kubernetes=place, known=known(sums))
+    with release_server(tmp_path / "k") as place:
+        download = OfficialRelease(
+            ReachabilityCache(tmp_path / "reach"), kubernetes=place, checksums=known(sums)
+        )
         with pytest.raises(ArtifactError, match="does not match the published release"):
             fetch(resolver(cache, download, build), "kubelet")
     assert build.asked == []
@@ -187,38 +189,42 @@ def test_an_unreachable_place_gives_way_and_is_not_asked_again(
 ) -> None:
     caplog.set_level("DEBUG", "pawl")
     place = closed_port()
-    reach = Reach(tmp_path / "reach.json")
+    reach = ReachabilityCache(tmp_path / "reach.json")
     build = Shelf("build", "kubelet", "kubectl")
     r = resolver(cache, CACHE, OfficialRelease(reach, kubernetes=place), build)
     assert fetch(r, "kubelet").source.startswith("build")
     assert f"{place} cannot be reached" in caplog.text
-    with release_place(tmp_path) as other:
+    with release_server(tmp_path) as other:
         assert reach.down_since(place) is not None
         assert reach.down_since(other) is None
     later = Lines()
-    r = resolver(cache, CACHE, OfficialRelease(Reach(tmp_path / "reach.json"), kubernetes=place))
+    r = resolver(
+        cache, CACHE, OfficialRelease(ReachabilityCache(tmp_path / "reach.json"), kubernetes=place)
+    )
     with pytest.raises(ArtifactError, match="was recently unreachable"):
         fetch(r, "kubectl", lines=later)
 
 
 def test_a_place_that_never_answers_is_given_up(tmp_path: Path) -> None:
-    assert REACH_WITHIN <= 5
+    assert RESPONSE_TIMEOUT_SECONDS <= 5
     request = Request(expand("kubelet"), Version(1, 37, 0), HERE)
     with silent_port() as place:
-        source = OfficialRelease(Reach(tmp_path / "reach"), kubernetes=place, within=0.2)
-        with pytest.raises(GivesWay, match="no response within"):
+        source = OfficialRelease(
+            ReachabilityCache(tmp_path / "reach"), kubernetes=place, response_timeout=0.2
+        )
+        with pytest.raises(SourceUnavailable, match="no response within"):
             anyio.run(source.provide, request, tmp_path, Lines())
 
 
 def test_reach_forgets_after_a_while_and_when_a_place_answers(tmp_path: Path) -> None:
     now = [1000.0]
-    reach = Reach(tmp_path / "reach.json", clock=lambda: now[0])
+    reach = ReachabilityCache(tmp_path / "reach.json", clock=lambda: now[0])
     reach.mark_down("a")
     reach.mark_down("b")
     reach.mark_up("b")
     assert reach.down_since("a") == 1000.0
     assert reach.down_since("b") is None
-    now[0] += REMEMBERED
+    now[0] += RETRY_AFTER_SECONDS
     assert reach.down_since("a") is None
     (tmp_path / "reach.json").write_text("not json")
     assert reach.down_since("a") is None
@@ -269,9 +275,9 @@ def test_held_lists_versions_of_which_every_part_is_there(cache: Cache) -> None:
     fetch(resolver(cache, Shelf("download", *names)), "kubernetes", "1.36.0")
     fetch(resolver(cache, Shelf("download", *names)), "kubelet", "1.35.0")
     r = resolver(cache, CACHE)
-    assert anyio.run(r.held, "kubernetes") == (Version(1, 36, 0), Version(1, 37, 0))
-    assert anyio.run(r.held, "kubelet")[0] == Version(1, 35, 0)
-    assert anyio.run(r.held, "etcd") == ()
+    assert anyio.run(r.local_versions, "kubernetes") == (Version(1, 36, 0), Version(1, 37, 0))
+    assert anyio.run(r.local_versions, "kubelet")[0] == Version(1, 35, 0)
+    assert anyio.run(r.local_versions, "etcd") == ()
 
 
 def test_take_replaces_what_the_cache_holds(cache: Cache, tmp_path: Path) -> None:
@@ -280,7 +286,7 @@ def test_take_replaces_what_the_cache_holds(cache: Cache, tmp_path: Path) -> Non
     path.write_bytes(path.read_bytes() + b"my own")
     write_sums(tmp_path / "mine")
     r = resolver(cache, CACHE, Shelf("build"))
-    anyio.run(r.take, "kubelet", "1.37.0", LocalDirectory(tmp_path / "mine"))
+    anyio.run(r.fetch_from, "kubelet", "1.37.0", LocalDirectory(tmp_path / "mine"))
     assert fetch(r, "kubelet").file("kubelet").path.read_bytes().endswith(b"my own")
 
 
@@ -298,7 +304,7 @@ def test_an_unknown_name_lists_the_known_ones() -> None:
 
 
 def test_mirrors_must_be_https_unless_they_are_on_loopback(tmp_path: Path) -> None:
-    reach = Reach(tmp_path / "reach")
+    reach = ReachabilityCache(tmp_path / "reach")
     OfficialRelease(reach, kubernetes="http://127.0.0.1:1", etcd="https://mirror.example")
     with pytest.raises(ConfigError, match=r"http://mirror\.example: must be https"):
         OfficialRelease(reach, kubernetes="http://mirror.example")
@@ -308,7 +314,9 @@ def test_go_that_is_too_old_is_said_with_the_version_that_is_needed(tmp_path: Pa
     go = write_go(tmp_path, "1.37.0", go_version="go1.24.6")
     source = GoModules(tmp_path / "cache", go=str(go))
     request = Request(expand("kubelet"), Version(1, 37, 0), HERE)
-    with pytest.raises(GivesWay, match=r"needs Go 1\.26\.0 or newer.*is go1\.24\.6.*install"):
+    with pytest.raises(
+        SourceUnavailable, match=r"needs Go 1\.26\.0 or newer.*is go1\.24\.6.*install"
+    ):
         anyio.run(source.provide, request, tmp_path, Lines())
 
 

@@ -13,8 +13,8 @@ import pytest
 from botocore import xform_name
 from botocore.session import get_session
 
-from pawl.adapters.aws.api import AwsRefused, failure
-from pawl.adapters.aws.host_keys import KnownHosts, printed
+from pawl.adapters.aws.api import AwsError, classify_error
+from pawl.adapters.aws.host_keys import KnownHosts, parse_host_keys
 from pawl.model.errors import StepFailed, Temporary, Unreachable
 
 HERE = Path(__file__).parents[2]
@@ -78,7 +78,7 @@ def test_what_passes_by_itself_is_waited_for() -> None:
             status = error.metadata["error"]["httpStatusCode"]
             if status >= 500 or error.error_code.endswith(("InUse", "InProgress")):
                 passes.add(error.error_code)
-                told = failure(service, operation, error.error_code, "", status)
+                told = classify_error(service, operation, error.error_code, "", status)
                 assert isinstance(told, Temporary), (operation, error.error_code)
     assert {"ResourceContention", "ResourceInUse", "ScalingActivityInProgress"} <= passes
 
@@ -88,12 +88,12 @@ def test_what_passes_by_itself_is_waited_for() -> None:
     [
         ("Throttling", Temporary, "temporarily unable to process ec2 describe_instances"),
         ("ExpiredToken", Unreachable, "renew them"),
-        ("UnauthorizedOperation", AwsRefused, "deploy/aws/iam/"),
-        ("ValidationError", AwsRefused, "AWS rejected ec2 describe_instances: it says why."),
+        ("UnauthorizedOperation", AwsError, "deploy/aws/iam/"),
+        ("ValidationError", AwsError, "AWS rejected ec2 describe_instances: it says why."),
     ],
 )
 def test_what_a_refusal_means(code: str, kind: type[StepFailed], told: str) -> None:
-    error = failure("ec2", "describe_instances", code, "it says why.")
+    error = classify_error("ec2", "describe_instances", code, "it says why.")
     assert type(error) is kind
     assert told in str(error)
 
@@ -104,8 +104,8 @@ def test_host_keys_are_those_of_the_last_boot() -> None:
     console = (
         f"{begin}\n{old} root@a\n{end}\nlogin:\n{begin}\r\n{KEY} root@b\r\nssh-dss AAAA\n{end}"
     )
-    assert printed(console) == (KEY,)
-    assert printed(f"{KEY}\n{begin}") == ()
+    assert parse_host_keys(console) == (KEY,)
+    assert parse_host_keys(f"{KEY}\n{begin}") == ()
 
 
 def test_an_address_that_is_given_to_another_machine_gets_its_key(tmp_path: Path) -> None:
@@ -114,9 +114,9 @@ def test_an_address_that_is_given_to_another_machine_gets_its_key(tmp_path: Path
     file.chmod(0o600)
     known = KnownHosts(file, 22)
     known.put("10.0.0.1", (KEY,), "i-1")
-    assert known.knows("10.0.0.1", "i-1")
-    assert not known.knows("10.0.0.2", "i-1")
-    assert not known.knows("10.0.0.1", "i-2"), "it would never be asked for its own key"
+    assert known.has_key("10.0.0.1", "i-1")
+    assert not known.has_key("10.0.0.2", "i-1")
+    assert not known.has_key("10.0.0.1", "i-2"), "it would never be asked for its own key"
     known.put("10.0.0.1", (KEY,), "i-2")
     assert file.read_text().splitlines() == [
         "10.0.0.12 ssh-ed25519 OTHER",
@@ -154,5 +154,5 @@ def test_runs_of_two_clusters_learn_keys_into_one_file(tmp_path: Path) -> None:
 def test_another_port_has_entries_of_its_own(tmp_path: Path) -> None:
     known = KnownHosts(tmp_path / "known_hosts", 2222)
     known.put("10.0.0.1", (KEY,), "i-1")
-    assert known.knows("10.0.0.1", "i-1")
-    assert not KnownHosts(tmp_path / "known_hosts", 22).knows("10.0.0.1", "i-1")
+    assert known.has_key("10.0.0.1", "i-1")
+    assert not KnownHosts(tmp_path / "known_hosts", 22).has_key("10.0.0.1", "i-1")

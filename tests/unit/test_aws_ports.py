@@ -10,8 +10,8 @@ from typing import Any
 import anyio
 import pytest
 
-from pawl.adapters.aws.api import Boto
-from pawl.adapters.aws.targets import TargetGroup, instances
+from pawl.adapters.aws.api import BotoClient
+from pawl.adapters.aws.targets import TargetGroup, instance_ids
 from pawl.model.errors import Unreachable
 from pawl.model.settings.machines import HostConfig
 
@@ -27,7 +27,7 @@ def test_a_target_is_named_with_the_port_that_it_was_registered_with() -> None:
 
     async def test() -> None:
         group = TargetGroup(aws, "arn")
-        await group.standing()
+        await group.statuses()
         await group.deregister("i-1")
         await group.register("i-2")
 
@@ -45,7 +45,7 @@ def test_a_server_that_is_known_by_its_address_is_asked_for_in_no_group_of_machi
         assert operation == "describe_target_groups"
         return {"TargetGroups": [{"TargetType": "ip"}]}
 
-    anyio.run(TargetGroup(aws, "arn").may_leave, "2001:db8:0:0:1:2:3:4")
+    anyio.run(TargetGroup(aws, "arn").check_can_deregister, "2001:db8:0:0:1:2:3:4")
 
 
 def test_hosts_that_pawl_yaml_names_by_dns_are_found() -> None:
@@ -59,7 +59,7 @@ def test_hosts_that_pawl_yaml_names_by_dns_are_found() -> None:
 
     async def test() -> dict[str, str]:
         host = HostConfig(name="cp-1", address="localhost", roles=("control-plane",))
-        return await instances(aws, "", [host])
+        return await instance_ids(aws, "", [host])
 
     assert anyio.run(test) == {"cp-1": "i-1"}
 
@@ -88,7 +88,7 @@ def test_credentials_that_were_renewed_in_a_run_are_used(
         monkeypatch.delenv(name, raising=False)
     server = HTTPServer(("127.0.0.1", 0), OnlyRenewed)
     Thread(target=server.serve_forever, daemon=True).start()
-    aws = Boto("eu-central-1", f"http://127.0.0.1:{server.server_port}")
+    aws = BotoClient("eu-central-1", f"http://127.0.0.1:{server.server_port}")
 
     async def ask(key: str) -> None:
         file.write_text(f"[default]\naws_access_key_id={key}\naws_secret_access_key=x\n")

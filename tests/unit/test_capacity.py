@@ -7,9 +7,9 @@ import itertools
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pawl.drain.capacity import Capacity
+from pawl.drain.capacity import CapacityTracker
 from pawl.ports.kube import Pod
-from pawl.ports.watch import Gone, Listed, Put, WatchedBudget, WatchedNode
+from pawl.ports.watch import Deleted, Listed, Upserted, WatchedBudget, WatchedNode
 
 
 def node(name: str, cpu: int = 1000, **more: object) -> WatchedNode:
@@ -23,8 +23,8 @@ def pod(name: str, where: str, cpu: int = 400, **more: object) -> Pod:
     )  # fmt: skip
 
 
-def room(*items: WatchedNode | Pod) -> Capacity:
-    found = Capacity()
+def room(*items: WatchedNode | Pod) -> CapacityTracker:
+    found = CapacityTracker()
     nodes = tuple(i for i in items if isinstance(i, WatchedNode))
     found.apply(Listed(what="nodes", items=nodes))
     found.apply(Listed(what="pods", items=tuple(i for i in items if isinstance(i, Pod))))
@@ -81,27 +81,29 @@ def test_where_a_node_does_not_tell_nothing_is_told() -> None:
 
 def test_what_changes_no_sum_is_no_reason_to_look() -> None:
     seen = room(OLD, node("new"), pod("a", "old"))
-    assert not seen.apply(Put(what="pods", item=pod("a", "old", ready=True)))
-    assert not seen.apply(Put(what="nodes", item=node("new")))
+    assert not seen.apply(Upserted(what="pods", item=pod("a", "old", ready=True)))
+    assert not seen.apply(Upserted(what="nodes", item=node("new")))
     assert not seen.apply(
-        Put(what="budgets", item=WatchedBudget(namespace="a", name="b", allowed=1))
+        Upserted(what="budgets", item=WatchedBudget(namespace="a", name="b", allowed=1))
     )
     for matters in ({"terminating": True}, {"finished": True}, {"released": "x/y", "owner": ""}):
-        assert room(OLD, pod("a", "old")).apply(Put(what="pods", item=pod("a", "old", **matters)))
-    assert seen.apply(Put(what="pods", item=pod("a", "new")))
-    assert seen.apply(Put(what="nodes", item=node("new", ready=False)))
+        assert room(OLD, pod("a", "old")).apply(
+            Upserted(what="pods", item=pod("a", "old", **matters))
+        )
+    assert seen.apply(Upserted(what="pods", item=pod("a", "new")))
+    assert seen.apply(Upserted(what="nodes", item=node("new", ready=False)))
 
 
 def test_changes_come_to_the_same_as_a_new_list() -> None:
     changed = room(OLD, node("new"), pod("a", "old"), pod("b", "new", 700))
-    changed.apply(Gone(what="pods", item=pod("b", "new")))
+    changed.apply(Deleted(what="pods", item=pod("b", "new")))
     assert not changed.shortage({"old"})
-    changed.apply(Put(what="pods", item=pod("a", "old", terminating=True)))
-    changed.apply(Put(what="pods", item=pod("d", "")))
-    changed.apply(Put(what="pods", item=pod("d", "new")))
-    changed.apply(Gone(what="pods", item=pod("a", "old", terminating=True)))
+    changed.apply(Upserted(what="pods", item=pod("a", "old", terminating=True)))
+    changed.apply(Upserted(what="pods", item=pod("d", "")))
+    changed.apply(Upserted(what="pods", item=pod("d", "new")))
+    changed.apply(Deleted(what="pods", item=pod("a", "old", terminating=True)))
     assert not changed.shortage({"old"})
-    changed.apply(Put(what="pods", item=pod("e", "old", 700)))
+    changed.apply(Upserted(what="pods", item=pod("e", "old", 700)))
     assert changed.shortage({"old"})
     changed.apply(Listed(what="pods", items=(pod("e", "old", 700),)))
     assert not changed.shortage({"old"})

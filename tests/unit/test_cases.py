@@ -69,7 +69,7 @@ def test_the_answer_is_right(
     if reasons := case.lines("open"):
         request.applymarker(pytest.mark.xfail(reason=reasons[0], strict=True))
     usual, read = COMMANDS[case.command]
-    there, name = case.copied(tmp_path)
+    there, name = case.copy_to(tmp_path)
     monkeypatch.chdir(there)
     if case.command == "workloads":
         serve(monkeypatch, cluster_of(case.path.read_text()))

@@ -12,17 +12,17 @@ from msgspec.structs import replace
 from pawl.compat.adapters.manifests import changelogs
 from pawl.compat.adapters.manifests.api_usage import uses
 from pawl.compat.changelog.facts import ApiFacts
-from pawl.compat.changelog.judge import Facts, Use, judge, judged
-from pawl.compat.changelog.parse import between, lacking
+from pawl.compat.changelog.judge import Facts, Use, evaluate_note, evaluate_notes
+from pawl.compat.changelog.parse import between, missing_release
 from pawl.compat.changelog.render import markdown, page
 from pawl.compat.changelog.shipped import urgent
 from pawl.compat.cli.changelog import changelog as command
 from pawl.compat.inuse.facts import FlagUse, HostUse
-from pawl.compat.knowledge.store import shipped
+from pawl.compat.knowledge.store import default_release_data
 from pawl.model.errors import ConfigError, Unreachable
 from pawl.model.facts.cluster import ClusterState, Host, Installed, Node, Unread
 from pawl.model.findings import Severity
-from pawl.model.release_notes import Acknowledgement, Checklist, Item, Judged
+from pawl.model.release_notes import Acknowledgement, Checklist, EvaluatedNote, ReleaseNote
 from pawl.model.settings.layout import CONTROL_PLANE, WORKER
 from pawl.model.version import Minor, Version
 from pawl.rules.checks.notes import note_findings
@@ -89,7 +89,7 @@ NOTES = NOTES.replace("(URL/", "(https://github.com/kubernetes/kubernetes/pull/"
 HERE = Version.parse("1.36.6")
 
 
-def notes(to: str = "1.37.1") -> dict[int, Item]:
+def notes(to: str = "1.37.1") -> dict[int, ReleaseNote]:
     return {i.prs[0]: i for i in between([NOTES], HERE, Version.parse(to))}
 
 
@@ -163,10 +163,10 @@ def test_a_file_that_is_older_than_a_release_is_not_its_notes(
     since: str, to: str, what: str
 ) -> None:
     bounds = Version.parse(since), Version.parse(to)
-    assert lacking(NOTES, *bounds, Minor(1, 37)) == what
+    assert missing_release(NOTES, *bounds, Minor(1, 37)) == what
     only_a_candidate = NOTES.replace("# v1.37.0\n", "# v1.37.0-rc.1\n")
     if bounds[0].minor < 37:
-        assert lacking(only_a_candidate, *bounds, Minor(1, 37)) == "v1.37.0"
+        assert missing_release(only_a_candidate, *bounds, Minor(1, 37)) == "v1.37.0"
 
 
 def test_an_old_file_is_not_read_and_the_shipped_urgent_notes_stand_in(
@@ -193,7 +193,7 @@ def test_evidence_names_the_host_the_flag_the_gate_and_the_object() -> None:
     for pr, says in ((10, "kubelet on w1 runs with --boot-id-file"),
                      (13, "kubelet on w1 sets GangScheduling=true"),
                      (14, "a.yaml:3 uses scheduling.k8s.io/v1alpha2 Workload")):  # fmt: skip
-        verdict, evidence = judge(found[pr], facts, shipped())
+        verdict, evidence = evaluate_note(found[pr], facts, default_release_data())
         assert verdict == "applies"
         assert says in evidence
 
@@ -212,8 +212,8 @@ ALL_READ = Facts(cluster(), (), tuple(map(in_use, HOSTS)))
 def test_it_does_not_apply_only_where_facts_rule_it_out() -> None:
     found = notes()
     for pr in (10, 13, 14, 15):
-        assert judge(found[pr], ALL_READ, shipped())[0] == "does not apply", pr
-    assert judge(found[11], ALL_READ, shipped())[0] == "needs a person"
+        assert evaluate_note(found[pr], ALL_READ, default_release_data())[0] == "does not apply", pr
+    assert evaluate_note(found[11], ALL_READ, default_release_data())[0] == "needs a person"
 
 
 def but(**fields: object) -> Facts:
@@ -239,22 +239,22 @@ NOT_READ = {
 @pytest.mark.parametrize("pr", [10, 13])
 @pytest.mark.parametrize("facts", NOT_READ.values(), ids=NOT_READ)
 def test_flags_and_gates_that_were_not_read_need_a_person(facts: Facts, pr: int) -> None:
-    assert judge(notes()[pr], facts, shipped())[0] == "needs a person"
+    assert evaluate_note(notes()[pr], facts, default_release_data())[0] == "needs a person"
 
 
 def test_objects_and_programs_that_were_not_read_need_a_person() -> None:
     found = notes()
     for facts in (but(uses=None), but(uses_unread=("x.yaml:1: is a template",))):
-        assert judge(found[14], facts, shipped())[0] == "needs a person"
+        assert evaluate_note(found[14], facts, default_release_data())[0] == "needs a person"
     made = tuple(replace(h, installed=()) for h in cluster().hosts)  # static pods: kubeadm's way
     facts = but(state=replace(cluster(), hosts=made))
-    assert judge(found[15], facts, shipped())[0] == "needs a person"
-    windows = Item(id="1", version="1.37.0", section="Bug", category="removal",
+    assert evaluate_note(found[15], facts, default_release_data())[0] == "needs a person"
+    windows = ReleaseNote(id="1", version="1.37.0", section="Bug", category="removal",
                    text="Removed the Windows `winkernel` mode")  # fmt: skip
     for image, verdict in (("Debian", "does not apply"), ("", "needs a person")):
         nodes = tuple(replace(n, os_image=image) for n in cluster().nodes)
         facts = but(state=replace(cluster(), nodes=nodes))
-        assert judge(windows, facts, shipped())[0] == verdict
+        assert evaluate_note(windows, facts, default_release_data())[0] == verdict
 
 
 @pytest.mark.parametrize(
@@ -274,7 +274,7 @@ def test_objects_and_programs_that_were_not_read_need_a_person() -> None:
 def test_a_note_that_names_more_than_was_looked_for_needs_a_person(text: str) -> None:
     notes = f"# v1.37.0\n\n### Other\n\n- {text} ([#7](https://x/pull/7))\n"
     (item,) = between([notes], HERE, Version.parse("1.37.0"))
-    verdict, evidence = judge(item, ALL_READ, shipped())
+    verdict, evidence = evaluate_note(item, ALL_READ, default_release_data())
     assert verdict == "needs a person", evidence
 
 
@@ -303,11 +303,18 @@ WORKLOAD, FLOWS = "scheduling.k8s.io", "flowcontrol.apiserver.k8s.io"
     ],
 )  # fmt: skip
 def test_an_api_note_is_about_the_version_that_goes(text: str, used: str, verdict: str) -> None:
-    item = Item(id="1", version="1.37.0", section="API Change", category="removal", text=text)
+    item = ReleaseNote(
+        id="1", version="1.37.0", section="API Change", category="removal", text=text
+    )
     api, kind = used.split()
-    assert judge(item, but(uses=(Use(api, kind, "a.yaml:1"),)), shipped())[0] == verdict
+    assert (
+        evaluate_note(item, but(uses=(Use(api, kind, "a.yaml:1"),)), default_release_data())[0]
+        == verdict
+    )
     alone = Facts(None, (Use(api, kind, "a.yaml:1"),))  # manifests without a cluster count too
-    assert (judge(item, alone, shipped())[0] == "applies") == (verdict == "applies")
+    assert (evaluate_note(item, alone, default_release_data())[0] == "applies") == (
+        verdict == "applies"
+    )
 
 
 @pytest.mark.parametrize(
@@ -349,31 +356,40 @@ def test_what_breaks_is_found_in_every_section(section: str, text: str, category
 
 
 def test_a_breaking_note_blocks_only_where_it_applies() -> None:
-    item = Item(id="1", version="1.37.0", section="Bug", category="breaking", text="t")
-    assert Judged(item=item, verdict="applies").blocks
-    assert not Judged(item=item, verdict="applies", acknowledged="Ada").blocks
-    assert not Judged(item=item, verdict="needs a person").blocks
+    item = ReleaseNote(id="1", version="1.37.0", section="Bug", category="breaking", text="t")
+    assert EvaluatedNote(item=item, verdict="applies").blocks
+    assert not EvaluatedNote(item=item, verdict="applies", acknowledged="Ada").blocks
+    assert not EvaluatedNote(item=item, verdict="needs a person").blocks
 
 
 def test_a_change_of_default_is_not_ruled_out_by_an_unset_gate() -> None:
-    item = Item(
+    item = ReleaseNote(
         id="1", version="1.36.0", section="API Change", category="removal", prs=(1,),
         text="The `StrictIPCIDRValidation` feature gate is enabled by default: API fields no "
         "longer allow leading zeros.",
     )  # fmt: skip
-    assert judge(item, Facts(state("--v=2"), ()), shipped())[0] == "needs a person"
+    assert (
+        evaluate_note(item, Facts(state("--v=2"), ()), default_release_data())[0]
+        == "needs a person"
+    )
 
 
 def test_an_urgent_note_blocks_until_it_is_acknowledged_by_name() -> None:
     items = tuple(notes().values())
     facts = Facts(state("--v=2"), ())
-    blocked = Checklist(source="1.36", target="1.37", judged=judged(items, facts, shipped()))
+    blocked = Checklist(
+        source="1.36", target="1.37", judged=evaluate_notes(items, facts, default_release_data())
+    )
     assert [j.item.prs for j in blocked.open] == [(11,)]
     (finding,) = note_findings(blocked.open)
     assert finding.severity is Severity.BLOCKER
     assert blocked.open[0].item.id in finding.remedy
     ack = Acknowledgement(item=blocked.open[0].item.id, by="Ada", at="2026-11-24", note="done")
-    free = Checklist(source="1.36", target="1.37", judged=judged(items, facts, shipped(), [ack]))
+    free = Checklist(
+        source="1.36",
+        target="1.37",
+        judged=evaluate_notes(items, facts, default_release_data(), [ack]),
+    )
     assert not free.open
     assert "acknowledged by Ada on 2026-11-24: done" in markdown(free)
     assert "Ada" in page(free)
@@ -461,7 +477,7 @@ def test_manifests_in_json_are_evidence_and_a_link_elsewhere_is_told(tmp_path: P
 
 def test_the_same_evidence_of_many_hosts_is_no_screen_full() -> None:
     where = tuple(Use("scheduling.k8s.io/v1alpha2", "Workload", f"{i}.yaml:1") for i in range(300))
-    _, evidence = judge(notes()[14], Facts(uses=where), shipped())
+    _, evidence = evaluate_note(notes()[14], Facts(uses=where), default_release_data())
     assert len(evidence) == 11
     assert evidence[-1] == "and 290 more"
 
@@ -489,7 +505,7 @@ def test_the_note_in_the_example_is_there() -> None:
     told = re.search(r"changelog (\S+) (\S+) --ack (\S+)", command.__doc__ or "")
     assert told
     since, to, name = told.groups()
-    notes = urgent(shipped(), Version.parse(f"{since}.0"), Version.parse(f"{to}.0"))
+    notes = urgent(default_release_data(), Version.parse(f"{since}.0"), Version.parse(f"{to}.0"))
     assert name in [i.id for i in notes.items]
 
 
@@ -509,8 +525,10 @@ def without(program: str, api: ApiFacts) -> Facts:
 def test_a_program_that_is_on_no_host_may_set_a_gate(program: str) -> None:
     facts = without(program, ApiFacts())
     why = f"the settings of {program} were not read"
-    assert judge(notes()[13], facts, shipped()) == ("needs a person", (why,))
-    assert judge(notes()[10], facts, shipped())[0] == "does not apply", "a flag of the kubelet"
+    assert evaluate_note(notes()[13], facts, default_release_data()) == ("needs a person", (why,))
+    assert evaluate_note(notes()[10], facts, default_release_data())[0] == "does not apply", (
+        "a flag of the kubelet"
+    )
 
 
 GATE = FlagUse(component="kube-proxy", flag="--feature-gates=GangScheduling=true", path="x")
@@ -529,4 +547,4 @@ def test_the_daemon_set_of_kube_proxy_tells_in_place_of_hosts(
     proxies: tuple[HostUse, ...], verdict: str
 ) -> None:
     facts = without("kube-proxy", ApiFacts(proxies=proxies))
-    assert judge(notes()[13], facts, shipped())[0] == verdict
+    assert evaluate_note(notes()[13], facts, default_release_data())[0] == verdict

@@ -43,10 +43,10 @@ from pawl.moves.forecast import DrainForecast
 from pawl.planning import api_stops
 from pawl.planning.planner import plan
 from pawl.rules import checks
-from pawl.rules.checks import CODES, Facts, FlagComplaint
+from pawl.rules.checks import CODES, Facts, FlagRejection
 from pawl.rules.kubeadm_manifests import KubeadmConfig
 from pawl.rules.plan_evidence import PlanEvidence
-from pawl.simulator.machine import release
+from pawl.simulator.machine import release_checksums
 from support_clusters import TAKEN_AT, cluster, config
 
 ROOT = Path(__file__).parents[2]
@@ -456,9 +456,11 @@ def found(code: str, state: ClusterState, target: Target) -> dict[str, Severity]
         policy = replace(conf.policy, soak=SoakConfig(node=224.0))
         conf = replace(conf, policy=policy, metrics=MetricsConfig(url="http://m"))
     complaints = (
-        (FlagComplaint("cp-1", "kubelet", "1.37.0", "unknown flag --x"),) if code == "C010" else ()
+        (FlagRejection("cp-1", "kubelet", "1.37.0", "unknown flag --x"),) if code == "C010" else ()
     )
-    released = Binaries(component="etcd", version="3.5.33", files=release("etcd", "3.5.33"))
+    released = Binaries(
+        component="etcd", version="3.5.33", files=release_checksums("etcd", "3.5.33")
+    )
     evidence = PlanEvidence(kubeadm=KubeadmConfig()) if code in ("H017", "N009") else None
     if code == "W000":
         evidence = PlanEvidence(moves=DrainForecast(unread=(Unread(source="Pod", why="no"),)))
@@ -494,7 +496,7 @@ def test_a_setting_that_does_nothing_today_is_not_told() -> None:
 def test_a_build_of_ones_own_is_told_also_where_hosts_have_different_processors() -> None:
     """It had refused the plan, as a program that is nowhere on the disk."""
     state = part("etcd-1", "etcd", program="f" * 64)()
-    files = release("etcd", "3.5.33")
+    files = release_checksums("etcd", "3.5.33")
     rows = [
         Binaries(component="etcd", version="3.5.33", files=files, hosts=hosts, processor=kind)
         for hosts, kind in ((("etcd-2", "etcd-3"), "amd64"), (("etcd-1",), "arm64"))

@@ -16,7 +16,7 @@ from cyclopts import App
 
 from pawl.cli.application import app
 from pawl.cli.main import main
-from pawl.cli.tabular import lines
+from pawl.cli.tabular import print_table
 
 OLD = "apiVersion: batch/v1beta1\nkind: CronJob\nmetadata: {name: c}\n"
 HOSTS = "cp-1,198.18.0.1,control-plane+etcd\nw-1,198.18.0.2,worker\n"
@@ -266,7 +266,9 @@ def test_a_narrow_terminal_cuts_nothing(
 ) -> None:
     monkeypatch.setenv("COLUMNS", "40")
     monkeypatch.setattr(sys.stdout, "isatty", lambda: True, raising=False)
-    lines([["certificates.k8s.io", "ClusterTrustBundle", "v1alpha1"]], ("group", "kind", "version"))
+    print_table(
+        [["certificates.k8s.io", "ClusterTrustBundle", "v1alpha1"]], ("group", "kind", "version")
+    )
     said = capsys.readouterr().out
     assert "…" not in said
     columns = [line.split() for line in said.splitlines()[1:]]
@@ -280,7 +282,7 @@ def test_a_command_in_a_sentence_is_not_broken_on_a_narrow_terminal(
     monkeypatch.setenv("COLUMNS", "80")
     monkeypatch.setattr(sys.stdout, "isatty", lambda: True, raising=False)
     why = "failed: worker-1 is not Ready. Fix that, then: pawl resume 20261223-010000-5f1bf8"
-    lines([["20261223-010000-5f1bf8", why]], ("run", "stands"))
+    print_table([["20261223-010000-5f1bf8", why]], ("run", "stands"))
     head, row, below = capsys.readouterr().out.splitlines()
     assert (head, row, below) == ("RUN", "20261223-010000-5f1bf8", f"  {why}")
 

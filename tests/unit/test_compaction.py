@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pawl.model.facts.compaction import REVISION, TIMES, hashed_revision
+from pawl.model.facts.compaction import COMPACTIONS_METRIC, REVISION_METRIC, hashed_revision
 
 
 @pytest.mark.parametrize(
@@ -13,7 +13,10 @@ from pawl.model.facts.compaction import REVISION, TIMES, hashed_revision
     ids=["twice since its start", "often", "only once: what it wrote last is not in it", "never"],
 )
 def test_the_hash_is_ready_after_two_compactions(times: str, ready: int) -> None:
-    metrics = f"# HELP {REVISION} The revision\n{REVISION} 1.234567e+06\n{TIMES} {times}\nup 1\n"
+    metrics = (
+        f"# HELP {REVISION_METRIC} The revision\n{REVISION_METRIC} "
+        f"1.234567e+06\n{COMPACTIONS_METRIC} {times}\nup 1\n"
+    )
     assert hashed_revision(metrics) == ready
 
 

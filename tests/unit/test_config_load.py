@@ -12,7 +12,7 @@ import yaml
 from pawl.adapters.config import find_config, load_config
 from pawl.adapters.kube import KubeClient
 from pawl.model.errors import ConfigError
-from pawl.model.settings.balancing import TIMES
+from pawl.model.settings.balancing import DEFAULT_TIMING
 from pawl.model.settings.load_balancer import LoadBalancerConfig
 from pawl.model.settings.pace import Pace
 from support_pki import Authority, credentials
@@ -362,7 +362,7 @@ def test_mistakes_in_metrics(good: dict[str, Any], tmp_path: Path) -> None:
 
 def test_pawl_knows_how_long_every_kind_of_load_balancer_takes() -> None:
     """Without a row of its own a kind would end `pawl plan` with a KeyError."""
-    assert set(TIMES) == set(get_args(get_type_hints(LoadBalancerConfig)["kind"]))
+    assert set(DEFAULT_TIMING) == set(get_args(get_type_hints(LoadBalancerConfig)["kind"]))
 
 
 def test_a_password_is_never_repeated() -> None:

@@ -26,7 +26,7 @@ def test_the_schema_forbids_unknown_keys() -> None:
 
 
 def test_a_draft_has_the_structure_of_a_configuration(tmp_path: Path) -> None:
-    hosts = draft.hosts_from(
+    hosts = draft.parse_hosts_csv(
         b"# name,address,roles\ncp-1,198.18.0.1,control-plane+etcd\nw-1,198.18.0.2,worker,web\n",
         "h",
     )
@@ -40,7 +40,7 @@ def test_a_draft_has_the_structure_of_a_configuration(tmp_path: Path) -> None:
 
 def test_a_host_list_tells_all_its_mistakes() -> None:
     with pytest.raises(ConfigError) as caught:
-        draft.hosts_from(b"cp-1,198.18.0.1,control-plan\nw-1\n", "hosts.csv")
+        draft.parse_hosts_csv(b"cp-1,198.18.0.1,control-plan\nw-1\n", "hosts.csv")
     assert caught.value.problems == (
         "line 1: unknown role `control-plan`; did you mean `control-plane`?",
         "line 2: expected name,address,role+role[,pool]",

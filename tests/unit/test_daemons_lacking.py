@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from pawl.model.facts.cluster import Taint
-from pawl.workloads.daemons import Lack, lacking
-from pawl.workloads.facts import Controller, Node, Pod, Shape, Toleration, Workloads
+from pawl.workloads.daemons import DaemonSetGap, daemonset_gaps
+from pawl.workloads.facts import Controller, Node, Pod, PodShape, Toleration, Workloads
 
 FRESH = Taint(key="cni.example/not-ready", value="", effect="NoExecute")
 NEW = Node(name="new", labels={"gpu": "no"}, taints=(FRESH,))
@@ -13,7 +13,7 @@ OLD = (Node(name="a"), Node(name="b"), Node(name="lost", ready=False))
 
 def daemon(name: str, **fields: object) -> Controller:
     everywhere = (Toleration(operator="Exists"),)
-    shape = Shape(tolerations=everywhere, **fields)  # type: ignore[arg-type]
+    shape = PodShape(tolerations=everywhere, **fields)  # type: ignore[arg-type]
     return Controller(kind="DaemonSet", namespace="ns", name=name, shape=shape)
 
 
@@ -30,14 +30,14 @@ def test_only_what_belongs_on_the_node_is_missed() -> None:
     cni, gpu = daemon("cni"), daemon("gpu", node_selector=(("gpu", "yes"),))
     later = Controller(kind="DaemonSet", namespace="ns", name="later")  # its taint keeps it out yet
     web = Controller(kind="Deployment", namespace="ns", name="web")
-    (lack,) = lacking(facts(cni, gpu, later, web, pods=[]), "new")
-    assert lack == Lack(daemon="ns/cni", node="new")
+    (lack,) = daemonset_gaps(facts(cni, gpu, later, web, pods=[]), "new")
+    assert lack == DaemonSetGap(daemon="ns/cni", node="new")
     assert str(lack) == (
         "DaemonSet ns/cni: it has no pod on new yet; 0 of 0 pods on other nodes are Ready"
     )
-    assert (lack.everywhere, lack.only_here) == (False, False)
-    assert lacking(facts(cni, pods=[pod(cni, "new")]), "new") == ()
-    assert lacking(facts(cni, pods=[]), "gone") == ()
+    assert (lack.fails_everywhere, lack.fails_only_here) == (False, False)
+    assert daemonset_gaps(facts(cni, pods=[pod(cni, "new")]), "new") == ()
+    assert daemonset_gaps(facts(cni, pods=[]), "gone") == ()
 
 
 def test_how_it_does_elsewhere_is_counted_on_ready_nodes_that_are_not_new_too() -> None:
@@ -45,15 +45,17 @@ def test_how_it_does_elsewhere_is_counted_on_ready_nodes_that_are_not_new_too() 
     here = pod(cni, "new", ready=False, waiting="CrashLoopBackOff")
     beside = pod(cni, "b", ready=False)
     away = pod(cni, "lost", ready=False)
-    (lack,) = lacking(facts(cni, pods=[here, pod(cni, "a"), beside, away]), "new")
+    (lack,) = daemonset_gaps(facts(cni, pods=[here, pod(cni, "a"), beside, away]), "new")
     assert (lack.ready, lack.others) == (1, 2)
     assert (
         "pod ns/cni-new on new is not Ready (CrashLoopBackOff); 1 of 2 pods on other nodes"
         in str(lack)
     )
-    (lack,) = lacking(facts(cni, pods=[here, pod(cni, "a"), beside]), "new", apart=("b",))
-    assert lack.only_here
-    (lack,) = lacking(facts(cni, pods=[here, beside]), "new")
-    assert lack.everywhere
+    (lack,) = daemonset_gaps(
+        facts(cni, pods=[here, pod(cni, "a"), beside]), "new", ignored_nodes=("b",)
+    )
+    assert lack.fails_only_here
+    (lack,) = daemonset_gaps(facts(cni, pods=[here, beside]), "new")
+    assert lack.fails_everywhere
     ending = pod(cni, "new", terminating=True)
-    assert lacking(facts(cni, pods=[ending, pod(cni, "a")]), "new")[0].only_here
+    assert daemonset_gaps(facts(cni, pods=[ending, pod(cni, "a")]), "new")[0].fails_only_here

@@ -23,7 +23,7 @@ from pawl.model.facts.cluster import ClusterState, Unread
 from pawl.model.plan import Target
 from pawl.model.settings.policy import PolicyConfig
 from pawl.planning.planner import plan
-from pawl.rules.decide import Decision, Done, Halt, Start, Wait, decide, finished
+from pawl.rules.decide import Decision, Done, Halt, Start, Wait, completed_steps, decide
 from pawl.rules.run_view import fold
 from support_clusters import TAKEN_AT, cluster, config
 
@@ -277,7 +277,7 @@ def test_what_stands_before_its_turn_is_not_counted() -> None:
     move = PLAN.step("etcd/3.6.14/move-leader/etcd-1").action
     state = PLAN.step(SECOND).action.after(move.after(state))
     assert started(answer(events, state)) == FIRST
-    assert finished(PLAN, fold(events), state) == fold(events).steps.keys()
+    assert completed_steps(PLAN, fold(events), state) == fold(events).steps.keys()
 
 
 def test_a_soak_is_watched_again_when_a_member_was_swapped_since() -> None:
@@ -295,7 +295,7 @@ def test_only_a_fresh_snapshot_lets_another_process_go_beyond(
     events, state = before(LAST)
     events = [replace(e, at=NOW + ahead) for e in events]
     events.append(RunStarted(at=NOW + 1, run="r", plan=PLAN.digest, operator="o", resumed=True))
-    done = finished(PLAN, fold(events), replace(state, taken_at=NOW + 2))
+    done = completed_steps(PLAN, fold(events), replace(state, taken_at=NOW + 2))
     assert ("etcd/3.6.14/point-of-no-return" not in done) is passed_again
 
 

@@ -11,13 +11,13 @@ import yaml
 from msgspec.structs import replace
 
 from pawl.adapters.config import semantics, structure
-from pawl.adapters.config.draft import text_of
-from pawl.adapters.kube.survey import common_endpoint
+from pawl.adapters.config.draft import render_config
+from pawl.adapters.kube.survey import control_plane_endpoint
 from pawl.app.discovery.balancer import endpoint_of
-from pawl.app.discovery.draft import draft
-from pawl.app.discovery.owners import OWNERS, owner_of
+from pawl.app.discovery.draft import draft_config
+from pawl.app.discovery.owners import OWNERS, detect_managing_tool
 from pawl.model.errors import Refused, Unreachable
-from pawl.model.facts.survey import ApiSeen, HostSeen, NodeSeen, ProgramSeen, Survey
+from pawl.model.facts.survey import ApiSurvey, Survey, SurveyedComponent, SurveyedHost, SurveyedNode
 from pawl.model.settings.config import Config
 from pawl.model.settings.layout import LayoutConfig
 
@@ -37,12 +37,12 @@ backend apiservers
 TCP_CHECK = {"health_check": "tcp", "detection_time": 6}
 
 
-def pod(component: str, *flags: str) -> ProgramSeen:
-    return ProgramSeen(component=component, flags=flags)
+def pod(component: str, *flags: str) -> SurveyedComponent:
+    return SurveyedComponent(component=component, flags=flags)
 
 
-def unit(component: str, start: str = "", file: str = "", *flags: str) -> ProgramSeen:
-    return ProgramSeen(
+def unit(component: str, start: str = "", file: str = "", *flags: str) -> SurveyedComponent:
+    return SurveyedComponent(
         component=component,
         unit=f"{component}.service",
         start=tuple((start or f"/opt/pawl/{component}/current/{component} $FLAGS").split()),
@@ -55,15 +55,15 @@ KUBELET = unit("kubelet", "/usr/bin/kubelet $KUBELET_KUBEADM_ARGS", "/var/lib/ku
 ETCD_POD = pod("etcd", "--data-dir=/var/lib/etcd")
 
 
-def apiserver(etcd: str, make: Any = pod) -> ProgramSeen:
+def apiserver(etcd: str, make: Any = pod) -> SurveyedComponent:
     files = {"ca": "etcd/ca.crt", "cert": "apiserver-etcd-client.crt", "key": "client.key"}
     flags = [f"--etcd-{name}file={PKI}/{file}" for name, file in files.items()]
-    made: ProgramSeen = make("kube-apiserver")
+    made: SurveyedComponent = make("kube-apiserver")
     return replace(made, flags=(f"--etcd-servers={etcd}", *flags))
 
 
-def host(name: str, *programs: ProgramSeen, address: str = "", **more: Any) -> HostSeen:
-    return HostSeen(
+def host(name: str, *programs: SurveyedComponent, address: str = "", **more: Any) -> SurveyedHost:
+    return SurveyedHost(
         name=name,
         addresses=(address,),
         manifests="/etc/kubernetes/manifests",
@@ -73,19 +73,19 @@ def host(name: str, *programs: ProgramSeen, address: str = "", **more: Any) -> H
 
 
 def cluster(
-    planes: tuple[ProgramSeen, ...], more: dict[str, HostSeen] | None = None, **told: Any
+    planes: tuple[SurveyedComponent, ...], more: dict[str, SurveyedHost] | None = None, **told: Any
 ) -> Survey:
     """Three control planes and a worker behind 10.0.0.10, and `more` hosts by address."""
     named = {f"10.0.0.1{n}": f"cp-{n}" for n in (1, 2, 3)}
-    nodes = [NodeSeen(name=name, address=a, control_plane=True) for a, name in named.items()]
-    nodes.append(NodeSeen(name="w-1", address="10.0.0.21", kubelet="v1.36.0"))
+    nodes = [SurveyedNode(name=name, address=a, control_plane=True) for a, name in named.items()]
+    nodes.append(SurveyedNode(name="w-1", address="10.0.0.21", kubelet="v1.36.0"))
     hosts = {a: host(name, KUBELET, *planes, address=a) for a, name in named.items()}
     hosts["10.0.0.21"] = host("w-1", KUBELET, address="10.0.0.21")
     survey = Survey(
         cluster="kubernetes",
         endpoint="https://10.0.0.10:6443",
         endpoint_addresses=("10.0.0.10",),
-        api=ApiSeen(nodes=tuple(nodes), servers=tuple(f"{a}:6443" for a in named)),
+        api=ApiSurvey(nodes=tuple(nodes), servers=tuple(f"{a}:6443" for a in named)),
         hosts=hosts | (more or {}),
     )
     return replace(survey, **told)
@@ -109,8 +109,8 @@ def own_layout() -> Survey:
     worker = host("w-1", unit("kubelet"), unit("kube-proxy"), address="10.0.0.21")
     return cluster(
         (),
-        api=ApiSeen(
-            nodes=(NodeSeen(name="w-1", address="10.0.0.21"),),
+        api=ApiSurvey(
+            nodes=(SurveyedNode(name="w-1", address="10.0.0.21"),),
             servers=("10.0.0.11:6443", "10.0.0.12:6443"),
         ),
         hosts={**planes, **members, "10.0.0.21": worker, **BALANCER},
@@ -119,9 +119,9 @@ def own_layout() -> Survey:
 
 def written(survey: Survey) -> tuple[dict[str, Any], tuple[str, ...]]:
     """The draft as pawl.yaml would be read, and its notes."""
-    made = draft(survey)
+    made = draft_config(survey)
     ssh = {"key": "k", "known_hosts": "h"}
-    text = text_of({**made.config, "ssh": ssh}, made.notes)
+    text = render_config({**made.config, "ssh": ssh}, made.notes)
     data = yaml.safe_load(text)
     data["api"]["kubeconfig"] = "k"
     assert structure.problems_of(data, Config) == []
@@ -162,13 +162,13 @@ def test_a_control_plane_that_could_not_be_looked_at() -> None:
     survey = cluster(STACKED, BALANCER)
     hosts = {a: h for a, h in survey.hosts.items() if a != "10.0.0.12"}
     with pytest.raises(Unreachable, match=r"cp-2 .* could not be inspected: no route"):
-        draft(replace(survey, hosts=hosts, silent={"10.0.0.12": "no route"}))
+        draft_config(replace(survey, hosts=hosts, silent={"10.0.0.12": "no route"}))
 
 
 def test_an_etcd_that_lets_nobody_in_is_told_with_what_pawl_can_do() -> None:
     survey = cluster((apiserver(EXTERNAL), *map(pod, CONTROL[1:])), BALANCER)
     with pytest.raises(Unreachable, match=r"10.0.0.31 \(etcd\) .* watch-upgrade -- kubeadm"):
-        draft(survey)
+        draft_config(survey)
 
 
 def test_etcd_that_is_asked_by_a_name_is_on_the_node_that_answers() -> None:
@@ -181,7 +181,7 @@ def test_etcd_that_is_asked_by_a_name_is_on_the_node_that_answers() -> None:
 
 
 def test_the_client_certificate_is_the_one_that_api_servers_use() -> None:
-    made = draft(cluster(STACKED, BALANCER))
+    made = draft_config(cluster(STACKED, BALANCER))
     assert made.etcd_host == "10.0.0.11"
     assert made.etcd_files == (
         f"{PKI}/etcd/ca.crt",
@@ -218,7 +218,7 @@ def test_pawls_own_layout_with_machines_that_are_no_nodes() -> None:
 def test_units_with_other_paths_and_names() -> None:
     survey = own_layout()
 
-    def moved(p: ProgramSeen) -> ProgramSeen:
+    def moved(p: SurveyedComponent) -> SurveyedComponent:
         start = (f"/srv/k8s/{p.component}/current/{p.component}", "$ARGS")
         return replace(p, unit=f"k8s-{p.component}.service", start=start)
 
@@ -237,7 +237,7 @@ def test_units_that_cannot_be_expressed_are_refused_with_what_was_seen() -> None
     direct = unit("kube-scheduler", "/usr/local/bin/kube-scheduler --v=2")
     hosts = survey.hosts | {"10.0.0.11": replace(plane, programs=(*plane.programs[:2], direct))}
     with pytest.raises(Refused, match="starts /usr/local/bin/kube-scheduler, but pawl switches"):
-        draft(replace(survey, hosts=hosts))
+        draft_config(replace(survey, hosts=hosts))
 
 
 KUBESPRAY_ETCD = replace(
@@ -277,7 +277,7 @@ def test_kubespray_has_etcd_and_kubelets_as_plain_files() -> None:
     assert [c for c in (*CONTROL, "etcd") if layout.is_pod(c)] == list(CONTROL)
 
 
-def events(port: int) -> ProgramSeen:
+def events(port: int) -> SurveyedComponent:
     made = unit("etcd", "/usr/local/bin/etcd", "/etc/etcd-events.env")
     urls = f"--listen-client-urls=https://10.0.0.11:{port},https://127.0.0.1:{port}"
     return replace(made, unit="etcd-events.service", flags=("--data-dir=/events", urls))
@@ -290,7 +290,7 @@ def test_kubesprays_second_etcd_for_events_is_left_alone(first: bool) -> None:
     urls = "--listen-client-urls=https://10.0.0.11:2379"
     main = replace(KUBESPRAY_ETCD, flags=(*KUBESPRAY_ETCD.flags, urls))
 
-    def with_both(seen: HostSeen, port: int) -> HostSeen:
+    def with_both(seen: SurveyedHost, port: int) -> SurveyedHost:
         rest = tuple(p for p in seen.programs if p != KUBESPRAY_ETCD)
         both = (events(port), main) if first else (main, events(port))
         return replace(seen, programs=(*rest, *both)) if rest != seen.programs else seen
@@ -304,7 +304,7 @@ def test_kubesprays_second_etcd_for_events_is_left_alone(first: bool) -> None:
         main = replace(KUBESPRAY_ETCD, flags=(*KUBESPRAY_ETCD.flags, others))
         hosts = {a: with_both(h, port) for a, h in survey.hosts.items()}
         with pytest.raises(Refused, match="do not identify which instance the API") as refused:
-            draft(replace(survey, hosts=hosts))
+            draft_config(replace(survey, hosts=hosts))
         assert "etcd on cp-1 runs neither" not in str(refused.value)
         assert "different" not in str(refused.value)
 
@@ -333,7 +333,7 @@ def test_a_kubelet_of_no_package_is_a_plain_file_or_part_of_an_image() -> None:
         survey = cluster(STACKED, BALANCER)
         hosts = {
             a: replace(
-                h, loose=True, programs=tuple(own if p == KUBELET else p for p in h.programs)
+                h, unpackaged=True, programs=tuple(own if p == KUBELET else p for p in h.programs)
             )
             for a, h in survey.hosts.items()
         }
@@ -361,12 +361,12 @@ def test_kubeadm_with_etcd_on_machines_of_its_own() -> None:
     ],
 )
 def test_units_beside_static_pods_that_pawl_does_not_understand(
-    etcd: ProgramSeen, said: str
+    etcd: SurveyedComponent, said: str
 ) -> None:
     members = {"10.0.0.31": host("etcd-1", etcd), "10.0.0.32": host("etcd-2", KUBESPRAY_ETCD)}
     survey = cluster((apiserver(EXTERNAL), *map(pod, CONTROL[1:])), BALANCER | members)
     with pytest.raises(Refused, match=said) as refused:
-        draft(survey)
+        draft_config(survey)
     assert any("pawl scan" in reason for reason in refused.value.reasons)
 
 
@@ -378,7 +378,9 @@ def test_units_beside_static_pods_that_pawl_does_not_understand(
         unit("etcd", "/usr/local/bin/etcd $A $B", "/etc/e"),
     ],
 )
-def test_etcd_members_may_take_their_settings_from_different_sources(etcd: ProgramSeen) -> None:
+def test_etcd_members_may_take_their_settings_from_different_sources(
+    etcd: SurveyedComponent,
+) -> None:
     members = {"10.0.0.31": host("etcd-1", etcd), "10.0.0.32": host("etcd-2", KUBESPRAY_ETCD)}
     data, _ = written(cluster((apiserver(EXTERNAL), *map(pod, CONTROL[1:])), BALANCER | members))
     assert data["layout"]["programs"] == {"etcd": {"file": "/usr/local/bin/etcd"}}
@@ -389,7 +391,7 @@ def test_kubelets_of_different_origin_are_refused() -> None:
     survey = cluster(STACKED, BALANCER)
     hosts = survey.hosts | {"10.0.0.21": host("w-1", KUBESPRAY_KUBELET)}
     with pytest.raises(Refused, match="kubeadm default on cp-1, /usr/local/bin/kubelet on w-1"):
-        draft(replace(survey, hosts=hosts))
+        draft_config(replace(survey, hosts=hosts))
 
 
 @pytest.mark.parametrize(
@@ -407,7 +409,7 @@ def test_kubelets_of_different_origin_are_refused() -> None:
     ],
 )
 def test_clusters_of_other_tools(node: dict[str, Any], owner: str | None) -> None:
-    found = owner_of([NodeSeen(name="n", address="10.0.0.1", **node)])
+    found = detect_managing_tool([SurveyedNode(name="n", address="10.0.0.1", **node)])
     assert (found[0] if found else None) == owner
 
 
@@ -481,7 +483,10 @@ def test_a_load_balancer_of_aws_is_named() -> None:
 )
 def test_where_users_connect(server: str, common: str, endpoint: str) -> None:
     """An admin.conf that was copied from a control plane may name that one alone."""
-    assert endpoint_of(server, replace(cluster(STACKED).api, common=common)) == endpoint
+    assert (
+        endpoint_of(server, replace(cluster(STACKED).api, control_plane_endpoint=common))
+        == endpoint
+    )
 
 
 def test_an_address_that_moves_between_control_planes() -> None:
@@ -572,4 +577,4 @@ def test_a_silent_worker_stands_there_by_its_label_and_is_named() -> None:
     [("controlPlaneEndpoint: lb:6443\n", "lb:6443"), ("kind: X\n", ""), ("", ""), ("a: [", "")],
 )
 def test_the_common_endpoint_of_kubeadm(text: str, endpoint: str) -> None:
-    assert common_endpoint(text) == endpoint
+    assert control_plane_endpoint(text) == endpoint

@@ -34,10 +34,10 @@ from pawl.workloads.facts import (
     Node,
     NodeTerm,
     Pod,
+    PodShape,
     PodTerm,
     Requirement,
     Selector,
-    Shape,
     Volume,
     Workloads,
 )
@@ -57,7 +57,7 @@ def facts(
     **controller: object,
 ) -> Workloads:
     """One Deployment with a pod on each of `nodes`, and budgets of it."""
-    shape = Shape(readiness=True)
+    shape = PodShape(has_readiness_probe=True)
     web = {"replicas": len(nodes), "strategy": "RollingUpdate", "shape": shape, **controller}
     labels = {"app": "web", HASH: "5d9c7b4f6"}
     return Workloads(
@@ -122,7 +122,7 @@ def test_a_budget_that_never_allows_is_resolved_in_this_order(
     given: Workloads, severity: str, says: str, temporary_changes: tuple[PlannedChange, ...]
 ) -> None:
     s = state()
-    moves = forecast_drains(given, s, UP, patience=900.0)
+    moves = forecast_drains(given, s, UP, eviction_timeout=900.0)
     assert moves.temporary_changes == temporary_changes
     said = found(moves, s)["PAWL-W001"]
     assert said.startswith(severity), said
@@ -133,15 +133,15 @@ def test_a_budget_whose_pods_stay_where_they_are_stops_nothing() -> None:
     s = state()
     nodes = [replace(n, kubelet="1.37.0" if n.name in NODES else n.kubelet) for n in s.nodes]
     s = replace(s, nodes=tuple(nodes))
-    moves = forecast_drains(facts(ALL, max_surge="0"), s, UP, patience=900.0)
+    moves = forecast_drains(facts(ALL, max_surge="0"), s, UP, eviction_timeout=900.0)
     assert "PAWL-W001" not in found(moves, s)
 
 
 def test_what_was_not_read_resolves_nothing() -> None:
     s = state()
     unread = (Unread(source="Service", why="forbidden"),)
-    moves = forecast_drains(replace(facts(ALL), unread=unread), s, UP, patience=900.0)
-    assert not moves.known
+    moves = forecast_drains(replace(facts(ALL), unread=unread), s, UP, eviction_timeout=900.0)
+    assert not moves.is_available
     assert moves.temporary_changes == ()
     for known in (moves, None):
         assert found(known, s)["PAWL-W001"].startswith("blocker: requires 3 of 3 pods")
@@ -160,7 +160,7 @@ def test_a_plan_says_what_was_not_read(
     """Without a list nothing is known of local data, which goes with its machine."""
     s = state()
     read = replace(facts(), unread=(Unread(source=source, why="too large"),), unread_in=unread_in)
-    moves = forecast_drains(read, s, UP, patience=900.0)
+    moves = forecast_drains(read, s, UP, eviction_timeout=900.0)
     given = checks.Facts(state=s, target=UP, config=config(s), evidence=PlanEvidence(moves=moves))
     said = [(f.subject, f.severity) for f in checks.run(given) if f.code == "PAWL-W000"]
     assert said == [(f"workloads of {source}", severity)]
@@ -171,19 +171,19 @@ def test_a_single_replica_that_surges_is_not_called_down() -> None:
         Workload(kind="Deployment", namespace="shop", name="web", desired=1, ready=1),
     ))  # fmt: skip
     one = {"nodes": ("worker-1",)}
-    assert "PAWL-W005" not in found(forecast_drains(facts(**one), s, UP, patience=900.0), s)  # type: ignore[arg-type]
-    stiff = forecast_drains(facts(**one, strategy="Recreate"), s, UP, patience=900.0)  # type: ignore[arg-type]
+    assert "PAWL-W005" not in found(forecast_drains(facts(**one), s, UP, eviction_timeout=900.0), s)  # type: ignore[arg-type]
+    stiff = forecast_drains(facts(**one, strategy="Recreate"), s, UP, eviction_timeout=900.0)  # type: ignore[arg-type]
     assert "PAWL-W005" in found(stiff, s)
     assert "PAWL-W005" in found(None, s)
 
 
 def test_no_place_refuses_new_nodes_and_warns_where_the_node_comes_back() -> None:
     s = replace(state(), budgets=())
-    pinned = Shape(readiness=True, node_selector=((HOSTNAME, "worker-1"),))
+    pinned = PodShape(has_readiness_probe=True, node_selector=((HOSTNAME, "worker-1"),))
     given = facts(nodes=("worker-1",), pod={"shape": pinned}, shape=pinned)
-    replaced = found(forecast_drains(given, s, REPLACED, patience=900.0), s, REPLACED)
+    replaced = found(forecast_drains(given, s, REPLACED, eviction_timeout=900.0), s, REPLACED)
     assert replaced["PAWL-W104"].startswith("blocker")
-    back = found(forecast_drains(given, s, UP, patience=900.0), s)
+    back = found(forecast_drains(given, s, UP, eviction_timeout=900.0), s)
     assert "PAWL-W104" not in back
     assert back["PAWL-W121"].startswith("warning")
 
@@ -202,29 +202,31 @@ def test_volumes_in_a_zone_want_a_pool_for_each(zones: str) -> None:
         claims=(Claim(namespace="shop", name="data", volume="pv-1"),),
         volumes=(Volume(name="pv-1", node_terms=(NodeTerm(expressions=(there,)),)),),
     )
-    told = found(forecast_drains(given, s, REPLACED, patience=900.0), s, REPLACED)
+    told = found(forecast_drains(given, s, REPLACED, eviction_timeout=900.0), s, REPLACED)
     assert ("one pool per zone" in told.get("PAWL-W104", "")) is (zones == "abc")
-    assert "PAWL-W104" not in found(forecast_drains(given, s, UP, patience=900.0), s)
+    assert "PAWL-W104" not in found(forecast_drains(given, s, UP, eviction_timeout=900.0), s)
 
 
 @pytest.mark.parametrize("others", ["taken", "closed"])
 def test_a_pod_that_has_no_other_node_does_not_wait_for_a_successor(others: str) -> None:
     """Its node comes back, and the pod with it: an ingress on each node, or an only worker."""
     apart = PodTerm(selector=Selector(labels=(("app", "web"),)), key=HOSTNAME, namespaces=("shop",))
-    shape = Shape(readiness=True, anti_affinity=(apart,) if others == "taken" else ())
+    shape = PodShape(has_readiness_probe=True, anti_affinity=(apart,) if others == "taken" else ())
     given = facts(pod={"shape": shape}, shape=shape)
     if others == "closed":
         open_one, *rest = given.nodes
         closed = (replace(n, unschedulable=True) for n in rest)
         given = replace(given, nodes=(open_one, *closed))
-    (web,) = planner.plan(given, Scenario(old=("worker-1",), new=())).workloads
+    (web,) = planner.plan_pod_moves(given, Scenario(old=("worker-1",), new=())).workloads
     assert web.method == "evict"
 
 
 def test_a_long_grace_is_warned_of_and_refuses_nothing() -> None:
     s = replace(state(), budgets=())
-    slow = Shape(readiness=True, grace=3600.0)
-    said = found(forecast_drains(facts(pod={"shape": slow}, shape=slow), s, UP, patience=900.0), s)
+    slow = PodShape(has_readiness_probe=True, grace=3600.0)
+    said = found(
+        forecast_drains(facts(pod={"shape": slow}, shape=slow), s, UP, eviction_timeout=900.0), s
+    )
     assert said["PAWL-W112"].startswith("warning")
 
 
@@ -233,7 +235,7 @@ def test_what_is_lost_with_a_pod_is_a_persons_and_can_be_waived() -> None:
 
     s = replace(state(), budgets=())
     kept = {"kept": "cluster-autoscaler.kubernetes.io/safe-to-evict"}
-    moves = forecast_drains(facts(pod=kept), s, UP, patience=900.0)
+    moves = forecast_drains(facts(pod=kept), s, UP, eviction_timeout=900.0)
     with pytest.raises(Refused) as refused:
         plan(s, UP, config(s), evidence=PlanEvidence(moves=moves))
     assert "PAWL-W111" in str(refused.value)
@@ -246,12 +248,12 @@ def test_what_is_lost_with_a_pod_is_a_persons_and_can_be_waived() -> None:
 
 def test_the_plan_names_all_that_it_loosens_and_its_digest_covers_it() -> None:
     s = state()
-    moves = forecast_drains(facts(ALL, max_surge="0"), s, UP, patience=900.0)
+    moves = forecast_drains(facts(ALL, max_surge="0"), s, UP, eviction_timeout=900.0)
     made = plan(s, UP, config(s), evidence=PlanEvidence(moves=moves))
     assert made.temporary_changes == moves.temporary_changes != ()
     assert unplanned_changes(made.temporary_changes, moves) == ()
     assert unplanned_changes((), moves) == moves.temporary_changes
-    assert replace(made, temporary_changes=()).sealed().digest != made.digest
+    assert replace(made, temporary_changes=()).with_digest().digest != made.digest
 
 
 def test_the_nodes_that_are_drained_are_those_that_change() -> None:
@@ -274,7 +276,7 @@ def test_control_planes_are_a_pool_whose_drains_are_foreseen_too() -> None:
 
 def test_a_nodes_own_pods_tell_how_long_it_takes_to_empty_it_unless_the_policy_does() -> None:
     crowded = facts(nodes=("worker-1",) * 6 + ("worker-2",))
-    found = forecast_drains(crowded, state(), REPLACED, patience=300.0)
+    found = forecast_drains(crowded, state(), REPLACED, eviction_timeout=300.0)
     assert found.drain_seconds["worker-3"] == 0.0
     assert found.drain_seconds["worker-1"] > found.drain_seconds["worker-2"] > 0.0
 
@@ -287,5 +289,7 @@ def test_a_nodes_own_pods_tell_how_long_it_takes_to_empty_it_unless_the_policy_d
         assert set(retired) == set(NODES)
         return retired
 
-    assert took() == {n: s + RetireNode.BESIDE_PODS for n, s in found.drain_seconds.items()}
+    assert took() == {
+        n: s + RetireNode.SECONDS_WITHOUT_DRAIN for n, s in found.drain_seconds.items()
+    }
     assert set(took(**{"retire-node": 7.0}).values()) == {7.0}

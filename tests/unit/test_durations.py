@@ -4,18 +4,18 @@ from __future__ import annotations
 
 import pytest
 
-from pawl.model.durations import duration, go_seconds
+from pawl.model.durations import format_duration, parse_go_duration
 
 
 @pytest.mark.parametrize(
     ("seconds", "told"), [(0.84, "0.8 s"), (42, "42 s"), (187, "3 min 7 s"), (7260, "2 h 1 min")]
 )
 def test_one_format(seconds: float, told: str) -> None:
-    assert duration(seconds) == told
+    assert format_duration(seconds) == told
 
 
 @pytest.mark.parametrize(
     ("text", "seconds"), [("5s", 5), ("1m30s", 90), ("500ms", 0.5), ("1.5h", 5400), ("5", 0)]
 )
 def test_flags_of_go(text: str, seconds: float) -> None:
-    assert go_seconds(text) == seconds
+    assert parse_go_duration(text) == seconds

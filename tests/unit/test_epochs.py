@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pawl.model.facts.epochs import LAST, REACH, beyond, highest
+from pawl.model.facts.epochs import MAX_EPOCH, MAX_JUMP, highest, is_implausible
 
 numbers = st.integers(min_value=0, max_value=1 << 40)
 
@@ -17,7 +17,7 @@ numbers = st.integers(min_value=0, max_value=1 << 40)
         (7, [], 7),
         (7, [7, 7, 6], 7),
         (7, [7, 7, 40_000], 40_000),  # its operator found no API
-        (7, [7, 7, 8 + REACH], 7),
+        (7, [7, 7, 8 + MAX_JUMP], 7),
         (7, [7, 7, 3_000_000_000], 7),
         (0, [500_000, 500_000, 3], 500_000),  # Lease and journal are lost
         (0, [500_000, 3, 3], 3),
@@ -28,17 +28,17 @@ def test_the_highest_epoch_that_is_believed(known: int, told: list[int], is_high
     assert highest(known, told) == is_highest
 
 
-@given(known=st.integers(0, LAST), told=st.lists(numbers, min_size=2), made_up=numbers)
+@given(known=st.integers(0, MAX_EPOCH), told=st.lists(numbers, min_size=2), made_up=numbers)
 def test_one_host_moves_it_no_further_than_its_reach(
     known: int, told: list[int], made_up: int
 ) -> None:
-    honest = highest(known, [min(e, LAST) for e in told])
+    honest = highest(known, [min(e, MAX_EPOCH) for e in told])
     with_it = highest(known, [*told, made_up])
-    assert known <= with_it <= LAST
-    assert with_it <= max(honest, max((e for e in told if e <= LAST), default=0)) + REACH
+    assert known <= with_it <= MAX_EPOCH
+    assert with_it <= max(honest, max((e for e in told if e <= MAX_EPOCH), default=0)) + MAX_JUMP
 
 
-@given(known=st.integers(0, LAST), told=st.lists(numbers))
+@given(known=st.integers(0, MAX_EPOCH), told=st.lists(numbers))
 def test_what_is_beyond_is_not_believed(known: int, told: list[int]) -> None:
     found = highest(known, told)
-    assert all(e <= found or beyond(e, known) for e in told)
+    assert all(e <= found or is_implausible(e, known) for e in told)

@@ -44,15 +44,15 @@ OLD = "--experimental-initial-corrupt-check"
 def test_flags_as_a_release_takes_them(
     version: str, before: tuple[str, ...], after: tuple[str, ...]
 ) -> None:
-    assert etcd_flags.taken_by(version, before) == after
-    assert etcd_flags.taken_by(version, after) == after
+    assert etcd_flags.for_version(version, before) == after
+    assert etcd_flags.for_version(version, after) == after
 
 
 def test_a_list_that_names_every_member_stays_as_it_is() -> None:
     members = cluster().members
     alone = (f"--initial-cluster={members[0].name}={members[0].peer_urls[0]}", "--name=a")
-    whole = etcd_flags.naming_all(members, alone)
+    whole = etcd_flags.with_all_members(members, alone)
     assert whole[0].count("=https://") == len(members)
     assert whole[1:] == ("--name=a", "--initial-cluster-state=existing")
-    assert etcd_flags.naming_all(members, whole) is whole
-    assert etcd_flags.naming_all(members, ("--discovery-srv=a",)) == ("--discovery-srv=a",)
+    assert etcd_flags.with_all_members(members, whole) is whole
+    assert etcd_flags.with_all_members(members, ("--discovery-srv=a",)) == ("--discovery-srv=a",)

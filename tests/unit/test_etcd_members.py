@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pawl.adapters.etcd.gateway import Listed
+from pawl.adapters.etcd.gateway import MemberEntry
 from pawl.adapters.etcd.members import hosts_of
 from pawl.model.settings.machines import HostConfig
 
@@ -11,8 +11,8 @@ HOSTS = tuple(
 )
 
 
-def listed(number: int, name: str, host: str) -> Listed:
-    return Listed(id=number, name=name, peer_urls=(f"https://{host}:2380",))
+def listed(number: int, name: str, host: str) -> MemberEntry:
+    return MemberEntry(id=number, name=name, peer_urls=(f"https://{host}:2380",))
 
 
 def test_its_urls_decide_and_its_name_only_for_a_host_without_a_member() -> None:

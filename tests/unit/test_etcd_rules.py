@@ -94,15 +94,15 @@ def test_when_a_member_may_stop(members: int, sick: tuple[int, ...], allowed: bo
     state = replace(
         state, members=tuple(replace(m, healthy=i not in sick) for i, m in enumerate(state.members))
     )
-    assert (quorum.why_not_stop(state, "etcd-1") == "") is allowed
+    assert (quorum.stop_blocker(state, "etcd-1") == "") is allowed
 
 
 def test_a_member_that_is_down_may_be_finished_though_another_failed() -> None:
     state = cluster()
     down = tuple(replace(m, healthy=m.host == "etcd-3") for m in state.members)
     state = replace(state, members=down)
-    assert quorum.why_not_stop(state, "etcd-1") == ""
-    assert "only 0 of 3" in quorum.why_not_stop(state, "etcd-3")
+    assert quorum.stop_blocker(state, "etcd-1") == ""
+    assert "only 0 of 3" in quorum.stop_blocker(state, "etcd-3")
 
 
 def test_of_two_members_on_one_host_the_one_that_runs_is_meant() -> None:
@@ -111,4 +111,4 @@ def test_of_two_members_on_one_host_the_one_that_runs_is_meant() -> None:
     lost = replace(state.members[0], member_id="f00", healthy=False, version=None)
     state = replace(state, members=(lost, *state.members))
     assert state.member("etcd-1") == state.members[1]
-    assert "etcd lists 2 members on etcd-1 (f00, " in quorum.why_not_stop(state, "etcd-1")
+    assert "etcd lists 2 members on etcd-1 (f00, " in quorum.stop_blocker(state, "etcd-1")

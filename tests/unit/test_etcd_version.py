@@ -18,7 +18,9 @@ def warnings(etcd: str, target: Target, *, kubeadm: bool = True) -> list[str]:
     async def check() -> list[str]:
         cluster = SimCluster(kubeadm=kubeadm, etcd_version=etcd, elections=None)
         facts = checks.Facts(state=cluster.state(), target=target, config=cluster.config)
-        return [f.sentence() for f in checks.run(facts) if f.code == "PAWL-E025" and not f.refuses]
+        return [
+            f.sentence() for f in checks.run(facts) if f.code == "PAWL-E025" and not f.is_blocking
+        ]
 
     return run_virtual(check())
 

@@ -7,7 +7,7 @@ import pytest
 from pawl.adapters.kube.client import KubeRefused
 from pawl.adapters.kube.objects import Cause, Details, Failure
 from pawl.adapters.kube.pods import pod_of
-from pawl.adapters.kube.port import _refused
+from pawl.adapters.kube.port import _eviction_result
 from pawl.workloads.pod_objects import MovingPod, ReadyPart
 
 OTHER = "Precondition failed: UID in precondition: a, UID in object meta: b"
@@ -27,7 +27,7 @@ TWO = "This pod has more than one PodDisruptionBudget, which the eviction subres
 def test_an_answer_is_taken_at_its_own_word(
     code: int, said: str, ok: bool, overlapping: bool
 ) -> None:
-    answer = _refused(KubeRefused(said, code, Failure(message=said, code=code)))
+    answer = _eviction_result(KubeRefused(said, code, Failure(message=said, code=code)))
     assert (answer.ok, answer.overlapping) == (ok, overlapping)
 
 
@@ -35,7 +35,9 @@ def test_a_pod_whose_namespace_is_being_deleted_is_waited_for() -> None:
     """As kube-apiserver 1.34 answers. The namespace's controller ends the pod."""
     said = "unable to create new content in namespace t because it is being terminated"
     details = Details(causes=(Cause(reason="NamespaceTerminating"),))
-    answer = _refused(KubeRefused(said, 403, Failure(message=said, code=403, details=details)))
+    answer = _eviction_result(
+        KubeRefused(said, 403, Failure(message=said, code=403, details=details))
+    )
     assert (answer.ok, answer.retry) == (False, True)
 
 

@@ -10,7 +10,7 @@ import pytest
 
 from pawl.probes.process import ProberProcess
 from pawl.report import evidence as ev
-from pawl.report.figures import LOST, Figure, figures_of
+from pawl.report.figures import WRITES_LOST, Indicator, evaluate_indicators
 from pawl.report.measured import measure
 
 
@@ -23,8 +23,8 @@ def test_a_torn_last_line_is_counted_and_the_rest_is_read() -> None:
 
 def test_a_prober_that_was_silent_leaves_a_hole() -> None:
     ticks = [1.0, 2.0, 3.0, 20.0, 21.0]
-    assert ev.uncovered(ticks, 1.0, 21.0) == (ev.Interval(3.0, 20.0),)
-    assert ev.uncovered([], 0.0, 60.0) == (ev.Interval(0.0, 60.0),)
+    assert ev.unmeasured_intervals(ticks, 1.0, 21.0) == (ev.Interval(3.0, 20.0),)
+    assert ev.unmeasured_intervals([], 0.0, 60.0) == (ev.Interval(0.0, 60.0),)
 
 
 def test_a_write_gap_across_a_hole_says_nothing_about_etcd() -> None:
@@ -39,9 +39,9 @@ def test_members_that_follow_each_other_are_not_down_at_once() -> None:
         ev.MemberSeen(at=2, host="b", up=False),
         ev.MemberSeen(at=3, host="b", up=True),
     ]
-    assert ev.most_at_once(ev.down_intervals(seen, 0, 10)) == 1
+    assert ev.max_concurrently_down(ev.down_intervals(seen, 0, 10)) == 1
     overlapping = [*seen[:1], ev.MemberSeen(at=1.5, host="b", up=False)]
-    assert ev.most_at_once(ev.down_intervals(overlapping, 0, 10)) == 2
+    assert ev.max_concurrently_down(ev.down_intervals(overlapping, 0, 10)) == 2
 
 
 def test_a_term_is_one_leader_change_however_many_members_report_it() -> None:
@@ -98,7 +98,7 @@ def test_a_run_over_two_windows_has_two_probers_and_each_has_read_back_its_own()
     measured = measure([*_prober(100.0, 1), *_prober(200.0, 2)], 100.0, 208.0)
     assert measured is not None
     assert measured.etcd is not None
-    assert measured.whole
+    assert measured.exited_cleanly
     assert measured.cpu_share == 0.1
     assert (measured.etcd.lost, measured.etcd.read_back_from) == (0, 3)
     assert measured.etcd.hashes_equal, "the data has changed between two looks, on all members"
@@ -109,7 +109,7 @@ def test_what_a_killed_prober_wrote_is_not_proven_by_the_next_one() -> None:
     measured = measure([*killed, *_prober(200.0, 2)], 100.0, 208.0)
     assert measured is not None
     assert measured.etcd is not None
-    assert (measured.whole, measured.etcd.lost) == (False, None)
+    assert (measured.exited_cleanly, measured.etcd.lost) == (False, None)
     measured = measure([*killed, *_prober(200.0, 2, lost=3), *_prober(300.0, 3, lost=2)], 0, 400)
     assert measured is not None
     assert measured.etcd is not None
@@ -135,7 +135,7 @@ def test_what_a_killed_prober_wrote_is_proven_by_who_has_read_it_back(
     records = [msgspec.structs.replace(started, writes="one"), *wrote, *_prober(200.0, 2)]
     for name, revision, *held in looks:
         told = {"at": 209.0, "endpoints": ("a", "b", "c"), "writes": name}
-        records.append(ev.LeftBehind(revision=revision, held=tuple(held), **told))
+        records.append(ev.OrphanedWrites(revision=revision, held=tuple(held), **told))
     measured = measure(records, 100.0, 208.0)
     assert measured is not None
     assert measured.etcd is not None
@@ -150,7 +150,7 @@ def test_a_loss_is_told_though_another_member_could_not_be_asked() -> None:
         else r
         for r in records
     ]
-    figure = next(f for f in _figures(records, 100.0, 108.0) if f.name == LOST)
+    figure = next(f for f in _figures(records, 100.0, 108.0) if f.name == WRITES_LOST)
     assert (figure.ok, figure.value) == (False, "3 of 9")
 
 
@@ -183,14 +183,14 @@ def test_what_cannot_be_read_or_put_in_order_is_not_measured() -> None:
     late = ev.Tick(at=103.5, control_ms=1, loop_ms=1, cpu=0)
     back, *_ = _figures([*records, late], 100.0, 108.0)
     assert [f.ok for f in (whole, torn, back)] == [True, None, None]
-    assert "1 line of the prober's output cannot be read" in torn.said
-    assert "4.5 s of 8 s were not measured" in back.said
+    assert "1 line of the prober's output cannot be read" in torn.description
+    assert "4.5 s of 8 s were not measured" in back.description
     short = [*records, msgspec.structs.replace(late, at=107.98)]
     assert _figures(short, 100.0, 108.0)[0].value == "99 %", "it is not all of it"
 
 
-def _figures(records: list[ev.AnyRecord], start: float, end: float) -> tuple[Figure, ...]:
-    return figures_of(measure(records, start, end), ledger_open=0)
+def _figures(records: list[ev.AnyRecord], start: float, end: float) -> tuple[Indicator, ...]:
+    return evaluate_indicators(measure(records, start, end), unreverted_changes=0)
 
 
 def test_the_prober_of_an_earlier_run_says_nothing_of_this_one() -> None:

@@ -7,8 +7,8 @@ from collections.abc import Iterable
 import pytest
 
 from pawl.report.evidence import Request
-from pawl.report.lanes import Requests
-from pawl.report.measured import Measured
+from pawl.report.lanes import LaneAggregator
+from pawl.report.measured import ProbeResults
 from support_failed_requests import balancer_outages, failed_requests
 
 LOG = """\
@@ -24,19 +24,19 @@ LOG = """\
 DURING = [1100 + tenth / 10 for tenth in range(40)]
 
 
-def measured(failures: Iterable[float]) -> Measured:
-    requests = Requests(1000, 1480)
+def measured(failures: Iterable[float]) -> ProbeResults:
+    requests = LaneAggregator(1000, 1480)
     for at in failures:
         requests.add(
             Request(lane="api new", at=at, op="get", ms=5, status=0, error="connection reset")
         )
-    other = Requests(1000, 1480)
+    other = LaneAggregator(1000, 1480)
     other.add(Request(lane="api reused", at=1001, op="get", ms=5, status=200))
-    return Measured(
+    return ProbeResults(
         start=1000,
         end=1480,
         holes=(),
-        whole=True,
+        exited_cleanly=True,
         lanes=(requests.lane("api new", {}, (), 0), other.lane("api reused", {}, (), 0)),
         etcd=None,
         watch=None,

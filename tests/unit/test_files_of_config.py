@@ -10,7 +10,7 @@ import yaml
 
 from pawl.cli.main import main
 from pawl.model.errors import ConfigError
-from pawl.probes.kubeconfig import current, etcd_context
+from pawl.probes.kubeconfig import current_context, etcd_context
 from support_pki import KUBECONFIG, Authority, credentials
 
 CONFIG = """\
@@ -77,7 +77,7 @@ def test_an_expired_certificate_is_told_before_it_is_shown(
     said = capsys.readouterr()
     assert f"etcd.cert: {tmp_path}/etcd.crt expired on" in said.out + said.err
     with pytest.raises(ConfigError, match="its client certificate expired on"):
-        current(tmp_path / "kubeconfig").tls()
+        current_context(tmp_path / "kubeconfig").tls()
 
 
 def test_the_prober_names_a_certificate_that_went_away_meanwhile(tmp_path: Path) -> None:

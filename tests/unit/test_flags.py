@@ -42,9 +42,9 @@ def test_repeated_list_flags_add_up_and_other_flags_override() -> None:
 
 
 def test_equality_ignores_order_and_spelling() -> None:
-    assert flags.same(("--a", "b", "--c=d"), ("--c=d", "-a=b"))
-    assert not flags.same(("--a=b",), ("--a=c",))
+    assert flags.are_equivalent(("--a", "b", "--c=d"), ("--c=d", "-a=b"))
+    assert not flags.are_equivalent(("--a=b",), ("--a=c",))
 
 
 def test_flag_with_one_dash_does_not_override_a_flag_that_is_set() -> None:
-    assert flags.with_absent(("--v=2",), ("-v=9",)) == ("--v=2",)
+    assert flags.with_defaults(("--v=2",), ("-v=9",)) == ("--v=2",)

@@ -12,16 +12,16 @@ from msgspec.structs import replace
 
 from pawl.cli import exit_codes
 from pawl.cli.main import main
-from pawl.engine.run_journal import APPROVALS, view_of
-from pawl.fleet.alike import groups
+from pawl.engine.run_journal import APPROVALS, read_run_state
+from pawl.fleet.alike import group_plans
 from pawl.model.findings import Finding, Severity
 from pawl.model.graceful_stop import GracefulStop
 from pawl.model.plan import Plan
-from support_fleet import Site, fleet_yaml, made
+from support_fleet import Site, fleet_yaml, healthy_cluster_plan
 
 
 def approved(site: Site, plan: Plan, name: str = "plan") -> bool:
-    return view_of(site.journal, APPROVALS).approved(plan.digest, name)
+    return read_run_state(site.journal, APPROVALS).approved(plan.digest, name)
 
 
 class Answers(io.StringIO):
@@ -34,7 +34,7 @@ class Answers(io.StringIO):
     def readline(self, size: int | None = -1) -> str:
         if (site := self.meanwhile) is not None:
             newer = replace(site.plan, source=replace(site.plan.source, taken_at=time.time()))
-            site.plan = newer.sealed()
+            site.plan = newer.with_digest()
             site.planned()
         return super().readline(-1 if size is None else size)
 
@@ -96,13 +96,13 @@ def test_points_of_no_return_are_approved_by_name(
 def test_what_cannot_be_approved_is_said_with_its_remedy(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    Site(tmp_path, "dev-1").has_run()
+    Site(tmp_path, "dev-1").with_completed_run()
     Site(tmp_path, "dev-2")
     broken = Site(tmp_path, "dev-3").planned()
     broken.file.write_text(broken.file.read_text() + "\nhosst: []\n")
     whole, back = Site(tmp_path, "dev-4").planned(), Site(tmp_path, "dev-5")
     steps = tuple(replace(s, id=f"back/{s.id}", after=()) for s in back.plan.steps[:2])
-    back.plan = replace(back.plan, steps=steps).sealed()
+    back.plan = replace(back.plan, steps=steps).with_digest()
     back.planned()
     shell = Shell(tmp_path, capsys)
     code, out, err = shell.approve("dev", "--yes")
@@ -153,18 +153,21 @@ def test_plans_that_differ_are_told_by_what_sets_them_apart() -> None:
     found = Finding(
         code="PAWL-S017", severity=Severity.WARNING, subject="pods", message="m", remedy="r"
     )
-    usual, other = made(), replace(made(), findings=(found,), steps=made().steps[:3])
+    usual, other = (
+        healthy_cluster_plan(),
+        replace(healthy_cluster_plan(), findings=(found,), steps=healthy_cluster_plan().steps[:3]),
+    )
     one = replace(usual, cluster="b", digest="b")
-    largest, rest = groups([other, usual, one])
+    largest, rest = group_plans([other, usual, one])
     assert largest.plans == (usual, one)
-    assert (largest.also, largest.lacks) == ((), ())
-    assert rest.also == ("PAWL-S017",)
-    assert "swap-etcd-member" in rest.lacks
-    assert groups([]) == ()
+    assert (largest.extra_traits, largest.missing_traits) == ((), ())
+    assert rest.extra_traits == ("PAWL-S017",)
+    assert "swap-etcd-member" in rest.missing_traits
+    assert group_plans([]) == ()
 
 
 def test_flags_that_a_plan_writes_set_it_apart() -> None:
     more = GracefulStop(flags=("--shutdown-delay-duration=20s",), grace=80)
-    writes = replace(made(), graceful_stops={"cp-1": more, "cp-2": more})
-    _, told = groups([made(), made(), writes])
-    assert told.also == (f"kube-apiserver's manifest gets {more}",)
+    writes = replace(healthy_cluster_plan(), graceful_stops={"cp-1": more, "cp-2": more})
+    _, told = group_plans([healthy_cluster_plan(), healthy_cluster_plan(), writes])
+    assert told.extra_traits == (f"kube-apiserver's manifest gets {more}",)

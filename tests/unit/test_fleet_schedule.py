@@ -14,11 +14,11 @@ import yaml
 from pawl.adapters.config.fleet import load_fleet
 from pawl.app.wiring import open_session
 from pawl.cli.main import main
-from pawl.fleet.decide import Member, Wait, decide
+from pawl.fleet.decide import RolloutMember, Wait, decide
 from pawl.model.settings.fleet import Fleet, Wave
 from pawl.model.settings.policy import PolicyConfig
 from pawl.model.settings.schedule import Freeze, Schedule, Window
-from pawl.rules.hours import held
+from pawl.rules.hours import delay_for
 from pawl.rules.windows import bounds, openings
 from support_fleet import Site
 
@@ -35,10 +35,10 @@ def berlin(text: str) -> float:
 def test_a_cluster_is_changed_only_when_its_windows_and_the_fleets_are_open() -> None:
     """Its run was told to begin on a Wednesday, and went on on a Sunday."""
     own = PolicyConfig(window=(NIGHTS,))
-    schedule = Fleet(clusters=(), window=(SATURDAYS,)).over(own).schedule
-    assert held(schedule, HOUR, berlin("2026-12-26 22:30")) is None
+    schedule = Fleet(clusters=(), window=(SATURDAYS,)).effective_policy(own).schedule
+    assert delay_for(schedule, HOUR, berlin("2026-12-26 22:30")) is None
     for closed in ("2026-12-23 22:30", "2026-12-27 22:30"):
-        found = held(schedule, HOUR, berlin(closed))
+        found = delay_for(schedule, HOUR, berlin(closed))
         assert found is not None
         assert found.why.startswith("No maintenance window is open. The run begins on Sat")
 
@@ -47,7 +47,9 @@ def test_a_fleets_freeze_is_in_its_own_zone_else_in_that_of_each_cluster() -> No
     friday = Freeze(begin="2026-11-27", until="2026-11-27", reason="Black Friday")
     there = PolicyConfig(window=(Window(rule="FREQ=DAILY", lasts=HOUR, zone=PACIFIC),))
     for window, zone in (((), PACIFIC), ((SATURDAYS,), BERLIN)):
-        schedule = Fleet(clusters=(), window=window, freeze=(friday,)).over(there).schedule
+        schedule = (
+            Fleet(clusters=(), window=window, freeze=(friday,)).effective_policy(there).schedule
+        )
         begins = datetime(2026, 11, 27, tzinfo=ZoneInfo(zone)).timestamp()
         assert bounds(schedule.freezes[0], schedule.zone)[0] == begins
 
@@ -55,7 +57,9 @@ def test_a_fleets_freeze_is_in_its_own_zone_else_in_that_of_each_cluster() -> No
 def test_who_waits_for_the_end_of_a_freeze_reads_its_reason() -> None:
     """It was told that its run fits into a window; it had none."""
     trade = Freeze(begin="2026-12-18", until="2027-01-03", reason="Christmas trade", zone=BERLIN)
-    member = Member(name="dev-1", wave="dev", seconds=HOUR, schedule=Schedule(freezes=(trade,)))
+    member = RolloutMember(
+        name="dev-1", wave="dev", seconds=HOUR, schedule=Schedule(freezes=(trade,))
+    )
     dev = Wave(name="dev", clusters=("*",))
     assert decide((dev,), (member,), berlin("2026-12-23"))["dev-1"] == Wait(
         "Frozen until Mon 2027-01-04 00:00 CET: Christmas trade. The run begins on Mon 2027-01-04 "

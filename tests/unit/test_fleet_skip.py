@@ -12,30 +12,30 @@ import pytest
 import yaml
 
 from pawl.adapters.config.fleet import load_fleet
-from pawl.app.fleet.approve import waiting
-from pawl.app.fleet.members import followed, members
+from pawl.app.fleet.approve import pending_approvals
+from pawl.app.fleet.members import open_tracked_clusters, rollout_members
 from pawl.cli.main import main
-from pawl.fleet.calendar import calendar
-from pawl.fleet.decide import Begin, Member, Wait, decide
+from pawl.fleet.calendar import predict_calendar
+from pawl.fleet.decide import RolloutMember, StartNow, Wait, decide
 from pawl.model.errors import ConfigError, JournalLost
 from pawl.model.settings.fleet import Fleet, Wave
 from pawl.model.settings.schedule import Schedule
-from pawl.web.board import Board
-from support_fleet import ROLES, Site, deciding
+from pawl.web.board import Dashboard
+from support_fleet import ROLES, Site, client_with_running_board
 
 DEV = Wave(name="dev", clusters=("dev-*",), first=1)
 PROD = Wave(name="prod", clusters=("prod-*",))
 GONE = "It is switched off in March."
 
 
-def member(name: str, **more: object) -> Member:
+def member(name: str, **more: object) -> RolloutMember:
     given = {"seconds": 3600.0, "schedule": Schedule()} | more
-    return Member(name=name, wave=name.split("-")[0], **given)  # type: ignore[arg-type]
+    return RolloutMember(name=name, wave=name.split("-")[0], **given)  # type: ignore[arg-type]
 
 
-async def read(fleet: Fleet) -> tuple[Member, ...]:
-    async with followed(fleet) as clusters:
-        return await members(fleet, clusters)
+async def read(fleet: Fleet) -> tuple[RolloutMember, ...]:
+    async with open_tracked_clusters(fleet) as clusters:
+        return await rollout_members(fleet, clusters)
 
 
 def fleet_file(at: Path, *skipped: str) -> Path:
@@ -61,8 +61,8 @@ def test_one_that_is_skipped_holds_neither_its_wave_nor_the_next(old: dict[str, 
         dev = member("dev-old", skipped=skipped, **old)
         landed = member("dev-1", begun=0.0, done=1.0)
         found = decide((DEV, PROD), (dev, landed, member("prod-1")), 9.0)
-        assert isinstance(found["prod-1"], Begin) == bool(skipped)
-        assert not isinstance(found.get("dev-old"), Begin) or not skipped
+        assert isinstance(found["prod-1"], StartNow) == bool(skipped)
+        assert not isinstance(found.get("dev-old"), StartNow) or not skipped
 
 
 def test_one_that_is_at_work_counts_for_the_cap_though_it_is_skipped() -> None:
@@ -72,7 +72,7 @@ def test_one_that_is_at_work_counts_for_the_cap_though_it_is_skipped() -> None:
 
 def test_the_calendar_lists_it_and_goes_on_without_it() -> None:
     known = (member("dev-old", skipped=GONE), member("dev-1"), member("prod-1"))
-    dev, prod, old = calendar((DEV, PROD), known, 60.0)
+    dev, prod, old = predict_calendar((DEV, PROD), known, 60.0)
     assert (dev.begins, prod.begins) == (60.0, 3660.0)
     assert (old.cluster, old.begins, old.skipped) == ("dev-old", None, GONE)
 
@@ -80,7 +80,7 @@ def test_the_calendar_lists_it_and_goes_on_without_it() -> None:
 def test_who_looks_at_the_fleet_is_told_what_is_skipped_and_why(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    Site(tmp_path, "dev-1").has_run()
+    Site(tmp_path, "dev-1").with_completed_run()
     Site(tmp_path, "dev-old")
     Site(tmp_path, "prod-1").planned().approved()
     file = fleet_file(tmp_path, "dev-old")
@@ -111,16 +111,16 @@ def test_it_is_taken_up_again_when_the_line_goes(tmp_path: Path) -> None:
     for skipped in (["dev-old"], []):
         fleet = load_fleet(fleet_file(tmp_path, *skipped))
         found = decide(fleet.waves, anyio.run(read, fleet), time.time())
-        assert isinstance(found["prod-1"], Begin) == bool(skipped)
+        assert isinstance(found["prod-1"], StartNow) == bool(skipped)
 
 
 def test_the_page_asks_nobody_to_approve_what_is_skipped(tmp_path: Path) -> None:
     Site(tmp_path, "dev-old").planned()
-    board = Board.of(load_fleet(fleet_file(tmp_path, "dev-old")))
+    board = Dashboard.from_fleet(load_fleet(fleet_file(tmp_path, "dev-old")))
 
     async def go() -> str:
-        await board.look()
-        async with deciding(board) as browser:
+        await board.poll()
+        async with client_with_running_board(board) as browser:
             return (await browser.get("/")).text
 
     page = anyio.run(go)
@@ -141,12 +141,12 @@ def test_nobody_waits_for_a_skipped_cluster_of_which_nothing_can_be_read(
         old.file.write_text(old.file.read_text() + "hosst: []" if lost == "one line" else "")
     file = fleet_file(tmp_path, "dev-old")
     fleet = load_fleet(file)
-    assert isinstance(decide(fleet.waves, anyio.run(read, fleet), time.time())["prod-1"], Begin)
+    assert isinstance(decide(fleet.waves, anyio.run(read, fleet), time.time())["prod-1"], StartNow)
     with pytest.raises(SystemExit):
         main(["fleet", "approve", "dev", "--yes", "-f", str(file)])
     assert f"left out dev-old: fleet.yaml skips it: {GONE}" in capsys.readouterr().err
-    board = Board.of(fleet)
-    anyio.run(board.look)
+    board = Dashboard.from_fleet(fleet)
+    anyio.run(board.poll)
     assert board.clusters["dev-old"].standing.kind == "idle"
 
 
@@ -162,7 +162,7 @@ def test_a_damaged_run_that_has_landed_holds_nobody_once_it_is_skipped(
     tmp_path: Path, lost: str
 ) -> None:
     """Only its report reads all of it. Nor does it keep plans of others from being approved."""
-    old = Site(tmp_path, "dev-old").has_run()
+    old = Site(tmp_path, "dev-old").with_completed_run()
     prod = Site(tmp_path, "prod-1").planned()
     with closing(sqlite3.connect(old.state / "journal.db")) as db:
         db.executescript(
@@ -171,10 +171,10 @@ def test_a_damaged_run_that_has_landed_holds_nobody_once_it_is_skipped(
             else "DROP TRIGGER plans_stay; DELETE FROM plans"
         )
     fleet = load_fleet(fleet_file(tmp_path))
-    found = anyio.run(waiting, fleet, fleet.waves[1], ["plan"])
+    found = anyio.run(pending_approvals, fleet, fleet.waves[1], ["plan"])
     assert [each.plan for each in found.plans] == [prod.plan]
     prod.approved()
     with suppress(JournalLost):
         assert isinstance(decide(fleet.waves, anyio.run(read, fleet), time.time())["prod-1"], Wait)
     fleet = load_fleet(fleet_file(tmp_path, "dev-old"))
-    assert isinstance(decide(fleet.waves, anyio.run(read, fleet), time.time())["prod-1"], Begin)
+    assert isinstance(decide(fleet.waves, anyio.run(read, fleet), time.time())["prod-1"], StartNow)

@@ -10,29 +10,29 @@ from pawl.model.settings.schedule import Window
 from pawl.rules import hours
 from pawl.rules.forecast import Forecast, forecast
 from pawl.rules.predict import wall_seconds
-from pawl.rules.run_view import RunView, StepView
+from pawl.rules.run_view import RunState, StepState
 from pawl.rules.windows import FOREVER
-from support_fleet import made
+from support_fleet import healthy_cluster_plan
 
-PLAN = made()
+PLAN = healthy_cluster_plan()
 DAY, HOUR = 86_400.0, 3600.0
 OPENS = 20_000 * DAY + 22 * HOUR
 NIGHTS = PolicyConfig(window=(Window(rule="FREQ=DAILY;BYHOUR=22", lasts=HOUR),))
-LONG = max(s.seconds for s in PLAN.steps if not s.action.ALWAYS)
+LONG = max(s.seconds for s in PLAN.steps if not s.action.NON_DISRUPTIVE)
 
 
-def begun(done: int) -> RunView:
-    steps = {s.id: StepView(id=s.id, attempts=1, done=True) for s in PLAN.steps[:done]}
-    return RunView(run="r", plan=PLAN.digest, steps=steps)
+def begun(done: int) -> RunState:
+    steps = {s.id: StepState(id=s.id, attempts=1, done=True) for s in PLAN.steps[:done]}
+    return RunState(run="r", plan=PLAN.digest, steps=steps)
 
 
 def test_a_run_is_done_in_the_window_in_which_it_begins() -> None:
     lasts = wall_seconds(PLAN.steps)
-    found = forecast(PLAN, RunView(), OPENS - HOUR, NIGHTS)
+    found = forecast(PLAN, RunState(), OPENS - HOUR, NIGHTS)
     assert found
     assert (found.begins, found.ends) == (OPENS, OPENS + lasts)
     assert (found.closes, found.again) == (OPENS + HOUR, None)
-    free = forecast(PLAN, RunView(), 0.0, PolicyConfig())
+    free = forecast(PLAN, RunState(), 0.0, PolicyConfig())
     assert free
     assert (free.begins, free.ends, free.closes) == (0.0, lasts, FOREVER)
 
@@ -49,10 +49,10 @@ def test_one_whose_window_closes_first_goes_on_in_the_next() -> None:
 
 
 def test_what_only_watches_outlasts_the_window() -> None:
-    number = next(n for n, s in enumerate(PLAN.steps) if s.action.ALWAYS and s.seconds > 60)
+    number = next(n for n, s in enumerate(PLAN.steps) if s.action.NON_DISRUPTIVE and s.seconds > 60)
     rest = replace(PLAN, steps=PLAN.steps[: number + 1])
     now = OPENS + HOUR - 60
-    assert hours.run_held(rest, begun(number), now, NIGHTS.schedule) is None
+    assert hours.run_delay(rest, begun(number), now, NIGHTS.schedule) is None
     found = forecast(rest, begun(number), now, NIGHTS)
     assert found
     assert found == Forecast(begins=now, ends=now + PLAN.steps[number].seconds), "nothing stops it"

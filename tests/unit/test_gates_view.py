@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pawl.model.events import GatesJudged, GatesWatched, Paused, Resumed
+from pawl.model.events import HealthChecksEvaluated, HealthChecksStarted, Paused, Resumed
 from pawl.rules.run_view import GATES, fold
 
 AT = {"at": 1.0, "run": "r", "epoch": 1}
@@ -19,8 +19,8 @@ def test_who_lifts_a_pause_of_somebody_else_was_not_asked_about_the_gates(
     paused_by: str, waived: bool
 ) -> None:
     events = [
-        GatesWatched(blocking=True, **AT),
-        GatesJudged(verdict="inconclusive", why="too few samples", **AT),
+        HealthChecksStarted(blocking=True, **AT),
+        HealthChecksEvaluated(verdict="inconclusive", why="too few samples", **AT),
         *([Paused(why="so", by=paused_by, **AT)] if paused_by else []),
         Resumed(by="ada@ops", **AT),
     ]
@@ -34,10 +34,10 @@ def test_what_paused_a_run_is_not_forgotten_while_it_ends() -> None:
     """The next look had fewer samples and could tell nothing: then no node went back by itself, and
     a person who went on had accepted nothing."""
     events = [
-        GatesWatched(blocking=True, **AT),
-        GatesJudged(verdict="fail", why="5xx", failed=("http-5xx/edge",), **AT),
+        HealthChecksStarted(blocking=True, **AT),
+        HealthChecksEvaluated(verdict="fail", why="5xx", failed=("http-5xx/edge",), **AT),
         Paused(why="A gate failed.", by=GATES, **AT),
-        GatesJudged(verdict="inconclusive", why="too few samples", **AT),
+        HealthChecksEvaluated(verdict="inconclusive", why="too few samples", **AT),
     ]
     paused = fold(events).gates
     assert paused is not None

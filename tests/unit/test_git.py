@@ -53,7 +53,7 @@ def test_a_merge_that_drops_a_change_is_newer_than_it(at: Path) -> None:
     git(at, "merge", "-q", "-s", "ours", "-m", "without it", "main")
     git(at, "branch", "-f", "main")
     git(at, "switch", "-q", "--detach", "deployed")
-    newer = Git(at).newer("main", at / "prod")
+    newer = Git(at).newer_commit("main", at / "prod")
     assert newer
     assert newer.subject == "without it"
 
@@ -62,9 +62,9 @@ def test_only_another_state_of_the_folder_is_newer(at: Path) -> None:
     write(at, "2", "up")
     write(at, "1", "back")
     git(at, "checkout", "-q", "--detach", "main~2")
-    assert Git(at).newer("main", at / "prod") is None
+    assert Git(at).newer_commit("main", at / "prod") is None
     git(at, "checkout", "-q", "--detach", "main~1")
-    newer = Git(at).newer("main", at / "prod")
+    newer = Git(at).newer_commit("main", at / "prod")
     assert newer
     assert newer.subject == "back"
 

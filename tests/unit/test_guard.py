@@ -12,15 +12,15 @@ import pytest
 
 from pawl.engine import guard as guarding
 from pawl.engine.effects import Effects, NoHook
-from pawl.engine.election import DURATION, LONGEST, Election, Held
-from pawl.engine.guard import JUST_NOW, RENEW_EVERY, Guard
+from pawl.engine.election import LEASE_SECONDS, MAX_LEASE_SECONDS, Election, LeaseHeld
+from pawl.engine.guard import MAX_RENEWAL_AGE_SECONDS, RENEW_INTERVAL_SECONDS, Fence
 from pawl.engine.lease_watch import LeaseWatch
-from pawl.engine.run_journal import Narrator, RunJournal
+from pawl.engine.run_journal import RunJournal, RunListener
 from pawl.model.errors import Fenced, PawlError, Refused, StepFailed, Temporary, Unreachable
 from pawl.model.facts import epochs
-from pawl.ports.hosts import Left
+from pawl.ports.hosts import OutOfServiceRecord
 from pawl.ports.lease import LeaseRecord
-from pawl.ports.lock import LockNote
+from pawl.ports.lock import LockRecord
 from pawl.simulator.journal import MemoryJournal
 from pawl.simulator.virtual import VirtualClock, run_virtual
 
@@ -63,7 +63,7 @@ class Api:
         return self.lease
 
 
-def record(holder: str, epoch: int, duration: float = DURATION) -> LeaseRecord:
+def record(holder: str, epoch: int, duration: float = LEASE_SECONDS) -> LeaseRecord:
     return LeaseRecord(holder=holder, epoch=epoch, duration=duration)
 
 
@@ -75,7 +75,7 @@ class Hosts:
         self.broken: dict[str, PawlError] = {}
         self.asking = self.most = 0
 
-    async def claim(self, host: str, epoch: int) -> tuple[Left, ...]:
+    async def claim(self, host: str, epoch: int) -> tuple[OutOfServiceRecord, ...]:
         self.asking += 1
         self.most = max(self.most, self.asking)
         await anyio.sleep(0.1)
@@ -89,19 +89,19 @@ class Hosts:
         return ()
 
 
-def make(api: Api, hosts: Hosts, holder: str = "me", clock: Any = None, drawn: int = 4711) -> Guard:
+def make(api: Api, hosts: Hosts, holder: str = "me", clock: Any = None, drawn: int = 4711) -> Fence:
     dead = {"a dead one"}
     times: Any = clock or VirtualClock()
-    return Guard(LeaseWatch(api), hosts, times, holder, dead.__contains__, lambda _: drawn)  # type: ignore[arg-type]
+    return Fence(LeaseWatch(api), hosts, times, holder, dead.__contains__, lambda _: drawn)  # type: ignore[arg-type]
 
 
-async def take(guard: Guard, hosts: Hosts, known: int = 0, previous: str = "") -> None:
-    await guard.take(hosts.epochs, known, LockNote(holder=previous))
+async def take(guard: Fence, hosts: Hosts, known: int = 0, previous: str = "") -> None:
+    await guard.acquire(hosts.epochs, known, LockRecord(holder=previous))
 
 
-def effects(guard: Guard) -> Effects:
+def effects(guard: Fence) -> Effects:
     clock: Any = VirtualClock()
-    return Effects(guard, RunJournal(MemoryJournal(), clock, guard, "r", Narrator()), NoHook())
+    return Effects(guard, RunJournal(MemoryJournal(), clock, guard, "r", RunListener()), NoHook())
 
 
 @virtual
@@ -110,7 +110,7 @@ async def test_many_effects_at_once_ask_for_one_renewal() -> None:
     api, hosts = Api(), Hosts("a")
     guard = make(api, hosts)
     await take(guard, hosts)
-    await anyio.sleep(JUST_NOW * 2)
+    await anyio.sleep(MAX_RENEWAL_AGE_SECONDS * 2)
     api.most = api.writes = 0
     async with anyio.create_task_group() as group:
         for _ in range(8):
@@ -179,7 +179,7 @@ async def test_of_two_without_a_lease_one_is_admitted() -> None:
     second = make(api, hosts, "second", drawn=815)
     await take(first, hosts, 3)
     with pytest.raises(Fenced):
-        await second.take(before, 3, LockNote())
+        await second.acquire(before, 3, LockRecord())
 
 
 @virtual
@@ -221,7 +221,7 @@ async def test_a_host_with_an_epoch_that_nobody_has_had_is_left_out() -> None:
     api, hosts = Api(), Hosts("a", "b", "c")
     hosts.epochs["b"] = 3_000_000_000
     guard = make(api, hosts)
-    (told,) = await guard.take(hosts.epochs, 4, LockNote())
+    (told,) = await guard.acquire(hosts.epochs, 4, LockRecord())
     assert "b rejects commands because it stores the epoch 3000000000" in str(told)
     assert guard.epoch == hosts.epochs["a"] == 5
     with pytest.raises(Temporary, match="until you run"):
@@ -250,8 +250,8 @@ async def test_many_hosts_are_claimed_within_the_lease() -> None:
     began = anyio.current_time()
     await take(guard, hosts)
     assert set(hosts.epochs.values()) == {guard.epoch}
-    assert anyio.current_time() - began < DURATION - RENEW_EVERY
-    assert hosts.most == guarding.HOSTS_AT_ONCE
+    assert anyio.current_time() - began < LEASE_SECONDS - RENEW_INTERVAL_SECONDS
+    assert hosts.most == guarding.MAX_CONCURRENT_CLAIMS
 
 
 @virtual
@@ -265,8 +265,8 @@ async def test_giving_back_waits_no_longer_than_the_lease_lasts() -> None:
 
     api.write = hangs  # type: ignore[method-assign,assignment]
     began = anyio.current_time()
-    await guard.give_back()
-    assert anyio.current_time() - began <= DURATION
+    await guard.release()
+    assert anyio.current_time() - began <= LEASE_SECONDS
 
 
 # -- whose Lease it is -------------------------------------------------------------------------
@@ -275,12 +275,12 @@ async def test_giving_back_waits_no_longer_than_the_lease_lasts() -> None:
 @virtual
 async def test_a_lease_is_taken_when_it_has_not_changed_for_its_whole_duration() -> None:
     """Whatever the clocks say: nobody's is asked."""
-    for duration, lasts in ((1.0, DURATION), (30.0, 30.0), (1e9, LONGEST)):
+    for duration, lasts in ((1.0, LEASE_SECONDS), (30.0, 30.0), (1e9, MAX_LEASE_SECONDS)):
         api, hosts, clock = Api(), Hosts("a"), VirtualClock(offset=-1e9)
         api.put(record("other", 7, duration))
         began = anyio.current_time()
         guard, told = make(api, hosts, clock=clock), list[str]()
-        await guard.take(hosts.epochs, 0, LockNote(), told.append)
+        await guard.acquire(hosts.epochs, 0, LockRecord(), told.append)
         assert lasts <= anyio.current_time() - began < lasts + 3.0
         assert len(told) == 1
         assert f"takes over unless the Lease is renewed within {lasts:.0f} s" in told[0]
@@ -295,9 +295,9 @@ async def test_the_time_counts_in_which_the_lease_was_looked_at_before() -> None
     began, guard = anyio.current_time(), make(api, hosts)
     async with anyio.create_task_group() as group:
         group.start_soon(guard._election._lease.watch)
-        await anyio.sleep(DURATION - 2.0)
+        await anyio.sleep(LEASE_SECONDS - 2.0)
         await take(guard, hosts)
-    assert DURATION <= anyio.current_time() - began < DURATION + 2.0
+    assert LEASE_SECONDS <= anyio.current_time() - began < LEASE_SECONDS + 2.0
     assert api.writes == 2, "it is looked at no more"
 
 
@@ -308,9 +308,9 @@ async def test_time_in_which_nobody_looked_is_no_sign_that_the_holder_is_gone() 
     api.put(record("other", 7))
     watch = LeaseWatch(api)
     await watch.read()
-    await anyio.sleep(3 * DURATION)
-    with pytest.raises(Held):
-        await Election(watch, "me").take(lambda lease: lease)
+    await anyio.sleep(3 * LEASE_SECONDS)
+    with pytest.raises(LeaseHeld):
+        await Election(watch, "me").acquire(lambda lease: lease)
 
 
 @virtual
@@ -320,12 +320,12 @@ async def test_a_holder_that_writes_keeps_its_lease() -> None:
     async def lives() -> None:
         while True:
             api.put(record("other", 7))
-            await anyio.sleep(DURATION - 0.5)
+            await anyio.sleep(LEASE_SECONDS - 0.5)
 
     async with anyio.create_task_group() as group:
         group.start_soon(lives)
         await anyio.sleep(0.1)
-        with pytest.raises(Held, match="other is working on this cluster"):
+        with pytest.raises(LeaseHeld, match="other is working on this cluster"):
             await take(make(api, hosts), hosts)
         group.cancel_scope.cancel()
 
@@ -351,14 +351,14 @@ async def test_an_api_that_is_silent_in_between_does_not_count_as_no_change() ->
     async def away() -> None:
         await anyio.sleep(2.0)
         api.down = True
-        await anyio.sleep(DURATION - 3.0)
+        await anyio.sleep(LEASE_SECONDS - 3.0)
         api.down = False
         await anyio.sleep(5.0)
         api.put(record("other", 7))
 
     async with anyio.create_task_group() as group:
         group.start_soon(away)
-        with pytest.raises(Held):
+        with pytest.raises(LeaseHeld):
             await take(make(api, hosts), hosts)
 
 
@@ -378,7 +378,7 @@ async def test_an_api_that_is_silent_in_between_does_not_begin_the_wait_anew() -
     async with anyio.create_task_group() as group:
         group.start_soon(away)
         await take(make(api, hosts), hosts)
-    assert DURATION + 5.0 <= anyio.current_time() - began < DURATION + 5.0 + 4.0
+    assert LEASE_SECONDS + 5.0 <= anyio.current_time() - began < LEASE_SECONDS + 5.0 + 4.0
 
 
 @virtual
@@ -393,7 +393,7 @@ async def test_who_began_without_the_api_gives_way_to_who_has_the_lease() -> Non
         group.start_soon(guard.keep)
         for _ in range(4):
             api.put(record("other", 7))
-            await anyio.sleep(RENEW_EVERY)
+            await anyio.sleep(RENEW_INTERVAL_SECONDS)
     assert guard.lost is not None
     assert "other holds the Lease of this cluster" in str(guard.lost)
 
@@ -430,6 +430,6 @@ async def test_a_lease_that_others_have_had_meanwhile_is_lost() -> None:
 @virtual
 async def test_epochs_that_have_come_to_their_end_say_how_to_begin_anew() -> None:
     api, hosts = Api(), Hosts("a")
-    api.put(record("", epochs.LAST))
+    api.put(record("", epochs.MAX_EPOCH))
     with pytest.raises(Refused, match="kubectl -n kube-system delete lease pawl"):
         await take(make(api, hosts), hosts)

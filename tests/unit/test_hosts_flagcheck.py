@@ -37,7 +37,7 @@ E = 'E1124 00:01:53.662616   13633 run.go:72] "command failed" err="'
     ],
 )
 def test_only_the_provoked_error_means_accepted(component: str, output: str) -> None:
-    assert flagcheck.complaints(component, ["--v=2"], 1, output) == ()
+    assert flagcheck.validation_errors(component, ["--v=2"], 1, output) == ()
 
 
 @pytest.mark.parametrize(
@@ -64,15 +64,15 @@ def test_only_the_provoked_error_means_accepted(component: str, output: str) -> 
     ],
 )
 def test_every_other_error_is_a_complaint(component: str, output: str, complaint: str) -> None:
-    found = flagcheck.complaints(component, ["--v=2"], 1, output)
+    found = flagcheck.validation_errors(component, ["--v=2"], 1, output)
     assert len(found) == 1
     assert complaint in found[0]
     assert "-1 must" not in found[0]
 
 
 def test_an_odd_end_is_told_not_passed_over() -> None:
-    assert "code 137" in flagcheck.complaints("etcd", [], 137, "Killed")[0]
+    assert "code 137" in flagcheck.validation_errors("etcd", [], 137, "Killed")[0]
 
 
 def test_etcd_with_a_configuration_file_is_only_asked_to_parse() -> None:
-    assert flagcheck.probe_of("etcd", ["--config-file=/etc/etcd.yaml"]).poison == ("--version",)
+    assert flagcheck.probe_of("etcd", ["--config-file=/etc/etcd.yaml"]).stop_flags == ("--version",)

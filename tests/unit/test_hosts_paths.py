@@ -6,11 +6,11 @@ import subprocess
 
 import pytest
 
-from pawl.adapters.hosts.runtimes.pods import ENDPOINT
+from pawl.adapters.hosts.runtimes.pods import CRICTL_PRELUDE
 from pawl.planning.ways_back.pods import LIST
 
 
-@pytest.mark.parametrize("script", [ENDPOINT, LIST], ids=["run", "restore"])
+@pytest.mark.parametrize("script", [CRICTL_PRELUDE, LIST], ids=["run", "restore"])
 @pytest.mark.parametrize("directory", ["/usr/local/bin", "/opt/bin"])
 def test_crictl_is_found_where_kubespray_has_put_it(directory: str, script: str) -> None:
     """The second is Flatcar's, whose /usr nobody can write."""

@@ -12,7 +12,7 @@ from pawl.model.facts import kubeadm_flags
 from pawl.model.facts.cluster import ClusterState, Unread
 from pawl.model.findings import Finding, Severity
 from pawl.model.plan import Target
-from pawl.model.release_notes import Item, Judged
+from pawl.model.release_notes import EvaluatedNote, ReleaseNote
 from pawl.rules import checks
 from pawl.rules.checks import CODES, Facts
 from pawl.rules.plan_evidence import PlanEvidence
@@ -242,8 +242,10 @@ def test_the_remedy_says_whether_the_default_is_the_same() -> None:
     assert "changes the component's behavior" in other.remedy
 
 
-URGENT = Judged(
-    item=Item(id="1-a", version="1.37.0", section="Urgent", category="urgent", text="Mind this."),
+URGENT = EvaluatedNote(
+    item=ReleaseNote(
+        id="1-a", version="1.37.0", section="Urgent", category="urgent", text="Mind this."
+    ),
     verdict="needs a person",
     evidence=("not known",),
 )

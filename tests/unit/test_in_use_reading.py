@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from pawl.compat.adapters.manifests.trees import from_yaml
-from pawl.compat.inuse.documents import document, files_named, secret_document
+from pawl.compat.inuse.documents import document, referenced_files, secret_document
 from pawl.compat.inuse.facts import FlagUse
-from pawl.compat.inuse.static_pod import components, on_the_host
+from pawl.compat.inuse.static_pod import components, to_host_path
 from pawl.compat.inuse.units import Unit, component_of, flags_of, merged
 
 KUBEADM_DROP_IN = """\
@@ -130,7 +130,7 @@ def test_a_path_in_a_static_pod_is_one_on_the_host_only_where_it_is_mounted(
         "/run": "",
         "/conf": "/srv/one.conf",
     }
-    assert on_the_host(path, mounts) == host
+    assert to_host_path(path, mounts) == host
 
 
 def test_a_configuration_becomes_scalars_with_lines_and_no_secrets() -> None:
@@ -191,7 +191,7 @@ def test_files_are_found_by_the_flags_that_name_them() -> None:
             (("--client-ca-file=/ca", 1), "/x"),
         ],
     )
-    assert list(files_named(flags)) == [
+    assert list(referenced_files(flags)) == [
         ("kube-apiserver", "audit policy", "/p", False, "audit-policy-file"),
         ("kube-apiserver", "encryption", "/e", True, "encryption-provider-config"),
     ]

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from pawl.cli.commands.init import certificate, init
+from pawl.cli.commands.init import certificate_files, init
 from pawl.model.errors import ConfigError
 from support_pki import credentials
 
@@ -17,16 +17,16 @@ PROD = ("prod's CA", "prod's certificate", "prod's key")
 
 def test_the_credentials_of_another_cluster_are_not_overwritten(tmp_path: Path) -> None:
     """`pawl init -o prod.yaml` beside dev's pawl.yaml once gave dev's run the keys of prod."""
-    wanted = certificate(tmp_path, ETCD, PROD)
+    wanted = certificate_files(tmp_path, ETCD, PROD)
     assert tuple(wanted.values()) == PROD
     key = tmp_path / ETCD["key"]
     key.parent.mkdir()
     key.write_text(PROD[2])
-    assert certificate(tmp_path, ETCD, PROD) == wanted, "written anew by the same command"
+    assert certificate_files(tmp_path, ETCD, PROD) == wanted, "written anew by the same command"
     key.write_text("dev's key")
     with pytest.raises(ConfigError, match=r"etcd-client\.key: already exists.*--force"):
-        certificate(tmp_path, ETCD, PROD)
-    assert certificate(tmp_path, ETCD, PROD, force=True) == wanted
+        certificate_files(tmp_path, ETCD, PROD)
+    assert certificate_files(tmp_path, ETCD, PROD, force=True) == wanted
 
 
 def test_a_full_disk_costs_nobody_the_pawl_yaml_that_was_there(tmp_path: Path) -> None:

@@ -13,7 +13,7 @@ from pawl.model.facts.cluster import Host, Installed, Node, ProcessState
 from pawl.model.plan import Target
 from pawl.model.settings.layout import LayoutConfig
 from pawl.model.settings.machines import HostConfig
-from pawl.simulator.checksums import pinned
+from pawl.simulator.checksums import plan_with_checksums
 from support_clusters import cluster, config
 
 UP = Target(kubernetes="1.37.0", etcd="3.6.14")
@@ -38,14 +38,16 @@ def told(layout: LayoutConfig, active: str = "active", version: str = "1.36.0") 
 def test_a_plan_is_made_whatever_units_are_called(unit: str) -> None:
     layout = LayoutConfig(unit=unit)
     host = told(layout)
-    assert host.of("kube-scheduler").logs == f"journalctl -u {layout.unit_of('kube-scheduler')}"
+    assert (
+        host.component("kube-scheduler").logs == f"journalctl -u {layout.unit_of('kube-scheduler')}"
+    )
     state = cluster()
     read = controllers_of([host], {})
     assert [(c.version, c.healthy) for c in read] == [("1.36.0", True)] * 2
     others = tuple(c for c in state.controllers if c.host != "cp-1")
     state = replace(state, controllers=(*read, *others))
     conf = replace(config(state), layout=layout)
-    assert [f for f in pinned(state, UP, conf).findings if f.code == "PAWL-C007"] == []
+    assert [f for f in plan_with_checksums(state, UP, conf).findings if f.code == "PAWL-C007"] == []
 
 
 @pytest.mark.parametrize(
@@ -61,15 +63,15 @@ def test_a_plan_is_made_whatever_units_are_called(unit: str) -> None:
     ],
 )
 def test_states_are_the_same_for_every_runtime(active: str, state: ProcessState) -> None:
-    assert told(LayoutConfig(), active).of("kube-scheduler").state == state
+    assert told(LayoutConfig(), active).component("kube-scheduler").state == state
 
 
 def test_what_is_not_there_is_no_row_and_has_no_facts() -> None:
     host = told(LayoutConfig())
     assert {i.component for i in host.installed} == set(CONTROLLERS[:2])
-    assert host.of("etcd") == Installed(component="etcd")
+    assert host.component("etcd") == Installed(component="etcd")
     assert cluster().installed("nowhere", "etcd") == Installed(component="etcd")
-    assert msgspec.json.encode(host.of("etcd")) == b'{"component":"etcd"}'
+    assert msgspec.json.encode(host.component("etcd")) == b'{"component":"etcd"}'
 
 
 def test_a_component_of_which_nobody_has_heard_is_no_fact() -> None:

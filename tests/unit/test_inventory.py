@@ -10,7 +10,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from pawl.compat.cli.inventory import table
+from pawl.compat.cli.inventory import print_table
 from pawl.compat.inventory import compat, images, inventory, judge, render
 from pawl.compat.inventory.facts import (
     Binding,
@@ -27,7 +27,7 @@ from pawl.compat.inventory.facts import (
 )
 from pawl.compat.inventory.gobuild import Binary
 from pawl.compat.inventory.report import Client, Inventory
-from pawl.compat.knowledge.store import shipped
+from pawl.compat.knowledge.store import default_release_data
 from pawl.compat.ownership import Ownership, decode
 from pawl.model.errors import ConfigError
 from pawl.model.facts.cluster import Unread
@@ -72,7 +72,7 @@ def addon(*rows: tuple[str, str, str], **more: object) -> compat.Addon:
 
 
 def hops(what: compat.Addon, version: str, *path: str) -> list[tuple[str, str, str]]:
-    return [(h.verdict, h.move_to, h.when) for h in compat.judge(what, version, path)]
+    return [(h.verdict, h.move_to, h.when) for h in compat.evaluate_hops(what, version, path)]
 
 
 TABLE = addon(("1.18", "1.29", "1.33"), ("1.19", "1.31", "1.35"), ("1.20", "1.32", "1.35"),
@@ -91,7 +91,7 @@ def test_one_move_before_the_hop_that_lasts_longest_and_later_hops_see_it() -> N
 def test_what_no_release_spans_moves_after_and_what_none_has_is_asked_of_the_vendor() -> None:
     gap = addon(("1", "1.30", "1.34"), ("2", "1.35", "1.37"))
     assert hops(gap, "1.9.0", "1.34", "1.35") == [("unsupported", "2", "after")]
-    (last,) = compat.judge(TABLE, "1.21.0", ("1.36", "1.37"))
+    (last,) = compat.evaluate_hops(TABLE, "1.21.0", ("1.36", "1.37"))
     assert (last.verdict, last.move_to) == ("unsupported", "")
     assert "contact the vendor" in last.why
 
@@ -102,7 +102,7 @@ def test_the_vendors_word_decides_between_unsupported_untested_and_broken() -> N
             line="1", oldest="1.20", newest="1.30", source="s", as_of="2026-01-01", **more
         )  # type: ignore[arg-type]
         what = compat.Addon(name="t", what="t", images=("t",), rows=(row,))
-        return compat.judge(what, "1.0.0", ("1.30", "1.31"))[0].verdict
+        return compat.evaluate_hops(what, "1.0.0", ("1.30", "1.31"))[0].verdict
 
     assert verdict() == "unsupported"
     assert verdict(basis="tested") == "untested"
@@ -228,7 +228,7 @@ FACTS = InventoryFacts(
 
 
 def taken(to: str = "1.37", facts: InventoryFacts = FACTS, **more: object) -> Inventory:
-    return inventory.take(facts, to=to, knowledge=shipped(), **more)  # type: ignore[arg-type]
+    return inventory.build_inventory(facts, to=to, knowledge=default_release_data(), **more)  # type: ignore[arg-type]
 
 
 def client(found: Inventory, name: str) -> Client:
@@ -324,7 +324,7 @@ def test_what_holds_of_several_workloads_is_one_line(capsys: pytest.CaptureFixtu
         finding("A002", f"Deployment cert-manager/{name}", "is too old.", "Move it.")
         for name in ("webhook", "cainjector")
     ]
-    table(Inventory(server="1.36.0", path=("1.36", "1.37"), as_of="", findings=tuple(same)))
+    print_table(Inventory(server="1.36.0", path=("1.36", "1.37"), as_of="", findings=tuple(same)))
     out = capsys.readouterr().out
     assert "cert-manager/webhook and 1 more (cert-manager/cainjector): is too old." in out
     assert out.count("PAWL-A002") == 1

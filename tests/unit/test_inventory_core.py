@@ -13,7 +13,7 @@ from pawl.compat.inventory.constraint import Constraint
 from pawl.compat.inventory.facts import Binding, InventoryFacts, Role, Rule, Subject
 from pawl.compat.ownership import owner_of
 from pawl.model.version import Version
-from support_go_programs import MODULES, elf, inline, pointed
+from support_go_programs import MODULES, elf, inline, pointer_build_info
 
 # -- images ----------------------------------------------------------------------------------
 
@@ -37,10 +37,10 @@ def test_image_references(reference: str, repository: str, version: str) -> None
 
 
 def test_a_mirror_keeps_the_end_of_a_repository_and_a_namesake_does_not_match() -> None:
-    assert images.parse("mirror.example:5000/k8s/ingress-nginx/controller:v1.1.1").is_of(
+    assert images.parse("mirror.example:5000/k8s/ingress-nginx/controller:v1.1.1").has_suffix(
         "ingress-nginx/controller"
     )
-    assert not images.parse("example/my-coredns:1").is_of("coredns")
+    assert not images.parse("example/my-coredns:1").has_suffix("coredns")
 
 
 # -- chart constraints -----------------------------------------------------------------------
@@ -120,7 +120,7 @@ def test_a_role_binding_to_a_cluster_role_holds_in_its_own_namespace_only() -> N
     (grant,) = access.grants(("web", "app"))
     assert (grant.namespace, grant.rule) == ("web", PODS)
     assert access.grants(("other", "app")) == ()
-    assert rbac.words([grant]) == "get, list pods in web"
+    assert rbac.summarize_grants([grant]) == "get, list pods in web"
 
 
 def test_users_and_groups_name_service_accounts_too() -> None:
@@ -160,7 +160,7 @@ def test_aggregated_roles_count_also_before_a_controller_has_filled_them() -> No
 
 def test_a_binding_to_a_missing_role_gives_nothing_and_is_told() -> None:
     access = resolve([], bound("web", "Role", "gone", account("app")))
-    assert access.of == {}
+    assert access.by_account == {}
     assert access.dangling == ("RoleBinding web/b refers to Role gone, which does not exist",)
 
 
@@ -170,7 +170,7 @@ def test_cluster_admin_in_words() -> None:
         [Role(namespace="", name="cluster-admin", rules=(everything,))],
         bound("", "ClusterRole", "cluster-admin", account("app", "web")),
     )
-    assert rbac.words(access.grants(("web", "app"))) == "everything (cluster-admin)"
+    assert rbac.summarize_grants(access.grants(("web", "app"))) == "everything (cluster-admin)"
 
 
 def test_an_owner_by_annotation_comes_before_a_label() -> None:
@@ -205,7 +205,7 @@ def test_build_information_since_go_1_18(sections: bool) -> None:
 
 
 def test_build_information_before_go_1_18() -> None:
-    info, _ = pull(elf(pointed("go1.16.5", MODULES, 0x400000), sections=False))
+    info, _ = pull(elf(pointer_build_info("go1.16.5", MODULES, 0x400000), sections=False))
     assert (info.go, info.client_go) == ("go1.16.5", "v0.34.1")
 
 
@@ -282,7 +282,7 @@ def test_what_coredns_gave_up_is_found_by_release() -> None:
     assert said("1.7.0") == [("kubernetes", "upstream", "removed"), ("proxy", "", "removed")]
     assert said("1.7.0") == said("99.0.0"), "what was removed stays removed"
     first = corefile.changes(OLD, "1.14.2")[0]
-    assert first.sentence() == (
+    assert first.describe() == (
         "line 6: option upstream of plugin kubernetes is removed since CoreDNS 1.7.0: CoreDNS does "
         "not start with it"
     )

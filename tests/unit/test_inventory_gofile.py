@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from pawl.compat.adapters.inventory import gofile
-from pawl.compat.cli.inventory import programs
+from pawl.compat.cli.inventory import print_build_info
 from pawl.model.errors import ConfigError
 from support_go_programs import MODULES, elf, inline
 
@@ -45,11 +45,11 @@ def test_one_program_that_is_not_go_hides_no_other(
     good, bad = tmp_path / "good", tmp_path / "bad"
     good.write_bytes(elf(inline("go1.25.1", MODULES)))
     bad.write_bytes(elf(b"no build information"))
-    assert programs((good,), "json") == 0
+    assert print_build_info((good,), "json") == 0
     capsys.readouterr()
-    assert programs((bad, good), "json") == 3
+    assert print_build_info((bad, good), "json") == 3
     told = capsys.readouterr()
     assert [b["path"] for b in json.loads(told.out)] == [str(good)]
     assert str(bad) in told.err
     with pytest.raises(ConfigError):
-        programs((bad,), "json")
+        print_build_info((bad,), "json")

@@ -11,9 +11,9 @@ import pytest
 
 from pawl.compat.cli.knowledge import gates
 from pawl.compat.knowledge import queries
-from pawl.compat.knowledge.corrections import corrections
-from pawl.compat.knowledge.rows import key
-from pawl.compat.knowledge.store import Knowledge, shipped
+from pawl.compat.knowledge.corrections import decode_corrections
+from pawl.compat.knowledge.rows import minor_sort_key
+from pawl.compat.knowledge.store import ReleaseData, default_release_data
 from pawl.model.errors import ConfigError
 
 EXTRACTS = Path(__file__).parents[2] / "tools" / "knowledge" / "extracts"
@@ -41,7 +41,11 @@ def served(kind: str, minor: str) -> bool:
 
 
 def removed_rows() -> list[queries.Removal]:
-    return [r for r in queries.removals(shipped()) if key("1.16") <= key(r.removed) <= key("1.37")]
+    return [
+        r
+        for r in queries.removals(default_release_data())
+        if minor_sort_key("1.16") <= minor_sort_key(r.removed) <= minor_sort_key("1.37")
+    ]
 
 
 def test_every_removal_is_there_and_none_is_too_many() -> None:
@@ -55,7 +59,7 @@ def test_every_removal_is_there_and_none_is_too_many() -> None:
 def test_every_removed_kind_is_absent_at_its_minor_and_present_just_before() -> None:
     for row in removed_rows():
         kind = f"{row.group}/{row.version}/{row.kind}"
-        before = f"1.{key(row.removed)[1] - 1}"
+        before = f"1.{minor_sort_key(row.removed)[1] - 1}"
         if row.default_served:
             assert served(kind, before), f"{kind} was not served by {before}"
             assert not served(kind, row.removed), f"{kind} is still served by {row.removed}"
@@ -68,10 +72,10 @@ def test_the_second_set_of_schemas_agrees_on_every_removal_since_1_17() -> None:
     """kubernetes-validate is built from other files; the 1.16 wave stands in its 1.16 and 1.17."""
     second = json.loads((EXTRACTS / "validate.json").read_bytes())
     for row in removed_rows():
-        if key(row.removed) <= (1, 16):
+        if minor_sort_key(row.removed) <= (1, 16):
             continue
         minors = second[f"{row.group}/{row.version}/{row.kind}"]
-        assert max(minors) == key(row.removed)[1] - 1, row
+        assert max(minors) == minor_sort_key(row.removed)[1] - 1, row
 
 
 @pytest.mark.parametrize(
@@ -98,14 +102,14 @@ def test_the_second_set_of_schemas_agrees_on_every_removal_since_1_17() -> None:
 def test_known_removals(
     api: str, kind: str, removed: str, replacement: str, compatible: bool | None
 ) -> None:
-    row = shipped().by_api[api, kind]
+    row = default_release_data().by_api[api, kind]
     assert (row.removed, row.replacement) == (removed, replacement)
     assert row.field_compatible is compatible
 
 
 def test_a_replacement_is_itself_served_at_the_target() -> None:
     """flowcontrol v1beta1 points to v1beta3 in its tag; which is right depends on the target."""
-    row = shipped().by_api["flowcontrol.apiserver.k8s.io/v1beta1", "FlowSchema"]
+    row = default_release_data().by_api["flowcontrol.apiserver.k8s.io/v1beta1", "FlowSchema"]
     answers = {t: queries.replacement(row, t) for t in ("1.26", "1.29", "1.37")}
     assert {t: a.api.split("/")[1] for t, a in answers.items() if a} == {
         "1.26": "v1beta3",
@@ -114,8 +118,12 @@ def test_a_replacement_is_itself_served_at_the_target() -> None:
     }
     for removal in removed_rows():
         for target in ("1.22", "1.25", "1.29", "1.37"):
-            full = shipped().by_api[f"{removal.group}/{removal.version}".lstrip("/"), removal.kind]
-            if key(removal.removed) <= key(target) and (best := queries.replacement(full, target)):
+            full = default_release_data().by_api[
+                f"{removal.group}/{removal.version}".lstrip("/"), removal.kind
+            ]
+            if minor_sort_key(removal.removed) <= minor_sort_key(target) and (
+                best := queries.replacement(full, target)
+            ):
                 gv, _, other = best.api.partition(" ")
                 gv = gv if "/" in gv else f"/{gv}"
                 assert served(f"{gv}/{other or removal.kind}", target), (removal, target)
@@ -124,18 +132,18 @@ def test_a_replacement_is_itself_served_at_the_target() -> None:
 def test_removed_gates_are_complete_and_exact() -> None:
     gone = [
         g
-        for g in shipped().gates
+        for g in default_release_data().gates
         if g.removed
-        and key("1.20") <= key(g.removed) <= key("1.36")
+        and minor_sort_key("1.20") <= minor_sort_key(g.removed) <= minor_sort_key("1.36")
         and g.components != ("kubeadm",)
     ]
     assert len(gone) == 209
     for gate in gone:
-        before = f"1.{key(gate.removed)[1] - 1}"
+        before = f"1.{minor_sort_key(gate.removed)[1] - 1}"
         assert gate.name in extract(before)["gates"]
         left = extract(gate.removed)["gates"].get(gate.name, {}).get("packages", [])
         assert set(left) <= {"controller-manager"}, gate.name
-    by = shipped().by_gate
+    by = default_release_data().by_gate
     assert by["IPv6DualStack"].removed == "1.25"  # the controller managers took it until 1.26
     assert "kube-scheduler" not in by["ControllerManagerReleaseLeaderElectionLockOnExit"].components
     assert by["AllowServiceLBStatusOnNonLB"].removed == "1.35"
@@ -145,9 +153,9 @@ def test_removed_gates_are_complete_and_exact() -> None:
 
 def test_a_gate_is_named_as_the_flag_takes_it_and_not_as_the_source_calls_it() -> None:
     """The releases' own list has the constant's name for two of them: reported, not merged."""
-    assert "CustomCPUCFSQuotaPeriod" in shipped().by_gate
-    assert "CPUCFSQuotaPeriod" not in shipped().by_gate
-    assert any(d.subject == "CPUCFSQuotaPeriod" for d in shipped().disagreements)
+    assert "CustomCPUCFSQuotaPeriod" in default_release_data().by_gate
+    assert "CPUCFSQuotaPeriod" not in default_release_data().by_gate
+    assert any(d.subject == "CPUCFSQuotaPeriod" for d in default_release_data().disagreements)
 
 
 @pytest.mark.parametrize(
@@ -171,11 +179,11 @@ def test_a_gate_is_named_as_the_flag_takes_it_and_not_as_the_source_calls_it() -
     ],
 )
 def test_known_flags(component: str, flag: str, removed: str) -> None:
-    assert shipped().by_flag[component, flag].removed == removed
+    assert default_release_data().by_flag[component, flag].removed == removed
 
 
 def test_fields_that_the_notes_know_are_found_with_their_minor() -> None:
-    found = {(r.minor, r.definition.split(".")[-1], r.field) for r in shipped().fields}
+    found = {(r.minor, r.definition.split(".")[-1], r.field) for r in default_release_data().fields}
     assert {
         ("1.20", "ServiceSpec", "ipFamily"),
         ("1.21", "EphemeralVolumeSource", "readOnly"),
@@ -189,7 +197,7 @@ def test_fields_that_the_notes_know_are_found_with_their_minor() -> None:
 
 
 def test_other_tables() -> None:
-    tables = shipped()
+    tables = default_release_data()
     plugins = {p.plugin: p.removed for p in tables.plugins}
     assert plugins["PodSecurityPolicy"] == "1.25"
     assert plugins["SecurityContextDeny"] == "1.30"
@@ -199,7 +207,7 @@ def test_other_tables() -> None:
     assert configurations[gone[0], "v1beta3", gone[1]] == "1.29"
     assert configurations["audit.k8s.io", "v1beta1", "Policy"] == "1.24"
     # kubeadm 1.36 does not know v1, and 1.37 takes it only with --allow-experimental-api.
-    best = queries.newer(tables, "kubeadm.k8s.io", "ClusterConfiguration", "1.37")
+    best = queries.best_config_version(tables, "kubeadm.k8s.io", "ClusterConfiguration", "1.37")
     assert best == "kubeadm.k8s.io/v1beta4 ClusterConfiguration"
     in_tree = {(i.what, i.name): i.removed for i in tables.in_tree}
     assert in_tree["volume plugin", "kubernetes.io/glusterfs"] == "1.26"
@@ -214,24 +222,30 @@ def test_other_tables() -> None:
 
 
 def test_coverage_says_complete_and_refuses_the_unknown() -> None:
-    assert queries.coverage(shipped(), "1.28").verdict == "complete, none"
-    assert queries.coverage(shipped(), "v1.37").removed["APIs off by default"] > 0
-    assert queries.coverage(shipped(), "1.27").missing
+    assert queries.coverage(default_release_data(), "1.28").verdict == "complete, none"
+    assert queries.coverage(default_release_data(), "v1.37").removed["APIs off by default"] > 0
+    assert queries.coverage(default_release_data(), "1.27").missing
     for unknown in ("1.38", "1.12", "2.0", "new"):
         with pytest.raises(Exception, match=r"1\.37|minor"):
-            queries.coverage(shipped(), unknown)
+            queries.coverage(default_release_data(), unknown)
 
 
 def test_gates_are_read_from_the_flags_in_use() -> None:
-    wanted = queries.gates_of(["--v=2", "--feature-gates=GangScheduling=true,NodeSwap=false"])
+    wanted = queries.parse_feature_gates(
+        ["--v=2", "--feature-gates=GangScheduling=true,NodeSwap=false"]
+    )
     assert wanted == {"GangScheduling": True, "NodeSwap": False}
-    assert queries.gates_of(["--feature-gates=kube:NodeSwap=true"]) == {"NodeSwap": True}
+    assert queries.parse_feature_gates(["--feature-gates=kube:NodeSwap=true"]) == {"NodeSwap": True}
 
 
 def test_flags_in_use_that_go_away() -> None:
-    gone = queries.flags_gone(shipped(), "kubelet", ["--containerd=/x", "--v=2"], "1.37")
+    gone = queries.removed_flags_in_use(
+        default_release_data(), "kubelet", ["--containerd=/x", "--v=2"], "1.37"
+    )
     assert [f.flag for f in gone] == ["containerd"]
-    assert not queries.flags_gone(shipped(), "kubelet", ["--containerd=/x"], "1.36")
+    assert not queries.removed_flags_in_use(
+        default_release_data(), "kubelet", ["--containerd=/x"], "1.36"
+    )
 
 
 GATE = {"name": "G", "components": ["kubelet"], "source": "us",
@@ -242,7 +256,7 @@ FIELD = {"minor": "1.37", "change": "removed", "definition": "d", "field": "x", 
 
 
 def test_a_user_corrects_adds_and_drops_rows() -> None:
-    extra = corrections(
+    extra = decode_corrections(
         {
             "apis": [
                 {"group": "acme.example", "version": "v1alpha1", "kind": "Widget",
@@ -255,7 +269,7 @@ def test_a_user_corrects_adds_and_drops_rows() -> None:
         },
         "own.yaml",
     )  # fmt: skip
-    tables = Knowledge(extra)
+    tables = ReleaseData(extra)
     assert tables.by_api["acme.example/v1alpha1", "Widget"].removed == "1.36"
     assert tables.by_api["batch/v1beta1", "CronJob"].removed == "1.24"
     assert "NodeSwap" not in tables.by_gate
@@ -263,7 +277,7 @@ def test_a_user_corrects_adds_and_drops_rows() -> None:
     assert best is not None
     assert best.api == "acme.example/v1"
     with pytest.raises(ConfigError, match=r"own\.yaml"):
-        corrections({"apis": [{"group": "x"}]}, "own.yaml")
+        decode_corrections({"apis": [{"group": "x"}]}, "own.yaml")
 
 
 @pytest.mark.parametrize(
@@ -291,7 +305,7 @@ def test_a_correction_that_would_do_nothing_or_harm_is_refused(
 ) -> None:
     """Whichever table a command goes on to ask: lint never looks at gates."""
     with pytest.raises(ConfigError) as refused:
-        corrections(data, "own.yaml")
+        decode_corrections(data, "own.yaml")
     assert "own.yaml" in str(refused.value)
     assert said in str(refused.value)
 
@@ -299,20 +313,25 @@ def test_a_correction_that_would_do_nothing_or_harm_is_refused(
 @pytest.mark.parametrize("word", ["1.37.x", "1.37.", "1.37.2.3", "١.٣٧", "1.-37", "1.37-rc.1"])
 def test_what_is_no_minor_is_refused_and_not_taken_for_the_nearest(word: str) -> None:
     with pytest.raises(ConfigError, match="is not a Kubernetes minor"):
-        queries.demand_known(shipped(), word)
-    assert queries.demand_known(shipped(), " v1.36.2+k3s1 ") == "1.36"
+        queries.require_known_minor(default_release_data(), word)
+    assert queries.require_known_minor(default_release_data(), " v1.36.2+k3s1 ") == "1.36"
 
 
 def test_the_minor_before_the_oldest_is_where_everything_is_removed_after() -> None:
-    assert queries.demand_span(shipped(), "v1.15", "1.37.2") == ("1.15", "1.37")
-    assert queries.removals(shipped(), "1.15", "1.37") == queries.removals(shipped())
+    assert queries.require_known_range(default_release_data(), "v1.15", "1.37.2") == (
+        "1.15",
+        "1.37",
+    )
+    assert queries.removals(default_release_data(), "1.15", "1.37") == queries.removals(
+        default_release_data()
+    )
     with pytest.raises(
         ConfigError, match="'' is not a Kubernetes minor"
     ):  # an unset variable of a CI
-        queries.demand_known(shipped(), "")
+        queries.require_known_minor(default_release_data(), "")
     for since, to in (("1.14", "1.37"), ("1.15", "1.15"), ("1.37", "1.30"), ("1.30", "1.30")):
         with pytest.raises(ConfigError):
-            queries.demand_span(shipped(), since, to)
+            queries.require_known_range(default_release_data(), since, to)
 
 
 def test_gates_as_a_minor_knows_them(capsys: pytest.CaptureFixture[str]) -> None:
@@ -332,10 +351,10 @@ def test_gates_as_a_minor_knows_them(capsys: pytest.CaptureFixture[str]) -> None
 
 def test_a_correction_whose_minor_is_none_is_refused_with_its_place() -> None:
     row = {"group": "x", "version": "v1", "kind": "A", "source": "us"}
-    assert corrections({"apis": [{**row, "removed": "1.36"}]}, "own.yaml")
+    assert decode_corrections({"apis": [{**row, "removed": "1.36"}]}, "own.yaml")
     stages = [{"minor": "1.2.3", "stage": "beta", "default": True}]
     gate = {"name": "G", "components": ["kubelet"], "source": "us", "stages": stages}
     with pytest.raises(ConfigError) as refused:
-        corrections({"apis": [row, {**row, "removed": "soon"}], "gates": [gate]}, "own.yaml")
+        decode_corrections({"apis": [row, {**row, "removed": "soon"}], "gates": [gate]}, "own.yaml")
     assert "$.apis[1].removed: 'soon'" in str(refused.value)
     assert "$.gates[0].stages[0].minor" in str(refused.value)

@@ -6,7 +6,7 @@ import pytest
 import yaml
 
 from pawl.adapters.kube.kubeadm_config import with_api_server_flags
-from pawl.compat.app.kubeadm_config import parsed
+from pawl.compat.app.kubeadm_config import parse_config
 from pawl.model.errors import StepFailed
 from pawl.model.facts.images import is_image_name
 
@@ -24,7 +24,7 @@ def test_flags_are_added_in_the_format_of_the_api_version(
 ) -> None:
     changed = with_api_server_flags(config(version, rest), FLAGS)
     assert isinstance(yaml.safe_load(changed)["apiServer"]["extraArgs"], kind)
-    read = parsed(changed)
+    read = parse_config(changed)
     assert read
     assert read.extra_args["kube-apiserver"] == FLAGS
     assert with_api_server_flags(changed, FLAGS) == changed
@@ -40,7 +40,7 @@ def test_flags_are_added_in_the_format_of_the_api_version(
 def test_existing_values_keep_their_value_and_spelling(version: str, arguments: str) -> None:
     text = config(version, f"apiServer:\n  extraArgs: {arguments}")
     changed = with_api_server_flags(text, FLAGS)
-    read = parsed(changed)
+    read = parse_config(changed)
     assert read
     assert read.extra_args["kube-apiserver"] == (
         "--v=1e3",

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from pawl.compat.app.kubeadm_config import parsed
+from pawl.compat.app.kubeadm_config import parse_config
 from pawl.model.facts import edits
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.findings import Finding
 from pawl.model.plan import Target
 from pawl.rules import checks
 from pawl.rules.checks import Facts
-from pawl.rules.kubeadm_manifests import KubeadmConfig, by_hand
+from pawl.rules.kubeadm_manifests import KubeadmConfig, manual_flags
 from pawl.rules.plan_evidence import PlanEvidence
 from support_clusters import cluster, config
 
@@ -29,18 +29,20 @@ apiServer:
 
 @pytest.mark.parametrize("text", EXTRA.values(), ids=EXTRA)
 def test_extra_args_are_known(text: str) -> None:
-    kept = parsed(text)
+    kept = parse_config(text)
     assert kept
-    assert by_hand("kube-apiserver", ("--audit-log-path=-",), kept) == ()
-    assert by_hand("kube-apiserver", ("--audit-log-path=/x",), kept) == ("--audit-log-path",)
+    assert manual_flags("kube-apiserver", ("--audit-log-path=-",), kept) == ()
+    assert manual_flags("kube-apiserver", ("--audit-log-path=/x",), kept) == ("--audit-log-path",)
 
 
 def test_a_value_that_is_merged_is_kubeadms() -> None:
-    kept = parsed(EXTRA["v1beta4"])
+    kept = parse_config(EXTRA["v1beta4"])
     assert kept
     merged = ("--enable-admission-plugins=NodeRestriction,X",)
-    assert by_hand("kube-apiserver", merged, kept) == ()
-    assert by_hand("kube-apiserver", merged, KubeadmConfig()) == ("--enable-admission-plugins",)
+    assert manual_flags("kube-apiserver", merged, kept) == ()
+    assert manual_flags("kube-apiserver", merged, KubeadmConfig()) == (
+        "--enable-admission-plugins",
+    )
 
 
 @pytest.mark.parametrize(
@@ -54,17 +56,17 @@ def test_a_value_that_is_merged_is_kubeadms() -> None:
     ],
 )
 def test_a_value_of_kubeadms_that_somebody_changed_is_told(component: str, flag: str) -> None:
-    assert by_hand(component, (flag,), KubeadmConfig()) == (flag.partition("=")[0],)
+    assert manual_flags(component, (flag,), KubeadmConfig()) == (flag.partition("=")[0],)
 
 
 def test_a_cluster_name_may_have_a_space() -> None:
     kept = KubeadmConfig(cluster_name="my shop")
-    assert by_hand("kube-controller-manager", ("--cluster-name=my shop",), kept) == ()
+    assert manual_flags("kube-controller-manager", ("--cluster-name=my shop",), kept) == ()
 
 
 def test_feature_gates_that_kubeadm_merges_are_known() -> None:
     kept = KubeadmConfig(extra_args={"kube-apiserver": ("--feature-gates",)})
-    assert by_hand("kube-apiserver", ("--feature-gates=A=true,B=false",), kept) == ()
+    assert manual_flags("kube-apiserver", ("--feature-gates=A=true,B=false",), kept) == ()
 
 
 @pytest.mark.parametrize(
@@ -79,7 +81,7 @@ def test_an_etcd_flag_is_known_by_its_old_name_and_by_its_new_one(flag: str) -> 
     """pawl writes the one that a release takes, whatever kubeadm keeps."""
     old = ("--experimental-corrupt-check-time=1h", "--experimental-enable-lease-checkpoint=true")
     for extra in (old, ("--corrupt-check-time=1h", "--feature-gates=LeaseCheckpoint=true")):
-        assert by_hand("etcd", (flag,), KubeadmConfig(extra_args={"etcd": extra})) == ()
+        assert manual_flags("etcd", (flag,), KubeadmConfig(extra_args={"etcd": extra})) == ()
 
 
 def told(state: ClusterState, target: Target, kept: KubeadmConfig) -> list[Finding]:

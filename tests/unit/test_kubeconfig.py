@@ -14,7 +14,7 @@ import yaml
 from pawl.adapters.kube.client import KubeClient
 from pawl.adapters.kube.credentials import ExecAuth, auth_of
 from pawl.model.errors import ConfigError
-from pawl.probes.kubeconfig import current, load
+from pawl.probes.kubeconfig import current_context, load
 from support_pki import Authority
 
 SERVER = "https://198.18.0.9:6443"
@@ -42,7 +42,7 @@ def kubeconfig(
 
 
 def test_the_current_context_is_taken(tmp_path: Path) -> None:
-    found = current(kubeconfig(tmp_path, {}, {"extensions": [{"name": "empty"}]}))
+    found = current_context(kubeconfig(tmp_path, {}, {"extensions": [{"name": "empty"}]}))
     assert (found.cluster_name, found.cluster.server) == ("shop", SERVER)
 
 
@@ -56,7 +56,7 @@ def test_certificates_lie_in_it_or_beside_it(tmp_path: Path, inline: bool) -> No
 
     user = named("client-certificate", certificate) | named("client-key", key)
     path = kubeconfig(tmp_path, user, named("certificate-authority", tmp_path / "ca.crt"))
-    assert len(current(path).tls().get_ca_certs()) == 1
+    assert len(current_context(path).tls().get_ca_certs()) == 1
     assert load(path, SERVER).headers == {}
 
 
@@ -66,13 +66,13 @@ def test_a_certificate_with_the_key_of_another_is_a_sentence(tmp_path: Path) -> 
     _, key = authority.issue("you")
     path = kubeconfig(tmp_path, {"client-certificate": certificate.name, "client-key": key.name})
     with pytest.raises(ConfigError, match="cannot be used as a kubeconfig"):
-        current(path).tls()
+        current_context(path).tls()
 
 
 def test_a_file_of_a_token_is_read_anew(tmp_path: Path) -> None:
     (tmp_path / "token").write_text("first\n")
     path = kubeconfig(tmp_path, {"tokenFile": "token"})
-    auth, prober = auth_of(current(path)), load(path, SERVER)
+    auth, prober = auth_of(current_context(path)), load(path, SERVER)
     assert auth
 
     def shown() -> str:
@@ -86,7 +86,7 @@ def test_a_file_of_a_token_is_read_anew(tmp_path: Path) -> None:
 
 def test_a_plugin_is_run_by_pawl_and_refused_by_the_prober(tmp_path: Path) -> None:
     path = kubeconfig(tmp_path, {"exec": PLUGIN})
-    assert isinstance(auth_of(current(path)), ExecAuth)
+    assert isinstance(auth_of(current_context(path)), ExecAuth)
     with pytest.raises(
         ConfigError, match="exec plugin true, and the prober needs static credentials: use a kube"
     ):
@@ -102,7 +102,7 @@ def test_a_plugin_beside_a_relative_kubeconfig_is_not_looked_for_elsewhere(
     plugin.chmod(0o755)
     path = kubeconfig(tmp_path, {"exec": PLUGIN | {"command": "./true"}})
     monkeypatch.chdir(tmp_path)
-    auth = auth_of(current(Path(path.name)))
+    auth = auth_of(current_context(Path(path.name)))
     assert auth is not None
 
     async def asked() -> httpx2.Request:
@@ -113,7 +113,7 @@ def test_a_plugin_beside_a_relative_kubeconfig_is_not_looked_for_elsewhere(
 
 def test_a_server_that_proves_nothing_is_refused(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="insecure-skip-tls-verify"):
-        current(kubeconfig(tmp_path, {}, {"insecure-skip-tls-verify": True}))
+        current_context(kubeconfig(tmp_path, {}, {"insecure-skip-tls-verify": True}))
 
 
 @pytest.mark.parametrize(

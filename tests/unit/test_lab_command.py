@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from pawl.cli.commands.lab import kept
+from pawl.cli.commands.lab import ignored_setting_warnings
 from pawl.cli.main import main
 from pawl.lab.spec import LabSpec
 
@@ -50,8 +50,10 @@ def test_no_labs_are_an_empty_list_and_a_sentence(capsys: pytest.CaptureFixture[
 
 def test_an_old_lab_says_what_it_does_not_become() -> None:
     asked = replace(SMALL, workers=2, control_planes=3)
-    (line,) = kept(SMALL, asked)  # three control planes are the default: nobody asked for them
+    (line,) = ignored_setting_warnings(
+        SMALL, asked
+    )  # three control planes are the default: nobody asked for them
     assert line.endswith("workers 1; ignoring 2")
     newer = replace(SMALL, versions={"kubernetes": "1.37.0", "etcd": "3.5.33"})
-    assert "kubernetes 1.36.0; ignoring 1.37.0" in kept(SMALL, newer)[0]
-    assert kept(SMALL, SMALL) == []
+    assert "kubernetes 1.36.0; ignoring 1.37.0" in ignored_setting_warnings(SMALL, newer)[0]
+    assert ignored_setting_warnings(SMALL, SMALL) == []

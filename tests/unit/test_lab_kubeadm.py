@@ -18,7 +18,7 @@ from pawl.lab.machines.cloudinit import Files, Seed, render
 from pawl.lab.pki import Pki
 from pawl.lab.spec import LabSpec
 from pawl.lab.store import LabDir
-from pawl.lab.workloads import rolled_out
+from pawl.lab.workloads import is_rolled_out
 from pawl.model.errors import Refused
 
 PLAIN = LabSpec(
@@ -33,13 +33,13 @@ PLAIN = LabSpec(
 
 def machine(name: str, at: Path, cri_o: int = 0, lab: LabSpec = PLAIN) -> Files:
     lab = by_kubeadm(replace(lab, cri_o=cri_o))
-    machines = tuple(lab.wanted())
+    machines = tuple(lab.initial_machines())
     (own,) = (m for m in machines if m.name == name)
     return render(Seed(lab=lab, machine=own, machines=machines, pki=Pki(at / "pki"), ssh=at))
 
 
 def test_its_machines_are_stacked_control_planes_workers_a_balancer_and_a_mirror() -> None:
-    wanted = by_kubeadm(PLAIN).wanted()
+    wanted = by_kubeadm(PLAIN).initial_machines()
     assert [m.name for m in wanted] == ["mirror", "cp-1", "cp-2", "lb", "worker-1"]
     assert [m.name for m in wanted if m.has_kubelet] == ["cp-1", "cp-2", "worker-1"]
     assert {m.name: m.components.get("kubelet") for m in wanted} == {
@@ -140,7 +140,7 @@ def test_the_last_control_planes_run_cri_o_where_that_is_asked(tmp_path: Path) -
 
 def test_a_daemonset_is_rolled_out_when_each_node_has_its_pod() -> None:
     seen = [
-        rolled_out({"status": {"desiredNumberScheduled": 5, "numberReady": ready}})
+        is_rolled_out({"status": {"desiredNumberScheduled": 5, "numberReady": ready}})
         for ready in (4, 5)
     ]
     assert seen == [False, True]
@@ -148,7 +148,7 @@ def test_a_daemonset_is_rolled_out_when_each_node_has_its_pod() -> None:
 
 def test_pawl_finds_the_packages_on_the_mirror(tmp_path: Path) -> None:
     lab = by_kubeadm(PLAIN)
-    made = config.build(lab, LabDir(tmp_path, "k"), lab.wanted())
+    made = config.build(lab, LabDir(tmp_path, "k"), lab.initial_machines())
     assert made.artifacts.packages == "http://198.18.3.12/core:/stable:/v{minor}/deb"
     assert made.layout.kind == "kubeadm"
 

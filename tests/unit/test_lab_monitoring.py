@@ -11,11 +11,11 @@ from pawl.lab import config, monitoring
 from pawl.lab.spec import LabSpec
 from pawl.lab.store import LabDir
 from pawl.measure.catalog import CATALOG
-from pawl.measure.gates import due_after
+from pawl.measure.gates import first_sample_deadline
 from pawl.model.plan import Target
 from pawl.model.settings.metrics import MetricsConfig
 from pawl.rules.checks import Facts
-from pawl.rules.checks.nodes import judged
+from pawl.rules.checks.nodes import soak_lengths
 from support_clusters import cluster
 
 VERSIONS = {"kubernetes": "1.36.0", "etcd": "3.5.33"}
@@ -23,16 +23,16 @@ LAB = LabSpec(name="x", index=3, versions=VERSIONS, scrape=2.0)
 
 
 def test_a_lab_has_a_monitoring_machine_only_when_asked() -> None:
-    (monitor,) = [m for m in LAB.wanted() if m.role == "monitoring"]
+    (monitor,) = [m for m in LAB.initial_machines() if m.role == "monitoring"]
     assert monitor.name == "monitor"
     assert monitor.components == {"kube-state-metrics": "2.15.0"}, "no Kubernetes in its image"
     plain = LabSpec(name="x", index=3, versions=VERSIONS)
-    assert not [m for m in plain.wanted() if m.role == "monitoring"]
+    assert not [m for m in plain.initial_machines() if m.role == "monitoring"]
 
 
 def test_targets_follow_the_machines(tmp_path: Path) -> None:
     directory = LabDir(tmp_path, "x")
-    machines = LAB.wanted()
+    machines = LAB.initial_machines()
     monitoring.publish(LAB, directory, machines)
 
     def read(job: str) -> list[str]:
@@ -49,18 +49,18 @@ def test_targets_follow_the_machines(tmp_path: Path) -> None:
 
 def test_a_lab_that_measures_asks_for_no_longer_soak(tmp_path: Path) -> None:
     """Its plan has no finding, and its demo takes no longer."""
-    made = config.build(LAB, LabDir(tmp_path, "x"), LAB.wanted())
+    made = config.build(LAB, LabDir(tmp_path, "x"), LAB.initial_machines())
     assert made.metrics is not None
-    assert made.policy.soak.node < due_after(made.metrics)
+    assert made.policy.soak.node < first_sample_deadline(made.metrics)
     state = cluster()
     target = Target(kubernetes="1.37.0")
-    assert list(judged(Facts(state=state, target=target, config=made))) == []
+    assert list(soak_lengths(Facts(state=state, target=target, config=made))) == []
 
 
 def test_a_stacked_member_is_read_where_its_control_plane_is(tmp_path: Path) -> None:
     stacked = LabSpec(name="x", index=3, versions=VERSIONS, scrape=2.0, topology="stacked")
     directory = LabDir(tmp_path, "x")
-    monitoring.publish(stacked, directory, stacked.wanted())
+    monitoring.publish(stacked, directory, stacked.initial_machines())
     listed = json.loads((directory.targets / "etcd.json").read_text())
     assert [t["targets"] for t in listed] == [[f"198.18.3.{n}:2381"] for n in (51, 52, 53)]
 

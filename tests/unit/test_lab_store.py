@@ -51,7 +51,7 @@ class Awaited(LabDir):
     def exists(self) -> bool:
         with (
             pytest.raises(Refused, match="another"),
-            LabDir(self.root, self.name).locked(alone=True),
+            LabDir(self.root, self.name).locked(exclusive=True),
         ):
             pass
         return super().exists()
@@ -59,7 +59,7 @@ class Awaited(LabDir):
 
 def test_a_lab_is_held_until_its_files_are_gone(tmp_path: Path) -> None:
     lab = Awaited(tmp_path, "x")
-    with lab.locked(alone=True):
+    with lab.locked(exclusive=True):
         lab.spec_file.touch()
         lab.remove()
     assert not lab.path.exists()

@@ -15,11 +15,11 @@ import yaml
 from pawl.compat.adapters.manifests.linting import Linter
 from pawl.compat.adapters.manifests.trees import Unparsable, from_yaml
 from pawl.compat.cli.lint import lint as command
-from pawl.compat.knowledge.corrections import Corrections, corrections
-from pawl.compat.knowledge.store import Knowledge, shipped
+from pawl.compat.knowledge.corrections import Corrections, decode_corrections
+from pawl.compat.knowledge.store import ReleaseData, default_release_data
 from pawl.compat.lint import render, waive
 from pawl.compat.lint.finding import RULES, LintFinding, Report
-from pawl.compat.lint.judge import Judge
+from pawl.compat.lint.judge import ManifestChecker
 from pawl.compat.lint.node import Node
 from pawl.compat.lint.owners import parse
 from pawl.compat.lint.peek import peek, split
@@ -36,7 +36,7 @@ PDB = (
 
 
 def linted(text: str | bytes, target: str = "1.37", own: Corrections | None = None) -> Linter:
-    linter = Linter(Judge(Knowledge(own), target))
+    linter = Linter(ManifestChecker(ReleaseData(own), target))
     linter.data(text.encode() if isinstance(text, str) else text, "x.yaml")
     return linter
 
@@ -280,18 +280,21 @@ def along(path: str) -> object:
     return {head[:-2]: {"k": inner}} if head.endswith("{}") else {head: inner}
 
 
-class Everything(Judge):
+class Everything(ManifestChecker):
     """The same rules without the cheap look."""
 
-    def interest(self, api_version: str, kind: str, text: bytes) -> bool:
+    def needs_parsing(self, api_version: str, kind: str, text: bytes) -> bool:
         return True
 
 
 def test_the_cheap_look_never_hides_what_parsing_would_find() -> None:
     """Every field of the table, present and with its parent alone, in YAML and in JSON."""
-    looked, parsed = Judge(shipped(), "1.37"), Everything(shipped(), "1.37")
+    looked, parsed = (
+        ManifestChecker(default_release_data(), "1.37"),
+        Everything(default_release_data(), "1.37"),
+    )
     compared = 0
-    for change in shipped().fields:
+    for change in default_release_data().fields:
         for kind, paths in change.where.items():
             group, version, name = kind.split("/") if kind != "*" else ("apps", "v1", "Deployment")
             for path in paths:
@@ -312,7 +315,10 @@ def test_the_cheap_look_never_hides_what_parsing_would_find() -> None:
 def test_the_cheap_look_hides_nothing_of_a_reported_input(case: Case) -> None:
     for target in ("1.16", "1.25", "1.37"):
         for name, data in content(case.path).items():
-            looked, parsed = (Linter(judge(shipped(), target)) for judge in (Judge, Everything))
+            looked, parsed = (
+                Linter(judge(default_release_data(), target))
+                for judge in (ManifestChecker, Everything)
+            )
             looked.data(data, name)
             parsed.data(data, name)
             assert looked.findings == parsed.findings
@@ -327,7 +333,7 @@ def test_what_cannot_be_read_is_incomplete_and_never_clean() -> None:
 
 @pytest.mark.parametrize("text", ["", "\n \n"])
 def test_nothing_on_standard_input_is_what_a_failed_program_leaves(text: str) -> None:
-    linter = Linter(Judge(shipped(), "1.37"))
+    linter = Linter(ManifestChecker(default_release_data(), "1.37"))
     linter.standard_input(text.encode())
     assert "may have failed" in linter.not_read[0].why
 
@@ -473,7 +479,7 @@ BUDGET = "{apiVersion: policy/v1beta1, kind: PodDisruptionBudget, spec: {selecto
 
 
 def fixed(file: Path) -> Linter:
-    linter = Linter(Judge(shipped(), "1.37"))
+    linter = Linter(ManifestChecker(default_release_data(), "1.37"))
     linter.path(str(file))
     linter.fix()
     return linter
@@ -522,7 +528,7 @@ def test_what_fix_leaves_it_says(text: bytes, tmp_path: Path) -> None:
 def test_standard_input_is_not_mended_and_a_file_that_cannot_be_written_goes_on(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    linter = Linter(Judge(shipped(), "1.37"))
+    linter = Linter(ManifestChecker(default_release_data(), "1.37"))
     linter.standard_input(CRONJOB.encode())
     linter.fix()
     assert linter.findings[0].note == "not fixed: standard input"
@@ -549,7 +555,7 @@ def test_what_lies_beside_a_directory_is_named(tmp_path: Path) -> None:
     (apps / "round").symlink_to(apps)
     (apps / "out").symlink_to(shared)
     (apps / "kustomization.yaml").write_text("resources: [x.yaml]\n")
-    linter = Linter(Judge(shipped(), "1.37"))
+    linter = Linter(ManifestChecker(default_release_data(), "1.37"))
     linter.named(str(apps))
     assert len(linter.findings) == 1
     assert [(u.path, u.why) for u in linter.not_read] == [
@@ -559,7 +565,7 @@ def test_what_lies_beside_a_directory_is_named(tmp_path: Path) -> None:
     ]
     assert linter.notes == ()
     (apps / "kustomization.yaml").write_text("resources: ['https://example.com/x']\n")
-    linter = Linter(Judge(shipped(), "1.37"))
+    linter = Linter(ManifestChecker(default_release_data(), "1.37"))
     linter.named(str(apps))
     assert f"kustomize build {apps} | pawl lint --kube-version 1.37 -" in linter.notes[0]
 
@@ -570,7 +576,7 @@ def test_a_link_in_a_tree_has_nothing_rewritten_outside_of_it(tmp_path: Path) ->
     outside = tmp_path / "mine.yaml"
     outside.write_text(CRONJOB)
     (tmp_path / "tree/x.yaml").symlink_to(outside)
-    linter = Linter(Judge(shipped(), "1.37"))
+    linter = Linter(ManifestChecker(default_release_data(), "1.37"))
     linter.named(str(tmp_path / "tree"))
     linter.fix()
     assert "the file is a symlink to another directory" in linter.findings[0].note
@@ -584,7 +590,7 @@ def test_a_command_that_is_shown_can_be_copied_whatever_the_directory_is_called(
     place = tmp_path / "$(reboot)"
     place.mkdir()
     (place / "kustomization.yaml").write_text("resources: ['https://example.com/x']\n")
-    linter = Linter(Judge(shipped(), "1.37"))
+    linter = Linter(ManifestChecker(default_release_data(), "1.37"))
     linter.named(str(tmp_path))
     assert f"kustomize build '{place}' | pawl lint --kube-version 1.37 -" in linter.notes[0]
 
@@ -602,7 +608,7 @@ def test_a_patch_is_a_part_of_an_object_and_lacks_no_field(tmp_path: Path) -> No
         "resources: [whole.yaml]\npatchesStrategicMerge: [b.yaml]\n"
         "patches:\n- path: patches/a.yaml\n- patch: |-\n    kind: Pod\n"
     )
-    linter = Linter(Judge(shipped(), "1.37"))
+    linter = Linter(ManifestChecker(default_release_data(), "1.37"))
     for file in files:
         linter.path(str(file))
     assert [(f.rule, f.path) for f in linter.findings] == [("field-required", str(files[2]))]
@@ -611,7 +617,7 @@ def test_a_patch_is_a_part_of_an_object_and_lacks_no_field(tmp_path: Path) -> No
 def test_a_path_that_is_no_utf_8_is_shown_in_every_format(tmp_path: Path) -> None:
     file = os.fsdecode(os.fsencode(tmp_path) + b"/\xff.yaml")
     Path(file).write_text(CRONJOB)
-    linter = Linter(Judge(shipped(), "1.37"))
+    linter = Linter(ManifestChecker(default_release_data(), "1.37"))
     linter.path(file)
     assert linter.findings[0].path == f"{tmp_path}/\\xff.yaml"
 
@@ -630,7 +636,7 @@ def test_a_manifest_writes_no_line_of_its_own_into_a_log() -> None:
 
 def test_a_file_of_odd_name_attaches_no_other_to_a_test_report() -> None:
     """Jenkins publishes what a test names so in its output, from anywhere on the agent."""
-    linter = Linter(Judge(Knowledge(None), "1.24"))
+    linter = Linter(ManifestChecker(ReleaseData(None), "1.24"))
     linter.data(CRONJOB.encode(), "[[ATTACHMENT|/root/.ssh/id_rsa]]/x.yaml")
     said = render.junit(report(linter)).partition("<system-out>")[2]
     assert "ATTACHMENT|/root/.ssh/id_rsa]]" in said
@@ -647,7 +653,7 @@ def test_owners_from_annotations_labels_and_codeowners(tmp_path: Path) -> None:
     file = tmp_path / "apps" / "x.yaml"
     file.parent.mkdir()
     file.write_text(CRONJOB + "---\n" + CRONJOB + "  labels: {team: blue}\n")
-    linter = Linter(Judge(shipped(), "1.37"), owners, root=tmp_path)
+    linter = Linter(ManifestChecker(default_release_data(), "1.37"), owners, root=tmp_path)
     linter.path(str(file))
     assert [f.owner for f in linter.findings] == ["@apps", "blue"]
 
@@ -695,16 +701,18 @@ def test_a_waiver_with_a_mistake_is_refused(key: str, value: str) -> None:
 )
 def test_a_sarif_place_is_relative_to_the_repository(path: str, uri: str, base: str | None) -> None:
     """An absolute one matches no file of a checkout elsewhere: code scanning would show nothing."""
-    linter = Linter(Judge(shipped(), "1.37"))
+    linter = Linter(ManifestChecker(default_release_data(), "1.37"))
     linter.data(CRONJOB.encode(), path)
-    (run,) = json.loads(render.sarif(report(linter), "1", root="/repo", at="/repo/deploy"))["runs"]
+    (run,) = json.loads(
+        render.sarif(report(linter), "1", root="/repo", working_directory="/repo/deploy")
+    )["runs"]
     place = run["results"][0]["locations"][0]["physicalLocation"]["artifactLocation"]
     assert (place["uri"], place.get("uriBaseId")) == (uri, base)
     assert "%SRCROOT%" in run["originalUriBaseIds"]
 
 
 def test_a_sarif_place_is_a_uri() -> None:
-    linter = Linter(Judge(shipped(), "1.37"))
+    linter = Linter(ManifestChecker(default_release_data(), "1.37"))
     linter.data(CRONJOB.encode(), "my app/a#1.yaml")
     (result,) = json.loads(render.sarif(report(linter), "1"))["runs"][0]["results"]
     place = result["locations"][0]["physicalLocation"]
@@ -740,7 +748,7 @@ def test_a_long_report_says_what_it_holds() -> None:
 
 
 def test_what_many_files_share_is_said_once() -> None:
-    linter = Linter(Judge(shipped(), "1.37"))
+    linter = Linter(ManifestChecker(default_release_data(), "1.37"))
     for i in range(30):
         linter.data(b"{{ if x }}\napiVersion: v1\n{{ end }}\n", f"{i}.yaml")
         linter.data(
@@ -762,7 +770,7 @@ def test_the_cheap_look_splits_like_a_parser() -> None:
 
 
 def test_corrections_reach_lint() -> None:
-    own = corrections(
+    own = decode_corrections(
         {"apis": [{"group": "acme.example", "version": "v1alpha1", "kind": "Widget", "source": "us",
                    "removed": "1.36", "replacement": "acme.example/v1", "field_compatible": True}]},
         "own",

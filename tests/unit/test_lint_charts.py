@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from pawl.compat.adapters.manifests.linting import Linter
-from pawl.compat.knowledge.store import shipped
-from pawl.compat.lint.judge import Judge
+from pawl.compat.knowledge.store import default_release_data
+from pawl.compat.lint.judge import ManifestChecker
 
 CRONJOB = "apiVersion: batch/v1beta1\nkind: CronJob\nmetadata: {name: nightly}\n"
 RENDERED = f"---\n# Source: shop/templates/cron.yaml\n{CRONJOB}"
@@ -47,7 +47,7 @@ def chart(tmp_path: Path, **templates: str) -> str:
 
 
 def linted(path: str, program: str) -> Linter:
-    linter = Linter(Judge(shipped(), "1.37"), helm=program)
+    linter = Linter(ManifestChecker(default_release_data(), "1.37"), helm=program)
     linter.path(path)
     return linter
 
@@ -271,7 +271,7 @@ def test_a_packed_chart_is_a_chart_and_another_archive_is_not(tmp_path: Path) ->
 
 def test_what_kustomize_writes_is_read_from_the_pipe() -> None:
     """Of version 5.8: generated names, keys sorted, documents after ---."""
-    linter = Linter(Judge(shipped(), "1.37"), helm="no-such-helm")
+    linter = Linter(ManifestChecker(default_release_data(), "1.37"), helm="no-such-helm")
     linter.standard_input(
         b"apiVersion: v1\ndata:\n  a: b\nkind: ConfigMap\nmetadata:\n"
         b"  name: prod-app-4h2mbtbbt6\n  namespace: shop\n---\napiVersion: batch/v1beta1\n"

@@ -15,8 +15,8 @@ from pathlib import Path
 import pytest
 
 from pawl.compat.adapters.manifests.linting import Linter
-from pawl.compat.knowledge.store import shipped
-from support_mending import CORPUS, JUDGES, judged, verdicts
+from pawl.compat.knowledge.store import default_release_data
+from support_mending import CORPUS, JUDGES, lint_conversion, verdicts
 
 
 def test_only_what_is_the_same_afterwards_is_mended() -> None:
@@ -25,8 +25,8 @@ def test_only_what_is_the_same_afterwards_is_mended() -> None:
     for old, to, same, finding in verdicts(rows):
         assert same or not finding.fixable, (old, to, finding)
         fixed[old, to] += finding.fixable
-    apis = {r.name: r for r in shipped().apis}
-    proven = [pair for pair in fixed if pair in shipped().conversions]
+    apis = {r.name: r for r in default_release_data().apis}
+    proven = [pair for pair in fixed if pair in default_release_data().conversions]
     for old, to in proven:
         group, version, kind = old.split("/")
         row = apis[f"{group}/{version} {kind}"]
@@ -35,7 +35,7 @@ def test_only_what_is_the_same_afterwards_is_mended() -> None:
 
 
 def test_what_was_not_compared_is_left_to_a_person() -> None:
-    finding = judged("apiextensions.k8s.io/v1beta1/CustomResourceDefinition",
+    finding = lint_conversion("apiextensions.k8s.io/v1beta1/CustomResourceDefinition",
                      "apiextensions.k8s.io/v1", {"spec": {}})  # fmt: skip
     assert finding
     assert not finding.fixable

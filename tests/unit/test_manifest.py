@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pawl.adapters.hosts.runtimes.manifest import Manifest
-from pawl.adapters.hosts.runtimes.pods import Container, Seen, facts_of
+from pawl.adapters.hosts.runtimes.pods import Container, RuntimeState, facts_of
 from pawl.model.errors import StepFailed
 from pawl.model.facts.images import image_of, version_of
 
@@ -59,7 +59,7 @@ def test_image_and_flags_are_read() -> None:
 def test_what_each_start_pulls_is_read(behind: str, pulls: str) -> None:
     text = API_SERVER.replace(":v1.36.0", f":v1.36.0{behind}")
     text = text.replace(":v9", ":v9\n    imagePullPolicy: Always")  # of another container
-    assert facts_of("kube-apiserver", "cp-1", text, {}, Seen("", ""))["pulls"] == pulls
+    assert facts_of("kube-apiserver", "cp-1", text, {}, RuntimeState("", ""))["pulls"] == pulls
 
 
 def test_another_release_changes_the_tag_alone() -> None:
@@ -140,7 +140,7 @@ def test_an_image_that_was_pulled_by_its_digest_has_the_release_of_the_manifest(
     """Container runtimes keep no tag of it then."""
     digest, other = "sha256:" + "a" * 64, "sha256:" + "b" * 64
     image = {"id": "x", "repoDigests": [f"registry.k8s.io/etcd@{digest}"]}
-    seen = Seen("", base64.b64encode(json.dumps({"images": [image]}).encode()).decode())
+    seen = RuntimeState("", base64.b64encode(json.dumps({"images": [image]}).encode()).decode())
     container = Container(image_ref="x")
     assert seen.version(container, f"registry.k8s.io/etcd:3.6.8-0@{digest}") == "3.6.8"
     assert seen.version(container, f"registry.k8s.io/etcd:3.6.14-0@{other}") == ""

@@ -8,11 +8,11 @@ from collections.abc import Mapping, Sequence
 
 import msgspec
 
-from pawl.gates.gate_watch import excused, split_of_plan
-from pawl.gates.measurements import Measured, Measurer, Situation
+from pawl.gates.gate_watch import alert_grace_deadlines, split_by_plan
+from pawl.gates.measurements import CollectedMetrics, ComparisonScope, MetricsCollector
 from pawl.measure.catalog import CATALOG
-from pawl.measure.judge import judge
-from pawl.measure.reading import Reading, sum_up
+from pawl.measure.judge import evaluate_checks
+from pawl.measure.reading import MetricResult, summarize_results
 from pawl.measure.series import Series
 from pawl.model.actions import RetireNode
 from pawl.model.plan import Plan, Source, Step, Target
@@ -69,23 +69,23 @@ def measured(
     gate: str = "websocket-errors",
     new: Sequence[str] = ("n1",),
     turned: Mapping[str, float] | None = None,
-) -> Measured:
+) -> CollectedMetrics:
     config = MetricsConfig(url="http://sim", step=STEP, rate_window=WINDOW, warm_up=WARM_UP)
-    measurer = Measurer(Stretches(placed, series), config, [GATES[gate]])
-    situation = Situation(
+    measurer = MetricsCollector(Stretches(placed, series), config, [GATES[gate]])
+    situation = ComparisonScope(
         new=frozenset(new),
         old=frozenset({"o1", "o2"}),
         since=SINCE,
         begun=BEGUN,
         now=NOW,
-        turned=dict(turned or {}),
+        upgraded_at=dict(turned or {}),
     )
-    return asyncio.run(measurer.measure(situation))
+    return asyncio.run(measurer.collect(situation))
 
 
-def told(made: Measured) -> dict[str, Reading]:
+def told(made: CollectedMetrics) -> dict[str, MetricResult]:
     assert made.errors == ()
-    return {r.group.rpartition("/")[2]: r for r in judge(made.sides)}
+    return {r.group.rpartition("/")[2]: r for r in evaluate_checks(made.comparisons)}
 
 
 EDGE = [pod("edge-1", "n1"), pod("edge-2", "o1")]
@@ -146,7 +146,7 @@ def test_a_pod_that_took_its_name_along_counts_for_either_node_in_its_time() -> 
         [pod("db-0", "o1", b=born), pod("db-0", "n1", born)],
         [pod("db-0", "n1", born), pod("db-0", "o1", b=born)],  # whichever the server tells first
     ):
-        (sides,) = measured(placed, [of("db-0", BEGUN - 3600)]).sides
+        (sides,) = measured(placed, [of("db-0", BEGUN - 3600)]).comparisons
         (new,), (old,) = sides.treated, sides.control
         assert (new.subject, old.subject) == ("n1", "o1")
         assert new.at[0] >= born + WARM_UP
@@ -158,7 +158,7 @@ def test_a_pod_that_took_its_name_along_counts_for_either_node_in_its_time() -> 
 def test_old_pods_that_had_gone_before_the_new_ones_were_measured_are_no_control() -> None:
     born = SINCE + 200
     moved = [pod("db-0", "o1", b=born), pod("db-0", "n1", born)]
-    (sides,) = measured(moved, [of("db-0")]).sides
+    (sides,) = measured(moved, [of("db-0")]).comparisons
     assert sides.against == "earlier weeks"
 
 
@@ -168,7 +168,7 @@ def test_a_node_that_was_swapped_in_place_is_old_until_then() -> None:
     there = [pod("agent-1", "n1"), pod("web-1", "n1", b=turned), pod("web-2", "n1", turned)]
     series = [of("agent-1", BEGUN - 3600), of("web-1", b=turned), of("web-2", turned)]
     made = measured(there, series, turned={"n1": turned})
-    agent, web = sorted(made.sides, key=lambda s: s.group)
+    agent, web = sorted(made.comparisons, key=lambda s: s.group)
     assert agent.treated[0].at[0] >= turned > agent.control[0].at[-1]
     assert web.treated[0].at[0] >= turned + WARM_UP
     assert not [t for t in web.treated if t.at[0] < turned]
@@ -187,13 +187,13 @@ def test_a_node_that_the_plan_has_retired_stays_an_old_one() -> None:
     steps = (Step(id="r", phase="nodes", action=RetireNode(node="worker-1", machine="worker-1")),)
     source = Source(taken_at=0.0, fingerprint="", versions={})
     plan = Plan(cluster="c", target=Target(kubernetes="1.37.0"), source=source, steps=steps)
-    new, old = split_of_plan(plan, left)
+    new, old = split_by_plan(plan, left)
     assert (new, old) == ({"worker-2", "worker-3"}, {"worker-1"})
 
 
 def test_alerts_about_a_machine_are_expected_under_each_of_its_names() -> None:
     worker = {"worker-1": 700.0, "198.18.0.7": 700.0}
-    assert excused(cluster(), {"worker-1": 700.0}) == worker
+    assert alert_grace_deadlines(cluster(), {"worker-1": 700.0}) == worker
 
 
 def test_a_member_on_a_new_machine_is_another_instance_and_not_a_lost_one() -> None:
@@ -215,13 +215,17 @@ def test_where_pods_run_is_not_guessed_when_nothing_tells_it_any_more() -> None:
     made = measured([pod("edge-1", "n1", b=died), pod("edge-2", "o1", b=died)], HERE)
     (error,) = made.errors
     assert "has returned no data for 4" in error
-    judgement = sum_up(judge(made.sides), at=NOW, since=SINCE, errors=made.errors)
+    judgement = summarize_results(
+        evaluate_checks(made.comparisons), at=NOW, since=SINCE, errors=made.errors
+    )
     assert judgement.verdict == "inconclusive"
 
 
 def test_a_restart_while_a_pod_warms_up_is_not_seen_afterwards() -> None:
     """An increase over a minute still shows it for a minute."""
-    (sides,) = measured([*EDGE[1:], pod("web-1", "n1", SINCE)], [of("web-1")], "restarts").sides
+    (sides,) = measured(
+        [*EDGE[1:], pod("web-1", "n1", SINCE)], [of("web-1")], "restarts"
+    ).comparisons
     assert sides.treated[0].at[0] >= SINCE + WARM_UP + WINDOW
 
 
@@ -229,11 +233,11 @@ def test_a_run_of_a_day_asks_for_no_more_points_than_one_of_an_hour() -> None:
     config = MetricsConfig(url="http://sim", step=STEP, rate_window=WINDOW, warm_up=WARM_UP)
     old = [pod(f"web-{i}", "o1", NOW - 90_000 + i) for i in range(3)]
     server = Stretches([*old, pod("web-9", "n1", SINCE)], [of("web-9", SINCE), of("web-1")])
-    measurer = Measurer(server, config, [GATES["memory-leak"]])
-    situation = Situation(
+    measurer = MetricsCollector(server, config, [GATES["memory-leak"]])
+    situation = ComparisonScope(
         new=frozenset({"n1"}), old=frozenset({"o1"}), since=SINCE, begun=NOW - 86_400, now=NOW
     )
-    (sides,) = asyncio.run(measurer.measure(situation)).sides
+    (sides,) = asyncio.run(measurer.collect(situation)).comparisons
     assert sides.against == "same age"
     placement, points = server.asked[0]
     assert placement.startswith("kube_pod_info")
@@ -247,17 +251,17 @@ def test_a_long_run_holds_no_more_of_the_past_than_a_short_one() -> None:
     config = MetricsConfig(url="http://sim", step=STEP, rate_window=WINDOW, warm_up=WARM_UP)
     pods = [pod("web-1", "n1", b=1e12), pod("web-2", "n2", b=1e12)]
     server = Stretches(pods, [of("web-1", b=1e12), of("web-2", b=1e12)])
-    measurer = Measurer(server, config, [GATES["websocket-errors"]], window=900.0)
+    measurer = MetricsCollector(server, config, [GATES["websocket-errors"]], window=900.0)
 
     async def looks() -> list[int]:
         held = []
         for look in range(20):
-            situation = Situation(
+            situation = ComparisonScope(
                 new=frozenset({"n1", "n2"}), old=frozenset(), since=SINCE, begun=BEGUN,
                 now=NOW + look * 30.0,
             )  # fmt: skip
-            assert (await measurer.measure(situation)).sides[0].against == "earlier weeks"
-            held.append(len(measurer._kept))
+            assert (await measurer.collect(situation)).comparisons[0].against == "earlier weeks"
+            held.append(len(measurer._cache))
         return held
 
     held = asyncio.run(looks())

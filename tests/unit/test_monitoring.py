@@ -18,10 +18,10 @@ from msgspec.structs import replace
 from pawl.probes.process import ProberProcess
 from pawl.report.evidence import Request
 from pawl.rules.predict import worked_seconds
-from pawl.rules.run_view import RunView, StepView
+from pawl.rules.run_view import RunState, StepState
 from pawl.web.metrics import PATH
-from pawl.web.noticed import Noticed
-from support_fleet import Launched, Site, asked
+from pawl.web.noticed import UserImpact
+from support_fleet import RecordingLauncher, Site, client_with_decisions
 
 SHIPPED = Path(__file__).parents[2] / "deploy" / "monitoring"
 RULES = SHIPPED / "pawl.rules.yml"
@@ -36,13 +36,23 @@ def queries() -> list[str]:
 
 
 def test_every_metric_of_rules_and_dashboard_is_told(tmp_path: Path) -> None:
-    works = Site(tmp_path, "works").planned().approved().began(9).probed(failed=2)
-    Site(tmp_path, "failed").planned().approved().began(3).ended("failed", "The disk is full.")
-    Site(tmp_path, "done").has_run()
+    works = (
+        Site(tmp_path, "works")
+        .planned()
+        .approved()
+        .with_started_run(9)
+        .with_probe_results(failed=2)
+    )
+    Site(tmp_path, "failed").planned().approved().with_started_run(3).ended(
+        "failed", "The disk is full."
+    )
+    Site(tmp_path, "done").with_completed_run()
     told = []
 
     async def go() -> None:
-        async with asked(tmp_path, Launched(), ("works", "failed", "done")) as client:
+        async with client_with_decisions(
+            tmp_path, RecordingLauncher(), ("works", "failed", "done")
+        ) as client:
             answer = await client.get(PATH)
             assert answer.headers["content-type"].startswith("text/plain; version=0.0.4")
             told.extend(answer.text.splitlines())
@@ -59,15 +69,15 @@ def test_every_metric_of_rules_and_dashboard_is_told(tmp_path: Path) -> None:
 
 
 def test_failures_from_before_a_restart_of_the_page_are_no_new_ones(tmp_path: Path) -> None:
-    folder = Site(tmp_path, "works").probed(failed=2).state / "probes"
-    seen = Noticed(ProberProcess(tmp_path, folder))
+    folder = Site(tmp_path, "works").with_probe_results(failed=2).state / "probes"
+    seen = UserImpact(ProberProcess(tmp_path, folder))
     assert seen.read()
     new = Request(at=time.time(), lane="api new", op="GET", ms=9.0, status=0, error="refused")
     for name in ("probe-20270101T000000Z.ndjson", "probe-20270102T000000Z.ndjson"):
         with (folder / name).open("ab") as file:
             file.write(msgspec.json.encode(new) + b"\n")
         assert seen.read()
-    assert seen.counted["api new"].failed == 2
+    assert seen.counters["api new"].failed == 2
 
 
 CASES = {
@@ -125,12 +135,12 @@ cluster whose journal cannot be read."""
 def test_a_run_that_waits_for_people_and_windows_is_not_late() -> None:
     """Most wait at a point of no return, and PawlRunLate told of each."""
     steps = [
-        StepView(id="a", started_at=10.0, ended_at=40.0),
-        StepView(id="b", started_at=20.0, ended_at=50.0),
-        StepView(id="killed", started_at=60.0),
-        StepView(id="works", started_at=90_000.0, running=True),
+        StepState(id="a", started_at=10.0, ended_at=40.0),
+        StepState(id="b", started_at=20.0, ended_at=50.0),
+        StepState(id="killed", started_at=60.0),
+        StepState(id="works", started_at=90_000.0, running=True),
     ]
-    view = RunView(started_at=0.0, steps={s.id: s for s in steps})
+    view = RunState(started_at=0.0, steps={s.id: s for s in steps})
     assert worked_seconds(view, 90_060.0) == 40.0 + 60.0
     assert worked_seconds(replace(view, ended_at=90_030.0), 99_999.0) == 40.0 + 30.0
 

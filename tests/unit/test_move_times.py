@@ -6,42 +6,42 @@ import msgspec
 import pytest
 
 from pawl.model.settings.pace import Pace
-from pawl.moves.planner import plan
-from pawl.moves.predicted_times import Times, predicted
+from pawl.moves.planner import plan_pod_moves
+from pawl.moves.predicted_times import MoveTimes, predict_move_times
 from pawl.moves.scenario import replace_all
-from pawl.moves.schedule import Job, turns
-from pawl.workloads.facts import HOSTNAME, Controller, Node, Pod, Shape, Workloads
+from pawl.moves.schedule import MoveBatch, dependency_levels
+from pawl.workloads.facts import HOSTNAME, Controller, Node, Pod, PodShape, Workloads
 from pawl.workloads.pod_objects import PodPart
-from pawl.workloads.shapes import shape
+from pawl.workloads.shapes import pod_shape_of
 from pawl.workloads.surroundings import Method
 
 PACE = Pace()
 
 
 def pods(*ready: float | None) -> list[Pod]:
-    return [Pod(namespace="ns", name=f"p{i}", ready_after=r) for i, r in enumerate(ready)]
+    return [Pod(namespace="ns", name=f"p{i}", startup_seconds=r) for i, r in enumerate(ready)]
 
 
 def deployment(kind: str = "Deployment", replicas: int = 3, **fields: object) -> Controller:
-    made = Shape(**fields)  # type: ignore[arg-type]
+    made = PodShape(**fields)  # type: ignore[arg-type]
     return Controller(kind=kind, namespace="ns", name="web", replicas=replicas, shape=made)
 
 
-def of(c: Controller, method: Method, *ready: float | None, claims: int = 0) -> Times:
-    return predicted(c, method, pods(*ready), claims, PACE)
+def of(c: Controller, method: Method, *ready: float | None, claims: int = 0) -> MoveTimes:
+    return predict_move_times(c, method, pods(*ready), claims, PACE)
 
 
 def test_start_time_is_a_low_quartile_of_the_current_pods() -> None:
     times = of(deployment(), "surge", 4.0, 2.0, 3.0, 5.0, None)
     assert times.seconds == PACE.schedule + 3.0
-    assert (times.hold, times.gone) == (0.0, times.seconds + PACE.stop)
+    assert (times.handover_seconds, times.gone) == (0.0, times.seconds + PACE.stop)
     assumed = of(deployment(first_probe=7.0), "surge")
     assert assumed.seconds == PACE.schedule + PACE.pull + PACE.ready + 7
 
 
 def test_only_an_only_pod_that_is_released_is_handed_over() -> None:
-    assert of(deployment(replicas=1), "surge", 2.0).hold == PACE.handover
-    assert of(deployment(replicas=1), "surge-restart", 2.0).hold == 0
+    assert of(deployment(replicas=1), "surge", 2.0).handover_seconds == PACE.handover
+    assert of(deployment(replicas=1), "surge-restart", 2.0).handover_seconds == 0
     assert (
         of(deployment(replicas=1), "surge", 2.0).gone
         == PACE.schedule + 2.0 + PACE.handover + PACE.stop
@@ -72,9 +72,9 @@ def test_an_evicted_pod_ends_and_its_volumes_move_before_its_successor_starts() 
 def test_how_long_a_pod_takes_to_end(hook: object, grace: float, seconds: float) -> None:
     container = {"name": "c", "lifecycle": {"preStop": hook} if hook else None}
     spec = {"terminationGracePeriodSeconds": grace, "containers": [container]}
-    made = shape(msgspec.convert({"spec": spec}, PodPart).spec, "ns", {})
+    made = pod_shape_of(msgspec.convert({"spec": spec}, PodPart).spec, "ns", {})
     c = Controller(kind="Deployment", namespace="ns", name="web", shape=made)
-    times = predicted(c, "evict", (), 0, PACE)
+    times = predict_move_times(c, "evict", (), 0, PACE)
     assert times.gone == seconds
 
 
@@ -96,8 +96,8 @@ def test_the_starts_in_flight_are_those_of_the_whole_plan_in_each_wave() -> None
             for i, c in enumerate(controllers)
         ),
     )
-    made = plan(facts, replace_all(facts, surge=1))
-    assert made.starts_cap == 4
+    made = plan_pod_moves(facts, replace_all(facts, surge=1))
+    assert made.max_concurrent_starts == 4
     assert {w.moves for w in made.waves} == {20}
     assert {w.peak for w in made.waves} == {4}
     assert all(w.seconds == PACE.boot + w.moving + PACE.machine_removal for w in made.waves)
@@ -105,8 +105,10 @@ def test_the_starts_in_flight_are_those_of_the_whole_plan_in_each_wave() -> None
 
 def test_a_client_waits_only_for_what_leaves_the_same_node() -> None:
     """Pods that had nothing to do with it held it up as well."""
-    web = Job(workload="web", rank=0, moves=1, at_once=1, seconds=1.0)
-    redis = Job(workload="redis", rank=0, moves=1, at_once=1, seconds=1.0)
-    client = Job(workload="client", rank=0, moves=1, at_once=1, seconds=1.0, after=("redis",))
-    assert turns((web, redis, client)) == {"web": 0, "redis": 0, "client": 1}
-    assert turns((web, client)) == {"web": 0, "client": 0}
+    web = MoveBatch(workload="web", rank=0, moves=1, max_concurrent=1, seconds=1.0)
+    redis = MoveBatch(workload="redis", rank=0, moves=1, max_concurrent=1, seconds=1.0)
+    client = MoveBatch(
+        workload="client", rank=0, moves=1, max_concurrent=1, seconds=1.0, after=("redis",)
+    )
+    assert dependency_levels((web, redis, client)) == {"web": 0, "redis": 0, "client": 1}
+    assert dependency_levels((web, client)) == {"web": 0, "client": 0}

@@ -8,8 +8,8 @@ import anyio
 import pytest
 from msgspec.structs import replace
 
-from pawl.app.observe import observe_twice
-from pawl.compat.app.plan_evidence import ask_staged
+from pawl.app.observe import observe_with_retry
+from pawl.compat.app.plan_evidence import validate_flags_on_hosts
 from pawl.model.errors import Unreachable
 from pawl.model.facts import edits
 from pawl.model.facts.cluster import Unread
@@ -39,7 +39,7 @@ class Looks:
 )
 def test_what_gave_no_answer_is_asked_once_more(looks: tuple[Any, ...], complete: bool) -> None:
     looking: Any = Looks(*looks)
-    assert anyio.run(observe_twice, looking, looking).complete is complete
+    assert anyio.run(observe_with_retry, looking, looking).complete is complete
     assert looking.left == []
     assert bool(looking.slept) == (len(looks) > 1)
 
@@ -57,5 +57,5 @@ def test_a_staged_binary_that_gives_no_answer_refuses_nothing() -> None:
             raise Unreachable("it did not say")
 
     slow: Any = Slow()
-    assert anyio.run(ask_staged, state, Target(etcd="3.6.14"), slow) == ()
+    assert anyio.run(validate_flags_on_hosts, state, Target(etcd="3.6.14"), slow) == ()
     assert Slow.asked >= 1

@@ -13,7 +13,7 @@ from pawl.adapters.observer.live import LiveObserver
 from pawl.app.wiring import Session
 from pawl.model.facts.cluster import ClusterState, Host
 from pawl.model.settings.machines import HostConfig
-from pawl.ports.observer import EVERYTHING
+from pawl.ports.observer import ALL_PARTS
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.virtual import VirtualClock, run_virtual
 
@@ -49,12 +49,12 @@ def test_a_thousand_handshakes_are_not_all_late() -> None:
             clock=VirtualClock(),
         )
         nothing = ClusterState(cluster="sim", taken_at=0.0)
-        return await observer.refresh(nothing, parts=frozenset[Any]() & EVERYTHING)
+        return await observer.refresh(nothing, parts=frozenset[Any]() & ALL_PARTS)
 
     state = run_virtual(read())
     assert len(state.hosts) == len(HOSTS)
     assert state.complete
-    assert reader.most == live.HOSTS_AT_ONCE
+    assert reader.most == live.MAX_CONCURRENT_HOSTS
 
 
 def test_a_connection_to_each_of_a_thousand_hosts_fits_into_the_open_files() -> None:

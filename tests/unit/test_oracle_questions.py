@@ -7,11 +7,16 @@ from pathlib import Path
 
 import pytest
 
-from pawl.adapters.hosts.flagcheck import wherever_asked
-from pawl.adapters.hosts.oracle import laid_out, likeness, question_of, upgraded
-from pawl.compat.inuse.complaint_source import blame
+from pawl.adapters.hosts.flagcheck import strip_environment_errors
+from pawl.adapters.hosts.oracle import (
+    grouping_key,
+    probe_input_for,
+    stage_probe_input,
+    without_removed_flags,
+)
+from pawl.compat.inuse.complaint_source import locate_error
 from pawl.compat.inuse.facts import Document, FlagUse, HostUse, Setting
-from pawl.compat.ports.inuse import Reading
+from pawl.compat.ports.inuse import HostConfigSnapshot
 
 SERVER = (
     "--advertise-address=198.18.0.51",
@@ -21,7 +26,7 @@ SERVER = (
 )
 
 
-def reading(component: str, *flags: str, host: str = "cp-1", **files: bytes) -> Reading:
+def reading(component: str, *flags: str, host: str = "cp-1", **files: bytes) -> HostConfigSnapshot:
     use = HostUse(
         host=host,
         flags=tuple(
@@ -30,16 +35,16 @@ def reading(component: str, *flags: str, host: str = "cp-1", **files: bytes) -> 
         ),
     )
     contents = {f"/etc/kubernetes/{n}.yaml": data for n, data in files.items()}
-    return Reading(use=use, contents=contents)
+    return HostConfigSnapshot(use=use, contents=contents)
 
 
 def test_files_are_private_and_the_signing_key_is_a_stand_in(tmp_path: Path) -> None:
-    question = question_of(
+    question = probe_input_for(
         reading("kube-apiserver", *SERVER, audit=b"kind: Policy\n", encryption=b"s3cret"),
         "kube-apiserver",
     )
     assert set(question.files) == {"/etc/kubernetes/audit.yaml"}
-    flags = laid_out(question, tmp_path).flags
+    flags = stage_probe_input(question, tmp_path).flags
     assert tmp_path.stat().st_mode & 0o777 == 0o700
     files = [p for p in tmp_path.rglob("*") if p.is_file()]
     assert {p.name for p in files} == {"0001", "0002"}
@@ -64,14 +69,14 @@ def test_files_are_private_and_the_signing_key_is_a_stand_in(tmp_path: Path) -> 
     ],
 )
 def test_what_is_about_this_machine_is_no_complaint(said: str, left: str) -> None:
-    assert wherever_asked(said) == left
+    assert strip_environment_errors(said) == left
 
 
 def test_hosts_that_differ_in_name_and_address_alone_are_alike() -> None:
     def key(host: str, address: str, *more: str) -> str:
         flags = (f"--hostname-override={host}", f"--node-ip={address}", *more)
-        return likeness(
-            question_of(reading("kubelet", *flags, host=host), "kubelet"), host, address
+        return grouping_key(
+            probe_input_for(reading("kubelet", *flags, host=host), "kubelet"), host, address
         )
 
     one = key("worker-1", "198.18.0.101")
@@ -93,19 +98,19 @@ def test_what_the_upgrade_takes_out_is_not_asked_about(
 ) -> None:
     """Else every kubelet of 1.34 that kubeadm has set up would refuse the plan."""
     flag = FlagUse(component="kubelet", flag="--pod-infra-container-image=pause:3.10", path=path)
-    given = Reading(use=HostUse(host="w", flags=(flag,)))
-    assert bool(question_of(upgraded(given, version), "kubelet").flags) is asked
+    given = HostConfigSnapshot(use=HostUse(host="w", flags=(flag,)))
+    assert bool(probe_input_for(without_removed_flags(given, version), "kubelet").flags) is asked
 
 
 def test_a_config_directory_goes_along_and_other_files_do_not(tmp_path: Path) -> None:
     flags = ("--config=/etc/kubernetes/k.yaml", "--config-dir=/etc/kubernetes/drop")
     given = reading("kubelet", *flags, k=b"a: 1", **{"drop/10": b"b: 1", "other": b"c: 1"})
-    question = question_of(given, "kubelet")
+    question = probe_input_for(given, "kubelet")
     assert set(question.files) == {"/etc/kubernetes/k.yaml", "/etc/kubernetes/drop/10.yaml"}
-    laid = laid_out(question, tmp_path)
+    laid = stage_probe_input(question, tmp_path)
     assert laid.flags == [f"--config={tmp_path}/0000", f"--config-dir={tmp_path}/0001"]
     assert [p.name for p in (tmp_path / "0001").iterdir()] == ["0000.conf"]
-    said = laid.as_the_host_says(f"{tmp_path}/0001/0000.conf: bad")
+    said = laid.restore_host_paths(f"{tmp_path}/0001/0000.conf: bad")
     assert said == "/etc/kubernetes/drop/10.yaml: bad"
 
 
@@ -115,7 +120,7 @@ def test_a_scheduler_is_shown_no_kubeconfig(tmp_path: Path) -> None:
         "--config=/etc/kubernetes/s.yaml",
         s=b"kind: KubeSchedulerConfiguration\nclientConnection: {kubeconfig: /etc/x, qps: 5}\n",
     )
-    laid_out(question_of(given, "kube-scheduler"), tmp_path)
+    stage_probe_input(probe_input_for(given, "kube-scheduler"), tmp_path)
     text = (tmp_path / "0000").read_text()
     assert "/etc/x" not in text
     assert "pawl-no-kubeconfig" in text
@@ -155,4 +160,4 @@ USE = HostUse(
     ],
 )
 def test_the_line_that_a_complaint_is_about_is_found(complaint: str, where: str) -> None:
-    assert blame(USE, "kubelet", complaint) == where
+    assert locate_error(USE, "kubelet", complaint) == where

@@ -6,12 +6,12 @@ from collections.abc import Iterator
 
 import pytest
 
-from pawl.adapters.pages import on_tls, page
+from pawl.adapters.pages import fetch_page, is_secure_url
 from pawl.model.errors import Unreachable
-from support_releases import Quiet, serving
+from support_releases import QuietHandler, serving
 
 
-class Place(Quiet):
+class Place(QuietHandler):
     def do_GET(self) -> None:
         where = {"/away": "http://mirror.example/x", "/round": "/round"}.get(self.path)
         self.send_response(302 if where else 404 if self.path == "/none" else 200)
@@ -29,18 +29,18 @@ def place() -> Iterator[str]:
 
 
 def test_a_page_is_read_whole_or_not_at_all(place: str) -> None:
-    assert page(f"{place}/there", most=100, seconds=5) == b"x" * 100
-    assert page(f"{place}/none", most=100, seconds=5) is None
+    assert fetch_page(f"{place}/there", max_bytes=100, seconds=5) == b"x" * 100
+    assert fetch_page(f"{place}/none", max_bytes=100, seconds=5) is None
     for path, most, why in (("there", 99, "more than 99"), ("away", 99, "modified in transit"),
                             ("round", 99, "could not be read")):  # fmt: skip
         with pytest.raises(Unreachable, match=why):
-            page(f"{place}/{path}", most=most, seconds=5)
+            fetch_page(f"{place}/{path}", max_bytes=most, seconds=5)
 
 
 @pytest.mark.parametrize(
     "url", ["http://mirror.example/", "ftp://127.0.0.1/", "http://127.0.0.1.example/"]
 )
 def test_only_tls_and_this_machine_are_trusted(url: str) -> None:
-    assert not on_tls(url)
-    assert on_tls("https://mirror.example")
-    assert on_tls("http://[::1]:80/")
+    assert not is_secure_url(url)
+    assert is_secure_url("https://mirror.example")
+    assert is_secure_url("http://[::1]:80/")

@@ -66,11 +66,11 @@ def test_action_fields_reject_paths_and_options(value: str) -> None:
 def test_flag_with_one_dash_is_rejected() -> None:
     stop = GracefulStop(flags=("-anonymous-auth=true",))
     with pytest.raises(ValueError, match="graceful_stops"):
-        decode(encode(replace(PLAN, graceful_stops={"cp-1": stop}).sealed()))
+        decode(encode(replace(PLAN, graceful_stops={"cp-1": stop}).with_digest()))
 
 
 def test_another_schema_is_refused() -> None:
-    newer = replace(PLAN, schema=99).sealed()
+    newer = replace(PLAN, schema=99).with_digest()
     with pytest.raises(ValueError, match="schema 99"):
         decode(encode(newer))
 

@@ -13,15 +13,15 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.adapters.files import write_atomic
-from pawl.app.plan import Goal, compute, experienced, target_of
-from pawl.app.releases import releases
+from pawl.app.plan import Goal, compute_plan, past_step_durations, resolve_target
+from pawl.app.releases import releases_by_minor
 from pawl.cli.application import app
+from pawl.cli.commands.plan import format_plan, refusal_code
 from pawl.cli.commands.plan import plan as command
-from pawl.cli.commands.plan import refusal_code, shown
 from pawl.cli.facts import saved_state
-from pawl.cli.goal import goal
-from pawl.compat.knowledge.rows import newest
-from pawl.compat.knowledge.store import shipped
+from pawl.cli.goal import parse_goal
+from pawl.compat.knowledge.rows import latest_patches_by_minor
+from pawl.compat.knowledge.store import default_release_data
 from pawl.model.errors import ConfigError, Refused
 from pawl.model.events import AnyEvent, RunEnded, RunStarted, StepDone, StepStarted
 from pawl.model.facts import edits
@@ -50,14 +50,14 @@ class Oracle:
 
 def made(asked: Goal, state: ClusterState, **more: object) -> Plan:
     async def go() -> Plan:
-        return await compute(asked, config(state), state, **{"known": KNOWN, **more})  # type: ignore[arg-type]
+        return await compute_plan(asked, config(state), state, **{"known": KNOWN, **more})  # type: ignore[arg-type]
 
     return anyio.run(go)
 
 
 def test_every_mistake_is_told_at_once() -> None:
     with pytest.raises(ConfigError) as caught:
-        goal(
+        parse_goal(
             to="latest",
             strategy=["etcd=magic", "pods=replace"],
             only=["pods"],
@@ -65,7 +65,7 @@ def test_every_mistake_is_told_at_once() -> None:
         )
     assert len(caught.value.problems) == 5
     with pytest.raises(ConfigError, match=r"--to 1\.37"):
-        goal()
+        parse_goal()
 
 
 @pytest.mark.parametrize(
@@ -84,7 +84,7 @@ def test_options_that_contradict_each_other_are_no_plan(asked: dict[str, Any], s
     """The first two gave "Nothing to do, the cluster is at the target already", and the last a plan
     for 1.36.3."""
     with pytest.raises(ConfigError) as caught:
-        goal(**asked)
+        parse_goal(**asked)
     [problem] = caught.value.problems
     assert said in problem
 
@@ -93,16 +93,16 @@ def test_a_minor_is_nothing_older_than_what_runs() -> None:
     """Tables that are older than the cluster had made `--to 1.37` a way back."""
     for runs, means in (("1.37.1", "1.37.2"), ("1.37.4", "1.37.4")):
         state = cluster(kubernetes=runs, kubelet="1.36.0")
-        assert made(goal(to="1.37"), state).target.kubernetes == means
-    told = goal(to="1.37", release=["1.37=1.37.1"])
+        assert made(parse_goal(to="1.37"), state).target.kubernetes == means
+    told = parse_goal(to="1.37", release=["1.37=1.37.1"])
     assert made(told, cluster(kubernetes="1.37.4")).target.kubernetes == "1.37.1"
 
 
 def test_words_may_be_repeated_or_joined() -> None:
-    asked = goal(to="1.37", strategy=["etcd=replace,nodes=replace"], only=["etcd", "nodes"])
+    asked = parse_goal(to="1.37", strategy=["etcd=replace,nodes=replace"], only=["etcd", "nodes"])
     assert asked.strategies == {"etcd": "replace", "nodes": "replace"}
     assert asked.only == ("etcd", "nodes")
-    assert goal(to="1.37", pool="gpu").only == ("nodes",)
+    assert parse_goal(to="1.37", pool="gpu").only == ("nodes",)
 
 
 @pytest.mark.parametrize(
@@ -118,30 +118,30 @@ def test_words_may_be_repeated_or_joined() -> None:
 )
 def test_a_target_names_the_options_that_ask_for_it_again(words: str) -> None:
     _, bound, _ = app.parse_args(["plan", *words.split()])
-    names = signature(goal).parameters.keys()
-    asked = goal(**{k: v for k, v in bound.arguments.items() if k in names})
+    names = signature(parse_goal).parameters.keys()
+    asked = parse_goal(**{k: v for k, v in bound.arguments.items() if k in names})
 
-    assert target_of(asked, {}).options == words
+    assert resolve_target(asked, {}).options == words
 
 
 def test_minor_resolves_to_the_newest_known_patch() -> None:
-    target = made(goal(to="1.37", etcd="3.6"), cluster()).target
+    target = made(parse_goal(to="1.37", etcd="3.6"), cluster()).target
     assert (target.kubernetes, target.etcd) == ("1.37.2", "3.6.12")
 
 
 def test_a_minor_that_nobody_knows_is_asked_for_and_data_can_tell_it() -> None:
     with pytest.raises(ConfigError, match=r"1\.44"):
-        target_of(goal(to="1.44"), {})
-    assert target_of(goal(to="1.44"), {"1.44": "1.44.1"}).kubernetes == "1.44.1"
+        resolve_target(parse_goal(to="1.44"), {})
+    assert resolve_target(parse_goal(to="1.44"), {"1.44": "1.44.1"}).kubernetes == "1.44.1"
 
 
 def test_minor_resolves_to_the_newer_of_the_known_and_the_running_patch() -> None:
-    assert releases({}, KNOWN, ["1.37.0", "3.6.14"]) == {"1.37": "1.37.2", "3.6": "3.6.14"}
+    assert releases_by_minor({}, KNOWN, ["1.37.0", "3.6.14"]) == {"1.37": "1.37.2", "3.6": "3.6.14"}
 
 
 def test_exact_versions_take_precedence_over_the_newest_patch() -> None:
     for to, release, exact in (("1.37", ["1.37=1.37.1"], "1.37.1"), ("v1.37.0", [], "1.37.0")):
-        assert made(goal(to=to, release=release), cluster()).target.kubernetes == exact
+        assert made(parse_goal(to=to, release=release), cluster()).target.kubernetes == exact
 
 
 def test_staged_binaries_are_asked_and_their_complaint_refuses_the_plan() -> None:
@@ -152,14 +152,14 @@ def test_staged_binaries_are_asked_and_their_complaint_refuses_the_plan() -> Non
         state = edits.installed(state, host, "kube-apiserver", ready=ready)
     oracle = Oracle()
     with pytest.raises(Refused, match="unknown flag: --gone"):
-        made(goal(to="1.37.0"), state, runtime=oracle)
+        made(parse_goal(to="1.37.0"), state, runtime=oracle)
     assert oracle.asked == [("cp-1", "kube-apiserver", "1.37.0")]
 
 
 def test_only_unread_sources_make_exit_code_3() -> None:
     blind = replace(cluster(), unread=(Unread(source="kube-apiserver cp-1", why="timed out"),))
     with pytest.raises(Refused) as caught:
-        made(goal(to="1.37.0"), blind)
+        made(parse_goal(to="1.37.0"), blind)
     assert refusal_code(caught.value) == 3
     assert refusal_code(Refused(["PAWL-E001 x", "PAWL-H001 y"])) == 2
 
@@ -203,8 +203,14 @@ def test_a_reviewer_needs_no_credential(tmp_path: Path, capsys: pytest.CaptureFi
     file, saved = reviewer(tmp_path, cluster())
     assert command(to="1.37", etcd="3.6", from_state=saved, config=file, output="json") == 0
     target = json.loads(capsys.readouterr().out)["target"]
-    assert target["kubernetes"] == newest(shipped().releases)[Minor(1, 37)].__str__()
-    assert target["etcd"] == newest(shipped().releases)[Minor(3, 6)].__str__()
+    assert (
+        target["kubernetes"]
+        == latest_patches_by_minor(default_release_data().releases)[Minor(1, 37)].__str__()
+    )
+    assert (
+        target["etcd"]
+        == latest_patches_by_minor(default_release_data().releases)[Minor(3, 6)].__str__()
+    )
 
 
 def test_a_state_of_another_cluster_is_refused(tmp_path: Path) -> None:
@@ -225,22 +231,24 @@ def test_a_state_of_another_cluster_is_refused(tmp_path: Path) -> None:
 def test_a_version_of_the_other_project_is_a_mistake() -> None:
     """Both look alike, and one table holds the releases of both."""
     with pytest.raises(ConfigError, match=r"--to 3\.6 is invalid: Kubernetes versions") as caught:
-        goal(to="3.6", etcd="1.37.0")
+        parse_goal(to="3.6", etcd="1.37.0")
     assert len(caught.value.problems) == 2
 
 
 def test_all_formats_and_the_file_hold_the_same_plan(tmp_path: Path) -> None:
-    the_plan = made(goal(to="1.37.0"), cluster())
-    assert decode(shown(the_plan, "json").encode()) == the_plan
+    the_plan = made(parse_goal(to="1.37.0"), cluster())
+    assert decode(format_plan(the_plan, "json").encode()) == the_plan
     out = tmp_path / "plan.json"
     write_atomic(out, encode(the_plan))
     assert decode(out.read_bytes()) == the_plan
     assert out.stat().st_mode & 0o777 == 0o600
-    assert the_plan.digest in shown(the_plan, "text")
-    assert the_plan.digest[:12] in shown(the_plan, "table")
+    assert the_plan.digest in format_plan(the_plan, "text")
+    assert the_plan.digest[:12] in format_plan(the_plan, "table")
     import yaml
 
-    assert yaml.safe_load(shown(the_plan, "yaml")) == json.loads(shown(the_plan, "json"))
+    assert yaml.safe_load(format_plan(the_plan, "yaml")) == json.loads(
+        format_plan(the_plan, "json")
+    )
 
 
 class Diary:
@@ -269,8 +277,8 @@ class Diary:
 
 def test_times_of_earlier_runs_are_used_and_the_configuration_comes_first() -> None:
     state = cluster()
-    first = made(goal(to="1.37.0"), state)
-    known = experienced(Diary(first, "failed"))  # type: ignore[arg-type]
+    first = made(parse_goal(to="1.37.0"), state)
+    known = past_step_durations(Diary(first, "failed"))  # type: ignore[arg-type]
     assert known == {"swap-api-server": (7.0,)}
     step = "control-plane/1.37.0/swap/cp-1"
     again = planner.plan(state, first.target, config(state), experience=known).step(step)
@@ -287,4 +295,4 @@ def test_runs_whose_plan_is_gone_teach_nothing() -> None:
         def plan(self, digest: str) -> Plan:
             raise KeyError(digest)
 
-    assert experienced(Lost(made(goal(to="1.37.0"), cluster()), "done")) == {}  # type: ignore[arg-type]
+    assert past_step_durations(Lost(made(parse_goal(to="1.37.0"), cluster()), "done")) == {}  # type: ignore[arg-type]

@@ -13,19 +13,24 @@ import anyio
 import pytest
 from msgspec.structs import replace
 
-from pawl.adapters.store.acknowledgements import InJournal
-from pawl.app.plan import Pinning, compute, left_out
+from pawl.adapters.store.acknowledgements import JournalAcknowledgements
+from pawl.app.plan import ChecksumPinner, compute_plan, skipped_checks
 from pawl.cli.commands.plan import refusal_code
-from pawl.cli.goal import goal
+from pawl.cli.goal import parse_goal
 from pawl.compat.adapters.manifests import changelogs
 from pawl.compat.app import waivers
-from pawl.compat.app.plan_evidence import Found, Look, parts, passed
+from pawl.compat.app.plan_evidence import (
+    PreflightCollector,
+    PreflightResult,
+    components_to_upgrade,
+    upgrade_path,
+)
 from pawl.compat.changelog.facts import ApiFacts
 from pawl.compat.inuse.facts import FlagUse, HostUse
 from pawl.compat.inventory.facts import Container, InventoryFacts, WorkloadFact
-from pawl.compat.knowledge.store import shipped
-from pawl.compat.ports.inuse import Reading
-from pawl.compat.ports.scan import Take
+from pawl.compat.knowledge.store import default_release_data
+from pawl.compat.ports.inuse import HostConfigSnapshot
+from pawl.compat.ports.scan import FactSink
 from pawl.compat.scan.facts import Call, Missed, Running, ScanFact, Served
 from pawl.model.binaries import Binaries
 from pawl.model.errors import ConfigError, Refused, Unreachable
@@ -37,7 +42,7 @@ from pawl.model.settings.config import Config, FindingsConfig
 from pawl.model.settings.layout import LayoutConfig
 from pawl.model.version import Minor
 from pawl.rules import checks
-from pawl.rules.checks import FlagComplaint
+from pawl.rules.checks import FlagRejection
 from pawl.rules.plan_evidence import PlanEvidence
 from pawl.simulator.journal import MemoryJournal
 from pawl.workloads.facts import Workloads
@@ -65,7 +70,7 @@ class Scripted:
 
     state: ClusterState
     changes: dict[str, HostUse] = field(default_factory=dict)
-    answers: dict[str, tuple[FlagComplaint, ...] | None] = field(default_factory=dict)
+    answers: dict[str, tuple[FlagRejection, ...] | None] = field(default_factory=dict)
     api: ApiFacts = API
     scanned: tuple[ScanFact, ...] = ()
     depends: InventoryFacts = NOBODY
@@ -96,10 +101,10 @@ class Scripted:
     def workloads(self) -> Pods:
         return Pods(self.running)
 
-    async def readings(self) -> tuple[Reading, ...]:
+    async def readings(self) -> tuple[HostConfigSnapshot, ...]:
         self.read_hosts = True
         return tuple(
-            Reading(
+            HostConfigSnapshot(
                 use=self.changes.get(h.name)
                 or use(h.name, "kubelet" if "worker" in h.roles else "kube-apiserver")
             )
@@ -107,9 +112,9 @@ class Scripted:
             if {"control-plane", "worker"} & set(h.roles)
         )
 
-    async def ask(
-        self, readings: Sequence[Reading], component: str, version: str
-    ) -> tuple[FlagComplaint, ...] | None:
+    async def validate(
+        self, readings: Sequence[HostConfigSnapshot], component: str, version: str
+    ) -> tuple[FlagRejection, ...] | None:
         self.asked.append(f"{component} {version}")
         if component == "kube-proxy":
             raise Unreachable("no answer")
@@ -153,7 +158,7 @@ class Facts:
 
     facts: tuple[ScanFact, ...]
 
-    async def read(self, take: Take) -> None:
+    async def read(self, take: FactSink) -> None:
         take((Running(minor="1.36"), *self.facts))
 
 
@@ -167,24 +172,24 @@ class Dependents:
         return self.facts
 
 
-def look(session: Scripted, **without: str) -> Look:
-    return Look(session, shipped(), without)  # type: ignore[arg-type]
+def look(session: Scripted, **without: str) -> PreflightCollector:
+    return PreflightCollector(session, default_release_data(), without)  # type: ignore[arg-type]
 
 
-def found(session: Scripted, target: Target = GOAL, **without: str) -> Found:
-    async def go() -> Found:
+def found(session: Scripted, target: Target = GOAL, **without: str) -> PreflightResult:
+    async def go() -> PreflightResult:
         return await look(session, **without)(session.state, target, {})
 
     return anyio.run(go)
 
 
-def planned(session: Scripted, pin: Pinning | None = None, **without: str) -> Plan:
+def planned(session: Scripted, pin: ChecksumPinner | None = None, **without: str) -> Plan:
     async def go() -> Plan:
-        return await compute(
-            goal(to="1.37.0"),
+        return await compute_plan(
+            parse_goal(to="1.37.0"),
             config(session.state),
             session.state,
-            look=look(session, **without),
+            check_compatibility=look(session, **without),
             pin=pin,
         )
 
@@ -212,7 +217,7 @@ def test_a_gate_on_one_api_server_refuses_before_the_first_step(tmp_path: Path) 
 
 
 def test_what_a_binary_says_refuses_too(tmp_path: Path) -> None:
-    said = FlagComplaint("cp-1", "kube-apiserver", "1.37.0", "unknown flag: --x", "cp-1:/x.env:1")
+    said = FlagRejection("cp-1", "kube-apiserver", "1.37.0", "unknown flag: --x", "cp-1:/x.env:1")
     with pytest.raises(Refused, match=r"PAWL-C010 .*cp-1:/x.env:1.*unknown flag: --x"):
         planned(Scripted(cluster(), answers={"kube-apiserver": (said,)}))
 
@@ -259,7 +264,7 @@ def test_an_acknowledgement_lets_the_plan_through_and_is_in_it(tmp_path: Path) -
     with pytest.raises(Refused, match=r"PAWL-K001 .*139956-df661c.*enforcing on worker-1"):
         planned(session)
     done = Acknowledgement(item="139956-df661c", by="Ada", at="2026-11-24", note="volumes checked")
-    InJournal(session.journal).add((done,))
+    JournalAcknowledgements(session.journal).add((done,))
     the_plan = planned(session)
     assert "Ada on 2026-11-24: volumes checked" in [j.acknowledged for j in the_plan.notes]
 
@@ -297,10 +302,12 @@ def test_who_calls_an_api_that_goes_away_refuses_with_its_user_agent(tmp_path: P
 
 def untested(session: Scripted) -> Plan:
     """Plan for the first minor after the release data."""
-    newest = Minor.parse(shipped().newest)
-    wanted = goal(to=f"{newest + 1}.0", release=[f"{newest}={newest}.0"], allow_untested=True)
+    newest = Minor.parse(default_release_data().newest)
+    wanted = parse_goal(to=f"{newest + 1}.0", release=[f"{newest}={newest}.0"], allow_untested=True)
     state = session.state
-    return anyio.run(partial(compute, wanted, config(state), state, look=look(session)))
+    return anyio.run(
+        partial(compute_plan, wanted, config(state), state, check_compatibility=look(session))
+    )
 
 
 def test_untested_minor_keeps_the_checks_for_known_removals() -> None:
@@ -318,7 +325,7 @@ def test_untested_minor_reads_release_notes_from_the_cache(
 ) -> None:
     monkeypatch.setenv("PAWL_CACHE", str(tmp_path))
     assert "PAWL-K002" not in {f.code for f in untested(Scripted(cluster())).findings}
-    minor = Minor.parse(shipped().newest) + 1
+    minor = Minor.parse(default_release_data().newest) + 1
     changelogs.cache_directory().mkdir(parents=True)
     (changelogs.cache_directory() / f"CHANGELOG-{minor}.md").write_text(
         f"# v{minor}.0\n\n## Urgent Upgrade Notes\n\n- Rotate every widget before upgrading.\n"
@@ -329,10 +336,10 @@ def test_untested_minor_reads_release_notes_from_the_cache(
 
 @pytest.mark.parametrize(("days", "warns"), [(60, False), (61, True)])
 def test_outdated_release_data_is_a_warning(days: int, warns: bool) -> None:
-    as_of = datetime.fromisoformat(f"{shipped().as_of}T12:00:00+00:00").timestamp()
+    as_of = datetime.fromisoformat(f"{default_release_data().as_of}T12:00:00+00:00").timestamp()
     state = replace(cluster(), taken_at=as_of + days * 86_400)
     facts = checks.Facts(state=state, target=GOAL, config=config(state), evidence=PlanEvidence())
-    assert [f.refuses for f in checks.run(facts) if f.code == "PAWL-K008"] == [False] * warns
+    assert [f.is_blocking for f in checks.run(facts) if f.code == "PAWL-K008"] == [False] * warns
 
 
 KUBEADM = "apiVersion: kubeadm.k8s.io/v1beta4\nkind: ClusterConfiguration\n"
@@ -353,7 +360,7 @@ def test_what_kubeadm_reads_in_the_middle_of_a_run_is_judged_without_a_scan_too(
 ) -> None:
     session = Scripted(cluster(), kubeadm=kept)
     said = found(session, scan="--no-scan").evidence.scan
-    assert [f.code for f in said if f.refuses] == [code] * bool(code)
+    assert [f.code for f in said if f.is_blocking] == [code] * bool(code)
     assert code != "PAWL-S008" or "kubeadm config migrate" in said[0].remedy
     nothing = found(session, Target(kubernetes="1.37.0", only=("control-plane",)), scan="no")
     assert nothing.evidence.scan == ()
@@ -392,9 +399,11 @@ def test_a_finding_of_the_scan_is_waived_by_code_or_by_rule(tmp_path: Path, entr
     session = Scripted(cluster(), scanned=CALLED)
 
     async def go() -> Plan:
-        seeing = Look(session, shipped(), {}, by_rule)  # type: ignore[arg-type]
-        asked = goal(to="1.37.0")
-        return await compute(asked, session.config, session.state, look=seeing, accepted=accepted)
+        seeing = PreflightCollector(session, default_release_data(), {}, by_rule)  # type: ignore[arg-type]
+        asked = parse_goal(to="1.37.0")
+        return await compute_plan(
+            asked, session.config, session.state, check_compatibility=seeing, accepted=accepted
+        )
 
     (finding,) = anyio.run(go).findings
     assert (finding.code, finding.severity) == ("PAWL-S001", "blocker")
@@ -484,9 +493,13 @@ def test_what_breaks_can_be_waived_by_name_and_is_in_the_plan_and_its_digest(
     session = with_rows(tmp_path, runs("example/thing:1.4.0"))
 
     async def go() -> Plan:
-        asked = goal(to="1.37.0")
-        return await compute(
-            asked, session.config, session.state, look=look(session), accepted=accepted
+        asked = parse_goal(to="1.37.0")
+        return await compute_plan(
+            asked,
+            session.config,
+            session.state,
+            check_compatibility=look(session),
+            accepted=accepted,
         )
 
     the_plan = anyio.run(go)
@@ -494,7 +507,7 @@ def test_what_breaks_can_be_waived_by_name_and_is_in_the_plan_and_its_digest(
     assert (finding.code, finding.severity, finding.minor) == ("PAWL-A001", "blocker", "1.37")
     assert finding.waived.startswith("waived by ada until 2099-01-31")
     assert the_plan.waivers == accepted
-    bare = replace(the_plan, findings=(), waivers=(), digest="").sealed()
+    bare = replace(the_plan, findings=(), waivers=(), digest="").with_digest()
     assert bare.digest != the_plan.digest
 
 
@@ -523,9 +536,9 @@ def test_what_is_left_out_is_named_in_the_plan_and_not_done(tmp_path: Path) -> N
 
 def test_settings_and_options_leave_looks_out() -> None:
     plain = config(cluster())
-    assert left_out((), plain) == {}
+    assert skipped_checks((), plain) == {}
     off = replace(plain, findings=FindingsConfig(scan=False))
-    assert left_out(("hosts",), off) == {
+    assert skipped_checks(("hosts",), off) == {
         "scan": "findings.scan is false in pawl.yaml",
         "hosts": "--no-hosts",
     }
@@ -539,15 +552,15 @@ def test_nothing_of_kubernetes_is_looked_at_for_etcd_alone(tmp_path: Path) -> No
 
 def test_every_release_on_the_way_is_asked_for() -> None:
     state = cluster(kubernetes="1.34.2")
-    way = passed(state, GOAL, {"1.35": "1.35.4", "1.36": "1.36.1"})
+    way = upgrade_path(state, GOAL, {"1.35": "1.35.4", "1.36": "1.36.1"})
     assert way == ("1.35.4", "1.36.1", "1.37.0")
-    assert parts(replace(GOAL, only=("nodes",))) == ("kubelet", "kube-proxy")
-    assert "kubelet" not in parts(replace(GOAL, only=("control-plane",)))
+    assert components_to_upgrade(replace(GOAL, only=("nodes",))) == ("kubelet", "kube-proxy")
+    assert "kubelet" not in components_to_upgrade(replace(GOAL, only=("control-plane",)))
 
 
 def test_a_file_of_waivers_may_be_missing_but_not_broken(tmp_path: Path) -> None:
     file: Any = tmp_path / "waivers.yaml"
-    assert waivers.load_if_there(file) == ((), ())
+    assert waivers.load_if_exists(file) == ((), ())
     file.write_text(
         "waivers:\n- {code: PAWL-U003, owner: ada, expires: 2027-01-31, reason: new image}\n"
     )

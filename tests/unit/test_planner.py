@@ -11,8 +11,8 @@ from pawl.model.actions import (
     PointOfNoReturn,
     ReplaceEtcdMachine,
     Soak,
-    SwapApiServer,
-    SwapController,
+    UpgradeApiServer,
+    UpgradeController,
 )
 from pawl.model.errors import Refused
 from pawl.model.facts import edits
@@ -185,7 +185,7 @@ def test_a_replaced_etcd_machine_stages_nothing() -> None:
 
 def test_every_api_server_emulates_before_one_finishes() -> None:
     the_plan = made(cluster(), Target(kubernetes="1.37.0"))
-    swaps = [s.action for s in the_plan.steps if isinstance(s.action, SwapApiServer)]
+    swaps = [s.action for s in the_plan.steps if isinstance(s.action, UpgradeApiServer)]
     assert [a.emulate for a in swaps] == ["1.36"] * 3
     order = ids(the_plan, "control-plane/1.37.0/")
     last_swap = order.index("control-plane/1.37.0/swap/cp-3")
@@ -223,7 +223,9 @@ def test_every_restart_of_an_api_server_says_what_a_moving_address_costs() -> No
     moving = replace(config(state), load_balancer=balancer)
     alone = api_stops.disruption("cp-1", state, moving)
     assert "in-flight writes fail" in alone
-    assert alone in api_stops.with_others("it restarts with the kubelet", "cp-1", state, moving)
+    assert alone in api_stops.with_api_server_impact(
+        "it restarts with the kubelet", "cp-1", state, moving
+    )
 
 
 def test_controllers_wait_for_the_finish_and_the_lease_holder_comes_last() -> None:
@@ -237,7 +239,7 @@ def test_controllers_wait_for_the_finish_and_the_lease_holder_comes_last() -> No
 def test_no_controller_is_newer_than_what_an_api_server_emulates() -> None:
     state = cluster()
     for step in made(state, WHOLE).steps:
-        if isinstance(step.action, SwapController):
+        if isinstance(step.action, UpgradeController):
             assert {a.emulation_version for a in state.api_servers} == {"1.37"}
         state = step.action.after(state)
 

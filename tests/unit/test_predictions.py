@@ -10,16 +10,22 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 from test_render_plan import PLAN
 
-from pawl.model.actions import KINDS, Soak, SwapNode
+from pawl.model.actions import KINDS, Soak, UpgradeNode
 from pawl.model.events import AnyEvent, RunStarted, StepDone, StepStarted
-from pawl.rules.experience import LAST, learned, of_runs, rounded, took
-from pawl.rules.predict import predicted, wall_seconds
-from pawl.rules.remaining import Remaining
+from pawl.rules.experience import (
+    MAX_SAMPLES,
+    blend_duration,
+    history_of_runs,
+    measured_durations,
+    rounded,
+)
+from pawl.rules.predict import predict_step_seconds, wall_seconds
+from pawl.rules.remaining import RemainingTime
 from support_clusters import cluster
 
 TIMES = st.floats(0.1, 10_000.0)
 BUSY = [s for s in PLAN.steps if not isinstance(s.action, Soak)]
-NODE = SwapNode(node="w-1", source="1.36.0", target="1.37.0")
+NODE = UpgradeNode(node="w-1", source="1.36.0", target="1.37.0")
 
 
 def one_by_one(factor: float) -> Iterable[AnyEvent]:
@@ -34,28 +40,30 @@ def one_by_one(factor: float) -> Iterable[AnyEvent]:
 # -- earlier runs ----------------------------------------------------------------------------------
 
 
-@given(TIMES, st.lists(TIMES, min_size=1, max_size=LAST))
+@given(TIMES, st.lists(TIMES, min_size=1, max_size=MAX_SAMPLES))
 def test_a_prediction_lies_between_pawls_number_and_what_was_seen(
     shipped: float, times: list[float]
 ) -> None:
-    found = learned(shipped, times)
+    found = blend_duration(shipped, times)
     assert min(shipped, *times) - 1e-6 <= found <= max(shipped, *times) + 1e-6
 
 
-@given(TIMES, TIMES, st.integers(3, LAST))
+@given(TIMES, TIMES, st.integers(3, MAX_SAMPLES))
 def test_one_odd_step_changes_nothing(shipped: float, usual: float, steps: int) -> None:
-    assert learned(shipped, [usual] * steps) == learned(shipped, [1e9] + [usual] * (steps - 1))
+    assert blend_duration(shipped, [usual] * steps) == blend_duration(
+        shipped, [1e9] + [usual] * (steps - 1)
+    )
 
 
 @given(TIMES, TIMES)
 def test_many_steps_outweigh_pawls_number(shipped: float, usual: float) -> None:
-    few, many = (abs(learned(shipped, [usual] * n) - usual) for n in (1, LAST))
+    few, many = (abs(blend_duration(shipped, [usual] * n) - usual) for n in (1, MAX_SAMPLES))
     assert many <= few + 1e-6
     assert many <= 0.1 * abs(shipped - usual) + 1e-6
 
 
 def test_nothing_seen_is_pawls_number() -> None:
-    assert learned(13.0, ()) == 13.0
+    assert blend_duration(13.0, ()) == 13.0
 
 
 @pytest.mark.parametrize(("seconds", "told"), [(127.3, 130.0), (7.04, 7.0), (0.0, 0.0)])
@@ -72,21 +80,21 @@ def test_the_latest_steps_count_and_no_more_than_so_many() -> None:
             StepDone(at=seconds, run="r", step=step.id),
         ]
 
-    found = of_runs((PLAN, run(float(n))) for n in range(1, 100))
-    assert found == {step.action.kind: tuple(float(n) for n in range(1, LAST + 1))}
+    found = history_of_runs((PLAN, run(float(n))) for n in range(1, 100))
+    assert found == {step.action.kind: tuple(float(n) for n in range(1, MAX_SAMPLES + 1))}
 
 
 def test_a_kubelet_that_restarts_an_api_server_teaches_nothing_of_workers() -> None:
     """Three of them had a worker predicted at 6 min 10 s, which took 40 s."""
     plane = replace(NODE, restarts=("kube-apiserver",))
-    assert plane.rolls(cluster()) > NODE.rolls(cluster())
+    assert plane.rollout_seconds(cluster()) > NODE.rollout_seconds(cluster())
     plan = replace(PLAN, steps=(replace(BUSY[0], action=plane),))
     events = [
         StepStarted(at=0, run="r", step=BUSY[0].id, attempt=1),
         StepDone(at=50, run="r", step=BUSY[0].id),
     ]
-    seen = of_runs([(plan, events)])
-    assert [predicted(a, {}, {}, seen)[1] for a in (plane, NODE)] == ["runs", "table"]
+    seen = history_of_runs([(plan, events)])
+    assert [predict_step_seconds(a, {}, {}, seen)[1] for a in (plane, NODE)] == ["runs", "table"]
 
 
 def test_the_time_while_no_process_was_there_counts_for_no_step() -> None:
@@ -98,28 +106,30 @@ def test_the_time_while_no_process_was_there_counts_for_no_step() -> None:
         StepStarted(at=9002, run="r", step=second, attempt=1),
         StepDone(at=9001, run="r", step=second),  # the clock was set back
     )
-    assert took(PLAN, events) == []
+    assert measured_durations(PLAN, events) == []
 
 
 def test_a_node_with_more_pods_is_predicted_to_take_longer() -> None:
     pods = {"w-1": 60.0, "w-2": 20.0, "w-3": 20.0}
-    seen = {NODE.kind: (100.0,) * LAST}
-    large, small = (predicted(replace(NODE, node=node), {}, pods, seen) for node in ("w-1", "w-2"))
+    seen = {NODE.kind: (100.0,) * MAX_SAMPLES}
+    large, small = (
+        predict_step_seconds(replace(NODE, node=node), {}, pods, seen) for node in ("w-1", "w-2")
+    )
     assert large[1] == small[1] == "runs"
     assert large[0] > 1.5 * small[0]
-    assert predicted(NODE, {}, pods, {}) == (60.0 + NODE.BESIDE_PODS, "pods")
+    assert predict_step_seconds(NODE, {}, pods, {}) == (60.0 + NODE.SECONDS_WITHOUT_DRAIN, "pods")
 
 
 def test_each_kind_is_predicted_without_any_experience() -> None:
     assert {k.SECONDS for k in KINDS.values() if k is not Soak} >= {NODE.SECONDS}
-    assert predicted(NODE, {}, {}, {}) == (NODE.SECONDS, "table")
+    assert predict_step_seconds(NODE, {}, {}, {}) == (NODE.SECONDS, "table")
 
 
 # -- this run --------------------------------------------------------------------------------------
 
 
 def test_a_run_that_goes_as_predicted_has_its_predictions_left() -> None:
-    remaining = Remaining(PLAN, set())
+    remaining = RemainingTime(PLAN, set())
     assert remaining.seconds(0.0) == pytest.approx(wall_seconds(PLAN.steps))
     for event in one_by_one(1.0):
         remaining.event(event)
@@ -131,7 +141,7 @@ def test_a_run_that_goes_as_predicted_has_its_predictions_left() -> None:
 
 @pytest.mark.parametrize("factor", [0.3, 2.1, 5.0])
 def test_a_slow_machine_is_noticed_in_the_first_half(factor: float) -> None:
-    remaining = Remaining(PLAN, set())
+    remaining = RemainingTime(PLAN, set())
     events = list(one_by_one(factor))
     for event in events[: len(events) // 2]:
         remaining.event(event)
@@ -142,14 +152,14 @@ def test_a_slow_machine_is_noticed_in_the_first_half(factor: float) -> None:
 
 
 def test_the_time_left_grows_while_a_step_takes_too_long() -> None:
-    remaining = Remaining(PLAN, set())
+    remaining = RemainingTime(PLAN, set())
     remaining.event(StepStarted(at=0, run="r", step=PLAN.steps[0].id, attempt=1))
     assert remaining.seconds(600.0) > remaining.seconds(300.0) > wall_seconds(PLAN.steps)
 
 
 @given(st.lists(st.tuples(st.sampled_from(PLAN.steps), st.floats(-5.0, 1e5)), max_size=20))
 def test_the_time_left_is_never_negative(told: list[tuple[object, float]]) -> None:
-    remaining, now = Remaining(PLAN, set()), 0.0
+    remaining, now = RemainingTime(PLAN, set()), 0.0
     for step, seconds in told:
         remaining.event(StepStarted(at=now, run="r", step=step.id, attempt=1))  # type: ignore[attr-defined]
         now += seconds

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from pawl.probes import api
-from pawl.probes.apiclient import ApiClient, Outcome
-from pawl.probes.transport import Answer, Ask
+from pawl.probes.apiclient import ApiClient, RequestOutcome
+from pawl.probes.transport import HttpRequest, HttpResponse
 from pawl.report.evidence import Request
 
 
@@ -21,12 +21,14 @@ class Server(ApiClient):
         self.labels = labels
         self.deleted: list[tuple[str, Any]] = []
 
-    async def request(self, op: str, ask: Ask, expect: tuple[int, ...] = (200, 201)) -> Outcome:
-        if ask.method == "DELETE":
-            self.deleted.append((ask.path, json.loads(ask.body or b"null")))
+    async def request(
+        self, op: str, request: HttpRequest, expect: tuple[int, ...] = (200, 201)
+    ) -> RequestOutcome:
+        if request.method == "DELETE":
+            self.deleted.append((request.path, json.loads(request.body or b"null")))
         body = {"metadata": {"name": "pawl-probe", "uid": "u1", "labels": self.labels}}
         record = Request(at=0.0, lane="helper", op=op, ms=1.0, status=200)
-        return Outcome(record, Answer(200, {}, json.dumps(body).encode()))
+        return RequestOutcome(record, HttpResponse(200, {}, json.dumps(body).encode()))
 
 
 @pytest.mark.parametrize(

@@ -7,14 +7,14 @@ import asyncio
 import pytest
 
 from pawl.probes.http2 import Http2Connection
-from pawl.probes.retries import Retry, after_answer, after_failure
+from pawl.probes.retries import Retry, after_failure, after_response
 from pawl.probes.transport import (
-    Answer,
-    Ask,
+    AttemptFailed,
     ConnectionLost,
     DialFailed,
+    HttpRequest,
+    HttpResponse,
     NotProcessed,
-    TryFailed,
 )
 from pawl.simulator.virtual import run_virtual
 
@@ -28,14 +28,16 @@ from pawl.simulator.virtual import run_virtual
         ("GET", DialFailed("refused"), None),
     ],
 )
-def test_failures(method: str, failure: TryFailed, expected: Retry | None) -> None:
+def test_failures(method: str, failure: AttemptFailed, expected: Retry | None) -> None:
     assert after_failure(method, failure, 0) == expected
 
 
 def test_only_429_and_5xx_with_whole_seconds_are_repeated() -> None:
-    assert after_answer(Answer(429, {"retry-after": "5"}, b"")) == Retry("retry-after-429", 5.0)
-    assert after_answer(Answer(503, {}, b"")) is None
-    assert after_answer(Answer(404, {"retry-after": "1"}, b"")) is None
+    assert after_response(HttpResponse(429, {"retry-after": "5"}, b"")) == Retry(
+        "retry-after-429", 5.0
+    )
+    assert after_response(HttpResponse(503, {}, b"")) is None
+    assert after_response(HttpResponse(404, {"retry-after": "1"}, b"")) is None
 
 
 def test_goaway_is_taken_out_of_the_stream_wherever_the_segments_are_cut() -> None:
@@ -78,7 +80,7 @@ def test_a_connection_to_a_machine_that_is_gone_is_given_up_as_client_go_does(
         began = loop.time()
         try:
             async with asyncio.timeout(60.0):
-                await connection.request(Ask("GET", "/"))
+                await connection.request(HttpRequest("GET", "/"))
         except (ConnectionLost, TimeoutError):
             assert wire.aborted is connection._closed is not answers
         return loop.time() - began

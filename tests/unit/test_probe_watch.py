@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from pawl.probes.api import Ledger, Watch, remove_namespace
-from pawl.probes.apiclient import ApiClient, Outcome, Pool
+from pawl.probes.api import Watch, WatchTracker, remove_namespace
+from pawl.probes.apiclient import ApiClient, Pool, RequestOutcome
 from pawl.probes.http2 import Http2Connection
 from pawl.probes.kubeconfig import ApiAccess
 from pawl.probes.sink import Sink
-from pawl.probes.transport import Answer, Ask, DialFailed
+from pawl.probes.transport import DialFailed, HttpRequest, HttpResponse
 from pawl.report.evidence import Request
 from pawl.simulator.virtual import run_virtual
 
@@ -36,8 +36,8 @@ class Expired(Http2Connection):
 
     def __init__(self) -> None: ...
 
-    async def stream(self, ask: Ask) -> AsyncIterator[Answer | bytes]:
-        yield Answer(410, {}, b"")
+    async def stream(self, request: HttpRequest) -> AsyncIterator[HttpResponse | bytes]:
+        yield HttpResponse(410, {}, b"")
 
 
 class Expires(Refused):
@@ -50,9 +50,11 @@ class Expires(Refused):
 class Lists(ApiClient):
     """Answers a list, so that there is a version to watch from."""
 
-    async def request(self, op: str, ask: Ask, expect: tuple[int, ...] = (200, 201)) -> Outcome:
-        answer = Answer(200, {}, b'{"metadata": {"resourceVersion": "7"}}')
-        return Outcome(Request(at=0.0, lane="api", op=op, ms=1.0, status=200), answer)
+    async def request(
+        self, op: str, request: HttpRequest, expect: tuple[int, ...] = (200, 201)
+    ) -> RequestOutcome:
+        answer = HttpResponse(200, {}, b'{"metadata": {"resourceVersion": "7"}}')
+        return RequestOutcome(Request(at=0.0, lane="api", op=op, ms=1.0, status=200), answer)
 
 
 @pytest.mark.parametrize("kind", [Refused, Expires])
@@ -63,7 +65,7 @@ def test_a_server_that_goes_on_refusing_is_asked_once_a_second(
     client = Lists(pool, "api", fresh=False, deadline=5.0)
 
     async def a_minute() -> None:
-        watching = asyncio.create_task(Watch(pool, sink, Ledger(sink), client).run())
+        watching = asyncio.create_task(Watch(pool, sink, WatchTracker(sink), client).run())
         await asyncio.sleep(60)
         watching.cancel()
 
@@ -79,8 +81,8 @@ class Apologises(Http2Connection):
 
     def __init__(self) -> None: ...
 
-    async def request(self, ask: Ask) -> Answer:
-        return Answer(200, {}, b"<h1>Back soon</h1>")
+    async def request(self, request: HttpRequest) -> HttpResponse:
+        return HttpResponse(200, {}, b"<h1>Back soon</h1>")
 
 
 def test_a_load_balancer_s_own_page_is_no_answer_of_the_api() -> None:
@@ -89,7 +91,7 @@ def test_a_load_balancer_s_own_page_is_no_answer_of_the_api() -> None:
             return Apologises()
 
     client = ApiClient(Behind(), "api", fresh=False, deadline=5.0)
-    outcome = asyncio.run(client.request("get", Ask("GET", "/api/v1/nodes")))
+    outcome = asyncio.run(client.request("get", HttpRequest("GET", "/api/v1/nodes")))
     assert outcome.record.error == "status 200, but the body is not a Kubernetes object"
     removed = asyncio.run(remove_namespace(client))  # with a traceback the evidence had no end
     assert removed.record.error == outcome.record.error

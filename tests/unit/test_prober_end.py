@@ -79,7 +79,9 @@ def test_a_prober_takes_every_pawl_yaml_that_pawl_takes(
     freeze = "policy: {freeze: [{from: 2027-12-20, until: 2028-01-05, reason: holidays}]}\n"
     file.write_text(NOBODY.replace("DIR", "~") + freeze)
     own = load_config(file, offline=True)
-    with_fleets = msgspec.structs.replace(own, policy=Fleet(clusters=()).over(own.policy))
+    with_fleets = msgspec.structs.replace(
+        own, policy=Fleet(clusters=()).effective_policy(own.policy)
+    )
     for config in (own, with_fleets):  # none of the runs that a fleet began could be measured
         with pytest.raises(PawlError, match=f"No such file.*{tmp_path}/kubeconfig") as ended:
             process.start(config, tmp_path / "probes")

@@ -7,7 +7,7 @@ import itertools
 import resource
 from pathlib import Path
 
-from pawl.probes.pacing import every, kept_alive
+from pawl.probes.pacing import every, restart_on_error
 from pawl.probes.sink import Sink
 from pawl.report.evidence import Tick, parse
 from pawl.simulator.virtual import run_virtual
@@ -36,7 +36,7 @@ def test_a_lane_goes_on_after_a_fault_and_tells_of_it_once() -> None:
             raise ValueError("not JSON")
 
     async def ten_seconds() -> None:
-        lane = asyncio.create_task(kept_alive(lambda: every(0.5, request), told.append))
+        lane = asyncio.create_task(restart_on_error(lambda: every(0.5, request), told.append))
         await asyncio.sleep(10)
         lane.cancel()
 

@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from pawl.probes.api import Ledger
-from pawl.probes.apiclient import ApiClient, Outcome
-from pawl.probes.moved import moved
+from pawl.probes.api import WatchTracker
+from pawl.probes.apiclient import ApiClient, RequestOutcome
+from pawl.probes.moved import wait_for_takeover
 from pawl.probes.sink import Sink
-from pawl.probes.transport import Answer, Ask
+from pawl.probes.transport import HttpRequest, HttpResponse
 from pawl.report.evidence import Request
 from pawl.simulator.virtual import run_virtual
 
@@ -26,12 +26,16 @@ class Leases(ApiClient):
     def __init__(self, *leases: tuple[str, int] | None) -> None:
         self.left = list(leases)
 
-    async def request(self, op: str, ask: Ask, expect: tuple[int, ...] = (200, 201)) -> Outcome:
+    async def request(
+        self, op: str, request: HttpRequest, expect: tuple[int, ...] = (200, 201)
+    ) -> RequestOutcome:
         if (lease := self.left.pop(0)) is None:
-            return Outcome(Request(at=0.0, lane="api", op=op, ms=1.0, status=0, error="lost"), None)
+            return RequestOutcome(
+                Request(at=0.0, lane="api", op=op, ms=1.0, status=0, error="lost"), None
+            )
         spec = dict(zip(("holderIdentity", "leaseTransitions"), lease, strict=True))
-        answer = Answer(200, {}, json.dumps({"spec": spec}).encode())
-        return Outcome(Request(at=0.0, lane="api", op=op, ms=1.0, status=200), answer)
+        answer = HttpResponse(200, {}, json.dumps({"spec": spec}).encode())
+        return RequestOutcome(Request(at=0.0, lane="api", op=op, ms=1.0, status=200), answer)
 
 
 @pytest.mark.parametrize(
@@ -48,15 +52,15 @@ def test_it_ends_when_another_machine_has_taken_the_lease_since(
     before: list[tuple[str, int] | None],
 ) -> None:
     client, here = Leases(*before, (ELSEWHERE, 3), (HERE, 4)), asyncio.Event()
-    assert run_virtual(moved(client, HERE, here)) == ELSEWHERE
+    assert run_virtual(wait_for_takeover(client, HERE, here)) == ELSEWHERE
     assert client.left == [(HERE, 4)]
     assert here.is_set() == any(lease and lease[0].startswith("one/") for lease in before)
 
 
 def test_what_another_prober_writes_is_neither_missed_nor_its_own(tmp_path: Path) -> None:
-    ledger = Ledger(Sink(tmp_path / "evidence"), "3fa9c1")
-    ledger.wrote("3fa9c1-api-new-0-1", "7")
-    ledger.saw("3fa9c1-api-new-0-1", "7")
-    assert ledger.alone()
-    ledger.saw("77ab01-api-new-0-1", "8")
-    assert not ledger.alone(), "the namespace is the other's too"
+    ledger = WatchTracker(Sink(tmp_path / "evidence"), "3fa9c1")
+    ledger.record_write("3fa9c1-api-new-0-1", "7")
+    ledger.record_event("3fa9c1-api-new-0-1", "7")
+    assert ledger.is_only_prober()
+    ledger.record_event("77ab01-api-new-0-1", "8")
+    assert not ledger.is_only_prober(), "the namespace is the other's too"

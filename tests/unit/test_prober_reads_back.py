@@ -7,7 +7,7 @@ import ssl
 from pathlib import Path
 from typing import Any
 
-from pawl.probes.etcd import PAGE, clean, read_back
+from pawl.probes.etcd import PAGE_SIZE, delete_keys, read_back
 from pawl.probes.etcdclient import PREFIX, Gateway, b64, key_of, unb64, value_of
 from pawl.probes.sink import Sink
 from pawl.report.evidence import ReadBack, parse
@@ -35,21 +35,21 @@ class Held(Gateway):
 def test_each_acknowledged_write_is_looked_for_and_all_are_removed_page_by_page(
     tmp_path: Path,
 ) -> None:
-    acked = [bytearray([1]) * (2 * PAGE + 1), bytearray([1]) * PAGE]
+    acked = [bytearray([1]) * (2 * PAGE_SIZE + 1), bytearray([1]) * PAGE_SIZE]
     acked[1][5] = 0  # it had failed, and may be there or not
     keys = {key_of(RUN, w, n): value_of(RUN, w, n) for w in (0, 1) for n in range(len(acked[w]))}
-    keys[key_of(RUN, 1, PAGE)] = "was on its way at the end"
-    del keys[key_of(RUN, 1, 5)], keys[key_of(RUN, 0, PAGE)]
-    keys[key_of(RUN, 0, 2 * PAGE)] = "another"
+    keys[key_of(RUN, 1, PAGE_SIZE)] = "was on its way at the end"
+    del keys[key_of(RUN, 1, 5)], keys[key_of(RUN, 0, PAGE_SIZE)]
+    keys[key_of(RUN, 0, 2 * PAGE_SIZE)] = "another"
     member = Held(keys | {f"{PREFIX}another/0/0": "stays"})
     sink = Sink(tmp_path / "evidence")
     asyncio.run(read_back([("a", member)], RUN, acked, sink))
     sink.close()
     [told] = parse((tmp_path / "evidence").read_bytes().splitlines())
     assert isinstance(told, ReadBack)
-    assert (told.acked, told.lost, told.wrong) == (3 * PAGE, 1, 1)
-    assert told.first_lost == key_of(RUN, 0, PAGE)
+    assert (told.acked, told.lost, told.wrong) == (3 * PAGE_SIZE, 1, 1)
+    assert told.first_lost == key_of(RUN, 0, PAGE_SIZE)
     rows = [(writer, 0, len(own)) for writer, own in enumerate(acked)]
-    assert asyncio.run(clean([("a", member)], RUN, rows)) == ""
+    assert asyncio.run(delete_keys([("a", member)], RUN, rows)) == ""
     assert member.keys == {f"{PREFIX}another/0/0": "stays"}
-    assert member.most <= PAGE
+    assert member.most <= PAGE_SIZE

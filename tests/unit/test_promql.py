@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pawl.measure.promql import narrowed
+from pawl.measure.promql import add_matchers
 
 
 @pytest.mark.parametrize(
@@ -29,9 +29,9 @@ from pawl.measure.promql import narrowed
     ],
 )  # fmt: skip
 def test_each_selector_is_narrowed_and_nothing_else(query: str, asked: str) -> None:
-    assert narrowed(query, {"cluster": "a"}) == asked
+    assert add_matchers(query, {"cluster": "a"}) == asked
 
 
 def test_a_value_stays_a_value() -> None:
-    assert narrowed("up", {"cluster": 'a"} or up{x="'}) == 'up{cluster="a\\"} or up{x=\\""}'
-    assert narrowed("up", {}) == "up"
+    assert add_matchers("up", {"cluster": 'a"} or up{x="'}) == 'up{cluster="a\\"} or up{x=\\""}'
+    assert add_matchers("up", {}) == "up"

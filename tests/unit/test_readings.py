@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from pawl.engine.readings import Readings
+from pawl.engine.readings import ObservationHistory
 from pawl.model.facts.cluster import ClusterState
-from pawl.ports.observer import EVERYTHING
-from pawl.rules.quorum import why_not_stop
+from pawl.ports.observer import ALL_PARTS
+from pawl.rules.quorum import stop_blocker
 from support_clusters import cluster
 
 ETCD = frozenset({"etcd"})
@@ -18,7 +18,7 @@ UNREAD = replace(WELL, members=())
 
 
 def why(state: ClusterState) -> str:
-    return why_not_stop(state, "etcd-2")
+    return stop_blocker(state, "etcd-2")
 
 
 @pytest.mark.parametrize(
@@ -35,15 +35,15 @@ def why(state: ClusterState) -> str:
 def test_it_stands_since_the_last_reading_that_said_otherwise(
     readings: list[ClusterState], since: float | None
 ) -> None:
-    kept = Readings()
+    kept = ObservationHistory()
     for at, state in enumerate(readings):
-        kept.note(float(at), EVERYTHING, state)
-    assert kept.stood_since(why, ETCD) == since
+        kept.note(float(at), ALL_PARTS, state)
+    assert kept.satisfied_since(why, ETCD) == since
 
 
 def test_a_reading_without_etcd_tells_nothing_of_it() -> None:
-    kept = Readings()
+    kept = ObservationHistory()
     kept.note(0.0, frozenset({"api"}), WELL)
     kept.note(1.0, ETCD, WELL)
     kept.note(2.0, frozenset({"api"}), SICK)
-    assert kept.stood_since(why, ETCD) == 1.0
+    assert kept.satisfied_since(why, ETCD) == 1.0

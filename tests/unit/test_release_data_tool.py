@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from pawl.compat.knowledge import bundle
-from support_releases import release_place
+from support_releases import release_server
 
 sys.path.insert(0, str(Path(__file__).parents[2]))
 
@@ -48,7 +48,7 @@ def test_missing_checksums_come_from_upstream_once_a_release_is_published(tmp_pa
         {"project": "kubernetes", "minor": "1.37", "latest": "1.37.9"},
     ]
     known = [{"project": "etcd", "version": "3.7.9", "platform": "linux-arm64"}]
-    with release_place(tmp_path) as site:
+    with release_server(tmp_path) as site:
         etcd, kubernetes = upstream.missing_checksums(
             releases, known, {"etcd": site, "kubernetes": site}
         )

@@ -8,30 +8,30 @@ from msgspec.structs import replace
 from pawl.compat.adapters.manifests.trees import from_yaml
 from pawl.compat.changelog.decisions import RULES, decide
 from pawl.compat.changelog.facts import ApiFacts, Facts
-from pawl.compat.changelog.judge import judge, judged
+from pawl.compat.changelog.judge import evaluate_note, evaluate_notes
 from pawl.compat.changelog.shipped import urgent
 from pawl.compat.inuse.documents import api_references
 from pawl.compat.inuse.facts import Document, FlagUse, HostUse, Setting, Variable
-from pawl.compat.knowledge.rows import key
-from pawl.compat.knowledge.store import shipped
+from pawl.compat.knowledge.rows import minor_sort_key
+from pawl.compat.knowledge.store import default_release_data
 from pawl.compat.knowledge.table import table
 from pawl.model.facts import kubeadm_flags
 from pawl.model.facts.cluster import Unread
-from pawl.model.release_notes import URGENT, Item, Verdict
+from pawl.model.release_notes import URGENT, ReleaseNote, Verdict
 from pawl.model.version import Version
 from pawl.rules.checks.notes import note_findings
 from support_clusters import cluster
 
-TABLES = shipped()
+TABLES = default_release_data()
 
 
-def notes(since: str, to: str) -> tuple[Item, ...]:
+def notes(since: str, to: str) -> tuple[ReleaseNote, ...]:
     return urgent(TABLES, Version.parse(since), Version.parse(to)).items
 
 
 def test_every_minor_of_the_tables_has_its_notes() -> None:
-    minors = [s["minor"] for s in TABLES.sources if key(s["minor"]) >= (1, 16)]
-    assert sorted(TABLES.notes_until, key=key) == minors
+    minors = [s["minor"] for s in TABLES.sources if minor_sort_key(s["minor"]) >= (1, 16)]
+    assert sorted(TABLES.notes_until, key=minor_sort_key) == minors
     assert all(row["text"] and row["source"] for row in table("notes", dict))
     others = [row for row in TABLES.notes if row.category not in URGENT]
     assert all(RULES.keys() & {*row.prs} for row in others)
@@ -99,8 +99,10 @@ def setting(name: str, value: str) -> dict[str, object]:
     return {"documents": (made,)}
 
 
-def item(pr: int) -> Item:
-    return Item(id=f"{pr}-x", version="1.37.0", section="s", category="urgent", text="t", prs=(pr,))
+def item(pr: int) -> ReleaseNote:
+    return ReleaseNote(
+        id=f"{pr}-x", version="1.37.0", section="s", category="urgent", text="t", prs=(pr,)
+    )
 
 
 def variable(value: str) -> dict[str, object]:
@@ -130,14 +132,14 @@ APPLIES: list[tuple[int, Facts]] = [
 
 @pytest.mark.parametrize(("pr", "facts"), APPLIES, ids=[str(pr) for pr, _ in APPLIES])
 def test_a_note_applies_with_the_place_as_evidence(pr: int, facts: Facts) -> None:
-    verdict, evidence = judge(item(pr), facts, TABLES)
+    verdict, evidence = evaluate_note(item(pr), facts, TABLES)
     assert verdict == "applies"
     assert evidence
 
 
 @pytest.mark.parametrize("pr", sorted(RULES))
 def test_a_note_does_not_apply_where_facts_rule_it_out(pr: int) -> None:
-    verdict, evidence = judge(item(pr), whole(), TABLES)
+    verdict, evidence = evaluate_note(item(pr), whole(), TABLES)
     assert verdict == "does not apply"
     assert len(evidence) == 1
 
@@ -149,7 +151,7 @@ def test_what_was_not_read_decides_nothing(pr: int) -> None:
     blind = Facts(unread.state, None, unread.in_use, ApiFacts())
     assert decide(item(pr), blind) is None
     assert decide(item(pr), Facts(cluster())) is None
-    assert judge(item(pr), Facts(cluster()), TABLES)[0] == person
+    assert evaluate_note(item(pr), Facts(cluster()), TABLES)[0] == person
     # One host that was not read at all.
     facts = whole()
     short = Facts(facts.state, None, (facts.in_use or ())[1:], ApiFacts())
@@ -167,7 +169,7 @@ def test_id_range_note_applies_only_to_an_unmappable_range(last: int, verdict: s
 
 def test_who_may_read_logs_is_named() -> None:
     api = ApiFacts(log_readers=("Group system:masters", "User ana"))
-    verdict, evidence = judge(item(139837), Facts(cluster(), api=api), TABLES)
+    verdict, evidence = evaluate_note(item(139837), Facts(cluster(), api=api), TABLES)
     assert (verdict, evidence) == ("applies", ("User ana may read nodes/log",))
 
 
@@ -181,9 +183,9 @@ def test_who_may_read_logs_is_named() -> None:
     ],
 )
 def test_who_may_read_logs_is_not_told_by_rbac_alone(host: str, fields: dict[str, object]) -> None:
-    assert judge(item(139837), whole((host, fields)), TABLES)[0] == "needs a person"
+    assert evaluate_note(item(139837), whole((host, fields)), TABLES)[0] == "needs a person"
     plain = flag("--authorization-mode=Node,RBAC", "kube-apiserver")
-    assert judge(item(139837), whole(("cp-1", plain)), TABLES)[0] == "does not apply"
+    assert evaluate_note(item(139837), whole(("cp-1", plain)), TABLES)[0] == "does not apply"
 
 
 def test_cgroup_v1_and_devices_apply() -> None:
@@ -191,15 +193,17 @@ def test_cgroup_v1_and_devices_apply() -> None:
     assert facts.state is not None
     old = tuple(replace(h, cgroup_version=1) for h in facts.state.hosts)
     v1 = Facts(replace(facts.state, hosts=old), None, facts.in_use)
-    assert judge(item(134298), v1, TABLES)[0] == "applies"
+    assert evaluate_note(item(134298), v1, TABLES)[0] == "applies"
     devices = Facts(facts.state, api=ApiFacts(dynamic_resources=True))
-    assert judge(item(134947), devices, TABLES)[0] == "applies"
+    assert evaluate_note(item(134947), devices, TABLES)[0] == "applies"
 
 
 def test_a_variable_of_kube_proxy_is_looked_for_in_its_daemon_set() -> None:
     def verdict(*proxies: HostUse, read: bool = True) -> Verdict:
         api = ApiFacts(proxies=proxies if read else None)
-        return judge(item(130401), Facts(whole().state, None, whole().in_use, api), TABLES)[0]
+        return evaluate_note(item(130401), Facts(whole().state, None, whole().in_use, api), TABLES)[
+            0
+        ]
 
     daemons = HostUse(host="DaemonSet kube-system/kube-proxy")
     assert verdict(daemons) == "does not apply", "an ordinary cluster of kubeadm is not held up"
@@ -213,7 +217,7 @@ def test_unmodified_kubeadm_cluster_needs_no_acknowledgement(minor: int) -> None
         component="kubelet", flag="--pod-infra-container-image=pause:3.10", path=kubeadm_flags.FILE
     )
     facts = with_static_pods(whole(("worker-1", {"flags": (pause,)})))
-    verdicts = judged(notes(f"1.{minor - 1}.0", f"1.{minor}.0"), facts, TABLES)
+    verdicts = evaluate_notes(notes(f"1.{minor - 1}.0", f"1.{minor}.0"), facts, TABLES)
     assert verdicts
     assert [v.item.id for v in verdicts if v.blocks] == []
 
@@ -228,14 +232,14 @@ def with_static_pods(facts: Facts) -> Facts:
     return Facts(replace(facts.state, hosts=hosts), None, facts.in_use, facts.api)
 
 
-def unreviewed(text: str) -> Item:
+def unreviewed(text: str) -> ReleaseNote:
     return replace(item(1), text=text)
 
 
 def test_kubeadm_note_is_ruled_out_only_for_api_servers_that_are_units() -> None:
     note = unreviewed("kubeadm: the upgrade removes a label from control plane nodes.")
-    assert judge(note, whole(), TABLES)[0] == "does not apply"
-    assert judge(note, with_static_pods(whole()), TABLES)[0] == "needs a person"
+    assert evaluate_note(note, whole(), TABLES)[0] == "does not apply"
+    assert evaluate_note(note, with_static_pods(whole()), TABLES)[0] == "needs a person"
 
 
 @pytest.mark.parametrize(
@@ -254,7 +258,7 @@ def test_unreviewed_note_blocks_unless_it_addresses_only_others(text: str, block
     assert facts.state
     nodes = tuple(replace(n, os_image="Debian GNU/Linux 12") for n in facts.state.nodes)
     linux = Facts(replace(facts.state, nodes=nodes), None, facts.in_use, facts.api)
-    assert judged([unreviewed(text)], linux, TABLES)[0].blocks == blocks
+    assert evaluate_notes([unreviewed(text)], linux, TABLES)[0].blocks == blocks
 
 
 def test_cgroup_v1_notes_leave_the_finding_to_the_preflight_check() -> None:
@@ -262,7 +266,7 @@ def test_cgroup_v1_notes_leave_the_finding_to_the_preflight_check() -> None:
     assert facts.state
     hosts = tuple(replace(host, cgroup_version=1) for host in facts.state.hosts)
     old = Facts(replace(facts.state, hosts=hosts), None, facts.in_use, facts.api)
-    verdicts = judged(notes("1.34.0", "1.35.0"), old, TABLES)
+    verdicts = evaluate_notes(notes("1.34.0", "1.35.0"), old, TABLES)
     assert [v.enforced_by for v in verdicts if v.verdict == "applies"] == ["PAWL-U009"] * 2
     assert list(note_findings(verdicts)) == []
 
@@ -286,7 +290,9 @@ def test_static_pod_note_applies_when_a_manifest_references_an_api_object(
 ) -> None:
     (pod,) = from_yaml(f"kind: Pod\nspec: {spec}\n".encode())
     references = tuple(api_references(pod, "/manifests/agent.yaml"))
-    verdict, evidence = judge(item(131837), whole(("cp-1", {"api_references": references})), TABLES)
+    verdict, evidence = evaluate_note(
+        item(131837), whole(("cp-1", {"api_references": references})), TABLES
+    )
     assert verdict == ("applies" if field else "does not apply")
     if field:
         assert evidence == (f"the static pod in cp-1:/manifests/agent.yaml:2 uses {field}",)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from pawl.model.durations import duration
+from pawl.model.durations import format_duration
 from pawl.model.facts.cluster import Workload
 from pawl.model.plan import Target
 from pawl.planning import render
@@ -32,7 +32,7 @@ PLAN = plan(STATE, Target(kubernetes="1.37.0", etcd="3.6.14"), config(STATE))
     ],
 )
 def test_durations(seconds: float, text: str) -> None:
-    assert duration(seconds) == text
+    assert format_duration(seconds) == text
 
 
 def test_the_text_holds_every_step_finding_gate_and_the_digest() -> None:
@@ -52,7 +52,7 @@ def test_steps_that_run_together_count_once() -> None:
     when = predict.schedule(PLAN.steps)
     uploads = [when[s.id] for s in PLAN.steps if "/stage/" in s.id]
     at_once = [sum(b <= begin < e for b, e in uploads) for begin, _ in uploads]
-    assert max(at_once) == predict.UPLOADS
+    assert max(at_once) == predict.MAX_CONCURRENT_UPLOADS
     alone = sum(s.seconds for s in PLAN.steps)
     spared = sum(e - b for b, e in uploads) - predict.busy_seconds(uploads)
     assert predict.wall_seconds(PLAN.steps) <= alone - spared + 0.001

@@ -7,9 +7,9 @@ from xml.etree import ElementTree
 import msgspec
 import pytest
 
-from pawl.measure.reading import Judgement
+from pawl.measure.reading import MetricEvaluation
 from pawl.model import events as e
-from pawl.model.actions import PointOfNoReturn, Preflight, SwapEtcdMember
+from pawl.model.actions import PointOfNoReturn, Preflight, UpgradeEtcdMember
 from pawl.model.plan import Plan, Source, Step, Target
 from pawl.report import evidence as ev
 from pawl.report import html, markdown
@@ -30,11 +30,11 @@ PLAN = Plan(
         Step(
             id="swap",
             phase="etcd",
-            action=SwapEtcdMember(host="etcd-1", source="3.5.33", target="3.6.14"),
+            action=UpgradeEtcdMember(host="etcd-1", source="3.5.33", target="3.6.14"),
             seconds=4.0,
         ),
     ),
-).sealed()
+).with_digest()
 
 
 def run(*, ends: bool = True) -> list[e.AnyEvent]:
@@ -61,7 +61,7 @@ def test_waiting_for_a_person_is_not_the_phase_s_time() -> None:
     report = model.build(PLAN, run(), None)
     etcd = next(p for p in report.phases if p.name == "etcd")
     assert (etcd.predicted, etcd.actual, etcd.waited) == (4.0, 4.0, 10.0)
-    assert [(r.what, r.given_back) for r in report.ledger] == [("stop", 113.0)]
+    assert [(r.what, r.reverted_at) for r in report.ledger] == [("stop", 113.0)]
 
 
 def test_a_run_that_was_left_at_an_approval_waited_and_did_not_gain_time() -> None:
@@ -114,7 +114,9 @@ def _measured(before: float, during: float, *, lead: float = 60.0) -> model.Repo
             ms = 900.0 if second == first else ms  # its first connection
             records.append(ev.Request(at=second + 0.5, lane=lane, op="get", ms=ms, status=200))
     events = run()
-    return model.build(PLAN, events, measure(records, 100.0, 115.0, quiet=model.quiet(events)))
+    return model.build(
+        PLAN, events, measure(records, 100.0, 115.0, baseline=model.baseline_interval(events))
+    )
 
 
 def test_what_was_slow_before_is_not_the_upgrade_s_fault() -> None:
@@ -136,18 +138,24 @@ def test_a_service_that_failed_before_is_neither_the_upgrade_s_fault_nor_a_proof
                 ),
             ]
         events = run()
-        return model.build(PLAN, events, measure(records, 112.0, 115.0, quiet=model.quiet(events)))
+        return model.build(
+            PLAN, events, measure(records, 112.0, 115.0, baseline=model.baseline_interval(events))
+        )
 
     was_so = report("status 404", "status 404")
     assert was_so.verdict.broken == ()
     assert was_so.verdict.good is None
     assert "not everything was measured: acknowledged etcd writes lost" in was_so.verdict.sentence
-    assert any("3 of 3 requests failed, before the run 70 of 70" in f.said for f in was_so.figures)
+    assert any(
+        "3 of 3 requests failed, before the run 70 of 70" in f.description for f in was_so.figures
+    )
     assert "service web: 3 of 3 requests failed" in report("", "status 503").verdict.broken
 
 
 def test_a_gate_that_failed_is_no_proof_that_users_noticed_nothing() -> None:
-    fail = Judgement(at=114.0, since=110.0, verdict="fail", why="http 5xx of shop/web is 5 %.")
+    fail = MetricEvaluation(
+        at=114.0, since=110.0, verdict="fail", why="http 5xx of shop/web is 5 %."
+    )
     kept = e.Evidence(at=114.0, run="run-1", name="gates", data=msgspec.json.encode(fail).decode())
     report = model.build(PLAN, [*run(), kept], _measured(before=5.0, during=5.0).measured)
     assert report.verdict.good is None
@@ -167,7 +175,9 @@ def latency_ok(*slow: float, baseline_outlier: float = 20.0, requests: int = 200
             ev.Request(at=start + n / 10_000, lane="api new", op="get", ms=ms, status=200)
             for n, ms in enumerate(durations)
         ]
-    report = model.build(PLAN, run(), measure(records, 112.0, 115.0, quiet=model.quiet(run())))
+    report = model.build(
+        PLAN, run(), measure(records, 112.0, 115.0, baseline=model.baseline_interval(run()))
+    )
     return next(f.ok for f in report.figures if f.name.endswith("new connections: latency"))
 
 
@@ -222,14 +232,14 @@ def test_without_a_time_before_the_limit_is_counted_from_nothing() -> None:
 
 
 def test_an_earlier_run_is_no_measure_of_a_quiet_cluster() -> None:
-    assert model.quiet(run()) == ev.Interval(0.0, 112.0)
-    assert model.quiet(run(), earlier=90.0) == ev.Interval(90.0, 112.0)
+    assert model.baseline_interval(run()) == ev.Interval(0.0, 112.0)
+    assert model.baseline_interval(run(), earlier=90.0) == ev.Interval(90.0, 112.0)
 
 
 def test_a_killed_run_is_not_called_done_and_owes_what_it_stopped() -> None:
     report = model.build(PLAN, run(ends=False), None)
     assert report.outcome == "not finished"
-    assert [(r.target, r.given_back) for r in report.ledger] == [("etcd-1/etcd", None)]
+    assert [(r.target, r.reverted_at) for r in report.ledger] == [("etcd-1/etcd", None)]
     assert report.verdict.good is False
 
 
@@ -238,7 +248,7 @@ def test_what_the_next_process_revived_was_given_back() -> None:
         at=140.0, run="run-1", step="left-out", effect="revive", target="etcd-1/etcd"
     )
     report = model.build(PLAN, [*run(ends=False), again], None)
-    assert [(r.by, r.given_back) for r in report.ledger] == [("revive", 140.0)]
+    assert [(r.by, r.reverted_at) for r in report.ledger] == [("revive", 140.0)]
 
 
 def test_what_was_given_back_as_its_process_died_counts_once_its_step_is_done() -> None:
@@ -251,9 +261,9 @@ def test_what_was_given_back_as_its_process_died_counts_once_its_step_is_done() 
         at=130.0, run="run-1", step="swap", effect="stop", target="etcd-1/etcd"
     )
     report = model.build(PLAN, [*run(ends=False), start, again], None)
-    assert [(r.by, r.given_back) for r in report.ledger] == [("start", 140.0)]
+    assert [(r.by, r.reverted_at) for r in report.ledger] == [("start", 140.0)]
     report = model.build(PLAN, [*run(ends=False), start, stopped, again], None)
-    assert [r.given_back for r in report.ledger] == [None]
+    assert [r.reverted_at for r in report.ledger] == [None]
 
 
 def test_all_three_formats_hold_the_sentence_and_the_page_fetches_nothing() -> None:

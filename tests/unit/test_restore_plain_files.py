@@ -10,12 +10,12 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.compat.inuse.etcd import Launch, resolve
-from pawl.model.backup import Backup, Kept
+from pawl.model.backup import Backup, BackupRecord
 from pawl.model.errors import Refused
 from pawl.model.facts import edits
 from pawl.model.facts.etcd_settings import Setting
 from pawl.model.facts.images import image_of
-from pawl.model.settings.layout import LayoutConfig, ProgramConfig
+from pawl.model.settings.layout import BinaryConfig, LayoutConfig
 from pawl.planning.ways_back import pods, restore
 from support_clusters import cluster, config
 
@@ -26,11 +26,11 @@ def test_the_program_of_then_takes_the_place_of_the_file(tmp_path: Path) -> None
         path.parent.mkdir(parents=True)
         path.write_text(text)
     state = cluster(members=1)
-    program = ProgramConfig(file=str(file), flags="/etc/etcd.env", variable="ETCD_")
+    program = BinaryConfig(file=str(file), flags="/etc/etcd.env", variable="ETCD_")
     layout = LayoutConfig(kind="kubeadm", root=f"{tmp_path}/opt", programs={"etcd": program})
     backup = Backup(step="", path="/b", sha256="0", size=1, revision=1, etcd="3.5.33", proof="")
     versions = {("etcd", m.host): "3.5.33" for m in state.members}
-    made = Kept(run="r", at=0.0, backup=backup)
+    made = BackupRecord(run="r", at=0.0, backup=backup)
     told = restore.script(state, replace(config(state), layout=layout), made, versions)
     (line,) = (line for line in told.splitlines() if restore.PLACE[:7] in line)
     remote = line.split(" ", 2)[2].removesuffix(" </dev/null")
@@ -111,7 +111,7 @@ def test_script_restores_into_the_host_directory_of_a_static_pod() -> None:
         cluster(members=1), "etcd-1", "etcd", pod=True, settings=resolve(launch)
     )
     backup = Backup(step="", path="/b", sha256="0", size=1, revision=1, etcd="3.5.33", proof="")
-    made = Kept(run="r", at=0.0, backup=backup)
+    made = BackupRecord(run="r", at=0.0, backup=backup)
     script = restore.script(state, config(state), made, {("etcd", "etcd-1"): "3.5.33"})
     assert "/srv/real/member" in script
     assert "/var/lib/etcd" not in script

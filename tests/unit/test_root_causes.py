@@ -15,7 +15,7 @@ from pawl.model.errors import Refused
 from pawl.model.facts.cluster import Certificate, ClusterState, Unread, Workload
 from pawl.model.findings import finding
 from pawl.model.plan import Target
-from pawl.model.release_notes import Item, Judged
+from pawl.model.release_notes import EvaluatedNote, ReleaseNote
 from pawl.model.settings.config import Config
 from pawl.planning.planner import plan
 from pawl.rules.plan_evidence import PlanEvidence
@@ -93,9 +93,9 @@ def test_removed_flag_is_not_repeated_by_the_target_binary() -> None:
 def test_undecided_note_is_deferred_only_while_an_unread_source_refuses(
     verdict: str, waived: bool, codes: list[str]
 ) -> None:
-    item = Item(id="1-a", version="1.37.0", section="Urgent", category="urgent", text="Act.")
+    item = ReleaseNote(id="1-a", version="1.37.0", section="Urgent", category="urgent", text="Act.")
     use = HostUse(host="cp-1", unread=(Unread(source="/etc/x.yaml", why="permission denied"),))
-    evidence = PlanEvidence(uses=(use,), notes=(Judged(item=item, verdict=verdict),))  # type: ignore[arg-type]
+    evidence = PlanEvidence(uses=(use,), notes=(EvaluatedNote(item=item, verdict=verdict),))  # type: ignore[arg-type]
     waiver = Waiver(code="PAWL-U012", owner="ada", expires="2099-01-01", reason="not used")
     refused = refusal(cluster(), evidence=evidence, waivers=[waiver] * waived)
     assert [reason.split()[0] for reason in refused.reasons] == codes

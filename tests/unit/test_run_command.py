@@ -18,23 +18,23 @@ from msgspec.structs import replace
 from rich.console import Console
 
 from pawl.adapters.store import FileLock, SqliteJournal
-from pawl.app.drive import measured
-from pawl.app.fleet.launch import at_work
-from pawl.app.progress import Progress, Result
-from pawl.app.rehearsal import Rehearsal
-from pawl.app.rollback import Found
-from pawl.app.selection import choose
-from pawl.app.ways_back import Taken
+from pawl.app.drive import run_with_prober
+from pawl.app.fleet.launch import active_run_notice
+from pawl.app.progress import Progress, RunResult
+from pawl.app.rehearsal import DryRunResult
+from pawl.app.rollback import RollbackSelection
+from pawl.app.selection import select_run
+from pawl.app.ways_back import RollbackProcedure
 from pawl.cli import exit_codes
-from pawl.cli.commands.rollback import _by_hand
-from pawl.cli.commands.run import show_rehearsal
+from pawl.cli.commands.rollback import _print_restore_script
+from pawl.cli.commands.run import print_dry_run
 from pawl.cli.live import LiveView, PlainLines, screen_for
 from pawl.cli.main import exit_code as code_of
 from pawl.cli.main import main
-from pawl.cli.screen import RunScreen, abort_code, exit_code, signals
-from pawl.cli.who import user, who
-from pawl.engine.identity import holder
-from pawl.engine.runner import Stop
+from pawl.cli.screen import RunScreen, abort_code, exit_code, stop_on_signals
+from pawl.cli.who import current_operator, current_user
+from pawl.engine.identity import holder_identity
+from pawl.engine.runner import StopRequest
 from pawl.model.errors import Fenced, PawlError, Refused
 from pawl.model.events import (
     Aborted,
@@ -47,13 +47,13 @@ from pawl.model.events import (
     StepStarted,
     Waiting,
 )
-from pawl.model.plan import Exit, Plan, Step, Target, encode
+from pawl.model.plan import Plan, RollbackPath, Step, Target, encode
 from pawl.model.settings.probes import ProbesConfig
 from pawl.planning.planner import plan as planned
-from pawl.planning.ways_back.ways import Way
-from pawl.ports.lock import Locked, LockNote
+from pawl.planning.ways_back.ways import RollbackOption
+from pawl.ports.lock import Locked, LockRecord
 from pawl.simulator import twin
-from pawl.simulator.checksums import pinned
+from pawl.simulator.checksums import plan_with_checksums
 from support_clusters import cluster, config
 from support_pki import CONFIG, credentials
 
@@ -95,9 +95,9 @@ def desk(
 def test_an_order_under_sudo_is_that_of_who_called_it(monkeypatch: pytest.MonkeyPatch) -> None:
     """Else who plans as root could approve that plan as another person on the page."""
     monkeypatch.setenv("LOGNAME", "root")
-    assert who().startswith("root@")
+    assert current_operator().startswith("root@")
     monkeypatch.setenv("SUDO_USER", "lea")
-    assert who().startswith("lea@")
+    assert current_operator().startswith("lea@")
 
 
 @pytest.mark.parametrize("error", [KeyError("uid not found"), OSError("No username")])
@@ -112,8 +112,8 @@ def test_who_has_no_name_here_gives_orders_by_number(
     monkeypatch.setattr("pwd.getpwuid", nobody)
     for name in ("SUDO_USER", "LOGNAME", "USER", "LNAME", "USERNAME"):
         monkeypatch.delenv(name, raising=False)
-    assert who().startswith(f"uid-{os.getuid()}@")
-    assert user() == "", "so `pawl init` logs in as root"
+    assert current_operator().startswith(f"uid-{os.getuid()}@")
+    assert current_user() == "", "so `pawl init` logs in as root"
 
 
 @pytest.mark.parametrize("words", [("pause", "--why"), ("approve", "abcdef", "--by")])
@@ -150,10 +150,10 @@ def test_an_abort_that_could_not_give_back_says_so_by_its_exit_code(ended: str, 
     assert abort_code(_ended(ended)) == code
 
 
-def _ended(outcome: str) -> Result:
+def _ended(outcome: str) -> RunResult:
     """A run with this outcome; "" for one that was stopped at once."""
     ended = RunEnded(at=0, run="run-1", outcome=outcome, why="so.") if outcome else None
-    return Result(run="run-1", ended=ended)
+    return RunResult(run="run-1", ended=ended)
 
 
 @pytest.fixture
@@ -175,7 +175,7 @@ def busy(desk: Desk) -> Iterator[FileLock]:
 def test_an_order_to_a_run_that_is_under_way_is_left_to_who_runs_it(
     desk: Desk, busy: FileLock, order: str, told: str
 ) -> None:
-    busy.note(LockNote(holder="here", run="run-1"))
+    busy.note(LockRecord(holder="here", run="run-1"))
     code, out, _ = desk.pawl(order, *(["--no-probe"] if order == "resume" else []))
     assert (code, told in out) == (0, True)
     event = desk.journal.events("run-1")[-1]
@@ -187,7 +187,7 @@ def test_an_order_that_nobody_carries_out_is_not_told_as_done(
     desk: Desk, busy: FileLock, order: str
 ) -> None:
     """The pawl that runs here runs something else, and reads no other run's journal."""
-    busy.note(LockNote(holder="here", run="run-0"))
+    busy.note(LockRecord(holder="here", run="run-0"))
     code, out, err = desk.pawl(order, *(["--no-probe"] if order == "resume" else []))
     assert (code, out, "another pawl (here, run run-0) is running" in err) == (
         exit_codes.BUSY,
@@ -207,19 +207,19 @@ def test_a_run_that_stopped_names_the_command_that_does_go_on(
     result = _ended(outcome)
     assert exit_code(result) == code
     screen = RunScreen("lines")
-    screen.begins(desk.plan, frozenset())
-    screen.ends(result)
+    screen.on_start(desk.plan, frozenset())
+    screen.on_end(result)
     said = capsys.readouterr()
     assert said.err == f"continue with: pawl {order} run-1\n"
     assert said.out == ""  # the lines of the run have told it
     screen = RunScreen("live")
-    screen.begins(desk.plan, frozenset())
-    screen.ends(result)
+    screen.on_start(desk.plan, frozenset())
+    screen.on_end(result)
     assert capsys.readouterr().out.endswith(f"{outcome}: so.\n")
 
 
 def test_a_plan_of_another_cluster_is_neither_approved_nor_run(desk: Desk) -> None:
-    foreign = replace(desk.plan, cluster="production").sealed()
+    foreign = replace(desk.plan, cluster="production").with_digest()
     path = desk.at / "plan.json"
     path.write_bytes(encode(foreign))
     for order in (["approve", str(path)], ["run", str(path), "--no-probe"]):
@@ -237,7 +237,7 @@ def test_of_several_approvals_none_is_given_when_one_does_not_exist(desk: Desk) 
 
 def _way_back(plan: Plan) -> Plan:
     step = Step(id="back/landed", phase="landed", action=plan.steps[-1].action)
-    return replace(plan, steps=(step,)).sealed()
+    return replace(plan, steps=(step,)).with_digest()
 
 
 @pytest.mark.parametrize("outcome", ["done", "failed"])
@@ -255,12 +255,14 @@ def test_commands_for_a_person_are_not_given_to_a_program(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     """`-o json` of a way that only a snapshot leads had printed a shell script."""
-    way = Way(exit=Exit(name="snapshot", how="Put it back."), kept="etcd/backup")
-    found = Found(run="run-1", taken=Taken(way=way, commands="#!/bin/sh\nreboot"), others=())
-    assert _by_hand(found, "table", yes=False) == 0
+    way = RollbackOption(exit=RollbackPath(name="snapshot", how="Put it back."), kept="etcd/backup")
+    found = RollbackSelection(
+        run="run-1", taken=RollbackProcedure(way=way, commands="#!/bin/sh\nreboot"), alternatives=()
+    )
+    assert _print_restore_script(found, "table", yes=False) == 0
     assert capsys.readouterr().out == "#!/bin/sh\nreboot\n"
     with pytest.raises(Refused, match=r"pawl rollback run-1 --to-step etcd/backup > restore\.sh"):
-        _by_hand(found, "json", yes=False)
+        _print_restore_script(found, "json", yes=False)
     assert capsys.readouterr().out == ""
 
 
@@ -343,7 +345,7 @@ def test_the_live_view_cuts_no_name_and_no_reason_on_a_usual_terminal(desk: Desk
     step = max((s.id for s in desk.plan.steps[:6]), key=len)
     view = LiveView(desk.plan, set(), Console(file=(said := io.StringIO()), width=80))
     view.event(StepStarted(at=5.0, run="r", step=step, attempt=1))
-    view.passing(step, "waits for worker-1")
+    view.progress(step, "waits for worker-1")
     view._live.console.print(view._render())
     assert f"  {step}" in said.getvalue()
     assert "\n  waits for worker-1" in said.getvalue()
@@ -352,7 +354,7 @@ def test_the_live_view_cuts_no_name_and_no_reason_on_a_usual_terminal(desk: Desk
 def _approved(desk: Desk, name: str) -> Plan:
     """Another plan, told apart by what it was computed from, and approved."""
     source = replace(desk.plan.source, fingerprint=name)
-    other = replace(desk.plan, source=source).sealed()
+    other = replace(desk.plan, source=source).with_digest()
     desk.journal.save_plan(other)
     desk.journal.append(Approved(at=0, run="", digest=other.digest, name="plan", by="t"))
     return other
@@ -361,7 +363,7 @@ def _approved(desk: Desk, name: str) -> Plan:
 def test_what_was_approved_before_an_earlier_upgrade_is_not_meant_any_more(desk: Desk) -> None:
     _approved(desk, "stale")
     newer = _approved(desk, "newer")
-    assert choose(desk.journal, "", 0.0)[0] == newer
+    assert select_run(desk.journal, "", 0.0)[0] == newer
     desk.had("run-1", "done", newer)
     code, _, err = desk.pawl("run", "--no-probe")
     assert (code, "nothing to run" in err) == (4, True)
@@ -382,30 +384,30 @@ def test_of_an_unfinished_run_and_a_newer_plan_a_person_chooses(desk: Desk) -> N
     code, _, err = desk.pawl("run", "--no-probe")
     told = f"pawl run --no-probe run-1 or pawl run --no-probe {newer.digest[:12]}"
     assert (code, told in err) == (2, True)
-    assert choose(desk.journal, newer.digest, 0.0)[0] == newer
-    assert choose(desk.journal, "run-1", 0.0)[1] == "run-1"
+    assert select_run(desk.journal, newer.digest, 0.0)[0] == newer
+    assert select_run(desk.journal, "run-1", 0.0)[1] == "run-1"
 
 
 def test_what_is_unfinished_is_gone_on_with(desk: Desk) -> None:
     desk.had("run-1", "failed")
-    assert choose(desk.journal, "", 0.0)[1] == "run-1"
+    assert select_run(desk.journal, "", 0.0)[1] == "run-1"
 
 
 @pytest.mark.parametrize("nohup", [False, True])
 def test_a_session_that_drops_stops_the_run_at_a_safe_point_but_not_under_nohup(
     nohup: bool, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    stop = Stop()
+    stop = StopRequest()
 
     async def go() -> None:
         async with anyio.create_task_group() as group:
-            group.start_soon(signals, stop, group.cancel_scope)
+            group.start_soon(stop_on_signals, stop, group.cancel_scope)
             await anyio.wait_all_tasks_blocked()
             os.kill(os.getpid(), signal.SIGHUP)
             if nohup:
                 os.kill(os.getpid(), signal.SIGTERM)
             with anyio.fail_after(30):
-                while not stop.asked():
+                while not stop.reason():
                     await anyio.sleep(0)
             group.cancel_scope.cancel()
 
@@ -416,7 +418,7 @@ def test_a_session_that_drops_stops_the_run_at_a_safe_point_but_not_under_nohup(
         assert [signal.getsignal(n) for n in (signal.SIGTERM, signal.SIGHUP)] == handlers
     finally:
         signal.signal(signal.SIGHUP, before)
-    assert stop.asked().startswith("SIGTERM" if nohup else "SIGHUP")
+    assert stop.reason().startswith("SIGTERM" if nohup else "SIGHUP")
     assert "stopping at the next safe point" in capsys.readouterr().err
 
 
@@ -447,7 +449,7 @@ class Told(Progress):
     def __init__(self) -> None:
         self.lines: list[str] = []
 
-    def says(self, line: str) -> None:
+    def on_message(self, line: str) -> None:
         self.lines.append(line)
 
 
@@ -463,10 +465,10 @@ def _measures(
     """Run this plan to that outcome, or error, with the prober beside it; return what was told."""
     told = Told()
 
-    async def go() -> Result:
+    async def go() -> RunResult:
         if error is not None:
             raise error
-        for step in [s for s in plan.steps if s.action.ALWAYS is not changed][:1]:
+        for step in [s for s in plan.steps if s.action.NON_DISRUPTIVE is not changed][:1]:
             desk.journal.append(StepStarted(at=1e9, run="run-1", step=step.id, attempt=1))
         desk.had("run-1", outcome, plan)
         return _ended(outcome)
@@ -474,7 +476,7 @@ def _measures(
     settings = SimpleNamespace(probes=ProbesConfig(baseline=0.0), cluster=plan.cluster)
     lock = FileLock(desk.at / ".pawl" / "test" / "lock")
     there = SimpleNamespace(prober=prober, journal=desk.journal, config=settings, lock=lock)
-    anyio.run(measured, there, plan, "run-1", told, go)
+    anyio.run(run_with_prober, there, plan, "run-1", told, go)
     return told.lines
 
 
@@ -500,7 +502,7 @@ def test_a_run_that_is_refused_before_it_changes_anything_leaves_no_traffic(desk
 
 def test_who_comes_second_leaves_the_prober_to_the_run_that_has_the_cluster(desk: Desk) -> None:
     """One waited for the approval, and whoever gave it typed the command that comes next."""
-    prober, first = Prober(), Locked(LockNote(holder="host/boot/1/1/1", epoch=1, run="run-1"))
+    prober, first = Prober(), Locked(LockRecord(holder="host/boot/1/1/1", epoch=1, run="run-1"))
     with pytest.raises(Locked):
         _measures(desk, desk.plan, "", prober, error=first)
     assert prober.orders == ["start"]
@@ -527,11 +529,11 @@ def test_a_prober_that_cannot_start_holds_up_no_way_back(desk: Desk) -> None:
 
 def test_a_dry_run_as_json_is_one_effect_a_line(capsys: pytest.CaptureFixture[str]) -> None:
     state = cluster()
-    etcd = pinned(state, Target(etcd="3.6.14", only=("etcd",)), config(state))
+    etcd = plan_with_checksums(state, Target(etcd="3.6.14", only=("etcd",)), config(state))
 
-    ended, changes, broken = twin.rehearse(etcd, state, config(state))
-    tried = Rehearsal(ended=ended, changes=changes, broken=broken)
-    assert show_rehearsal(tried, "json") == 0
+    ended, changes, broken = twin.simulate_run(etcd, state, config(state))
+    tried = DryRunResult(ended=ended, changes=changes, broken=broken)
+    assert print_dry_run(tried, "json") == 0
     *effects, end = [json.loads(line) for line in capsys.readouterr().out.splitlines()]
     assert {"seconds", "effect", "target"} == set(effects[0])
     assert (end["outcome"], end["would_break"]) == ("done", [])
@@ -572,19 +574,19 @@ def test_the_list_of_runs_names_the_command_that_goes_on(
 
 def test_a_run_at_work_is_told_from_one_whose_process_has_died(desk: Desk, busy: FileLock) -> None:
     assert "To continue, run: pawl run run-1." in desk.pawl("runs")[1]
-    busy.note(LockNote(holder=holder(), run="run-1"))
+    busy.note(LockRecord(holder=holder_identity(), run="run-1"))
     assert "running: between two steps" in desk.pawl("runs")[1]
     code, _, err = desk.pawl("rollback")
     assert (code, f"(process {os.getpid()} on " in err) == (exit_codes.BUSY, True)
     where = SimpleNamespace(store="", state=str(desk.at / ".pawl" / "test"))
     cluster = SimpleNamespace(config=where, journal=desk.journal, lock=busy)
-    assert at_work(cluster).startswith("a pawl run is in progress (between two steps)")  # type: ignore[arg-type]
+    assert active_run_notice(cluster).startswith("a pawl run is in progress (between two steps)")  # type: ignore[arg-type]
     desk.had("run-1", "waiting")
-    assert at_work(cluster) == "", "it stops nothing until its next window"  # type: ignore[arg-type]
+    assert active_run_notice(cluster) == "", "it stops nothing until its next window"  # type: ignore[arg-type]
 
 
 def test_runs_shows_the_current_wait(desk: Desk, busy: FileLock) -> None:
-    busy.note(LockNote(holder=holder(), run="run-1"))
+    busy.note(LockRecord(holder=holder_identity(), run="run-1"))
     desk.journal.append(StepStarted(at=1e9, run="run-1", step="node/a", attempt=1))
     desk.journal.append(Waiting(at=1e9, run="run-1", step="node/a", why="a is not Ready."))
     assert "running: node/a: a is not Ready (" in desk.pawl("runs")[1]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any
 
-from pawl.engine.run_journal import Narrator, RunJournal
+from pawl.engine.run_journal import RunJournal, RunListener
 from pawl.model.events import AnyEvent, RunEnded, RunStarted, StepDone, StepFailed, Waiting
 from pawl.rules import run_view
 from pawl.simulator.journal import MemoryJournal
@@ -17,7 +17,7 @@ CLOCK: Any = SimpleNamespace(now=lambda: 7.0)
 def test_the_end_of_a_step_ends_a_wait_though_its_reason_stays() -> None:
     """Patience counts from the first `Waiting` after it: without one it would never run out."""
     journal = MemoryJournal()
-    record = RunJournal(journal, CLOCK, GUARD, "r", Narrator())
+    record = RunJournal(journal, CLOCK, GUARD, "r", RunListener())
     for _ in range(3):
         record.waiting("soak", "host etcd-2 could not be read.", trouble=True)
     assert [type(e) for e in journal.events("r")] == [Waiting], "a reason is journalled once"
@@ -28,7 +28,7 @@ def test_the_end_of_a_step_ends_a_wait_though_its_reason_stays() -> None:
 
 
 def test_what_a_person_lets_wait_is_no_trouble_of_the_cluster() -> None:
-    record = RunJournal(MemoryJournal(), CLOCK, GUARD, "r", Narrator())
+    record = RunJournal(MemoryJournal(), CLOCK, GUARD, "r", RunListener())
     record.waiting("gate", "it needs an approval.")
     assert record.view().waiting_since is None
     record.waiting("gate", "host etcd-2 could not be read.", trouble=True)
@@ -50,7 +50,7 @@ def test_a_long_run_costs_no_more_to_look_at_than_a_short_one() -> None:
         return news, mark
 
     journal.since = counted  # type: ignore[method-assign]
-    record = RunJournal(journal, CLOCK, GUARD, "r", Narrator())
+    record = RunJournal(journal, CLOCK, GUARD, "r", RunListener())
     for number in range(50):
         record.append(StepDone(step=f"step-{number}", **record.stamp()))
         for _ in range(3):

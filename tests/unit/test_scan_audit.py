@@ -11,11 +11,22 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pawl.compat.adapters.scan import audit
-from pawl.compat.adapters.scan.audit import AuditLog, blocks, local, of_flags
-from pawl.compat.knowledge.store import shipped
-from pawl.compat.lint.judge import Judge
+from pawl.compat.adapters.scan.audit import (
+    AuditLog,
+    audit_log_from_flags,
+    read_blocks,
+    read_local_log,
+)
+from pawl.compat.knowledge.store import default_release_data
+from pawl.compat.lint.judge import ManifestChecker
 from pawl.compat.scan.api_verdicts import ApiVerdicts
-from pawl.compat.scan.auditlog import DEPRECATED, Calls, matching, needles, time_of
+from pawl.compat.scan.auditlog import (
+    DEPRECATED,
+    CallAggregator,
+    first_timestamp_in,
+    matching_lines,
+    search_patterns,
+)
 from pawl.compat.scan.facts import Audited, Call, Missed, Served
 
 SERVED = (
@@ -26,9 +37,9 @@ SERVED = (
 
 
 def verdicts(target: str = "1.25") -> ApiVerdicts:
-    made = ApiVerdicts(Judge(shipped(), target))
+    made = ApiVerdicts(ManifestChecker(default_release_data(), target))
     for fact in SERVED:
-        made.serve(fact)
+        made.add_served(fact)
     return made
 
 
@@ -71,8 +82,8 @@ PLAIN = record("apps", "v1", "deployments", removed="")
 
 
 def calls(data: bytes, target: str = "1.25") -> list[Call]:
-    folded = Calls("cp-1")
-    for line in matching(data, needles(verdicts(target), "1.24")):
+    folded = CallAggregator("cp-1")
+    for line in matching_lines(data, search_patterns(verdicts(target), "1.24")):
         folded.add(line)
     assert folded.unparsable == 0
     return list(folded.facts())
@@ -103,12 +114,14 @@ def test_what_was_never_marked_as_deprecated_is_told_by_its_group_and_version() 
 
 
 def test_only_what_goes_away_and_is_served_is_looked_for() -> None:
-    assert needles(verdicts("1.25"), "1.24") == (DEPRECATED,)  # batch/v1beta1 is marked since 1.21
-    assert set(needles(verdicts("1.37"), "1.20")) > {DEPRECATED}
+    assert search_patterns(verdicts("1.25"), "1.24") == (
+        DEPRECATED,
+    )  # batch/v1beta1 is marked since 1.21
+    assert set(search_patterns(verdicts("1.37"), "1.20")) > {DEPRECATED}
 
 
 def test_a_record_cut_short_is_counted() -> None:
-    folded = Calls("cp-1")
+    folded = CallAggregator("cp-1")
     folded.add(record()[:-20])
     assert (folded.unparsable, folded.facts()) == (1, ())
 
@@ -120,7 +133,7 @@ def test_a_record_cut_short_is_counted() -> None:
 def test_the_cheap_look_finds_each_matching_line_once(lines: list[bytes], end: bool) -> None:
     block = b"\n".join(lines) + (b"\n" if end else b"")
     wanted = (b"ab", b"bb")
-    assert list(matching(block, wanted)) == [x for x in lines if any(w in x for w in wanted)]
+    assert list(matching_lines(block, wanted)) == [x for x in lines if any(w in x for w in wanted)]
 
 
 @given(st.lists(st.binary(max_size=9).map(lambda b: b.replace(b"\n", b"-")), max_size=9))
@@ -128,7 +141,7 @@ def test_blocks_are_whole_lines_and_lose_nothing(lines: list[bytes]) -> None:
     import io
 
     data = b"\n".join(lines)
-    got = list(blocks(io.BytesIO(data), size=4))
+    got = list(read_blocks(io.BytesIO(data), size=4))
     assert b"".join(got) == data
     assert all(b.endswith(b"\n") for b in got[:-1])
 
@@ -138,7 +151,7 @@ def test_a_local_file(tmp_path: Path, name: str) -> None:
     path = tmp_path / name
     data = b"\n".join([PLAIN, record(time="2026-11-23T12:00:00Z"), b""])
     path.write_bytes(gzip.compress(data) if name.endswith(".gz") else data)
-    facts = local(path, [DEPRECATED])
+    facts = read_local_log(path, [DEPRECATED])
     assert [type(f) for f in facts] == [Call, Audited]
     log = facts[1]
     assert isinstance(log, Audited)
@@ -146,22 +159,22 @@ def test_a_local_file(tmp_path: Path, name: str) -> None:
 
 
 def test_a_local_file_that_cannot_be_read_is_missed(tmp_path: Path) -> None:
-    (missing,) = local(tmp_path / "none", [DEPRECATED])
+    (missing,) = read_local_log(tmp_path / "none", [DEPRECATED])
     assert isinstance(missing, Missed)
     cut = tmp_path / "cut.gz"
     cut.write_bytes(gzip.compress(record() * 1000)[:-30])
-    assert any(isinstance(f, Missed) for f in local(cut, [DEPRECATED]))
+    assert any(isinstance(f, Missed) for f in read_local_log(cut, [DEPRECATED]))
 
 
 def test_where_the_flags_say_that_the_log_is() -> None:
     flags = ["--a=b", "--audit-log-path=/var/log/audit.log"]
-    assert of_flags("h", flags) == AuditLog(host="h", path="/var/log/audit.log")
-    assert of_flags("h", ["--a=b"]).path == ""
-    assert of_flags("h", flags, "/srv/audit.log").path == "/srv/audit.log"
-    assert of_flags("h", flags, "").path == audit.IN_CONTAINER
-    assert of_flags("h", []).path == audit.UNKNOWN
+    assert audit_log_from_flags("h", flags) == AuditLog(host="h", path="/var/log/audit.log")
+    assert audit_log_from_flags("h", ["--a=b"]).path == ""
+    assert audit_log_from_flags("h", flags, "/srv/audit.log").path == "/srv/audit.log"
+    assert audit_log_from_flags("h", flags, "").path == audit.IN_CONTAINER
+    assert audit_log_from_flags("h", []).path == audit.UNKNOWN
 
 
 def test_the_time_of_a_record() -> None:
-    assert time_of(record()) == "2026-11-23T10:00:00.000001Z"
-    assert time_of(b"{}") == ""
+    assert first_timestamp_in(record()) == "2026-11-23T10:00:00.000001Z"
+    assert first_timestamp_in(b"{}") == ""

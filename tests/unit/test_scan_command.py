@@ -9,14 +9,14 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.adapters.clock import SystemClock
-from pawl.app.releases import known
+from pawl.app.releases import known_releases
 from pawl.compat.app.scanning import scan_live
-from pawl.compat.app.tables import tables_of
-from pawl.compat.app.watch import accepted, watcher
+from pawl.compat.app.tables import release_data_for
+from pawl.compat.app.watch import build_watcher, load_watch_waivers
 from pawl.compat.cli import inventory, scan, watch
 from pawl.compat.lint.finding import Report
-from pawl.compat.lint.node import plain
-from pawl.compat.ports.scan import Take
+from pawl.compat.lint.node import from_python
+from pawl.compat.ports.scan import FactSink
 from pawl.compat.scan.api_verdicts import ApiVerdicts
 from pawl.compat.scan.facts import Judged, Missed
 from pawl.compat.versions import advise
@@ -39,8 +39,8 @@ class Widgets:
     def __init__(self, verdicts: ApiVerdicts, missed: Missed | None = None) -> None:
         self._lens, self._missed = verdicts, missed
 
-    async def read(self, take: Take) -> None:
-        found = self._lens.judge.judge(plain(WIDGET, 1), "live/Widget/w")
+    async def read(self, take: FactSink) -> None:
+        found = self._lens.judge.check(from_python(WIDGET, 1), "live/Widget/w")
         take((Judged(findings=tuple(found)),))
         take((self._missed,) if self._missed else ())
 
@@ -82,11 +82,11 @@ def session(tmp_path: Path) -> Session:
 def test_scan_takes_corrections_and_waivers_of_the_configuration(session: Session) -> None:
     report = session.scan("1.37")
     assert report.exit_code == 2
-    assert "Widget is removed in 1.36" in scan.shown(report, "text")
+    assert "Widget is removed in 1.36" in scan.render_report(report, "text")
     Path(session.config.findings.waivers).write_text(WAIVERS)
     report = session.scan("1.37")
     assert report.exit_code < 2
-    assert "waived by ada" in scan.shown(report, "text")
+    assert "waived by ada" in scan.render_report(report, "text")
 
 
 def test_a_waiver_may_cover_what_a_scan_cannot_read(session: Session) -> None:
@@ -99,7 +99,7 @@ def test_a_waiver_may_cover_what_a_scan_cannot_read(session: Session) -> None:
     waivers.write_text(WAIVERS + more)
     report = session.scan("1.37")
     assert report.exit_code == 1
-    assert "waived by bob" in scan.shown(report, "text")
+    assert "waived by bob" in scan.render_report(report, "text")
 
 
 def test_versions_takes_a_vendors_dates_of_the_configuration(session: Session) -> None:
@@ -107,27 +107,29 @@ def test_versions_takes_a_vendors_dates_of_the_configuration(session: Session) -
         "releases:\n- {project: kubernetes, minor: '1.36', released: '2026-04-22',"
         " end_of_life: '2031-01-01', source: vendor}\n"
     )
-    rows, as_of = known(tables_of(session.config))
+    rows, as_of = known_releases(release_data_for(session.config))
     assert advise(rows, "1.36.0", "2026-11-28", as_of).end_of_life == "2031-01-01"
 
 
 def test_watch_tells_nobody_of_what_the_plan_accepts(session: Session, tmp_path: Path) -> None:
-    assert not accepted(session.config).by_rule
+    assert not load_watch_waivers(session.config).by_rule
     Path(session.config.findings.waivers).write_text(WAIVERS)
-    assert [w.owner for w in accepted(session.config).by_rule] == ["ada"]
+    assert [w.owner for w in load_watch_waivers(session.config).by_rule] == ["ada"]
     own = tmp_path / "watch.yaml"
     named = replace(session.config, watch=replace(session.config.watch, waivers=str(own)))
     with pytest.raises(ConfigError):
-        accepted(named)
+        load_watch_waivers(named)
     own.write_text(WAIVERS.replace("ada", "bob"))
-    assert [w.owner for w in accepted(named).by_rule] == ["bob"]
+    assert [w.owner for w in load_watch_waivers(named).by_rule] == ["bob"]
 
 
 def test_every_command_has_the_same_tables(session: Session, tmp_path: Path) -> None:
-    assert tables_of(session.config).by_api["acme.example/v1alpha1", "Widget"].removed == "1.36"
+    assert (
+        release_data_for(session.config).by_api["acme.example/v1alpha1", "Widget"].removed == "1.36"
+    )
     later = tmp_path / "later.yaml"
     later.write_text(CORRECTIONS.replace("1.36", "1.37"))
-    both = tables_of(session.config, (later,))
+    both = release_data_for(session.config, (later,))
     assert both.by_api["acme.example/v1alpha1", "Widget"].removed == "1.37"
 
 
@@ -139,7 +141,7 @@ def test_a_mistake_is_told_before_anything_is_read(session: Session, tmp_path: P
         with pytest.raises(ConfigError, match="--audit-days -1"):
             command(to="1.37", audit_days=-1.0, config=nowhere)
     with pytest.raises(ConfigError, match=r"no release data for Kubernetes 1\.99"):
-        watcher(session, "1.99", history=None, notifiers={}, say=print)  # type: ignore[arg-type]
+        build_watcher(session, "1.99", history=None, notifiers={}, log=print)  # type: ignore[arg-type]
 
 
 def test_nothing_watched_yet_is_json_too(

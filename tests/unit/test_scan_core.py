@@ -9,13 +9,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pawl.compat.knowledge.store import shipped
+from pawl.compat.knowledge.store import default_release_data
 from pawl.compat.lint.finding import LintFinding
-from pawl.compat.lint.judge import Judge
-from pawl.compat.scan.collect import SHOWN, Collector
+from pawl.compat.lint.judge import ManifestChecker
+from pawl.compat.scan.collect import MAX_LISTED_OBJECTS, Collector
 from pawl.compat.scan.facts import (
     ApiServiceFact,
-    Applied,
+    AppliedManifest,
     Audited,
     Backend,
     Call,
@@ -24,6 +24,7 @@ from pawl.compat.scan.facts import (
     DefinitionVersion,
     Hook,
     Judged,
+    ManagedFieldsEntry,
     Missed,
     Release,
     Requested,
@@ -32,14 +33,13 @@ from pawl.compat.scan.facts import (
     Seen,
     Served,
     Stored,
-    Write,
 )
-from pawl.compat.scan.objects import LAST_APPLIED, seconds
-from pawl.compat.scan.rules import CODES, OWN_RULES, RULES, plan_findings
+from pawl.compat.scan.objects import LAST_APPLIED, epoch_seconds
+from pawl.compat.scan.rules import CODES, RULES, SCAN_ONLY_RULES, plan_findings
 from pawl.model.findings import Severity
 from pawl.workloads.objects import HookRulePart
 
-NOW = seconds("2026-11-24T00:00:00Z")
+NOW = epoch_seconds("2026-11-24T00:00:00Z")
 OLD, GONE, LIVE = "2024-01-01T00:00:00Z", "batch/v1beta1", "batch/v1"
 SERVED = (
     Served(api_version=GONE, kind="CronJob", resource="cronjobs"),
@@ -50,7 +50,7 @@ B, W, INFO = Severity.BLOCKER, Severity.WARNING, Severity.INFO
 
 
 def collected(*facts: ScanFact, target: str = "1.25") -> Collector:
-    made = Collector(Judge(shipped(), target), now=NOW)
+    made = Collector(ManifestChecker(default_release_data(), target), now=NOW)
     made.add(facts)
     return made
 
@@ -64,18 +64,18 @@ def one(*facts: ScanFact, target: str = "1.25") -> LintFinding:
     return finding
 
 
-def cronjob(*writes: Write, applied: str = "", **more: object) -> Seen:
+def cronjob(*writes: ManagedFieldsEntry, applied: str = "", **more: object) -> Seen:
     said = ()
     if applied:
         text = {"apiVersion": applied, "kind": "CronJob", "metadata": {"name": "nightly"}}
-        said = (Applied(annotation=LAST_APPLIED, text=json.dumps(text)),)
+        said = (AppliedManifest(annotation=LAST_APPLIED, text=json.dumps(text)),)
     fields = {"api_version": LIVE, "kind": "CronJob", "namespace": "a", "name": "nightly", **more}
     return Seen(applied=said, writes=writes, **fields)  # type: ignore[arg-type]
 
 
-def wrote(manager: str, api: str, time: str = OLD, **more: object) -> Write:
+def wrote(manager: str, api: str, time: str = OLD, **more: object) -> ManagedFieldsEntry:
     fields = {"operation": "Update", **more}
-    return Write(manager=manager, api_version=api, time=time, **fields)  # type: ignore[arg-type]
+    return ManagedFieldsEntry(manager=manager, api_version=api, time=time, **fields)  # type: ignore[arg-type]
 
 
 KUBECTL = "kubectl-client-side-apply"
@@ -169,7 +169,7 @@ def test_a_copied_annotation_is_not_the_objects_own() -> None:
         kind="ControllerRevision",
         namespace="a",
         name="agent-1",
-        applied=(Applied(annotation=LAST_APPLIED, text=text),),
+        applied=(AppliedManifest(annotation=LAST_APPLIED, text=text),),
     )
     assert found(revision, target="1.37") == []
     own = Seen(
@@ -177,7 +177,7 @@ def test_a_copied_annotation_is_not_the_objects_own() -> None:
         kind="DaemonSet",
         namespace="a",
         name="agent",
-        applied=(Applied(annotation=LAST_APPLIED, text=text),),
+        applied=(AppliedManifest(annotation=LAST_APPLIED, text=text),),
     )
     assert found(own, target="1.37") == [("api-removed", W, "stale")]
 
@@ -192,16 +192,18 @@ def test_fields_of_what_was_applied() -> None:
         kind="Service",
         namespace="a",
         name="web",
-        applied=(Applied(annotation=LAST_APPLIED, text=text),),
+        applied=(AppliedManifest(annotation=LAST_APPLIED, text=text),),
     )
     assert found(service, target="1.22") == [("field-removed", INFO, "stale")]
     assert found(service, target="1.21") == []
 
 
 def test_thousands_of_one_kind_are_counted_not_listed() -> None:
-    many = [cronjob(wrote("operator", GONE), name=f"job-{n}") for n in range(SHOWN + 50)]
+    many = [
+        cronjob(wrote("operator", GONE), name=f"job-{n}") for n in range(MAX_LISTED_OBJECTS + 50)
+    ]
     findings = collected(*SERVED, *many).findings()
-    assert len(findings) == SHOWN + 1
+    assert len(findings) == MAX_LISTED_OBJECTS + 1
     assert any("50 more objects" in f.message for f in findings)
 
 
@@ -441,14 +443,14 @@ def test_a_deletion_that_does_not_end(
 
 def test_every_rule_has_a_code() -> None:
     assert CODES.keys() == RULES.keys()
-    assert OWN_RULES.keys() <= CODES.keys()
+    assert SCAN_ONLY_RULES.keys() <= CODES.keys()
     assert len(set(CODES.values())) == len(CODES)
 
 
 def test_every_rule_and_code_is_documented() -> None:
     docs = Path(__file__).parents[2] / "docs"
     page, findings_page = (docs / "scan.md").read_text(), (docs / "findings.md").read_text()
-    assert [r for r in OWN_RULES if f"`{r}`" not in page] == []
+    assert [r for r in SCAN_ONLY_RULES if f"`{r}`" not in page] == []
     assert [c for c in CODES.values() if f"### {c}:" not in findings_page] == []
 
 
@@ -463,7 +465,9 @@ WRITES = st.lists(
 
 
 @given(WRITES, st.sampled_from(["", GONE, LIVE]))
-def test_what_a_grade_means_holds_for_any_object(writes: list[Write], applied: str) -> None:
+def test_what_a_grade_means_holds_for_any_object(
+    writes: list[ManagedFieldsEntry], applied: str
+) -> None:
     seen = cronjob(*writes, applied=applied)
     findings = collected(*SERVED, seen).findings()
     others = [w for w in writes if w.manager != "kube-controller-manager"]

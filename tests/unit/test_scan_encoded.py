@@ -6,19 +6,23 @@ import json
 
 import pytest
 
-from pawl.compat.adapters.scan.stored import NotSeen, api_version, of_flags
-from pawl.compat.knowledge.queries import stored
-from pawl.compat.knowledge.rows import key
-from pawl.compat.knowledge.store import shipped
-from pawl.compat.lint.judge import Judge
+from pawl.compat.adapters.scan.stored import (
+    UnknownStorageVersion,
+    layout_from_flags,
+    stored_api_version,
+)
+from pawl.compat.knowledge.queries import unreadable_storage_versions
+from pawl.compat.knowledge.rows import minor_sort_key
+from pawl.compat.knowledge.store import default_release_data
+from pawl.compat.lint.judge import ManifestChecker
 from pawl.compat.scan.collect import Collector
-from pawl.compat.scan.encoded import suspects
+from pawl.compat.scan.encoded import at_risk_resources
 from pawl.compat.scan.facts import Encoded, Running
 from pawl.compat.scan.rules import plan_findings
 
 
 def names(target: str, *served: tuple[str, str]) -> dict[str, list[str]]:
-    found = suspects(shipped(), target, set(served))
+    found = at_risk_resources(default_release_data(), target, set(served))
     return {s.name: sorted(s.versions) for s in found}
 
 
@@ -41,19 +45,19 @@ def test_what_is_off_by_default_is_looked_for_where_it_is_on() -> None:
 
 
 def test_no_version_is_unreadable_while_it_is_served() -> None:
-    lost = [r for r in shipped().apis if r.unreadable]
+    lost = [r for r in default_release_data().apis if r.unreadable]
     assert len(lost) > 30
     for row in lost:
         assert row.what == "object"
         assert row.removed, row.name
-        assert key(row.removed) <= key(row.unreadable), row.name
+        assert minor_sort_key(row.removed) <= minor_sort_key(row.unreadable), row.name
 
 
 def test_the_table_of_stored_versions_is_the_answer_of_a_command() -> None:
-    rows = stored(shipped(), "1.34")
+    rows = unreadable_storage_versions(default_release_data(), "1.34")
     assert {(r.kind, r.unreadable) for r in rows} >= {("ServiceCIDR", "1.34"), ("CronJob", "1.21")}
-    assert all(key(r.unreadable) <= key("1.34") for r in rows)
-    assert all(r.source and r.resource for r in stored(shipped()))
+    assert all(minor_sort_key(r.unreadable) <= minor_sort_key("1.34") for r in rows)
+    assert all(r.source and r.resource for r in unreadable_storage_versions(default_release_data()))
 
 
 def protobuf(version: str, kind: str) -> bytes:
@@ -66,8 +70,11 @@ def protobuf(version: str, kind: str) -> bytes:
 
 def test_a_value_tells_its_version_in_each_encoding() -> None:
     body = {"kind": "IPAddress", "apiVersion": "networking.k8s.io/v1alpha1", "spec": {}}
-    assert api_version(json.dumps(body).encode()) == "networking.k8s.io/v1alpha1"
-    assert api_version(protobuf("scheduling.k8s.io/v1", "PriorityClass")) == "scheduling.k8s.io/v1"
+    assert stored_api_version(json.dumps(body).encode()) == "networking.k8s.io/v1alpha1"
+    assert (
+        stored_api_version(protobuf("scheduling.k8s.io/v1", "PriorityClass"))
+        == "scheduling.k8s.io/v1"
+    )
 
 
 @pytest.mark.parametrize(
@@ -83,20 +90,20 @@ def test_a_value_tells_its_version_in_each_encoding() -> None:
     ],
 )
 def test_what_cannot_be_told_is_said(value: bytes, why: str) -> None:
-    with pytest.raises(NotSeen, match=why):
-        api_version(value)
+    with pytest.raises(UnknownStorageVersion, match=why):
+        stored_api_version(value)
 
 
 def test_where_an_api_server_keeps_its_objects() -> None:
-    assert of_flags(()).prefix == "/registry"
-    told = of_flags(
+    assert layout_from_flags(()).prefix == "/registry"
+    told = layout_from_flags(
         ("--etcd-prefix=k8s/", "--etcd-servers-overrides=/events#https://e:1,apps/foos#https://f:1")
     )
-    assert (told.prefix, told.elsewhere) == ("/k8s", ("events", "apps/foos"))
+    assert (told.prefix, told.overridden_resources) == ("/k8s", ("events", "apps/foos"))
 
 
 def test_what_the_target_cannot_read_refuses_and_names_the_first_objects() -> None:
-    collector = Collector(Judge(shipped(), "1.37"), now=0.0)
+    collector = Collector(ManifestChecker(default_release_data(), "1.37"), now=0.0)
     collector.add(
         [
             Running(minor="1.35"),

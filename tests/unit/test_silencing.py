@@ -7,7 +7,7 @@ import asyncio
 import anyio
 from msgspec.structs import replace
 
-from pawl.gates.silencing import Silencer, Silencing
+from pawl.gates.silencing import Silencer, SilenceSetup
 from pawl.measure.silence import TTL
 from pawl.model.errors import Unreachable
 from pawl.ports.silences import Matcher, Silence
@@ -25,10 +25,10 @@ class Kept:
     async def active(self, by: str) -> tuple[Silence, ...]:
         return tuple(s for s in self.all.values() if s.by == by)
 
-    async def hold(self, wanted: Silence) -> Silence:
+    async def upsert(self, silence: Silence) -> Silence:
         if self.down:
             raise Unreachable("no answer")
-        made = replace(wanted, id=wanted.id or str(len(self.all)))
+        made = replace(silence, id=silence.id or str(len(self.all)))
         self.all[made.id] = made
         return made
 
@@ -45,8 +45,10 @@ class Still:
 
 def test_where_clusters_share_an_alertmanager_only_ones_own_alerts_are_silenced() -> None:
     kept, labels = Kept(), {"cluster": "shop"}
-    silencing = Silencing(silences=kept, alerts=("KubeletDown",), labels=labels)
-    asyncio.run(Silencer(silencing, Still(), "pawl:run", lambda: WORK, lambda why: None).turn())
+    silencing = SilenceSetup(silences=kept, alerts=("KubeletDown",), labels=labels)
+    asyncio.run(
+        Silencer(silencing, Still(), "pawl:run", lambda: WORK, lambda why: None).reconcile()
+    )
     assert len(kept.all) == 2
     for silence in kept.all.values():
         assert Matcher(name="cluster", value="shop") in silence.matchers
@@ -56,7 +58,7 @@ def run(kept: Kept, told: list[str], down: bool = False) -> set[float]:
     """A run that works on one machine until it is ended; when its silences end then."""
 
     async def go() -> None:
-        silencing = Silencing(silences=kept, alerts=("KubeletDown",), tail=30.0)
+        silencing = SilenceSetup(silences=kept, alerts=("KubeletDown",), tail=30.0)
         silencer = Silencer(silencing, Still(), "pawl:run", lambda: WORK, told.append)
         async with anyio.create_task_group() as group:
             group.start_soon(silencer.keep)
@@ -85,7 +87,7 @@ def test_work_that_is_over_before_the_next_look_is_silenced_too() -> None:
     kept, working = Kept(), dict[str, frozenset[str]]()
 
     async def go() -> None:
-        silencing = Silencing(silences=kept, alerts=("KubeletDown",), tail=30.0)
+        silencing = SilenceSetup(silences=kept, alerts=("KubeletDown",), tail=30.0)
         silencer = Silencer(silencing, Still(), "pawl:run", lambda: working, lambda why: None)
         async with anyio.create_task_group() as group:
             group.start_soon(silencer.keep)

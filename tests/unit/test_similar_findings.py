@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 
 from pawl.model.errors import Refused
-from pawl.model.similar_findings import reasons
+from pawl.model.similar_findings import merge_reasons
 
 
 def test_a_hundred_nodes_make_one_line() -> None:
     down = [f"PAWL-N001 node worker-{i}: is not Ready. Look at worker-{i}." for i in range(1, 101)]
-    assert reasons(down) == [
+    assert merge_reasons(down) == [
         "PAWL-N001 node worker-1 and 99 more (worker-2, worker-3, worker-4 …): is not Ready. Look "
         "at worker-1."
     ]
@@ -21,7 +21,7 @@ def test_a_hundred_nodes_make_one_line() -> None:
 
 def test_the_place_to_look_at_may_be_on_another_line() -> None:
     flags = [f"PAWL-U001 kubelet on {n} ({n}:/x.env:{i}): has --x." for i, n in enumerate("abc")]
-    (said,) = reasons(flags)
+    (said,) = merge_reasons(flags)
     assert said == "PAWL-U001 kubelet on a (a:/x.env:0) and 2 more (b, c): has --x."
 
 
@@ -30,7 +30,7 @@ def test_one_cause_is_told_once_whatever_it_hides() -> None:
     why = "could not be read: https://a:6443 cannot be reached: Connection refused."
     down = [f"PAWL-H001 {what}: {why}" for what in ("nodes", "disruption budgets", "pods")]
     looks = [f"PAWL-S000 scan of {what}: {why}" for what in ("live/jobs", "helm/secrets")]
-    assert reasons([*down, *looks]) == [
+    assert merge_reasons([*down, *looks]) == [
         f"PAWL-H001 nodes and 2 more (disruption budgets, pods): {why}",
         f"PAWL-S000 scan of live/jobs and 1 more (helm/secrets): {why}",
     ]
@@ -38,7 +38,7 @@ def test_one_cause_is_told_once_whatever_it_hides() -> None:
 
 def test_measured_figures_may_differ() -> None:
     off = ["PAWL-H005 host a: is +90.0 s off.", "PAWL-H005 host b: is -4.2 s off."]
-    assert reasons(off) == ["PAWL-H005 host a and 1 more (b): is +90.0 s off."]
+    assert merge_reasons(off) == ["PAWL-H005 host a and 1 more (b): is +90.0 s off."]
 
 
 @pytest.mark.parametrize(
@@ -54,4 +54,4 @@ def test_measured_figures_may_differ() -> None:
     ],
 )  # fmt: skip
 def test_what_differs_stays_apart(different: tuple[str, str]) -> None:
-    assert reasons(different) == list(different)
+    assert merge_reasons(different) == list(different)

@@ -34,8 +34,8 @@ def with_controllers(state: ClusterState, version: str) -> ClusterState:
 def test_an_emulating_api_server_counts_as_what_it_emulates() -> None:
     state = with_api(("1.37.0", "1.36"), ("1.37.0", "1.36"))
     assert skew.api_range(state) == (Minor(1, 36), Minor(1, 36))
-    assert skew.breaches(with_controllers(state, "1.37.0"))
-    assert not skew.breaches(with_controllers(state, "1.36.0"))
+    assert skew.skew_violations(with_controllers(state, "1.37.0"))
+    assert not skew.skew_violations(with_controllers(state, "1.36.0"))
 
 
 def test_before_1_33_the_flag_tells_the_emulation() -> None:
@@ -52,7 +52,7 @@ def test_before_1_33_the_flag_tells_the_emulation() -> None:
 def test_api_servers_differ_by_one(one: str, other: str, fine: bool) -> None:
     state = with_api((one, ""), (other, ""))
     state = with_node(with_controllers(state, one), one)
-    assert any("API servers span" in b for b in skew.breaches(state)) is not fine
+    assert any("API servers span" in b for b in skew.skew_violations(state)) is not fine
 
 
 @pytest.mark.parametrize(
@@ -67,7 +67,7 @@ def test_api_servers_differ_by_one(one: str, other: str, fine: bool) -> None:
 )
 def test_controllers(controller: str, servers: tuple[str, ...], fine: bool) -> None:
     state = with_node(with_api(*((v, "") for v in servers)), "1.36.0")
-    assert (not skew.breaches(with_controllers(state, controller))) is fine
+    assert (not skew.skew_violations(with_controllers(state, controller))) is fine
 
 
 @pytest.mark.parametrize("component", ["kubelet", "kube-scheduler"])
@@ -77,10 +77,10 @@ def test_who_asks_the_api_server_beside_it_alone_is_judged_by_that_one(component
     new = edits.controller(old, component, host, version="1.37.0")
     if component == "kubelet":
         new = replace(old, nodes=(replace(old.nodes[0], host=host, kubelet="1.37.0"),))
-    assert skew.breaches(new)
+    assert skew.skew_violations(new)
     for address, fine in ((old.host(host).address, True), ("198.18.9.9", False)):  # type: ignore[union-attr]
         asks = {component: f"https://{address}:6443"}
-        assert (not skew.breaches(edits.host(new, host, asks=asks))) is fine
+        assert (not skew.skew_violations(edits.host(new, host, asks=asks))) is fine
 
 
 @pytest.mark.parametrize(
@@ -97,7 +97,7 @@ def test_who_asks_the_api_server_beside_it_alone_is_judged_by_that_one(component
 )
 def test_kubelets(kubelet: str, server: str, fine: bool) -> None:
     state = with_controllers(with_api((server, "")), server)
-    assert (not skew.breaches(with_node(state, kubelet))) is fine
+    assert (not skew.skew_violations(with_node(state, kubelet))) is fine
 
 
 @pytest.mark.parametrize(
@@ -106,7 +106,7 @@ def test_kubelets(kubelet: str, server: str, fine: bool) -> None:
 )
 def test_kube_proxy(proxy: str, kubelet: str, fine: bool) -> None:
     state = with_api(("1.36.0", ""))
-    assert (not skew.breaches(with_node(state, kubelet, proxy))) is fine
+    assert (not skew.skew_violations(with_node(state, kubelet, proxy))) is fine
 
 
 @pytest.mark.parametrize(
@@ -129,4 +129,4 @@ def test_a_load_balancer_on_the_same_machine_is_no_api_server(port: int, beside:
     state = edits.installed(cluster(), "cp-1", "kube-apiserver", pod=True)
     own = {h.name: h.address for h in state.hosts}["cp-1"]
     state = edits.host(state, "cp-1", asks={"kubelet": f"https://{own}:{port}"})
-    assert skew.asks_beside("cp-1", "kubelet", state) is beside
+    assert skew.uses_local_api_server("cp-1", "kubelet", state) is beside

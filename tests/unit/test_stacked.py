@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pawl.model.actions import SwapControlPlaneNode
+from pawl.model.actions import UpgradeControlPlaneNode
 from pawl.model.facts import edits, stacked
 from support_clusters import cluster
 
@@ -24,14 +24,14 @@ def test_an_api_server_that_asks_the_member_beside_it_alone(servers: str, alone:
     member = state.members[0]
     flags = (f"--etcd-servers={servers}",)
     state = edits.installed(state, member.host, "kube-apiserver", flags=flags)
-    assert stacked.asks_only(member, state) is alone
+    assert stacked.is_only_etcd_endpoint(member, state) is alone
 
 
 def test_a_new_package_under_the_old_kubelet_is_half_done() -> None:
     """Else an abort would leave it there, for whatever starts the kubelet next."""
     state = cluster(stacked=True, control_plane_nodes=True)
-    action = SwapControlPlaneNode(
+    action = UpgradeControlPlaneNode(
         node="cp-1", host="cp-1", source="1.36.0", target="1.37.0", changes=()
     )
-    assert not action.half_done(state)
-    assert action.half_done(edits.installed(state, "cp-1", "kubelet", chosen="1.37.0"))
+    assert not action.is_half_complete(state)
+    assert action.is_half_complete(edits.installed(state, "cp-1", "kubelet", chosen="1.37.0"))

@@ -31,7 +31,7 @@ def shown(output: str, *, again: bool = True) -> int:
 
     async def go() -> int:
         if again:
-            return await status.show_again(seen, output, every=0.0)  # type: ignore[arg-type]
+            return await status.show_continuously(seen, output, interval_seconds=0.0)  # type: ignore[arg-type]
         return await status.show(seen, output)  # type: ignore[arg-type]
 
     return anyio.run(go)

@@ -103,7 +103,7 @@ def test_other_options_that_the_next_command_needs(place: Place) -> None:
     _had(place, "failed")
     options = {"--config": "a.yaml", "--fleet": "fleet.yaml", "--no-probe": ""}
     text = "pawl run run-1 or `pawl resume`; pawl lint"
-    assert suggested.completed(text, options) == (
+    assert suggested.with_user_options(text, options) == (
         "pawl run --config a.yaml --fleet fleet.yaml --no-probe run-1 or `pawl resume --config "
         "a.yaml --fleet fleet.yaml --no-probe`; pawl lint"
     )
@@ -126,7 +126,7 @@ def test_a_new_pawl_yaml_is_named_in_what_comes_next(place: Place) -> None:
 
 
 def test_every_command_with_such_an_option_is_known() -> None:
-    has: dict[str, set[str]] = {name: set() for name in suggested.TAKE}
+    has: dict[str, set[str]] = {name: set() for name in suggested.COMMANDS_BY_OPTION}
     for _, name, _, _ in COMMANDS:
         noun = app[name]
         verbs = {f"{name} {verb}": noun[verb] for verb in noun if not verb.startswith("-")}
@@ -136,4 +136,4 @@ def test_every_command_with_such_an_option_is_known() -> None:
                     for option in set(argument.names) & has.keys():
                         has[option].add(command)
     for option, commands in has.items():
-        assert commands ^ {*suggested.TAKE[option]} == set(), option
+        assert commands ^ {*suggested.COMMANDS_BY_OPTION[option]} == set(), option

@@ -8,15 +8,15 @@ from typing import Any
 
 import pytest
 
-from pawl.terraform.plan import read
-from pawl.terraform.policy import finishes, touched
-from support_plans import CASES, PLANS, answer, file_of
+from pawl.terraform.plan import parse_plan
+from pawl.terraform.policy import apply_blockers, only_completes_replacement
+from support_plans import CASES, PLANS, file_of, rejection_reasons
 
 
 @pytest.mark.parametrize("name", CASES)
 def test_a_plan_is_let_through_only_if_nothing_is_lost(name: str) -> None:
     case = CASES[name]
-    said = answer(case, read(file_of(name).read_text()))
+    said = rejection_reasons(case, parse_plan(file_of(name).read_text()))
     if case.says:
         assert any(case.says in sentence for sentence in said), "\n".join(said) or "let through"
     else:
@@ -38,8 +38,8 @@ def test_ids_may_be_numbers_where_a_machine_is_named(name: str) -> None:
         number = int(value[4:], 16)
         return number if key in ("instance_id", "volume_id") else str(number)
 
-    plan = read(json.dumps(numbered(json.loads(file_of(name).read_text()))))
-    said = answer(case, plan)
+    plan = parse_plan(json.dumps(numbered(json.loads(file_of(name).read_text()))))
+    said = rejection_reasons(case, plan)
     assert any(case.says in sentence for sentence in said) if case.says else said == ()
 
 
@@ -79,13 +79,13 @@ def test_a_plain_apply_takes_from_no_machine_what_names_it(actions: list[str], a
             }
         },
     }
-    [said] = touched(read(json.dumps(plan)))
+    [said] = apply_blockers(parse_plan(json.dumps(plan)))
     assert said.startswith('etcd-1: hcloud_volume.data["etcd-1"] would be')
     plan["resource_changes"][0]["change"] |= {  # type: ignore[index]
         "actions": ["update"],
         "after": {"id": "7", "size": 40, "server_id": 4711},
     }
-    assert touched(read(json.dumps(plan))) == ()
+    assert apply_blockers(parse_plan(json.dumps(plan))) == ()
 
 
 def test_a_disk_that_a_tag_alone_names_is_not_attached() -> None:
@@ -95,7 +95,7 @@ def test_a_disk_that_a_tag_alone_names_is_not_attached() -> None:
                  and r["type"] == "aws_instance"]  # fmt: skip
     disk = plan["output_changes"]["pawl"]["before"]["etcd-1"]["disk"]
     machine["change"]["after"]["tags"]["disk"] = disk
-    said = answer(CASES[name], read(json.dumps(plan)))
+    said = rejection_reasons(CASES[name], parse_plan(json.dumps(plan)))
     assert any(f"would start without its data disk {disk}" in s for s in said)
 
 
@@ -110,7 +110,7 @@ def test_a_disk_that_the_cloud_deletes_with_its_machine_is_lost(ends: bool) -> N
         {"volume_id": "another", "delete_on_termination": True},
         {"volume_id": disk, "delete_on_termination": ends},
     ]
-    said = answer(CASES["one member"], read(json.dumps(plan)))
+    said = rejection_reasons(CASES["one member"], parse_plan(json.dumps(plan)))
     assert [f"{disk} together with etcd-1" in s for s in said] == [True] * ends
 
 
@@ -133,7 +133,7 @@ def test_a_machine_that_the_cloud_would_not_end_keeps_its_disk(
     [machine] = [r for r in plan["resource_changes"] if r["change"]["actions"][0] == "delete"
                  and r["type"] == "aws_instance"]  # fmt: skip
     machine["change"]["before"] |= set_on_it
-    said = answer(CASES["one member"], read(json.dumps(plan)))
+    said = rejection_reasons(CASES["one member"], parse_plan(json.dumps(plan)))
     assert [f"cannot be deleted: remove {told} and" in s for s in said] == [True] * bool(told)
 
 
@@ -160,7 +160,7 @@ def test_a_plain_apply_ends_no_machine_of_a_group(
     group = {"address": "aws_autoscaling_group.web", "type": "aws_autoscaling_group", "name": "web"}
     change = {"actions": actions, "before": GROUP, "after": after}
     plan["resource_changes"].append({**group, "change": change})
-    said = touched(read(json.dumps(plan)))
+    said = apply_blockers(parse_plan(json.dumps(plan)))
     assert ["aws_autoscaling_group.web would be" in s for s in said] == [True] * ends
 
 
@@ -170,7 +170,7 @@ def test_an_empty_state_is_not_taken_for_a_new_cluster() -> None:
     for resource in plan["resource_changes"]:
         resource["change"] |= {"actions": ["create"], "before": None}
     plan["output_changes"]["pawl"] |= {"actions": ["create"], "before": None}
-    [said] = touched(read(json.dumps(plan)))
+    [said] = apply_blockers(parse_plan(json.dumps(plan)))
     assert "all of them would be created again" in said
 
 
@@ -180,7 +180,7 @@ def test_every_plan_that_is_kept_belongs_to_a_case() -> None:
 
 def test_a_refusal_is_a_sentence_and_said_once() -> None:
     for name, case in CASES.items():
-        said = answer(case, read(file_of(name).read_text()))
+        said = rejection_reasons(case, parse_plan(file_of(name).read_text()))
         assert len(set(said)) == len(said)
         assert all(" " in s and "\n" not in s for s in said), said
 
@@ -196,14 +196,15 @@ def test_a_refusal_is_a_sentence_and_said_once() -> None:
 )
 def test_what_is_no_plan_is_told(text: str, says: str) -> None:
     with pytest.raises(ValueError, match=says):
-        read(text)
+        parse_plan(text)
 
 
 def test_an_output_of_another_shape_is_told() -> None:
     plan = json.loads(file_of("one member").read_text())
     plan["output_changes"]["pawl"]["before"]["etcd-1"]["roles"] = 7
     assert (
-        "the output `pawl` cannot be read" in answer(CASES["one member"], read(json.dumps(plan)))[0]
+        "the output `pawl` cannot be read"
+        in rejection_reasons(CASES["one member"], parse_plan(json.dumps(plan)))[0]
     )
 
 
@@ -215,8 +216,8 @@ def test_something_new_touches_no_machine_that_has_no_disk() -> None:
     for machine in plan["output_changes"]["pawl"]["before"].values():
         del machine["disk"]
     plan["output_changes"]["pawl"]["actions"] = ["no-op"]
-    assert read(json.dumps(plan)).changes
-    assert touched(read(json.dumps(plan))) == ()
+    assert parse_plan(json.dumps(plan)).changes
+    assert apply_blockers(parse_plan(json.dumps(plan))) == ()
 
 
 @pytest.mark.parametrize(
@@ -235,7 +236,7 @@ def test_a_plain_apply_touches_no_machine_that_the_output_does_not_name(
     machines = plan["output_changes"]["pawl"]["before"]
     left = {} if named == "no machine" else {"etcd-1": machines["etcd-1"]}
     plan["output_changes"]["pawl"]["before"] = left
-    said = touched(read(json.dumps(plan)))
+    said = apply_blockers(parse_plan(json.dumps(plan)))
     assert any(s.startswith(f'{kind}.member["etcd-2"] would be replaced') for s in said)
 
 
@@ -244,7 +245,7 @@ def test_a_plain_apply_does_nothing_to_a_machine_by_an_action() -> None:
     plan = json.loads(file_of("an action on another machine").read_text())
     plan["resource_changes"] = []
     plan["output_changes"]["pawl"]["actions"] = ["no-op"]
-    [said] = touched(read(json.dumps(plan)))
+    [said] = apply_blockers(parse_plan(json.dumps(plan)))
     assert said.startswith("action.aws_ec2_stop_instance.other would be invoked")
 
 
@@ -264,7 +265,8 @@ def test_what_ties_a_disk_to_a_machine_may_name_it_otherwise_than_by_its_id() ->
                 "link/" + resource["change"]["before"]["instance_id"]
             )
     assert any(
-        s.startswith("etcd-2: aws_volume_attachment") for s in touched(read(json.dumps(plan)))
+        s.startswith("etcd-2: aws_volume_attachment")
+        for s in apply_blockers(parse_plan(json.dumps(plan)))
     )
 
 
@@ -277,4 +279,4 @@ def test_an_apply_that_was_cut_off_is_finished_where_a_link_names_the_machine_ot
             change["before"]["self_link"] = "link/" + change["before"]["id"]
         if change["actions"] == ["create"]:
             change["after"]["instance_id"] = "link/" + change["after"]["instance_id"]
-    assert finishes(read(json.dumps(plan)), "etcd-1")
+    assert only_completes_replacement(parse_plan(json.dumps(plan)), "etcd-1")

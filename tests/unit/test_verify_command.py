@@ -10,8 +10,8 @@ import anyio
 import pytest
 from msgspec.structs import replace
 
-from pawl.app.verify import new_and_old
-from pawl.app.wired.measuring import Measuring
+from pawl.app.verify import split_nodes
+from pawl.app.wired.measuring import MetricsWiring
 from pawl.cli.main import exit_code
 from pawl.model.errors import ConfigError, Unreachable
 from pawl.model.facts.cluster import ClusterState, Unread
@@ -27,7 +27,7 @@ def test_a_silent_cluster_is_no_refusal() -> None:
 
     observer: Any = SimpleNamespace(observe=observe)
     with pytest.raises(Unreachable, match="list them with --new") as told:
-        anyio.run(new_and_old, observer, None)
+        anyio.run(split_nodes, observer, None)
     assert exit_code(told.value) == 3
 
 
@@ -35,9 +35,9 @@ def test_nothing_to_judge_by_and_a_gate_that_is_none_are_mistakes() -> None:
     nobody: Any = None
     configured = config(cluster())
     with pytest.raises(ConfigError, match="no metrics are configured"):
-        Measuring(configured, nobody, nobody, AsyncExitStack()).demand()
+        MetricsWiring(configured, nobody, nobody, AsyncExitStack()).demand()
     configured = replace(configured, metrics=MetricsConfig(url="https://127.0.0.1:1"))
-    measuring = Measuring(configured, nobody, nobody, AsyncExitStack())
+    measuring = MetricsWiring(configured, nobody, nobody, AsyncExitStack())
     assert [g.name for g in measuring.demand(["http-latency"]).gates] == ["http-latency"]
     with pytest.raises(ConfigError, match="unknown metric check cpuu; known: "):
         measuring.demand(["cpuu"])

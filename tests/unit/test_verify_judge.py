@@ -8,10 +8,19 @@ from collections.abc import Callable, Sequence
 import pytest
 
 from pawl.measure.catalog import CATALOG
-from pawl.measure.gates import Gate, effective, shown
-from pawl.measure.judge import judge
-from pawl.measure.reading import Reading, sum_up
-from pawl.measure.series import Line, Placed, Series, Sides, Split, arrange, grown, week
+from pawl.measure.gates import MetricCheck, effective_checks, format_value
+from pawl.measure.judge import evaluate_checks
+from pawl.measure.reading import MetricResult, summarize_results
+from pawl.measure.series import (
+    Line,
+    MetricComparison,
+    NodeSplit,
+    PodPlacement,
+    Series,
+    group_series,
+    growth_factor,
+    weekly_control,
+)
 from pawl.model.settings.metrics import GateConfig
 
 GATES = {g.name: g for g in CATALOG}
@@ -36,8 +45,8 @@ def sides(
     treated: Sequence[Line],
     control: Sequence[Line],
     **more: object,
-) -> Sides:
-    return Sides(
+) -> MetricComparison:
+    return MetricComparison(
         gate=GATES[gate],
         group=APP,
         treated=tuple(treated),
@@ -47,8 +56,8 @@ def sides(
     )
 
 
-def one(given: Sides) -> Reading:
-    (reading,) = judge([given])
+def one(given: MetricComparison) -> MetricResult:
+    (reading,) = evaluate_checks([given])
     return reading
 
 
@@ -143,7 +152,7 @@ def test_what_is_missing_now_and_was_there_holds() -> None:
 
 
 def test_a_node_that_was_bad_before_is_recorded_and_not_blamed() -> None:
-    def given(now: float, then: float, beside: float) -> Sides:
+    def given(now: float, then: float, beside: float) -> MetricComparison:
         before = [*nodes(then, "ab", 9), *nodes(beside, "xyz", 9)]
         return sides("http-latency", nodes(now, "ab"), nodes(0.1, "xyz"), before=before)
 
@@ -185,9 +194,9 @@ def memory(rng: random.Random, *, leak: float = 0.0, fills: float = 0.0) -> Call
 
 def leaking(
     new: dict[str, float], old: dict[str, float], against: str = "same age", count: int = 80
-) -> Sides:
+) -> MetricComparison:
     rng = random.Random(8)
-    return Sides(
+    return MetricComparison(
         gate=GATES["memory-leak"],
         group=APP,
         treated=tuple(line(n, memory(rng, **new), count) for n in "abc"),
@@ -219,11 +228,13 @@ def test_beside_old_pods_alone_a_trend_needs_patience_and_holds_nobody() -> None
 # -- limits ------------------------------------------------------------------------------------
 
 
-def bounded(gate: str, values: Sequence[float], before: Sequence[float] = ()) -> Sides:
+def bounded(gate: str, values: Sequence[float], before: Sequence[float] = ()) -> MetricComparison:
     def own(given: Sequence[float]) -> tuple[Line, ...]:
         return (line("etcd-1", lambda i: given[i], len(given)),) if given else ()
 
-    return Sides(gate=GATES[gate], group="instance=etcd-1", treated=own(values), before=own(before))
+    return MetricComparison(
+        gate=GATES[gate], group="instance=etcd-1", treated=own(values), before=own(before)
+    )
 
 
 def test_a_limit_needs_two_samples_in_a_row() -> None:
@@ -267,18 +278,18 @@ def test_what_old_nodes_have_too_is_not_the_new_ones_fault() -> None:
 def test_many_tests_are_corrected_for() -> None:
     """A p-value of about 0.01 convinces alone, and not as one of forty."""
     weak = sides("http-latency", nodes(0.117, "a", 4, 16), nodes(0.1, "wxyz", 4, 16))
-    (alone,) = judge([weak])
+    (alone,) = evaluate_checks([weak])
     assert alone.p is not None
     assert 0.0005 < alone.p < 0.02
     assert alone.verdict == "fail"
     quiet = [
         sides("http-latency", nodes(0.1, "abc", s), nodes(0.1, "xyz", s)) for s in range(20, 60)
     ]
-    assert judge([weak, *quiet])[0].verdict == "inconclusive"
+    assert evaluate_checks([weak, *quiet])[0].verdict == "inconclusive"
 
 
-def reading(gate: str, group: str, verdict: str, **more: object) -> Reading:
-    return Reading(
+def reading(gate: str, group: str, verdict: str, **more: object) -> MetricResult:
+    return MetricResult(
         gate=gate, group=group, kind="compare", unit="s", verdict=verdict,  # type: ignore[arg-type]
         why=f"{gate} of {group}: {verdict}.", **more,  # type: ignore[arg-type]
     )  # fmt: skip
@@ -302,18 +313,18 @@ def test_the_sum(
     readings: list[tuple[str, str, str]], errors: tuple[str, ...], verdict: str
 ) -> None:
     made = [reading(*r) for r in readings]
-    assert sum_up(made, at=1.0, since=0.0, errors=errors).verdict == verdict
+    assert summarize_results(made, at=1.0, since=0.0, errors=errors).verdict == verdict
 
 
 def test_a_required_gate_without_data_holds() -> None:
     made = [reading("a", "x", "pass"), reading("b", "x", "absent", required=True)]
-    assert sum_up(made, at=1.0, since=0.0).verdict == "inconclusive"
+    assert summarize_results(made, at=1.0, since=0.0).verdict == "inconclusive"
 
 
 def test_what_a_person_accepted_is_not_blamed_again() -> None:
     made = [reading("a", "x", "fail"), reading("b", "x", "pass")]
-    assert sum_up(made, at=1.0, since=0.0).verdict == "fail"
-    assert sum_up(made, at=1.0, since=0.0, accepted=frozenset({"a/x"})).verdict == "pass"
+    assert summarize_results(made, at=1.0, since=0.0).verdict == "fail"
+    assert summarize_results(made, at=1.0, since=0.0, accepted=frozenset({"a/x"})).verdict == "pass"
 
 
 # -- laying out ----------------------------------------------------------------------------------
@@ -328,17 +339,17 @@ def series(pod: str, value: float, count: int = 20) -> Series:
 
 
 def test_pods_are_gathered_by_workload_and_node_after_their_warm_up() -> None:
-    split = Split(
+    split = NodeSplit(
         new=frozenset({"n1"}),
         old=frozenset({"o1"}),
-        placed=(
-            Placed(namespace="shop", pod="web-1", node="n1", workload=APP, since=0.0),
-            Placed(namespace="shop", pod="web-2", node="n1", workload=APP, since=60.0),
-            Placed(namespace="shop", pod="web-3", node="o1", workload=APP, since=-9999.0),
-            Placed(namespace="shop", pod="lost", node="elsewhere", workload=APP, since=0.0),
+        placements=(
+            PodPlacement(namespace="shop", pod="web-1", node="n1", workload=APP, since=0.0),
+            PodPlacement(namespace="shop", pod="web-2", node="n1", workload=APP, since=60.0),
+            PodPlacement(namespace="shop", pod="web-3", node="o1", workload=APP, since=-9999.0),
+            PodPlacement(namespace="shop", pod="lost", node="elsewhere", workload=APP, since=0.0),
         ),
     )
-    made = arrange(
+    made = group_series(
         GATES["cpu"],
         [series("web-1", 1.0), series("web-2", 3.0), series("web-3", 5.0), series("lost", 9.0),
          series("unknown", 9.0)],
@@ -353,39 +364,39 @@ def test_pods_are_gathered_by_workload_and_node_after_their_warm_up() -> None:
 
 
 def test_how_long_a_pod_warms_up_is_a_setting_and_a_trend_takes_longer() -> None:
-    web = Placed(namespace="shop", pod="web-1", node="n1", workload=APP, since=0.0)
-    split = Split(new=frozenset({"n1"}), old=frozenset(), placed=(web,))
+    web = PodPlacement(namespace="shop", pod="web-1", node="n1", workload=APP, since=0.0)
+    split = NodeSplit(new=frozenset({"n1"}), old=frozenset(), placements=(web,))
     for gate, first in (("cpu", 60.0), ("memory-leak", 135.0)):
-        made = arrange(GATES[gate], [series("web-1", 1.0)], split, warm_up=54.0)
+        made = group_series(GATES[gate], [series("web-1", 1.0)], split, warm_up=54.0)
         (treated,), _ = made[APP]
         assert treated.at[0] == first, gate
 
 
 def test_cluster_series_are_groups_of_their_own() -> None:
-    none = Split(new=frozenset(), old=frozenset())
+    none = NodeSplit(new=frozenset(), old=frozenset())
     bare = Series(labels={}, at=(0.0,), values=(1.0,))
     told = [Series(labels={"instance": n}, at=(0.0,), values=(1.0,)) for n in ("e1", "e2")]
-    assert list(arrange(GATES["api-errors"], [bare], none)) == ["the cluster"]
-    assert list(arrange(GATES["etcd-fsync"], told, none)) == ["instance=e1", "instance=e2"]
+    assert list(group_series(GATES["api-errors"], [bare], none)) == ["the cluster"]
+    assert list(group_series(GATES["etcd-fsync"], told, none)) == ["instance=e1", "instance=e2"]
 
 
 def test_an_earlier_week_is_scaled_by_the_hour_before() -> None:
     before_now, before_then = nodes(130.0, "a"), nodes(100.0, "a")
-    factor = grown(before_now, before_then)
+    factor = growth_factor(before_now, before_then)
     assert factor == pytest.approx(1.3, abs=0.05)
-    moved = week(2, line("x", lambda i: 10.0, 3), factor, 1000.0)
+    moved = weekly_control(2, line("x", lambda i: 10.0, 3), factor, 1000.0)
     assert moved.subject == "2 weeks ago"
     assert moved.at == (1000.0, 1015.0, 1030.0)
     assert moved.values[0] == pytest.approx(13, abs=0.5)
-    assert grown(nodes(1000.0, "a"), nodes(1.0, "a")) == 2.0
-    assert grown([], before_then) == 1.0
+    assert growth_factor(nodes(1000.0, "a"), nodes(1.0, "a")) == 2.0
+    assert growth_factor([], before_then) == 1.0
 
 
 # -- declarations ------------------------------------------------------------------------------
 
 
 def test_numbers_are_overridden_and_gates_switched_off() -> None:
-    made = effective(
+    made = effective_checks(
         CATALOG,
         {
             "http-latency": GateConfig(ratio=1.5, required=True),
@@ -403,7 +414,7 @@ def test_numbers_are_overridden_and_gates_switched_off() -> None:
 
 def test_all_mistakes_in_gates_are_told_at_once() -> None:
     with pytest.raises(ValueError, match="metrics") as caught:
-        effective(
+        effective_checks(
             CATALOG,
             {
                 "mine": GateConfig(query="up"),
@@ -419,8 +430,8 @@ def test_all_mistakes_in_gates_are_told_at_once() -> None:
 
 
 @pytest.mark.parametrize("gate", CATALOG, ids=lambda g: g.name)
-def test_the_shipped_gates_are_sound(gate: Gate) -> None:
-    assert effective((gate,), {}) == (gate,)
+def test_the_shipped_gates_are_sound(gate: MetricCheck) -> None:
+    assert effective_checks((gate,), {}) == (gate,)
     assert gate.query.count("(") == gate.query.count(")")
     assert gate.query.count("{") == gate.query.count("}")
 
@@ -431,4 +442,4 @@ def test_the_shipped_gates_are_sound(gate: Gate) -> None:
      (312 * MIB, "bytes", "312 MiB"), (0.25, "cores", "250 mCPU"), (3, "count", "3")],
 )  # fmt: skip
 def test_values_as_a_person_reads_them(value: float, unit: str, text: str) -> None:
-    assert shown(value, unit) == text  # type: ignore[arg-type]
+    assert format_value(value, unit) == text  # type: ignore[arg-type]

@@ -14,7 +14,7 @@ import pytest
 from pawl.adapters.packs import commands
 from pawl.adapters.packs.load import load_pack
 from pawl.gates.pack_runner import PackRunner
-from pawl.measure.pack import Check, Ended, Outcome, Pack, final, judged, worst
+from pawl.measure.pack import Check, CommandResult, Outcome, Pack, final_outcomes, to_outcome, worst
 from pawl.model.errors import ConfigError, PawlError
 from support_pki import credentials
 
@@ -35,7 +35,7 @@ def test_what_an_exit_code_means(
     check: dict[str, object], ended: dict[str, object], verdict: str
 ) -> None:
     made = Check(name="c", **check)  # type: ignore[arg-type]
-    outcome = judged(made, "before", Ended(seconds=1.0, **ended))  # type: ignore[arg-type]
+    outcome = to_outcome(made, "before", CommandResult(seconds=1.0, **ended))  # type: ignore[arg-type]
     assert outcome.verdict == verdict
     assert ("could not run" in outcome.why) == (verdict == "error")
 
@@ -66,8 +66,8 @@ THREW = (
 )
 def test_what_an_exit_code_of_k6_means(what: str, code: int, output: str, verdict: str) -> None:
     """Each was seen with k6 1.8.1 (`k6 run --quiet`)."""
-    ended = Ended(code=code, seconds=1.0, output=output)
-    outcome = judged(Check(name="load", k6="l.js"), "during", ended)
+    ended = CommandResult(code=code, seconds=1.0, output=output)
+    outcome = to_outcome(Check(name="load", k6="l.js"), "during", ended)
     assert outcome.verdict == verdict, what
     assert ("could not run" in outcome.why) == (verdict == "error")
 
@@ -75,7 +75,7 @@ def test_what_an_exit_code_of_k6_means(what: str, code: int, output: str, verdic
 def test_what_k6_sums_up_at_its_end_hides_no_exception() -> None:
     script = "echo source=stacktrace; for i in $(seq 300); do echo 'checks......: 100.00%'; done"
     ended = asyncio.run(commands.run(["/bin/sh", "-c", script], Path("/"), {}, 30.0))
-    outcome = judged(Check(name="load", k6="l.js"), "during", ended)
+    outcome = to_outcome(Check(name="load", k6="l.js"), "during", ended)
     assert outcome.verdict == "error"
     assert len(outcome.output) <= 4000
 
@@ -117,14 +117,14 @@ def test_of_a_check_that_was_made_again_the_last_outcome_counts() -> None:
         Outcome(check="is liked", phase="after", verdict="error", why="killed"),
         Outcome(check="is liked", phase="after", verdict="pass", why="yes"),
     ]
-    assert final(made) == (made[1], made[2], made[3], made[5])
+    assert final_outcomes(made) == (made[1], made[2], made[3], made[5])
 
 
 def test_a_pack_from_a_file(tmp_path: Path) -> None:
     pack = load_pack(written(tmp_path, GOOD))
-    assert [c.name for c in pack.of("before")] == ["smoke"]
-    assert [c.name for c in pack.of("after")] == ["smoke", "a pod dies"]
-    assert pack.of("during")[0].command() == ("k6", "run", "--quiet", "load.js")
+    assert [c.name for c in pack.checks_for("before")] == ["smoke"]
+    assert [c.name for c in pack.checks_for("after")] == ["smoke", "a pod dies"]
+    assert pack.checks_for("during")[0].command() == ("k6", "run", "--quiet", "load.js")
 
 
 def test_all_mistakes_of_a_pack_at_once(tmp_path: Path) -> None:
@@ -152,7 +152,7 @@ def script(directory: Path, text: str) -> None:
     path.chmod(0o755)
 
 
-def end_of(directory: Path, text: str, timeout: float = 10.0) -> Ended:
+def end_of(directory: Path, text: str, timeout: float = 10.0) -> CommandResult:
     script(directory, text)
     command = ("./check.sh", "a b")
     return asyncio.run(commands.run(command, directory, {"WORD": "w"}, timeout, grace=1.0))
@@ -167,7 +167,7 @@ def test_a_command_gets_its_words_its_place_and_its_environment(tmp_path: Path) 
 def test_only_the_last_output_is_kept(tmp_path: Path) -> None:
     ended = end_of(tmp_path, "i=0; while [ $i -lt 3000 ]; do echo line $i; i=$((i+1)); done")
     assert ended.code == 0
-    assert len(ended.output) <= commands.LAST
+    assert len(ended.output) <= commands.MAX_OUTPUT_BYTES
     assert ended.output.endswith("line 2999")
 
 
@@ -243,9 +243,9 @@ def experiment(fails: bool = False, ends: int = 0) -> tuple[Outcome, list[str]]:
         finally:
             done.append("taken back")
 
-    async def command(check: Check) -> Ended:
+    async def command(check: Check) -> CommandResult:
         done.append("command")
-        return Ended(code=ends, seconds=0.0)
+        return CommandResult(code=ends, seconds=0.0)
 
     check = Check(name="slow", chaos="network-delay", machine="w", run=("x",), seconds=1.0)
     packer = PackRunner(pack=Pack(pack="p", checks=(check,)), commands=command, experiments=chaos)
@@ -268,7 +268,7 @@ def test_an_experiment_that_cannot_begin_is_an_error() -> None:
 
 
 def test_no_experiments_outside_a_lab() -> None:
-    async def never(check: Check) -> Ended:
+    async def never(check: Check) -> CommandResult:
         raise AssertionError
 
     check = Check(name="x", chaos="pod-kill", selector="app=web")
@@ -281,8 +281,8 @@ def test_no_experiments_outside_a_lab() -> None:
 def test_checks_of_during_are_repeated() -> None:
     told: list[str] = []
 
-    async def command(check: Check) -> Ended:
-        return Ended(code=0, seconds=0.0)
+    async def command(check: Check) -> CommandResult:
+        return CommandResult(code=0, seconds=0.0)
 
     async def go() -> None:
         check = Check(name="again", when=("during",), run=("x",))

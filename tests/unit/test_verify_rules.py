@@ -10,10 +10,10 @@ import pytest
 from pawl.measure import picture, replay, silence
 from pawl.measure.catalog import CATALOG
 from pawl.measure.curve import Curve
-from pawl.measure.placement import placed, workload_of
-from pawl.measure.reading import Reading
-from pawl.measure.rules import Rule, judge_rule
-from pawl.measure.series import Line, Series, Sides
+from pawl.measure.placement import pod_placements, workload_of
+from pawl.measure.reading import MetricResult
+from pawl.measure.rules import Rule, evaluate_rule
+from pawl.measure.series import Line, MetricComparison, Series
 
 STEP = 15.0
 RULE = Rule(name="KubePodCrashLooping", expr="x", hold=900.0, labels={"severity": "warning"})
@@ -23,9 +23,9 @@ def true(at: tuple[float, ...], **labels: str) -> Series:
     return Series(labels=labels, at=at, values=(1.0,) * len(at))
 
 
-def verdict(now: list[Series], before: list[Series] = [], **more: object) -> Reading:  # noqa: B006
+def verdict(now: list[Series], before: list[Series] = [], **more: object) -> MetricResult:  # noqa: B006
     rule = more.pop("rule", RULE)
-    return judge_rule(rule, now, before, step=STEP, **more)  # type: ignore[arg-type]
+    return evaluate_rule(rule, now, before, step=STEP, **more)  # type: ignore[arg-type]
 
 
 def test_an_expression_that_is_true_twice_fails_without_waiting_for_its_for() -> None:
@@ -116,15 +116,15 @@ def test_since_when_a_pod_runs() -> None:
         return true(at, namespace="shop", pod=pod, node="n1")
 
     seen = [info("old-0", (0, 60)), info("new-0", (60, 120)), info("known-0", (0, 60, 120))]
-    made = placed(seen, {("shop", "known-0"): -500.0}, first=0.0, lately=60.0)
+    made = pod_placements(seen, {("shop", "known-0"): -500.0}, range_start=0.0, running_after=60.0)
     assert {p.pod for p in made if p.until < math.inf} == {"old-0"}
     found = {p.pod: p.since for p in made}
     assert found == {"old-0": float("-inf"), "new-0": 60, "known-0": -500.0}
 
 
 def test_pictures() -> None:
-    def reading(**more: object) -> Reading:
-        return Reading(
+    def reading(**more: object) -> MetricResult:
+        return MetricResult(
             gate="g", group="<x>", kind="compare", unit="s", verdict="fail", why="", **more,  # type: ignore[arg-type]
         )  # fmt: skip
 
@@ -159,21 +159,21 @@ def test_silences_name_alerts_and_one_machine() -> None:
 
 
 def test_a_silence_lapses() -> None:
-    assert silence.ends(0.0, 100.0) == 100.0 + silence.TTL
-    assert silence.ends(0.0, silence.CAP - 1) == silence.CAP
-    assert silence.ends(0.0, silence.CAP) is None
+    assert silence.expiry_time(0.0, 100.0) == 100.0 + silence.TTL
+    assert silence.expiry_time(0.0, silence.MAX_SILENCE_SECONDS - 1) == silence.MAX_SILENCE_SECONDS
+    assert silence.expiry_time(0.0, silence.MAX_SILENCE_SECONDS) is None
 
 
 # -- the proof -----------------------------------------------------------------------------------
 
 
-def window(outcome: str) -> replay.Window:
-    return replay.Window(start=0.0, end=1.0, called_new=("a",), outcome=outcome, why="")  # type: ignore[arg-type]
+def window(outcome: str) -> replay.BacktestWindow:
+    return replay.BacktestWindow(start=0.0, end=1.0, called_new=("a",), outcome=outcome, why="")  # type: ignore[arg-type]
 
 
-def history(alarms: int, judged: int, gates: str = "d", at: float = 0.0) -> replay.History:
+def history(alarms: int, judged: int, gates: str = "d", at: float = 0.0) -> replay.BacktestResult:
     made = [window("fail")] * alarms + [window("pass")] * (judged - alarms)
-    return replay.History(at=at, gates=gates, windows=(*made, window("inconclusive")))
+    return replay.BacktestResult(at=at, gates=gates, windows=(*made, window("inconclusive")))
 
 
 @pytest.mark.parametrize(
@@ -187,8 +187,10 @@ def history(alarms: int, judged: int, gates: str = "d", at: float = 0.0) -> repl
         (history(0, 40), 0.0, ""),
     ],
 )
-def test_only_quiet_gates_may_block(found: replay.History | None, now: float, why: str) -> None:
-    said = replay.unproven(found, "d", 0.02, now)
+def test_only_quiet_gates_may_block(
+    found: replay.BacktestResult | None, now: float, why: str
+) -> None:
+    said = replay.backtest_blocker(found, "d", 0.02, now)
     assert why in said
     assert bool(said) == bool(why)
 
@@ -205,26 +207,26 @@ def test_a_proof_holds_for_these_numbers_alone() -> None:
 def test_windows_do_not_overlap_and_reach_back() -> None:
     made = replay.windows(1e6, 40, 7.0)
     assert len(made) == 40
-    assert all(b - a == replay.SPAN for a, b in made)
+    assert all(b - a == replay.WINDOW_SECONDS for a, b in made)
     assert all(later[0] > earlier[1] for earlier, later in zip(made[1:], made, strict=False))
     assert made[-1][0] < 1e6 - 6.7 * 86400
 
 
 def test_nodes_are_called_new_in_turn() -> None:
     nodes = [f"n{i}" for i in range(8)]
-    assert len(replay.called_new(nodes, 0)) == 4
-    assert len(replay.called_new(nodes, 1)) == 1
-    assert replay.called_new(nodes, 0) == replay.called_new(list(reversed(nodes)), 0)
-    assert replay.called_new(["alone"], 0) == ()
+    assert len(replay.pick_new_nodes(nodes, 0)) == 4
+    assert len(replay.pick_new_nodes(nodes, 1)) == 1
+    assert replay.pick_new_nodes(nodes, 0) == replay.pick_new_nodes(list(reversed(nodes)), 0)
+    assert replay.pick_new_nodes(["alone"], 0) == ()
 
 
 def test_a_fail_in_the_past_must_be_seen_twice_too() -> None:
     gate = next(g for g in CATALOG if g.name == "etcd-fsync")
 
-    def one(values: dict[float, float]) -> replay.Window:
+    def one(values: dict[float, float]) -> replay.BacktestWindow:
         at = tuple(i * STEP for i in range(80))
         line = Line(subject="x", at=at, values=tuple(values.get(t, 0.01) for t in at))
-        sides = [Sides(gate=gate, group="x", treated=(line,))]
+        sides = [MetricComparison(gate=gate, group="x", treated=(line,))]
         return replay.replay(sides, (), 0.0, at[-1], ("a",))
 
     assert one({}).outcome == "pass"

@@ -106,7 +106,7 @@ def test_an_empty_side_is_refused() -> None:
 @given(st.lists(st.floats(0, 1), min_size=1, max_size=30))
 def test_q_values_are_benjamini_and_hochbergs(p_values: list[float]) -> None:
     """Against the definition: reject the k smallest, k the largest with p(k) <= k a / m."""
-    q = hypothesis.adjusted(p_values)
+    q = hypothesis.benjamini_hochberg(p_values)
     for a in (0.01, 0.05, 0.2):
         ordered = sorted(p_values)
         m = len(ordered)
@@ -128,8 +128,8 @@ def test_students_tail(t: float, freedom: int, p: float) -> None:
 
 
 def test_nodes_that_differ_as_much_among_themselves_prove_nothing() -> None:
-    unequal = node_variance.greater_than_nodes_differ([130.0], [70.0, 100.0, 130.0, 100.0], 5.0)
-    equal = node_variance.greater_than_nodes_differ([130.0], [99.0, 100.0, 101.0, 100.0], 5.0)
+    unequal = node_variance.moderated_t_test([130.0], [70.0, 100.0, 130.0, 100.0], 5.0)
+    equal = node_variance.moderated_t_test([130.0], [99.0, 100.0, 101.0, 100.0], 5.0)
     assert equal < 0.01 < 0.05 < unequal
 
 
@@ -156,7 +156,7 @@ def test_a_line_is_no_dependence() -> None:
 
 
 def test_rising() -> None:
-    assert robust.rising([float(i) for i in range(12)]) < 1e-4
-    assert robust.rising([float(-i) for i in range(12)]) > 0.99
-    assert robust.rising([1.0] * 12) == 1.0
-    assert robust.rising([1.0, 2.0]) == 1.0
+    assert robust.mann_kendall([float(i) for i in range(12)]) < 1e-4
+    assert robust.mann_kendall([float(-i) for i in range(12)]) > 0.99
+    assert robust.mann_kendall([1.0] * 12) == 1.0
+    assert robust.mann_kendall([1.0, 2.0]) == 1.0

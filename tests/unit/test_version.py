@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pawl.model.version import Minor, Version, reported
+from pawl.model.version import Minor, Version, parse_reported_version
 
 NUMBERS = st.integers(min_value=0, max_value=60)
 PRE = st.sampled_from(["", "alpha.0", "alpha.1", "beta.0", "rc.1", "rc.10"])
@@ -70,6 +70,6 @@ def test_the_order_is_total(versions: list[Version]) -> None:
     ],
 )
 def test_what_a_program_says_of_itself_is_a_version_or_nothing(text: str, said: str | None) -> None:
-    assert reported(text) == said
+    assert parse_reported_version(text) == said
     if said:
         Version.parse(said)

@@ -8,16 +8,16 @@ from pathlib import Path
 import pytest
 
 from pawl.compat.adapters.manifests import latest_patches
-from pawl.compat.cli.versions import text
+from pawl.compat.cli.versions import render_text
 from pawl.compat.cli.versions import versions as command
 from pawl.compat.knowledge.rows import Release
-from pawl.compat.knowledge.store import shipped
-from pawl.compat.versions import Ages, Versions, advise, ics
+from pawl.compat.knowledge.store import default_release_data
+from pawl.compat.versions import MinimumAges, VersionAdvice, advise, to_icalendar
 from pawl.model.errors import ConfigError
 from pawl.model.facts.cluster import ApiServer, ClusterState, EtcdMember, Node
 from pawl.model.settings.schedule import Freeze, Schedule, Window
 from pawl.rules.versions import running
-from support_releases import release_place
+from support_releases import release_server
 
 
 def row(minor: str, released: str, end: str, latest: str, day: str) -> Release:
@@ -35,8 +35,8 @@ ROWS = (
 )
 
 
-def ask(current: str, today: str = "2026-11-24", **ages: int) -> Versions:
-    return advise(ROWS, current, today, "2026-10-28", ages=Ages(**ages))
+def ask(current: str, today: str = "2026-11-24", **ages: int) -> VersionAdvice:
+    return advise(ROWS, current, today, "2026-10-28", ages=MinimumAges(**ages))
 
 
 def test_each_policy_chooses_with_reasons() -> None:
@@ -94,7 +94,7 @@ def test_three_minors_at_once_are_named_for_what_they_are() -> None:
 
 
 def test_a_day_in_the_past_knows_no_later_patch() -> None:
-    answer = advise(ROWS, "1.35.3", "2026-05-01", "2026-10-28", ages=Ages(minor=0))
+    answer = advise(ROWS, "1.35.3", "2026-05-01", "2026-10-28", ages=MinimumAges(minor=0))
     quarter = answer.choices[0]
     assert quarter.when == "2026-05-01"
     assert [(h.release, h.age) for h in quarter.hops] == [
@@ -110,9 +110,9 @@ def test_without_the_internet_a_refresh_leaves_the_answer(
 ) -> None:
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
     monkeypatch.setenv("HTTPS_PROXY", "http://127.0.0.1:9")  # nobody listens there
-    assert command(current="1.36.0", at=shipped().as_of, refresh=True) == 3
+    assert command(current="1.36.0", at=default_release_data().as_of, refresh=True) == 3
     said = capsys.readouterr()
-    assert next(r.latest for r in shipped().releases if r.minor == "1.37") in said.out
+    assert next(r.latest for r in default_release_data().releases if r.minor == "1.37") in said.out
     assert "refresh failed:" in said.err
 
 
@@ -123,7 +123,7 @@ def test_a_release_grows_older_from_one_refresh_to_the_next(
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     for minor, newest in (("1.36", "1.36.6"), ("1.37", "1.37.3"), ("1.38", "1.38.0")):
         (tmp_path / f"stable-{minor}.txt").write_text(f"v{newest}")
-    with release_place(tmp_path) as url:
+    with release_server(tmp_path) as url:
         for today in ("2026-12-23", "2027-03-01"):
             found = latest_patches.refresh(ROWS, today, url).rows
         (tmp_path / "stable-1.38.txt").write_text("v1.38.1")
@@ -137,8 +137,8 @@ def test_a_new_minor_is_supported_though_no_table_names_its_end() -> None:
     new = row("1.38", "2026-12-16", "", "1.38.0", "2026-12-16")
     answer = advise((*ROWS, new), "1.37.2", "2027-05-01", "2027-05-01")
     assert (answer.choices[0].target, answer.choices[0].when) == ("1.38.0", "2027-05-01")
-    assert "out of support" not in text(answer)
-    assert "1.38.0, 136 days old, end of life unknown" in text(answer)
+    assert "out of support" not in render_text(answer)
+    assert "1.38.0, 136 days old, end of life unknown" in render_text(answer)
 
 
 def test_a_minor_whose_expected_day_has_passed_is_still_only_expected() -> None:
@@ -169,7 +169,7 @@ def test_the_calendar_tells_certain_from_expected() -> None:
 
 
 def test_ics_is_well_formed() -> None:
-    text = ics(ask("1.35.3"))
+    text = to_icalendar(ask("1.35.3"))
     lines = text.split("\r\n")
     assert lines[0] == "BEGIN:VCALENDAR"
     assert lines[-2:] == ["END:VCALENDAR", ""]
@@ -201,15 +201,20 @@ def test_the_command_works_offline_and_says_how_old_it_is(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
-    day = str(datetime.date.fromisoformat(shipped().as_of) + datetime.timedelta(days=27))
+    day = str(
+        datetime.date.fromisoformat(default_release_data().as_of) + datetime.timedelta(days=27)
+    )
     assert command(current="1.36.0", at=day) == 0
     out = capsys.readouterr().out
-    assert f"release data of {shipped().as_of}" in out
+    assert f"release data of {default_release_data().as_of}" in out
     assert "days old" in out
     assert command(current="1.30.0", at="2026-11-24") == 1
     capsys.readouterr()
     command(current="1.30.0", at="2025-01-01")
-    assert f"release data of {shipped().as_of}, newer than that date" in capsys.readouterr().out
+    assert (
+        f"release data of {default_release_data().as_of}, newer than that date"
+        in capsys.readouterr().out
+    )
     with pytest.raises(ConfigError, match=r"1\.16 to 1\.37"):
         command(current="1.99", at="2026-11-24")
     with pytest.raises(ConfigError, match=r"'1\.38' is not in the release data"):  # only expected
@@ -226,8 +231,8 @@ def test_the_command_works_offline_and_says_how_old_it_is(
 
 
 def test_a_later_patch_than_the_tables_know_is_not_told_to_go_back() -> None:
-    assert "latest patch of this minor" in text(ask("1.35.3"))
-    assert "latest patch of this minor" in text(ask("1.35"))
-    assert "latest patch of this minor" not in text(ask("1.35.99"))
+    assert "latest patch of this minor" in render_text(ask("1.35.3"))
+    assert "latest patch of this minor" in render_text(ask("1.35"))
+    assert "latest patch of this minor" not in render_text(ask("1.35.99"))
     with pytest.raises(ValueError, match=r"1\.35\.x"):
         ask("1.35.x")

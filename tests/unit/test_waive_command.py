@@ -36,15 +36,15 @@ def pawl(*words: str) -> object:
 def test_command_in_a_refusal_waives_exactly_that_finding(file: Path, subject: str) -> None:
     blocker = finding("W105", subject, "has no controller.", "Delete the pod.")
     other = finding("W105", subject.replace("*", "y").replace("debug", "db"), "", "")
-    (command,) = re.findall(r"`pawl (waive .*)`", accept.refusal(blocker))
+    (command,) = re.findall(r"`pawl (waive .*)`", accept.format_blocker(blocker))
     assert pawl(*shlex.split(command), "--expires", "2099-01-01") == 0
     marked, _ = accept.apply([blocker, other], waivers.load(file).by_code, "2027-01-01")
-    assert [f.refuses for f in marked] == [False, True]
+    assert [f.is_blocking for f in marked] == [False, True]
 
 
 @pytest.mark.parametrize("code", ["E001", "K001"])
 def test_refusal_offers_no_waiver_for_a_finding_that_cannot_be_waived(code: str) -> None:
-    assert "pawl waive" not in accept.refusal(finding(code, "etcd", "is down.", "Start it."))
+    assert "pawl waive" not in accept.format_blocker(finding(code, "etcd", "is down.", "Start it."))
 
 
 @pytest.mark.parametrize(

@@ -15,16 +15,21 @@ from hypothesis import strategies as st
 
 from pawl.adapters.store.sqlite_history import SqliteHistory
 from pawl.compat.adapters.metrics import MetricsServer
-from pawl.compat.app.watching import Settings, Watcher
+from pawl.compat.app.watching import Watcher, WatcherSettings
 from pawl.compat.inventory.report import Client, Inventory
 from pawl.compat.lint.finding import LintFinding
 from pawl.compat.ownership import Ownership, decode
 from pawl.compat.ports.notifier import Undeliverable
 from pawl.compat.watch.events import AnyEvent, Appeared, Gone, Looked, Told
 from pawl.compat.watch.metrics import exposition
-from pawl.compat.watch.notifications import FindingsNotification, days_left, due, ways
-from pawl.compat.watch.sighting import Round, Sighting, of_inventory, of_lint
-from pawl.compat.watch.state import State, compare, fold
+from pawl.compat.watch.notifications import (
+    FindingsNotification,
+    contacts_for,
+    days_left,
+    due_notifications,
+)
+from pawl.compat.watch.sighting import RoundResult, TrackedFinding, from_inventory, from_scan
+from pawl.compat.watch.state import WatchState, compare, replay_history
 from pawl.model.errors import ConfigError, PawlError, Unreachable
 from pawl.model.facts.cluster import Unread
 from pawl.model.findings import Finding, Severity
@@ -44,16 +49,16 @@ OWNERSHIP = decode(
 )
 
 
-def sighting(key: str, owner: str = "ada", severity: Severity = Severity.WARNING) -> Sighting:
-    return Sighting(
+def sighting(key: str, owner: str = "ada", severity: Severity = Severity.WARNING) -> TrackedFinding:
+    return TrackedFinding(
         key=key, source="pawl scan", code="api-removed", severity=severity,
         subject=f"CronJob web/{key}", message="gone", owner=owner,
     )  # fmt: skip
 
 
-def seen(*keys: str, unread: bool = False, owner: str = "ada") -> Round:
+def seen(*keys: str, unread: bool = False, owner: str = "ada") -> RoundResult:
     lost = (Unread(source="CRDs", why="403"),) if unread else ()
-    return Round(
+    return RoundResult(
         sightings=tuple(sighting(k, owner) for k in keys),
         unread=lost,
         server="1.36.0",
@@ -61,8 +66,8 @@ def seen(*keys: str, unread: bool = False, owner: str = "ada") -> Round:
     )
 
 
-def after(*rounds: Round) -> State:
-    state = State()
+def after(*rounds: RoundResult) -> WatchState:
+    state = WatchState()
     for number, one in enumerate(rounds):
         for event in compare(state, one, NOW + number, 1.0):
             state.apply(event)
@@ -103,7 +108,7 @@ def test_a_key_stays_while_counts_and_times_change_and_changes_with_the_severity
         finding = Finding(code="PAWL-A007", severity=severity, subject="Deployment web/x",
                           message=message, remedy="r")  # fmt: skip
         inventory = Inventory(server="", path=(), as_of="", findings=(finding,))
-        return of_inventory(inventory)[0].key
+        return from_inventory(inventory)[0].key
 
     first = key("x called v1beta1/y (last 2026-11-20T10:00:00Z).")
     assert first == key("x called v1beta1/y (last 2026-11-21T11:30:00Z).")
@@ -124,14 +129,14 @@ def test_sightings_have_their_owners_and_leave_information_out() -> None:
                   finding("Helm release web/x", Severity.BLOCKER),
                   finding("Deployment web/y", Severity.INFO)),
     )  # fmt: skip
-    assert [(s.subject, s.owner) for s in of_inventory(inventory)] == [
+    assert [(s.subject, s.owner) for s in from_inventory(inventory)] == [
         ("Deployment web/x", "ada"),
         ("Helm release web/x", "ada"),
     ]
     lint = LintFinding(rule="api-removed", severity=Severity.BLOCKER, path="live/web/CronJob/r",
                        line=0, api_version="batch/v1beta1", kind="CronJob", message="gone",
                        owner="ada", waived="waived by bob")  # fmt: skip
-    (one,) = of_lint((lint, msgspec.structs.replace(lint, severity=Severity.INFO)))
+    (one,) = from_scan((lint, msgspec.structs.replace(lint, severity=Severity.INFO)))
     assert one.severity is Severity.WARNING, "a waived blocker is a warning"
 
 
@@ -139,13 +144,13 @@ def test_sightings_have_their_owners_and_leave_information_out() -> None:
 
 
 def notifications(
-    state: State, at: float = NOW, **more: object
+    state: WatchState, at: float = NOW, **more: object
 ) -> tuple[FindingsNotification, ...]:
     given: dict[str, object] = {"cluster": "shop", "target": "1.37", **more}
-    return due(state, OWNERSHIP, at, **given)  # type: ignore[arg-type]
+    return due_notifications(state, OWNERSHIP, at, **given)  # type: ignore[arg-type]
 
 
-def delivered(state: State, sent: Iterable[FindingsNotification], at: float = NOW) -> None:
+def delivered(state: WatchState, sent: Iterable[FindingsNotification], at: float = NOW) -> None:
     for one in sent:
         keys = tuple(s.key for s in one.new)
         state.apply(Told(at=at, notification=one.id, route=one.route, owner=one.owner, keys=keys))
@@ -218,11 +223,11 @@ def test_the_deadline_stands_in_the_notification() -> None:
 
 def test_an_address_is_written_to_only_in_a_domain_that_is_allowed() -> None:
     mail = {"mail": ("example.com",)}
-    assert ways("eve@example.com", OWNERSHIP, mail)[0].to == ("eve@example.com",)
-    assert ways("eve@elsewhere.org", OWNERSHIP, mail) == OWNERSHIP.default
-    assert ways("x y@example.com", OWNERSHIP, mail) == OWNERSHIP.default
-    assert ways("", Ownership(), mail) == ()
-    assert ways("ada", OWNERSHIP, {})[0].to == ("ada@example.com",)
+    assert contacts_for("eve@example.com", OWNERSHIP, mail)[0].to == ("eve@example.com",)
+    assert contacts_for("eve@elsewhere.org", OWNERSHIP, mail) == OWNERSHIP.default
+    assert contacts_for("x y@example.com", OWNERSHIP, mail) == OWNERSHIP.default
+    assert contacts_for("", Ownership(), mail) == ()
+    assert contacts_for("ada", OWNERSHIP, {})[0].to == ("ada@example.com",)
 
 
 # -- metrics ---------------------------------------------------------------------------------
@@ -293,10 +298,10 @@ class Turning:
 class Cluster:
     """What each look gives; the last one stays. An error is raised."""
 
-    def __init__(self, *answers: Round | PawlError) -> None:
+    def __init__(self, *answers: RoundResult | PawlError) -> None:
         self.answers = list(answers)
 
-    async def __call__(self) -> Round:
+    async def __call__(self) -> RoundResult:
         answer = self.answers.pop(0) if len(self.answers) > 1 else self.answers[0]
         if isinstance(answer, PawlError):
             raise answer
@@ -304,20 +309,20 @@ class Cluster:
 
 
 def watcher(
-    path: Path, look: Callable[[], Awaitable[Round]], clock: Turning, *ways: Chat
+    path: Path, look: Callable[[], Awaitable[RoundResult]], clock: Turning, *ways: Chat
 ) -> Watcher:
     return Watcher(
-        look=look, history=SqliteHistory(path / "watch.db"), notifiers={w.name: w for w in ways},
-        ownership=lambda: OWNERSHIP, clock=clock, say=lambda line: None,
-        settings=Settings(cluster="shop", deadline="2027-01-31"),
+        scan=look, history=SqliteHistory(path / "watch.db"), notifiers={w.name: w for w in ways},
+        ownership=lambda: OWNERSHIP, clock=clock, log=lambda line: None,
+        settings=WatcherSettings(cluster="shop", deadline="2027-01-31"),
     )  # fmt: skip
 
 
 @pytest.mark.anyio
 async def test_it_tells_once_also_after_a_restart(tmp_path: Path) -> None:
     chat, mail = Chat("chat"), Chat("mail")
-    await watcher(tmp_path, Cluster(seen("a")), Turning(), chat, mail).round()
-    await watcher(tmp_path, Cluster(seen("a")), Turning(), chat, mail).round()
+    await watcher(tmp_path, Cluster(seen("a")), Turning(), chat, mail).run_round()
+    await watcher(tmp_path, Cluster(seen("a")), Turning(), chat, mail).run_round()
     assert [len(chat.sent), len(mail.sent)] == [1, 1]
     assert mail.sent[0].to == ("ada@example.com",)
 
@@ -327,11 +332,11 @@ async def test_a_notifier_that_fails_hinders_no_other_and_is_tried_again(tmp_pat
     chat, mail = Chat("chat"), Chat("mail")
     chat.broken = True
     one = watcher(tmp_path, Cluster(seen("a")), Turning(), chat, mail)
-    await one.round()
+    await one.run_round()
     assert one.state.failed == {"chat": 1}
     assert len(mail.sent) == 1
     chat.broken = False
-    await one.round()
+    await one.run_round()
     assert [len(chat.sent), len(mail.sent)] == [1, 1]
 
 
@@ -361,12 +366,12 @@ async def test_a_stop_breaks_off_a_look_but_never_a_notification(tmp_path: Path)
         assert chat.sent == []
         chat.gate.set()
     assert [len(chat.sent), len(mail.sent)] == [1, 1]
-    assert fold(SqliteHistory(tmp_path / "watch.db").events()).open["a"].told == {
+    assert replay_history(SqliteHistory(tmp_path / "watch.db").events()).open["a"].told == {
         "chat",
         "mail ada@example.com",
     }
 
-    async def endless() -> Round:
+    async def endless() -> RoundResult:
         stop_later.set()
         await anyio.sleep_forever()
         raise AssertionError
@@ -379,7 +384,7 @@ async def test_a_stop_breaks_off_a_look_but_never_a_notification(tmp_path: Path)
 @pytest.mark.anyio
 async def test_an_unknown_notifier_is_told_not_passed_over(tmp_path: Path) -> None:
     one = watcher(tmp_path, Cluster(seen("a")), Turning(), Chat("mail"))
-    await one.round()
+    await one.run_round()
     assert one.state.failed == {"chat": 1}
 
 

@@ -15,14 +15,14 @@ from msgspec.structs import replace
 
 from pawl.adapters.clock import SystemClock
 from pawl.adapters.foreground import Foreground
-from pawl.app.watch_upgrade import Watched, _sharing, watch
-from pawl.gates.around import turned
+from pawl.app.watch_upgrade import WatchedCluster, _reuse_unchanged_nodes, watch
+from pawl.gates.around import upgraded_nodes
 from pawl.model.errors import PawlError, Unreachable
 from pawl.model.facts.cluster import ApiServer, ClusterState, Node
-from pawl.ports.observer import EVERYTHING, Part
+from pawl.ports.observer import ALL_PARTS, StatePart
 from pawl.report import evidence as ev
 from pawl.report import html, markdown
-from pawl.report.command import Ran, report_of
+from pawl.report.command import ExternalCommand, build_external_report
 from pawl.report.measured import measure
 from pawl.report.report import Report
 
@@ -60,14 +60,16 @@ def records(start: float, end: float, failed: float = 0.0) -> list[ev.AnyRecord]
     return found
 
 
-def ran(code: int = 0) -> Ran:
+def ran(code: int = 0) -> ExternalCommand:
     words = ("kops", "rolling-update", "cluster", "--name", "a b")
-    return Ran(words=words, start=100.0, end=165.0, until=170.0, code=code, by="ada@host")
+    return ExternalCommand(
+        argv=words, start=100.0, end=165.0, until=170.0, code=code, by="ada@host"
+    )
 
 
 def report(code: int = 0, failed: float = 0.0) -> Report:
-    seen = measure(records(60, 171, failed), 100.0, 170.0, quiet=ran().quiet)
-    return report_of("r", ran(code), ROLLED, seen)
+    seen = measure(records(60, 171, failed), 100.0, 170.0, baseline=ran().baseline_interval)
+    return build_external_report("r", ran(code), ROLLED, seen)
 
 
 def test_the_report_tells_what_the_command_did_to_nodes_and_versions() -> None:
@@ -86,7 +88,7 @@ def test_the_report_tells_what_the_command_did_to_nodes_and_versions() -> None:
     }
     assert kubelets == {"a": ["1.36.0", "1.37.0"], "b": ["1.36.0", "gone"], "c": ["1.37.0"]}
     assert made.goal == "kops rolling-update cluster --name 'a b'"
-    assert turned(ROLLED) == {"a": 120.0, "c": 150.0}
+    assert upgraded_nodes(ROLLED) == {"a": 120.0, "c": 150.0}
 
 
 @pytest.mark.parametrize(
@@ -100,7 +102,7 @@ def test_the_report_tells_what_the_command_did_to_nodes_and_versions() -> None:
     ],
 )
 def test_a_report_shows_the_command_without_its_secrets(words: str, told: str) -> None:
-    line = replace(ran(), words=tuple(words.split())).line
+    line = replace(ran(), argv=tuple(words.split())).redacted_command_line
     assert told in line
     assert not {"hunter2", "abc.def", "99"} & {*re.split(r"[ =:@]", line)}
 
@@ -155,18 +157,18 @@ class Api:
         return state(time.time(), a="1.36.0")
 
     async def refresh(
-        self, state: ClusterState, *hosts: str, parts: frozenset[Part] = EVERYTHING
+        self, state: ClusterState, *hosts: str, parts: frozenset[StatePart] = ALL_PARTS
     ) -> ClusterState:
         return await self.observe()
 
 
 def _watch(words: Sequence[str], prober: FakeProber, api: Api) -> tuple[int, Report, list[str]]:
     told: list[str] = []
-    cluster = Watched(clock=SystemClock(), prober=prober, observer=api, before=0.0)
+    cluster = WatchedCluster(clock=SystemClock(), prober=prober, observer=api, before=0.0)
 
     async def go() -> tuple[int, Report]:
         command = Foreground(words)
-        return await watch(cluster, command, run="r", by="ada", after=0.0, says=told.append)
+        return await watch(cluster, command, run="r", by="ada", after=0.0, notify=told.append)
 
     return (*anyio.run(go), told)
 
@@ -192,6 +194,6 @@ def test_nothing_begins_where_nothing_can_be_measured(tmp_path: Path) -> None:
 def test_readings_of_a_day_keep_each_node_once() -> None:
     """A thousand nodes, read every 10 s while they are rolled, had taken gigabytes."""
     first, then = state(1.0, a="1.36.0", b="1.36.0"), state(2.0, a="1.36.0", b="1.37.0")
-    kept = _sharing(first, then)
+    kept = _reuse_unchanged_nodes(first, then)
     assert kept == then
     assert [n is old for n, old in zip(kept.nodes, first.nodes, strict=True)] == [True, False]

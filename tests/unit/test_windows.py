@@ -11,8 +11,16 @@ from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 
 from pawl.model.settings.schedule import Freeze, Schedule, Window
-from pawl.rules.hours import held
-from pawl.rules.windows import FOREVER, Opening, bounds, common, freeze_mistakes, mistakes, openings
+from pawl.rules.hours import delay_for
+from pawl.rules.windows import (
+    FOREVER,
+    Opening,
+    bounds,
+    freeze_errors,
+    intersect,
+    openings,
+    window_errors,
+)
 
 HOUR = 3600.0
 BERLIN = "Europe/Berlin"
@@ -98,15 +106,15 @@ def test_a_moment_is_open_when_the_wall_clock_says_so(
 
 def test_what_is_common_to_two_schedules() -> None:
     one = (Opening(0, 10), Opening(20, 30))
-    assert common(one, (Opening(5, 25), Opening(30, 40))) == [Opening(5, 10), Opening(20, 25)]
-    assert common(one, (Opening(0, FOREVER),)) == list(one)
-    assert common(one, ()) == []
+    assert intersect(one, (Opening(5, 25), Opening(30, 40))) == [Opening(5, 10), Opening(20, 25)]
+    assert intersect(one, (Opening(0, FOREVER),)) == list(one)
+    assert intersect(one, ()) == []
 
 
 def test_each_opening_is_looked_at_once() -> None:
     """Nights of a fleet and of its clusters, each with each, took a second for every cluster."""
     many = tuple(Opening(begin, begin + 2) for begin in range(0, 100_000, 4))
-    assert common(many, many) == list(many)
+    assert intersect(many, many) == list(many)
 
 
 @pytest.mark.parametrize(
@@ -129,7 +137,7 @@ def test_each_opening_is_looked_at_once() -> None:
     ],
 )
 def test_a_mistake_in_a_window_is_told(rule: str, more: dict[str, str], why: str) -> None:
-    (told,) = mistakes(Window(rule=rule, lasts=HOUR, **more))  # type: ignore[arg-type]
+    (told,) = window_errors(Window(rule=rule, lasts=HOUR, **more))  # type: ignore[arg-type]
     assert why in told
 
 
@@ -163,7 +171,7 @@ def test_a_freeze_is_in_the_zone_of_the_windows_unless_it_names_its_own() -> Non
 def test_a_rule_is_read_as_calendars_write_it(rule: str, last: str) -> None:
     """They end it in UTC, where the window itself is on a clock on the wall; a last day counts."""
     window = Window(rule=rule, lasts=HOUR, zone=BERLIN)
-    assert not list(mistakes(window))
+    assert not list(window_errors(window))
     opened = openings(Schedule(windows=(window,)), at("2027-03-20"))
     assert f"{datetime.fromtimestamp(opened[-1].begin, UTC):%m-%d %H:%M}" == last
 
@@ -185,27 +193,27 @@ def test_a_schedule_within_another_is_open_when_both_are() -> None:
 
 
 def test_a_mistake_in_a_freeze_is_told() -> None:
-    assert list(freeze_mistakes(TRADE)) == []
-    (told,) = freeze_mistakes(Freeze(begin="2027-01-02", until="2027-01-01", reason="x"))
+    assert list(freeze_errors(TRADE)) == []
+    (told,) = freeze_errors(Freeze(begin="2027-01-02", until="2027-01-01", reason="x"))
     assert "is before the start" in told
-    (told,) = freeze_mistakes(Freeze(begin="soon", until="later", reason="x"))
+    (told,) = freeze_errors(Freeze(begin="soon", until="later", reason="x"))
     assert "use 2027-01-31" in told
 
 
 def test_why_something_waits_and_until_when() -> None:
     schedule = Schedule(windows=(SATURDAYS,), freezes=(TRADE,))
-    assert held(schedule, 3 * HOUR, at("2027-01-16 21:30")) is None
-    late = held(schedule, 3 * HOUR, at("2027-01-17 02:50"))
+    assert delay_for(schedule, 3 * HOUR, at("2027-01-16 21:30")) is None
+    late = delay_for(schedule, 3 * HOUR, at("2027-01-17 02:50"))
     assert late is not None
     assert late.why == (
         "3 h are needed, and the window closes on Sun 2027-01-17 06:00 CET, in 2 h 10 min. The run "
         "begins on Sat 2027-01-23 22:00 CET."
     )
     assert late.until == at("2027-01-23 21:00")
-    frozen = held(schedule, HOUR, at("2026-12-20"))
+    frozen = delay_for(schedule, HOUR, at("2026-12-20"))
     assert frozen is not None
     assert frozen.why.startswith("Frozen until Mon 2027-01-04 00:00 CET: Christmas trade. The run")
-    never = held(schedule, 10 * HOUR, at("2027-01-12"))
+    never = delay_for(schedule, 10 * HOUR, at("2027-01-12"))
     assert never is not None
     assert never.until is None
     assert "pawl run --now" in never.why
@@ -214,7 +222,7 @@ def test_why_something_waits_and_until_when() -> None:
 def test_a_run_that_is_a_little_too_long_for_its_windows_is_told_so() -> None:
     """It waited for the night in October that has an hour more, and nobody was told why."""
     nights = Window(rule="FREQ=DAILY;BYHOUR=22", lasts=8 * HOUR, zone=BERLIN)
-    found = held(Schedule(windows=(nights,)), 8.5 * HOUR, at("2027-01-06 11:00"))
+    found = delay_for(Schedule(windows=(nights,)), 8.5 * HOUR, at("2027-01-06 11:00"))
     assert found is not None
     assert found.until == at("2027-10-30 20:00")
     assert found.why == (
@@ -224,13 +232,13 @@ def test_a_run_that_is_a_little_too_long_for_its_windows_is_told_so() -> None:
         'pawl run --now "REASON".'
     )
     frozen = Freeze(begin="2027-01-06", until="2027-03-06", reason="Moving house")
-    later = held(Schedule(windows=(nights,), freezes=(frozen,)), HOUR, at("2027-01-07"))
+    later = delay_for(Schedule(windows=(nights,), freezes=(frozen,)), HOUR, at("2027-01-07"))
     assert later is not None
     assert "lengthen" not in later.why
 
 
 def test_a_freeze_that_comes_ends_what_is_open() -> None:
-    soon = held(Schedule(freezes=(TRADE,)), 2 * HOUR, at("2026-12-17 22:00"))
+    soon = delay_for(Schedule(freezes=(TRADE,)), 2 * HOUR, at("2026-12-17 22:00"))
     assert soon is not None
     assert "a freeze begins (Christmas trade) on Fri 2026-12-18 00:00 CET, in 1 h." in soon.why
 
@@ -238,7 +246,7 @@ def test_a_freeze_that_comes_ends_what_is_open() -> None:
 @pytest.mark.parametrize("zone", ["America/Los_Angeles", "Pacific/Kiritimati"])
 def test_the_last_minute_that_a_freeze_can_name_has_a_date_in_every_zone(zone: str) -> None:
     forever = Freeze(begin="2026-12-18", until="9999-12-31 23:59", reason="Sold", zone=zone)
-    found = held(Schedule(freezes=(forever,)), HOUR, at("2027-01-07"))
+    found = delay_for(Schedule(freezes=(forever,)), HOUR, at("2027-01-07"))
     assert found is not None
     assert found.why.startswith("Frozen until Fri 9999-12-31")
 
@@ -246,8 +254,8 @@ def test_the_last_minute_that_a_freeze_can_name_has_a_date_in_every_zone(zone: s
 def test_a_freeze_may_have_no_end_in_sight() -> None:
     """`until: 9999-12-31` ended pawl with a traceback, and who waited was to lengthen windows."""
     forever = Freeze(begin="2026-12-18", until="9999-12-31", reason="Sold", zone=BERLIN)
-    assert list(freeze_mistakes(forever)) == []
-    found = held(Schedule(windows=(SATURDAYS,), freezes=(forever,)), HOUR, at("2027-01-07"))
+    assert list(freeze_errors(forever)) == []
+    found = delay_for(Schedule(windows=(SATURDAYS,), freezes=(forever,)), HOUR, at("2027-01-07"))
     assert found is not None
     assert found.until is None
     assert found.why == (

@@ -13,9 +13,9 @@ import anyio
 import pytest
 
 from pawl.adapters.store import FileLock
-from pawl.app.fleet.launch import LOG, Launcher
-from pawl.app.output.suggested import completed
-from pawl.cli.commands.run import in_windows
+from pawl.app.fleet.launch import LOG_FILE, Launcher
+from pawl.app.output.suggested import with_user_options
+from pawl.cli.commands.run import run_in_windows
 from pawl.cli.main import main
 from pawl.cli.screen import RunScreen
 from pawl.model.events import StepFailed
@@ -55,7 +55,7 @@ def test_what_cannot_be_read_for_a_while_ends_no_run_that_waits_for_its_window(
     journal, aside = site.state / "journal.db", site.state / "aside"
 
     class Screen(RunScreen):
-        def says(self, line: str) -> None:
+        def on_message(self, line: str) -> None:
             said.append(line)
             broken = len(said) == (0 if lost.endswith("ran") else 1)
             if lost == "journal" and broken:
@@ -73,7 +73,7 @@ def test_what_cannot_be_read_for_a_while_ends_no_run_that_waits_for_its_window(
         if lost.endswith("ran"):  # `pawl resume` has worked until the window closed
             site.file.write_text(f"{whole}hosst: []")
             said.append("waiting: No maintenance window is open.")
-        await in_windows("", site.file, screen, wait=True, probe=False, every=0.0)
+        await run_in_windows("", site.file, screen, wait=True, probe=False, poll_seconds=0.0)
 
     with pytest.raises(KeyboardInterrupt):
         anyio.run(go)
@@ -116,7 +116,7 @@ def test_whoever_ends_a_wait_hears_how_to_go_on(
 
 def test_who_resumes_a_run_of_a_fleet_keeps_to_its_freezes(tmp_path: Path) -> None:
     """The command that the fleet told named no fleet.yaml, and the run went on in the freeze."""
-    site = Site(tmp_path, "shop").planned().approved().began(3, alive=False)
+    site = Site(tmp_path, "shop").planned().approved().with_started_run(3, alive=False)
     why, step = "The disk is full.", site.plan.steps[3].id
     site.journal.append(StepFailed(at=time.time(), run=site.run, step=step, why=why))
     site.ended("failed", why)
@@ -124,7 +124,9 @@ def test_who_resumes_a_run_of_a_fleet_keeps_to_its_freezes(tmp_path: Path) -> No
     fleet = fleet_yaml(tmp_path, ["shop"])
     frozen = "freeze: [{from: 2020-01-01, until: 9999-12-31, reason: Christmas trade}]"
     fleet.write_text(f"{fleet.read_text()}{frozen}\n")
-    told = completed(f"pawl resume {site.run}", {"--config": str(site.file), "--fleet": str(fleet)})
+    told = with_user_options(
+        f"pawl resume {site.run}", {"--config": str(site.file), "--fleet": str(fleet)}
+    )
     process = subprocess.run(
         [sys.executable, "-m", *shlex.split(told)], capture_output=True, text=True, check=False
     )
@@ -174,9 +176,9 @@ def test_an_order_to_run_now_needs_a_reason(
 def test_a_run_of_its_own_is_known_while_it_lives(tmp_path: Path) -> None:
     """Without credentials it ends at once, and leaves word of why."""
     site, launcher = Site(tmp_path, "shop").planned().approved(), Launcher()
-    assert not launcher.lives(site.state)
+    assert not launcher.is_alive(site.state)
     launcher.run(site.file, site.state, site.plan.digest)
-    assert launcher.lives(site.state)
-    while launcher.lives(site.state):
+    assert launcher.is_alive(site.state)
+    while launcher.is_alive(site.state):
         time.sleep(0.1)
-    assert "ssh.key" in (site.state / LOG).read_text()
+    assert "ssh.key" in (site.state / LOG_FILE).read_text()

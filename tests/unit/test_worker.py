@@ -15,15 +15,15 @@ from anyio import to_thread
 from msgspec.structs import replace
 
 from pawl.adapters.config import load_config
-from pawl.app.drive import Orders
-from pawl.app.fleet.worker import DECIDES, Worker, hand_on
-from pawl.app.progress import Result
+from pawl.app.drive import StopListener
+from pawl.app.fleet.worker import SCHEDULER_LOCK, Worker, hand_over
+from pawl.app.progress import RunResult
 from pawl.app.wiring import open_session
 from pawl.cli.main import main
-from pawl.engine.run_journal import view_of
-from pawl.engine.runner import Stop
+from pawl.engine.run_journal import read_run_state
+from pawl.engine.runner import StopRequest
 from pawl.model.errors import ConfigError, Fenced, JournalLost, PawlError
-from pawl.model.events import GatesJudged, GatesWatched, Paused, RunEnded
+from pawl.model.events import HealthChecksEvaluated, HealthChecksStarted, Paused, RunEnded
 from pawl.model.settings.schedule import Schedule
 from pawl.rules import hours
 from support_fleet import Site, fleet_yaml
@@ -31,48 +31,48 @@ from support_pki import credentials
 
 
 class Alone(Counter[str]):
-    """`pawl.ports.turns.Turns` of the only worker."""
+    """`pawl.ports.turns.WorkClaims` of the only worker."""
 
-    def take(self, what: str) -> bool:
-        self[what] += 1
+    def claim(self, name: str) -> bool:
+        self[name] += 1
         return True
 
-    def give_back(self, what: str) -> None:
-        self[what] -= 1
+    def release(self, name: str) -> None:
+        self[name] -= 1
 
-    def taken(self, what: str) -> bool:
-        return self[what] > 0
+    def taken(self, name: str) -> bool:
+        return self[name] > 0
 
-    def look(self) -> None:
+    def refresh(self) -> None:
         return
 
-    def lost(self) -> int:
+    def lost_count(self) -> int:
         return 0
 
-    def settled(self) -> bool:
+    def is_settled(self) -> bool:
         return True
 
-    def clock_off(self) -> str:
+    def clock_skew_error(self) -> str:
         return ""
 
 
 def test_a_mistake_in_fleet_yaml_ends_no_run(tmp_path: Path) -> None:
     Site(tmp_path, "dev-1").planned().approved()
-    file, ends, ended = fleet_yaml(tmp_path, ["dev"]), Stop(), []
+    file, ends, ended = fleet_yaml(tmp_path, ["dev"]), StopRequest(), []
     told: list[str] = []
 
-    async def drive(cluster: Path, what: str, orders: Orders) -> Result:
-        stop = Stop()
+    async def drive(cluster: Path, what: str, orders: StopListener) -> RunResult:
+        stop = StopRequest()
         async with anyio.create_task_group() as group:
             await orders(stop, group.cancel_scope)
         file.write_text("clusters: none\n")
         while not any("cannot pick up new runs" in line for line in told):
             await anyio.sleep(0.01)
-        ends.ask("SIGTERM was received.")
-        while not stop.asked():
+        ends.request("SIGTERM was received.")
+        while not stop.reason():
             await anyio.sleep(0.01)
-        ended.append(stop.asked())
-        return Result(run="a", ended=None)
+        ended.append(stop.reason())
+        return RunResult(run="a", ended=None)
 
     anyio.run(Worker(file, ["*"], Alone(), drive, told.append, 0.01).work, ends)
     assert ended == ["SIGTERM was received."]
@@ -83,30 +83,30 @@ class Heard(Alone):
 
     times = 0
 
-    def taken(self, what: str) -> bool:
+    def taken(self, name: str) -> bool:
         self.times += 1
-        return super().taken(what)
+        return super().taken(name)
 
 
 @pytest.mark.parametrize("why", ["mistake", "end"])
 def test_a_worker_is_heard_of_as_long_as_it_has_runs(tmp_path: Path, why: str) -> None:
     """Others would take its runs while it looks at nothing: in a long last step, say."""
     Site(tmp_path, "dev-1").planned().approved()
-    file, ends, turns, heard = fleet_yaml(tmp_path, ["dev"]), Stop(), Heard(), list[bool]()
+    file, ends, turns, heard = fleet_yaml(tmp_path, ["dev"]), StopRequest(), Heard(), list[bool]()
 
-    async def drive(cluster: Path, what: str, orders: Orders) -> Result:
+    async def drive(cluster: Path, what: str, orders: StopListener) -> RunResult:
         if why == "mistake":
             file.write_text("clusters: none\n")
         else:
-            ends.ask("SIGTERM was received.")
+            ends.request("SIGTERM was received.")
         await anyio.sleep(0.1)  # by then it has noticed
         before = turns.times
         with anyio.move_on_after(10):
             while turns.times < before + 3:
                 await anyio.sleep(0.01)
         heard.append(turns.times >= before + 3)
-        ends.ask("SIGTERM was received.")
-        return Result(run="a", ended=None)
+        ends.request("SIGTERM was received.")
+        return RunResult(run="a", ended=None)
 
     anyio.run(Worker(file, ["*"], turns, drive, print, 0.01).work, ends)
     assert heard == [True]
@@ -117,25 +117,25 @@ class Looks(Alone):
 
     def __init__(self, meanwhile: Callable[[], object] = lambda: None) -> None:
         super().__init__()
-        self.ends, self._left, self._meanwhile = Stop(), 3, meanwhile
+        self.ends, self._left, self._meanwhile = StopRequest(), 3, meanwhile
 
-    def take(self, what: str) -> bool:
-        if what == DECIDES:
+    def claim(self, name: str) -> bool:
+        if name == SCHEDULER_LOCK:
             self._left -= 1
             if not self._left:
-                self.ends.ask("SIGTERM was received.")
+                self.ends.request("SIGTERM was received.")
         else:
             self._meanwhile()
-        return super().take(what)
+        return super().claim(name)
 
 
 def taken_up(at: Path, turns: Looks, names: str = "*") -> list[str]:
     """What a worker takes up at its first looks."""
     found: list[str] = []
 
-    async def drive(cluster: Path, what: str, orders: Orders) -> Result:
+    async def drive(cluster: Path, what: str, orders: StopListener) -> RunResult:
         found.append(what)
-        return Result(run=what, ended=None)
+        return RunResult(run=what, ended=None)
 
     worker = Worker(fleet_yaml(at, ["dev"]), [names], turns, drive, print, 0.01)
     anyio.run(worker.work, turns.ends)
@@ -146,13 +146,13 @@ def test_a_run_that_has_failed_since_its_journal_was_read_is_left_to_people(tmp_
     site = Site(tmp_path, "dev-1").planned().approved()
 
     def failed() -> None:
-        site.began(1).ended("failed", "The disk is full.")
+        site.with_started_run(1).ended("failed", "The disk is full.")
 
     assert taken_up(tmp_path, Looks(failed)) == []
 
 
 def test_a_cluster_that_cannot_be_read_keeps_no_other_from_going_on(tmp_path: Path) -> None:
-    left = Site(tmp_path, "dev-1").planned().approved().began(1, alive=False)
+    left = Site(tmp_path, "dev-1").planned().approved().with_started_run(1, alive=False)
     Site(tmp_path, "dev-2").planned().approved()
     (Site(tmp_path, "dev-3").state / "journal.db").write_bytes(b"no journal")
     assert set(taken_up(tmp_path, Looks())) == {left.run}, "nothing new begins"
@@ -162,7 +162,7 @@ def test_a_worker_needs_no_keys_of_clusters_that_it_is_not_started_for(tmp_path:
     """It takes none of them, and counts them for the cap all the same."""
     mine = Site(tmp_path, "dev-eu").planned().approved()
     credentials(mine.at)
-    other = Site(tmp_path, "dev-us").planned().approved().began(1)
+    other = Site(tmp_path, "dev-us").planned().approved().with_started_run(1)
     with pytest.raises(ConfigError, match=r"ssh\.key"):
         load_config(other.file)
     assert taken_up(tmp_path, Looks(), "*-eu") == []
@@ -174,31 +174,31 @@ def test_a_worker_needs_no_keys_of_clusters_that_it_is_not_started_for(tmp_path:
 class Hangs(Alone):
     """Another worker decides what begins, and does not come to an end."""
 
-    def take(self, what: str) -> bool:
-        return what != DECIDES and super().take(what)
+    def claim(self, name: str) -> bool:
+        return name != SCHEDULER_LOCK and super().claim(name)
 
 
 def test_a_run_goes_on_while_reports_are_read_and_nobody_decides(tmp_path: Path) -> None:
     site = Site(tmp_path, "dev-1").planned().approved()
-    slow = Site(tmp_path, "dev-2").has_run().state / "probes/probe-1.ndjson"
+    slow = Site(tmp_path, "dev-2").with_completed_run().state / "probes/probe-1.ndjson"
     slow.parent.mkdir()
     os.mkfifo(slow)
-    ends, found = Stop(), list[str]()
+    ends, found = StopRequest(), list[str]()
 
-    async def drive(cluster: Path, what: str, orders: Orders) -> Result:
+    async def drive(cluster: Path, what: str, orders: StopListener) -> RunResult:
         found.append(what)
-        return Result(run=what, ended=None)
+        return RunResult(run=what, ended=None)
 
     async def work() -> None:
         async with anyio.create_task_group() as group:
             worker = Worker(fleet_yaml(tmp_path, ["dev"]), ["*"], Hangs(), drive, print, 0.01)
             group.start_soon(worker.work, ends)
             with await to_thread.run_sync(slow.open, "w"):  # returns when it is being read
-                site.began(1, alive=False)
+                site.with_started_run(1, alive=False)
                 with anyio.move_on_after(30):
                     while not found:
                         await anyio.sleep(0.01)
-                ends.ask("SIGTERM was received.")
+                ends.request("SIGTERM was received.")
 
     anyio.run(work)
     assert set(found) == {site.run}
@@ -209,15 +209,15 @@ def test_a_run_that_another_has_had_is_taken_up_again_soon(
     tmp_path: Path, error: PawlError
 ) -> None:
     """That one may be killed too."""
-    Site(tmp_path, "dev-1").planned().approved().began(1, alive=False)
-    ends, tries = Stop(), list[str]()
+    Site(tmp_path, "dev-1").planned().approved().with_started_run(1, alive=False)
+    ends, tries = StopRequest(), list[str]()
 
-    async def drive(cluster: Path, what: str, orders: Orders) -> Result:
+    async def drive(cluster: Path, what: str, orders: StopListener) -> RunResult:
         tries.append(what)
         if len(tries) == 1:
             raise error
-        ends.ask("SIGTERM was received.")
-        return Result(run=what, ended=None)
+        ends.request("SIGTERM was received.")
+        return RunResult(run=what, ended=None)
 
     async def work() -> None:
         worker = Worker(fleet_yaml(tmp_path, ["dev"]), ["*"], Alone(), drive, print, 0.01)
@@ -231,25 +231,25 @@ def test_a_run_that_another_has_had_is_taken_up_again_soon(
 class Sleeps(Looks):
     """Others may have decided since this process did."""
 
-    def look(self) -> None:
+    def refresh(self) -> None:
         self["slept"] += 1
 
-    def lost(self) -> int:
+    def lost_count(self) -> int:
         return self["slept"]
 
 
 class Restarts(Looks):
     """An outage is noticed with the next question, and the others come back a moment later."""
 
-    def look(self) -> None:
+    def refresh(self) -> None:
         self["asked"] += 1
 
-    def settled(self) -> bool:
+    def is_settled(self) -> bool:
         return not self["asked"]
 
 
 def test_after_an_outage_nobody_takes_what_others_come_back_to(tmp_path: Path) -> None:
-    Site(tmp_path, "dev-1").planned().approved().began(1, alive=False)
+    Site(tmp_path, "dev-1").planned().approved().with_started_run(1, alive=False)
     assert taken_up(tmp_path, Restarts()) == []
 
 
@@ -262,21 +262,23 @@ def test_what_was_decided_before_a_sleep_begins_nothing(tmp_path: Path) -> None:
 class Ahead(Looks):
     """By a clock that is ahead, the wave before has been watched for long enough."""
 
-    def clock_off(self) -> str:
+    def clock_skew_error(self) -> str:
         return "this machine's clock is +7200 s off"
 
 
 def test_a_worker_whose_clock_is_off_goes_on_with_runs_and_begins_none(tmp_path: Path) -> None:
     site = Site(tmp_path, "dev-1").planned().approved()
     assert taken_up(tmp_path, Ahead()) == []
-    site.began(1, alive=False)
+    site.with_started_run(1, alive=False)
     assert set(taken_up(tmp_path, Ahead())) == {site.run}
 
 
 def test_a_plan_of_another_pawl_holds_its_own_cluster_alone(tmp_path: Path) -> None:
     """Workers were updated under running upgrades, and plans have another schema by now."""
-    Site(tmp_path, "dev-1").of_another_pawl().planned().approved().began(1, alive=False)
-    left = Site(tmp_path, "dev-2").planned().approved().began(1, alive=False)
+    Site(tmp_path, "dev-1").with_old_plan_schema().planned().approved().with_started_run(
+        1, alive=False
+    )
+    left = Site(tmp_path, "dev-2").planned().approved().with_started_run(1, alive=False)
     assert set(taken_up(tmp_path, Looks())) == {left.run}
 
 
@@ -287,7 +289,7 @@ def test_a_plan_that_was_approved_after_the_campaign_was_asked_waits_for_its_ans
 
     def approved() -> None:
         source = replace(site.plan.source, taken_at=time.time())
-        site.plan = replace(site.plan, source=source).sealed()
+        site.plan = replace(site.plan, source=source).with_digest()
         site.planned().approved()
 
     assert taken_up(tmp_path, Looks(approved)) == []
@@ -295,7 +297,7 @@ def test_a_plan_that_was_approved_after_the_campaign_was_asked_waits_for_its_ans
 
 def test_an_order_to_run_now_begins_no_plan_that_nobody_has_approved(tmp_path: Path) -> None:
     """Who began it would wait for the approval, and hold the cluster and its own end meanwhile."""
-    site = Site(tmp_path, "dev-1").planned().approved(hours.NOW)
+    site = Site(tmp_path, "dev-1").planned().approved(hours.OVERRIDE_APPROVAL)
     assert taken_up(tmp_path, Looks()) == []
     site.approved()
     assert set(taken_up(tmp_path, Looks())) == {site.plan.digest}
@@ -316,10 +318,12 @@ def test_a_pawl_yaml_that_is_broken_from_the_start_holds_its_own_cluster(
 
 
 def test_to_hand_a_run_on_is_no_order_of_a_person(tmp_path: Path) -> None:
-    site = Site(tmp_path, "dev-1").planned().approved().began(1)
+    site = Site(tmp_path, "dev-1").planned().approved().with_started_run(1)
     stamp = {"at": time.time(), "run": site.run}
-    site.journal.append(GatesWatched(blocking=True, **stamp))
-    site.journal.append(GatesJudged(verdict="fail", why="", ends=1, failed=("errors",), **stamp))
+    site.journal.append(HealthChecksStarted(blocking=True, **stamp))
+    site.journal.append(
+        HealthChecksEvaluated(verdict="fail", why="", ends=1, failed=("errors",), **stamp)
+    )
     site.journal.append(Paused(why="Lunch.", by="ana", **stamp))
     ended = RunEnded(outcome="interrupted", why="SIGTERM was received.", **stamp)
     site.journal.append(ended)
@@ -336,13 +340,13 @@ def test_to_hand_a_run_on_is_no_order_of_a_person(tmp_path: Path) -> None:
         async with open_session(site.file, offline=True) as session:
             session.prober = prober  # type: ignore[assignment]
             paused = replace(ended, run="a", outcome="paused")
-            await hand_on(
-                session, Result(run="a", ended=paused, back=Result(run=site.run, ended=ended))
+            await hand_over(
+                session, RunResult(run="a", ended=paused, back=RunResult(run=site.run, ended=ended))
             )
 
     anyio.run(hands_on)
-    view = view_of(site.journal, site.run)
-    assert hours.goes_on(site.plan, view, 0.0, Schedule())
+    view = read_run_state(site.journal, site.run)
+    assert hours.should_resume(site.plan, view, 0.0, Schedule())
     assert view.gates
     assert (view.paused, view.resumes, view.gates.open) == ("Lunch.", 0, False)
     assert site.journal.events("a") == ()

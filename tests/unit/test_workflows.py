@@ -12,10 +12,10 @@ import pytest
 import yaml
 
 from pawl.adapters.git import Git
-from pawl.app.gitops.landing import merged
+from pawl.app.gitops.landing import require_merged
 from pawl.cli import exit_codes
 from pawl.cli.main import main
-from pawl.cli.who import ci_actor, who
+from pawl.cli.who import ci_actor, current_operator
 from pawl.model.errors import Refused
 from support_fleet import Site
 from support_pki import credentials
@@ -82,7 +82,7 @@ def test_a_job_of_github_that_comes_late_sees_the_newer_merge(tmp_path: Path) ->
         subprocess.run(["sh", "-ec", command], cwd=runner, check=True)
     assert [file.exists() for file in left] == [False, True], "what Terraform would read, and keeps"
     with pytest.raises(Refused, match=r"\(prod: etcd 3\.6\.14\) is newer"):
-        merged(Git(runner), runner / "prod", "main")
+        require_merged(Git(runner), runner / "prod", "main")
 
 
 def test_gitlab_plans_the_commit_that_was_read_and_not_what_a_branch_is_now(tmp_path: Path) -> None:
@@ -151,4 +151,4 @@ def test_actions_are_pinned_by_commit_and_store_no_token() -> None:
 def test_approver_comes_from_the_ci_system() -> None:
     assert ci_actor({"GITHUB_ACTOR": "ben", "GIT_AUTHOR_NAME": "ana"}) == "ben"
     assert ci_actor({"GITLAB_USER_LOGIN": "ben"}) == "ben"
-    assert ci_actor({"GIT_AUTHOR_NAME": "ana"}) == who()
+    assert ci_actor({"GIT_AUTHOR_NAME": "ana"}) == current_operator()

@@ -10,7 +10,7 @@ import pytest
 
 from pawl.moves.moves import MovePlan
 from pawl.moves.obstacles import CODES
-from pawl.moves.planner import plan
+from pawl.moves.planner import plan_pod_moves
 from pawl.moves.scenario import replace_all
 from support_cases import Case, cases
 from support_workloads import cluster_of
@@ -22,7 +22,7 @@ def planned(case: Case) -> MovePlan:
     facts = cluster_of(case.path.read_text())
     told = [line for line in case.lines("expect") if line.startswith("not read ")]
     assert len(facts.unread) == len(told), facts.unread
-    return plan(facts, replace_all(facts))
+    return plan_pod_moves(facts, replace_all(facts))
 
 
 def test_the_catalogue_covers_what_blocks_for_ever() -> None:

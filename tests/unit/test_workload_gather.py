@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from support_workloads import gathered
+from support_workloads import parse_workloads
 
 
 def deployment(name: str = "web", spec: str = "", container: str = "", meta: str = "") -> str:
@@ -27,7 +27,7 @@ def test_an_object_that_the_api_would_refuse_is_named_and_the_others_count() -> 
         budget % ("h", "maxUnavailable: '²'"),
         quota,
     )
-    facts = gathered("---\n".join(texts))
+    facts = parse_workloads("---\n".join(texts))
     assert [c.name for c in facts.controllers] == ["good"]
     assert not facts.budgets
     assert sorted(f"{u.source}: {u.why}" for u in facts.unread) == [
@@ -47,7 +47,7 @@ def test_an_owner_of_another_api_group_is_an_operator() -> None:
         "apiVersion: v1\nkind: Pod\nmetadata: {name: p, uid: u, ownerReferences: [{apiVersion: "
         "apps.kruise.io/v1beta1, kind: StatefulSet, name: db, controller: true}]}\nspec: {}\n"
     )
-    facts = gathered(f"{deployment()}---\n{pod}")
+    facts = parse_workloads(f"{deployment()}---\n{pod}")
     assert [c.key for c in facts.controllers] == [
         "default/Deployment/web",
         "default/StatefulSet.apps.kruise.io/db",

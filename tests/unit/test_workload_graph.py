@@ -6,12 +6,12 @@ import msgspec
 import pytest
 import yaml
 
-from pawl.moves.tiers import components
+from pawl.moves.tiers import strongly_connected_components
 from pawl.workloads import graph
-from pawl.workloads.classify import Tier, class_of, tier_of
+from pawl.workloads.classify import Category, category_of, class_of
 from pawl.workloads.facts import Budget, Controller, Pod, Selector, Workloads
-from pawl.workloads.gather import PARTS, Gatherer
-from pawl.workloads.graph import Graph
+from pawl.workloads.gather import KIND_SCHEMAS, WorkloadCollector
+from pawl.workloads.graph import DependencyGraph
 from pawl.workloads.quantity import parse as quantity
 
 BASE = """
@@ -38,12 +38,12 @@ BASE = """
 
 
 def facts(text: str) -> Workloads:
-    gatherer = Gatherer()
-    found: dict[str, list[object]] = {k: [] for k in PARTS}
+    gatherer = WorkloadCollector()
+    found: dict[str, list[object]] = {k: [] for k in KIND_SCHEMAS}
     for item in yaml.safe_load_all(BASE + text):
         if item:
-            found[item["kind"]].append(msgspec.convert(item, PARTS[item["kind"]]))
-    for kind in PARTS:
+            found[item["kind"]].append(msgspec.convert(item, KIND_SCHEMAS[item["kind"]]))
+    for kind in KIND_SCHEMAS:
         gatherer.add(kind, found[kind])
     return gatherer.facts()
 
@@ -60,7 +60,7 @@ def env(name: str, value: str) -> str:
     return f", env: [{{name: {name}, value: '{value}'}}]"
 
 
-def edges(made: Graph) -> dict[tuple[str, str], tuple[str, ...]]:
+def edges(made: DependencyGraph) -> dict[tuple[str, str], tuple[str, ...]]:
     def short(key: str) -> str:
         return key.rpartition("/")[2]
 
@@ -110,7 +110,7 @@ CONFIG = """
     ],
 )  # fmt: skip
 def test_a_template_names_its_provider(text: str, provider: str, source: str) -> None:
-    assert edges(graph.build(facts(text))) == {("app", provider): (source,)}
+    assert edges(graph.build_graph(facts(text))) == {("app", provider): (source,)}
 
 
 @pytest.mark.parametrize(
@@ -135,7 +135,7 @@ def test_a_template_names_its_provider(text: str, provider: str, source: str) ->
     ],
 )
 def test_what_names_nothing_makes_no_edge(text: str) -> None:
-    assert edges(graph.build(facts(text))) == {}
+    assert edges(graph.build_graph(facts(text))) == {}
 
 
 def test_waves_of_one_application_and_flux_units() -> None:
@@ -145,7 +145,7 @@ def test_waves_of_one_application_and_flux_units() -> None:
     text = "---".join(
         app(meta=argo % wave).replace("name: app, n", f"name: w{wave}, n") for wave in "012"
     )
-    assert edges(graph.build(facts(text))) == {
+    assert edges(graph.build_graph(facts(text))) == {
         ("w1", "w0"): ("sync wave",),
         ("w2", "w1"): ("sync wave",),
     }
@@ -162,7 +162,7 @@ def test_waves_of_one_application_and_flux_units() -> None:
  metadata: {name: front, namespace: f}, spec: {dependsOn: [{name: base}]}}
 """
     )
-    assert edges(graph.build(facts(text))) == {("front", "base"): ("sync wave",)}
+    assert edges(graph.build_graph(facts(text))) == {("front", "base"): ("sync wave",)}
 
 
 POLICY = """
@@ -188,7 +188,7 @@ POLICY = """
     ],
 )
 def test_a_policy_tells_who_reaches_whom(subject: str, rule: str, found: str | None) -> None:
-    made = edges(graph.build(facts(app() + POLICY % (subject, rule))))
+    made = edges(graph.build_graph(facts(app() + POLICY % (subject, rule))))
     assert made == ({("app", found): ("policy",)} if found else {})
 
 
@@ -199,13 +199,13 @@ def test_a_store_of_the_same_application_is_a_hint_where_nothing_is_known() -> N
         + "---"
         + app(meta=labels % "redis").replace("name: app, n", "name: store, n")
     )
-    assert edges(graph.build(facts(text))) == {("app", "store"): ("label",)}
+    assert edges(graph.build_graph(facts(text))) == {("app", "store"): ("label",)}
     known = text.replace("image: x", "image: x, env: [{name: REDIS_HOST, value: redis}]", 1)
-    assert edges(graph.build(facts(known)))["app", "redis"] == ("host",)
+    assert edges(graph.build_graph(facts(known)))["app", "redis"] == ("host",)
 
 
 def test_evidence_adds_up_strongest_first() -> None:
-    made = graph.build(
+    made = graph.build_graph(
         facts(app(env("REDIS_HOST", "redis"), meta=", annotations: {pawl.dev/depends-on: redis}"))
     )
     (edge,) = made.edges
@@ -216,23 +216,23 @@ def test_evidence_adds_up_strongest_first() -> None:
 @pytest.mark.parametrize(
     ("image", "tier"),
     [
-        ("registry.k8s.io/coredns/coredns:v1.12", Tier.NETWORK),
-        ("quay.io/cilium/cilium:v1", Tier.NETWORK),
-        ("registry.k8s.io/ingress-nginx/controller:v1", Tier.ADMISSION),
-        ("quay.io/jetstack/cert-manager-controller:v1", Tier.SECRETS),
-        ("quay.io/prometheus/prometheus:v3", Tier.MONITORING),
-        ("registry.k8s.io/sig-storage/csi-provisioner:v5", Tier.NETWORK),
-        ("registry.example/aws-ebs-csi-driver@sha256:0", Tier.NETWORK),
-        ("registry.example/shop/web:1", Tier.APPLICATIONS),
-        ("temporalio/server:1.27", Tier.APPLICATIONS),
-        ("pgvector/pgvector:pg17", Tier.APPLICATIONS),
-        ("registry.example/hotels/hotel-api:2", Tier.APPLICATIONS),
+        ("registry.k8s.io/coredns/coredns:v1.12", Category.NETWORK),
+        ("quay.io/cilium/cilium:v1", Category.NETWORK),
+        ("registry.k8s.io/ingress-nginx/controller:v1", Category.ADMISSION),
+        ("quay.io/jetstack/cert-manager-controller:v1", Category.SECRETS),
+        ("quay.io/prometheus/prometheus:v3", Category.MONITORING),
+        ("registry.k8s.io/sig-storage/csi-provisioner:v5", Category.NETWORK),
+        ("registry.example/aws-ebs-csi-driver@sha256:0", Category.NETWORK),
+        ("registry.example/shop/web:1", Category.APPLICATIONS),
+        ("temporalio/server:1.27", Category.APPLICATIONS),
+        ("pgvector/pgvector:pg17", Category.APPLICATIONS),
+        ("registry.example/hotels/hotel-api:2", Category.APPLICATIONS),
     ],
 )
-def test_infrastructure_is_told_by_its_image(image: str, tier: Tier) -> None:
+def test_infrastructure_is_told_by_its_image(image: str, tier: Category) -> None:
     c = Controller(kind="Deployment", namespace="x", name="x")
     c = msgspec.structs.replace(c, shape=msgspec.structs.replace(c.shape, images=(image,)))
-    assert tier_of(c, (), ()) is tier
+    assert category_of(c, (), ()) is tier
 
 
 @pytest.mark.parametrize(
@@ -261,20 +261,20 @@ def test_quantities(text: str | int, unit: float, value: int) -> None:
 
 
 def test_cycles_are_found_in_any_order() -> None:
-    found = components("abcd", {"a": ["b"], "b": ["c"], "c": ["a"], "d": ["a"]})
+    found = strongly_connected_components("abcd", {"a": ["b"], "b": ["c"], "c": ["a"], "d": ["a"]})
     assert found == [("a", "b", "c"), ("d",)]
 
 
 def test_what_a_budget_can_reach() -> None:
-    from pawl.workloads.budgets import reach
+    from pawl.workloads.budgets import analyze_pdb
 
     c = Controller(kind="Deployment", namespace="n", name="d", replicas=7)
     own = [Pod(namespace="n", name=f"p{i}", owner=c.key, ready=i > 1) for i in range(7)]
     all_of = Selector()
 
     def best(**rule: str) -> tuple[int, int]:
-        r = reach(Budget(namespace="n", name="b", selector=all_of, **rule), own, {c.key: c})
-        return r.best, r.now
+        r = analyze_pdb(Budget(namespace="n", name="b", selector=all_of, **rule), own, {c.key: c})
+        return r.max_allowed, r.now
 
     assert best(min_available="5") == (2, 0)
     assert best(min_available="50%") == (3, 1)  # 4 of 7, rounded up
@@ -298,4 +298,4 @@ def test_the_first_pods_of_a_node_tell_how_long_the_node_took(started: str, took
  spec: {{nodeName: cp-1}}, status: {{startTime: "{begun}", conditions: [
  {{type: Ready, status: "True", lastTransitionTime: "{ready}"}}]}}}}
 """)
-    assert [p.ready_after for p in read.pods if p.name == "dns"] == [took]
+    assert [p.startup_seconds for p in read.pods if p.name == "dns"] == [took]

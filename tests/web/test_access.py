@@ -6,17 +6,17 @@ import pytest
 from starlette.datastructures import Headers
 
 from pawl.model.settings.fleet import Wave
-from pawl.model.settings.page import PageConfig
+from pawl.model.settings.page import WebUiConfig
 from pawl.web import access
-from pawl.web.access import Forbidden, Visitor, check_origin, rights
+from pawl.web.access import Forbidden, WebUser, check_origin, permissions_for
 
-PAGE = PageConfig(
+PAGE = WebUiConfig(
     trusted_proxies=("10.0.0.0/28",), approve=("leads",), operate=("ops", "leads"), look=("staff",)
 )
 
 
-def visitor(client: str, headers: dict[str, str], page: PageConfig) -> Visitor:
-    return access.visitor(client, Headers(headers), page)
+def visitor(client: str, headers: dict[str, str], page: WebUiConfig) -> WebUser:
+    return access.authenticate(client, Headers(headers), page)
 
 
 def signed(name: str = "lea", groups: str = "staff") -> dict[str, str]:
@@ -61,28 +61,28 @@ def test_a_header_that_came_twice_is_nobodys(header: bytes) -> None:
     """The proxy has added its own to what the browser wrote, which stands first."""
     sent = [(header, b"leads"), *((k.encode(), v.encode()) for k, v in signed().items())]
     with pytest.raises(Forbidden, match="Configure the proxy to replace it"):
-        access.visitor("10.0.0.5", Headers(raw=[(k.lower(), v) for k, v in sent]), PAGE)
+        access.authenticate("10.0.0.5", Headers(raw=[(k.lower(), v) for k, v in sent]), PAGE)
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1:8484", "localhost:8484", "[::1]:8484", "localhost"])
 def test_this_machine_may_look_and_nothing_else(host: str) -> None:
     """Whatever headers somebody there writes."""
-    who = visitor("127.0.0.1", signed(groups="leads") | {"host": host}, PageConfig())
+    who = visitor("127.0.0.1", signed(groups="leads") | {"host": host}, WebUiConfig())
     assert (who.name, who.roles) == ("", {"look"})
 
 
 @pytest.mark.parametrize("host", ["evil.example", "127.0.0.1.evil.example", ""])
 def test_dns_rebinding_is_rejected_without_a_proxy(host: str) -> None:
     with pytest.raises(Forbidden):
-        visitor("127.0.0.1", {"host": host}, PageConfig())
+        visitor("127.0.0.1", {"host": host}, WebUiConfig())
 
 
 def test_loopback_is_not_exempt_when_there_is_a_proxy() -> None:
     local = {"host": "localhost"}
     with pytest.raises(Forbidden, match="through the authenticating proxy"):
         visitor("127.0.0.1", local, PAGE)
-    assert access.may_scrape("127.0.0.1", local, PageConfig())
-    assert not access.may_scrape("127.0.0.1", local, PageConfig(trusted_proxies=("127.0.0.1",)))
+    assert access.may_scrape("127.0.0.1", local, WebUiConfig())
+    assert not access.may_scrape("127.0.0.1", local, WebUiConfig(trusted_proxies=("127.0.0.1",)))
 
 
 @pytest.mark.parametrize("site", ["cross-site", "same-site", "none", None])
@@ -104,7 +104,7 @@ def test_an_order_from_another_page_is_refused(site: str | None) -> None:
     ],
 )
 def test_who_may_approve(groups: str, makers: list[str] | None, barred: str) -> None:
-    found = rights(visitor("10.0.0.5", signed(groups=groups), PAGE), None, makers)
+    found = permissions_for(visitor("10.0.0.5", signed(groups=groups), PAGE), None, makers)
     assert found.operate
     assert barred in found.barred
     assert bool(found.barred) == bool(barred)
@@ -115,12 +115,14 @@ def test_a_name_that_is_not_ascii_is_the_same_person() -> None:
     sent = signed("josé@example.com".encode().decode("latin-1"), "leads")
     who = visitor("10.0.0.5", sent, PAGE)
     assert who.name == "josé@example.com"
-    assert rights(who, None, ["José@laptop"]).barred
+    assert permissions_for(who, None, ["José@laptop"]).barred
 
 
 def test_a_wave_narrows_who_approves() -> None:
     prod = Wave(name="prod", clusters=("*",), approve=("sre",))
     for groups, barred in (("leads", "Plans in prod must be approved by sre."), ("leads, sre", "")):
         who = visitor("10.0.0.5", signed(groups=groups), PAGE)
-        assert rights(who, prod, None).barred == barred
-    assert rights(visitor("10.0.0.5", signed(groups="sre, staff"), PAGE), prod, None).barred
+        assert permissions_for(who, prod, None).barred == barred
+    assert permissions_for(
+        visitor("10.0.0.5", signed(groups="sre, staff"), PAGE), prod, None
+    ).barred

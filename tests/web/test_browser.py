@@ -16,7 +16,7 @@ import httpx2
 import pytest
 from support_browser import HERE, Browser, answers, driver
 
-from pawl.engine.run_journal import view_of
+from pawl.engine.run_journal import read_run_state
 from support_fleet import ROLES, Site, fleet_yaml
 from support_ports import free_port
 
@@ -36,12 +36,14 @@ class Fleet:
 def _sites(at: Path) -> dict[str, Site]:
     june = {"window": [{"rule": "FREQ=MONTHLY;BYMONTHDAY=1;BYHOUR=22", "lasts": 28800}]}
     pays = Site(at, "prod-pay-1").planned()
-    geo = Site(at, "prod-geo-3").planned().approved().began(6)
+    geo = Site(at, "prod-geo-3").planned().approved().with_started_run(6)
     geo.ended("paused", "pod shop/web-1: budget web needs 3 healthy pods and has 3, for 31 min.")
-    crm = Site(at, "prod-crm-2").planned().approved("plan", "etcd-last-member").began(9)
-    crm.says("node worker-17: 12 of 31 pods moved; shop/web-1 stays until its successor is Ready.")
+    crm = Site(at, "prod-crm-2").planned().approved("plan", "etcd-last-member").with_started_run(9)
+    crm.with_wait_reason(
+        "node worker-17: 12 of 31 pods moved; shop/web-1 stays until its successor is Ready."
+    )
     waits = Site(at, "prod-bi-1", june).planned().approved()
-    others = [Site(at, "dev-1").has_run(), Site(at, "dev-2").has_run()]
+    others = [Site(at, "dev-1").with_completed_run(), Site(at, "dev-2").with_completed_run()]
     return {s.name: s for s in (pays, geo, crm, waits, *others)}
 
 
@@ -49,7 +51,7 @@ def _sites(at: Path) -> dict[str, Site]:
 def fleet(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Fleet]:
     at = tmp_path_factory.mktemp("fleet")
     sites = _sites(at)
-    sites["prod-crm-2"].probed()
+    sites["prod-crm-2"].with_probe_results()
     file = fleet_yaml(at, trusted_proxies=["127.0.0.1"], **ROLES)
     url = f"127.0.0.1:{free_port()}"
     argv = [sys.executable, "-m", "pawl", "serve", str(file), "--listen", url]
@@ -100,13 +102,13 @@ def test_what_changes_shows_itself_and_what_is_typed_stays(fleet: Fleet) -> None
     browser, crm = fleet.browser, fleet.sites["prod-crm-2"]
     browser.open(f"{fleet.url}/cluster/prod-crm-2")
     browser.type("[action$=pause] [name=why]", "half a sen")
-    crm.says("node worker-18 is next.")
+    crm.with_wait_reason("node worker-18 is next.")
     browser.until("node worker-18 is next.", "#now")
     assert browser.run("return document.querySelector('[action$=pause] [name=why]').value") == (
         "half a sen"
     )
     browser.open(fleet.url)
-    crm.says("node worker-19 is next.")
+    crm.with_wait_reason("node worker-19 is next.")
     browser.until("node worker-19 is next.", ".rows")
     assert browser.complaints() == []
 
@@ -124,4 +126,4 @@ def test_a_plan_is_approved_without_any_script(fleet: Fleet) -> None:
             browser.until("Ready to start")
         finally:
             browser.close()
-    assert view_of(pays.journal, "").approved(pays.plan.digest, "plan")
+    assert read_run_state(pays.journal, "").approved(pays.plan.digest, "plan")

@@ -9,48 +9,55 @@ import anyio
 import pytest
 from msgspec.structs import replace
 
-from pawl.fleet.decide import Answer, Begin, Wait
+from pawl.fleet.decide import StartDecision, StartNow, Wait
 from pawl.model.settings.policy import PolicyConfig
 from pawl.rules import approvals
 from pawl.rules.forecast import Forecast
-from pawl.rules.run_view import RunView, StepView
-from pawl.rules.standing import standing
-from pawl.rules.windows import near
-from pawl.web.offers import Situation, after_approval, offers
-from support_fleet import Launched, Site, asked, board_of, deciding, made
+from pawl.rules.run_view import RunState, StepState
+from pawl.rules.standing import status_of_plan
+from pawl.rules.windows import format_time_short
+from pawl.web.offers import ActionContext, action_buttons, describe_approval
+from support_fleet import (
+    RecordingLauncher,
+    Site,
+    board_of,
+    client_with_decisions,
+    client_with_running_board,
+    healthy_cluster_plan,
+)
 
 NOW = 1_800_000_000.0  # Fri 15 January 2027, 08:00 UTC
 LATER = Forecast(begins=NOW + 86_400.0, ends=NOW + 90_000.0)
 HOUR = 3600.0
-PLAN = made()
+PLAN = healthy_cluster_plan()
 FIRST, SECOND = (s.id for s in PLAN.steps[:2])
-APPROVED = RunView(approvals=((PLAN.digest, "plan"),))
+APPROVED = RunState(approvals=((PLAN.digest, "plan"),))
 BEGUN = replace(
     APPROVED,
     run="r",
     plan=PLAN.digest,
-    steps={FIRST: StepView(id=FIRST, done=True), SECOND: StepView(id=SECOND, running=True)},
+    steps={FIRST: StepState(id=FIRST, done=True), SECOND: StepState(id=SECOND, running=True)},
 )
 
 
-MISSING = Wait(approvals.of_plan(PLAN, RunView(), PolicyConfig()))
+MISSING = Wait(approvals.plan_blocker(PLAN, RunState(), PolicyConfig()))
 """What a campaign answers while nothing but the approval is missing."""
 
 
-def situation(view: RunView, *, alive: bool = False, **more: object) -> Situation:
-    stands = standing(PLAN, view, NOW, PolicyConfig(), alive=alive or bool(view.outcome))
+def situation(view: RunState, *, alive: bool = False, **more: object) -> ActionContext:
+    stands = status_of_plan(PLAN, view, NOW, PolicyConfig(), alive=alive or bool(view.outcome))
     given: dict[str, object] = {
         "when": Forecast(begins=NOW, ends=NOW + HOUR),
         "alive": alive,
         **more,
     }
-    return Situation(plan=PLAN, view=view, standing=stands, now=NOW, **given)  # type: ignore[arg-type]
+    return ActionContext(plan=PLAN, view=view, standing=stands, now=NOW, **given)  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize(
     ("of", "orders", "said"),
     [
-        (situation(RunView()), [], ""),
+        (situation(RunState()), [], ""),
         (situation(APPROVED), ["run"], "The run starts immediately, done by about 09:00 UTC."),
         (situation(APPROVED, when=LATER), ["run", "run-now"], "starts Sat 08:00 UTC, done by"),
         (situation(APPROVED, launched=True), [], ""),
@@ -95,9 +102,9 @@ def situation(view: RunView, *, alive: bool = False, **more: object) -> Situatio
     ],
 )
 def test_each_order_that_makes_sense_says_what_follows(
-    of: Situation, orders: list[str], said: str
+    of: ActionContext, orders: list[str], said: str
 ) -> None:
-    found = offers(of)
+    found = action_buttons(of)
     assert [o.order for o in found] == orders
     assert said in (found[0].follows if found else "")
 
@@ -119,16 +126,16 @@ def test_each_order_that_makes_sense_says_what_follows(
             "dev comes before. After that, it starts automatically.",
         ),
         (False, Wait("dev comes before."), False, "After that, `pawl fleet run` starts it."),
-        (False, Begin(), True, "The upgrade starts automatically. The run starts immediately"),
+        (False, StartNow(), True, "The upgrade starts automatically. The run starts immediately"),
         (False, MISSING, True, "The upgrade starts automatically. The run starts immediately"),
-        (False, Begin(), False, "Approving does not start the run"),
+        (False, StartNow(), False, "Approving does not start the run"),
     ],
 )
 def test_an_approval_says_what_it_starts(
-    launched: bool, campaign: Answer | None, starts: bool, said: str
+    launched: bool, campaign: StartDecision | None, starts: bool, said: str
 ) -> None:
-    of = situation(RunView(), launched=launched, campaign=campaign, starts=starts)
-    assert said in after_approval(of)
+    of = situation(RunState(), launched=launched, campaign=campaign, starts=starts)
+    assert said in describe_approval(of)
 
 
 def test_who_approves_is_told_when_the_window_closes() -> None:
@@ -151,14 +158,14 @@ def test_a_plan_whose_turn_has_not_come_tells_when_it_does(tmp_path: Path) -> No
     board = board_of(tmp_path, ["dev", "prod"])
 
     async def go() -> None:
-        async with deciding(board) as client:
+        async with client_with_running_board(board) as client:
             with anyio.fail_after(60):
-                while not board.answers:
+                while not board.decisions:
                     await anyio.sleep(0.01)
             page = (await client.get(f"/cluster/prod-1/plan/{prod.plan.digest}")).text
-            first = board.turn("dev-1")
+            first = board.scheduled_forecast("dev-1")
             assert first
-            begins = near(first.ends, time.time(), "UTC")
+            begins = format_time_short(first.ends, time.time(), "UTC")
             assert f"</b> the run starts {begins}, done by about" in page
             assert "if the preceding upgrades finish as predicted" in page
 
@@ -171,7 +178,7 @@ def test_a_plan_tells_before_what_its_run_stops(tmp_path: Path) -> None:
     own = [replace(s, approval="") if s.approval == "etcd-last-member" else s for s in PLAN.steps]
 
     async def page() -> str:
-        async with asked(tmp_path, Launched()) as client:
+        async with client_with_decisions(tmp_path, RecordingLauncher()) as client:
             return (await client.get(f"/cluster/shop/plan/{site.plan.digest}")).text
 
     for steps, said in (
@@ -181,6 +188,6 @@ def test_a_plan_tells_before_what_its_run_stops(tmp_path: Path) -> None:
         ),
         (tuple(own), "stops before control-plane-finish and waits for another approval"),
     ):
-        site.plan = replace(site.plan, steps=steps).sealed()
+        site.plan = replace(site.plan, steps=steps).with_digest()
         site.planned()
         assert said in anyio.run(page)

@@ -25,35 +25,47 @@ from msgspec.structs import replace
 
 from pawl.adapters.config.fleet import load_fleet
 from pawl.adapters.store import SqliteJournal
-from pawl.app.fleet.launch import NOTE, Launcher, rests
-from pawl.app.orders import sign
-from pawl.app.report import AGAINST
+from pawl.app.fleet.launch import LAUNCH_FILE, Launcher, backoff_until
+from pawl.app.orders import record_plan_author
+from pawl.app.report import IMPACT_EVIDENCE
 from pawl.app.wiring import open_session
-from pawl.engine.identity import holder
-from pawl.engine.run_journal import view_of
-from pawl.fleet.decide import Answer, Begin, Wait
+from pawl.engine.identity import holder_identity
+from pawl.engine.run_journal import read_run_state
+from pawl.fleet.decide import StartDecision, StartNow, Wait
 from pawl.model.errors import ConfigError
 from pawl.model.events import Approved, Evidence
 from pawl.web import pages
-from pawl.web.board import DECIDE_EVERY, UNKNOWN, Board
+from pawl.web.board import NOT_SCHEDULED_YET, SCHEDULE_INTERVAL, Dashboard
 from pawl.web.server import MAX_STREAMS_PER_USER, application
-from pawl.web.watched import Watched
-from support_fleet import LEA, Launched, Site, asked, board_of, deciding, fleet_yaml
+from pawl.web.watched import DashboardCluster
+from support_fleet import (
+    LEA,
+    RecordingLauncher,
+    Site,
+    board_of,
+    client_with_decisions,
+    client_with_running_board,
+    fleet_yaml,
+)
 
 
 def test_what_needs_somebody_comes_first_with_its_sentence(tmp_path: Path) -> None:
     Site(tmp_path, "a-idle")
-    Site(tmp_path, "b-done").has_run()
-    Site(tmp_path, "c-works").planned().approved().began(3).says("2 of 9 pods moved.")
-    cut = Site(tmp_path, "d-cut-off").planned().approved().began(3, alive=False)
-    Site(tmp_path, "e-failed").planned().approved().began(3).ended("failed", "The disk is full.")
+    Site(tmp_path, "b-done").with_completed_run()
+    Site(tmp_path, "c-works").planned().approved().with_started_run(3).with_wait_reason(
+        "2 of 9 pods moved."
+    )
+    cut = Site(tmp_path, "d-cut-off").planned().approved().with_started_run(3, alive=False)
+    Site(tmp_path, "e-failed").planned().approved().with_started_run(3).ended(
+        "failed", "The disk is full."
+    )
     june = {"window": [{"rule": "FREQ=YEARLY;BYMONTH=6;BYMONTHDAY=1", "lasts": 36000}]}
     far = time.gmtime().tm_mon != 6
     Site(tmp_path, "f-waits", june).planned().approved()
     asks = Site(tmp_path, "g-asks").planned()
 
     async def go() -> None:
-        async with asked(tmp_path, Launched()) as client:
+        async with client_with_decisions(tmp_path, RecordingLauncher()) as client:
             page = (await client.get("/")).text
             named = re.findall(r'<a href="/cluster/([^"]+)">', page)
             order = ["e-failed", "d-cut-off", "g-asks", "c-works", "f-waits", "a-idle", "b-done"]
@@ -74,10 +86,10 @@ def test_what_needs_somebody_comes_first_with_its_sentence(tmp_path: Path) -> No
 
 
 def test_a_plan_is_approved_by_name_with_a_reason_and_run(tmp_path: Path) -> None:
-    site, launcher = Site(tmp_path, "shop").planned(), Launched()
+    site, launcher = Site(tmp_path, "shop").planned(), RecordingLauncher()
 
     async def go() -> None:
-        async with asked(tmp_path, launcher) as client:
+        async with client_with_decisions(tmp_path, launcher) as client:
             digest = site.plan.digest
             page = (await client.get(f"/cluster/shop/plan/{digest}")).text
             assert "etcd-last-member" in page
@@ -100,7 +112,9 @@ def test_who_made_a_plan_does_not_approve_it(tmp_path: Path) -> None:
     form = {"plan": site.plan.digest, "name": "plan"}
 
     async def go(said: str, **page: object) -> None:
-        async with asked(tmp_path, Launched(), ("shop",), page=page) as client:
+        async with client_with_decisions(
+            tmp_path, RecordingLauncher(), ("shop",), page=page
+        ) as client:
             shown = (await client.get(f"/cluster/shop/plan/{site.plan.digest}")).text
             assert said in shown
             assert ("/cluster/shop/approve" in shown) == (not said)
@@ -112,7 +126,7 @@ def test_who_made_a_plan_does_not_approve_it(tmp_path: Path) -> None:
 
     async def sign_as(name: str) -> None:
         async with open_session(site.file, offline=True) as session:
-            sign(session, site.plan, by=name)
+            record_plan_author(session, site.plan, by=name)
 
     anyio.run(sign_as, "lea@laptop")
     anyio.run(partial(go, "lea created this plan, so another user must approve it.", **two))
@@ -120,7 +134,7 @@ def test_who_made_a_plan_does_not_approve_it(tmp_path: Path) -> None:
 
 
 def test_a_row_reads_of_a_run_that_is_over_only_how_it_ended(tmp_path: Path) -> None:
-    site = Site(tmp_path, "shop").has_run()
+    site = Site(tmp_path, "shop").with_completed_run()
     with closing(sqlite3.connect(site.state / "journal.db")) as db:
         db.execute("DROP TRIGGER events_keep")
         between = "run != '' AND id > 5 AND id < (SELECT max(id) - 25 FROM events)"
@@ -128,30 +142,35 @@ def test_a_row_reads_of_a_run_that_is_over_only_how_it_ended(tmp_path: Path) -> 
         db.execute("DROP TRIGGER plans_keep")
         db.execute("UPDATE plans SET body = 'unread'")
         db.commit()
-    seen = Watched(site.file, "shop")
-    anyio.run(seen.look, time.time())
+    seen = DashboardCluster(site.file, "shop")
+    anyio.run(seen.poll, time.time())
     assert (seen.standing.kind, seen.standing.why) == ("done", "All done.")
 
 
 def test_orders_go_through_the_journal_of_the_run(tmp_path: Path) -> None:
-    site, launcher = Site(tmp_path, "shop").planned().approved().began(3), Launched()
+    site, launcher = (
+        Site(tmp_path, "shop").planned().approved().with_started_run(3),
+        RecordingLauncher(),
+    )
 
     async def go() -> None:
-        async with asked(tmp_path, launcher) as client:
+        async with client_with_decisions(tmp_path, launcher) as client:
             form = {"plan": site.plan.digest, "run": site.run, "resumes": "0", "why": "incident"}
             assert (await client.post("/cluster/shop/pause", data=form)).status_code == 303
-            view = view_of(site.journal, site.run)
+            view = read_run_state(site.journal, site.run)
             assert (view.paused, view.paused_by) == ("incident.", "lea")
             assert (await client.post("/cluster/shop/resume", data=form)).status_code == 303
-            assert not view_of(site.journal, site.run).paused
+            assert not read_run_state(site.journal, site.run).paused
             assert (await client.post("/cluster/shop/pause", data=form)).status_code == 303
             old = await client.post("/cluster/shop/resume", data=form)
             assert (old.status_code, "has been resumed since" in old.text) == (409, True)
-            assert view_of(site.journal, site.run).paused, "for another reason than that page shows"
+            assert read_run_state(site.journal, site.run).paused, (
+                "for another reason than that page shows"
+            )
             other = await client.post("/cluster/shop/abort", data=form | {"run": "run-before"})
             assert (other.status_code, "run has changed since" in other.text) == (409, True)
             assert (await client.post("/cluster/shop/abort", data=form)).status_code == 303
-            assert view_of(site.journal, site.run).aborted_by == "lea"
+            assert read_run_state(site.journal, site.run).aborted_by == "lea"
 
     anyio.run(go)
     assert launcher.runs == [], "the process that runs it reads the journal"
@@ -174,7 +193,7 @@ def test_an_approval_that_is_refused_changes_nothing(
     site = Site(tmp_path, "shop").planned()
 
     async def go() -> None:
-        async with asked(tmp_path, Launched()) as client:
+        async with client_with_decisions(tmp_path, RecordingLauncher()) as client:
             data = {"plan": site.plan.digest, "name": "plan"} | form
             answer = await client.post("/cluster/shop/approve", data=data, headers=headers)
             assert answer.status_code == status
@@ -189,21 +208,21 @@ def test_a_run_that_ends_before_it_begins_is_told_with_its_words(tmp_path: Path)
 
     async def go() -> None:
         launcher = Launcher()
-        async with asked(tmp_path, launcher) as client:
+        async with client_with_decisions(tmp_path, launcher) as client:
             assert (await client.get("/?only=needs")).text.count("/cluster/shop") == 0
             await client.post("/cluster/shop/run", data={"plan": site.plan.digest})
-            while launcher.lives(site.state):
+            while launcher.is_alive(site.state):
                 await anyio.sleep(0.05)
-            assert 0 < rests(site.state, site.plan.digest) - time.time() <= 60
-        async with asked(tmp_path, launcher) as client:
+            assert 0 < backoff_until(site.state, site.plan.digest) - time.time() <= 60
+        async with client_with_decisions(tmp_path, launcher) as client:
             row = (await client.get("/?only=needs")).text
             assert "exited before the run started" in row
             assert "api.kubeconfig: no file at" in row
             assert ">Start<" in (await client.get("/cluster/shop")).text
         newer = replace(site.plan.source, taken_at=time.time() + 1)
-        site.plan = replace(site.plan, source=newer).sealed()
+        site.plan = replace(site.plan, source=newer).with_digest()
         site.planned().approved()
-        async with asked(tmp_path, launcher) as client:
+        async with client_with_decisions(tmp_path, launcher) as client:
             assert "exited before the run started" not in (await client.get("/")).text
 
     anyio.run(go)
@@ -214,9 +233,9 @@ def test_what_was_started_is_not_offered_again(tmp_path: Path) -> None:
     site = Site(tmp_path, "shop").planned().approved()
 
     async def go() -> None:
-        async with asked(tmp_path, Launched()) as client:
+        async with client_with_decisions(tmp_path, RecordingLauncher()) as client:
             assert ">Start<" in (await client.get("/cluster/shop")).text
-            (site.state / NOTE).write_text(holder())
+            (site.state / LAUNCH_FILE).write_text(holder_identity())
             assert ">Start<" not in (await client.get("/cluster/shop")).text
 
     anyio.run(go)
@@ -244,11 +263,11 @@ def test_all_mistakes_of_a_fleet_are_told_at_once(tmp_path: Path) -> None:
 
 def test_a_campaign_holds_back_what_is_not_its_turn(tmp_path: Path) -> None:
     """But for an order to run now, which needs a reason."""
-    site, launcher = Site(tmp_path, "shop").planned().approved(), Launched()
+    site, launcher = Site(tmp_path, "shop").planned().approved(), RecordingLauncher()
 
     async def go() -> None:
         turn = Wait("dev-1 of dev comes before.")
-        async with asked(tmp_path, launcher, shop=turn) as client:
+        async with client_with_decisions(tmp_path, launcher, shop=turn) as client:
             page = (await client.get("/")).text
             assert "dev-1 of dev comes before." in page
             assert "Done by about" not in page, "nobody knows when its turn comes"
@@ -265,19 +284,19 @@ def test_a_campaign_holds_back_what_is_not_its_turn(tmp_path: Path) -> None:
 
 def test_an_approval_counts_at_once_though_the_campaign_was_asked_before(tmp_path: Path) -> None:
     """For 20 s the page had asked for it again, and refused to start what was approved."""
-    site, launcher = Site(tmp_path, "dev").planned(), Launched()
+    site, launcher = Site(tmp_path, "dev").planned(), RecordingLauncher()
     board = board_of(tmp_path, ["dev"], starts=True)
 
     async def go() -> None:
-        async with deciding(board, launcher) as client:
+        async with client_with_running_board(board, launcher) as client:
             with anyio.fail_after(60):
-                while not board.answers:
+                while not board.decisions:
                     await anyio.sleep(0.01)
             form = {"plan": site.plan.digest, "name": "plan"}
             assert "needs approval" in (await client.get("/cluster/dev")).text
             assert (await client.post("/cluster/dev/approve", data=form)).status_code == 303
             assert "needs approval" not in (await client.get("/cluster/dev")).text
-            with anyio.fail_after(DECIDE_EVERY / 2):
+            with anyio.fail_after(SCHEDULE_INTERVAL / 2):
                 while not launcher.runs:
                     await anyio.sleep(0.01)
 
@@ -293,12 +312,14 @@ def test_a_command_on_the_page_works_as_it_is_copied(tmp_path: Path, stands: str
     if stands != "approval":
         site.approved()
     if stands == "stopped":
-        site.began(3, alive=False).says("etcd-last-member is missing: pawl approve 4f2a91.")
+        site.with_started_run(3, alive=False).with_wait_reason(
+            "etcd-last-member is missing: pawl approve 4f2a91."
+        )
     if stands == "failed":
-        site.began(3).ended("failed", "The disk is full: pawl resume.")
+        site.with_started_run(3).ended("failed", "The disk is full: pawl resume.")
 
     async def go() -> None:
-        async with asked(tmp_path, Launched()) as client:
+        async with client_with_decisions(tmp_path, RecordingLauncher()) as client:
             guest = {"X-Forwarded-Groups": "guests"}
             for path in ("/", "/cluster/shop", f"/cluster/shop/plan/{site.plan.digest}"):
                 found = SUGGESTED.findall((await client.get(path, headers=guest)).text)
@@ -310,15 +331,15 @@ def test_a_command_on_the_page_works_as_it_is_copied(tmp_path: Path, stands: str
 
 def test_times_are_those_of_the_fleets_windows(tmp_path: Path) -> None:
     """With their day and zone: a run lasts for nights, and who reads of it may be elsewhere."""
-    Site(tmp_path, "shop").planned().approved().began(3).probed()
+    Site(tmp_path, "shop").planned().approved().with_started_run(3).with_probe_results()
     file = fleet_yaml(tmp_path, ["shop"])
     window = {"rule": "FREQ=DAILY", "lasts": 90_000, "zone": "Asia/Kolkata"}
     file.write_text(yaml.safe_dump(yaml.safe_load(file.read_text()) | {"window": [window]}))
-    board = Board.of(load_fleet(file))
-    here = httpx2.ASGITransport(application(board, Launched()), client=("127.0.0.1", 1))
+    board = Dashboard.from_fleet(load_fleet(file))
+    here = httpx2.ASGITransport(application(board, RecordingLauncher()), client=("127.0.0.1", 1))
 
     async def go() -> None:
-        await board.look()
+        await board.poll()
         async with httpx2.AsyncClient(transport=here, base_url="http://localhost") as client:
             page = (await client.get("/cluster/shop")).text
             assert re.search(r"done by about [^<]*IST", page, re.IGNORECASE)
@@ -332,11 +353,14 @@ def test_times_are_those_of_the_fleets_windows(tmp_path: Path) -> None:
 
 
 def test_a_cluster_whose_file_has_a_mistake_is_shown_and_takes_no_orders(tmp_path: Path) -> None:
-    site, launcher = Site(tmp_path, "shop").planned().approved().began(3, alive=False), Launched()
+    site, launcher = (
+        Site(tmp_path, "shop").planned().approved().with_started_run(3, alive=False),
+        RecordingLauncher(),
+    )
     site.file.write_text(site.file.read_text() + "\nhosst: []\n")
 
     async def go() -> None:
-        async with asked(tmp_path, launcher) as client:
+        async with client_with_decisions(tmp_path, launcher) as client:
             for path in ("/", "/cluster/shop", f"/cluster/shop/plan/{site.plan.digest}"):
                 answer = await client.get(path)
                 assert answer.status_code == 200
@@ -350,11 +374,11 @@ def test_a_cluster_whose_file_has_a_mistake_is_shown_and_takes_no_orders(tmp_pat
 
 def test_nothing_begins_before_its_turn_while_the_campaign_cannot_be_read(tmp_path: Path) -> None:
     dev, prod = (Site(tmp_path, name).planned().approved() for name in ("dev", "prod"))
-    dev.began(3, alive=False)
-    launcher = Launched()
+    dev.with_started_run(3, alive=False)
+    launcher = RecordingLauncher()
 
     async def go() -> None:
-        async with asked(tmp_path, launcher, ("dev", "prod")) as client:
+        async with client_with_decisions(tmp_path, launcher, ("dev", "prod")) as client:
             refused = await client.post("/cluster/prod/run", data={"plan": prod.plan.digest})
             assert (refused.status_code, launcher.runs) == (409, [])
             assert "No scheduling decision is available" in refused.text
@@ -365,14 +389,14 @@ def test_nothing_begins_before_its_turn_while_the_campaign_cannot_be_read(tmp_pa
 
 
 def test_what_holds_the_next_wave_is_accepted_on_the_page(tmp_path: Path) -> None:
-    dev = Site(tmp_path, "dev").has_run()
+    dev = Site(tmp_path, "dev").with_completed_run()
     Site(tmp_path, "prod").planned().approved()
     data = '["3 requests of api new failed."]'
-    dev.journal.append(Evidence(at=time.time(), run=dev.run, name=AGAINST, data=data))
+    dev.journal.append(Evidence(at=time.time(), run=dev.run, name=IMPACT_EVIDENCE, data=data))
     board = board_of(tmp_path, ["dev", "prod"])
 
     async def go() -> None:
-        async with deciding(board) as client:
+        async with client_with_running_board(board) as client:
             with anyio.fail_after(60):
                 while board.clusters["dev"].standing.kind != "approval":
                     await anyio.sleep(0.01)
@@ -397,11 +421,13 @@ def test_what_holds_the_next_wave_is_accepted_on_the_page(tmp_path: Path) -> Non
 
 def test_streams_are_limited_per_user_and_need_a_known_cluster(tmp_path: Path) -> None:
     Site(tmp_path, "shop").planned()
-    board = Board.of(load_fleet(fleet_yaml(tmp_path, trusted_proxies=["10.0.0.5"])))
-    proxy = httpx2.ASGITransport(application(board, Launched(), lasts=600), client=("10.0.0.5", 1))
+    board = Dashboard.from_fleet(load_fleet(fleet_yaml(tmp_path, trusted_proxies=["10.0.0.5"])))
+    proxy = httpx2.ASGITransport(
+        application(board, RecordingLauncher(), stream_lifetime=600), client=("10.0.0.5", 1)
+    )
 
     async def go() -> None:
-        await board.look()
+        await board.poll()
         async with httpx2.AsyncClient(
             transport=proxy, base_url="https://pawl", headers=LEA
         ) as client:
@@ -420,12 +446,14 @@ def test_streams_are_limited_per_user_and_need_a_known_cluster(tmp_path: Path) -
 def test_a_stream_ends_so_that_who_has_lost_access_sees_nothing_new(tmp_path: Path) -> None:
     """The proxy says with each request who is signed in; of an open one pawl hears nothing."""
     site = Site(tmp_path, "shop").planned()
-    board = Board.of(load_fleet(fleet_yaml(tmp_path, trusted_proxies=["10.0.0.5"], look=["leads"])))
-    app = application(board, Launched(), lasts=0.2)
+    board = Dashboard.from_fleet(
+        load_fleet(fleet_yaml(tmp_path, trusted_proxies=["10.0.0.5"], look=["leads"]))
+    )
+    app = application(board, RecordingLauncher(), stream_lifetime=0.2)
     proxy = httpx2.ASGITransport(app, client=("10.0.0.5", 1))
 
     async def go() -> None:
-        await board.look()
+        await board.poll()
         async with httpx2.AsyncClient(
             transport=proxy, base_url="https://pawl", headers=LEA
         ) as client:
@@ -447,26 +475,26 @@ def test_an_old_answer_of_the_campaign_does_not_count_once_it_cannot_be_read(
     tmp_path: Path,
 ) -> None:
     site = Site(tmp_path, "dev").planned().approved()
-    board = Board.of(load_fleet(fleet_yaml(tmp_path, ["dev"])))
+    board = Dashboard.from_fleet(load_fleet(fleet_yaml(tmp_path, ["dev"])))
 
-    async def decided(expected: Answer) -> None:
+    async def decided(expected: StartDecision) -> None:
         async with anyio.create_task_group() as group:
-            group.start_soon(board.keep_looking)
-            group.start_soon(board.keep_deciding, None)
+            group.start_soon(board.poll_forever)
+            group.start_soon(board.schedule_forever, None)
             with anyio.fail_after(60):
-                while board.answer("dev") != expected:
+                while board.decision("dev") != expected:
                     await anyio.sleep(0.01)
             group.cancel_scope.cancel()
 
-    anyio.run(decided, Begin())
+    anyio.run(decided, StartNow())
     site.file.write_text("cluster: [")
-    anyio.run(decided, UNKNOWN)
+    anyio.run(decided, NOT_SCHEDULED_YET)
 
 
 def test_the_page_goes_by_what_fleet_yaml_says_and_tells_its_mistakes(tmp_path: Path) -> None:
     Site(tmp_path, "dev")
     read = partial(load_fleet, fleet_yaml(tmp_path, ["dev", "prod"]))
-    board = Board.of(read())
+    board = Dashboard.from_fleet(read())
 
     async def until(true: Callable[[], object]) -> None:
         with anyio.fail_after(60):
@@ -475,28 +503,28 @@ def test_the_page_goes_by_what_fleet_yaml_says_and_tells_its_mistakes(tmp_path: 
 
     async def go() -> None:
         async with anyio.create_task_group() as group:
-            group.start_soon(board.keep_looking)
-            group.start_soon(board.keep_reading, read, 0.01)
+            group.start_soon(board.poll_forever)
+            group.start_soon(board.reload_forever, read, 0.01)
             await until(lambda: board.clusters["dev"].standing.kind == "idle")
             seen = board.clusters["dev"]
             Site(tmp_path, "prod")
             await until(lambda: "prod" in board.clusters)
             fleet_yaml(tmp_path, ["dev", "prod"], aprove=["leads"])
-            await until(lambda: board.mistake)
-            shown = pages.fleet(board, pages.Choice()).parts["totals"]
+            await until(lambda: board.config_error)
+            shown = pages.fleet_page(board, pages.ClusterFilter()).parts["totals"]
             assert "did you mean `approve`?" in shown
             assert set(board.clusters) == {"dev", "prod"}
             shutil.rmtree(tmp_path / "prod")
             fleet_yaml(tmp_path, ["prod"], look=["staff"], trusted_proxies=["10.0.0.5"])
             await until(lambda: "prod" not in board.clusters)
-            assert (board.mistake, board.fleet.page.look) == ("", ("staff",))
+            assert (board.config_error, board.fleet.page.look) == ("", ("staff",))
             assert (board.clusters["dev"], board.waves["dev"]) == (seen, None)
             group.cancel_scope.cancel()
 
     anyio.run(go)
 
 
-class Unreadable(Watched):
+class Unreadable(DashboardCluster):
     """A cluster that cannot be opened, for a reason that pawl does not know."""
 
     async def open(self) -> None:
@@ -504,22 +532,22 @@ class Unreadable(Watched):
 
 
 def test_an_unexpected_error_stops_neither_the_looking_nor_the_campaign(tmp_path: Path) -> None:
-    class Fails(Launched):
-        def run(self, config: Path, state: Path, what: str) -> None:
-            super().run(config, state, what)
+    class Fails(RecordingLauncher):
+        def run(self, config: Path, state_dir: Path, plan_or_run: str) -> None:
+            super().run(config, state_dir, plan_or_run)
             raise OSError(24, "Too many open files")
 
     site, launcher = Site(tmp_path, "dev").planned().approved(), Fails()
     boards = (
-        Board([Unreadable(site.file, "broken"), Watched(site.file, "dev")]),
-        Board([Watched(site.file, "dev")], load_fleet(fleet_yaml(tmp_path, ["dev"]))),
+        Dashboard([Unreadable(site.file, "broken"), DashboardCluster(site.file, "dev")]),
+        Dashboard([DashboardCluster(site.file, "dev")], load_fleet(fleet_yaml(tmp_path, ["dev"]))),
     )
 
     async def go() -> None:
         async with anyio.create_task_group() as group:
             for board in boards:
-                group.start_soon(board.keep_looking)
-                group.start_soon(board.keep_deciding, launcher)
+                group.start_soon(board.poll_forever)
+                group.start_soon(board.schedule_forever, launcher)
             with anyio.fail_after(60):
                 while not launcher.runs or boards[0].clusters["dev"].standing.kind != "waiting":
                     await anyio.sleep(0.01)
@@ -548,39 +576,42 @@ def test_the_page_may_open_as_many_files_as_its_user(tmp_path: Path) -> None:
 
 def test_what_a_replaced_container_ran_can_be_started_again(tmp_path: Path) -> None:
     """Its successor has another name, and cannot tell whether the process of that one lives."""
-    gone = holder().replace(socket.gethostname(), "pawl-7d4f", 1)
-    site, launcher = Site(tmp_path, "shop").planned().approved().began(3, by=gone), Launched()
+    gone = holder_identity().replace(socket.gethostname(), "pawl-7d4f", 1)
+    site, launcher = (
+        Site(tmp_path, "shop").planned().approved().with_started_run(3, by=gone),
+        RecordingLauncher(),
+    )
 
     async def go() -> None:
-        async with asked(tmp_path, launcher) as client:
+        async with client_with_decisions(tmp_path, launcher) as client:
             assert "No local pawl process is running it" in (await client.get("/")).text
             form = {"plan": site.plan.digest, "run": site.run}
             assert (await client.post("/cluster/shop/run", data=form)).status_code == 303
 
     anyio.run(go)
     assert launcher.runs == [site.run]
-    note = site.state / NOTE
+    note = site.state / LAUNCH_FILE
     for left in (gone.encode(), b"", b"\xff"):
         note.write_bytes(left)
-        assert not launcher.lives(site.state), left
-    note.write_text(holder())
-    assert launcher.lives(site.state)
+        assert not launcher.is_alive(site.state), left
+    note.write_text(holder_identity())
+    assert launcher.is_alive(site.state)
 
 
 def test_a_journal_that_took_the_place_of_another_is_read(tmp_path: Path) -> None:
-    site = Site(tmp_path, "shop").planned().approved().began(3)
-    seen = Watched(site.file, "shop")
+    site = Site(tmp_path, "shop").planned().approved().with_started_run(3)
+    seen = DashboardCluster(site.file, "shop")
 
     async def go() -> None:
-        await seen.look(0.0)
+        await seen.poll(0.0)
         assert (seen.standing.kind, seen.standing.run) == ("running", site.run)
         site.journal.close()
         for file in site.state.glob("journal.db*"):
             file.rename(file.with_name(f"old-{file.name}"))
-        await seen.look(1.0)
+        await seen.poll(1.0)
         assert not (site.state / "journal.db").exists()
         SqliteJournal(site.state / "journal.db").save_plan(site.plan)
-        await seen.look(2.0)
+        await seen.poll(2.0)
         assert (seen.standing.kind, seen.standing.run) == ("approval", "")
         await seen.aclose()
 

@@ -8,18 +8,18 @@ from pathlib import Path
 import anyio
 import pytest
 
-from pawl.adapters.config.fleet import together
+from pawl.adapters.config.fleet import load_merged_fleet
 from pawl.model.settings.fleet import Fleet
-from pawl.web.board import Board
-from support_fleet import Launched, Site, deciding
+from pawl.web.board import Dashboard
+from support_fleet import RecordingLauncher, Site, client_with_running_board
 
 pytestmark = pytest.mark.anyio
 
 
 async def started(files: list[Path]) -> list[str]:
     """Return what a page over these files starts when it has read them again, and decided."""
-    read, launcher = partial(together, files), Launched()
-    board = Board.of(read(), starts=True)
+    read, launcher = partial(load_merged_fleet, files), RecordingLauncher()
+    board = Dashboard.from_fleet(read(), starts_runs=True)
     reads = 0
 
     def counted() -> Fleet:
@@ -28,12 +28,12 @@ async def started(files: list[Path]) -> list[str]:
         return read()
 
     async with anyio.create_task_group() as group:
-        group.start_soon(board.keep_reading, counted, 0.01)
+        group.start_soon(board.reload_forever, counted, 0.01)
         while reads < 2:
             await anyio.sleep(0.01)
-        async with deciding(board, launcher):
+        async with client_with_running_board(board, launcher):
             with anyio.fail_after(60):
-                while not board.answers:
+                while not board.decisions:
                     await anyio.sleep(0.01)
         group.cancel_scope.cancel()
     return launcher.runs

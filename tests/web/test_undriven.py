@@ -10,13 +10,13 @@ import anyio
 import pytest
 
 from pawl.adapters.config.fleet import load_fleet
-from pawl.app.fleet.followed import TAKES_UP, Followed
-from pawl.app.fleet.launch import NOTE
-from pawl.app.fleet.members import followed, members
-from pawl.engine.identity import holder
+from pawl.app.fleet.followed import START_TIMEOUT, TrackedCluster
+from pawl.app.fleet.launch import LAUNCH_FILE
+from pawl.app.fleet.members import open_tracked_clusters, rollout_members
+from pawl.engine.identity import holder_identity
 from pawl.model.events import Aborted, Paused
-from pawl.rules.run_notifications import news
-from support_fleet import Launched, Site, asked, board_of, fleet_yaml
+from pawl.rules.run_notifications import alert_for
+from support_fleet import RecordingLauncher, Site, board_of, client_with_decisions, fleet_yaml
 
 ALL_DAY = {"window": [{"rule": "FREQ=DAILY", "lasts": 86_400}]}
 NEVER = {"window": [{"rule": "FREQ=DAILY", "lasts": 60}]}
@@ -32,7 +32,7 @@ def tomorrow() -> dict[str, object]:
 def waiting(at: Path, policy: dict[str, object], by: str = GONE, *, waits: bool = True) -> Site:
     """A run that has stopped at the end of a window."""
     site = Site(at, "dev-1", policy).planned().approved("plan", "etcd-last-member")
-    return site.began(12, by=by, waits=waits).ended("waiting", "The window closes.")
+    return site.with_started_run(12, by=by, waits=waits).ended("waiting", "The window closes.")
 
 
 @pytest.mark.parametrize("policy", [ALL_DAY, tomorrow()], ids=["open", "closed"])
@@ -44,13 +44,13 @@ def test_a_run_that_waits_for_its_window_while_its_shell_is_gone_needs_somebody(
     fleet = load_fleet(fleet_yaml(tmp_path, ["dev"]))
 
     async def go() -> None:
-        async with followed(fleet) as clusters:
+        async with open_tracked_clusters(fleet) as clusters:
             stands = clusters[0].standing
             assert stands.kind == "stopped"
             assert f"pawl run --config {site.file} {site.run}" in stands.why
-            assert news(stands, clusters[0].view)
-            [member] = await members(fleet, clusters)
-            assert (member.failed, member.at_work) == (stands.why, False)
+            assert alert_for(stands, clusters[0].view)
+            [member] = await rollout_members(fleet, clusters)
+            assert (member.failed, member.is_active) == (stands.why, False)
 
     anyio.run(go)
 
@@ -60,7 +60,7 @@ def test_who_starts_it_again_is_told_when_it_is_done(tmp_path: Path) -> None:
     waiting(tmp_path, ALL_DAY)
 
     async def go() -> None:
-        async with asked(tmp_path, Launched()) as client:
+        async with client_with_decisions(tmp_path, RecordingLauncher()) as client:
             page = (await client.get("/cluster/dev-1")).text
             assert "No process is running yet. The run resumes" in page
             assert "Done by about" not in page
@@ -77,7 +77,7 @@ def test_what_its_windows_hold_can_be_run_now(tmp_path: Path, policy: dict[str, 
         waiting(tmp_path, policy)
 
     async def go() -> None:
-        async with asked(tmp_path, Launched()) as client:
+        async with client_with_decisions(tmp_path, RecordingLauncher()) as client:
             page = (await client.get("/cluster/dev-1")).text
             assert ("Run now" in page) == (policy != ALL_DAY)
 
@@ -90,15 +90,15 @@ def test_what_its_windows_hold_can_be_run_now(tmp_path: Path, policy: dict[str, 
 def test_a_run_that_somebody_goes_on_with_waits_for_its_window(tmp_path: Path, begun: str) -> None:
     """Also one of `pawl run --no-wait`, which cron calls again: it was said to have stopped, and
     held its wave."""
-    by = holder() if "shell" in begun else GONE
+    by = holder_identity() if "shell" in begun else GONE
     site = waiting(tmp_path, tomorrow(), by, waits="cron" not in begun)
     if "shell" not in begun and "cron" not in begun:
-        by = GONE if "fleet" in begun else holder()
-        (site.state / NOTE).write_text(f"{by} {site.run}")
-    seen = Followed(site.file, "dev-1")
+        by = GONE if "fleet" in begun else holder_identity()
+        (site.state / LAUNCH_FILE).write_text(f"{by} {site.run}")
+    seen = TrackedCluster(site.file, "dev-1")
 
     async def go() -> None:
-        await seen.look(time.time())
+        await seen.poll(time.time())
         assert seen.standing.kind == "waiting"
         await seen.aclose()
 
@@ -108,32 +108,32 @@ def test_a_run_that_somebody_goes_on_with_waits_for_its_window(tmp_path: Path, b
 def test_what_may_work_and_is_not_taken_up_needs_somebody(tmp_path: Path) -> None:
     """No cron calls `pawl fleet run` any more, so Saturday's window passed in silence."""
     begun = waiting(tmp_path, ALL_DAY)
-    (begun.state / NOTE).write_text(f"{GONE} {begun.run}")
+    (begun.state / LAUNCH_FILE).write_text(f"{GONE} {begun.run}")
     Site(tmp_path, "prod-1").planned().approved()
     board = board_of(tmp_path, ["dev", "prod"])
     now = time.time()
 
     async def kinds(at: float) -> list[str]:
         for seen in board.clusters.values():
-            seen.judge()
-            await seen.look(at)
+            seen.invalidate_status()
+            await seen.poll(at)
         return [seen.standing.kind for seen in board.clusters.values()]
 
     async def go() -> None:
         dev, prod = board.clusters.values()
         assert await kinds(now) == ["waiting", "waiting"]
-        assert await kinds(now + TAKES_UP) == ["stopped", "waiting"], "it is not prod's turn"
+        assert await kinds(now + START_TIMEOUT) == ["stopped", "waiting"], "it is not prod's turn"
         assert "no process has picked it up" in dev.standing.why
-        prod.let(begin=True)
-        assert await kinds(now + TAKES_UP) == ["stopped", "waiting"]
-        assert await kinds(now + 2 * TAKES_UP) == ["stopped", "stopped"]
+        prod.set_may_start(allowed=True)
+        assert await kinds(now + START_TIMEOUT) == ["stopped", "waiting"]
+        assert await kinds(now + 2 * START_TIMEOUT) == ["stopped", "stopped"]
         assert "no process has picked it up" in prod.standing.why
-        told = news(prod.standing, prod.view)
+        told = alert_for(prod.standing, prod.view)
         assert told
         assert told.command == f"pawl run {prod.standing.plan[:12]}"
-        (begun.state / NOTE).write_text(f"{holder()} {begun.run}")
-        prod.let(begin=False)
-        assert await kinds(now + 2 * TAKES_UP) == ["waiting", "waiting"]
+        (begun.state / LAUNCH_FILE).write_text(f"{holder_identity()} {begun.run}")
+        prod.set_may_start(allowed=False)
+        assert await kinds(now + 2 * START_TIMEOUT) == ["waiting", "waiting"]
         for seen in board.clusters.values():
             await seen.aclose()
 
@@ -145,13 +145,13 @@ def test_the_command_that_is_told_goes_on_with_the_run(
     tmp_path: Path, order: type[Paused | Aborted], verb: str
 ) -> None:
     """A notification said `pawl run` of a paused run, which stays paused then."""
-    site = Site(tmp_path, "dev-1").planned().approved().began(3, alive=False)
+    site = Site(tmp_path, "dev-1").planned().approved().with_started_run(3, alive=False)
     site.journal.append(order(run=site.run, at=time.time(), why="Lunch.", by="ana"))
-    seen = Followed(site.file, "dev-1")
+    seen = TrackedCluster(site.file, "dev-1")
 
     async def go() -> None:
-        await seen.look(time.time())
-        told = news(seen.standing, seen.view)
+        await seen.poll(time.time())
+        told = alert_for(seen.standing, seen.view)
         assert told
         assert told.command == f"pawl {verb} {site.run}"
         assert f"pawl {verb} --config {site.file} {site.run}" in seen.standing.why

@@ -7,8 +7,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 from pawl.adapters.artifacts.download import ORIGINS
-from pawl.adapters.artifacts.local import parse_sums
-from pawl.adapters.pages import page
+from pawl.adapters.artifacts.local import parse_checksums
+from pawl.adapters.pages import fetch_page
 
 from .sums import BINARIES
 
@@ -41,7 +41,7 @@ def missing_checksums(
 
 def _etcd(base: str, version: str, arch: str) -> Row | None:
     url = f"{base}/SHA256SUMS"
-    digest = parse_sums(_text(url)).get(f"etcd-v{version}-linux-{arch}.tar.gz")
+    digest = parse_checksums(_text(url)).get(f"etcd-v{version}-linux-{arch}.tar.gz")
     return {"archive": f"sha256:{digest}", "source": url} if digest else None
 
 
@@ -54,4 +54,4 @@ def _kubernetes(base: str, arch: str) -> Row | None:
 
 
 def _text(url: str) -> str:
-    return (page(url, most=1 << 16, seconds=30) or b"").decode(errors="replace")
+    return (fetch_page(url, max_bytes=1 << 16, seconds=30) or b"").decode(errors="replace")

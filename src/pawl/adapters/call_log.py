@@ -19,7 +19,7 @@ from functools import lru_cache
 from typing import Any
 
 from pawl.model.redaction import redact, redact_arguments
-from pawl.model.text import line
+from pawl.model.text import single_line
 
 CHANGE = logging.INFO
 """Level of a call that may change something. Shown with `-v`."""
@@ -43,7 +43,7 @@ class Call:
         """Record the exit status of a command, and the end of its standard error if it failed."""
         self.result = f"exit {status}"
         if status and stderr.strip():
-            self.result += f", stderr: {line(redact(stderr))[-MAX_STDERR_LENGTH:]}"
+            self.result += f", stderr: {single_line(redact(stderr))[-MAX_STDERR_LENGTH:]}"
 
 
 @contextmanager
@@ -105,7 +105,7 @@ def describe_command(argv: Sequence[object], stdin: object = "", level: int = CH
 @lru_cache(maxsize=1024)
 def _command_line(words: tuple[str, ...]) -> str:
     """Return the redacted command on one line. Cached because polls repeat the same command."""
-    return line(shlex.join(redact_arguments(words)))
+    return single_line(shlex.join(redact_arguments(words)))
 
 
 @lru_cache(maxsize=256)

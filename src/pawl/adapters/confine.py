@@ -13,8 +13,8 @@ of any family, or run other binaries. If root starts it, it runs as `nobody`.
 Landlock and seccomp are available to unprivileged users and in containers: the default profiles of
 Docker (moby 43199) and Podman (containers/common 1081) allow the Landlock system calls. User
 namespaces, and therefore bubblewrap, are blocked by those profiles and by Ubuntu 24.04, and
-systemd's sandbox requires root. If Landlock is unavailable, `why_not` returns the reason, and the
-binary must not be run.
+systemd's sandbox requires root. If Landlock is unavailable, `sandbox_blocker` returns the reason,
+and the binary must not be run.
 
 This file runs as a standalone script, so that no code runs between fork and exec in a multithreaded
 process. It imports only the standard library.
@@ -31,10 +31,10 @@ import struct
 import sys
 from collections.abc import Iterable, Sequence
 
-REFUSED = 125
+NOT_STARTED_STATUS = 125
 """The exit status if the sandboxed binary was not started. The reason is printed to standard error
-after `SAYS`."""
-SAYS = "pawl did not start it: "
+after `ERROR_PREFIX`."""
+ERROR_PREFIX = "pawl did not start it: "
 NOBODY = 65534
 """The UID of `nobody` on Debian, Ubuntu and Fedora, and the kernel's UID for unmapped users."""
 
@@ -55,7 +55,7 @@ def command(place: str, program: str, arguments: Iterable[str]) -> list[str]:
     return [sys.executable, "-I", "-S", __file__, place, program, *arguments]
 
 
-def give(place: str) -> None:
+def chown_to_sandbox_user(place: str) -> None:
     """Make the sandbox user the owner of a directory tree, if pawl runs as root.
 
     Do not write to the directory afterward, because its new owner could have created symlinks in
@@ -68,39 +68,39 @@ def give(place: str) -> None:
             os.lchown(directory, NOBODY, NOBODY)
 
 
-def why_not() -> str:
+def sandbox_blocker() -> str:
     """Return why this machine cannot run a binary in a sandbox, or "" if it can."""
     if platform.machine() not in _SOCKET:
         return f"pawl cannot sandbox binaries on {platform.machine()}"
-    if _version() < 1:
+    if _landlock_version() < 1:
         return "this machine has no sandbox, which requires Linux 5.13 or newer with Landlock"
     return ""
 
 
-def _version() -> int:
+def _landlock_version() -> int:
     """Return the Landlock ABI version, or -1 if Landlock is unavailable."""
     return int(_libc.syscall(_CREATE, None, ctypes.c_size_t(0), ctypes.c_uint32(1)))
 
 
 def _run(place: str, program: str, arguments: Sequence[str]) -> None:
     """Enter the sandbox and execute the binary. Never returns; raises OSError if setup fails."""
-    if reason := why_not():
+    if reason := sandbox_blocker():
         raise OSError(errno.ENOSYS, reason)
     file = os.open(program, os.O_RDONLY | os.O_CLOEXEC)
-    _limit()
+    _set_resource_limits()
     _check(_libc.prctl(38, 1, 0, 0, 0), "PR_SET_NO_NEW_PRIVS")
-    _files(place, file)
+    _restrict_files(place, file)
     if os.geteuid() == 0:
         os.setgroups([])
         os.setresgid(NOBODY, NOBODY, NOBODY)
         os.setresuid(NOBODY, NOBODY, NOBODY)
     # Fail here if the directory is inaccessible; otherwise its files would appear to be valid.
     os.listdir(place)
-    _no_sockets()
+    _block_sockets()
     os.execve(file, [program, *arguments], os.environ)
 
 
-def _limit() -> None:
+def _set_resource_limits() -> None:
     for kind, limit in (
         (resource.RLIMIT_CORE, 0),
         (resource.RLIMIT_CPU, 60),
@@ -112,8 +112,8 @@ def _limit() -> None:
         resource.setrlimit(kind, (limit, limit))
 
 
-def _files(place: str, program: int) -> None:
-    everything = (1 << _RIGHTS.get(_version(), 16)) - 1
+def _restrict_files(place: str, program: int) -> None:
+    everything = (1 << _RIGHTS.get(_landlock_version(), 16)) - 1
     rules = _check(
         _libc.syscall(
             _CREATE, struct.pack("Q", everything), ctypes.c_size_t(8), ctypes.c_uint32(0)
@@ -141,7 +141,7 @@ def _allow(rules: int, opened: int, rights: int) -> None:
     )
 
 
-def _no_sockets() -> None:
+def _block_sockets() -> None:
     """Install a seccomp filter that blocks socket(2).
 
     System calls of other architectures are all blocked, because their numbers differ.
@@ -176,5 +176,5 @@ if __name__ == "__main__":
     try:
         _run(sys.argv[1], sys.argv[2], sys.argv[3:])
     except OSError as error:
-        print(f"{SAYS}{error}", file=sys.stderr)
-        sys.exit(REFUSED)
+        print(f"{ERROR_PREFIX}{error}", file=sys.stderr)
+        sys.exit(NOT_STARTED_STATUS)

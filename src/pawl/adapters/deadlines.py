@@ -16,12 +16,12 @@ cluster by this timeout.
 """
 
 
-def within(seconds: float) -> httpx2.Timeout:
+def http_timeout(seconds: float) -> httpx2.Timeout:
     """Return a timeout of `seconds` per request phase, at most `CONNECT_SECONDS` for connecting."""
     return httpx2.Timeout(seconds, connect=min(seconds, CONNECT_SECONDS))
 
 
-def unanswered(url: str, error: Exception, seconds: float) -> str:
+def describe_request_failure(url: str, error: Exception, seconds: float) -> str:
     """Return the error message for an HTTP request that got no response.
 
     Connection errors omit the URL path, so that all requests to an unreachable server produce the
@@ -32,16 +32,17 @@ def unanswered(url: str, error: Exception, seconds: float) -> str:
         return f"{server} did not accept a connection within {min(seconds, CONNECT_SECONDS):g} s"
     if isinstance(error, httpx2.TimeoutException):
         return f"{url} did not respond within {seconds:g} s"
-    return f"{server} cannot be reached: {cause(error)}"
+    return f"{server} cannot be reached: {root_cause(error)}"
 
 
-def cause(error: BaseException, late: str = "") -> str:
+def root_cause(error: BaseException, timeout_message: str = "") -> str:
     """Return the underlying operating system or TLS error message of a failed connection.
 
-    `late` is returned for an exception without a message, which is how libraries report a timeout.
+    `timeout_message` is returned for an exception without a message, which is how libraries report
+    a timeout.
     """
-    if late and not str(error):
-        return late
+    if timeout_message and not str(error):
+        return timeout_message
     if isinstance(error, httpx2.LocalProtocolError):  # its message would include the token
         return "the request is not valid HTTP; check that its token has no line break"
     first: BaseException | None = error

@@ -17,7 +17,7 @@ from pathlib import Path
 
 import anyio
 
-from pawl.ports.artifacts import ArtifactProgress, Report
+from pawl.ports.artifacts import ArtifactProgress, ProgressCallback
 
 _CHUNK = 1 << 20
 
@@ -67,7 +67,7 @@ def write_atomic(path: Path, data: bytes, mode: int = 0o600) -> None:
 
 
 @contextlib.contextmanager
-def alone(path: Path) -> Iterator[None]:
+def lock_for_update(path: Path) -> Iterator[None]:
     """Hold an exclusive lock while reading and rewriting a file.
 
     The lock is taken on the parent directory, so no lock file is left behind. On network
@@ -84,16 +84,16 @@ def alone(path: Path) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def flock(path: Path, *, alone: bool = True, wait: bool = True) -> Iterator[bool]:
+def flock(path: Path, *, exclusive: bool = True, wait: bool = True) -> Iterator[bool]:
     """Hold an flock on `path`, and yield whether it was acquired (always true with `wait`).
 
-    The lock is exclusive if `alone` is set, and shared otherwise. The kernel releases it when the
-    process exits, even after a crash.
+    The lock is exclusive if `exclusive` is set, and shared otherwise. The kernel releases it when
+    the process exits, even after a crash.
     """
     path.parent.mkdir(parents=True, exist_ok=True)
     descriptor = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
     try:
-        operation = (fcntl.LOCK_EX if alone else fcntl.LOCK_SH) | (0 if wait else fcntl.LOCK_NB)
+        operation = (fcntl.LOCK_EX if exclusive else fcntl.LOCK_SH) | (0 if wait else fcntl.LOCK_NB)
         try:
             fcntl.flock(descriptor, operation)
         except BlockingIOError:
@@ -105,11 +105,13 @@ def flock(path: Path, *, alone: bool = True, wait: bool = True) -> Iterator[bool
 
 
 @contextlib.asynccontextmanager
-async def turn(path: Path, doing: str, report: Report) -> AsyncIterator[bool]:
+async def lock_with_progress(
+    path: Path, activity: str, report: ProgressCallback
+) -> AsyncIterator[bool]:
     """Hold an flock for a long operation, and yield whether another process held it first.
 
     The lock file contains the holder's process ID. While waiting, this function reports that ID
-    together with `doing`, a phrase such as "is fetching it".
+    together with `activity`, a phrase such as "is fetching it".
     """
     waited = False
     while True:
@@ -120,7 +122,7 @@ async def turn(path: Path, doing: str, report: Report) -> AsyncIterator[bool]:
                 return
             if not waited:
                 holder = await anyio.Path(path).read_text() or "unknown"
-                report(ArtifactProgress(text=f"process {holder} {doing}; waiting for it"))
+                report(ArtifactProgress(text=f"process {holder} {activity}; waiting for it"))
         waited = True
         await anyio.sleep(0.3)
 

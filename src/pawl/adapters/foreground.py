@@ -13,7 +13,7 @@ import anyio.abc
 
 from pawl.model.errors import ConfigError
 
-FROM_TERMINAL = (signal.SIGINT, signal.SIGQUIT, signal.SIGHUP)
+TERMINAL_SIGNALS = (signal.SIGINT, signal.SIGQUIT, signal.SIGHUP)
 """Signals that a terminal sends to its whole foreground process group, including the command."""
 
 
@@ -28,52 +28,52 @@ class Foreground:
     """
 
     def __init__(self, words: Sequence[str]) -> None:
-        self.words = tuple(words)
-        if shutil.which(self.words[0]) is None:
-            raise ConfigError("the command", [f"{self.words[0]!r} was not found in $PATH"])
+        self.argv = tuple(words)
+        if shutil.which(self.argv[0]) is None:
+            raise ConfigError("the command", [f"{self.argv[0]!r} was not found in $PATH"])
         self._process: anyio.abc.Process | None = None
-        self._early: list[signal.Signals] = []
+        self._pending_signals: list[signal.Signals] = []
         """Signals that were received while the command was starting."""
 
     def __enter__(self) -> Foreground:
-        self._asked = anyio.Event()
+        self._signal_received = anyio.Event()
         loop = asyncio.get_running_loop()
-        handlers = {n: signal.getsignal(n) for n in (*FROM_TERMINAL, signal.SIGTERM)}
-        self._heard = {
+        handlers = {n: signal.getsignal(n) for n in (*TERMINAL_SIGNALS, signal.SIGTERM)}
+        self._previous_handlers = {
             n: handler for n, handler in handlers.items() if handler is not signal.SIG_IGN
         }
-        for number in self._heard:
-            loop.add_signal_handler(number, self._hear, number)
+        for number in self._previous_handlers:
+            loop.add_signal_handler(number, self._on_signal, number)
         return self
 
     def __exit__(self, *_: object) -> None:
-        for number, handler in self._heard.items():
+        for number, handler in self._previous_handlers.items():
             asyncio.get_running_loop().remove_signal_handler(number)
             signal.signal(number, handler)  # the event loop restores only the default handler
 
     async def run(self) -> int:
         """Run the command and return its exit status, or 128 + N if signal N terminated it."""
-        self._process = await anyio.open_process(self.words, stdin=None, stdout=None, stderr=None)
-        for number in self._early:
-            self._pass_on(self._process, number)
+        self._process = await anyio.open_process(self.argv, stdin=None, stdout=None, stderr=None)
+        for number in self._pending_signals:
+            self._forward(self._process, number)
         code = await self._process.wait()
         return code if code >= 0 else 128 - code
 
-    async def asked(self) -> None:
+    async def wait_for_interrupt(self) -> None:
         """Wait until pawl receives a termination signal."""
-        await self._asked.wait()
+        await self._signal_received.wait()
 
-    def _hear(self, number: signal.Signals) -> None:
-        self._asked.set()
+    def _on_signal(self, number: signal.Signals) -> None:
+        self._signal_received.set()
         if self._process is None:
-            self._early.append(number)
+            self._pending_signals.append(number)
         else:
-            self._pass_on(self._process, number)
+            self._forward(self._process, number)
 
     @staticmethod
-    def _pass_on(process: anyio.abc.Process, number: signal.Signals) -> None:
+    def _forward(process: anyio.abc.Process, number: signal.Signals) -> None:
         """Forward a signal to the command, unless the terminal has already sent it."""
-        if process.returncode is None and (number not in FROM_TERMINAL or not _in_foreground()):
+        if process.returncode is None and (number not in TERMINAL_SIGNALS or not _in_foreground()):
             process.send_signal(number)
 
 

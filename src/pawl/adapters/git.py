@@ -25,20 +25,20 @@ class Git:
     """The Git repository that contains `directory`."""
 
     def __init__(self, directory: Path) -> None:
-        self._at = directory
+        self._directory = directory
 
     def head(self) -> Commit:
         return self._commits("-1")[0]
 
     def text(self, path: Path, commit: str = "HEAD") -> str | None:
-        name = self._name(path)
-        if not self._said("ls-tree", "--name-only", "--full-tree", commit, "--", name):
+        name = self._repo_path(path)
+        if not self._output("ls-tree", "--name-only", "--full-tree", commit, "--", name):
             return None
-        return self._said("cat-file", "blob", f"{commit}:{name}")
+        return self._output("cat-file", "blob", f"{commit}:{name}")
 
     def uncommitted(self, path: Path) -> tuple[str, ...]:
         args = ("--porcelain", "-z", "--no-renames", "--untracked-files=normal")
-        lines = self._said("status", *args, "--", _whole(path))
+        lines = self._output("status", *args, "--", _absolute_path(path))
         return tuple(line[3:] for line in lines.split("\0") if line)
 
     def on(self, branch: str) -> bool | None:
@@ -47,29 +47,29 @@ class Git:
             return None
         return self._run("merge-base", "--is-ancestor", "HEAD", ref).returncode == 0
 
-    def newer(self, branch: str, path: Path) -> Commit | None:
+    def newer_commit(self, branch: str, path: Path) -> Commit | None:
         ref = self._ref(branch)
         if (
             ref is None
-            or self._run("diff", "--quiet", "HEAD", ref, "--", _whole(path)).returncode == 0
+            or self._run("diff", "--quiet", "HEAD", ref, "--", _absolute_path(path)).returncode == 0
         ):
             return None
-        revisions = (f"HEAD..{ref}", "--", _whole(path))
+        revisions = (f"HEAD..{ref}", "--", _absolute_path(path))
         found = self._commits("--first-parent", "-m", "-1", *revisions)
         return (found or self._commits("-1", ref))[0]
 
     def changes(self, path: Path) -> tuple[Commit, ...]:
-        if self._said("rev-parse", "--is-shallow-repository").strip() == "true":
+        if self._output("rev-parse", "--is-shallow-repository").strip() == "true":
             raise Refused(
                 ["this is a shallow clone, whose first commit appears to change every file; run "
                  "git fetch --unshallow"]
             )  # fmt: skip
-        return self._commits("--first-parent", "-m", "-50", "--", _whole(path))
+        return self._commits("--first-parent", "-m", "-50", "--", _absolute_path(path))
 
     def propose(self, branch: str, path: Path, text: str, message: str) -> Commit:
-        ref, name = f"refs/heads/{branch}", self._name(path)
+        ref, name = f"refs/heads/{branch}", self._repo_path(path)
         if self._run("show-ref", "--verify", "--quiet", ref).returncode == 0:
-            existing_message = self._said(*_LOG, "-1", "--format=%B", ref)
+            existing_message = self._output(*_LOG, "-1", "--format=%B", ref)
             if self.text(path, ref) == text and existing_message.strip() == message.strip():
                 return self._commits("-1", ref)[0]
             raise Refused(
@@ -80,12 +80,12 @@ class Git:
             )
         with tempfile.TemporaryDirectory() as directory:
             index = {"GIT_INDEX_FILE": f"{directory}/index"}
-            self._said("read-tree", "HEAD", env=index)
-            blob = self._said("hash-object", "-w", "--stdin", given=text).strip()
-            self._said("update-index", "--add", "--cacheinfo", f"100644,{blob},{name}", env=index)
-            tree = self._said("write-tree", env=index).strip()
-        commit = self._said("commit-tree", tree, "-p", "HEAD", given=message).strip()
-        self._said("update-ref", ref, commit, "0" * len(commit))
+            self._output("read-tree", "HEAD", env=index)
+            blob = self._output("hash-object", "-w", "--stdin", stdin=text).strip()
+            self._output("update-index", "--add", "--cacheinfo", f"100644,{blob},{name}", env=index)
+            tree = self._output("write-tree", env=index).strip()
+        commit = self._output("commit-tree", tree, "-p", "HEAD", stdin=message).strip()
+        self._output("update-ref", ref, commit, "0" * len(commit))
         return self._commits("-1", ref)[0]
 
     def _ref(self, branch: str) -> str | None:
@@ -95,9 +95,9 @@ class Git:
                 return ref
         return None
 
-    def _name(self, path: Path) -> str:
+    def _repo_path(self, path: Path) -> str:
         """Return a path relative to the repository root."""
-        top = Path(self._said("rev-parse", "--show-toplevel").rstrip("\n")).resolve()
+        top = Path(self._output("rev-parse", "--show-toplevel").rstrip("\n")).resolve()
         if not path.resolve().is_relative_to(top):
             raise Refused(
                 [
@@ -107,26 +107,26 @@ class Git:
             )
         return path.resolve().relative_to(top).as_posix()
 
-    def _commits(self, *words: str) -> tuple[Commit, ...]:
-        lines = self._said(*_LOG, _COMMIT, *words).split("\n")  # subjects may contain other breaks
+    def _commits(self, *args: str) -> tuple[Commit, ...]:
+        lines = self._output(*_LOG, _COMMIT, *args).split("\n")  # subjects may contain other breaks
         found = (line.split("\0") for line in lines if line)
         return tuple(Commit(id=i, subject=subject) for i, subject in found)
 
-    def _said(self, *words: str, given: str = "", env: Mapping[str, str] | None = None) -> str:
-        result = self._run(*words, given=given, env=env)
+    def _output(self, *args: str, stdin: str = "", env: Mapping[str, str] | None = None) -> str:
+        result = self._run(*args, stdin=stdin, env=env)
         if result.returncode:
             stderr = result.stderr.decode(errors="replace").strip()
-            raise PawlError(f"git {words[0]}: {PASSWORD.sub('…', stderr)[-400:]}")
+            raise PawlError(f"git {args[0]}: {PASSWORD.sub('…', stderr)[-400:]}")
         return result.stdout.decode(errors="replace")
 
     def _run(
-        self, *words: str, given: str = "", env: Mapping[str, str] | None = None
+        self, *args: str, stdin: str = "", env: Mapping[str, str] | None = None
     ) -> subprocess.CompletedProcess[bytes]:
         try:
             return run_logged(
-                ["git", "-C", str(self._at), *words],
+                ["git", "-C", str(self._directory), *args],
                 env={**os.environ, **_ALWAYS, **(env or {})},
-                input=given.encode(),
+                input=stdin.encode(),
                 capture_output=True,
                 check=False,
             )
@@ -136,6 +136,6 @@ class Git:
             ) from error
 
 
-def _whole(path: Path) -> str:
+def _absolute_path(path: Path) -> str:
     """Return an absolute path, because git runs in a different working directory than pawl."""
     return str(path.absolute())

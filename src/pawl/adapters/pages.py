@@ -5,28 +5,28 @@ from __future__ import annotations
 import httpx2
 
 from pawl.adapters.config.semantics import is_loopback
-from pawl.adapters.deadlines import cause
+from pawl.adapters.deadlines import root_cause
 from pawl.model.errors import Unreachable
 
 
-def on_tls(url: httpx2.URL | str) -> bool:
+def is_secure_url(url: httpx2.URL | str) -> bool:
     """Return whether a URL is safe from tampering in transit: HTTPS, or HTTP to localhost."""
     parts = httpx2.URL(url)
     return parts.scheme == "https" or (parts.scheme == "http" and is_loopback(parts.host))
 
 
-def page(url: str, *, most: int, seconds: float) -> bytes | None:
+def fetch_page(url: str, *, max_bytes: int, seconds: float) -> bytes | None:
     """Download `url` and return its content, or None if the server returns 404.
 
     `seconds` is the timeout of each network operation.
 
     Raises:
         Unreachable: The request failed, the URL or a redirect is insecure, or the content exceeds
-            `most` bytes.
+            `max_bytes` bytes.
     """
 
     def require_tls(request: httpx2.Request) -> None:
-        if not on_tls(request.url):
+        if not is_secure_url(request.url):
             raise Unreachable(
                 f"refusing to read {request.url}: it could be modified in transit; use https"
             )
@@ -44,8 +44,8 @@ def page(url: str, *, most: int, seconds: float) -> bytes | None:
             data = bytearray()
             for chunk in response.iter_bytes():
                 data += chunk
-                if len(data) > most:
-                    raise Unreachable(f"{url} is unexpectedly large: more than {most} bytes")
+                if len(data) > max_bytes:
+                    raise Unreachable(f"{url} is unexpectedly large: more than {max_bytes} bytes")
             return bytes(data)
     except (httpx2.HTTPError, httpx2.InvalidURL) as error:
-        raise Unreachable(f"{url} could not be read ({cause(error)})") from error
+        raise Unreachable(f"{url} could not be read ({root_cause(error)})") from error

@@ -9,11 +9,11 @@ import signal
 import anyio
 from anyio.abc import Process
 
-LOOK = 0.05
+POLL_SECONDS = 0.05
 """Interval between checks of whether all processes in the group have exited."""
 
 
-async def end_group(process: Process, first: signal.Signals, grace: float) -> None:
+async def terminate_group(process: Process, first: signal.Signals, grace: float) -> None:
     """Terminate a process group: send the signal `first`, then SIGKILL after `grace` seconds.
 
     The function runs to completion even if the caller is canceled.
@@ -23,7 +23,7 @@ async def end_group(process: Process, first: signal.Signals, grace: float) -> No
             os.killpg(process.pid, first)
             with anyio.move_on_after(grace):
                 while True:
-                    await anyio.sleep(LOOK)
+                    await anyio.sleep(POLL_SECONDS)
                     os.killpg(process.pid, 0)
             os.killpg(process.pid, signal.SIGKILL)
         with anyio.move_on_after(grace):

@@ -9,7 +9,7 @@ from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 from cryptography.hazmat.primitives.serialization import load_pem_public_key
 
-from pawl.adapters.pages import page
+from pawl.adapters.pages import fetch_page
 from pawl.model.errors import PASSWORD, ArtifactError, ConfigError, Unreachable
 
 MAX_BYTES = 32 << 20
@@ -60,7 +60,7 @@ def _ed25519(pem: bytes) -> Ed25519PublicKey:
 def _read(source: str) -> bytes:
     if "://" in source:
         try:
-            content = page(source, most=MAX_BYTES, seconds=TIMEOUT_SECONDS)
+            content = fetch_page(source, max_bytes=MAX_BYTES, seconds=TIMEOUT_SECONDS)
         except Unreachable as error:
             raise Unreachable(PASSWORD.sub("…", str(error))) from None
     elif Path(source).is_file():

@@ -9,7 +9,7 @@ from typing import Protocol
 import httpx2
 
 
-class Way(Protocol):
+class TransportFactory(Protocol):
     """Creates an HTTP client's transport. `context` verifies the server; `http2` enables HTTP/2."""
 
     def __call__(
@@ -17,32 +17,32 @@ class Way(Protocol):
     ) -> httpx2.AsyncBaseTransport | None: ...
 
 
-QUIET_SECONDS = 2
+KEEPALIVE_SECONDS = 2
 """Idle time before the first TCP keepalive probe, and the interval between probes.
 
 A host that releases a virtual IP address (keepalived, kube-vip) cannot close the connections to
 that address, and the new holder resets them only when a packet arrives. Without keepalives, a watch
 would never notice, because it sends nothing.
 """
-UNANSWERED = 15
+KEEPALIVE_PROBES = 15
 """The number of consecutive unanswered TCP keepalive probes after which a connection is closed."""
 
 
-def kept_alive(
+def keepalive_transport(
     context: ssl.SSLContext, proxy: str | None = None, *, http2: bool = False
 ) -> httpx2.AsyncHTTPTransport:
     """Return an HTTP transport that uses TCP keepalives to detect dead connections."""
     idle = getattr(socket, "TCP_KEEPIDLE", 0x10)  # macOS names it TCP_KEEPALIVE
     options = [
         (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
-        (socket.IPPROTO_TCP, idle, QUIET_SECONDS),
-        (socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, QUIET_SECONDS),
-        (socket.IPPROTO_TCP, socket.TCP_KEEPCNT, UNANSWERED),
+        (socket.IPPROTO_TCP, idle, KEEPALIVE_SECONDS),
+        (socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, KEEPALIVE_SECONDS),
+        (socket.IPPROTO_TCP, socket.TCP_KEEPCNT, KEEPALIVE_PROBES),
     ]
     return httpx2.AsyncHTTPTransport(
         verify=context, trust_env=False, proxy=proxy, socket_options=options, http2=http2
     )
 
 
-def directly(_: ssl.SSLContext, *, http2: bool = False) -> None:
+def default_transport(_: ssl.SSLContext, *, http2: bool = False) -> None:
     """Return None, so that the HTTP client connects directly with its default transport."""

@@ -30,7 +30,7 @@ _NUMBERS = {
 `12e45` may be an abbreviated digest."""
 VAULTED = "<encrypted with Ansible Vault>"
 """The placeholder for a `!vault` value."""
-DEEPEST = 200
+MAX_DEPTH = 200
 """Maximum nesting depth of a YAML document. A pod manifest has about ten levels."""
 
 
@@ -60,16 +60,16 @@ def read(path: Path, *, ansible: bool = False) -> Any:
         data = path.read_bytes()
         if encrypted := encryption_notice(data):
             raise ConfigError(str(path), [encrypted])
-        demand_shallow(data)
+        check_nesting_depth(data)
         return yaml.load(data, Loader=_AnsibleLoader if ansible else _Loader)
     except OSError as error:
         raise ConfigError(str(path), [f"cannot be read: {error.strerror}"]) from error
     except (yaml.YAMLError, RecursionError) as error:
-        raise ConfigError(str(path), [f"is not YAML: {_told(error)}"]) from error
+        raise ConfigError(str(path), [f"is not YAML: {_describe_error(error)}"]) from error
 
 
-def demand_shallow(text: str | bytes) -> None:
-    """Raise `yaml.YAMLError` if a YAML document is nested deeper than `DEEPEST`.
+def check_nesting_depth(text: str | bytes) -> None:
+    """Raise `yaml.YAMLError` if a YAML document is nested deeper than `MAX_DEPTH`.
 
     PyYAML's C parser recurses for each level, so deep nesting causes a segmentation fault.
     """
@@ -77,11 +77,11 @@ def demand_shallow(text: str | bytes) -> None:
     for event in yaml.parse(text, Loader=_Loader):
         depth += isinstance(event, yaml.CollectionStartEvent)
         depth -= isinstance(event, yaml.CollectionEndEvent)
-        if depth > DEEPEST:
+        if depth > MAX_DEPTH:
             raise yaml.YAMLError("nested too deeply")
 
 
-def no_text(error: yaml.reader.ReaderError) -> str:
+def describe_encoding_error(error: yaml.reader.ReaderError) -> str:
     """Return an error message for a YAML file that is not valid text."""
     if "UTF-8" in error.reason:
         return f"not UTF-8: {error.reason}"
@@ -90,14 +90,14 @@ def no_text(error: yaml.reader.ReaderError) -> str:
     return str(error).splitlines()[0]
 
 
-def _told(error: yaml.YAMLError | RecursionError) -> str:
+def _describe_error(error: yaml.YAMLError | RecursionError) -> str:
     match error:
         case yaml.MarkedYAMLError():
             mark = error.problem_mark or error.context_mark
             place = f"line {mark.line + 1}: " if mark else ""
             return place + " ".join(word for word in (error.context, error.problem) if word)
         case yaml.reader.ReaderError():
-            return no_text(error)
+            return describe_encoding_error(error)
         case RecursionError():
             return "nested too deeply"
         case _:
@@ -112,7 +112,7 @@ class _BaseLoader(getattr(yaml, "CSafeLoader", yaml.SafeLoader)):  # type: ignor
             return super().construct_object(node, deep=deep)
         except (ValueError, LookupError, AttributeError, TypeError) as error:
             # PyYAML's constructors do not validate their input: `!!bool x`, `!!int ""`.
-            raise _mistake(
+            raise _constructor_error(
                 f"the value is not a valid {node.tag.rpartition(':')[2]}", node
             ) from error
 
@@ -142,9 +142,9 @@ class _Loader(_BaseLoader):
         seen: set[str] = set()
         for key, _ in node.value:
             if not isinstance(key, yaml.ScalarNode):
-                raise _mistake("a key must be a scalar, not a list or a mapping", key)
+                raise _constructor_error("a key must be a scalar, not a list or a mapping", key)
             if key.value in seen and key.value != "<<":
-                raise _mistake(f"duplicate key `{key.value}`", key)
+                raise _constructor_error(f"duplicate key `{key.value}`", key)
             seen.add(key.value)
         mapping: dict[Any, Any] = super().construct_mapping(node, deep=deep)
         return mapping
@@ -161,5 +161,5 @@ _Loader.add_constructor(_INT, _Loader.construct_integer)
 _AnsibleLoader.add_multi_constructor("!", _AnsibleLoader.construct_tagged)
 
 
-def _mistake(what: str, node: yaml.Node) -> yaml.YAMLError:
-    return yaml.constructor.ConstructorError(None, None, what, node.start_mark)
+def _constructor_error(message: str, node: yaml.Node) -> yaml.YAMLError:
+    return yaml.constructor.ConstructorError(None, None, message, node.start_mark)

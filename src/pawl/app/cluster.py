@@ -10,14 +10,14 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Protocol
 
-from pawl.compat.app.plan_evidence import Looked
+from pawl.compat.app.plan_evidence import PreflightCluster
 from pawl.gates.pack_runner import PackRunner
 from pawl.ports.journal import OwnPlans
 from pawl.ports.lock import LocalLock
 from pawl.ports.prober import Prober
 
 
-class Cluster(Looked, Protocol):
+class Cluster(PreflightCluster, Protocol):
     @property
     def lock(self) -> LocalLock:
         """Return the lock that allows only one local pawl process to change this cluster."""
@@ -43,7 +43,7 @@ class Cluster(Looked, Protocol):
         """Write the run's debug log during the block. Yields its path, or None if simulated."""
         ...
 
-    def gathering(self) -> AbstractContextManager[None]:
+    def cached_lists(self) -> AbstractContextManager[None]:
         """Cache Kubernetes API list responses until the block ends.
 
         Observing the cluster always fetches fresh data.
@@ -51,6 +51,6 @@ class Cluster(Looked, Protocol):
         ...
 
     @property
-    def packers(self) -> tuple[PackRunner, ...]:
+    def pack_runners(self) -> tuple[PackRunner, ...]:
         """Return a runner for each verification pack configured in `policy.packs`."""
         ...

@@ -10,14 +10,14 @@ import anyio
 import pawl.steps
 from pawl.app import own_plans, packs
 from pawl.app.cluster import Cluster
-from pawl.app.plan_verification import executable
-from pawl.app.progress import SILENT, Progress, Result
-from pawl.app.selection import of_this_cluster
-from pawl.engine.concurrent import beside, innermost
+from pawl.app.plan_verification import verified_plan
+from pawl.app.progress import SILENT, Progress, RunResult
+from pawl.app.selection import require_same_cluster
+from pawl.engine.concurrent import first_exception, with_background_task
 from pawl.engine.effects import EffectHook
-from pawl.engine.identity import holder, known_dead
-from pawl.engine.run_journal import view_of
-from pawl.engine.runner import Runner, Stop
+from pawl.engine.identity import holder_identity, known_dead
+from pawl.engine.run_journal import read_run_state
+from pawl.engine.runner import Runner, StopRequest
 from pawl.model.errors import PawlError
 from pawl.model.events import RunEnded
 from pawl.model.plan import Plan
@@ -25,26 +25,26 @@ from pawl.ports.lock import Locked, check_free
 from pawl.ports.prober import Prober
 from pawl.rules.run_view import ENDED, WAITING
 
-Orders = Callable[[Stop, anyio.CancelScope], Coroutine[Any, Any, None]]
-"""A task that listens for stop requests during a run. Calling `Stop.ask` ends the run at the next
-safe point. Canceling the scope ends it immediately, which is also safe."""
+StopListener = Callable[[StopRequest, anyio.CancelScope], Coroutine[Any, Any, None]]
+"""A task that listens for stop requests during a run. Calling `StopRequest.request` ends the run at
+the next safe point. Canceling the scope ends it immediately, which is also safe."""
 
 
-async def no_orders(_: Stop, __: anyio.CancelScope) -> None:
+async def no_stop_listener(_: StopRequest, __: anyio.CancelScope) -> None:
     """Ignore stop requests. `pawl pause` and `pawl abort` still work, through the journal."""
 
 
-async def drive(
+async def execute_plan(
     cluster: Cluster,
     plan: Plan,
     run: str,
     *,
     progress: Progress = SILENT,
-    orders: Orders = no_orders,
+    stop_listener: StopListener = no_stop_listener,
     wait: bool = True,
-    checked: bool = False,
+    run_packs: bool = False,
     hook: EffectHook | None = None,
-) -> Result:
+) -> RunResult:
     """Execute a plan until it completes or cannot continue. All plans run through this function.
 
     Args:
@@ -52,68 +52,68 @@ async def drive(
         plan: The plan to execute.
         run: A new run ID, or the ID of a run to resume.
         progress: Receives progress updates.
-        orders: Listens for stop requests while the run is active.
+        stop_listener: Listens for stop requests while the run is active.
         wait: Whether to wait for approval at a point of no return.
-        checked: Whether to run the verification packs. They never block an abort or a rollback.
+        run_packs: Whether to run the verification packs. They never block an abort or a rollback.
         hook: Passed to `Runner`.
 
     Raises:
         Refused: The plan could not be verified.
     """
-    of_this_cluster(plan, cluster.config.cluster)
-    aborting = bool(view_of(cluster.journal, run).aborted)
-    plan = await executable(cluster, plan, progress, aborting=aborting)
-    if checked:
-        await packs.before(cluster, run, progress.says)
-    stop = Stop()
+    require_same_cluster(plan, cluster.config.cluster)
+    aborting = bool(read_run_state(cluster.journal, run).aborted)
+    plan = await verified_plan(cluster, plan, progress, aborting=aborting)
+    if run_packs:
+        await packs.require_pre_run_checks(cluster, run, progress.on_message)
+    stop = StopRequest()
     runner = Runner(
         executor=pawl.steps,
         tools=cluster,
         plan=plan,
         run=run,
-        holder=holder(),
+        holder=holder_identity(),
         known_dead=known_dead,
         lock=cluster.lock,
         hook=hook,
-        narrator=progress,
+        listener=progress,
         stop=stop,
         wait_for_approval=wait,
     )
     ended: RunEnded | None = None
-    result: Result | None = None
-    progress.begins(plan, frozenset(view_of(cluster.journal, run).done))
+    result: RunResult | None = None
+    progress.on_start(plan, frozenset(read_run_state(cluster.journal, run).done))
     try:
         async with anyio.create_task_group() as group:
-            group.start_soon(orders, stop, group.cancel_scope)
-            recorder = packs.During(cluster, run)
-            for pack_runner in cluster.packers if checked else ():
-                group.start_soon(pack_runner.repeat, recorder.hear, cluster.clock.sleep)
+            group.start_soon(stop_listener, stop, group.cancel_scope)
+            recorder = packs.OutcomeRecorder(cluster, run)
+            for pack_runner in cluster.pack_runners if run_packs else ():
+                group.start_soon(pack_runner.repeat, recorder.record, cluster.clock.sleep)
             ended = await runner.run()
             group.cancel_scope.cancel()
-        aborted = bool(view_of(cluster.journal, run).aborted)
-        result = Result(run=run, ended=ended, aborted=aborted)
+        aborted = bool(read_run_state(cluster.journal, run).aborted)
+        result = RunResult(run=run, ended=ended, aborted=aborted)
     except BaseExceptionGroup as errors:
-        raise innermost(errors) from None
+        raise first_exception(errors) from None
     finally:
-        progress.ends(result)
+        progress.on_end(result)
     if ended is not None and ended.outcome in ENDED:
         own_plans.forget(cluster, plan)
-    if checked and result.done:
-        checks = await packs.make(cluster, run, "after", progress.says)
-        return Result(run=run, ended=ended, aborted=aborted, checks=checks)
+    if run_packs and result.done:
+        checks = await packs.run_checks(cluster, run, "after", progress.on_message)
+        return RunResult(run=run, ended=ended, aborted=aborted, checks=checks)
     return result
 
 
-async def measured(
+async def run_with_prober(
     cluster: Cluster,
     plan: Plan,
     run: str,
     progress: Progress,
-    go: Callable[[], Awaitable[Result]],
+    execute: Callable[[], Awaitable[RunResult]],
     *,
     probe: bool = True,
-) -> Result:
-    """Call `go` while the prober measures availability, starting before the first step.
+) -> RunResult:
+    """Call `execute` while the prober measures availability, starting before the first step.
 
     The prober stops when the run finishes. If the run can be resumed, the prober keeps running and
     the next `pawl run` or `pawl resume` adopts it. Before a new run, a newly started prober
@@ -124,27 +124,27 @@ async def measured(
     """
     prober = cluster.prober
     if prober is None:
-        return await go()
+        return await execute()
     check_free(cluster.lock)
     was_running = (
-        prober.runs() and not plan.goes_back
+        prober.runs() and not plan.is_rollback
     )  # left by a resumable run or started manually
     try:
         if probe:
-            await _start(cluster, prober, plan, run, progress)
-        result = await (beside(prober.keep, go) if probe else go())
+            await _start_prober(cluster, prober, plan, run, progress)
+        result = await (with_background_task(prober.keep, execute) if probe else execute())
     except Locked:
         raise  # the process that took the lock now uses the prober and will stop it
     except BaseException:
-        state = view_of(cluster.journal, run)
+        state = read_run_state(cluster.journal, run)
         if state.outcome in ENDED or not (state.run or was_running):
             await stop_prober(cluster)
         raise
-    await _end_prober(cluster, (result.back or result).run, progress)
+    await _stop_prober_unless_needed(cluster, (result.back or result).run, progress)
     return result
 
 
-async def _start(
+async def _start_prober(
     cluster: Cluster, prober: Prober, plan: Plan, run: str, progress: Progress
 ) -> None:
     """Start the prober, and measure a baseline if both the prober and the run are new."""
@@ -152,29 +152,29 @@ async def _start(
     try:
         await prober.start()
     except PawlError as error:
-        if not plan.goes_back:
+        if not plan.is_rollback:
             raise PawlError(f"{error}\nTo run without the prober, pass --no-probe") from error
-        progress.says(f"continuing without the prober: {error}")
+        progress.on_message(f"continuing without the prober: {error}")
     seconds = cluster.config.probes.baseline
-    if new and seconds and not plan.goes_back and not view_of(cluster.journal, run).run:
-        progress.says(f"measuring the baseline for {seconds:g} s")
+    if new and seconds and not plan.is_rollback and not read_run_state(cluster.journal, run).run:
+        progress.on_message(f"measuring the baseline for {seconds:g} s")
         await cluster.clock.sleep(seconds)
 
 
-async def _end_prober(cluster: Cluster, run: str, progress: Progress) -> None:
+async def _stop_prober_unless_needed(cluster: Cluster, run: str, progress: Progress) -> None:
     """Stop the prober if the run has finished, is waiting for a window, or has changed nothing.
 
     Otherwise, report that the prober is still sending traffic.
     """
     if cluster.prober is None or not cluster.prober.runs():
         return
-    view = view_of(cluster.journal, run)
+    view = read_run_state(cluster.journal, run)
     steps = cluster.journal.plan(view.plan).steps if view.plan else ()
-    changed = any(view.step(s.id).attempts and not s.action.ALWAYS for s in steps)
+    changed = any(view.step(s.id).attempts and not s.action.NON_DISRUPTIVE for s in steps)
     if view.outcome in (*ENDED, WAITING) or not changed:
         await stop_prober(cluster)
     else:
-        progress.says(
+        progress.on_message(
             "the prober keeps running until the run finishes. To stop it: pawl probe stop"
         )
 

@@ -12,17 +12,17 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from pawl.engine.guard import Guard
-from pawl.engine.identity import holder, known_dead
+from pawl.engine.guard import Fence
+from pawl.engine.identity import holder_identity, known_dead
 from pawl.model import backup
 from pawl.model.errors import ConfigError, Refused, StepFailed, Unreachable
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.settings.layout import WORKER
 from pawl.model.version import Version, minor_of
 from pawl.planning.ways_back import restore as procedure
-from pawl.planning.ways_back.restore import Command, Order, Restore
+from pawl.planning.ways_back.restore import Command, Restore, RestoreStep
 from pawl.ports.etcd import MemberRevision, Snapshot
-from pawl.ports.lock import LockNote
+from pawl.ports.lock import LockRecord
 from pawl.rules.etcd import snapshot_tools
 
 if TYPE_CHECKING:
@@ -38,7 +38,7 @@ RESUME_SECONDS = 24 * 3600
 """After this time an interrupted restore starts over, because the cluster may be in use again."""
 
 
-class Prepared(msgspec.Struct, frozen=True, kw_only=True):
+class PreparedRestore(msgspec.Struct, frozen=True, kw_only=True):
     """A restore that is ready to run. `resumed` is true if it continues an interrupted one."""
 
     file: Path
@@ -79,7 +79,7 @@ async def save(session: Session, directory: Path | None, report: Report) -> Snap
         return await session.etcd.snapshot(healthy[0].host, directory.resolve(), name)
 
 
-async def prepare(session: Session, file: Path, report: Report) -> Prepared:
+async def prepare(session: Session, file: Path, report: Report) -> PreparedRestore:
     """Check the snapshot and the hosts, and return the restore to run. Changes nothing.
 
     Raises:
@@ -99,20 +99,20 @@ async def prepare(session: Session, file: Path, report: Report) -> Prepared:
             )
         now, pending = session.clock.now(), _pending(session)
         if pending and pending.sha256 == sha256 and 0 <= now - pending.at < RESUME_SECONDS:
-            return Prepared(file=file, restore=pending, state=state, resumed=True)
+            return PreparedRestore(file=file, restore=pending, state=state, resumed=True)
         members = procedure.members_of(state, session.config)
         responses = await _revisions(session)
     oldest = min(_version(state, m.host) for m in members)
-    for stored in backup.kept(session.journal.evidence(backup.EVIDENCE)):
+    for stored in backup.recorded_backups(session.journal.evidence(backup.EVIDENCE)):
         if stored.backup.sha256 == sha256:
             _require_compatible(stored.backup.etcd, oldest)
     current = max((a.revision for a in responses.values() if not isinstance(a, str)), default=0)
     bump = procedure.bump_for(str(oldest), current)
     restore = Restore(sha256=sha256, at=now, bump=bump, members=members)
-    return Prepared(file=file, restore=restore, state=state, resumed=False)
+    return PreparedRestore(file=file, restore=restore, state=state, resumed=False)
 
 
-async def run(session: Session, prepared: Prepared, report: Report) -> RestoreResult:
+async def run(session: Session, prepared: PreparedRestore, report: Report) -> RestoreResult:
     """Restore the snapshot on every member, and verify it before the API servers start.
 
     Raises:
@@ -124,7 +124,7 @@ async def run(session: Session, prepared: Prepared, report: Report) -> RestoreRe
     revision, revisions, warnings = 0, dict[str, int](), list[str]()
     async with _exclusive(session, state, report) as guard:
         _save_pending(session, restore)
-        for order in procedure.orders(state, {}, [m.host for m in restore.members]):
+        for order in procedure.restore_steps(state, {}, [m.host for m in restore.members]):
             if order.do == "verify":
                 revisions = await verify(session, revision + restore.bump, restore.token, report)
                 continue
@@ -215,7 +215,7 @@ async def _revisions(session: Session) -> dict[str, MemberRevision | str]:
     return dict(zip(hosts, await asyncio.gather(*map(query, hosts)), strict=True))
 
 
-async def _perform(session: Session, prepared: Prepared, order: Order) -> str:
+async def _perform(session: Session, prepared: PreparedRestore, order: RestoreStep) -> str:
     """Run the commands of one step, and return the output of the last one."""
     tools = await _find_tools(session, prepared.state, order.host) if order.do == "lay" else ""
     output = ""
@@ -230,7 +230,7 @@ async def _execute(session: Session, host: str, command: Command, file: Path) ->
         timeout = session.config.policy.timeouts.stage
         result = await session.connections.run(host, command.argv, timeout=timeout, stdin=stdin)
     if result.code != 0:
-        raise StepFailed(f"exit code {result.code}: {result.said}")
+        raise StepFailed(f"exit code {result.code}: {result.error_line}")
     return result.out
 
 
@@ -245,7 +245,7 @@ async def _find_tools(session: Session, state: ClusterState, host: str) -> str:
                 return directory
     name, release = "etcdutl", version if version >= CHECKSUMS_SINCE else FALLBACK_RELEASE
     processor = next(h.processor for h in state.hosts if h.name == host)
-    artifact = await session.artifacts.fetch("etcd", release, processor=processor)
+    artifact = await session.artifacts.fetch("etcd", release, architecture=processor)
     directory = f"{layout.root}/etcd/.pawl-restore"
     await session.hosts.send(host, artifact.file(name).path, f"{directory}/{name}")
     await session.hosts.run(host, ["chmod", "0700", f"{directory}/{name}"])
@@ -264,19 +264,21 @@ async def _wait_for_api(session: Session, state: ClusterState) -> list[str]:
 
 
 @asynccontextmanager
-async def _exclusive(session: Session, state: ClusterState, report: Report) -> AsyncIterator[Guard]:
+async def _exclusive(session: Session, state: ClusterState, report: Report) -> AsyncIterator[Fence]:
     """Hold the local lock, the epoch on each host and, while the API is up, the Lease."""
     previous = session.lock.acquire()
     try:
-        guard = Guard(session.lease, session.hosts, session.clock, holder(), known_dead)
-        await guard.take({h.name: h.epoch for h in state.hosts if h.reachable}, 0, previous, report)
-        session.lock.note(LockNote(holder=guard.holder, epoch=guard.epoch))
+        guard = Fence(session.lease, session.hosts, session.clock, holder_identity(), known_dead)
+        await guard.acquire(
+            {h.name: h.epoch for h in state.hosts if h.reachable}, 0, previous, report
+        )
+        session.lock.note(LockRecord(holder=guard.holder, epoch=guard.epoch))
         renewal = asyncio.create_task(guard.keep())
         try:
             yield guard
         finally:
             renewal.cancel()
-        await guard.give_back()
+        await guard.release()
     finally:
         session.lock.release()
 

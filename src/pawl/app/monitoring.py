@@ -12,9 +12,9 @@ import msgspec
 
 from pawl import __version__
 from pawl.app.cluster import Cluster
-from pawl.app.progress import Progress, Result
-from pawl.engine.concurrent import beside
-from pawl.model.durations import duration
+from pawl.app.progress import Progress, RunResult
+from pawl.engine.concurrent import with_background_task
+from pawl.model.durations import format_duration
 from pawl.model.errors import Busy, PawlError
 from pawl.model.events import AnyEvent, Evidence
 from pawl.model.plan import Plan
@@ -37,13 +37,13 @@ class _Monitor(Progress):
 
     def __init__(self, progress: Progress, clock: Clock, phase: str) -> None:
         self._progress, self._clock = progress, clock
-        self._view = run_view.RunView()
+        self._view = run_view.RunState()
         self._phase, self._phase_started = phase, clock.now()
 
-    def begins(self, plan: Plan, done: frozenset[str]) -> None:
-        self._view = run_view.RunView()
+    def on_start(self, plan: Plan, done: frozenset[str]) -> None:
+        self._view = run_view.RunState()
         self.enter("reading the cluster state", self._clock.now())
-        self._progress.begins(plan, done)
+        self._progress.on_start(plan, done)
 
     def event(self, event: AnyEvent) -> None:
         self._view = run_view.apply(self._view, event)
@@ -52,17 +52,17 @@ class _Monitor(Progress):
             _log.info("%s", _describe(event))
         self._progress.event(event)
 
-    def passing(self, step: str, why: str) -> None:
-        self._progress.passing(step, why)
+    def progress(self, step: str, why: str) -> None:
+        self._progress.progress(step, why)
 
-    def ends(self, result: Result | None) -> None:
-        self._view = run_view.RunView()
+    def on_end(self, result: RunResult | None) -> None:
+        self._view = run_view.RunState()
         self.enter("running the final checks and stopping the prober", self._clock.now())
-        self._progress.ends(result)
+        self._progress.on_end(result)
 
-    def says(self, line: str) -> None:
+    def on_message(self, line: str) -> None:
         _log.info("%s", line)
-        self._progress.says(line)
+        self._progress.on_message(line)
 
     def enter(self, phase: str, now: float) -> None:
         self._phase, self._phase_started = phase, now
@@ -71,7 +71,7 @@ class _Monitor(Progress):
         while True:
             await anyio.sleep(HEARTBEAT_SECONDS)
             now = self._clock.now()
-            phase = f"{self._phase} ({duration(max(0.0, now - self._phase_started))})"
+            phase = f"{self._phase} ({format_duration(max(0.0, now - self._phase_started))})"
             self._progress.heartbeat(now, current_activity(self._view, now) or phase)
 
 
@@ -91,12 +91,12 @@ async def with_heartbeat(
         progress.enter(phase, cluster.clock.now())
         return await work(progress)
     monitor = _Monitor(progress, cluster.clock, phase)
-    return await beside(monitor.send_heartbeats, lambda: work(monitor))
+    return await with_background_task(monitor.send_heartbeats, lambda: work(monitor))
 
 
 async def monitored(
-    cluster: Cluster, run: str, progress: Progress, work: Callable[[Progress], Awaitable[Result]]
-) -> Result:
+    cluster: Cluster, run: str, progress: Progress, work: Callable[[Progress], Awaitable[RunResult]]
+) -> RunResult:
     """Execute a run with a heartbeat and a debug log. Print the log's path if it stops early.
 
     A log that cannot be opened does not prevent the run, which may be an urgent rollback.
@@ -106,7 +106,7 @@ async def monitored(
             path = stack.enter_context(cluster.debug_log(run))
         except OSError as error:
             path = None
-            progress.says(f"warning: cannot write the debug log: {error}")
+            progress.on_message(f"warning: cannot write the debug log: {error}")
         _log.info("pawl %s, cluster %s, run %s", __version__, cluster.config.cluster, run)
         stopped_early = True
         try:
@@ -119,4 +119,4 @@ async def monitored(
             raise
         finally:
             if path is not None and stopped_early:
-                progress.says(f"debug log: {path}")
+                progress.on_message(f"debug log: {path}")

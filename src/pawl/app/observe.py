@@ -6,11 +6,11 @@ from pawl.model.facts.cluster import ClusterState
 from pawl.ports.clock import Clock
 from pawl.ports.observer import Observer
 
-APART = 3.0
+RETRY_DELAY_SECONDS = 3.0
 """Delay before observing again, long enough for a lost or slow response to recover."""
 
 
-async def observe_twice(observer: Observer, clock: Clock) -> ClusterState:
+async def observe_with_retry(observer: Observer, clock: Clock) -> ClusterState:
     """Return the current cluster state.
 
     If a source is unavailable or an etcd member is unhealthy, the cluster is observed once more,
@@ -19,5 +19,5 @@ async def observe_twice(observer: Observer, clock: Clock) -> ClusterState:
     state = await observer.observe()
     if state.complete and all(m.healthy for m in state.members):
         return state
-    await clock.sleep(APART)
+    await clock.sleep(RETRY_DELAY_SECONDS)
     return await observer.observe(state)

@@ -10,26 +10,26 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from pawl.app.fleet.launch import driven
-from pawl.app.selection import of_this_cluster, plan_named, still_open
-from pawl.engine.run_journal import APPROVALS, view_of
+from pawl.app.fleet.launch import has_live_runner
+from pawl.app.selection import load_plan, require_same_cluster, require_unfinished
+from pawl.engine.run_journal import APPROVALS, read_run_state
 from pawl.model.errors import PawlError, Refused
 from pawl.model.events import Aborted, AnyEvent, Approved, Evidence, Paused, Resumed
 from pawl.model.plan import Plan
-from pawl.rules.approvals import asked
-from pawl.rules.hours import NOW
+from pawl.rules.approvals import approval_names
+from pawl.rules.hours import OVERRIDE_APPROVAL
 
 if TYPE_CHECKING:  # importing these at runtime would load the whole upgrade engine
     from pawl.app.cluster import Cluster
-    from pawl.app.report import Doubt
-    from pawl.engine.tools import Tools
+    from pawl.app.report import PromotionBlocker
+    from pawl.engine.tools import ClusterPorts
 
-MADE = "plan-made"
+PLAN_AUTHOR_EVIDENCE = "plan-made"
 """Name of the journal evidence entry that records the author of a plan."""
 
 
 def approve(
-    cluster: Tools, plan: Plan | str, *names: str, by: str, why: str = ""
+    cluster: ClusterPorts, plan: Plan | str, *names: str, by: str, why: str = ""
 ) -> tuple[Approved, ...]:
     """Approve a plan, or the named points of no return in it, and return the recorded approvals.
 
@@ -44,9 +44,9 @@ def approve(
         PawlError: The plan has no approval with one of the names. Nothing is approved.
     """
     if isinstance(plan, str):
-        plan = plan_named(cluster.journal, plan)
-    of_this_cluster(plan, cluster.config.cluster)
-    known = asked(plan)
+        plan = load_plan(cluster.journal, plan)
+    require_same_cluster(plan, cluster.config.cluster)
+    known = approval_names(plan)
     for name in names:
         if name not in known:
             raise PawlError(f"this plan has no approval {name!r}; choose from: {', '.join(known)}")
@@ -60,7 +60,7 @@ def approve(
     return approvals
 
 
-def accept(cluster: Cluster, doubt: Doubt, *, by: str, why: str) -> Approved:
+def accept(cluster: Cluster, doubt: PromotionBlocker, *, by: str, why: str) -> Approved:
     """Accept the problems of a completed run, so that they no longer block other clusters.
 
     Returns:
@@ -72,9 +72,12 @@ def accept(cluster: Cluster, doubt: Doubt, *, by: str, why: str) -> Approved:
     """
     if not why.strip():
         raise PawlError("accepting a run's problems requires a reason for the journal: pass --why")
-    if doubt.lost:
+    if doubt.is_data_loss:
         raise Refused([doubt.sentence])
-    if driven(cluster.lock, doubt.run) or view_of(cluster.journal, doubt.run).outcome != "done":
+    if (
+        has_live_runner(cluster.lock, doubt.run)
+        or read_run_state(cluster.journal, doubt.run).outcome != "done"
+    ):
         raise Refused([f"run {doubt.run} has not completed yet, or its checks are still running"])
     now, why = cluster.clock.now(), why.strip()
     approval = Approved(at=now, run=APPROVALS, digest=doubt.plan, name=doubt.run, by=by, why=why)
@@ -82,27 +85,29 @@ def accept(cluster: Cluster, doubt: Doubt, *, by: str, why: str) -> Approved:
     return approval
 
 
-class Made(msgspec.Struct, frozen=True, kw_only=True):
+class PlanAuthor(msgspec.Struct, frozen=True, kw_only=True):
     """The author of a plan, recorded so that teams can require approval by a different person."""
 
     digest: str
     by: str
 
 
-def sign(cluster: Tools, plan: Plan, *, by: str) -> None:
+def record_plan_author(cluster: ClusterPorts, plan: Plan, *, by: str) -> None:
     """Record the author of a plan in the journal."""
-    data = msgspec.json.encode(Made(digest=plan.digest, by=by)).decode()
-    cluster.journal.append(Evidence(at=cluster.clock.now(), run=APPROVALS, name=MADE, data=data))
+    data = msgspec.json.encode(PlanAuthor(digest=plan.digest, by=by)).decode()
+    cluster.journal.append(
+        Evidence(at=cluster.clock.now(), run=APPROVALS, name=PLAN_AUTHOR_EVIDENCE, data=data)
+    )
 
 
-def signed(event: AnyEvent) -> Made | None:
+def plan_author_from(event: AnyEvent) -> PlanAuthor | None:
     """Return the plan author stored in a journal event, or None for other kinds of event."""
-    if not isinstance(event, Evidence) or event.name != MADE:
+    if not isinstance(event, Evidence) or event.name != PLAN_AUTHOR_EVIDENCE:
         return None
-    return msgspec.json.decode(event.data, type=Made)
+    return msgspec.json.decode(event.data, type=PlanAuthor)
 
 
-def run_now(cluster: Tools, plan: Plan, *, why: str, by: str) -> Approved:
+def run_now(cluster: ClusterPorts, plan: Plan, *, why: str, by: str) -> Approved:
     """Allow a plan to run outside maintenance windows and during change freezes.
 
     The override lasts until the run finishes. Returns the recorded approval, and raises PawlError
@@ -110,44 +115,46 @@ def run_now(cluster: Tools, plan: Plan, *, why: str, by: str) -> Approved:
     """
     if not why.strip():
         raise PawlError("overriding the schedule requires a reason, such as CVE-2027-1234")
-    of_this_cluster(plan, cluster.config.cluster)
+    require_same_cluster(plan, cluster.config.cluster)
     now = cluster.clock.now()
-    approval = Approved(at=now, run=APPROVALS, digest=plan.digest, name=NOW, by=by, why=why.strip())
+    approval = Approved(
+        at=now, run=APPROVALS, digest=plan.digest, name=OVERRIDE_APPROVAL, by=by, why=why.strip()
+    )
     cluster.journal.append(approval)
     return approval
 
 
-def pause(cluster: Tools, run: str = "", *, why: str = "", by: str) -> str:
+def pause(cluster: ClusterPorts, run: str = "", *, why: str = "", by: str) -> str:
     """Request that a run (default: the latest) pause at its next safe point, and return its ID.
 
     Raises `Refused` if the run has already finished.
     """
-    run = still_open(cluster.journal, run)
-    cluster.journal.append(Paused(at=cluster.clock.now(), run=run, why=sentence(why), by=by))
+    run = require_unfinished(cluster.journal, run)
+    cluster.journal.append(Paused(at=cluster.clock.now(), run=run, why=format_reason(why), by=by))
     return run
 
 
-def resume(cluster: Tools, run: str = "", *, by: str) -> str:
+def resume(cluster: ClusterPorts, run: str = "", *, by: str) -> str:
     """Unpause a run (default: the latest) or reset its failed step's retries, and return its ID.
 
     Raises `Refused` if the run has already finished.
     """
-    run = still_open(cluster.journal, run)
+    run = require_unfinished(cluster.journal, run)
     cluster.journal.append(Resumed(at=cluster.clock.now(), run=run, by=by))
     return run
 
 
-def abort(cluster: Tools, run: str = "", *, why: str = "", by: str) -> str:
+def abort(cluster: ClusterPorts, run: str = "", *, why: str = "", by: str) -> str:
     """Request that a run (default: the latest) be aborted, and return its ID.
 
     The runner process reverts the run's temporary changes. Raises `Refused` if the run has already
     finished.
     """
-    run = still_open(cluster.journal, run)
-    cluster.journal.append(Aborted(at=cluster.clock.now(), run=run, why=sentence(why), by=by))
+    run = require_unfinished(cluster.journal, run)
+    cluster.journal.append(Aborted(at=cluster.clock.now(), run=run, why=format_reason(why), by=by))
     return run
 
 
-def sentence(why: str) -> str:
+def format_reason(why: str) -> str:
     """Format an operator's reason as a sentence for the journal, with a default if it is empty."""
     return f"{why.rstrip('.') or 'Requested by an operator'}."

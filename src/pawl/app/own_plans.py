@@ -38,6 +38,6 @@ def _key(config: Config, plan: Plan) -> str:
         digest_of(plan),
         bundle.version(),
         asdict(config) | {"policy": policy, "page": None},
-        waivers.load_if_there(Path(config.findings.waivers)) if plan.waivers else (),
+        waivers.load_if_exists(Path(config.findings.waivers)) if plan.waivers else (),
     )
     return hashlib.sha256(msgspec.json.encode(inputs, order="sorted")).hexdigest()

@@ -12,13 +12,13 @@ from collections.abc import Callable, Sequence
 import msgspec
 
 from pawl.app.cluster import Cluster
-from pawl.engine.run_journal import view_of
+from pawl.engine.run_journal import read_run_state
 from pawl.measure.pack import Outcome, Phase, worst
 from pawl.model.errors import Refused
 from pawl.model.events import Evidence, Paused
 
 
-def keep(cluster: Cluster, run: str, outcomes: Sequence[Outcome]) -> None:
+def record_outcomes(cluster: Cluster, run: str, outcomes: Sequence[Outcome]) -> None:
     """Write verification check outcomes to the journal, so that they appear in the report."""
     if outcomes:
         data = msgspec.json.encode(outcomes, order="sorted").decode()
@@ -26,34 +26,38 @@ def keep(cluster: Cluster, run: str, outcomes: Sequence[Outcome]) -> None:
         cluster.journal.append(Evidence(at=at, run=run, name="packs", data=data))
 
 
-async def make(
-    cluster: Cluster, run: str, phase: Phase, say: Callable[[str], None]
+async def run_checks(
+    cluster: Cluster, run: str, phase: Phase, notify: Callable[[str], None]
 ) -> tuple[Outcome, ...]:
     """Run every pack's checks for a phase, record the outcomes in the journal, and return them."""
-    due = [(runner, check) for runner in cluster.packers for check in runner.pack.of(phase)]
+    due = [
+        (runner, check)
+        for runner in cluster.pack_runners
+        for check in runner.pack.checks_for(phase)
+    ]
     if phase == "after":  # record errors first, or a crash now would leave a run that looks clean
         message = "{} did not finish. Run `pawl run` with the same plan to repeat it."
-        keep(cluster, run, [Outcome(check=c.name, phase=phase, verdict="error",
+        record_outcomes(cluster, run, [Outcome(check=c.name, phase=phase, verdict="error",
                                     why=message.format(c.name)) for _, c in due])  # fmt: skip
     outcomes: list[Outcome] = []
     for runner, check in due:
         outcome = await runner.one(check, phase)
-        say(f"{outcome.verdict}: {outcome.why}")
+        notify(f"{outcome.verdict}: {outcome.why}")
         outcomes.append(outcome)
-    keep(cluster, run, outcomes)
+    record_outcomes(cluster, run, outcomes)
     return tuple(outcomes)
 
 
-async def before(cluster: Cluster, run: str, say: Callable[[str], None]) -> None:
+async def require_pre_run_checks(cluster: Cluster, run: str, notify: Callable[[str], None]) -> None:
     """Run the pre-run checks and raise `Refused` unless all pass. Skipped for a resumed run."""
-    if view_of(cluster.journal, run).run:
+    if read_run_state(cluster.journal, run).run:
         return
-    outcomes = await make(cluster, run, "before", say)
+    outcomes = await run_checks(cluster, run, "before", notify)
     if worst(outcomes) in ("fail", "error"):
         raise Refused([o.why for o in outcomes if o.verdict != "pass"])
 
 
-class During:
+class OutcomeRecorder:
     """Records the outcomes of the verification checks that repeat during a run."""
 
     def __init__(self, cluster: Cluster, run: str) -> None:
@@ -61,13 +65,13 @@ class During:
         self._run = run
         self._last: dict[str, str] = {}
 
-    def hear(self, outcome: Outcome) -> None:
+    def record(self, outcome: Outcome) -> None:
         """Record a check's outcome if its verdict changed, and pause the run if it started
         failing."""
         if self._last.get(outcome.check) == outcome.verdict:
             return
         self._last[outcome.check] = outcome.verdict
-        keep(self._cluster, self._run, [outcome])
+        record_outcomes(self._cluster, self._run, [outcome])
         if outcome.verdict == "fail":
             at = self._cluster.clock.now()
             why = f"A verification pack failed: {outcome.why}"

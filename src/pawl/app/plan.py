@@ -19,28 +19,34 @@ from msgspec.structs import replace
 
 from pawl.app import own_plans
 from pawl.app.cluster import Cluster
-from pawl.app.observe import observe_twice
-from pawl.app.releases import Newest, exact, known, releases
+from pawl.app.observe import observe_with_retry
+from pawl.app.releases import NewestReleases, known_releases, releases_by_minor, resolve_release
 from pawl.compat.app import kubeadm_config, waivers
-from pawl.compat.app.plan_evidence import LOOKS, NOT_HERE, Found, Look, ask_staged
-from pawl.compat.app.tables import tables_of
-from pawl.compat.knowledge.rows import newest
-from pawl.compat.knowledge.store import Knowledge, shipped
-from pawl.engine.checksums import pinned
+from pawl.compat.app.plan_evidence import (
+    BINARY_UNAVAILABLE,
+    PREFLIGHT_CHECKS,
+    PreflightCollector,
+    PreflightResult,
+    validate_flags_on_hosts,
+)
+from pawl.compat.app.tables import release_data_for
+from pawl.compat.knowledge.rows import latest_patches_by_minor
+from pawl.compat.knowledge.store import ReleaseData, default_release_data
+from pawl.engine.checksums import collect_checksums
 from pawl.model.accept import Waiver
 from pawl.model.binaries import Binaries
 from pawl.model.errors import ArtifactError, PawlError, Refused, StepFailed, Unreachable
 from pawl.model.facts.cluster import ClusterState
-from pawl.model.plan import KEEP, LeftOut, Plan, Source, Target
+from pawl.model.plan import KEEP, Plan, SkippedCheck, Source, Target
 from pawl.model.settings.config import Config
 from pawl.model.version import Minor, minor_of
 from pawl.planning import planner
-from pawl.ports.artifacts import Report, silent
+from pawl.ports.artifacts import ProgressCallback, ignore_progress
 from pawl.ports.hosts import Runtime
 from pawl.ports.journal import Journal
 from pawl.rules import versions
 from pawl.rules.default_etcd import with_default
-from pawl.rules.experience import Experience, of_runs
+from pawl.rules.experience import DurationHistory, history_of_runs
 from pawl.rules.kubeadm_manifests import KubeadmConfig
 from pawl.rules.plan_evidence import PlanEvidence
 from pawl.rules.run_view import fold
@@ -51,8 +57,10 @@ PARTS: tuple[Part, ...] = ("etcd", "control-plane", "nodes")
 STRATEGIES: tuple[Strategy, ...] = ("in-place", "replace")
 RUNS_TO_LEARN_FROM = 5
 
-Looking = Callable[[ClusterState, Target, Mapping[str, str]], Awaitable[Found]]
-Pinning = Callable[[Plan, ClusterState], Awaitable[tuple[ClusterState, tuple[Binaries, ...]]]]
+CompatibilityCheck = Callable[[ClusterState, Target, Mapping[str, str]], Awaitable[PreflightResult]]
+ChecksumPinner = Callable[
+    [Plan, ClusterState], Awaitable[tuple[ClusterState, tuple[Binaries, ...]]]
+]
 
 
 class Goal(msgspec.Struct, frozen=True, kw_only=True):
@@ -67,7 +75,7 @@ class Goal(msgspec.Struct, frozen=True, kw_only=True):
         pool: Limits the node upgrade to this pool.
         single_step: Skips version emulation, and with it the rollback path that it provides.
         allow_untested: Permits a minor that the release data does not cover.
-        releases: The exact release to use for a target or intermediate minor version.
+        releases_by_minor: The exact release to use for a target or intermediate minor version.
     """
 
     kubernetes: str = ""
@@ -85,7 +93,7 @@ async def plan(
     goal: Goal,
     *,
     without: Sequence[str] = (),
-    report: Report = silent,
+    report: ProgressCallback = ignore_progress,
     keep: bool = True,
 ) -> Plan:
     """Return a plan that upgrades the cluster to `goal`.
@@ -93,7 +101,8 @@ async def plan(
     Args:
         cluster: The cluster to plan for.
         goal: The target versions and strategies.
-        without: Compatibility checks to skip (see `LOOKS`). The plan records each skipped check.
+        without: Compatibility checks to skip (see `PREFLIGHT_CHECKS`). The plan records each
+            skipped check.
         report: Receives the progress of binary downloads.
         keep: Whether to save the plan in the journal, so that it can be approved.
 
@@ -112,37 +121,42 @@ async def plan_with_state(
     goal: Goal,
     *,
     without: Sequence[str] = (),
-    report: Report = silent,
+    report: ProgressCallback = ignore_progress,
     as_of: Source | None = None,
 ) -> tuple[Plan, ClusterState]:
     """Return the plan for the live cluster and the observed state, without storing anything.
 
-    `as_of` is passed to `planner.plan`; the other arguments are those of `plan`.
+    `as_of` is passed to `planner.plan_pod_moves`; the other arguments are those of `plan`.
     """
     config = cluster.config
-    release_data = tables_of(config)
-    accepted, by_rule = waivers.load_if_there(Path(config.findings.waivers))
-    with cluster.gathering():
-        state = await observe_twice(cluster.observer, cluster.clock)
+    release_data = release_data_for(config)
+    accepted, by_rule = waivers.load_if_exists(Path(config.findings.waivers))
+    with cluster.cached_lists():
+        state = await observe_with_retry(cluster.observer, cluster.clock)
         kubeadm = None
         if config.layout.kind == "kubeadm" and goal.kubernetes and not goal.etcd:
             try:
-                kubeadm = kubeadm_config.parsed(await cluster.kube.kubeadm_config())
+                kubeadm = kubeadm_config.parse_config(await cluster.kube.kubeadm_config())
             except (StepFailed, Unreachable):  # the checks report why the API is unavailable
                 goal = replace(goal, etcd=KEEP)
-        new_plan = await compute(
+        new_plan = await compute_plan(
             goal,
             config,
             state,
             runtime=cluster.runtime,
-            known=newest(known(release_data)[0]),
-            look=Look(cluster, release_data, left_out(without, config), by_rule),
+            newest_releases=latest_patches_by_minor(known_releases(release_data)[0]),
+            check_compatibility=PreflightCollector(
+                cluster, release_data, skipped_checks(without, config), by_rule
+            ),
             pin=partial(
-                pinned, artifacts=cluster.artifacts, runtime=cluster.runtime, report=report
+                collect_checksums,
+                artifacts=cluster.artifacts,
+                runtime=cluster.runtime,
+                report=report,
             ),
             accepted=accepted,
             knowledge=release_data,
-            experience=experienced(cluster.journal),
+            experience=past_step_durations(cluster.journal),
             as_of=as_of,
             kubeadm=kubeadm,
         )
@@ -154,58 +168,62 @@ async def plan_for_state(config: Config, state: ClusterState, goal: Goal) -> Pla
 
     The plan is for review only. It has no checksums, so it cannot be run.
     """
-    tables = tables_of(config)
-    return await compute(
+    tables = release_data_for(config)
+    return await compute_plan(
         goal,
         config,
         state,
-        known=newest(known(tables)[0]),
-        accepted=waivers.load_if_there(Path(config.findings.waivers))[0],
+        newest_releases=latest_patches_by_minor(known_releases(tables)[0]),
+        accepted=waivers.load_if_exists(Path(config.findings.waivers))[0],
         knowledge=tables,
     )
 
 
-async def compute(
+async def compute_plan(
     goal: Goal,
     config: Config,
     state: ClusterState,
     *,
     runtime: Runtime | None = None,
-    known: Newest | None = None,
-    look: Looking | None = None,
-    pin: Pinning | None = None,
+    newest_releases: NewestReleases | None = None,
+    check_compatibility: CompatibilityCheck | None = None,
+    pin: ChecksumPinner | None = None,
     accepted: Sequence[Waiver] = (),
-    knowledge: Knowledge | None = None,
-    experience: Experience | None = None,
+    knowledge: ReleaseData | None = None,
+    experience: DurationHistory | None = None,
     as_of: Source | None = None,
     kubeadm: KubeadmConfig | None = None,
 ) -> Plan:
     """Return a plan for a cluster state.
 
-    `look` runs the compatibility checks, and `pin` fetches the binaries and their checksums. A plan
-    that was computed without them cannot be run.
+    `check_compatibility` runs the compatibility checks, and `pin` fetches the binaries and their
+    checksums. A plan that was computed without them cannot be run.
 
     Raises:
         Refused: No safe plan exists. The error lists every reason.
     """
     running = chain.from_iterable(versions.running(state).values())
-    release_by_minor = releases(goal.releases, known or {}, running)
-    if not goal.allow_untested and known:
+    release_by_minor = releases_by_minor(goal.releases, newest_releases or {}, running)
+    if not goal.allow_untested and newest_releases:
         # An unknown minor has no known release. Assume its first one, so that PAWL-K003 refuses it.
         minors = [Minor.parse(text) for text in (goal.kubernetes, goal.etcd) if minor_of(text)]
         release_by_minor = {
-            **{str(m): f"{m}.0" for m in minors if m not in known},
+            **{str(m): f"{m}.0" for m in minors if m not in newest_releases},
             **release_by_minor,
         }
-    requested = target_of(goal, release_by_minor)
-    target = with_default(requested, state, kubeadm, knowledge or shipped(), goal.releases)
-    if look is not None:
-        found = await look(state, target, release_by_minor)
+    requested = resolve_target(goal, release_by_minor)
+    target = with_default(
+        requested, state, kubeadm, knowledge or default_release_data(), goal.releases
+    )
+    if check_compatibility is not None:
+        found = await check_compatibility(state, target, release_by_minor)
     else:
-        skipped = tuple(LeftOut(what=what, why="planned from a saved state") for what in LOOKS)
-        found = Found(
+        skipped = tuple(
+            SkippedCheck(what=what, why="planned from a saved state") for what in PREFLIGHT_CHECKS
+        )
+        found = PreflightResult(
             PlanEvidence(left_out=skipped),
-            await ask_staged(state, target, runtime) if runtime is not None else (),
+            await validate_flags_on_hosts(state, target, runtime) if runtime is not None else (),
         )
 
     def make(target: Target, state: ClusterState, binaries: Sequence[Binaries] = ()) -> Plan:
@@ -228,8 +246,10 @@ async def compute(
         if pin is None:
             return plan
         fetched = await pin(plan, state)
-        if look is not None and any(query.why == NOT_HERE for query in found.evidence.not_asked):
-            found = await look(
+        if check_compatibility is not None and any(
+            query.why == BINARY_UNAVAILABLE for query in found.evidence.not_asked
+        ):
+            found = await check_compatibility(
                 state, target, release_by_minor
             )  # can now query the downloaded binaries
         return make(target, *fetched)
@@ -237,7 +257,7 @@ async def compute(
         if target == requested:
             raise
         non_etcd_complaints = tuple(c for c in found.complaints if c.component != "etcd")
-        found = Found(found.evidence, non_etcd_complaints)
+        found = PreflightResult(found.evidence, non_etcd_complaints)
         unrelated = _refusal_reasons(partial(make, requested, state))
         hint = _opt_out_hint(target)
         raise Refused([r if r in unrelated else f"{r} {hint}" for r in refused.reasons]) from None
@@ -262,11 +282,11 @@ def _opt_out_hint(target: Target) -> str:
     )
 
 
-def target_of(goal: Goal, meant: Mapping[str, str]) -> Target:
+def resolve_target(goal: Goal, release_by_minor: Mapping[str, str]) -> Target:
     """Convert a goal to a target by resolving each minor version to an exact release."""
     return Target(
-        kubernetes=exact(goal.kubernetes, "Kubernetes", meant),
-        etcd="" if goal.etcd == KEEP else exact(goal.etcd, "etcd", meant),
+        kubernetes=resolve_release(goal.kubernetes, "Kubernetes", release_by_minor),
+        etcd="" if goal.etcd == KEEP else resolve_release(goal.etcd, "etcd", release_by_minor),
         etcd_choice="keep" if goal.etcd == KEEP else msgspec.UNSET,
         etcd_strategy=goal.strategies.get("etcd", "in-place"),
         control_plane_strategy=goal.strategies.get("control-plane", "in-place"),
@@ -278,21 +298,21 @@ def target_of(goal: Goal, meant: Mapping[str, str]) -> Target:
     )
 
 
-def left_out(options: Sequence[str], config: Config) -> dict[str, str]:
+def skipped_checks(options: Sequence[str], config: Config) -> dict[str, str]:
     """Return the reason for each compatibility check that an option or a setting disables."""
     disabled = {
         check: f"findings.{check} is false in pawl.yaml"
-        for check in LOOKS
+        for check in PREFLIGHT_CHECKS
         if not getattr(config.findings, check)
     }
     return {**disabled, **{check: f"--no-{check}" for check in options}}
 
 
-def experienced(journal: Journal) -> Experience:
+def past_step_durations(journal: Journal) -> DurationHistory:
     """Return how long the steps took in this cluster's most recent runs."""
     found = []
     for run in journal.runs()[:RUNS_TO_LEARN_FROM]:
         events = journal.events(run)
         with suppress(KeyError, PawlError):  # the plan is missing or from another pawl version
             found.append((journal.plan(fold(events).plan), events))
-    return of_runs(found)
+    return history_of_runs(found)

@@ -16,24 +16,24 @@ from pawl.app import own_plans
 from pawl.app.cluster import Cluster
 from pawl.app.plan import Goal, plan_with_state
 from pawl.app.progress import Progress
-from pawl.app.ways_back import take, ways_back
+from pawl.app.ways_back import find_rollback_options, prepare_rollback
 from pawl.compat.app import waivers
 from pawl.compat.knowledge import bundle
 from pawl.engine import plan_records
 from pawl.model.errors import Refused
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.plan import KEEP, Plan
-from pawl.model.text import line
+from pawl.model.text import single_line
 from pawl.model.version import Version
 from pawl.planning.as_planned import as_planned
 from pawl.rules.plan_comparison import differences
 
 CODE = "PAWL-P006"
-SHOWN = 3
+MAX_LISTED_DIFFERENCES = 3
 """Maximum number of differences between two plans to list in an error message."""
 
 
-async def executable(
+async def verified_plan(
     cluster: Cluster, plan: Plan, progress: Progress, *, aborting: bool = False
 ) -> Plan:
     """Return the plan to execute, after verifying it.
@@ -56,8 +56,8 @@ async def executable(
     if aborting:
         source = replace(plan.source, members={}, disks={})
         return Plan(cluster=plan.cluster, target=plan.target, source=source, digest=plan.digest)
-    progress.says(f"verifying plan {plan.digest[:12]} against the cluster and pawl.yaml")
-    replan = _replan_rollback if plan.goes_back else _replan_upgrade
+    progress.on_message(f"verifying plan {plan.digest[:12]} against the cluster and pawl.yaml")
+    replan = _replan_rollback if plan.is_rollback else _replan_upgrade
     try:
         own, state = await replan(cluster, plan)
     except Refused as refused:
@@ -68,15 +68,18 @@ async def executable(
         raise Refused([summary, *refused.reasons, *_data_mismatch(plan)]) from None
     if len(own.steps) == 1:  # the cluster has reached the target; only the final check is left
         return replace(own, digest=plan.digest)
-    accepted = waivers.load_if_there(Path(cluster.config.findings.waivers)).by_code
+    accepted = waivers.load_if_exists(Path(cluster.config.findings.waivers)).by_code
     if found := differences(plan, own, state, accepted):
-        command = "pawl rollback" if plan.goes_back else f"pawl plan {plan.target.options}".strip()
+        command = (
+            "pawl rollback" if plan.is_rollback else f"pawl plan {plan.target.options}".strip()
+        )
         reason = (
             f"{CODE} plan {plan.digest[:12]}: this machine's planner and pawl.yaml produce a "
-            f"different plan. {' '.join(found[:SHOWN])} The cluster or the configuration has "
+            f"different plan. {' '.join(found[:MAX_LISTED_DIFFERENCES])} The cluster or the "
+            "configuration has "
             f"changed since the plan was made, or it was edited. Make a new plan with `{command}`."
         )
-        raise Refused([line(reason), *_data_mismatch(plan)])
+        raise Refused([single_line(reason), *_data_mismatch(plan)])
     return plan
 
 
@@ -121,9 +124,9 @@ async def _replan_rollback(cluster: Cluster, stored: Plan) -> tuple[Plan, Cluste
     origin = stored.origin
     if origin is None or origin.run not in cluster.journal.runs():
         raise Refused(["It is a rollback, but not of a run in the journal."])
-    found = await ways_back(cluster, origin.run)
+    found = await find_rollback_options(cluster, origin.run)
     found = replace(found, state=as_planned(found.state, stored.source))
-    own = (await take(found, cluster, origin.kept)).plan
+    own = (await prepare_rollback(found, cluster, origin.kept)).plan
     if own is None:
         raise Refused(["Only a snapshot restore can roll back to this step now."])
     return own, found.state

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import msgspec
 
-from pawl.engine.run_journal import Narrator
+from pawl.engine.run_journal import RunListener
 from pawl.measure.pack import Outcome
 from pawl.model.events import RunEnded
 from pawl.model.plan import Plan
 
 
-class Result(msgspec.Struct, frozen=True, kw_only=True):
+class RunResult(msgspec.Struct, frozen=True, kw_only=True):
     """The result of a run.
 
     Attributes:
@@ -26,7 +26,7 @@ class Result(msgspec.Struct, frozen=True, kw_only=True):
     ended: RunEnded | None
     aborted: bool = False
     checks: tuple[Outcome, ...] = ()
-    back: Result | None = None
+    back: RunResult | None = None
     until: float | None = None
 
     @property
@@ -34,20 +34,20 @@ class Result(msgspec.Struct, frozen=True, kw_only=True):
         return self.ended is not None and self.ended.outcome == "done"
 
 
-class Progress(Narrator):
+class Progress(RunListener):
     """Callbacks for the progress of a run. All do nothing by default; override the ones you need.
 
     `event` receives each journal event. `passing` receives the current reason for a wait on every
     poll.
     """
 
-    def begins(self, plan: Plan, done: frozenset[str]) -> None:
+    def on_start(self, plan: Plan, done: frozenset[str]) -> None:
         """Handle the start or resumption of a run. `done` holds the IDs of its completed steps."""
 
-    def ends(self, result: Result | None) -> None:
+    def on_end(self, result: RunResult | None) -> None:
         """Handle the end of a run. `result` is None if an exception is about to be raised."""
 
-    def says(self, line: str) -> None:
+    def on_message(self, line: str) -> None:
         """Handle a status message that is not a journal event, such as one about the prober."""
 
     def heartbeat(self, now: float, activity: str) -> None:

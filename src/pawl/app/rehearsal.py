@@ -5,15 +5,15 @@ from __future__ import annotations
 import anyio.to_thread
 import msgspec
 
-from pawl.app.selection import choose
-from pawl.engine.tools import Tools
+from pawl.app.selection import select_run
+from pawl.engine.tools import ClusterPorts
 from pawl.model.errors import Refused, Unreachable
 from pawl.model.events import RunEnded
 from pawl.model.similar_findings import merge_unread
 from pawl.simulator.world import Change
 
 
-class Rehearsal(msgspec.Struct, frozen=True, kw_only=True):
+class DryRunResult(msgspec.Struct, frozen=True, kw_only=True):
     """The outcome of a dry run, its changes in order, and the invariants it would violate."""
 
     ended: RunEnded
@@ -21,28 +21,28 @@ class Rehearsal(msgspec.Struct, frozen=True, kw_only=True):
     broken: tuple[str, ...]
 
 
-async def rehearse(cluster: Tools, what: str = "") -> Rehearsal:
+async def simulate_run(cluster: ClusterPorts, reference: str = "") -> DryRunResult:
     """Observe the cluster and run a plan against a simulated copy of it.
 
-    `what` selects the plan by digest, file or run ID, as in `pawl.app.run.run`.
+    `reference` selects the plan by digest, file or run ID, as in `pawl.app.run.run`.
 
     Raises:
         Unreachable: The dry run failed and part of the cluster state could not be read.
     """
     from pawl.simulator import twin
 
-    plan, _ = choose(cluster.journal, what, cluster.clock.now())
+    plan, _ = select_run(cluster.journal, reference, cluster.clock.now())
     state = await cluster.observer.observe()
     try:
         # The simulator needs its own event loop with virtual time, so it runs in a thread.
         ended, changes, broken = await anyio.to_thread.run_sync(
-            twin.rehearse, plan, state, cluster.config
+            twin.simulate_run, plan, state, cluster.config
         )
     except Refused:  # the simulator rejects hosts that are missing from the observed state
         if not state.unread:
             raise
     else:
         if not state.unread or ended.outcome != "failed":
-            return Rehearsal(ended=ended, changes=changes, broken=broken)
+            return DryRunResult(ended=ended, changes=changes, broken=broken)
     details = "".join(f"\n- {source}: {why}" for source, why in merge_unread(state.unread))
     raise Unreachable(f"a dry run needs the full cluster state, but could not read:{details}")

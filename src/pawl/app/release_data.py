@@ -8,15 +8,15 @@ from typing import Any
 
 import msgspec
 
-from pawl.adapters.files import alone, write_atomic
+from pawl.adapters.files import lock_for_update, write_atomic
 from pawl.adapters.release_data import fetch_verified
 from pawl.compat.inventory import compat, corefile
 from pawl.compat.knowledge import bundle, etcd_rules, rows
-from pawl.compat.knowledge.checksums import Sums
-from pawl.compat.knowledge.store import MAX_AGE_DAYS, Knowledge
+from pawl.compat.knowledge.checksums import ReleaseChecksums
+from pawl.compat.knowledge.store import MAX_AGE_DAYS, ReleaseData
 from pawl.model.dates import is_iso_date
 from pawl.model.errors import ArtifactError, Refused
-from pawl.model.release_notes import Item
+from pawl.model.release_notes import ReleaseNote
 from pawl.model.version import Minor, Version
 
 TRUSTED_KEY = "trusted-key.pem"
@@ -28,17 +28,17 @@ _TYPES: dict[str, Any] = {
     "configurations": list[rows.Configuration],
     "conversions": list[rows.Conversion],
     "corefile": corefile.Table,
-    "demands": list[rows.Demand],
+    "demands": list[rows.VersionRequirement],
     "disagreements": list[rows.Disagreement],
     "fields": list[rows.FieldChange],
     "flags": list[rows.Flag],
-    "gates": list[rows.Gate],
+    "gates": list[rows.FeatureGate],
     "in_tree": list[rows.InTree],
-    "notes": list[Item],
+    "notes": list[ReleaseNote],
     "plugins": list[rows.Plugin],
     "releases": list[rows.Release],
     "sources": list[dict[str, str | dict[str, str]]],
-    "sums": list[Sums],
+    "sums": list[ReleaseChecksums],
 }
 
 
@@ -56,7 +56,7 @@ class DataStatus(msgspec.Struct, frozen=True, kw_only=True):
 
 def status(today: str) -> DataStatus:
     """Return the version, age and newest releases of the data that this process uses."""
-    tables, source = Knowledge(), "built-in"
+    tables, source = ReleaseData(), "built-in"
     path = bundle.installed_path()
     if bundle.installed():
         source = str(path)
@@ -105,7 +105,7 @@ def update(
         ) from error
     path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
     bundle.check_owner(path.parent, path.parent.stat())
-    with alone(path):
+    with lock_for_update(path):
         current = (bundle.load(path) or bundle.built_in()).version
         if new < current:
             reason = f"Release data {new} is older than the data in use ({current})."

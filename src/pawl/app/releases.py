@@ -5,22 +5,22 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from pawl.compat.knowledge.rows import Release
-from pawl.compat.knowledge.store import Knowledge
+from pawl.compat.knowledge.store import ReleaseData
 from pawl.model.errors import ConfigError
 from pawl.model.version import Minor, Version
 
-Newest = Mapping[Minor, Version]
+NewestReleases = Mapping[Minor, Version]
 """The newest patch release of each Kubernetes and etcd minor version."""
 
 
-def known(tables: Knowledge) -> tuple[tuple[Release, ...], str]:
+def known_releases(tables: ReleaseData) -> tuple[tuple[Release, ...], str]:
     """Return the latest known release of each minor version, and the date of that information.
 
     The result of the last `pawl versions --refresh` overrides the release data unless it is older.
     """
     from pawl.compat.adapters.manifests import latest_patches
 
-    refreshed = latest_patches.kept()
+    refreshed = latest_patches.load_cached()
     if refreshed is None or refreshed.day < tables.as_of:
         return tables.releases, tables.as_of
     refreshed_rows = {(r.project, r.minor): r for r in refreshed.rows}
@@ -31,8 +31,8 @@ def known(tables: Knowledge) -> tuple[tuple[Release, ...], str]:
     return rows, refreshed.day
 
 
-def releases(
-    pinned: Mapping[str, str], newest: Newest, running: Iterable[str] = ()
+def releases_by_minor(
+    pinned: Mapping[str, str], newest: NewestReleases, running: Iterable[str] = ()
 ) -> dict[str, str]:
     """Return the exact release for each minor version.
 
@@ -51,7 +51,7 @@ def releases(
     return {**{str(minor): str(version) for minor, version in found.items()}, **pinned}
 
 
-def exact(text: str, product: str, releases: Mapping[str, str]) -> str:
+def resolve_release(text: str, product: str, releases: Mapping[str, str]) -> str:
     """Resolve a minor version to its exact release. Exact or empty versions are returned as is.
 
     Raises:

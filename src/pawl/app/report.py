@@ -9,72 +9,77 @@ from typing import TYPE_CHECKING
 import msgspec
 from anyio import to_thread
 
-from pawl.app.selection import latest
+from pawl.app.selection import run_or_latest
 from pawl.engine.run_journal import APPROVALS
 from pawl.measure.pack import Outcome, not_passed
 from pawl.model.errors import PawlError
-from pawl.model.events import Approved, Evidence, RunStarted, kept
+from pawl.model.events import Approved, Evidence, RunStarted, decode_evidence
 from pawl.ports.journal import Journal
-from pawl.report.figures import tells_of_data
+from pawl.report.figures import is_data_integrity_failure
 from pawl.report.measured import measure
-from pawl.report.report import Report, build, quiet, window
+from pawl.report.report import Report, baseline_interval, build, measurement_window
 from pawl.rules.run_view import fold
-from pawl.rules.standing import to_accept
+from pawl.rules.standing import accept_command
 
 if TYPE_CHECKING:  # importing this at runtime would load the whole upgrade engine
     from pawl.app.cluster import Cluster
 
-RUNS = 10
+MAX_RUNS_SEARCHED = 10
 """Number of recent runs to search for the run that installed a product's current release."""
-AGAINST = "against"
+IMPACT_EVIDENCE = "against"
 """Name of the journal evidence entry in which a runner records the user impact it measured."""
 
 
-class Doubt(msgspec.Struct, frozen=True, kw_only=True):
+class PromotionBlocker(msgspec.Struct, frozen=True, kw_only=True):
     """Problems in a run that block the same upgrade on other clusters.
 
     An operator can accept the problems by approving the run's ID. The exception is lost or
-    inconsistent data (`lost`), which can never be accepted.
+    inconsistent data (`is_data_loss`), which can never be accepted.
     """
 
     run: str
     plan: str
     why: str
-    lost: bool = False
+    is_data_loss: bool = False
 
     @property
     def command(self) -> str:
-        return to_accept(self.run)
+        return accept_command(self.run)
 
     @property
     def sentence(self) -> str:
-        if self.lost:
+        if self.is_data_loss:
             return f"{self.why} Data loss cannot be accepted."
         return f"{self.why} To continue, accept this with: {self.command}."
 
 
-def against(cluster: Cluster, run: str) -> Doubt | None:
+def promotion_blocker(cluster: Cluster, run: str) -> PromotionBlocker | None:
     """Return the problems in a completed run that block other clusters, or None if it had none.
 
     Prober records stay on the runner that collected them. If runners share a journal, this function
     therefore uses the summaries that each runner wrote there.
     """
     events = cluster.journal.events(run)
-    recorded = kept(events, AGAINST, list[str])
+    recorded = decode_evidence(events, IMPACT_EVIDENCE, list[str])
     missed_targets = (
         chain.from_iterable(recorded) if recorded else report_on(cluster, run).verdict.broken
     )
-    checks = not_passed(chain.from_iterable(kept(events, "packs", tuple[Outcome, ...])))
+    checks = not_passed(chain.from_iterable(decode_evidence(events, "packs", tuple[Outcome, ...])))
     problems = dict.fromkeys(
         text.rstrip(".") for text in (*missed_targets, *(check.why for check in checks))
     )
     if not problems:
         return None
     why = f"{'. '.join(problems)}."
-    return Doubt(run=run, plan=fold(events).plan, why=why, lost=any(map(tells_of_data, problems)))
+    return PromotionBlocker(
+        run=run,
+        plan=fold(events).plan,
+        why=why,
+        is_data_loss=any(map(is_data_integrity_failure, problems)),
+    )
 
 
-def brought(journal: Journal) -> dict[str, str]:
+def installing_runs(journal: Journal) -> dict[str, str]:
     """Return the ID of the run that installed the current release of each product.
 
     This is the latest run whose plan started from a different release. It is needed because the
@@ -82,16 +87,16 @@ def brought(journal: Journal) -> dict[str, str]:
     upgrade.
     """
     found: dict[str, str] = {}
-    for run in journal.runs()[:RUNS]:
+    for run in journal.runs()[:MAX_RUNS_SEARCHED]:
         with suppress(KeyError, PawlError):  # the plan is missing or has an incompatible format
-            plan = journal.plan(fold(journal.ends(run, 1)).plan, past=True)
+            plan = journal.plan(fold(journal.first_and_last(run, 1)).plan, past=True)
             for product, release in plan.releases.items():
                 if plan.source.releases.get(product) != release:
                     found.setdefault(product, run)
     return found
 
 
-async def keep_against(cluster: Cluster, run: str) -> None:
+async def record_user_impact(cluster: Cluster, run: str) -> None:
     """Write a run's missed availability targets to the journal, where other runners can see them.
 
     Reading hours of prober records takes seconds. It runs in a thread because this process must
@@ -99,7 +104,9 @@ async def keep_against(cluster: Cluster, run: str) -> None:
     """
     report = await to_thread.run_sync(report_on, cluster, run)
     data = msgspec.json.encode(report.verdict.broken).decode()
-    cluster.journal.append(Evidence(at=cluster.clock.now(), run=run, name=AGAINST, data=data))
+    cluster.journal.append(
+        Evidence(at=cluster.clock.now(), run=run, name=IMPACT_EVIDENCE, data=data)
+    )
 
 
 def report_on(cluster: Cluster, run: str = "") -> Report:
@@ -107,7 +114,7 @@ def report_on(cluster: Cluster, run: str = "") -> Report:
     run."""
     journal = cluster.journal
     runs = journal.runs()
-    chosen = run or latest(journal, "")
+    chosen = run or run_or_latest(journal, "")
     written = journal.since(0, APPROVALS, chosen)[0] if chosen in runs else ()
     events = [e for e in written if e.run == chosen]
     started = next((e for e in events if isinstance(e, RunStarted)), None)
@@ -122,8 +129,8 @@ def report_on(cluster: Cluster, run: str = "") -> Report:
     ]
     if cluster.prober is None:
         return build(plan, relevant_events, None, cluster.config.layout)
-    start, end = window(relevant_events, started.at)
+    start, end = measurement_window(relevant_events, started.at)
     earlier = (journal.events(r)[-1].at for r in runs[runs.index(chosen) + 1 :][:1])
-    before = quiet(events, max(earlier, default=0.0))
+    before = baseline_interval(events, max(earlier, default=0.0))
     records = cluster.prober.records(min(start, before.start), end)
     return build(plan, relevant_events, measure(records, start, end, before), cluster.config.layout)

@@ -8,33 +8,38 @@ import msgspec
 
 from pawl.app import own_plans
 from pawl.app.cluster import Cluster
-from pawl.app.drive import Orders, drive, measured, no_orders
+from pawl.app.drive import StopListener, execute_plan, no_stop_listener, run_with_prober
 from pawl.app.monitoring import monitored
 from pawl.app.orders import approve
-from pawl.app.progress import SILENT, Progress, Result
-from pawl.app.selection import latest, new_run
-from pawl.app.ways_back import Taken, nodes_back, take, ways_back
-from pawl.engine.run_journal import expired_approvals, view_of
+from pawl.app.progress import SILENT, Progress, RunResult
+from pawl.app.selection import new_run_id, run_or_latest
+from pawl.app.ways_back import (
+    RollbackProcedure,
+    find_rollback_options,
+    plan_node_rollback,
+    prepare_rollback,
+)
+from pawl.engine.run_journal import expired_approvals, read_run_state
 from pawl.model.errors import Refused
 from pawl.model.events import Aborted, RunEnded
 from pawl.model.plan import Plan
-from pawl.planning.ways_back.ways import Way
+from pawl.planning.ways_back.ways import RollbackOption
 from pawl.ports.lock import check_free
 from pawl.rules.run_view import ENDED
 
-BY_GATES = "policy.gates.on_fail"
+AUTOMATIC_ROLLBACK_ACTOR = "policy.gates.on_fail"
 """The name recorded as the approver of an automatic rollback."""
 
 
-class Found(msgspec.Struct, frozen=True, kw_only=True):
+class RollbackSelection(msgspec.Struct, frozen=True, kw_only=True):
     """The rollback path selected for a run, and the other available paths."""
 
     run: str
-    taken: Taken
-    others: tuple[Way, ...]
+    taken: RollbackProcedure
+    alternatives: tuple[RollbackOption, ...]
 
 
-async def find_back(cluster: Cluster, run: str = "", to_step: str = "") -> Found:
+async def find_rollback(cluster: Cluster, run: str = "", to_step: str = "") -> RollbackSelection:
     """Select a rollback path for a run and save its plan in the journal, without running it.
 
     Args:
@@ -47,80 +52,104 @@ async def find_back(cluster: Cluster, run: str = "", to_step: str = "") -> Found
             available ones), or no run was specified and the latest run is itself a rollback.
     """
     journal = cluster.journal
-    run_id = latest(journal, run)
-    view = view_of(journal, run_id)
-    if journal.plan(view.plan).goes_back and not run:
-        raise Refused([_gone_back(run_id, view.outcome)])
+    run_id = run_or_latest(journal, run)
+    view = read_run_state(journal, run_id)
+    if journal.plan(view.plan).is_rollback and not run:
+        raise Refused([_already_rollback_error(run_id, view.outcome)])
     check_free(cluster.lock)
-    found = await ways_back(cluster, run_id)
+    found = await find_rollback_options(cluster, run_id)
     try:
-        selected = await take(found, cluster, to_step)
+        selected = await prepare_rollback(found, cluster, to_step)
     except Refused as refused:
-        raise Refused([*refused.reasons, *found.lost, *offered(found.ways, run_id)]) from None
+        raise Refused(
+            [
+                *refused.reasons,
+                *found.missing_snapshots,
+                *describe_rollback_paths(found.paths, run_id),
+            ]
+        ) from None
     if selected.plan is not None:
         journal.save_plan(selected.plan)
-    alternatives = tuple(w for w in found.ways if w.kept != selected.way.kept)
-    return Found(run=run_id, taken=selected, others=alternatives)
+    alternatives = tuple(w for w in found.paths if w.kept != selected.way.kept)
+    return RollbackSelection(run=run_id, taken=selected, alternatives=alternatives)
 
 
-async def go_back(
+async def run_rollback(
     cluster: Cluster,
     run: str,
-    back: Plan,
+    rollback_plan: Plan,
     *,
     by: str,
     progress: Progress = SILENT,
-    orders: Orders = no_orders,
+    stop_listener: StopListener = no_stop_listener,
     probe: bool = True,
-) -> Result:
+) -> RunResult:
     """Abort `run`, approve its rollback plan as `by`, execute that plan, and return the result.
 
-    `back` must come directly from `find_back`, never from the journal: it is not verified again.
+    `rollback_plan` must come directly from `find_rollback`, never from the journal: it is not
+    verified again.
     """
-    _end_forward(cluster, run, by)
-    own_plans.remember(cluster, back)
-    approve(cluster, back, by=by)
-    rollback_run = f"{new_run(back, cluster.clock.now())}-back"
+    _abort_upgrade_run(cluster, run, by)
+    own_plans.remember(cluster, rollback_plan)
+    approve(cluster, rollback_plan, by=by)
+    rollback_run = f"{new_run_id(rollback_plan, cluster.clock.now())}-back"
 
-    async def execute(progress: Progress) -> Result:
-        go = partial(drive, cluster, back, rollback_run, progress=progress, orders=orders)
-        return await measured(cluster, back, rollback_run, progress, go, probe=probe)
+    async def execute(progress: Progress) -> RunResult:
+        go = partial(
+            execute_plan,
+            cluster,
+            rollback_plan,
+            rollback_run,
+            progress=progress,
+            stop_listener=stop_listener,
+        )
+        return await run_with_prober(
+            cluster, rollback_plan, rollback_run, progress, go, probe=probe
+        )
 
     return await monitored(cluster, rollback_run, progress, execute)
 
 
-async def after_gates(
-    cluster: Cluster, result: Result, *, progress: Progress = SILENT, orders: Orders = no_orders
-) -> Result:
+async def roll_back_if_checks_failed(
+    cluster: Cluster,
+    result: RunResult,
+    *,
+    progress: Progress = SILENT,
+    stop_listener: StopListener = no_stop_listener,
+) -> RunResult:
     """Roll back the nodes automatically if failed metric checks paused the run.
 
     This requires `policy.gates.on_fail: roll-back-nodes`. Returns the run's result, with the result
     of the rollback attached if there was one.
     """
-    view = view_of(cluster.journal, result.run)
+    view = read_run_state(cluster.journal, result.run)
     is_enabled = cluster.config.policy.gates.on_fail == "roll-back-nodes"
     if not is_enabled or view.paused_by != "gates" or view.gates is None or not view.gates.failed:
         return result  # inconclusive or unavailable metrics do not trigger a rollback
     try:
-        rollback_plan = await nodes_back(await ways_back(cluster, result.run), cluster)
+        rollback_plan = await plan_node_rollback(
+            await find_rollback_options(cluster, result.run), cluster
+        )
     except Refused as refused:
-        progress.says(f"cannot roll back the nodes automatically: {refused}")
+        progress.on_message(f"cannot roll back the nodes automatically: {refused}")
         return result
     cluster.journal.save_plan(rollback_plan)
-    progress.says(f"rolling back the nodes automatically, as configured in {BY_GATES}")
-    rollback_result = await go_back(
+    progress.on_message(
+        f"rolling back the nodes automatically, as configured in {AUTOMATIC_ROLLBACK_ACTOR}"
+    )
+    rollback_result = await run_rollback(
         cluster,
         result.run,
         rollback_plan,
-        by=BY_GATES,
+        by=AUTOMATIC_ROLLBACK_ACTOR,
         progress=progress,
-        orders=orders,
+        stop_listener=stop_listener,
         probe=False,
     )
     return msgspec.structs.replace(result, back=rollback_result)
 
 
-def offered(ways: tuple[Way, ...], run: str) -> list[str]:
+def describe_rollback_paths(ways: tuple[RollbackOption, ...], run: str) -> list[str]:
     """Return one line per available rollback path, including the command that selects it."""
     return [
         f"available: pawl rollback {run}{f' --to-step {way.kept}' if way.kept else ''}   "
@@ -129,7 +158,7 @@ def offered(ways: tuple[Way, ...], run: str) -> list[str]:
     ]
 
 
-def _gone_back(run: str, outcome: str) -> str:
+def _already_rollback_error(run: str, outcome: str) -> str:
     """Return the error message for an attempt to roll back a run that is itself a rollback."""
     if outcome in ENDED:
         return (
@@ -142,9 +171,9 @@ def _gone_back(run: str, outcome: str) -> str:
     )
 
 
-def _end_forward(cluster: Cluster, run: str, by: str) -> None:
+def _abort_upgrade_run(cluster: Cluster, run: str, by: str) -> None:
     """Mark the upgrade run as aborted in the journal, which stops any process still running it."""
-    view = view_of(cluster.journal, run)
+    view = read_run_state(cluster.journal, run)
     if view.outcome in ENDED:
         return
     why = "The run was rolled back."

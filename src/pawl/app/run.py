@@ -9,51 +9,57 @@ from msgspec.structs import replace
 
 from pawl.app import orders as given
 from pawl.app.cluster import Cluster
-from pawl.app.drive import Orders, drive, measured, no_orders, stop_prober
-from pawl.app.fleet.launch import driven
+from pawl.app.drive import (
+    StopListener,
+    execute_plan,
+    no_stop_listener,
+    run_with_prober,
+    stop_prober,
+)
+from pawl.app.fleet.launch import has_live_runner
 from pawl.app.monitoring import monitored, with_heartbeat
-from pawl.app.progress import SILENT, Progress, Result
-from pawl.app.report import keep_against
-from pawl.app.rollback import after_gates
-from pawl.app.selection import choose, of_this_cluster, still_open
-from pawl.engine.concurrent import beside
+from pawl.app.progress import SILENT, Progress, RunResult
+from pawl.app.report import record_user_impact
+from pawl.app.rollback import roll_back_if_checks_failed
+from pawl.app.selection import require_same_cluster, require_unfinished, select_run
+from pawl.engine.concurrent import with_background_task
 from pawl.engine.effects import EffectHook
-from pawl.engine.identity import holder
-from pawl.engine.run_journal import view_of
-from pawl.engine.runner import TICK
+from pawl.engine.identity import holder_identity
+from pawl.engine.run_journal import read_run_state
+from pawl.engine.runner import TICK_SECONDS
 from pawl.model.errors import ConfigError, JournalLost, PawlError
 from pawl.model.events import RunEnded
 from pawl.model.plan import Plan
 from pawl.ports.lock import check_free
 from pawl.rules import approvals, hours
-from pawl.rules.run_view import ENDED, WAITING, RunView
+from pawl.rules.run_view import ENDED, WAITING, RunState
 
-READ_EVERY = 2.0
+SCHEDULE_RELOAD_SECONDS = 2.0
 """Interval at which a run reloads the maintenance windows and change freezes."""
 
 
 async def run(
     cluster: Cluster,
-    what: Plan | str = "",
+    reference: Plan | str = "",
     *,
     progress: Progress = SILENT,
-    orders: Orders = no_orders,
+    stop_listener: StopListener = no_stop_listener,
     wait: bool = True,
     probe: bool = True,
     hook: EffectHook | None = None,
-) -> Result:
+) -> RunResult:
     """Run an approved plan and return the result.
 
     If an earlier run of the plan stopped for any reason, it continues from the cluster's current
-    state. Outside the maintenance windows in `policy.window`, no step starts and `Result.until` is
-    the time at which to call this function again.
+    state. Outside the maintenance windows in `policy.window`, no step starts and `RunResult.until`
+    is the time at which to call this function again.
 
     Args:
         cluster: The cluster to upgrade.
-        what: A plan, a plan digest, a plan file or a run ID. Defaults to the unfinished run, or
-            else to the latest approved plan.
+        reference: A plan, a plan digest, a plan file or a run ID. Defaults to the unfinished run,
+            or else to the latest approved plan.
         progress: Receives progress updates.
-        orders: Listens for stop requests while the run is active.
+        stop_listener: Listens for stop requests while the run is active.
         wait: Whether to wait for approval at a point of no return.
         probe: Whether to measure the user impact with the prober.
         hook: Passed to `Runner`.
@@ -61,11 +67,11 @@ async def run(
     Raises:
         Refused: The plan cannot be run. The error lists every reason.
     """
-    if isinstance(what, Plan):
-        cluster.journal.save_plan(what)
-        what = what.digest
-    plan, run_id = choose(cluster.journal, what, cluster.clock.now())
-    return await _run(cluster, plan, run_id, progress, orders, wait, probe, hook)
+    if isinstance(reference, Plan):
+        cluster.journal.save_plan(reference)
+        reference = reference.digest
+    plan, run_id = select_run(cluster.journal, reference, cluster.clock.now())
+    return await _run(cluster, plan, run_id, progress, stop_listener, wait, probe, hook)
 
 
 async def resume(
@@ -74,19 +80,19 @@ async def resume(
     *,
     by: str,
     progress: Progress = SILENT,
-    orders: Orders = no_orders,
+    stop_listener: StopListener = no_stop_listener,
     probe: bool = True,
-) -> Result:
+) -> RunResult:
     """Resume a paused or failed run (default: the latest), with its retry counts reset.
 
     Raises:
         Locked: Another pawl process is executing the run. That process resumes it instead.
     """
-    run = still_open(cluster.journal, run)
-    plan = cluster.journal.plan(view_of(cluster.journal, run).plan)
-    of_this_cluster(plan, cluster.config.cluster)
+    run = require_unfinished(cluster.journal, run)
+    plan = cluster.journal.plan(read_run_state(cluster.journal, run).plan)
+    require_same_cluster(plan, cluster.config.cluster)
     given.resume(cluster, run, by=by)
-    return await _run(cluster, plan, run, progress, orders, True, probe, None)
+    return await _run(cluster, plan, run, progress, stop_listener, True, probe, None)
 
 
 async def _run(
@@ -94,73 +100,85 @@ async def _run(
     plan: Plan,
     run: str,
     progress: Progress,
-    orders: Orders,
+    stop_listener: StopListener,
     wait: bool,
     probe: bool,
     hook: EffectHook | None,
-) -> Result:
+) -> RunResult:
     """Execute a run within its maintenance windows, then apply `policy.gates.on_fail`.
 
     A step that an earlier process left incomplete is finished first, even outside a window.
     """
 
-    async def run_steps(progress: Progress) -> Result:
-        checked = not plan.goes_back
-        result = await drive(
-            cluster, plan, run, progress=progress, orders=orders, wait=wait, checked=checked,
+    async def run_steps(progress: Progress) -> RunResult:
+        checked = not plan.is_rollback
+        result = await execute_plan(
+            cluster,
+            plan,
+            run,
+            progress=progress,
+            stop_listener=stop_listener,
+            wait=wait,
+            run_packs=checked,
             hook=hook,
-        )  # fmt: skip
-        return await after_gates(cluster, result, progress=progress, orders=orders)
-
-    async def execute(progress: Progress) -> Result:
-        with_prober = partial(
-            measured, cluster, plan, run, progress, partial(run_steps, progress), probe=probe
         )
-        work = partial(beside, partial(_follow_schedule, cluster, progress), with_prober)
-        # If another runner began the run and died, watching its Lease early speeds up the takeover.
-        return await (beside(cluster.lease.watch, work) if view.run else work())
+        return await roll_back_if_checks_failed(
+            cluster, result, progress=progress, stop_listener=stop_listener
+        )
 
-    of_this_cluster(plan, cluster.config.cluster)
-    approval = partial(_unapproved, cluster, plan, run, wait=wait)
+    async def execute(progress: Progress) -> RunResult:
+        with_prober = partial(
+            run_with_prober, cluster, plan, run, progress, partial(run_steps, progress), probe=probe
+        )
+        work = partial(
+            with_background_task, partial(_reload_schedule_forever, cluster, progress), with_prober
+        )
+        # If another runner began the run and died, watching its Lease early speeds up the takeover.
+        return await (with_background_task(cluster.lease.watch, work) if view.run else work())
+
+    require_same_cluster(plan, cluster.config.cluster)
+    approval = partial(_wait_for_approval, cluster, plan, run, wait=wait)
     if why := await with_heartbeat(cluster, progress, "waiting for plan approval", approval):
-        return Result(
+        return RunResult(
             run=run, ended=RunEnded(at=cluster.clock.now(), run=run, outcome="paused", why=why)
         )
     _read_schedule(cluster)  # the wait for approval may have taken days
-    view = view_of(cluster.journal, run)
+    view = read_run_state(cluster.journal, run)
     was_interrupted = (
         view.running and view.outcome != WAITING
     )  # a waiting run has no incomplete step
     is_finished = view.aborted or view.outcome in ENDED
-    hold = None if was_interrupted or is_finished else _held(cluster, plan, view)
+    hold = None if was_interrupted or is_finished else _schedule_hold(cluster, plan, view)
     if hold is not None:
-        progress.says(f"waiting: {hold.why}")
+        progress.on_message(f"waiting: {hold.why}")
         now, epoch = cluster.clock.now(), view.epoch
         ended = RunEnded(at=now, run=run, epoch=epoch, outcome=WAITING, why=hold.why)
         if view.run:
-            _tell_that_it_waits(cluster, view, ended, wait=wait)
-        return Result(run=run, ended=ended, until=hold.until)
+            _record_window_wait(cluster, view, ended, wait=wait)
+        return RunResult(run=run, ended=ended, until=hold.until)
     result = await monitored(cluster, run, progress, execute)
     if result.ended and cluster.config.store:
-        await keep_against(cluster, run)
+        await record_user_impact(cluster, run)
     if result.ended is not None and result.ended.outcome == WAITING:
-        hold = _held(cluster, plan, view_of(cluster.journal, run))
+        hold = _schedule_hold(cluster, plan, read_run_state(cluster.journal, run))
         # If there is no hold, the window has opened in the meantime.
         return replace(result, until=hold.until if hold else cluster.clock.now())
     return result
 
 
-async def _follow_schedule(cluster: Cluster, progress: Progress) -> None:
+async def _reload_schedule_forever(cluster: Cluster, progress: Progress) -> None:
     """Reload the maintenance windows and change freezes periodically until canceled.
 
     The engine checks them on every tick, so a freeze that is added during a run also stops it.
     """
     last_error = ""
     while True:
-        await cluster.clock.sleep(READ_EVERY)
+        await cluster.clock.sleep(SCHEDULE_RELOAD_SECONDS)
         error = _read_schedule(cluster)
         if error and error != last_error:
-            progress.says(f"using the previous windows and freezes until this is fixed: {error}")
+            progress.on_message(
+                f"using the previous windows and freezes until this is fixed: {error}"
+            )
         last_error = error
 
 
@@ -173,7 +191,7 @@ def _read_schedule(cluster: Cluster) -> str:
     return ""
 
 
-async def _unapproved(
+async def _wait_for_approval(
     cluster: Cluster, plan: Plan, run: str, progress: Progress, *, wait: bool
 ) -> str:
     """Return "" if the plan is approved, or else a message about the missing approval.
@@ -183,18 +201,18 @@ async def _unapproved(
     """
 
     def missing() -> str:
-        view = view_of(cluster.journal, run)
-        return "" if view.run else approvals.of_plan(plan, view, cluster.config.policy)
+        view = read_run_state(cluster.journal, run)
+        return "" if view.run else approvals.plan_blocker(plan, view, cluster.config.policy)
 
     why, last_reported = missing(), ""
     hint = " Press Ctrl-C to stop waiting; nothing has started yet." if wait else ""
     while why:
         if why != last_reported:
-            progress.says(f"waiting: {why}{hint}")
+            progress.on_message(f"waiting: {why}{hint}")
             last_reported = why
         if not wait:
             break
-        await cluster.clock.sleep(TICK)
+        await cluster.clock.sleep(TICK_SECONDS)
         try:
             why = missing()
         except JournalLost as error:  # keep polling, since the journal may become reachable again
@@ -202,18 +220,20 @@ async def _unapproved(
     return why
 
 
-def _held(cluster: Cluster, plan: Plan, view: RunView) -> hours.Held | None:
-    return hours.run_held(plan, view, cluster.clock.now(), cluster.config.policy.schedule)
+def _schedule_hold(cluster: Cluster, plan: Plan, view: RunState) -> hours.ScheduleDelay | None:
+    return hours.run_delay(plan, view, cluster.clock.now(), cluster.config.policy.schedule)
 
 
-def _tell_that_it_waits(cluster: Cluster, view: RunView, ended: RunEnded, *, wait: bool) -> None:
+def _record_window_wait(cluster: Cluster, view: RunState, ended: RunEnded, *, wait: bool) -> None:
     """Record that a run is waiting for its maintenance window, even if resumed or interrupted.
 
     If this process will wait and continue the run, that is noted in the lock. Without these
     records, the fleet would treat the run as active or as abandoned. With a shared `store` the note
     is unnecessary, because the workers pick up waiting runs.
     """
-    will_continue = wait and not cluster.config.store and not driven(cluster.lock, view.run)
+    will_continue = (
+        wait and not cluster.config.store and not has_live_runner(cluster.lock, view.run)
+    )
     stopped = view.outcome in ("", "interrupted") and not view.paused
     if not (will_continue or stopped):
         return
@@ -221,7 +241,7 @@ def _tell_that_it_waits(cluster: Cluster, view: RunView, ended: RunEnded, *, wai
         previous = cluster.lock.acquire()
         try:
             if will_continue:
-                cluster.lock.note(replace(previous, holder=holder(), run=view.run))
+                cluster.lock.note(replace(previous, holder=holder_identity(), run=view.run))
             if stopped:
                 cluster.journal.append(ended)
         finally:
@@ -235,22 +255,24 @@ async def abort(
     why: str = "",
     by: str,
     progress: Progress = SILENT,
-    orders: Orders = no_orders,
-) -> Result:
+    stop_listener: StopListener = no_stop_listener,
+) -> RunResult:
     """Abort a run and revert its temporary changes: cordons, taints and load balancer drains.
 
     Raises:
         Locked: Another pawl process is executing the run. That process aborts it instead.
     """
-    run = still_open(cluster.journal, run)
-    plan = cluster.journal.plan(view_of(cluster.journal, run).plan)
-    of_this_cluster(plan, cluster.config.cluster)
+    run = require_unfinished(cluster.journal, run)
+    plan = cluster.journal.plan(read_run_state(cluster.journal, run).plan)
+    require_same_cluster(plan, cluster.config.cluster)
     given.abort(cluster, run, why=why, by=by)
     check_free(cluster.lock)  # if locked, the lock holder stops the run and its prober
 
-    async def execute(progress: Progress) -> Result:
+    async def execute(progress: Progress) -> RunResult:
         try:
-            return await drive(cluster, plan, run, progress=progress, orders=orders, wait=False)
+            return await execute_plan(
+                cluster, plan, run, progress=progress, stop_listener=stop_listener, wait=False
+            )
         finally:
             await stop_prober(cluster)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
-from pawl.engine.run_journal import APPROVALS, view_of
+from pawl.engine.run_journal import APPROVALS, read_run_state
 from pawl.model.errors import PawlError, Refused
 from pawl.model.plan import Plan, decode
 from pawl.ports.journal import Journal
@@ -13,59 +13,61 @@ from pawl.rules import approvals
 from pawl.rules.run_view import ENDED
 
 
-def plan_named(journal: Journal, what: str) -> Plan:
+def load_plan(journal: Journal, reference: str) -> Plan:
     """Return the plan with the given digest (at least six digits) or from the given file.
 
     A digest in the journal takes precedence over a file with the same name.
     """
     try:
-        return journal.plan(what)
+        return journal.plan(reference)
     except KeyError:
-        if not Path(what).is_file():
+        if not Path(reference).is_file():
             known = ", ".join(d[:12] for d in journal.plans()[:5]) or "none"
             raise PawlError(
-                f"no plan {what!r}: it is neither a file nor a digest in the journal "
+                f"no plan {reference!r}: it is neither a file nor a digest in the journal "
                 f"(latest plans: {known}); create one with `pawl plan`"
             ) from None
     try:
-        plan = decode(Path(what).read_bytes())
+        plan = decode(Path(reference).read_bytes())
     except ValueError as error:
-        raise PawlError(f"{what}: {error}") from error
+        raise PawlError(f"{reference}: {error}") from error
     journal.save_plan(plan)
     return plan
 
 
-def new_run(plan: Plan, now: float) -> str:
+def new_run_id(plan: Plan, now: float) -> str:
     """Return the ID for a new run of the plan that starts at `now` (Unix time)."""
     return time.strftime("%Y%m%d-%H%M%S", time.gmtime(now)) + f"-{plan.digest[:6]}"
 
 
-def choose(journal: Journal, what: str, now: float) -> tuple[Plan, str]:
+def select_run(journal: Journal, reference: str, now: float) -> tuple[Plan, str]:
     """Resolve a run ID, plan digest or plan file to a plan and a run ID.
 
     An empty reference selects the unfinished run or the latest approved plan. If the plan has no
     unfinished run, a new run ID is generated from `now` (Unix time).
     """
     runs = journal.runs()
-    if what in runs:
-        return journal.plan(view_of(journal, what).plan), what
-    plan = plan_named(journal, what) if what else _unfinished(journal, runs)
+    if reference in runs:
+        return journal.plan(read_run_state(journal, reference).plan), reference
+    plan = load_plan(journal, reference) if reference else _default_plan(journal, runs)
     for run_id in runs:
-        view = view_of(journal, run_id)
+        view = read_run_state(journal, run_id)
         if view.plan == plan.digest and view.outcome not in ENDED:
             return plan, run_id
-    return plan, new_run(plan, now)
+    return plan, new_run_id(plan, now)
 
 
-def _unfinished(journal: Journal, runs: tuple[str, ...]) -> Plan:
+def _default_plan(journal: Journal, runs: tuple[str, ...]) -> Plan:
     """Return the plan to run if the user did not specify one.
 
     This is the plan of the latest run if that run is unfinished. Otherwise it is the latest
     approved plan that was created after all runs.
     """
-    newer = approvals.newer(journal.plans(), {view_of(journal, r).plan for r in runs})
-    approved = approvals.newest_approved(newer, view_of(journal, APPROVALS))
-    if runs and (view := view_of(journal, runs[0])).plan and view.outcome not in ENDED:
+    newer = approvals.plans_since_last_run(
+        journal.plans(), {read_run_state(journal, r).plan for r in runs}
+    )
+    approved = approvals.newest_approved(newer, read_run_state(journal, APPROVALS))
+    if runs and (view := read_run_state(journal, runs[0])).plan and view.outcome not in ENDED:
         if approved:
             raise Refused(
                 [
@@ -77,14 +79,14 @@ def _unfinished(journal: Journal, runs: tuple[str, ...]) -> Plan:
         return journal.plan(view.plan)
     if approved:
         return journal.plan(approved)
-    upgrade = next((d for d in newer if not journal.plan(d).goes_back), "")
+    upgrade = next((d for d in newer if not journal.plan(d).is_rollback), "")
     advice = "create one with `pawl plan --to VERSION`"
     if upgrade:
         advice = f"approve the latest plan with `pawl approve {upgrade[:12]}`"
     raise PawlError(f"nothing to run: no run is unfinished and no new plan is approved; {advice}")
 
 
-def latest(journal: Journal, run: str) -> str:
+def run_or_latest(journal: Journal, run: str) -> str:
     """Return the given run ID, or the latest if it is empty. Raises PawlError if none exists."""
     runs = journal.runs()
     if run and run not in runs:
@@ -94,21 +96,21 @@ def latest(journal: Journal, run: str) -> str:
     return run or runs[0]
 
 
-def again(journal: Journal, run: str, plan: str) -> str:
+def run_reference(journal: Journal, run: str, plan: str) -> str:
     """Return the argument that selects a run: its ID, or its plan if it has not started yet."""
     return run if run in journal.runs() else plan
 
 
-def still_open(journal: Journal, run: str) -> str:
+def require_unfinished(journal: Journal, run: str) -> str:
     """Return the given run ID, or the latest if it is empty. Raises `Refused` if it has ended."""
-    run_id = latest(journal, run)
-    outcome = view_of(journal, run_id).outcome
+    run_id = run_or_latest(journal, run)
+    outcome = read_run_state(journal, run_id).outcome
     if outcome in ENDED:
         raise Refused([f"{run_id} has already ended ({outcome}); `pawl runs` lists all runs."])
     return run_id
 
 
-def of_this_cluster(plan: Plan, cluster: str) -> None:
+def require_same_cluster(plan: Plan, cluster: str) -> None:
     """Raise `Refused` if the plan was made for another cluster."""
     if plan.cluster != cluster:
         raise Refused(

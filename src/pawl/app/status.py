@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from pawl.engine.tools import Tools
+from pawl.engine.tools import ClusterPorts
 from pawl.model.facts.cluster import ClusterState
 
 
-async def status(cluster: Tools) -> ClusterState:
+async def status(cluster: ClusterPorts) -> ClusterState:
     """Query every component directly and return the current cluster state.
 
     Sources that could not be read are listed in the state's `unread`, and `complete` is then False.

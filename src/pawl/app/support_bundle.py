@@ -17,14 +17,14 @@ from pawl import __version__
 from pawl.app.cluster import Cluster
 from pawl.app.output.logs import DIRECTORY, log_path
 from pawl.app.report import report_on
-from pawl.app.selection import latest
+from pawl.app.selection import run_or_latest
 from pawl.engine.concurrent import gather
-from pawl.engine.run_journal import view_of
+from pawl.engine.run_journal import read_run_state
 from pawl.model.events import AnyEvent, Evidence
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.redaction import redact, redact_document
 from pawl.model.settings.layout import COMPONENTS
-from pawl.model.text import line, plain
+from pawl.model.text import escape_controls, single_line
 from pawl.report import markdown
 
 DEADLINE_SECONDS = 60.0
@@ -34,7 +34,7 @@ RECENT_LOGS = 3
 """The newest debug logs are always included. They may belong to a rollback or a refused run."""
 
 
-class Bundle:
+class SupportBundle:
     """The files of a support bundle, and one message for each part that could not be collected."""
 
     def __init__(self) -> None:
@@ -42,7 +42,7 @@ class Bundle:
         self.errors: list[str] = []
 
     def add_text(self, name: str, text: str) -> None:
-        self.files[name] = plain(redact(text))
+        self.files[name] = escape_controls(redact(text))
 
     def add_json(self, name: str, value: object) -> None:
         self.files[name] = msgspec.json.format(_redacted_json(value)) + "\n"
@@ -53,7 +53,7 @@ class Bundle:
         try:
             yield
         except Exception as error:
-            self.errors.append(line(redact(f"{part}: {str(error) or type(error).__name__}")))
+            self.errors.append(single_line(redact(f"{part}: {str(error) or type(error).__name__}")))
 
     def archive(self, now: float) -> bytes:
         """Return the bundle as a gzip-compressed tar archive with the timestamp `now`."""
@@ -71,7 +71,7 @@ def _redacted_json(value: object) -> str:
     return msgspec.json.encode(redact_document(msgspec.to_builtins(value))).decode()
 
 
-async def collect(cluster: Cluster, run: str = "", *, offline: bool = False) -> Bundle:
+async def collect(cluster: Cluster, run: str = "", *, offline: bool = False) -> SupportBundle:
     """Collect a support bundle. Snapshots, keys and kubeconfig files are never included.
 
     Args:
@@ -79,13 +79,13 @@ async def collect(cluster: Cluster, run: str = "", *, offline: bool = False) -> 
         run: The ID of a run. Defaults to the newest run.
         offline: Whether to skip the cluster state and the component logs.
     """
-    bundle = Bundle()
+    bundle = SupportBundle()
     versions = f"pawl {__version__}\nPython {platform.python_version()}\n{platform.platform()}\n"
     bundle.add_text("version.txt", versions)
     bundle.add_json("config.json", cluster.config)
     with bundle.optional("journal"):
         if run or cluster.journal.runs():
-            run = latest(cluster.journal, run)
+            run = run_or_latest(cluster.journal, run)
             _add_run(bundle, cluster, run)
         elif plans := cluster.journal.plans():
             bundle.add_json("plan.json", cluster.journal.plan(plans[0], past=True))
@@ -96,11 +96,11 @@ async def collect(cluster: Cluster, run: str = "", *, offline: bool = False) -> 
     return bundle
 
 
-def _add_run(bundle: Bundle, cluster: Cluster, run: str) -> None:
+def _add_run(bundle: SupportBundle, cluster: Cluster, run: str) -> None:
     events = cluster.journal.events(run)
     bundle.files["events.jsonl"] = "".join(f"{_redacted_json(_expand(e))}\n" for e in events)
     with bundle.optional("plan"):
-        digest = view_of(cluster.journal, run).plan
+        digest = read_run_state(cluster.journal, run).plan
         bundle.add_json("plan.json", cluster.journal.plan(digest, past=True))
     with bundle.optional("report"):
         # Markdown escapes would hide secrets from the patterns, so redact before rendering.
@@ -119,7 +119,7 @@ def _expand(event: AnyEvent) -> object:
         return event
 
 
-def _add_debug_logs(bundle: Bundle, state: Path, run: str) -> None:
+def _add_debug_logs(bundle: SupportBundle, state: Path, run: str) -> None:
     """Add debug logs and their rotated files, which were redacted when they were written."""
     files = [p for p in (state / DIRECTORY).glob("*.log*") if p.is_file() and not p.is_symlink()]
     logs = sorted((p for p in files if p.suffix == ".log"), key=lambda p: p.stat().st_mtime)
@@ -129,7 +129,7 @@ def _add_debug_logs(bundle: Bundle, state: Path, run: str) -> None:
             bundle.files[f"logs/{path.name}"] = path.read_text("utf-8", errors="replace")
 
 
-async def _add_live_data(bundle: Bundle, cluster: Cluster) -> None:
+async def _add_live_data(bundle: SupportBundle, cluster: Cluster) -> None:
     state: ClusterState | None = None
     with bundle.optional("status"), anyio.fail_after(DEADLINE_SECONDS):
         state = await cluster.observer.observe()
@@ -161,6 +161,6 @@ def _components_by_host(cluster: Cluster, state: ClusterState | None) -> dict[st
         ),
     )
     return {
-        host.name: [name for name in COMPONENTS if host.of(name).state or not host.reachable]
+        host.name: [name for name in COMPONENTS if host.component(name).state or not host.reachable]
         for host in hosts
     }

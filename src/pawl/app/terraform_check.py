@@ -8,9 +8,9 @@ from pawl.adapters.machines.command import Terraform
 from pawl.model.errors import StepFailed
 from pawl.terraform import advice
 from pawl.terraform.advice import Advice
-from pawl.terraform.plan import OUTPUT, Declared, TerraformPlan, declared
+from pawl.terraform.plan import OUTPUT, DeclaredMachine, TerraformPlan, parse_machines
 
-NEVER = "0.0.1"
+PLACEHOLDER_VERSION = "0.0.1"
 """A version that no machine runs, so every resource that depends on it changes in a plan."""
 
 
@@ -32,54 +32,54 @@ async def _check(terraform: Terraform) -> tuple[Advice, ...]:
     await terraform.prepare()
     baseline = await terraform.plan()
     try:
-        machines = declared(await terraform.output(OUTPUT))
+        machines = parse_machines(await terraform.output(OUTPUT))
     except ValueError as error:
         return (Advice(what=str(error)),)
     found: list[Advice] = []
     if not machines:
-        found.append(advice.no_output(baseline))
+        found.append(advice.missing_output(baseline))
     try:
         changed = await terraform.plan(image={n: _image(m, 1) for n, m in machines.items()})
     except StepFailed as failed:
         if "undeclared variable" not in str(failed):
             raise
-        return advice.once([*found, advice.no_image()])
-    found += advice.not_ignored(changed, machines)
+        return advice.deduplicate([*found, advice.missing_image_variable()])
+    found += advice.missing_ignore_changes(changed, machines)
     for number, (name, machine) in enumerate(machines.items()):
-        plan = await _replaced(terraform, name, machine, 1)
-        found += advice.refused(plan, name, _versions(machine))
+        plan = await _plan_replacement(terraform, name, machine, 1)
+        found += advice.policy_violations(plan, name, _versions(machine))
         if number == 0:
-            other = await _replaced(terraform, name, machine, 2)
-            found += advice.epoch_lost(plan, other, machine)
-            found += await _unprotected(terraform, baseline, machine)
-    return advice.once(found)
+            other = await _plan_replacement(terraform, name, machine, 2)
+            found += advice.unused_epoch(plan, other, machine)
+            found += await _check_disk_protection(terraform, baseline, machine)
+    return advice.deduplicate(found)
 
 
-async def _replaced(
-    terraform: Terraform, name: str, machine: Declared, epoch: int
+async def _plan_replacement(
+    terraform: Terraform, name: str, machine: DeclaredMachine, epoch: int
 ) -> TerraformPlan:
     return await terraform.plan(
         f"-replace={machine.resource}", image={name: _image(machine, epoch)}
     )
 
 
-async def _unprotected(
-    terraform: Terraform, plain: TerraformPlan, machine: Declared
+async def _check_disk_protection(
+    terraform: Terraform, baseline: TerraformPlan, machine: DeclaredMachine
 ) -> list[Advice]:
     """Check that a machine's disk is protected, by confirming that a plan to replace it fails."""
-    disk = advice.disk_of(plain, machine)
+    disk = advice.disk_of(baseline, machine)
     if disk is None:
         return []
     try:
         await terraform.plan(f"-replace={disk.address}")
     except StepFailed:
         return []
-    return [advice.unprotected(disk)]
+    return [advice.unprotected_disk(disk)]
 
 
-def _versions(machine: Declared) -> Mapping[str, str]:
-    return dict.fromkeys(machine.versions, NEVER)
+def _versions(machine: DeclaredMachine) -> Mapping[str, str]:
+    return dict.fromkeys(machine.versions, PLACEHOLDER_VERSION)
 
 
-def _image(machine: Declared, epoch: int) -> dict[str, str]:
+def _image(machine: DeclaredMachine, epoch: int) -> dict[str, str]:
     return {**_versions(machine), "epoch": str(epoch)}

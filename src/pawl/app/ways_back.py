@@ -7,60 +7,61 @@ from pathlib import Path
 
 import msgspec
 
-from pawl.app.observe import observe_twice
+from pawl.app.observe import observe_with_retry
 from pawl.engine import plan_records
-from pawl.engine.checksums import completed
-from pawl.engine.run_journal import view_of
-from pawl.engine.tools import Tools
+from pawl.engine.checksums import with_rollback_checksums
+from pawl.engine.run_journal import read_run_state
+from pawl.engine.tools import ClusterPorts
 from pawl.model import backup
-from pawl.model.backup import Kept
+from pawl.model.backup import BackupRecord
 from pawl.model.errors import Refused
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.plan import Plan
 from pawl.model.similar_findings import merge_unread
 from pawl.planning.ways_back import restore
-from pawl.planning.ways_back.steps import plan_back, plan_before_restore
-from pawl.planning.ways_back.ways import Way, open_ways
+from pawl.planning.ways_back.steps import plan_before_restore, plan_rollback
+from pawl.planning.ways_back.ways import RollbackOption, available_rollbacks
 from pawl.rules import interrupted
-from pawl.rules.run_view import RunView
+from pawl.rules.run_view import RunState
 
 
-class WaysBack(msgspec.Struct, frozen=True, kw_only=True):
+class RollbackOptions(msgspec.Struct, frozen=True, kw_only=True):
     """The available rollback paths of a run, nearest first.
 
     `made` holds the run's etcd snapshots whose files still exist, keyed by the step that took them.
-    `lost` holds a message for each snapshot that a path needs but whose file is missing.
+    `missing_snapshots` holds a message for each snapshot that a path needs but whose file is
+    missing.
     """
 
     plan: Plan
-    view: RunView
+    view: RunState
     state: ClusterState
-    ways: tuple[Way, ...]
-    made: dict[str, Kept]
-    lost: tuple[str, ...] = ()
+    paths: tuple[RollbackOption, ...]
+    made: dict[str, BackupRecord]
+    missing_snapshots: tuple[str, ...] = ()
 
 
-class Taken(msgspec.Struct, frozen=True, kw_only=True):
+class RollbackProcedure(msgspec.Struct, frozen=True, kw_only=True):
     """The procedure for a rollback path: either a plan or a script that restores an etcd snapshot.
 
-    If `then` is true, the plan only prepares a restore. Requesting the same path after the plan has
-    run returns the script.
+    If `restore_follows` is true, the plan only prepares a restore. Requesting the same path after
+    the plan has run returns the script.
     """
 
-    way: Way
+    way: RollbackOption
     plan: Plan | None = None
-    then: bool = False
+    restore_follows: bool = False
     commands: str = ""
 
 
-async def ways_back(session: Tools, run: str) -> WaysBack:
+async def find_rollback_options(session: ClusterPorts, run: str) -> RollbackOptions:
     """Observe the cluster and return the available rollback paths of a run.
 
     Raises:
         Refused: Part of the cluster is unavailable, other than components that the run itself
             stopped, or the hosts have no record of the run's plan.
     """
-    view = view_of(session.journal, run)
+    view = read_run_state(session.journal, run)
     plan = session.journal.plan(view.plan)
     if not await plan_records.read(session, plan):  # a rollback copies values from this plan
         raise Refused(
@@ -70,7 +71,7 @@ async def ways_back(session: Tools, run: str) -> WaysBack:
                 "Plan a downgrade to the older version instead, with `pawl plan --to VERSION`."
             ]
         )
-    state = await observe_twice(session.observer, session.clock)
+    state = await observe_with_retry(session.observer, session.clock)
     unavailable = [u for u in state.unread if not interrupted.explained(u, state, plan.target)]
     if unavailable:
         reasons = [
@@ -81,45 +82,55 @@ async def ways_back(session: Tools, run: str) -> WaysBack:
             "Restore the unavailable components first."
         )
         raise Refused(reasons)
-    snapshots: dict[str, Kept] = {}
-    for snapshot in backup.kept(session.journal.evidence(backup.EVIDENCE)):
-        exists = await session.etcd.saved(Path(snapshot.backup.path), snapshot.backup.size)
+    snapshots: dict[str, BackupRecord] = {}
+    for snapshot in backup.recorded_backups(session.journal.evidence(backup.EVIDENCE)):
+        exists = await session.etcd.snapshot_exists(
+            Path(snapshot.backup.path), snapshot.backup.size
+        )
         if snapshot.run == run and exists:
             snapshots[snapshot.backup.step] = snapshot
-    candidates = open_ways(plan, view, state)
+    candidates = available_rollbacks(plan, view, state)
     missing = tuple(
         f"the snapshot of {w.kept}, which a rollback needs, is no longer where it was saved."
         for w in candidates
         if w.restores and w.kept not in snapshots
     )
     paths = tuple(w for w in candidates if not w.restores or w.kept in snapshots)
-    return WaysBack(plan=plan, view=view, state=state, ways=paths, made=snapshots, lost=missing)
+    return RollbackOptions(
+        plan=plan, view=view, state=state, paths=paths, made=snapshots, missing_snapshots=missing
+    )
 
 
-async def take(found: WaysBack, session: Tools, to_step: str = "") -> Taken:
+async def prepare_rollback(
+    options: RollbackOptions, session: ClusterPorts, to_step: str = ""
+) -> RollbackProcedure:
     """Return the procedure for rolling back to `to_step`, by default along the nearest path.
 
     Raises:
         Refused: The requested path is unavailable, or there is no rollback path.
         ArtifactError: An old release that a new machine needs cannot be downloaded.
     """
-    config, state = session.config, found.state
-    selected = next((w for w in found.ways if w.kept == to_step), None)
-    if not to_step and found.ways:
-        selected = found.ways[0]
+    config, state = session.config, options.state
+    selected = next((w for w in options.paths if w.kept == to_step), None)
+    if not to_step and options.paths:
+        selected = options.paths[0]
     if selected is None or not selected.restores:
         target_step = selected.kept if selected else to_step
-        plan = plan_back(found.plan, found.view, state, config, target_step)
-        plan = await completed(plan, state, session.artifacts, session.runtime)
-        return Taken(way=selected or Way(exit=plan.steps[0].exit, kept=to_step), plan=plan)
-    snapshot = found.made[selected.kept]
-    versions = restore.restored(found.plan, state, snapshot)
+        plan = plan_rollback(options.plan, options.view, state, config, target_step)
+        plan = await with_rollback_checksums(plan, state, session.artifacts, session.runtime)
+        return RollbackProcedure(
+            way=selected or RollbackOption(exit=plan.steps[0].exit, kept=to_step), plan=plan
+        )
+    snapshot = options.made[selected.kept]
+    versions = restore.versions_after_restore(options.plan, state, snapshot)
     preparation = plan_before_restore(
-        found.plan, found.view, state, config, selected.kept, versions
+        options.plan, options.view, state, config, selected.kept, versions
     )
     if preparation is not None:
-        preparation = await completed(preparation, state, session.artifacts, session.runtime)
-        return Taken(way=selected, plan=preparation, then=True)
+        preparation = await with_rollback_checksums(
+            preparation, state, session.artifacts, session.runtime
+        )
+        return RollbackProcedure(way=selected, plan=preparation, restore_follows=True)
     verifier = (
         sys.executable,
         "-m",
@@ -128,21 +139,26 @@ async def take(found: WaysBack, session: Tools, to_step: str = "") -> Taken:
         "verify",
         f"--config={session.path.absolute()}",
     )
-    return Taken(way=selected, commands=restore.script(state, config, snapshot, versions, verifier))
+    return RollbackProcedure(
+        way=selected, commands=restore.script(state, config, snapshot, versions, verifier)
+    )
 
 
-async def nodes_back(found: WaysBack, session: Tools) -> Plan:
+async def plan_node_rollback(options: RollbackOptions, session: ClusterPorts) -> Plan:
     """Return a plan that rolls back only the nodes or the most recently changed add-on.
 
     Raises `Refused` if the run's latest change was to something else.
     """
-    if not found.ways or found.plan.after(found.ways[0].kept).phase not in ("nodes", "add-ons"):
+    if not options.paths or options.plan.after(options.paths[0].kept).phase not in (
+        "nodes",
+        "add-ons",
+    ):
         raise Refused(
             [
                 "PAWL-P008 No node has been changed yet, so no node can be rolled back. Run "
                 "`pawl rollback` to list the rollback paths."
             ]
         )
-    procedure = await take(found, session)
+    procedure = await prepare_rollback(options, session)
     assert procedure.plan is not None  # rolling back only nodes never needs a snapshot restore
     return procedure.plan

@@ -26,18 +26,18 @@ if TYPE_CHECKING:
     from pawl.adapters.kube import KubeClient
     from pawl.adapters.kube.list_cache import ListCache
     from pawl.adapters.machines.command import Terraform
-    from pawl.adapters.ways import Way
-    from pawl.app.wired.measuring import Measuring
+    from pawl.adapters.ways import TransportFactory
+    from pawl.app.wired.measuring import MetricsWiring
     from pawl.compat.changelog.facts import ApiFacts
     from pawl.compat.inuse.facts import HostUse
-    from pawl.compat.ports.inuse import Oracle, Reading
+    from pawl.compat.ports.inuse import FlagValidator, HostConfigSnapshot
     from pawl.compat.ports.inventory import InventorySource
     from pawl.compat.ports.scan import AuditLogs, ScanSource
     from pawl.compat.scan.api_verdicts import ApiVerdicts
     from pawl.engine.lease_watch import LeaseWatch
-    from pawl.gates.gate_watch import Gating
+    from pawl.gates.gate_watch import MetricCheckSetup
     from pawl.gates.pack_runner import PackRunner
-    from pawl.gates.silencing import Silencing
+    from pawl.gates.silencing import SilenceSetup
     from pawl.model.facts.cluster import ClusterState
     from pawl.ports.add_ons import AddOns
     from pawl.ports.artifacts import Artifacts
@@ -46,7 +46,7 @@ if TYPE_CHECKING:
     from pawl.ports.etcd import Etcd
     from pawl.ports.hosts import Kubeadm, Runtime
     from pawl.ports.journal import Journal, OwnPlans
-    from pawl.ports.kube import Holders, Kube
+    from pawl.ports.kube import Kube, LeaderLeases
     from pawl.ports.lock import LocalLock
     from pawl.ports.machines import Machines
     from pawl.ports.observer import Observer
@@ -55,11 +55,11 @@ if TYPE_CHECKING:
     from pawl.ports.temporary_changes import TemporaryChanges
     from pawl.ports.workloads import WorkloadReader
 
-LIST_SECONDS = 30.0
+LIST_TIMEOUT_SECONDS = 30.0
 """Timeout for one list request in a scan. A page of a long list is slow on a busy API server."""
 
 
-def as_many_files_as_allowed() -> None:
+def raise_open_file_limit() -> None:
     """Raise the open file limit to its maximum, since pawl keeps many hosts or journals open."""
     _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     with contextlib.suppress(OSError, ValueError):
@@ -89,7 +89,7 @@ class Session:
     def read_schedule(self) -> None:
         """Reload the maintenance windows and change freezes from disk into `config`."""
         if self._files is not None:
-            self.config = self._files.anew(self.config)
+            self.config = self._files.reload(self.config)
 
     def debug_log(self, run: str) -> AbstractContextManager[Path]:
         """Write the run's debug log during the block, and yield its path."""
@@ -121,15 +121,15 @@ class Session:
 
     @cached_property
     def lock(self) -> LocalLock:
-        from pawl.app.wired.store import lock
+        from pawl.app.wired.store import create_lock
 
-        return lock(self.config, self.journal)
+        return create_lock(self.config, self.journal)
 
     @cached_property
     def prober(self) -> Prober:
-        from pawl.app.wired.store import prober
+        from pawl.app.wired.store import create_prober
 
-        return prober(self.config)
+        return create_prober(self.config)
 
     @cached_property
     def repository(self) -> Repository:
@@ -145,10 +145,10 @@ class Session:
         return artifact_store(self.config.artifacts, kubelet=kubelet).artifacts
 
     @cached_property
-    def packers(self) -> tuple[PackRunner, ...]:
-        return tuple(self.packer(Path(p)) for p in self.config.policy.packs)
+    def pack_runners(self) -> tuple[PackRunner, ...]:
+        return tuple(self.load_pack_runner(Path(p)) for p in self.config.policy.packs)
 
-    def packer(self, path: Path) -> PackRunner:
+    def load_pack_runner(self, path: Path) -> PackRunner:
         from pawl.app.wired.packs import pack_runner
 
         return pack_runner(path, self.config.machines)
@@ -157,9 +157,9 @@ class Session:
 
     @cached_property
     def machines(self) -> Machines | None:
-        from pawl.app.wired.machines import provider
+        from pawl.app.wired.machines import create_provider
 
-        return provider(self)
+        return create_provider(self)
 
     @cached_property
     def terraform(self) -> Terraform:
@@ -182,9 +182,9 @@ class Session:
 
     @cached_property
     def aws(self) -> Aws:
-        from pawl.adapters.aws.api import Boto
+        from pawl.adapters.aws.api import BotoClient
 
-        return Boto(self.config.aws.region)
+        return BotoClient(self.config.aws.region)
 
     @cached_property
     def inventory(self) -> Inventory:
@@ -197,16 +197,16 @@ class Session:
         from pawl.adapters.hosts import Connections
         from pawl.adapters.hosts.login import LOGIN_SECONDS
 
-        as_many_files_as_allowed()
+        raise_open_file_limit()
         seconds = max(LOGIN_SECONDS, self.config.policy.timeouts.read)
-        connections = Connections(self.config.ssh, self.inventory, login=seconds)
+        connections = Connections(self.config.ssh, self.inventory, login_timeout=seconds)
         self._stack.push_async_callback(connections.aclose)
         return connections
 
-    async def closed_hosts(self) -> tuple[str, ...]:
+    async def host_access_errors(self) -> tuple[str, ...]:
         """Return an error message for each configured host where pawl cannot log in as root."""
         names = [h.name for h in self.config.hosts]
-        return await self.connections.closed(names, self.config.policy.timeouts.read)
+        return await self.connections.access_errors(names, self.config.policy.timeouts.read)
 
     @cached_property
     def hosts(self) -> SshHosts:
@@ -230,7 +230,7 @@ class Session:
             return None
         return LiveKubeadm(self.hosts, self.kube_client, layout, timeouts)
 
-    async def readings(self) -> tuple[Reading, ...]:
+    async def read_host_usage(self) -> tuple[HostConfigSnapshot, ...]:
         """Return the features in use on each host, with the config files for testing new
         binaries."""
         from pawl.adapters.hosts.inuse import UseReader
@@ -242,10 +242,10 @@ class Session:
 
     async def uses(self) -> tuple[HostUse, ...]:
         """Return the flags and features that are in use on each host."""
-        return tuple(r.use for r in await self.readings())
+        return tuple(r.use for r in await self.read_host_usage())
 
     @cached_property
-    def oracle(self) -> Oracle:
+    def oracle(self) -> FlagValidator:
         from pawl.adapters.hosts.oracle import CachedOracle
 
         return CachedOracle(self.artifacts, self.inventory.all())
@@ -253,22 +253,22 @@ class Session:
     # -- etcd and Kubernetes -----------------------------------------------------------------------
 
     @property
-    def _way(self) -> Way:
+    def _transport(self) -> TransportFactory:
         """Return the transport for etcd and Kubernetes API requests: direct or tunneled over
         SSH."""
-        from pawl.adapters.ways import directly
+        from pawl.adapters.ways import default_transport
 
         if not self.config.ssh.forward:
-            return directly
-        from pawl.adapters.hosts.forwarded import Forwarded
+            return default_transport
+        from pawl.adapters.hosts.forwarded import SshTunnelTransport
 
-        return partial(Forwarded, self.connections)
+        return partial(SshTunnelTransport, self.connections)
 
     @cached_property
     def gateway(self) -> Gateway:
         from pawl.adapters.etcd import Gateway
 
-        gateway = Gateway(self.config.etcd, self.config.policy.timeouts.read, self._way)
+        gateway = Gateway(self.config.etcd, self.config.policy.timeouts.read, self._transport)
         self._stack.push_async_callback(gateway.aclose)
         return gateway
 
@@ -280,23 +280,23 @@ class Session:
         return GatewayEtcd(self.gateway, lambda: self.inventory.with_role("etcd"), port)
 
     @cached_property
-    def _gathered(self) -> ListCache:
+    def _list_cache(self) -> ListCache:
         from pawl.adapters.kube.list_cache import ListCache
 
         return ListCache()
 
-    def gathering(self) -> AbstractContextManager[None]:
+    def cached_lists(self) -> AbstractContextManager[None]:
         """Cache Kubernetes API list responses until the block ends."""
-        return self._gathered.gathering()
+        return self._list_cache.gathering()
 
     @cached_property
     def kube_client(self) -> KubeClient:
         return self._client(self.config.policy.timeouts.read)
 
     @cached_property
-    def patient_client(self) -> KubeClient:
+    def list_client(self) -> KubeClient:
         """Return a Kubernetes API client with a longer timeout, for large list requests."""
-        return self._client(max(LIST_SECONDS, self.config.policy.timeouts.read))
+        return self._client(max(LIST_TIMEOUT_SECONDS, self.config.policy.timeouts.read))
 
     def _client(self, seconds: float) -> KubeClient:
         """Return a new Kubernetes API client with a per-request timeout of `seconds`."""
@@ -309,8 +309,8 @@ class Session:
             api.endpoint,
             seconds,
             lambda: api_urls(self.config, self.inventory),
-            self._gathered,
-            self._way,
+            self._list_cache,
+            self._transport,
         )
         self._stack.push_async_callback(client.aclose)
         return client
@@ -333,7 +333,7 @@ class Session:
         )
 
     @cached_property
-    def holders(self) -> Holders:
+    def holders(self) -> LeaderLeases:
         from pawl.adapters.kube import ApiHolders
 
         return ApiHolders(self.kube_client, self.clock)
@@ -368,22 +368,22 @@ class Session:
     @cached_property
     def balancer(self) -> Balancer | None:
         """Return the load balancer adapter, or None if pawl does not control a load balancer."""
-        from pawl.app.wired.balancer import balancer
+        from pawl.app.wired.balancer import create_load_balancer
 
-        return balancer(self)
+        return create_load_balancer(self)
 
     @cached_property
-    def measuring(self) -> Measuring:
-        from pawl.app.wired.measuring import Measuring
+    def measuring(self) -> MetricsWiring:
+        from pawl.app.wired.measuring import MetricsWiring
 
-        return Measuring(self.config, self.journal, self.clock, self._stack)
+        return MetricsWiring(self.config, self.journal, self.clock, self._stack)
 
     @property
-    def gating(self) -> Gating | None:
+    def health_checks(self) -> MetricCheckSetup | None:
         return self.measuring.gating
 
     @property
-    def silencing(self) -> Silencing | None:
+    def silencing(self) -> SilenceSetup | None:
         return self.measuring.silencing
 
     @cached_property
@@ -439,9 +439,9 @@ async def open_session(
         ConfigError: The configuration is invalid. The error lists every problem.
     """
     from pawl.adapters.config import find_config
-    from pawl.adapters.config.schedule_files import ScheduleFiles, load_under
+    from pawl.adapters.config.schedule_files import ScheduleFiles, load_with_fleet
 
     found = find_config(path)
-    config = load_under(found, fleet, offline=offline)
+    config = load_with_fleet(found, fleet, offline=offline)
     async with AsyncExitStack() as stack:
         yield Session(config, found, stack, ScheduleFiles(config, found, fleet))

@@ -9,35 +9,39 @@ from pathlib import Path
 from pawl.model.errors import ConfigError
 from pawl.model.settings.policy import PolicyConfig
 from pawl.moves.moves import MovePlan
-from pawl.moves.planner import plan
+from pawl.moves.planner import plan_pod_moves
 from pawl.moves.scenario import replace_all
 from pawl.workloads.facts import Workloads
 
 
 @dataclass(frozen=True, slots=True)
-class Seen:
+class WorkloadSnapshot:
     """A cluster's workloads, and the policy that limits how a run may move them."""
 
     facts: Workloads
     policy: PolicyConfig
 
 
-async def live(config: Path | None) -> Seen:
+async def read_workloads(config: Path | None) -> WorkloadSnapshot:
     """Read the workloads of a cluster from the same source that plans and runs use."""
     from pawl.app.wiring import open_session
 
     async with open_session(config) as session:
         facts = await session.workloads.read()
-        return Seen(facts, session.config.policy)
+        return WorkloadSnapshot(facts, session.config.policy)
 
 
 def plan_moves(
-    seen: Seen, release: str = "", *, nodes: Sequence[str] = (), surge: int | None = None
+    snapshot: WorkloadSnapshot,
+    release: str = "",
+    *,
+    nodes: Sequence[str] = (),
+    surge: int | None = None,
 ) -> MovePlan:
     """Plan the workload moves for a rolling replacement of nodes with `release`.
 
     Args:
-        seen: The cluster's workloads and policy.
+        snapshot: The cluster's workloads and policy.
         release: The Kubernetes version of the new nodes.
         nodes: The nodes to replace. Defaults to all workers.
         surge: The number of new nodes to add at a time, or 0 for all at once. Defaults to a canary
@@ -46,9 +50,11 @@ def plan_moves(
     Raises:
         ConfigError: A node in `nodes` does not exist.
     """
-    if unknown := sorted(set(nodes) - {n.name for n in seen.facts.nodes}):
+    if unknown := sorted(set(nodes) - {n.name for n in snapshot.facts.nodes}):
         raise ConfigError("--node", [f"there is no node {name}" for name in unknown])
-    policy, canary = seen.policy, surge is None
+    policy, canary = snapshot.policy, surge is None
     size = policy.limits.max_surge if surge is None else surge
-    scenario = replace_all(seen.facts, version=release, only=nodes, surge=size, canary=canary)
-    return plan(seen.facts, scenario, pace=policy.pace, patience=policy.timeouts.eviction)
+    scenario = replace_all(snapshot.facts, version=release, only=nodes, surge=size, canary=canary)
+    return plan_pod_moves(
+        snapshot.facts, scenario, pace=policy.pace, eviction_timeout=policy.timeouts.eviction
+    )

@@ -14,10 +14,10 @@ from cyclopts import App, ArgumentCollection, Group, Parameter
 from pawl import __version__
 from pawl.app.output import suggested, terminal
 from pawl.cli.command_list import COMMANDS, GROUPS, INTRO
-from pawl.cli.options import shown_default
+from pawl.cli.options import format_default
 from pawl.model.errors import ConfigError
 
-FOR_PEOPLE = ("table", "text", "md", "markdown")
+HUMAN_READABLE_FORMATS = ("table", "text", "md", "markdown")
 """The `--output` formats in which the user's options are added to suggested commands."""
 
 
@@ -28,8 +28,8 @@ def build() -> App:
         name="pawl",
         version=__version__,
         help="\n\n".join(INTRO),
-        default_parameter=Parameter(show_default=shown_default),
-        config=(_text_alone, _remember),
+        default_parameter=Parameter(show_default=format_default),
+        config=(_require_utf8, _remember_options),
     )
     groups = {t: Group(t, sort_key=position) for position, t in enumerate(GROUPS)}
     for position, (group, name, path, _) in enumerate(COMMANDS):
@@ -39,7 +39,7 @@ def build() -> App:
     return app
 
 
-def _text_alone(_: App, __: tuple[str, ...], arguments: ArgumentCollection) -> None:
+def _require_utf8(_: App, __: tuple[str, ...], arguments: ArgumentCollection) -> None:
     """Reject arguments that are not valid UTF-8, because the journal could not store them.
 
     Paths of existing files are exempt.
@@ -54,15 +54,15 @@ def _text_alone(_: App, __: tuple[str, ...], arguments: ArgumentCollection) -> N
                     raise ConfigError(argument.name, [f"{token.value!a} {why}"]) from error
 
 
-def _remember(_: App, __: tuple[str, ...], arguments: ArgumentCollection) -> None:
+def _remember_options(_: App, __: tuple[str, ...], arguments: ArgumentCollection) -> None:
     """Remember the current options, so that they can be added to the commands pawl suggests."""
     given = {a.name: a.tokens[-1] for a in arguments if a.tokens}
     files = [a.name for a in arguments if a.hint is Path]  # such as --output of `pawl init`
     switches = {token.keyword: "" for token in given.values() if token.keyword}
-    suggested.remember(switches | {name: token.value for name, token in given.items()})
+    suggested.remember_options(switches | {name: token.value for name, token in given.items()})
     chosen = given.get("--output")
-    if chosen and "--output" not in files and chosen.value not in FOR_PEOPLE:
-        terminal.verbatim()
+    if chosen and "--output" not in files and chosen.value not in HUMAN_READABLE_FORMATS:
+        terminal.use_verbatim_stdout()
 
 
 app = build()

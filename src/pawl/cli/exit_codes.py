@@ -15,5 +15,5 @@ BUSY = 75
 """Another pawl process is running on this cluster; retry later (EX_TEMPFAIL in sysexits.h)."""
 INTERRUPTED = 130
 """The command was stopped safely by a signal."""
-NOBODY_READS = 141
+BROKEN_PIPE = 141
 """The reader closed the output pipe. This is the code of a process that SIGPIPE terminates."""

@@ -7,53 +7,53 @@ from pathlib import Path
 
 import msgspec
 
-from pawl.compat.changelog.facts import NOTHING, ApiFacts
+from pawl.compat.changelog.facts import NO_API_FACTS, ApiFacts
 from pawl.compat.inuse.facts import HostUse
 from pawl.model.dates import iso_date
 from pawl.model.errors import ConfigError
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.settings.config import Config
-from pawl.model.version import reported
+from pawl.model.version import parse_reported_version
 
 
 @dataclass(frozen=True, slots=True)
-class Seen:
+class ClusterFacts:
     """A cluster state, plus host usage and API facts if they were read from a live cluster."""
 
     state: ClusterState | None = None
     in_use: tuple[HostUse, ...] | None = None
-    api: ApiFacts = NOTHING
+    api: ApiFacts = NO_API_FACTS
 
 
-def state_of(saved: Path | None, config: Path | None) -> ClusterState | None:
+def load_state(saved: Path | None, config: Path | None) -> ClusterState | None:
     """Load the cluster state from a saved file or the live cluster; None if neither is given.
 
     Raises:
         ConfigError: Both `saved` and `config` are given, or the given file is invalid.
     """
-    return seen(saved, config, deep=False).state
+    return load_facts(saved, config, deep=False).state
 
 
-def seen(saved: Path | None, config: Path | None, *, deep: bool = True) -> Seen:
-    """Load the cluster state like `state_of`. With `deep`, also read a live cluster's host
+def load_facts(saved: Path | None, config: Path | None, *, deep: bool = True) -> ClusterFacts:
+    """Load the cluster state like `load_state`. With `deep`, also read a live cluster's host
     usage."""
     if saved is not None and config is not None:
         raise ConfigError("--state and --config", ["pass only one of these options"])
     if saved is not None:
-        return Seen(saved_state(saved))
+        return ClusterFacts(saved_state(saved))
     if config is None:
-        return Seen()
+        return ClusterFacts()
     import anyio
 
-    async def observe() -> Seen:
+    async def observe() -> ClusterFacts:
         from pawl.app.wiring import open_session
 
         async with open_session(config) as session:
             state = await session.observer.observe()
             if not deep:
-                return Seen(state)
-            readings = await session.readings()
-            return Seen(state, tuple(r.use for r in readings), await session.api_facts())
+                return ClusterFacts(state)
+            readings = await session.read_host_usage()
+            return ClusterFacts(state, tuple(r.use for r in readings), await session.api_facts())
 
     return anyio.run(observe)
 
@@ -80,13 +80,15 @@ def saved_state(path: Path) -> ClusterState:
         *((f"{i.component} at {h.name}", i.runs) for h in state.hosts for i in h.installed),
     ]
     if errors := [
-        f"{name}: invalid version {v!r}" for name, v in versions if v and reported(v) != v
+        f"{name}: invalid version {v!r}"
+        for name, v in versions
+        if v and parse_reported_version(v) != v
     ]:
         raise ConfigError(str(path), errors)
     return state
 
 
-def state_for(config: Config, path: Path) -> ClusterState:
+def load_matching_state(config: Config, path: Path) -> ClusterState:
     """Load a saved cluster state and verify that it matches pawl.yaml.
 
     Raises:

@@ -8,15 +8,15 @@ from typing import Annotated
 from cyclopts import Parameter
 
 from pawl.adapters.config.fleet import load_fleet
-from pawl.app.output.suggested import remember
-from pawl.app.wiring import as_many_files_as_allowed
+from pawl.app.output.suggested import remember_options
+from pawl.app.wiring import raise_open_file_limit
 from pawl.model.errors import ConfigError
 from pawl.model.settings.fleet import Fleet
 
 FleetFile = Annotated[
     Path, Parameter(name=["--fleet", "-f"], help="The file that defines the clusters and waves.")
 ]
-HERE = Path("fleet.yaml")
+DEFAULT_FLEET_FILE = Path("fleet.yaml")
 
 
 def load(file: Path) -> Fleet:
@@ -28,6 +28,6 @@ def load(file: Path) -> Fleet:
     fleet = load_fleet(file)
     if not fleet.waves:
         raise ConfigError(str(file), ["waves: is missing; a fleet upgrade needs at least one wave"])
-    remember({"--fleet": str(file)})
-    as_many_files_as_allowed()  # each cluster's open journal uses three file descriptors
+    remember_options({"--fleet": str(file)})
+    raise_open_file_limit()  # each cluster's open journal uses three file descriptors
     return fleet

@@ -11,7 +11,7 @@ from pawl.model.plan import KEEP
 from pawl.model.version import Minor, Version
 
 
-def goal(
+def parse_goal(
     *,
     to: str = "",
     etcd: str = "",
@@ -36,7 +36,7 @@ def goal(
         elif text and Minor.parse(text).major != major:
             problems.append(f"{name} {text} is invalid: {product} versions begin with {major}.")
     strategies: dict[Part, Strategy] = {}
-    for word in _words(strategy):
+    for word in _split_values(strategy):
         part, _, method = word.partition("=")
         if part not in PARTS or method not in STRATEGIES:
             problems.append(
@@ -46,7 +46,7 @@ def goal(
         else:
             strategies[part] = method
     chosen: list[Part] = []
-    for word in _words(only):
+    for word in _split_values(only):
         if word not in PARTS:
             problems.append(f"--only {word}: must be one of {', '.join(PARTS)}")
         else:
@@ -65,7 +65,7 @@ def goal(
         if option and parts and affected.isdisjoint(parts)
     ]
     releases: dict[str, str] = {}
-    for word in _words(release):
+    for word in _split_values(release):
         minor, _, exact = word.partition("=")
         if not (minor.count(".") == 1 and _is_version(minor) and is_release(exact)):
             problems.append(f"--release {word}: expected MINOR=RELEASE, for example 1.37=1.37.3")
@@ -87,7 +87,7 @@ def goal(
     )
 
 
-def _words(values: Sequence[str]) -> list[str]:
+def _split_values(values: Sequence[str]) -> list[str]:
     """Flatten repeated and comma-separated option values into one list."""
     return [w.strip() for v in values for w in v.split(",") if w.strip()]
 

@@ -23,9 +23,9 @@ from rich.table import Table
 from rich.text import Text
 
 from pawl.app.output import terminal
-from pawl.app.output.suggested import completed
-from pawl.engine.run_journal import Narrator
-from pawl.model.durations import duration
+from pawl.app.output.suggested import with_user_options
+from pawl.engine.run_journal import RunListener
+from pawl.model.durations import format_duration
 from pawl.model.events import (
     Aborted,
     AnyEvent,
@@ -33,8 +33,8 @@ from pawl.model.events import (
     EffectDone,
     EffectIntended,
     Evidence,
-    GatesJudged,
-    GatesWatched,
+    HealthChecksEvaluated,
+    HealthChecksStarted,
     Paused,
     Quarantined,
     Resumed,
@@ -46,10 +46,10 @@ from pawl.model.events import (
     Waiting,
 )
 from pawl.model.plan import Plan
-from pawl.rules.remaining import Remaining
+from pawl.rules.remaining import RemainingTime
 from pawl.rules.run_view import MOVES
 
-AROUND = 4
+CONTEXT_STEPS = 4
 """Number of steps that the live view shows before and after the running steps."""
 QUIET_SECONDS = 10.0
 """Idle time before a heartbeat is printed, and the minimum time between similar wait messages."""
@@ -63,7 +63,7 @@ class Screen(Protocol):
     def open(self) -> None: ...
     def close(self) -> None: ...
     def event(self, event: AnyEvent) -> None: ...
-    def passing(self, step: str, why: str) -> None: ...
+    def progress(self, step: str, why: str) -> None: ...
     def heartbeat(self, now: float, activity: str) -> None: ...
 
 
@@ -84,7 +84,7 @@ class Interval:
         return True
 
 
-class Voice:
+class LinePrinter:
     """Prints lines unbuffered, and discards them once the output is closed.
 
     Closing the pager or the terminal does not stop the run. The journal still records every event.
@@ -92,19 +92,19 @@ class Voice:
 
     def __init__(self, out: TextIO) -> None:
         self._out = out
-        self._heard = True
+        self._is_open = True
 
-    def say(self, line: str) -> None:
-        if not self._heard:
+    def print_line(self, line: str) -> None:
+        if not self._is_open:
             return
         try:
             print(line, file=self._out, flush=True)
         except OSError:
-            self._heard = False
-            silence(self._out)
+            self._is_open = False
+            redirect_to_devnull(self._out)
 
 
-def silence(out: TextIO) -> None:
+def redirect_to_devnull(out: TextIO) -> None:
     """Send all further output of the stream to /dev/null, so that no write fails at exit."""
     with contextlib.suppress(OSError, ValueError):
         devnull = os.open(os.devnull, os.O_WRONLY)
@@ -112,12 +112,12 @@ def silence(out: TextIO) -> None:
         os.close(devnull)
 
 
-class JsonLines(Narrator):
+class JsonLines(RunListener):
     """Prints each event as a line of JSON. Heartbeats are not events and go to standard error."""
 
     def __init__(self, out: TextIO) -> None:
-        self._voice = Voice(out)
-        self._silence = Interval()
+        self._printer = LinePrinter(out)
+        self._idle = Interval()
 
     def open(self) -> None:
         return
@@ -126,26 +126,26 @@ class JsonLines(Narrator):
         return
 
     def event(self, event: AnyEvent) -> None:
-        self._silence.reset(event.at)
-        self._voice.say(msgspec.json.encode(event).decode())
+        self._idle.reset(event.at)
+        self._printer.print_line(msgspec.json.encode(event).decode())
 
     def heartbeat(self, now: float, activity: str) -> None:
-        if self._silence.is_due(now):
-            Voice(sys.stderr).say(f"still running: {activity}")
+        if self._idle.is_due(now):
+            LinePrinter(sys.stderr).print_line(f"still running: {activity}")
 
 
-class PlainLines(Narrator):
+class PlainLines(RunListener):
     """Prints one line for each step and each new wait reason, for logs and pipes."""
 
     def __init__(self, plan: Plan, done: set[str], out: TextIO) -> None:
-        self._voice = Voice(out)
-        self._began: float | None = None
+        self._printer = LinePrinter(out)
+        self._started_at: float | None = None
         self._total = len(plan.steps)
-        self._remaining = Remaining(plan, done)
+        self._remaining = RemainingTime(plan, done)
         self._started: dict[str, float] = {}
-        self._silence = Interval()
+        self._idle = Interval()
         self._waits: defaultdict[tuple[str, str], Interval] = defaultdict(Interval)
-        self._gates = ""
+        self._last_verdict = ""
 
     def open(self) -> None:
         return
@@ -154,20 +154,22 @@ class PlainLines(Narrator):
         return
 
     def event(self, event: AnyEvent) -> None:
-        if self._began is None:
-            self._began = event.at
+        if self._started_at is None:
+            self._started_at = event.at
         if text := self.line(event):
             self._print(event.at, text)
 
     def heartbeat(self, now: float, activity: str) -> None:
-        if self._silence.is_due(now):
+        if self._idle.is_due(now):
             self._print(now, f"  still running: {activity}")
 
     def _print(self, now: float, text: str) -> None:
-        self._silence.reset(now)
-        elapsed = duration(0.0 if self._began is None else max(0.0, now - self._began))
+        self._idle.reset(now)
+        elapsed = format_duration(
+            0.0 if self._started_at is None else max(0.0, now - self._started_at)
+        )
         # Continuation lines are indented differently, so external text cannot imitate pawl's lines.
-        self._voice.say(f"{elapsed:>10}  {text}".replace("\n", f"\n{'':>9}"))
+        self._printer.print_line(f"{elapsed:>10}  {text}".replace("\n", f"\n{'':>9}"))
 
     def line(self, event: AnyEvent) -> str:
         """Format the next journal event as a line, or return "" if the event is not displayed."""
@@ -175,15 +177,15 @@ class PlainLines(Narrator):
         match event:
             case RunStarted():
                 verb = "resumed" if event.resumed else "started"
-                left = duration(self._remaining.seconds(event.at))
+                left = format_duration(self._remaining.seconds(event.at))
                 return f"run {event.run} {verb}, about {left} to go"
             case StepStarted():
                 self._started[event.step] = event.at
                 attempt = f" (attempt {event.attempt})" if event.attempt > 1 else ""
                 return f"> {event.step}{attempt}"
             case StepDone():
-                took = duration(event.at - self._started.get(event.step, event.at))
-                left = duration(self._remaining.seconds(event.at))
+                took = format_duration(event.at - self._started.get(event.step, event.at))
+                left = format_duration(self._remaining.seconds(event.at))
                 count = f"{len(self._remaining.done)}/{self._total}"
                 note = f": {event.note}" if event.note else ""
                 return f"  done in {took} [{count}, about {left} left] {event.step}{note}"
@@ -203,23 +205,23 @@ class PlainLines(Narrator):
                 return f"  node {event.node} was not upgraded: {event.why}"
             case RunEnded():
                 return f"{event.outcome}: {event.why}"
-            case GatesWatched():
+            case HealthChecksStarted():
                 return "  metric checks: " + (
                     "a failure pauses this run" if event.blocking else f"advisory only, {event.why}"
                 )
-            case GatesJudged():
-                changed, self._gates = event.verdict != self._gates, event.verdict
+            case HealthChecksEvaluated():
+                changed, self._last_verdict = event.verdict != self._last_verdict, event.verdict
                 return f"  metric checks {event.verdict}: {event.why}" if changed else ""
             case Approved() | EffectIntended() | EffectDone() | Evidence():
                 return ""
 
 
-class LiveView(Narrator):
+class LiveView(RunListener):
     """A live terminal view of the current steps, wait reasons, progress and remaining time."""
 
     def __init__(self, plan: Plan, done: set[str], console: Console) -> None:
         self._plan = plan
-        self._remaining = Remaining(plan, done)
+        self._remaining = RemainingTime(plan, done)
         self._status: dict[str, str] = dict.fromkeys(done, "done")
         self._why: dict[str, str] = {}
         self._began: dict[str, float] = {}
@@ -238,9 +240,9 @@ class LiveView(Narrator):
         try:
             self._live.stop()
         except OSError:
-            silence(sys.stdout)
+            redirect_to_devnull(sys.stdout)
 
-    def passing(self, step: str, why: str) -> None:
+    def progress(self, step: str, why: str) -> None:
         self._why[step] = why
 
     def heartbeat(self, now: float, activity: str) -> None:
@@ -268,11 +270,11 @@ class LiveView(Narrator):
                 if event.effect not in MOVES:
                     self._why.pop(event.step, None)
             case Waiting():  # put a command on its own line for easy copying
-                self._last = completed(event.why).replace(": pawl ", ":\npawl ")
-            case GatesJudged():
+                self._last = with_user_options(event.why).replace(": pawl ", ":\npawl ")
+            case HealthChecksEvaluated():
                 self._gates = f"metric checks {event.verdict}: {event.why}"
             case RunEnded() | Paused() | Aborted():
-                self._last = completed(event.why)
+                self._last = with_user_options(event.why)
 
     def _render(self) -> RenderableType:
         now = time.time()
@@ -281,8 +283,8 @@ class LiveView(Narrator):
         if not current:
             pending = [i for i, s in enumerate(steps) if self._status.get(s.id) != "done"]
             current = pending[:1] or [len(steps) - 1]
-        first = max(0, current[0] - AROUND)
-        last = min(len(steps), current[-1] + AROUND + 1)
+        first = max(0, current[0] - CONTEXT_STEPS)
+        last = min(len(steps), current[-1] + CONTEXT_STEPS + 1)
         table = Table.grid(padding=(0, 1))
         predicted_seconds = self._remaining.predicted(now)
         for step in steps[first:last]:
@@ -295,7 +297,8 @@ class LiveView(Narrator):
         footer = Table.grid(padding=(0, 1))
         footer.add_row(
             ProgressBar(total=len(steps), completed=done, width=30),
-            f"{done}/{len(steps)} steps, about {duration(self._remaining.seconds(now))} left",
+            f"{done}/{len(steps)} steps, about {format_duration(self._remaining.seconds(now))} "
+            "left",
         )
         gates = [Text(self._gates, style="dim")] if self._gates else []
         activity = [Text(self._activity, style="dim")] if self._activity and not self._last else []
@@ -306,11 +309,11 @@ class LiveView(Narrator):
         match self._status.get(step):
             case "done":
                 took = self._took.get(step)  # None if an earlier process ran the step
-                return Text("✓", "green"), "dim", "" if took is None else duration(took), ""
+                return Text("✓", "green"), "dim", "" if took is None else format_duration(took), ""
             case "failed":
                 return Text("✗", "red"), "red", "", self._why.get(step, "")
             case "running":
-                spent = duration(now - self._began.get(step, now))
+                spent = format_duration(now - self._began.get(step, now))
                 return (
                     self._spinner,
                     "bold",
@@ -318,7 +321,7 @@ class LiveView(Narrator):
                     self._why.get(step) or self._effect.get(step, ""),
                 )
             case _:
-                return Text("·", "dim"), "dim", f"~{duration(predicted)}", ""
+                return Text("·", "dim"), "dim", f"~{format_duration(predicted)}", ""
 
 
 def screen_for(output: str, plan: Plan, done: set[str]) -> JsonLines | PlainLines | LiveView:

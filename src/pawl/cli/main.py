@@ -27,19 +27,19 @@ from pawl.model.errors import Busy, ConfigError, Fenced, PawlError, Refused, Unr
 if TYPE_CHECKING:
     from cyclopts import CycloptsError
 
-_NO_ROOM = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO)
+_DISK_ERRNOS = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO)
 """Error numbers that indicate a full or failing disk. On a stream they carry no file name."""
 
 _STANDARD_ERROR = 2
 
-AGAIN = 5.0
+INTERRUPT_RETRY_SECONDS = 5.0
 """Time that an interrupted command gets to clean up before the interrupt is raised again."""
-DEEPEST = 11_000
+RECURSION_LIMIT = 11_000
 """Kubernetes API objects can be nested 10,000 levels deep (`maxNestingDepth` in Go's
 encoding/json). With Python's default limit of 1,000, any tenant's object could crash a command."""
 
 _VERBOSE = re.compile("-v+")
-_HANGING = re.compile(r"\n(?! )")
+_UNINDENTED_LINE = re.compile(r"\n(?! )")
 """Matches unindented continuation lines in an error. They are indented before printing, so that
 external text cannot imitate a message from pawl."""
 
@@ -62,22 +62,22 @@ def exit_code(error: BaseException) -> int:
 
 
 def main(
-    argv: Sequence[str] | None = None, answer: Callable[[list[str]], object] | None = None
+    argv: Sequence[str] | None = None, dispatch: Callable[[list[str]], object] | None = None
 ) -> None:
     """Run the command with `argv` (default: the process's own arguments), and exit.
 
-    `answer` executes the arguments and returns the exit code. It defaults to pawl's commands.
+    `dispatch` executes the arguments and returns the exit code. It defaults to pawl's commands.
     """
-    _ready_output()
+    _prepare_stdout()
     if not faulthandler.is_enabled():
         faulthandler.enable(_STANDARD_ERROR)  # print a traceback if a C extension crashes
     for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGALRM):
         if signal.getsignal(number) is signal.SIG_DFL:  # under nohup SIGHUP is ignored
             with suppress(ValueError):  # handlers can only be set in the main thread
                 signal.signal(number, _as_ctrl_c)
-    sys.setrecursionlimit(max(DEEPEST, sys.getrecursionlimit()))
+    sys.setrecursionlimit(max(RECURSION_LIMIT, sys.getrecursionlimit()))
     with terminal.safe_output():
-        _run(sys.argv[1:] if argv is None else list(argv), answer or _answer)
+        _run(sys.argv[1:] if argv is None else list(argv), dispatch or _dispatch)
 
 
 def _as_ctrl_c(*_: object) -> None:
@@ -88,20 +88,20 @@ def _as_ctrl_c(*_: object) -> None:
     timer repeats the exception until it is handled.
     """
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
-        signal.setitimer(signal.ITIMER_REAL, AGAIN)
+        signal.setitimer(signal.ITIMER_REAL, INTERRUPT_RETRY_SECONDS)
         raise KeyboardInterrupt
     signal.raise_signal(signal.SIGINT)
 
 
-def split_verbosity(words: list[str]) -> tuple[list[str], int]:
+def split_verbosity(args: list[str]) -> tuple[list[str], int]:
     """Return the arguments without `-v`, `-vv` and `--verbose`, and the verbosity they select.
 
     Arguments that are passed to another program are left unchanged.
     """
-    boundaries = ("--",) if "--" in words else ("watch-upgrade", "ssh")
-    end = next((i for i, word in enumerate(words) if word in boundaries), len(words))
-    counts = [1 if w == "--verbose" else len(w) - 1 if _VERBOSE.fullmatch(w) else 0 for w in words]
-    remaining = [word for i, word in enumerate(words) if i >= end or not counts[i]]
+    boundaries = ("--",) if "--" in args else ("watch-upgrade", "ssh")
+    end = next((i for i, word in enumerate(args) if word in boundaries), len(args))
+    counts = [1 if w == "--verbose" else len(w) - 1 if _VERBOSE.fullmatch(w) else 0 for w in args]
+    remaining = [word for i, word in enumerate(args) if i >= end or not counts[i]]
     return remaining, sum(counts[:end])
 
 
@@ -114,15 +114,15 @@ def _logging(verbosity: int) -> AbstractContextManager[None]:
     return log_to_stderr(verbosity)
 
 
-def _run(words: list[str], answer: Callable[[list[str]], object]) -> None:
+def _run(args: list[str], dispatch: Callable[[list[str]], object]) -> None:
     try:
-        words, verbosity = split_verbosity(words)
+        args, verbosity = split_verbosity(args)
         with _logging(verbosity):
-            result = answer(words)
+            result = dispatch(args)
         sys.stdout.flush()  # flush now, so that a full disk can still be reported
     except PawlError as error:
         if str(error):
-            print("pawl: " + _HANGING.sub("\n  ", str(error)), file=sys.stderr)
+            print("pawl: " + _UNINDENTED_LINE.sub("\n  ", str(error)), file=sys.stderr)
         sys.exit(exit_code(error))
     except KeyboardInterrupt as stopped:
         signal.setitimer(signal.ITIMER_REAL, 0)
@@ -134,19 +134,19 @@ def _run(words: list[str], answer: Callable[[list[str]], object]) -> None:
             )
         sys.exit(exit_code(stopped))
     except BrokenPipeError:  # the reader closed the pipe; exit code 0 would mean "no findings"
-        _forget_output()
-        sys.exit(exit_codes.NOBODY_READS)
+        _discard_output()
+        sys.exit(exit_codes.BROKEN_PIPE)
     except SystemExit as ended:
         # rich exits with 1, which means "findings"
         if isinstance(ended.__context__, BrokenPipeError):
-            _forget_output()
-            sys.exit(exit_codes.NOBODY_READS)
+            _discard_output()
+            sys.exit(exit_codes.BROKEN_PIPE)
         raise
     except Exception as error:
-        if isinstance(error, OSError) and (error.filename or error.errno in _NO_ROOM):
+        if isinstance(error, OSError) and (error.filename or error.errno in _DISK_ERRNOS):
             place = error.filename or "the output"
             print(f"pawl: {place}: {error.strerror}", file=sys.stderr)
-            _forget_output()
+            _discard_output()
             sys.exit(exit_codes.ERROR)
         # This is a bug. Print the traceback, but avoid Python's exit code 1, which means
         # "findings".
@@ -161,33 +161,33 @@ def _run(words: list[str], answer: Callable[[list[str]], object]) -> None:
     sys.exit(result if isinstance(result, int) else 0)
 
 
-def _answer(words: list[str]) -> object:
+def _dispatch(args: list[str]) -> object:
     """Run the command that the arguments select, and return its exit code.
 
     Commands that shells and pre-commit hooks call frequently bypass cyclopts, whose import takes
     more than half of their startup time (`python -X importtime -m pawl …`).
     """
-    if not words or words in (["--help"], ["-h"]):
+    if not args or args in (["--help"], ["-h"]):
         import shutil
 
         print(overview(min(shutil.get_terminal_size().columns, 100)), end="")
         return exit_codes.DONE
-    if words == ["--version"]:
+    if args == ["--version"]:
         print(__version__)
         return exit_codes.DONE
-    if words[0] == "lint" and (given := plain_lint.arguments(words[1:])) is not None:
+    if args[0] == "lint" and (given := plain_lint.parse_arguments(args[1:])) is not None:
         return lint_files(**given)
     from cyclopts import CycloptsError
 
     from pawl.cli.application import app
 
     try:
-        return app(words, result_action="return_value", exit_on_error=False, print_error=False)
+        return app(args, result_action="return_value", exit_on_error=False, print_error=False)
     except CycloptsError as error:
-        raise PawlError(_mistake(error)) from error
+        raise PawlError(_usage_error(error)) from error
 
 
-def _mistake(error: CycloptsError) -> str:
+def _usage_error(error: CycloptsError) -> str:
     """Format a command-line parsing error, with a pointer to the command's help."""
     command = " ".join(("pawl", *(error.command_chain or ())))
     message = str(error).strip()
@@ -197,7 +197,7 @@ def _mistake(error: CycloptsError) -> str:
     return f"{message}\n`{command} --help` lists the options, with examples"
 
 
-def _ready_output() -> None:
+def _prepare_stdout() -> None:
     """Configure standard output so that it tolerates being closed and accepts any character.
 
     Characters that the terminal's encoding lacks are written as backslash escapes.
@@ -208,7 +208,7 @@ def _ready_output() -> None:
         sys.stdout.reconfigure(errors="backslashreplace")
 
 
-def _forget_output() -> None:
+def _discard_output() -> None:
     """Discard buffered output that cannot be written; Python would fail on it and exit with 120."""
     try:
         sys.stdout.flush()

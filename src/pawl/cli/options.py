@@ -18,7 +18,7 @@ Format = Literal["table", "json", "yaml"]
 OUTPUT = Parameter(name=["--output", "-o"], help="The output format.")
 """The `--output` option, for commands with their own formats: `Annotated[Literal[…], OUTPUT]`."""
 Output = Annotated[Format, OUTPUT]
-Live = Literal["table", "json"]
+ProgressFormat = Literal["table", "json"]
 """Output formats for a run's progress: a live view, or one JSON event per line."""
 Corrections = Annotated[
     tuple[Path, ...],
@@ -36,7 +36,7 @@ SWITCH = Parameter(negative=())
 """Marks a boolean flag that is off by default and has no `--no-…` form."""
 
 
-def shown_default(value: object) -> str | None:
+def format_default(value: object) -> str | None:
     """Format an option's default value for `--help`, or return None to hide an empty default."""
     if value is None or value is False or value == "" or value == ():
         return None

@@ -7,16 +7,16 @@ import sys
 
 import anyio
 
-from pawl.app.progress import Progress, Result
+from pawl.app.progress import Progress, RunResult
 from pawl.cli import exit_codes
-from pawl.cli.live import Interval, LiveView, Screen, Voice, screen_for
-from pawl.engine.runner import Stop
+from pawl.cli.live import Interval, LinePrinter, LiveView, Screen, screen_for
+from pawl.engine.runner import StopRequest
 from pawl.measure.pack import worst
 from pawl.model.events import AnyEvent
 from pawl.model.plan import Plan
-from pawl.rules.run_view import ENDED, goes_on
+from pawl.rules.run_view import ENDED, resume_command
 
-EXIT = {
+EXIT_CODE_BY_OUTCOME = {
     "done": exit_codes.DONE,
     "paused": exit_codes.FINDINGS,
     "waiting": exit_codes.FINDINGS,
@@ -25,25 +25,25 @@ EXIT = {
     "interrupted": exit_codes.INTERRUPTED,
 }
 """Exit code of each outcome of a run."""
-AFTERWARDS = {"fail": exit_codes.FINDINGS, "error": exit_codes.INCOMPLETE}
+EXIT_CODE_BY_CHECK_VERDICT = {"fail": exit_codes.FINDINGS, "error": exit_codes.INCOMPLETE}
 """Exit code of a completed run, by the worst verdict of its post-run verification checks."""
 
 
-def exit_code(result: Result) -> int:
+def exit_code(result: RunResult) -> int:
     """Return the exit code of a run."""
     if result.back is not None:
         return exit_codes.FINDINGS
     if result.ended is None:
         return exit_codes.INTERRUPTED
     if result.done:
-        return AFTERWARDS.get(worst(result.checks), exit_codes.DONE)
-    return EXIT.get(result.ended.outcome, exit_codes.ERROR)
+        return EXIT_CODE_BY_CHECK_VERDICT.get(worst(result.checks), exit_codes.DONE)
+    return EXIT_CODE_BY_OUTCOME.get(result.ended.outcome, exit_codes.ERROR)
 
 
-def abort_code(result: Result) -> int:
+def abort_code(result: RunResult) -> int:
     """Return the exit code for `pawl abort`, which is 0 if all temporary changes were reverted."""
     code = exit_code(result)
-    return exit_codes.DONE if code == EXIT["aborted"] else code
+    return exit_codes.DONE if code == EXIT_CODE_BY_OUTCOME["aborted"] else code
 
 
 class RunScreen(Progress):
@@ -52,11 +52,11 @@ class RunScreen(Progress):
     def __init__(self, output: str) -> None:
         self._output = output
         self._view: Screen | None = None
-        self._said = ""
+        self._last_message = ""
         self._running = False
-        self._silence = Interval()
+        self._idle = Interval()
 
-    def begins(self, plan: Plan, done: frozenset[str]) -> None:
+    def on_start(self, plan: Plan, done: frozenset[str]) -> None:
         self._view = screen_for(self._output, plan, set(done))
         self._view.open()
         self._running = True
@@ -65,17 +65,17 @@ class RunScreen(Progress):
         if self._view is not None:
             self._view.event(event)
 
-    def passing(self, step: str, why: str) -> None:
+    def progress(self, step: str, why: str) -> None:
         if self._view is not None:
-            self._view.passing(step, why)
+            self._view.progress(step, why)
 
     def heartbeat(self, now: float, activity: str) -> None:
         if self._view is not None and self._running:
             self._view.heartbeat(now, activity)
-        elif self._silence.is_due(now):
-            Voice(sys.stderr).say(activity)
+        elif self._idle.is_due(now):
+            LinePrinter(sys.stderr).print_line(activity)
 
-    def ends(self, result: Result | None) -> None:
+    def on_end(self, result: RunResult | None) -> None:
         """Clear the live view, and print the run's outcome and the command that continues it."""
         if self._view is not None:
             self._view.close()
@@ -83,22 +83,24 @@ class RunScreen(Progress):
         if result is None:
             return
         if result.ended is None:
-            self.says(f"stopped immediately; continue with: pawl run {result.run}")
+            self.on_message(f"stopped immediately; continue with: pawl run {result.run}")
             return
         outcome = result.ended.outcome
         if isinstance(self._view, LiveView):  # the other formats have already printed the outcome
-            Voice(sys.stdout).say(f"{outcome}: {result.ended.why}")
+            LinePrinter(sys.stdout).print_line(f"{outcome}: {result.ended.why}")
         if outcome not in ENDED:
-            self.says(f"continue with: {goes_on(result.run, outcome, aborted=result.aborted)}")
+            self.on_message(
+                f"continue with: {resume_command(result.run, outcome, aborted=result.aborted)}"
+            )
 
-    def says(self, line: str) -> None:
+    def on_message(self, line: str) -> None:
         """Print a message on standard error, unless it repeats the previous one."""
-        if line != self._said:
-            Voice(sys.stderr).say(line)
-        self._said = line
+        if line != self._last_message:
+            LinePrinter(sys.stderr).print_line(line)
+        self._last_message = line
 
 
-async def signals(stop: Stop, scope: anyio.CancelScope) -> None:
+async def stop_on_signals(stop: StopRequest, scope: anyio.CancelScope) -> None:
     """Stop the run at the next safe point on the first signal, and immediately on the second.
 
     SIGHUP from a closed terminal counts as a signal, except under nohup.
@@ -111,11 +113,11 @@ async def signals(stop: Stop, scope: anyio.CancelScope) -> None:
     try:
         with anyio.open_signal_receiver(*previous_handlers) as received:
             async for number in received:
-                if stop.asked():
+                if stop.reason():
                     scope.cancel()
                     return
-                stop.ask(f"{signal.Signals(number).name} was received.")
-                Voice(sys.stderr).say(
+                stop.request(f"{signal.Signals(number).name} was received.")
+                LinePrinter(sys.stderr).print_line(
                     "stopping at the next safe point; press Ctrl-C again to stop now (also safe)"
                 )
     finally:  # asyncio restores the default handlers, with which SIGTERM would kill the cleanup

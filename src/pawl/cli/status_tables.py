@@ -16,7 +16,7 @@ from pawl.model.facts.cluster import ClusterState, Host
 from pawl.model.plural import counted
 from pawl.model.settings.policy import LimitConfig
 from pawl.model.similar_findings import merge_unread
-from pawl.workloads.quantity import size
+from pawl.workloads.quantity import format_bytes
 
 DAY = 86400.0
 
@@ -78,7 +78,7 @@ def problems(state: ClusterState, limits: LimitConfig) -> Iterator[tuple[str, st
             yield f"host {h.name}", f"clock is off by {h.clock_offset:+.1f} s"
         for disk, free in h.disk_free.items():
             if free < limits.disk_free_bytes:
-                yield f"host {h.name}", f"{size(free)} free on {disk}"
+                yield f"host {h.name}", f"{format_bytes(free)} free on {disk}"
         for path, component in h.missing.items():
             yield f"host {h.name}", f"{component} needs {path}, which does not exist"
         for problem in h.startup_problems:
@@ -117,7 +117,7 @@ def _layers(state: ClusterState) -> Iterator[Table]:
             role,
             str(m.term),
             f"{m.applied_index}/{m.raft_index}",
-            f"{size(m.db_in_use)} of {size(m.db_size)}",
+            f"{format_bytes(m.db_in_use)} of {format_bytes(m.db_size)}",
         )
     yield etcd
     api = _table("API servers", "host", "version", "emulates", "compatible from", "ready", "load")
@@ -172,7 +172,7 @@ def _layers(state: ClusterState) -> Iterator[Table]:
             _components(h),
             f"v{h.cgroup_version}" if h.cgroup_version else "?",
             "?" if offset is None else "ok" if offset == 0 else f"{offset:+.2f} s",
-            size(min(h.disk_free.values())) if h.disk_free else "?",
+            format_bytes(min(h.disk_free.values())) if h.disk_free else "?",
             "-" if expiry is None else f"{(expiry - state.taken_at) / DAY:.0f} d",
         )
     yield hosts

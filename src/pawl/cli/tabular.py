@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING, Any, Literal
 import msgspec
 
 from pawl.app.output import terminal
-from pawl.model.text import line
+from pawl.model.text import single_line
 
 if TYPE_CHECKING:
     from pawl.cli.options import Format  # importing this at runtime would load cyclopts
 
-SENTENCE = 40
+PROSE_COLUMN_WIDTH = 40
 """A table column wider than this many characters is treated as prose."""
 
 
@@ -22,7 +22,7 @@ def emit(rows: Sequence[object], columns: Sequence[str], output: Format) -> None
     """Print a list of structs: every field as JSON or YAML, or the given columns as a table."""
     plain: list[dict[str, Any]] = msgspec.to_builtins(list(rows))
     if output == "table":
-        lines([[cell(row.get(column)) for column in columns] for row in plain], columns)
+        print_table([[cell(row.get(column)) for column in columns] for row in plain], columns)
     else:
         sys.stdout.write(document(plain, output))
 
@@ -52,13 +52,13 @@ def cell(value: object) -> str:
             return str(value) or "-"
 
 
-def lines(rows: Sequence[Sequence[str]], columns: Sequence[str]) -> None:
+def print_table(rows: Sequence[Sequence[str]], columns: Sequence[str]) -> None:
     """Print rows as aligned columns, wrapping long cells on a narrow terminal.
 
     If the last column holds prose that does not fit, it is printed below its row, so that commands
     in it can be copied.
     """
-    cells = [[line(value) for value in row] for row in rows]
+    cells = [[single_line(value) for value in row] for row in rows]
     titles = [c.replace("_", " ").upper() for c in columns]
     widths = [max([len(t), *(len(r[i]) for r in cells)]) for i, t in enumerate(titles)]
     below = False
@@ -67,7 +67,7 @@ def lines(rows: Sequence[Sequence[str]], columns: Sequence[str]) -> None:
 
         console = terminal.console()
         available_width = console.width - sum(w + 2 for w in widths[:-1])
-        below = max(widths[-1:], default=0) > max(available_width, SENTENCE)
+        below = max(widths[-1:], default=0) > max(available_width, PROSE_COLUMN_WIDTH)
         if not below:
             heads = [Column(c.replace("_", " "), overflow="fold") for c in columns]
             table = Table(*heads, box=None, header_style="bold", pad_edge=False)

@@ -7,7 +7,7 @@ import sys
 from rich.console import Console
 
 from pawl.app.output import terminal
-from pawl.cli.tabular import lines
+from pawl.cli.tabular import print_table
 from pawl.model.similar_findings import merge_unread
 from pawl.moves import views
 from pawl.moves.moves import MovePlan
@@ -16,28 +16,36 @@ from pawl.workloads.facts import Workloads
 STYLES = {"x": "red", "!": "yellow", "-": "dim"}
 
 
-def show(facts: Workloads, made: MovePlan) -> None:
+def show(facts: Workloads, move_plan: MovePlan) -> None:
     """Print the permanent blockers, the order of moves, other findings and the dependency graph."""
     console = terminal.console(soft_wrap=True)
-    console.print(views.summary(facts, made) if made.workloads else "No workload was found.")
+    console.print(
+        views.summary(facts, move_plan) if move_plan.workloads else "No workload was found."
+    )
     for source, why in merge_unread(facts.unread):
         console.print(f"could not read {source}: {why}", style="yellow")
-    if not made.workloads:
+    if not move_plan.workloads:
         return
     empty = "none" if facts.complete else "none in the data that could be read"
-    _section(console, "Permanent blockers", list(views.told(made.forever)) or [empty])
+    _section(
+        console,
+        "Permanent blockers",
+        list(views.obstacle_lines(move_plan.permanent_obstacles)) or [empty],
+    )
     print("\nWorkloads, in move order")
     sys.stdout.flush()
-    lines(views.rows(made), views.COLUMNS)
-    for cycle in views.cycles(made.workloads):
+    print_table(views.rows(move_plan), views.COLUMNS)
+    for cycle in views.cycles(move_plan.workloads):
         print(f"in one tier because of a dependency cycle: {', '.join(cycle)}")
-    if rest := list(views.told(o for o in made.obstacles if not o.forever)):
+    if rest := list(views.obstacle_lines(o for o in move_plan.obstacles if not o.forever)):
         _section(console, "Other findings", rest)
-    if made.graph.edges:
-        _section(console, "Dependencies (strength, evidence)", list(views.edges(made)))
+    if move_plan.graph.edges:
+        _section(
+            console, "Dependencies (strength, evidence)", list(views.dependency_lines(move_plan))
+        )
 
 
-def _section(console: Console, title: str, said: list[str]) -> None:
+def _section(console: Console, title: str, entries: list[str]) -> None:
     console.print(f"\n{title}", style="bold" if console.is_terminal else "")
-    for line in said:
+    for line in entries:
         console.print(line, style=STYLES.get(line[:1], ""))

@@ -17,7 +17,7 @@ OWNER_KEYS = ("pawl.dev/owner", "owner", "team")
 take precedence over labels."""
 
 
-class Tell(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class Contact(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A notification channel for an owner: a notifier from pawl.yaml and any email recipients."""
 
     notifier: str
@@ -32,7 +32,7 @@ class OwnerRule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     kind: str = "*"
     name: str = "*"
 
-    def covers(self, kind: str, namespace: str, name: str) -> bool:
+    def matches(self, kind: str, namespace: str, name: str) -> bool:
         return (
             fnmatch.fnmatchcase(namespace, self.namespace)
             and fnmatch.fnmatchcase(kind, self.kind)
@@ -47,13 +47,13 @@ class Ownership(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     """
 
     rules: tuple[OwnerRule, ...] = ()
-    owners: dict[str, tuple[Tell, ...]] = {}
-    default: tuple[Tell, ...] = ()
+    owners: dict[str, tuple[Contact, ...]] = {}
+    default: tuple[Contact, ...] = ()
 
-    def of(self, kind: str, namespace: str, name: str) -> str:
+    def find_owner(self, kind: str, namespace: str, name: str) -> str:
         """Return an object's owner from the last matching rule, or "" if no rule matches."""
         for rule in reversed(self.rules):
-            if rule.covers(kind, namespace, name):
+            if rule.matches(kind, namespace, name):
                 return rule.owner
         return ""
 

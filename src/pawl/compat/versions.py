@@ -19,27 +19,27 @@ from itertools import takewhile
 
 import msgspec
 
-from pawl.compat.knowledge.rows import Release, key
-from pawl.model.durations import duration
+from pawl.compat.knowledge.rows import Release, minor_sort_key
+from pawl.model.durations import format_duration
 from pawl.model.icalendar import icalendar
 from pawl.model.plural import counted
 from pawl.model.settings.schedule import Schedule
 from pawl.model.version import Minor
 from pawl.rules import skew
-from pawl.rules.windows import FOREVER, openings, shown, zone_of
+from pawl.rules.windows import FOREVER, format_local_time, openings, zone_of
 
 YEAR = timedelta(days=365)
-MARGIN = timedelta(days=30)
+END_OF_LIFE_MARGIN = timedelta(days=30)
 """How long before the end of support an upgrade should be complete."""
 
 
-_OF_THAT_DAY = "the latest patch on that date"
-_NOT_YET, _DUE = "not released yet", "expected, release not confirmed"
+_UNKNOWN_PATCH = "the latest patch on that date"
+_UNRELEASED, _UNCONFIRMED = "not released yet", "expected, release not confirmed"
 EXPECTED = "estimated from the recent release cadence"
 """The `source` of a release that is estimated instead of taken from the release data."""
 
 
-class Ages(msgspec.Struct, frozen=True, kw_only=True):
+class MinimumAges(msgspec.Struct, frozen=True, kw_only=True):
     """The minimum age in days of a recommended minor version (since its .0) and patch release."""
 
     minor: int = 60
@@ -57,7 +57,7 @@ class Hop(msgspec.Struct, frozen=True, kw_only=True):
     """The first date on which the minor version and its latest patch meet the minimum age."""
 
 
-class Choice(msgspec.Struct, frozen=True, kw_only=True):
+class Recommendation(msgspec.Struct, frozen=True, kw_only=True):
     """The upgrade that one policy recommends, with its intermediate versions and reasons.
 
     Attributes:
@@ -74,7 +74,7 @@ class Choice(msgspec.Struct, frozen=True, kw_only=True):
     window: str = ""
 
 
-class Event(msgspec.Struct, frozen=True, kw_only=True, order=True):
+class CalendarEvent(msgspec.Struct, frozen=True, kw_only=True, order=True):
     """An event in the release calendar. `certain` is false if the date is an estimate."""
 
     day: str
@@ -83,7 +83,7 @@ class Event(msgspec.Struct, frozen=True, kw_only=True, order=True):
     certain: bool = True
 
 
-class Versions(msgspec.Struct, frozen=True, kw_only=True):
+class VersionAdvice(msgspec.Struct, frozen=True, kw_only=True):
     """The result of `pawl versions`: support status, recommendations and release calendar."""
 
     today: str
@@ -95,8 +95,8 @@ class Versions(msgspec.Struct, frozen=True, kw_only=True):
     end_of_life: str
     days_left: int | None
     latest_patch: str
-    choices: tuple[Choice, ...]
-    calendar: tuple[Event, ...]
+    choices: tuple[Recommendation, ...]
+    calendar: tuple[CalendarEvent, ...]
 
 
 def advise(
@@ -105,10 +105,10 @@ def advise(
     today: str,
     as_of: str,
     *,
-    ages: Ages | None = None,
+    ages: MinimumAges | None = None,
     running: dict[str, tuple[str, ...]] | None = None,
     schedule: Schedule | None = None,
-) -> Versions:
+) -> VersionAdvice:
     """Compute a cluster's support status, upgrade recommendations and release calendar.
 
     Args:
@@ -120,25 +120,25 @@ def advise(
         KeyError: The current minor version is not in the release data.
         ValueError: `current` is not a valid version.
     """
-    ages = ages or Ages()
+    ages = ages or MinimumAges()
     kubernetes = sorted(
-        (_known_on(today, r) for r in releases if r.project == "kubernetes"),
-        key=lambda r: key(r.minor),
+        (_as_of_date(today, r) for r in releases if r.project == "kubernetes"),
+        key=lambda r: minor_sort_key(r.minor),
     )
-    rows = _expected(kubernetes, today)
+    rows = _with_estimated_releases(kubernetes, today)
     minor = str(Minor.parse(current))
     current_release = {r.minor: r for r in rows}[minor]
     if current_release.source == EXPECTED:
         raise KeyError(minor)
     now = date.fromisoformat(today)
-    context = _Place(rows=rows, here=current_release, now=now, ages=ages)
+    context = _PolicyContext(rows=rows, current=current_release, now=now, ages=ages)
     end = date.fromisoformat(current_release.end_of_life) if current_release.end_of_life else None
     choices = tuple(
-        _in_window(policy(context), schedule or Schedule())
+        _with_window(policy(context), schedule or Schedule())
         for policy in (_quarterly, _yearly, _supported)
     )
     calendar = tuple(sorted(_calendar(context, choices)))
-    return Versions(
+    return VersionAdvice(
         today=today,
         as_of=as_of,
         age=(now - date.fromisoformat(as_of)).days,
@@ -152,19 +152,25 @@ def advise(
     )
 
 
-def _in_window(choice: Choice, schedule: Schedule) -> Choice:
+def _with_window(choice: Recommendation, schedule: Schedule) -> Recommendation:
     """Add the first maintenance window on or after the recommended date to a recommendation."""
     if not choice.when or schedule == Schedule():
         return choice
     day = datetime.fromisoformat(choice.when).replace(tzinfo=zone_of(schedule.zone)).timestamp()
     for opening in openings(schedule, day):
         begin = max(opening.begin, day)
-        ends = f", for {duration(opening.end - begin)}" if opening.end < FOREVER else " or later"
-        return msgspec.structs.replace(choice, window=f"{shown(begin, schedule.zone)}{ends}")
+        ends = (
+            f", for {format_duration(opening.end - begin)}"
+            if opening.end < FOREVER
+            else " or later"
+        )
+        return msgspec.structs.replace(
+            choice, window=f"{format_local_time(begin, schedule.zone)}{ends}"
+        )
     return msgspec.structs.replace(choice, window="none within a year")
 
 
-def _known_on(today: str, row: Release) -> Release:
+def _as_of_date(today: str, row: Release) -> Release:
     """Clear a release's latest patch if that patch was published after `today`.
 
     The release data only has the latest patch, so the patch that was current on an earlier date is
@@ -175,7 +181,7 @@ def _known_on(today: str, row: Release) -> Release:
     return msgspec.structs.replace(row, latest="", latest_released="")
 
 
-def _expected(rows: list[Release], today: str) -> list[Release]:
+def _with_estimated_releases(rows: list[Release], today: str) -> list[Release]:
     """Append the minor versions expected within 15 months, based on the last three intervals."""
     dates = [date.fromisoformat(r.released) for r in rows[-4:] if r.released]
     if len(dates) < 2:
@@ -184,7 +190,7 @@ def _expected(rows: list[Release], today: str) -> list[Release]:
     horizon = date.fromisoformat(today) + timedelta(days=455)
     out, day = list(rows), dates[-1] + gap
     while day <= horizon:
-        number = key(out[-1].minor)[1] + 1
+        number = minor_sort_key(out[-1].minor)[1] + 1
         out.append(
             Release(
                 project="kubernetes",
@@ -203,13 +209,13 @@ def _months_after(day: date, months: int) -> str:
     return date(day.year + month // 12, month % 12 + 1, 28).isoformat()
 
 
-class _Place(msgspec.Struct, frozen=True, kw_only=True):
+class _PolicyContext(msgspec.Struct, frozen=True, kw_only=True):
     """The inputs to an upgrade policy: all releases, the cluster's minor version and the date."""
 
     rows: Sequence[Release]
-    here: Release
+    current: Release
     now: date
-    ages: Ages
+    ages: MinimumAges
 
     def ready(self, row: Release) -> date:
         """Return the first day on which both the minor and its latest patch are old enough."""
@@ -219,19 +225,25 @@ class _Place(msgspec.Struct, frozen=True, kw_only=True):
         patch = date.fromisoformat(row.latest_released) + timedelta(days=self.ages.patch)
         return max(minor, patch)
 
-    def later(self) -> Iterable[Release]:
-        return (r for r in self.rows if key(r.minor) > key(self.here.minor))
+    def newer_minors(self) -> Iterable[Release]:
+        return (
+            r for r in self.rows if minor_sort_key(r.minor) > minor_sort_key(self.current.minor)
+        )
 
-    def reachable(self, day: date) -> list[Release]:
+    def eligible_minors(self, day: date) -> list[Release]:
         """Return the consecutive newer minor versions that meet the minimum age on `day`."""
-        return list(takewhile(lambda row: self.ready(row) <= day, self.later()))
+        return list(takewhile(lambda row: self.ready(row) <= day, self.newer_minors()))
 
-    def choice(
+    def recommend(
         self, policy: str, title: str, day: date, target: Release, reasons: Iterable[str]
-    ) -> Choice:
-        hops = tuple(self._hop(r) for r in self.later() if key(r.minor) <= key(target.minor))
+    ) -> Recommendation:
+        hops = tuple(
+            self._hop(r)
+            for r in self.newer_minors()
+            if minor_sort_key(r.minor) <= minor_sort_key(target.minor)
+        )
         too_recent = [h for h in hops if h.ready > self.now.isoformat() and h.age is not None]
-        return Choice(
+        return Recommendation(
             policy=policy,
             title=title,
             when=day.isoformat(),
@@ -244,23 +256,23 @@ class _Place(msgspec.Struct, frozen=True, kw_only=True):
         )
 
     def _hop(self, row: Release) -> Hop:
-        unknown = _DUE if row.source == EXPECTED else _OF_THAT_DAY
-        unknown = _NOT_YET if row.released > self.now.isoformat() else unknown
+        unknown = _UNCONFIRMED if row.source == EXPECTED else _UNKNOWN_PATCH
+        unknown = _UNRELEASED if row.released > self.now.isoformat() else unknown
         return Hop(
             minor=row.minor,
             release=row.latest or f"{row.minor}.x ({unknown})",
-            age=self.age(row),
+            age=self.patch_age_days(row),
             end_of_life=row.end_of_life,
             ready=self.ready(row).isoformat(),
         )
 
-    def age(self, row: Release) -> int | None:
+    def patch_age_days(self, row: Release) -> int | None:
         """Return the age of a minor version's latest patch in days, or None if it is unknown."""
         released = row.latest_released
         return (self.now - date.fromisoformat(released)).days if released else None
 
 
-def _supported_on(day: date, row: Release) -> bool:
+def _is_supported_on(day: date, row: Release) -> bool:
     """Return whether a minor version is supported on `day`. True if its end of life is unknown."""
     return not row.end_of_life or row.end_of_life >= day.isoformat()
 
@@ -271,14 +283,14 @@ def _quarters(now: date) -> list[date]:
     return [d for d in starts if now <= d <= now + YEAR]
 
 
-def _quarterly(place: _Place) -> Choice:
-    current, now = place.here, place.now
+def _quarterly(context: _PolicyContext) -> Recommendation:
+    current, now = context.current, context.now
     title = "one minor each quarter (n+1)"
     for day in [now, *_quarters(now)]:
-        if eligible := place.reachable(day):
+        if eligible := context.eligible_minors(day):
             # Do not stop at an unsupported version; continue to the first supported one.
-            target = next((r for r in eligible if _supported_on(day, r)), eligible[-1])
-            reasons = _why(target, place)
+            target = next((r for r in eligible if _is_supported_on(day, r)), eligible[-1])
+            reasons = _target_reasons(target, context)
             if target is not eligible[0]:
                 reasons = (f"{eligible[0].minor} will also be out of support by then", *reasons)
             if day > now:
@@ -286,25 +298,27 @@ def _quarterly(place: _Place) -> Choice:
                     f"no version after {current.minor} meets the minimum age today",
                     *reasons,
                 )
-            return place.choice("n+1", title, day, target, reasons)
-    return _nothing("n+1", title, f"no minor after {current.minor} is expected within a year")
+            return context.recommend("n+1", title, day, target, reasons)
+    return _no_upgrade("n+1", title, f"no minor after {current.minor} is expected within a year")
 
 
-def _yearly(place: _Place) -> Choice:
-    current, now = place.here, place.now
+def _yearly(context: _PolicyContext) -> Recommendation:
+    current, now = context.current, context.now
     title = "three minors once a year (n+3)"
-    planned_minor = f"1.{key(current.minor)[1] + 3}"
-    hops = list(place.later())[:3]
+    planned_minor = f"1.{minor_sort_key(current.minor)[1] + 3}"
+    hops = list(context.newer_minors())[:3]
     if len(hops) < 3:
-        return _nothing("n+3", title, f"{planned_minor} is not expected within the next 15 months")
+        return _no_upgrade(
+            "n+3", title, f"{planned_minor} is not expected within the next 15 months"
+        )
     target = hops[-1]
-    day = max(now, *(place.ready(hop) for hop in hops))
+    day = max(now, *(context.ready(hop) for hop in hops))
     reasons = []
     if target.end_of_life and target.end_of_life < day.isoformat():
-        later = [r for r in place.reachable(day) if _supported_on(day, r)]
+        later = [r for r in context.eligible_minors(day) if _is_supported_on(day, r)]
         reasons.append(f"{planned_minor} has also been out of support since {target.end_of_life}")
         target = later[0] if later else target
-    reasons.append(_evening(current, target))
+    reasons.append(_describe_effort(current, target))
     if current.end_of_life and current.end_of_life < now.isoformat():
         reasons.append(f"{current.minor} has been out of support since {current.end_of_life}")
     if current.end_of_life and day > max(now, date.fromisoformat(current.end_of_life)):
@@ -315,35 +329,35 @@ def _yearly(place: _Place) -> Choice:
         )
     if target.released > now.isoformat():
         reasons.append(f"{target.minor} is not released yet; its release date is an estimate")
-    return place.choice("n+3", title, day, target, reasons)
+    return context.recommend("n+3", title, day, target, reasons)
 
 
-def _evening(here: Release, target: Release) -> str:
+def _describe_effort(current: Release, target: Release) -> str:
     """Describe how many control plane and worker upgrades are needed to reach the target."""
-    first, last = key(here.minor)[1], key(target.minor)[1]
+    first, last = minor_sort_key(current.minor)[1], minor_sort_key(target.minor)[1]
     oldest = first  # the minor version of the workers
     worker_upgrades = 1  # the final upgrade to the target
     for minor in range(first + 1, last + 1):
-        if minor - oldest > skew.node_may_lag(Minor(1, oldest)):
+        if minor - oldest > skew.max_node_skew(Minor(1, oldest)):
             oldest, worker_upgrades = minor - 1, worker_upgrades + 1
     window = " in one maintenance window" if last - first <= 3 else ""
     return (
         f"{last - first} control plane upgrades{window}; workers are upgraded "
         f"{'once' if worker_upgrades == 1 else f'{worker_upgrades} times'}, because a kubelet "
-        f"may be {skew.node_may_lag(Minor(1, first))} minors older than the API server"
+        f"may be {skew.max_node_skew(Minor(1, first))} minors older than the API server"
     )
 
 
-def _supported(place: _Place) -> Choice:
-    current, now = place.here, place.now
+def _supported(context: _PolicyContext) -> Recommendation:
+    current, now = context.current, context.now
     title = "stay supported, upgrading as late as is safe"
     if not current.end_of_life:
-        return _nothing("stay", title, f"no end of life is known for {current.minor}")
+        return _no_upgrade("stay", title, f"no end of life is known for {current.minor}")
     end = date.fromisoformat(current.end_of_life)
-    day = max(now, end - MARGIN)
-    eligible = place.reachable(day)
+    day = max(now, end - END_OF_LIFE_MARGIN)
+    eligible = context.eligible_minors(day)
     if not eligible:
-        return _nothing(
+        return _no_upgrade(
             "stay", title, f"no version after {current.minor} meets the minimum age by {day}"
         )
     target = eligible[-1]
@@ -352,20 +366,23 @@ def _supported(place: _Place) -> Choice:
             f"{current.minor} has been out of support since {end}: upgrade now",
         )
     else:
-        reasons = (f"{current.minor} is supported until {end}; upgrade {MARGIN.days} days earlier",)
+        reasons = (
+            f"{current.minor} is supported until {end}; upgrade {END_OF_LIFE_MARGIN.days} days "
+            "earlier",
+        )
     reasons += (
         f"{target.minor} is the newest version that meets the minimum age by then, and is "
         f"supported until {target.end_of_life or 'an unknown date'}",
     )
-    return place.choice("stay", title, day, target, reasons)
+    return context.recommend("stay", title, day, target, reasons)
 
 
-def _why(target: Release, place: _Place) -> tuple[str, ...]:
-    label = "next minor" if target is next(iter(place.later())) else "next supported minor"
+def _target_reasons(target: Release, context: _PolicyContext) -> tuple[str, ...]:
+    label = "next minor" if target is next(iter(context.newer_minors())) else "next supported minor"
     when = "expected on" if target.source == EXPECTED else "released"
     out = [f"{target.minor} is the {label}, {when} {target.released}"]
-    if (age := place.age(target)) is not None:
-        minimum = place.ages.patch
+    if (age := context.patch_age_days(target)) is not None:
+        minimum = context.ages.patch
         out.append(
             f"its latest patch {target.latest} is {counted(age, 'day')} old (minimum: {minimum})"
         )
@@ -374,13 +391,15 @@ def _why(target: Release, place: _Place) -> tuple[str, ...]:
     return tuple(out)
 
 
-def _nothing(policy: str, title: str, why: str) -> Choice:
-    return Choice(policy=policy, title=title, when="", target="", hops=(), reasons=(why,))
+def _no_upgrade(policy: str, title: str, why: str) -> Recommendation:
+    return Recommendation(policy=policy, title=title, when="", target="", hops=(), reasons=(why,))
 
 
-def _calendar(place: _Place, choices: Iterable[Choice]) -> Iterable[Event]:
-    current, now, last = place.here, place.now, place.now + YEAR
-    for row in place.rows:
+def _calendar(
+    context: _PolicyContext, choices: Iterable[Recommendation]
+) -> Iterable[CalendarEvent]:
+    current, now, last = context.current, context.now, context.now + YEAR
+    for row in context.rows:
         expected = row.source == EXPECTED
         facts = (
             (row.released, f"Kubernetes {row.minor} is released"),
@@ -392,25 +411,26 @@ def _calendar(place: _Place, choices: Iterable[Choice]) -> Iterable[Event]:
                 detail = "expected, not announced" if expected else row.end_of_life_from
                 if row is current and "end of life" in title:
                     detail = f"this cluster runs {current.minor}. {detail}"
-                yield Event(day=day, title=title, detail=detail, certain=not expected)
+                yield CalendarEvent(day=day, title=title, detail=detail, certain=not expected)
     for choice in choices:
         if choice.when and now <= date.fromisoformat(choice.when) <= last:
-            yield Event(
+            yield CalendarEvent(
                 day=choice.when,
                 title=f"Policy {choice.policy}: upgrade {current.minor} to {choice.target}",
                 detail="; ".join(choice.reasons),
                 certain=not any(
-                    h.release.endswith((f"({_NOT_YET})", f"({_DUE})")) for h in choice.hops
+                    h.release.endswith((f"({_UNRELEASED})", f"({_UNCONFIRMED})"))
+                    for h in choice.hops
                 ),
             )
 
 
-def ics(answer: Versions) -> str:
+def to_icalendar(advice: VersionAdvice) -> str:
     """Render the release calendar as iCalendar, using all-day events with stable UIDs."""
-    return icalendar("versions", (_event(event, answer.today) for event in answer.calendar))
+    return icalendar("versions", (_event(event, advice.today) for event in advice.calendar))
 
 
-def _event(event: Event, today: str) -> dict[str, str]:
+def _event(event: CalendarEvent, today: str) -> dict[str, str]:
     after = date.fromisoformat(event.day) + timedelta(days=1)
     return {
         "UID": "".join(c if c.isalnum() else "-" for c in event.title.lower()) + "@pawl",

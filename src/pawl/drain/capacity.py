@@ -12,26 +12,26 @@ from collections.abc import Callable
 
 from pawl.model.plural import counted
 from pawl.ports.kube import Pod
-from pawl.ports.watch import Change, Gone, Listed, Put, WatchedNode
+from pawl.ports.watch import Deleted, Listed, Upserted, WatchedNode, WatchEvent
 from pawl.workloads import quantity
 
-AMOUNTS: dict[str, Callable[[int], str]] = {
-    "cpu": quantity.cpu,
-    "memory": quantity.size,
+RESOURCE_FORMATTERS: dict[str, Callable[[int], str]] = {
+    "cpu": quantity.format_cpu,
+    "memory": quantity.format_bytes,
     "pods": lambda count: counted(count, "pod slot"),
 }
-Amount = Counter[str]
+Resources = Counter[str]
 
 
-class Capacity:
+class CapacityTracker:
     """Running totals of the resource requests on each node, maintained from watch events."""
 
     def __init__(self) -> None:
         self._nodes: dict[str, WatchedNode] = {}
         self._pods: dict[str, Pod] = {}
-        self._asked: dict[str, Amount] = defaultdict(Counter)
+        self._requests: dict[str, Resources] = defaultdict(Counter)
         """The total requests of all pods, by node."""
-        self._moves: dict[str, Amount] = defaultdict(Counter)
+        self._requests_to_move: dict[str, Resources] = defaultdict(Counter)
         """The total requests of the pods that have no replacement pod yet, by node."""
         self._owners: dict[str, Counter[tuple[str, str]]] = defaultdict(Counter)
         """The number of pods that each controller must move, by node. Includes pods that already
@@ -39,31 +39,31 @@ class Capacity:
         self._unschedulable: set[str] = set()
         """UIDs of pods without a node."""
 
-    def apply(self, change: Change) -> bool:
+    def apply(self, change: WatchEvent) -> bool:
         """Apply a watch event and return whether it changed any total."""
         match change:
             case Listed(what="nodes", items=items):
                 self._nodes = {i.name: i for i in items if isinstance(i, WatchedNode)}
             case Listed(what="pods", items=items):
                 for known in list(self._pods.values()):
-                    self._forget(known)
+                    self._remove_pod(known)
                 for i in items:
                     if isinstance(i, Pod):
-                        self._learn(i)
-            case Put(item=WatchedNode() as node):
+                        self._add_pod(i)
+            case Upserted(item=WatchedNode() as node):
                 if self._nodes.get(node.name) == node:
                     return False
                 self._nodes[node.name] = node
-            case Gone(item=WatchedNode() as node):
+            case Deleted(item=WatchedNode() as node):
                 self._nodes.pop(node.name, None)
-            case Put(item=Pod() as pod):
+            case Upserted(item=Pod() as pod):
                 before = self._pods.get(pod.uid)
-                if before is not None and _weight(before) == _weight(pod):
+                if before is not None and _tracked_fields(before) == _tracked_fields(pod):
                     return False
-                self._forget(pod)
-                self._learn(pod)
-            case Gone(item=Pod() as pod):
-                self._forget(pod)
+                self._remove_pod(pod)
+                self._add_pod(pod)
+            case Deleted(item=Pod() as pod):
+                self._remove_pod(pod)
             case _:
                 return False
         return True
@@ -76,19 +76,21 @@ class Capacity:
         resources.
         """
         leaving = leaving & self._nodes.keys()
-        remaining = [n for n in self._nodes.values() if _open(n) and n.name not in leaving]
+        remaining = [
+            n for n in self._nodes.values() if _is_schedulable(n) and n.name not in leaving
+        ]
         if not leaving or not all(n.pods for n in remaining):
             return ""
-        required: Amount = Counter()
+        required: Resources = Counter()
         for name in leaving:
-            required.update(self._moves[name])
+            required.update(self._requests_to_move[name])
         for uid in self._unschedulable:
             pod = self._pods[uid]
             if any(self._owners[name][_owner(pod)] for name in leaving):
-                required.update(_asks(pod))
-        for resource, formatted in AMOUNTS.items():
+                required.update(_requests_of(pod))
+        for resource, formatted in RESOURCE_FORMATTERS.items():
             free = sum(
-                max(0, getattr(n, resource) - self._asked[n.name][resource]) for n in remaining
+                max(0, getattr(n, resource) - self._requests[n.name][resource]) for n in remaining
             )
             if required[resource] > free:
                 return (
@@ -98,35 +100,35 @@ class Capacity:
                 )
         return ""
 
-    def _learn(self, pod: Pod) -> None:
+    def _add_pod(self, pod: Pod) -> None:
         self._pods[pod.uid] = pod
         if pod.finished:
             return
         if not pod.node:
             self._unschedulable.add(pod.uid)
             return
-        self._asked[pod.node].update(_asks(pod))
+        self._requests[pod.node].update(_requests_of(pod))
         self._owners[pod.node][_owner(pod)] += not pod.stays_on_node
-        if _moves(pod):
-            self._moves[pod.node].update(_asks(pod))
+        if _must_move(pod):
+            self._requests_to_move[pod.node].update(_requests_of(pod))
 
-    def _forget(self, pod: Pod) -> None:
+    def _remove_pod(self, pod: Pod) -> None:
         known = self._pods.pop(pod.uid, None)
         if known is None or known.finished:
             return
         self._unschedulable.discard(known.uid)
         if known.node:
-            self._asked[known.node].subtract(_asks(known))
+            self._requests[known.node].subtract(_requests_of(known))
             self._owners[known.node][_owner(known)] -= not known.stays_on_node
-            if _moves(known):
-                self._moves[known.node].subtract(_asks(known))
+            if _must_move(known):
+                self._requests_to_move[known.node].subtract(_requests_of(known))
 
 
-def _open(node: WatchedNode) -> bool:
+def _is_schedulable(node: WatchedNode) -> bool:
     return node.ready and not node.unschedulable and not node.closed
 
 
-def _moves(pod: Pod) -> bool:
+def _must_move(pod: Pod) -> bool:
     """Return whether the pod still has to move.
 
     A pod that is already being replaced does not count, because its replacement is counted instead.
@@ -134,14 +136,22 @@ def _moves(pod: Pod) -> bool:
     return not (pod.stays_on_node or pod.terminating or pod.released)
 
 
-def _weight(pod: Pod) -> object:
+def _tracked_fields(pod: Pod) -> object:
     """Return the fields of a pod that affect the resource totals."""
-    return pod.node, pod.finished, pod.stays_on_node, _moves(pod), _owner(pod), pod.cpu, pod.memory
+    return (
+        pod.node,
+        pod.finished,
+        pod.stays_on_node,
+        _must_move(pod),
+        _owner(pod),
+        pod.cpu,
+        pod.memory,
+    )
 
 
 def _owner(pod: Pod) -> tuple[str, str]:
     return pod.namespace, pod.controller
 
 
-def _asks(pod: Pod) -> dict[str, int]:
+def _requests_of(pod: Pod) -> dict[str, int]:
     return {"cpu": pod.cpu, "memory": pod.memory, "pods": 1}

@@ -6,28 +6,28 @@ import anyio
 
 from pawl.engine.context import Context
 from pawl.model.errors import PawlError, Temporary, Unreachable
-from pawl.ports.kube import Evicted, Pod
+from pawl.ports.kube import EvictionResult, Pod
 
-AT_ONCE = 8
+MAX_CONCURRENT_EVICTIONS = 8
 """Limits the load on an API server during its upgrade. This is not a setting, because the limits in
 `policy.pace` apply first and rejected evictions are retried."""
 
 
-class _Refused(Exception):
+class _EvictionRejected(Exception):
     """Exits the effect context so that the journal does not record a rejected eviction as done."""
 
-    def __init__(self, answer: Evicted) -> None:
+    def __init__(self, answer: EvictionResult) -> None:
         self.answer = answer
         super().__init__(answer.why)
 
 
-async def evict(ctx: Context, pods: list[Pod]) -> list[tuple[Pod, Evicted]]:
+async def evict(ctx: Context, pods: list[Pod]) -> list[tuple[Pod, EvictionResult]]:
     """Evict the pods concurrently and return each pod with the API server's response.
 
     If one request fails, the others are still awaited because they may succeed. The first permanent
     error is then raised, or else the first temporary one.
     """
-    responses: list[tuple[Pod, Evicted]] = []
+    responses: list[tuple[Pod, EvictionResult]] = []
     errors: list[PawlError] = []
 
     async def evict_one(pod: Pod) -> None:
@@ -35,8 +35,8 @@ async def evict(ctx: Context, pods: list[Pod]) -> list[tuple[Pod, Evicted]]:
             async with ctx.effect("evict", f"{pod.namespace}/{pod.name}", on_host=False):
                 answer = await ctx.tools.kube.evict(pod)
                 if not answer.ok:
-                    raise _Refused(answer)
-        except _Refused as refused:
+                    raise _EvictionRejected(answer)
+        except _EvictionRejected as refused:
             answer = refused.answer
         except PawlError as error:
             errors.append(error)

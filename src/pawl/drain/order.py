@@ -18,16 +18,16 @@ from pawl.model.plan import Plan
 from pawl.model.settings.pace import Pace
 from pawl.moves.moves import MovePlan, WorkloadPlan
 from pawl.moves.obstacles import Resolution
-from pawl.moves.planner import plan
+from pawl.moves.planner import plan_pod_moves
 from pawl.moves.scenario import Scenario
-from pawl.moves.schedule import Job, turns
+from pawl.moves.schedule import MoveBatch, dependency_levels
 from pawl.ports.kube import Pod
-from pawl.workloads.owners import HASH, above
+from pawl.workloads.owners import HASH, top_level_owner
 from pawl.workloads.surroundings import Method
 
-LAST = 1 << 30
+LAST_TIER = 1 << 30
 """The tier of pods whose workload is unknown to the planner."""
-LAST_READY = 1 << 30
+ALL_READY = 1 << 30
 """A Ready count that means all desired pods of a workload."""
 
 
@@ -36,7 +36,7 @@ class WorkloadDrain(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         workload: The workload's key, "namespace/Kind/name".
-        at_once: The maximum number of its pods that may move concurrently.
+        max_concurrent: The maximum number of its pods that may move concurrently.
         seconds: The predicted duration of one pod's move.
         needs: The throttle slots that a moving pod occupies, each with its limit.
         budgets: The names of the PDBs that select its pods.
@@ -47,17 +47,17 @@ class WorkloadDrain(msgspec.Struct, frozen=True, kw_only=True):
     workload: str
     tier: int
     method: Method
-    at_once: int
+    max_concurrent: int
     seconds: float = 0.0
-    providers: tuple[str, ...] = ()
+    dependencies: tuple[str, ...] = ()
     needs: tuple[tuple[str, int], ...] = ()
     resolutions: tuple[Resolution, ...] = ()
     budgets: tuple[str, ...] = ()
-    ready: int = LAST_READY
+    ready: int = ALL_READY
     pinned: bool = False
 
     @property
-    def object(self) -> str:
+    def kind_and_name(self) -> str:
         """Return "Deployment/web" for "shop/Deployment/web"."""
         return self.workload.partition("/")[2]
 
@@ -65,8 +65,8 @@ class WorkloadDrain(msgspec.Struct, frozen=True, kw_only=True):
 class DrainOrder:
     """The tier and drain method of each workload that has pods on one node."""
 
-    def __init__(self, turns: dict[str, WorkloadDrain]) -> None:
-        self._turns = turns
+    def __init__(self, workloads: dict[str, WorkloadDrain]) -> None:
+        self._workloads = workloads
 
     def of(self, pod: Pod) -> WorkloadDrain:
         """Return the drain settings of the pod's workload.
@@ -75,11 +75,11 @@ class DrainOrder:
         """
         key = workload_of(pod)
         method: Method = "wait" if pod.owner.startswith("Job/") else "evict"
-        return self._turns.get(key) or WorkloadDrain(
-            workload=key, tier=LAST, method=method, at_once=LAST
+        return self._workloads.get(key) or WorkloadDrain(
+            workload=key, tier=LAST_TIER, method=method, max_concurrent=LAST_TIER
         )
 
-    def completes(self, pod: Pod) -> bool:
+    def runs_to_completion(self, pod: Pod) -> bool:
         """Return whether the drain waits for the pod to complete instead of evicting it."""
         return self.of(pod).method == "wait"
 
@@ -91,7 +91,7 @@ class DrainOrder:
 def workload_of(pod: Pod) -> str:
     """Return the key of the pod's workload, with the Deployment in place of its ReplicaSet."""
     kind, _, name = (pod.controller or f"Pod/{pod.name}").partition("/")
-    return "/".join((pod.namespace, *above(kind, name, {HASH: pod.template})))
+    return "/".join((pod.namespace, *top_level_owner(kind, name, {HASH: pod.template})))
 
 
 async def drain_order(ctx: Context, node: str) -> DrainOrder:
@@ -112,66 +112,74 @@ async def drain_order(ctx: Context, node: str) -> DrainOrder:
         return DrainOrder({})
     ctx.drains.cap(facts)
     scenario = Scenario(old=(node,), new=())
-    move_plan = plan(facts, scenario, pace=ctx.plan.pace, patience=ctx.timeouts.eviction)
+    move_plan = plan_pod_moves(
+        facts, scenario, pace=ctx.plan.pace, eviction_timeout=ctx.timeouts.eviction
+    )
     jobs = [j for wave in move_plan.jobs for j in wave]
     incomplete_namespaces = set(facts.unread_in.values())
     broken = _already_broken(move_plan, ctx.plan, ctx.unhealthy_before())
-    return DrainOrder(_turns(move_plan, jobs, ctx.drains.pace, broken, incomplete_namespaces))
+    return DrainOrder(
+        _workload_drains(move_plan, jobs, ctx.drains.pace, broken, incomplete_namespaces)
+    )
 
 
-def _already_broken(made: MovePlan, approved: Plan, at_preflight: Collection[str]) -> set[str]:
+def _already_broken(move_plan: MovePlan, approved: Plan, at_preflight: Collection[str]) -> set[str]:
     """Return the workloads that were unhealthy before the run and still are.
 
     A workload that fails during the run is not included, because the upgrade may be the cause.
     """
     planned = {f.subject for f in approved.findings if f.code == "PAWL-W003"}
-    failing = {o.workload for o in made.obstacles if o.code == "W117"}
+    failing = {o.workload for o in move_plan.obstacles if o.code == "W117"}
 
     def is_broken(w: WorkloadPlan) -> bool:
         namespace, kind, name = w.key.split("/", 2)
         before = w.key in at_preflight or f"{kind} {namespace}/{name}" in planned
         return before and (w.key in failing or (w.method != "wait" and w.ready < w.replicas))
 
-    return {w.key for w in made.workloads if is_broken(w)}
+    return {w.key for w in move_plan.workloads if is_broken(w)}
 
 
-def _turns(
-    made: MovePlan,
-    jobs: Sequence[Job],
+def _workload_drains(
+    move_plan: MovePlan,
+    jobs: Sequence[MoveBatch],
     pace: Pace,
     broken: Collection[str],
-    unsure: Collection[str],
+    incomplete_namespaces: Collection[str],
 ) -> dict[str, WorkloadDrain]:
     """Return the tier and drain method of each workload.
 
     A workload waits only for dependencies that leave the same node, and moves last if it fits on no
     other node. Clients do not wait for a `broken` workload. Such a workload surges only if its PDB
     requires that, and a broken Job is evicted because it cannot complete. Surging is disabled in
-    the `unsure` namespaces, in which an object could not be read.
+    the `incomplete_namespaces` namespaces, in which an object could not be read.
     """
-    tiers = turns(jobs)
+    tiers = dependency_levels(jobs)
 
     def method(w: WorkloadPlan) -> Method:
         if w.key in broken and w.method in ("surge", "wait") and "surge" not in w.resolutions:
             return "evict"
-        return "evict" if w.method == "surge" and w.key.partition("/")[0] in unsure else w.method
+        return (
+            "evict"
+            if w.method == "surge" and w.key.partition("/")[0] in incomplete_namespaces
+            else w.method
+        )
 
     return {
         w.key: WorkloadDrain(
             workload=w.key,
             tier=tiers.get(w.key, len(tiers) + w.tier),
             method=method(w),
-            ready=w.ready if w.key in broken else LAST_READY,
-            at_once=w.at_once,
+            ready=w.ready if w.key in broken else ALL_READY,
+            max_concurrent=w.at_once,
             seconds=w.seconds,
-            providers=tuple(p for p in w.providers if p not in broken),
+            dependencies=tuple(p for p in w.providers if p not in broken),
             needs=(
-                *((f"clients of {p}", pace.clients(made.clients[p])) for p in w.providers),
+                *((f"clients of {p}", pace.clients(move_plan.clients[p])) for p in w.providers),
                 *((f"image pulls from {r}", pace.pulls) for r in w.registries),
             ),
             resolutions=w.resolutions,
             pinned=w.pinned,
             budgets=tuple(b.partition("/")[2] for b in w.budgets),
         )
-        for w in made.workloads
+        for w in move_plan.workloads
     }

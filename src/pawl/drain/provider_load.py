@@ -8,31 +8,31 @@ from __future__ import annotations
 from pawl.drain.order import WorkloadDrain, workload_of
 from pawl.engine.context import Context
 
-LOADS_EVERY = 10.0
+POLL_INTERVAL_SECONDS = 10.0
 """Seconds between queries of CPU usage. This is not a setting, because metrics-server only samples
 every 15 s (--metric-resolution)."""
 
 
-class ProviderLoad:
+class DependencyLoad:
     """Polls the CPU usage of dependencies for one drain, at a limited rate."""
 
     def __init__(self, ctx: Context) -> None:
         self._ctx = ctx
-        self._read = float("-inf")
+        self._polled_at = float("-inf")
 
-    async def slow_down(self, own: WorkloadDrain) -> None:
+    async def slow_down(self, settings: WorkloadDrain) -> None:
         """Halve the number of concurrent pod starts if a dependency of the workload is short of
         CPU."""
         drains, now = self._ctx.drains, self._ctx.now()
-        if not own.providers or now - self._read < LOADS_EVERY:
+        if not settings.dependencies or now - self._polled_at < POLL_INTERVAL_SECONDS:
             return
-        self._read, threshold = now, drains.pace.busy_cpu_share
+        self._polled_at, threshold = now, drains.pace.busy_cpu_share
         dependency_pods = {
             f"{p.namespace}/{p.name}"
             for p in drains.cache.pods.values()
-            if p.owner and workload_of(p) in own.providers
+            if p.owner and workload_of(p) in settings.dependencies
         }
         for namespace in {name.partition("/")[0] for name in dependency_pods}:
-            for pod, load in (await self._ctx.tools.kube.loads(namespace)).items():
+            for pod, load in (await self._ctx.tools.kube.cpu_utilization(namespace)).items():
                 if load > threshold and f"{namespace}/{pod}" in dependency_pods:
                     drains.throttle.slow_down(f"{pod} uses {load:.0%} of its CPU", now)

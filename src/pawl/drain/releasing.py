@@ -8,13 +8,13 @@ from pawl.ports.kube import Pod
 from pawl.workloads.surroundings import Method
 
 
-def surges(pod: Pod, method: Method) -> bool:
+def can_surge(pod: Pod, method: Method) -> bool:
     """Return whether the pod's replacement is started before its eviction. Only Ready pods
     surge."""
     return method == "surge" and pod.ready and bool(pod.template)
 
 
-async def take_back(ctx: Context, node: str = "") -> list[str]:
+async def reattach_pods(ctx: Context, node: str = "") -> list[str]:
     """Reattach detached pods to their ReplicaSets, which then delete the surplus pods.
 
     Args:
@@ -25,9 +25,9 @@ async def take_back(ctx: Context, node: str = "") -> list[str]:
         One message per reattached pod.
     """
     messages = []
-    for p in await own_marks.released(ctx):
+    for p in await own_marks.released_pods(ctx):
         if not p.terminating and (not node or p.node == node):
             async with ctx.effect("take-back", f"{p.namespace}/{p.name}", on_host=False):
-                await ctx.tools.kube.take_back(p)
+                await ctx.tools.kube.reattach(p)
             messages.append(f"Pod {p.namespace}/{p.name} was reattached to {p.released}.")
     return messages

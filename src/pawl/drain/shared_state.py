@@ -10,7 +10,7 @@ from anyio.abc import TaskGroup
 
 from pawl.drain.invariants import DrainInvariants
 from pawl.drain.watch_cache import WatchCache
-from pawl.model.actions import AddNode, RetireNode, SwapNode
+from pawl.model.actions import AddNode, RetireNode, UpgradeNode
 from pawl.model.plan import Plan
 from pawl.moves.throttle import Throttle
 from pawl.ports.kube import Kube
@@ -38,10 +38,10 @@ class DrainState:
         kube: Kube,
         group: TaskGroup,
         *,
-        busy: Callable[[], frozenset[str]],
-        behind: Callable[[], set[str]],
+        busy_nodes: Callable[[], frozenset[str]],
+        skipped_nodes: Callable[[], set[str]],
         pause: Callable[[str], None],
-        recovers: float,
+        recovery_seconds: float,
     ) -> None:
         self.pace = plan.pace
         self.cache = WatchCache(kube)
@@ -49,11 +49,11 @@ class DrainState:
             self.cache,
             kube,
             group,
-            busy=busy,
-            leaving=self._leaving,
-            behind=behind,
+            busy_nodes=busy_nodes,
+            leaving_nodes=self._leaving_nodes,
+            skipped_nodes=skipped_nodes,
             pause=pause,
-            recovers=recovers,
+            recovery_seconds=recovery_seconds,
         )
         self.throttle = Throttle(self.pace.min_starts, self.pace)
         self.in_use: Counter[str] = Counter()
@@ -67,16 +67,18 @@ class DrainState:
         self.reasserted: set[tuple[str, str]] = set()
         """The (node, marker) pairs that pawl has restored after another client removed them."""
         self._plan, self._group = plan, group
-        self._busy = busy
-        self._retire = {s.action.node for s in plan.steps if isinstance(s.action, RetireNode)}
-        self._add = {s.action.machine for s in plan.steps if isinstance(s.action, AddNode)}
-        self._capped = False
+        self._busy_nodes = busy_nodes
+        self._nodes_to_remove = {
+            s.action.node for s in plan.steps if isinstance(s.action, RetireNode)
+        }
+        self._nodes_to_add = {s.action.machine for s in plan.steps if isinstance(s.action, AddNode)}
+        self._limit_is_set = False
 
     async def begin(self) -> None:
         """Start the watches, which stay open until the run ends."""
         await self.cache.begin(self._group)
 
-    def _leaving(self) -> set[str]:
+    def _leaving_nodes(self) -> set[str]:
         """Return the nodes whose pods must fit on the existing nodes.
 
         While new nodes are still to be added, these are only the nodes being drained; afterward,
@@ -87,19 +89,21 @@ class DrainState:
         if self.temporary_changes:
             return set()
         nodes = self.cache.nodes
-        adds_nodes = any(name not in nodes or not nodes[name].ready for name in self._add)
-        return self._retire & self._busy() if adds_nodes else self._retire
+        adds_nodes = any(name not in nodes or not nodes[name].ready for name in self._nodes_to_add)
+        return self._nodes_to_remove & self._busy_nodes() if adds_nodes else self._nodes_to_remove
 
     def cap(self, facts: Workloads) -> None:
         """Set the limit on concurrent pod starts from the number of pods that the plan moves.
 
         The limit is set once per run, so that it does not shrink as pods are moved.
         """
-        if self._capped:
+        if self._limit_is_set:
             return
-        self._capped = True
+        self._limit_is_set = True
         nodes = {
-            s.action.node for s in self._plan.steps if isinstance(s.action, RetireNode | SwapNode)
+            s.action.node
+            for s in self._plan.steps
+            if isinstance(s.action, RetireNode | UpgradeNode)
         }
         kinds = {c.key: c.kind for c in facts.controllers}
         moves = sum(

@@ -16,13 +16,13 @@ from pawl.drain.order import WorkloadDrain
 from pawl.drain.shared_state import ChangeKey
 from pawl.engine import own_marks
 from pawl.engine.context import Context
-from pawl.model.errors import StepFailed, Unclassifiable
+from pawl.model.errors import StepFailed, UnexpectedState
 from pawl.model.facts.marks import TEMPORARY_CHANGE
 from pawl.model.planned_change import PlannedChange
 from pawl.ports.kube import Pod
 from pawl.ports.temporary_changes import TemporaryChange
 
-ENDS_ITS_OWN = ("Deployment", "ReplicaSet")
+SCALE_DOWN_KINDS = ("Deployment", "ReplicaSet")
 """Kinds for which pawl can choose the pod that a scale-down deletes."""
 REMEDIES = {
     "scale": "restore its replica count (pawl added one replica)",
@@ -39,24 +39,28 @@ class DrainChanges:
         self.ctx, self.node = ctx, node
         self._using: set[str] = set()
 
-    async def why_not_evict(self, p: Pod, own: WorkloadDrain) -> str:
+    async def eviction_blocker(self, p: Pod, settings: WorkloadDrain) -> str:
         """Apply the planned temporary changes for a pod, and return why it must not be evicted now.
 
         Return "" if the pod may be evicted.
         """
-        if own.method == "surge-restart" and self._planned("restart", own):
-            return await self._restart(p, own)
+        if settings.method == "surge-restart" and self._is_planned("restart", settings):
+            return await self._restart(p, settings)
         # After a scale-up the PDB allows a disruption, so the planner no longer requests one.
-        if self._planned("scale", own) and (
-            "scale" in own.resolutions or ("scale", own.workload) in await self._known() or p.victim
+        if self._is_planned("scale", settings) and (
+            "scale" in settings.resolutions
+            or ("scale", settings.workload) in await self._active_changes()
+            or p.victim
         ):
-            return await self._scale(p, own)
-        if "always-allow" in own.resolutions and self._planned("always-allow", own):
-            for budget in own.budgets:
-                await self._lend("always-allow", p.namespace, f"PodDisruptionBudget/{budget}")
+            return await self._scale(p, settings)
+        if "always-allow" in settings.resolutions and self._is_planned("always-allow", settings):
+            for budget in settings.budgets:
+                await self._ensure_change(
+                    "always-allow", p.namespace, f"PodDisruptionBudget/{budget}"
+                )
         return ""
 
-    def let_go(self) -> None:
+    def release(self) -> None:
         """Mark this drain's temporary changes as no longer needed by it.
 
         A retried drain registers its changes again. Unused changes are reverted when the next drain
@@ -69,60 +73,60 @@ class DrainChanges:
         """Revert the temporary changes that no drain needs, including those of a crashed
         process."""
         used_here = self._using
-        self.let_go()
+        self.release()
         if used_here or self.ctx.plan.temporary_changes:
             async with self.ctx.drains.changes_lock:
                 await revert_changes(self.ctx)
-                for what, name in [k for k in await self._known() if k[1] in used_here]:
+                for what, name in [k for k in await self._active_changes() if k[1] in used_here]:
                     if self.ctx.drains.in_use[name] <= 0:
-                        (await self._known()).pop((what, name))
-                        self.ctx.pause(lost(what, name), by="pawl")
+                        (await self._active_changes()).pop((what, name))
+                        self.ctx.pause(lost_marker_message(what, name), by="pawl")
 
     # -- types of change ---------------------------------------------------------------------
 
-    async def _restart(self, p: Pod, own: WorkloadDrain) -> str:
-        name = own.object
-        await self._lend("restart", p.namespace, name)
-        why = await self.ctx.tools.temporary_changes.rolled_out(p.namespace, name)
+    async def _restart(self, p: Pod, settings: WorkloadDrain) -> str:
+        name = settings.kind_and_name
+        await self._ensure_change("restart", p.namespace, name)
+        why = await self.ctx.tools.temporary_changes.rollout_blocker(p.namespace, name)
         status = why or "waiting for the pod to terminate"
         return f"pod {p.namespace}/{p.name} is being replaced by a rolling update; {status}"
 
-    async def _scale(self, p: Pod, own: WorkloadDrain) -> str:
-        name, pod = own.object, f"pod {p.namespace}/{p.name}"
+    async def _scale(self, p: Pod, settings: WorkloadDrain) -> str:
+        name, pod = settings.kind_and_name, f"pod {p.namespace}/{p.name}"
         kube, temporary_changes = self.ctx.tools.kube, self.ctx.tools.temporary_changes
         status = await kube.replica_status(p.namespace, name)
-        if p.victim and status.ready > status.wanted:
+        if p.victim and status.ready > status.desired:
             return f"{pod} is being deleted by its controller after a scale-down"
-        change = await self._lend("scale", p.namespace, name)
+        change = await self._ensure_change("scale", p.namespace, name)
         scaled_replicas = int(change.previous) + 1
         status = await kube.replica_status(p.namespace, name)
         if status.ready < scaled_replicas:
             pending = f"; {status.pending}" if status.pending else ""
             ready = f"{status.ready} of {scaled_replicas} are Ready{pending}"
             return f"{pod} is waiting for an extra replica: {ready}"
-        if not name.startswith(tuple(f"{kind}/" for kind in ENDS_ITS_OWN)):
+        if not name.startswith(tuple(f"{kind}/" for kind in SCALE_DOWN_KINDS)):
             return ""
-        allowed = await kube.allowances(p)
+        allowed = await kube.allowed_disruptions(p)
         if exhausted := next((b for b, left in allowed.items() if left < 1), ""):
             return (
                 f"{pod}: PDB {exhausted} allows no disruption yet, with {status.ready} Ready pods"
             )
         async with self.ctx.drains.changes_lock:
-            if ("scale", change.name) not in await self._known():
+            if ("scale", change.name) not in await self._active_changes():
                 return f"{pod}: the extra replica was used for a pod of another node"
-            change = await self._marked(("scale", change.name))
+            change = await self._read_marker(("scale", change.name))
             async with self.ctx.effect("choose", f"{p.namespace}/{p.name}", on_host=False):
-                await temporary_changes.choose(p, self.ctx.owner)
-            await give_back(self.ctx, change)
+                await temporary_changes.mark_for_scale_down(p, self.ctx.owner)
+            await revert_change(self.ctx, change)
         return f"{pod} is being deleted by its controller after a scale-down"
 
     # -- applying changes and reading their markers ------------------------------------------
 
-    def _planned(self, what: str, own: WorkloadDrain) -> bool:
-        change = PlannedChange(what=what, workload=own.workload)  # type: ignore[arg-type]
+    def _is_planned(self, what: str, settings: WorkloadDrain) -> bool:
+        change = PlannedChange(what=what, workload=settings.workload)  # type: ignore[arg-type]
         return change in self.ctx.plan.temporary_changes
 
-    async def _lend(self, what: str, namespace: str, name: str) -> TemporaryChange:
+    async def _ensure_change(self, what: str, namespace: str, name: str) -> TemporaryChange:
         """Apply a temporary change unless it is already in effect, and return its marker."""
         key = (what, f"{namespace}/{name}")
         if key[1] not in self._using:
@@ -130,7 +134,7 @@ class DrainChanges:
             self.ctx.drains.in_use[key[1]] += 1
         temporary_changes, owner = self.ctx.tools.temporary_changes, self.ctx.owner
         async with self.ctx.drains.changes_lock:
-            active = await self._known()
+            active = await self._active_changes()
             if key in active:
                 return active[key]
             if other := next((w for w, name in active if name == key[1]), ""):
@@ -145,29 +149,29 @@ class DrainChanges:
                         await temporary_changes.allow_unhealthy(
                             namespace, name.partition("/")[2], owner
                         )
-            active[key] = await self._marked(key)
+            active[key] = await self._read_marker(key)
             return active[key]
 
-    async def _known(self) -> dict[ChangeKey, TemporaryChange]:
+    async def _active_changes(self) -> dict[ChangeKey, TemporaryChange]:
         drains = self.ctx.drains
         if drains.temporary_changes is None:
             drains.temporary_changes = _by_key(await own_marks.temporary_changes(self.ctx))
         return drains.temporary_changes
 
-    async def _marked(self, key: ChangeKey) -> TemporaryChange:
-        """Read the marker of a temporary change. Raise `Unclassifiable` if it is missing or
+    async def _read_marker(self, key: ChangeKey) -> TemporaryChange:
+        """Read the marker of a temporary change. Raise `UnexpectedState` if it is missing or
         invalid."""
         found = _by_key(await own_marks.temporary_changes(self.ctx)).get(key)
         if found is None or (key[0] == "scale" and not found.previous.isdecimal()):
-            raise Unclassifiable(lost(*key))
+            raise UnexpectedState(lost_marker_message(*key))
         return found
 
 
-def _by_key(lent: tuple[TemporaryChange, ...]) -> dict[ChangeKey, TemporaryChange]:
-    return {(x.what, x.name): x for x in lent}
+def _by_key(change: tuple[TemporaryChange, ...]) -> dict[ChangeKey, TemporaryChange]:
+    return {(x.what, x.name): x for x in change}
 
 
-def lost(what: str, name: str) -> str:
+def lost_marker_message(what: str, name: str) -> str:
     """Return the error message for a temporary change whose marker is missing or invalid."""
     return (
         f"pawl cannot revert its temporary change to {name}: another client removed or modified "
@@ -176,27 +180,27 @@ def lost(what: str, name: str) -> str:
     )
 
 
-async def give_back(ctx: Context, lent: TemporaryChange) -> None:
+async def revert_change(ctx: Context, change: TemporaryChange) -> None:
     """Revert one temporary change and record that in the journal."""
-    async with ctx.effect(f"give-back-{lent.what}", lent.name, on_host=False):
-        await ctx.tools.temporary_changes.revert(lent)
+    async with ctx.effect(f"give-back-{change.what}", change.name, on_host=False):
+        await ctx.tools.temporary_changes.revert(change)
     if ctx.drains.temporary_changes is not None:
-        ctx.drains.temporary_changes.pop((lent.what, lent.name), None)
+        ctx.drains.temporary_changes.pop((change.what, change.name), None)
 
 
-async def revert_changes(ctx: Context, *, all_of_it: bool = False) -> list[str]:
+async def revert_changes(ctx: Context, *, include_in_use: bool = False) -> list[str]:
     """Revert the temporary changes that no drain of this process needs.
 
     Args:
         ctx: The context of the running step.
-        all_of_it: Whether to also revert changes that are in use.
+        include_in_use: Whether to also revert changes that are in use.
 
     Returns:
         One message per reverted change.
     """
     messages = []
     for change in await own_marks.temporary_changes(ctx):
-        if all_of_it or ctx.drains.in_use[change.name] <= 0:
-            await give_back(ctx, change)
+        if include_in_use or ctx.drains.in_use[change.name] <= 0:
+            await revert_change(ctx, change)
             messages.append(f"The temporary change to {change.name} was reverted.")
     return messages

@@ -11,24 +11,28 @@ from pawl.engine.concurrent import gather
 from pawl.model.actions import (
     BackupEtcd,
     RetireControlPlane,
-    SwapControlPlaneNode,
-    SwapEtcdMember,
-    SwapNode,
     UpgradeAddOns,
+    UpgradeControlPlaneNode,
+    UpgradeEtcdMember,
+    UpgradeNode,
 )
-from pawl.model.binaries import Binaries, Place, approved
+from pawl.model.binaries import Binaries, HostComponent, approved_checksums
 from pawl.model.errors import ArtifactError, Unreachable
 from pawl.model.facts import marks, stacked
-from pawl.model.facts.cluster import ClusterState, Host, Sums
+from pawl.model.facts.cluster import ClusterState, FileChecksums, Host
 from pawl.model.plan import Plan
 from pawl.model.version import Version
-from pawl.ports.artifacts import Artifacts, Report, silent
+from pawl.ports.artifacts import Artifacts, ProgressCallback, ignore_progress
 from pawl.ports.hosts import Runtime
 from pawl.rules.etcd import snapshot_tools
 
 
-async def pinned(
-    plan: Plan, state: ClusterState, artifacts: Artifacts, runtime: Runtime, report: Report = silent
+async def collect_checksums(
+    plan: Plan,
+    state: ClusterState,
+    artifacts: Artifacts,
+    runtime: Runtime,
+    report: ProgressCallback = ignore_progress,
 ) -> tuple[ClusterState, tuple[Binaries, ...]]:
     """Collect the checksums to pin in `plan`.
 
@@ -42,30 +46,38 @@ async def pinned(
     """
     hosts = {h.name: h for h in state.hosts}
     places = {place for step in plan.steps for place in step.action.installs(state)}
-    downgrades = {p for p in places if p.host in hosts and _returns(p, hosts[p.host])}
-    present = downgrades | set(_present(plan, state, places))
-    packaged = {p for p in present if runtime.comes_as(p.component) == "packages"}
+    downgrades = {p for p in places if p.host in hosts and _is_staged_downgrade(p, hosts[p.host])}
+    present = downgrades | set(_current_releases(plan, state, places))
+    packaged = {p for p in present if runtime.delivery(p.component) == "packages"}
     new = (places - downgrades) | packaged
-    rows = await _released(artifacts, new, state, report)
-    found = await _found(runtime, [p for p in present if not any(r.is_for(p) for r in rows)])
-    if runtime.comes_as("etcd") == "image":
+    rows = await _release_checksums(artifacts, new, state, report)
+    found = await _host_checksums(
+        runtime, [p for p in present if not any(r.is_for(p) for r in rows)]
+    )
+    if runtime.delivery("etcd") == "image":
         found = [await _with_etcdutl(row, artifacts, state, report) for row in found]
     rows += found
     for place in sorted(present, key=str):
-        _demand_known(place, rows, hosts[place.host], runtime)
+        _require_rollback_checksums(place, rows, hosts[place.host], runtime)
     changed = {(p.host, p.component) for p in places if p.host in hosts}
-    return await _with_programs(state, runtime, changed), tuple(rows)
+    return await _with_running_checksums(state, runtime, changed), tuple(rows)
 
 
-def _demand_known(place: Place, rows: list[Binaries], host: Host, runtime: Runtime) -> None:
+def _require_rollback_checksums(
+    place: HostComponent, rows: list[Binaries], host: Host, runtime: Runtime
+) -> None:
     """Raise `Unreachable` if the binaries of a static pod could not be hashed.
 
     This happens when the pod's container is restarting. Without the checksums, the run could not
     verify a rollback and would stop at that component.
     """
-    installed = host.of(place.component)
+    installed = host.component(place.component)
     should_run = installed.chosen == place.version and installed.state in ("up", "starting")
-    if should_run and runtime.comes_as(place.component) == "image" and not approved(rows, place):
+    if (
+        should_run
+        and runtime.delivery(place.component) == "image"
+        and not approved_checksums(rows, place)
+    ):
         raise Unreachable(
             f"cannot read the binaries of {place.component} {place.version} on {place.host}, "
             "which a rollback needs: the container is not running, or has no binaries in "
@@ -73,34 +85,39 @@ def _demand_known(place: Place, rows: list[Binaries], host: Host, runtime: Runti
         )
 
 
-async def completed(
+async def with_rollback_checksums(
     plan: Plan, state: ClusterState, artifacts: Artifacts, runtime: Runtime
 ) -> Plan:
     """Return a rollback plan with the checksums that the original plan did not contain.
 
     The checksums come from the files on the host or, failing that, from the artifact source.
     Checksums that were approved with the original plan are kept. Raises the same errors as
-    `pinned`.
+    `collect_checksums`.
     """
     installed = (place for step in plan.steps for place in step.action.installs(state))
-    needed = (*installed, *_run_today(state, _beside_kubelets(plan, state)))
-    places = {place for place in needed if not approved(plan.binaries, place)}
+    needed = (*installed, *_running_releases(state, _pods_stopped_with_kubelets(plan, state)))
+    places = {place for place in needed if not approved_checksums(plan.binaries, place)}
     hosts = {h.name: h for h in state.hosts}
-    on_host = [p for p in places if p.host in hosts and p.version in _versions(p, hosts[p.host])]
-    rows = await _found(runtime, on_host)
+    on_host = [
+        p for p in places if p.host in hosts and p.version in _versions_on_host(p, hosts[p.host])
+    ]
+    rows = await _host_checksums(runtime, on_host)
     known = {(r.component, r.version) for r in rows}
     others = {p for p in places if (p.component, p.version) not in known}
-    rows += await _released(artifacts, others, state)
-    return msgspec.structs.replace(plan, binaries=(*plan.binaries, *rows)).sealed()
+    rows += await _release_checksums(artifacts, others, state)
+    return msgspec.structs.replace(plan, binaries=(*plan.binaries, *rows)).with_digest()
 
 
-def _versions(place: Place, host: Host) -> set[str]:
+def _versions_on_host(place: HostComponent, host: Host) -> set[str]:
     """Return the versions of the component that are staged or selected on the host."""
-    return {*host.of(place.component).ready, host.of(place.component).chosen}
+    return {*host.component(place.component).ready, host.component(place.component).chosen}
 
 
-async def _released(
-    artifacts: Artifacts, places: Collection[Place], state: ClusterState, report: Report = silent
+async def _release_checksums(
+    artifacts: Artifacts,
+    places: Collection[HostComponent],
+    state: ClusterState,
+    report: ProgressCallback = ignore_progress,
 ) -> list[Binaries]:
     """Return the checksums of releases from the artifact source, for each host's CPU architecture.
 
@@ -109,10 +126,10 @@ async def _released(
     Raises:
         ArtifactError: The hosts have different architectures, and one host's is unknown.
     """
-    by_base_name = {marks.base(h.name): h.processor for h in state.hosts if h.processor}
+    by_base_name = {marks.base_name(h.name): h.processor for h in state.hosts if h.processor}
     by_name = {h.name: h.processor for h in state.hosts if h.processor}
     host_architectures = {
-        p.host: by_name.get(p.host) or by_base_name.get(marks.base(p.host), "") for p in places
+        p.host: by_name.get(p.host) or by_base_name.get(marks.base_name(p.host), "") for p in places
     }
     architectures = sorted(set(host_architectures.values()) - {""}) or [""]
     is_mixed = len(architectures) > 1
@@ -129,7 +146,7 @@ async def _released(
     rows = []
     for (component, version, architecture), names in sorted(hosts.items()):
         artifact = await artifacts.fetch(
-            component, version, processor=architecture, progress=report
+            component, version, architecture=architecture, progress=report
         )
         files = {f.name: f.sha256 for f in artifact.files}
         rows.append(
@@ -146,7 +163,7 @@ async def _released(
 
 
 async def _with_etcdutl(
-    row: Binaries, artifacts: Artifacts, state: ClusterState, report: Report
+    row: Binaries, artifacts: Artifacts, state: ClusterState, report: ProgressCallback
 ) -> Binaries:
     """Add the release's etcdutl to the files of an etcd image that cannot restore snapshots.
 
@@ -154,15 +171,15 @@ async def _with_etcdutl(
     """
     if row.component != "etcd" or row.files.keys() & snapshot_tools(Version.parse(row.version)):
         return row
-    places = [Place(host=host, component="etcd", version=row.version) for host in row.hosts]
-    released = await _released(artifacts, places, state, report)
+    places = [HostComponent(host=host, component="etcd", version=row.version) for host in row.hosts]
+    released = await _release_checksums(artifacts, places, state, report)
     etcdutl = {n: sha256 for r in released for n, sha256 in r.files.items() if n == "etcdutl"}
     return msgspec.structs.replace(row, files={**row.files, **etcdutl})
 
 
-def _returns(place: Place, host: Host) -> bool:
+def _is_staged_downgrade(place: HostComponent, host: Host) -> bool:
     """Return whether the version is older than the selected one and is still on the host."""
-    installed = host.of(place.component)
+    installed = host.component(place.component)
     is_staged = place.version in installed.ready
     return (
         is_staged
@@ -171,55 +188,63 @@ def _returns(place: Place, host: Host) -> bool:
     )
 
 
-def _present(plan: Plan, state: ClusterState, places: Collection[Place]) -> Iterator[Place]:
+def _current_releases(
+    plan: Plan, state: ClusterState, places: Collection[HostComponent]
+) -> Iterator[HostComponent]:
     """Return the current releases of the components that the plan stops or uses.
 
     A process that resumes an interrupted run may have to restart any of them, including those on
     machines that will be retired. All etcd members are included if the plan takes a snapshot,
     because any member may verify it.
     """
-    components = {(p.host, p.component) for p in places} | _beside_kubelets(plan, state)
+    components = {(p.host, p.component) for p in places} | _pods_stopped_with_kubelets(plan, state)
     retired = {s.action.host for s in plan.steps if isinstance(s.action, RetireControlPlane)}
     components |= {
         (h.name, i.component) for h in state.hosts if h.name in retired for i in h.installed
     }
-    upgraded_members = {s.action.host for s in plan.steps if isinstance(s.action, SwapEtcdMember)}
+    upgraded_members = {
+        s.action.host for s in plan.steps if isinstance(s.action, UpgradeEtcdMember)
+    }
     components |= {
         (m.host, "kube-apiserver")
         for m in state.members
-        if m.host in upgraded_members and stacked.asks_only(m, state)
+        if m.host in upgraded_members and stacked.is_only_etcd_endpoint(m, state)
     }
     for action in (s.action for s in plan.steps):
-        if isinstance(action, SwapControlPlaneNode):
+        if isinstance(action, UpgradeControlPlaneNode):
             components |= {(action.host, c) for c in action.restarts}
         elif isinstance(action, UpgradeAddOns):
             # kubeadm is installed together with the kubelet.
             components.add((action.host, "kubelet"))
     if any(isinstance(s.action, BackupEtcd) for s in plan.steps):
         components |= {(m.host, "etcd") for m in state.members}
-    return _run_today(state, components)
+    return _running_releases(state, components)
 
 
-def _beside_kubelets(plan: Plan, state: ClusterState) -> set[tuple[str, str]]:
+def _pods_stopped_with_kubelets(plan: Plan, state: ClusterState) -> set[tuple[str, str]]:
     """Return (host, component) for each static pod that is stopped during a kubelet upgrade."""
-    upgrades = (s.action for s in plan.steps if isinstance(s.action, SwapNode))
-    return {(a.on(state), pod) for a in upgrades for pod in a.ends_first(state)}
+    upgrades = (s.action for s in plan.steps if isinstance(s.action, UpgradeNode))
+    return {(a.on(state), pod) for a in upgrades for pod in a.pods_to_stop_first(state)}
 
 
-def _run_today(state: ClusterState, components: Collection[tuple[str, str]]) -> Iterator[Place]:
+def _running_releases(
+    state: ClusterState, components: Collection[tuple[str, str]]
+) -> Iterator[HostComponent]:
     """Yield the running and the selected release of each (host, component) pair."""
     for host in state.hosts:
         for installed in host.installed:
             if (host.name, installed.component) in components:
                 for version in {installed.chosen, installed.runs} - {""}:
-                    yield Place(host=host.name, component=installed.component, version=version)
+                    yield HostComponent(
+                        host=host.name, component=installed.component, version=version
+                    )
 
 
-async def _found(runtime: Runtime, places: Collection[Place]) -> list[Binaries]:
+async def _host_checksums(runtime: Runtime, places: Collection[HostComponent]) -> list[Binaries]:
     """Hash the binaries on the hosts. Hosts with identical files share one entry."""
 
-    async def read_checksums(place: Place) -> Sums:
-        return await runtime.sums(place.host, place.component, place.version)
+    async def read_checksums(place: HostComponent) -> FileChecksums:
+        return await runtime.checksums(place.host, place.component, place.version)
 
     hosts_by_content: dict[tuple[str, str, tuple[tuple[str, str], ...]], list[str]] = defaultdict(
         list
@@ -235,11 +260,11 @@ async def _found(runtime: Runtime, places: Collection[Place]) -> list[Binaries]:
     ]
 
 
-async def _with_programs(
+async def _with_running_checksums(
     state: ClusterState, runtime: Runtime, components: Collection[tuple[str, str]]
 ) -> ClusterState:
     async def running_checksum(where: tuple[str, str]) -> str:
-        return await runtime.program(*where)
+        return await runtime.running_checksum(*where)
 
     keys = sorted(components)
     checksums = dict(zip(keys, await gather(running_checksum, keys), strict=True))

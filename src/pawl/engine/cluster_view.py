@@ -9,31 +9,31 @@ from __future__ import annotations
 import anyio
 
 from pawl.engine.host_outages import HostOutages
-from pawl.engine.live import Live
-from pawl.engine.readings import Readings
+from pawl.engine.live import ActiveSteps
+from pawl.engine.readings import ObservationHistory
 from pawl.model.actions import ReplaceEtcdMachine, RetireControlPlane, RetireNode
 from pawl.model.facts.cluster import ClusterState
-from pawl.ports.observer import EVERYTHING, Observer
+from pawl.ports.observer import ALL_PARTS, Observer
 
-FULL_EVERY = 30.0
+FULL_INTERVAL_SECONDS = 30.0
 """The interval between full observations while a step is running."""
-FULL_WAITING = 5.0
+FULL_INTERVAL_WAITING_SECONDS = 5.0
 """The interval while the run waits for the cluster, where the awaited change may be on any host."""
-FULL_AT_LEAST_EVERY = 120.0
+FULL_INTERVAL_IDLE_SECONDS = 120.0
 """The interval between steps. It is long, because a full observation here delays the next step."""
-MACHINE_GOES = (ReplaceEtcdMachine, RetireControlPlane, RetireNode)
+MACHINE_REMOVALS = (ReplaceEtcdMachine, RetireControlPlane, RetireNode)
 """Steps that postpone full observations, which would wait for the removed machine to time out."""
 
 
-class ClusterView:
+class StateCache:
     """Holds the latest cluster state of a run, and refreshes it according to the running steps."""
 
-    def __init__(self, observer: Observer, live: Live, outages: HostOutages) -> None:
+    def __init__(self, observer: Observer, live: ActiveSteps, outages: HostOutages) -> None:
         self._observer, self._live = observer, live
-        self._full_at = self._read_at = float("-inf")
+        self._fully_observed_at = self._observed_at = float("-inf")
         self._touched: set[str] = set()
         self._state: ClusterState | None = None
-        self.readings = Readings()
+        self.readings = ObservationHistory()
         self.outages = outages
 
     @property
@@ -45,43 +45,43 @@ class ClusterView:
     @property
     def age(self) -> float:
         """Return the number of seconds since the latest observation."""
-        return anyio.current_time() - self._read_at
+        return anyio.current_time() - self._observed_at
 
     def touch(self, hosts: tuple[str, ...]) -> None:
         """Include these hosts in the next observation."""
         self._touched |= set(hosts)
 
-    async def read_fully(self, known: ClusterState | None = None) -> ClusterState:
+    async def observe_all(self, known: ClusterState | None = None) -> ClusterState:
         """Observe the whole cluster. Values from `known` replace those that cannot be read."""
         self._live.over = anyio.Event()
         state = await self._observer.observe(known)
-        self._full_at = anyio.current_time()
+        self._fully_observed_at = anyio.current_time()
         self._touched.clear()
         self.outages.observe(state)
-        return self._keep(state)
+        return self._store(state)
 
-    async def read(self, state: ClusterState, *, for_cluster: bool = False) -> ClusterState:
+    async def refresh(self, state: ClusterState, *, for_cluster: bool = False) -> ClusterState:
         """Refresh the hosts that the steps affect, or everything if a full observation is due.
 
         Args:
             for_cluster: Whether the run is waiting for a change in the cluster rather than for a
                 step.
         """
-        idle_interval = FULL_WAITING if for_cluster else FULL_AT_LEAST_EVERY
+        idle_interval = FULL_INTERVAL_WAITING_SECONDS if for_cluster else FULL_INTERVAL_IDLE_SECONDS
         running = self._live.steps.values()
-        is_removing_machine = any(isinstance(s.action, MACHINE_GOES) for s in running)
-        interval = FULL_EVERY if running and not is_removing_machine else idle_interval
-        if anyio.current_time() - self._full_at >= interval or not state.complete:
-            return await self.read_fully(state)
+        is_removing_machine = any(isinstance(s.action, MACHINE_REMOVALS) for s in running)
+        interval = FULL_INTERVAL_SECONDS if running and not is_removing_machine else idle_interval
+        if anyio.current_time() - self._fully_observed_at >= interval or not state.complete:
+            return await self.observe_all(state)
         hosts = self._live.hosts()
         touched, self._touched = self._touched | hosts, hosts
         self._live.over = anyio.Event()
         state = await self._observer.refresh(state, *sorted(touched))
         self.outages.observe(state, touched)
-        return self._keep(state)
+        return self._store(state)
 
-    def _keep(self, state: ClusterState) -> ClusterState:
-        self._read_at = anyio.current_time()
-        self.readings.note(self._read_at, EVERYTHING, state)
+    def _store(self, state: ClusterState) -> ClusterState:
+        self._observed_at = anyio.current_time()
+        self.readings.note(self._observed_at, ALL_PARTS, state)
         self._state = state
         return state

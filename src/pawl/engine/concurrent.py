@@ -11,41 +11,41 @@ Q = TypeVar("Q")
 A = TypeVar("A")
 
 
-async def gather(ask: Callable[[Q], Awaitable[A]], questions: Iterable[Q]) -> list[A]:
-    """Call `ask` on all items concurrently, and return the results in the order of the items.
+async def gather(function: Callable[[Q], Awaitable[A]], items: Iterable[Q]) -> list[A]:
+    """Call `function` on all items concurrently, and return the results in the order of the items.
 
     The first error cancels the other calls and is raised directly, not in an exception group.
     """
-    arguments = list(questions)
+    arguments = list(items)
     results: dict[int, A] = {}
 
     async def call(number: int) -> None:
-        results[number] = await ask(arguments[number])
+        results[number] = await function(arguments[number])
 
     try:
         async with anyio.create_task_group() as group:
             for index in range(len(arguments)):
                 group.start_soon(call, index)
     except BaseExceptionGroup as errors:
-        raise innermost(errors) from None
+        raise first_exception(errors) from None
     return [results[index] for index in range(len(arguments))]
 
 
-async def beside(
-    aside: Callable[[], Coroutine[Any, Any, None]], main: Callable[[], Awaitable[A]]
+async def with_background_task(
+    background: Callable[[], Coroutine[Any, Any, None]], main: Callable[[], Awaitable[A]]
 ) -> A:
-    """Run `main` and return its result, while `aside` runs in a task that is then canceled."""
+    """Run `main` and return its result, while `background` runs in a task that is then canceled."""
     try:
         async with anyio.create_task_group() as group:
-            group.start_soon(aside)
+            group.start_soon(background)
             result = await main()
             group.cancel_scope.cancel()
     except BaseExceptionGroup as errors:
-        raise innermost(errors) from None
+        raise first_exception(errors) from None
     return result
 
 
-def innermost(errors: BaseExceptionGroup[BaseException]) -> BaseException:
+def first_exception(errors: BaseExceptionGroup[BaseException]) -> BaseException:
     """Return the first exception of a possibly nested exception group."""
     first = errors.exceptions[0]
-    return innermost(first) if isinstance(first, BaseExceptionGroup) else first
+    return first_exception(first) if isinstance(first, BaseExceptionGroup) else first

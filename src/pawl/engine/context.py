@@ -1,8 +1,8 @@
 """The engine's interface for step executors: cluster state, guarded side effects and waiting.
 
 An executor observes, acts and verifies. It never relies on state that it read before a side effect;
-`look` reads the state again. Every wait polls a condition that returns the reason for waiting, or
-"" once the condition holds. That reason is shown to the operator.
+`observe` reads the state again. Every wait polls a condition that returns the reason for waiting,
+or "" once the condition holds. That reason is shown to the operator.
 """
 
 from __future__ import annotations
@@ -14,34 +14,34 @@ import anyio
 import msgspec
 
 from pawl.drain.shared_state import DrainState
-from pawl.engine.one_run import OneRun
-from pawl.model.errors import Outdated, StepFailed, Unreachable
+from pawl.engine.one_run import RunScope
+from pawl.model.errors import CheckExpired, StepFailed, Unreachable
 from pawl.model.events import Evidence, Paused, Quarantined
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.facts.marks import OWNER_PREFIX
 from pawl.model.plan import Step
 from pawl.model.settings.policy import PolicyConfig, TimeoutConfig
 from pawl.planning.ways_back import ways
-from pawl.ports.observer import EVERYTHING, Part
+from pawl.ports.observer import ALL_PARTS, StatePart
 from pawl.workloads.facts import Workloads
 
-Why = Callable[[ClusterState], str]
+Condition = Callable[[ClusterState], str]
 """A check of the cluster state that returns "" if it holds, and otherwise the reason for waiting.
 """
 
-POLL = 0.2
+POLL_SECONDS = 0.2
 """The default pause between polls. A poll itself takes 50-500 ms, depending on the parts that it
 reads, which limits the load on the cluster."""
-READINGS, READ_AGAIN = 3, 2.0
+READ_ATTEMPTS, READ_RETRY_SECONDS = 3, 2.0
 """How often an incomplete read of the workloads is attempted, and the pause between attempts."""
-ORDERS = 3
+CHECK_THEN_ACT_ATTEMPTS = 3
 """How often a command is attempted when its safety check expires. Each attempt is allowed more time
 than the previous one."""
-HOSTS: frozenset[Part] = frozenset()
+HOSTS_ONLY: frozenset[StatePart] = frozenset()
 """The `parts` argument for an observation that reads only the named hosts."""
 
 
-class Late(StepFailed):
+class WaitTimeout(StepFailed):
     """A wait timed out. The message includes the last reason for waiting."""
 
 
@@ -54,7 +54,7 @@ class Context:
 
     def __init__(
         self,
-        run: OneRun,
+        run: RunScope,
         step: Step,
         state: ClusterState,
         *,
@@ -97,7 +97,7 @@ class Context:
         """
         return anyio.current_time()
 
-    async def look(self, *hosts: str, parts: frozenset[Part] = EVERYTHING) -> ClusterState:
+    async def observe(self, *hosts: str, parts: frozenset[StatePart] = ALL_PARTS) -> ClusterState:
         """Refresh `parts` of the cluster state and these hosts. The rest keeps its previous
         values."""
         self.state = await self.tools.observer.refresh(self.state, *hosts, parts=parts)
@@ -105,10 +105,10 @@ class Context:
         self._outages.observe(self.state, hosts)
         return self.state
 
-    async def look_everywhere(self) -> ClusterState:
+    async def observe_all(self) -> ClusterState:
         """Observe the whole cluster."""
         self.state = await self.tools.observer.observe(self.state)
-        self._readings.note(self.now(), EVERYTHING, self.state)
+        self._readings.note(self.now(), ALL_PARTS, self.state)
         self._outages.observe(self.state)
         return self.state
 
@@ -118,7 +118,7 @@ class Context:
         An incomplete read is retried, so that a transient error does not cause a pod to be evicted
         without a surge replica.
         """
-        for attempts_left in reversed(range(READINGS)):
+        for attempts_left in reversed(range(READ_ATTEMPTS)):
             try:
                 facts = await self.tools.workloads.read()
             except Unreachable:
@@ -127,7 +127,7 @@ class Context:
             else:
                 if not facts.gaps or not attempts_left:
                     return facts
-            await self.sleep(READ_AGAIN)
+            await self.sleep(READ_RETRY_SECONDS)
         raise AssertionError("unreachable")
 
     def effect(
@@ -137,15 +137,15 @@ class Context:
         `Effects.effect`."""
         return self._effects.effect(self.step.id, name, target, on_host=on_host)
 
-    async def promptly(self, order: Callable[[], Awaitable[None]]) -> None:
+    async def check_then_act(self, operation: Callable[[], Awaitable[None]]) -> None:
         """Run an operation that checks safety and then acts, and retry it if the check expires.
 
         Retrying here avoids restarting the whole step, possibly while a component is stopped.
         """
-        for attempts_left in reversed(range(ORDERS)):
+        for attempts_left in reversed(range(CHECK_THEN_ACT_ATTEMPTS)):
             try:
-                return await order()
-            except Outdated as error:
+                return await operation()
+            except CheckExpired as error:
                 if not attempts_left:
                     raise
                 self.waiting(f"{error} Retrying.")
@@ -185,9 +185,9 @@ class Context:
         """Return how many pods this step has moved, over all its attempts."""
         return self._record.view().step(self.step.id).moved
 
-    def way_back(self) -> str:
+    def rollback_advice(self) -> str:
         """Return a sentence that describes the nearest available rollback."""
-        return ways.told(self.plan, self._record.view(), self.state)
+        return ways.rollback_advice(self.plan, self._record.view(), self.state)
 
     def waiting(self, why: str) -> None:
         """Report why this step is waiting."""
@@ -201,8 +201,8 @@ class Context:
         data = msgspec.json.encode(value, order="sorted").decode()
         self._record.append(Evidence(name=name, data=data, **self._record.stamp()))
 
-    async def asked(
-        self, why: Callable[[], Awaitable[str]], seconds: float, every: float = POLL
+    async def poll(
+        self, check: Callable[[], Awaitable[str]], seconds: float, every: float = POLL_SECONDS
     ) -> str:
         """Poll a condition that is not part of the cluster state until it returns "".
 
@@ -210,17 +210,22 @@ class Context:
             "" on success, or the last reason if `seconds` have passed.
         """
         deadline = self.now() + seconds
-        while reason := await why():
+        while reason := await check():
             self.waiting(reason)
             if self.now() >= deadline:
                 break
             await self.sleep(every)
         return reason
 
-    async def until_stable(
-        self, why: Why, *hosts: str, apart: float, seconds: float, parts: frozenset[Part]
+    async def wait_until_stable(
+        self,
+        condition: Condition,
+        *hosts: str,
+        stable_seconds: float,
+        seconds: float,
+        parts: frozenset[StatePart],
     ) -> ClusterState:
-        """Wait until a condition has held in every observation for `apart` seconds.
+        """Wait until a condition has held in every observation for `stable_seconds` seconds.
 
         Observations that earlier steps made count as well. The run may be stopped during this wait.
         The other arguments are the same as for `until`.
@@ -228,60 +233,67 @@ class Context:
         deadline = self.now() + seconds
         while True:
             state = await self.until(
-                why, *hosts, seconds=max(0.0, deadline - self.now()), safe=True, parts=parts
+                condition,
+                *hosts,
+                seconds=max(0.0, deadline - self.now()),
+                interruptible=True,
+                parts=parts,
             )
-            since = self._readings.stood_since(why, parts)
-            remaining = apart - (self.now() - since) if since is not None else apart
+            since = self._readings.satisfied_since(condition, parts)
+            remaining = (
+                stable_seconds - (self.now() - since) if since is not None else stable_seconds
+            )
             if remaining <= 0:
                 return state
             await self.sleep(remaining)
 
     async def until(
         self,
-        why: Why,
+        condition: Condition,
         *hosts: str,
         seconds: float,
         times: int = 1,
-        every: float = POLL,
-        stop: Why | None = None,
-        safe: bool = False,
-        parts: frozenset[Part] = EVERYTHING,
+        every: float = POLL_SECONDS,
+        abort_if: Condition | None = None,
+        interruptible: bool = False,
+        parts: frozenset[StatePart] = ALL_PARTS,
         hosts_every: float = 0.0,
     ) -> ClusterState:
         """Poll the cluster until a condition holds, and return the last cluster state.
 
         Args:
-            why: The condition to wait for.
+            condition: The condition to wait for.
             hosts: The hosts to refresh.
             seconds: The timeout.
             times: The number of consecutive polls in which the condition must hold.
             every: The polling interval in seconds.
-            stop: Ends the wait early by returning a reason, for example a crash loop.
-            safe: Whether the run may be stopped during this wait.
-            parts: The parts of the cluster state that `why` and `stop` read, other than the hosts.
+            abort_if: Ends the wait early by returning a reason, for example a crash loop.
+            interruptible: Whether the run may be stopped during this wait.
+            parts: The parts of the cluster state that `condition` and `abort_if` read, other than
+                the hosts.
             hosts_every: The interval in seconds for refreshing the hosts while the condition does
                 not hold.
 
         Raises:
-            Late: The timeout passed, or `stop` returned a reason.
+            WaitTimeout: The timeout passed, or `abort_if` returned a reason.
         """
         deadline = self.now() + seconds
         successes, hosts_due = 0, self.now()
         while True:
-            if safe:
+            if interruptible:
                 self.safe_point()
             began = self.now()
             read_hosts = successes > 0 or began >= min(hosts_due, deadline)
-            state = await self.look(*(hosts if read_hosts else ()), parts=parts)
+            state = await self.observe(*(hosts if read_hosts else ()), parts=parts)
             hosts_due = self.now() + hosts_every if read_hosts else hosts_due
-            reason = why(state)
+            reason = condition(state)
             successes = 0 if reason else successes + 1
             if successes >= times:
                 return state
-            if stop is not None and (failure := stop(state)):
-                raise Late(failure)
+            if abort_if is not None and (failure := abort_if(state)):
+                raise WaitTimeout(failure)
             if reason:
                 self.waiting(reason)
                 if read_hosts and self.now() >= deadline:
-                    raise Late(f"{reason} This did not change for {seconds:.0f} s.")
+                    raise WaitTimeout(f"{reason} This did not change for {seconds:.0f} s.")
             await self.sleep(every if reason else max(0.0, began + every - self.now()))

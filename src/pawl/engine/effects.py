@@ -20,12 +20,12 @@ from typing import Protocol
 import anyio
 import msgspec
 
-from pawl.engine.guard import Guard
+from pawl.engine.guard import Fence
 from pawl.engine.run_journal import RunJournal
 from pawl.model.errors import Fenced
 from pawl.model.events import EffectDone, EffectIntended
 
-STALLED = 0.5
+RECHECK_AFTER_SECONDS = 0.5
 """The fence is checked again if journaling the intent took longer than this. A journal write can
 block for a minute, during which another process may take over the cluster."""
 
@@ -57,7 +57,7 @@ class NoHook:
 class Effects:
     """Guards and journals the side effects of one run."""
 
-    def __init__(self, guard: Guard, record: RunJournal, hook: EffectHook) -> None:
+    def __init__(self, guard: Fence, record: RunJournal, hook: EffectHook) -> None:
         self._guard = guard
         self._record = record
         self._hook = hook
@@ -68,20 +68,20 @@ class Effects:
     ) -> AsyncIterator[int]:
         """Guard and journal one change, and yield the fencing epoch to send with it.
 
-        See `Guard.check` for `on_host`.
+        See `Fence.check` for `on_host`.
         """
         effect = Effect(step=step, name=name, target=target)
         await self._guard.check(on_host=on_host)
         checked, stamp = anyio.current_time(), self._record.stamp()
         self._record.append(EffectIntended(step=step, effect=name, target=target, **stamp))
-        if anyio.current_time() - checked > STALLED:
+        if anyio.current_time() - checked > RECHECK_AFTER_SECONDS:
             await self._guard.check(on_host=on_host)
         await self._hook.before(effect)
         epoch = self._guard.epoch
         try:
             yield epoch
         except Fenced as error:
-            raise await self._guard.refused(epoch, error) from error
+            raise await self._guard.handle_rejection(epoch, error) from error
         await self._hook.after(effect)
         stamp = self._record.stamp()
         self._record.append(EffectDone(step=step, effect=name, target=target, **stamp))

@@ -19,24 +19,24 @@ from pawl.model.errors import Busy, Fenced, Refused, Temporary
 from pawl.model.facts import epochs
 from pawl.ports.lease import LeaseRecord
 
-DURATION = 12.0
+LEASE_SECONDS = 12.0
 """The Lease duration. It is short, so that another machine can take over soon after a crash, but
 well above the 3 seconds for which an API server restart can stall requests."""
-LONGEST = 60.0
+MAX_LEASE_SECONDS = 60.0
 """The longest time that pawl waits for a Lease to expire, regardless of its stated duration."""
 ATTEMPTS = 5
 NAME = "kube-system/pawl"
 
 
-class Held(Busy):
+class LeaseHeld(Busy):
     """Another pawl process holds the Lease.
 
     `alive` is true if the holder has renewed the Lease since this process first read it. Otherwise,
-    the Lease can be taken once it has been unchanged for `lasts` seconds.
+    the Lease can be taken once it has been unchanged for `duration` seconds.
     """
 
-    def __init__(self, holder: str, alive: bool, lasts: float) -> None:
-        self.holder, self.alive, self.lasts = holder, alive, lasts
+    def __init__(self, holder: str, alive: bool, duration: float) -> None:
+        self.holder, self.alive, self.duration = holder, alive, duration
         super().__init__(
             f"{holder} is working on this cluster. Wait for it to finish, or run `pawl pause`."
         )
@@ -51,46 +51,46 @@ class Election:
         self._holder = holder
         self._seen: LeaseRecord | None = None
 
-    async def take(self, above: Callable[[int], int], dead: str = "") -> int:
+    async def acquire(self, epoch_floor: Callable[[int], int], dead_holder: str = "") -> int:
         """Acquire the Lease if it is free, expired, or held by this process or by a dead one.
 
         Args:
-            above: Maps the Lease's epoch to the value that the new epoch must exceed.
-            dead: A holder that is known to have exited.
+            epoch_floor: Maps the Lease's epoch to the value that the new epoch must exceed.
+            dead_holder: A holder that is known to have exited.
 
         Returns:
             The new epoch.
 
         Raises:
-            Held: Another process holds the Lease.
+            LeaseHeld: Another process holds the Lease.
         """
         for _ in range(ATTEMPTS):
             requested_at = anyio.current_time()
             lease = await self._lease.read()
-            if lease is not None and lease.holder not in ("", self._holder, dead):
-                self._wait_out(lease, requested_at)
+            if lease is not None and lease.holder not in ("", self._holder, dead_holder):
+                self._require_expired(lease, requested_at)
             current = lease.epoch if lease else 0
-            floor = above(current)
+            floor = epoch_floor(current)
             can_keep_epoch = lease is not None and lease.holder == self._holder and current > floor
-            epoch = current if can_keep_epoch else _next(max(current, floor))
+            epoch = current if can_keep_epoch else _next_epoch(max(current, floor))
             if await self._write(epoch, lease):
                 return epoch
         raise _contended()
 
-    def _wait_out(self, read: LeaseRecord, asked: float) -> None:
-        """Raise `Held` unless the Lease has expired.
+    def _require_expired(self, lease: LeaseRecord, requested_at: float) -> None:
+        """Raise `LeaseHeld` unless the Lease has expired.
 
         Its age is measured from the end of the first read that returned this version to the start
         of the latest read.
         """
-        previous, self._seen = self._seen, read
+        previous, self._seen = self._seen, lease
         alive = (
             previous is not None
-            and previous.version != read.version
-            and previous.holder == read.holder
+            and previous.version != lease.version
+            and previous.holder == lease.holder
         )
-        if asked - self._lease.since < _lasts(read):
-            raise Held(read.holder, alive, _lasts(read))
+        if requested_at - self._lease.since < _effective_duration(lease):
+            raise LeaseHeld(lease.holder, alive, _effective_duration(lease))
 
     async def renew(self, above: int = 0) -> int:
         """Renew the Lease and return its epoch, which is increased if it does not exceed `above`.
@@ -104,7 +104,7 @@ class Election:
         ours = self.held
         current: LeaseRecord | None = ours
         for _ in range(ATTEMPTS):
-            epoch = ours.epoch if ours.epoch > above else _next(above)
+            epoch = ours.epoch if ours.epoch > above else _next_epoch(above)
             if await self._write(epoch, current):
                 return epoch
             current = await self._lease.read()
@@ -119,9 +119,9 @@ class Election:
                 )
         raise _contended()
 
-    async def _write(self, epoch: int, over: LeaseRecord | None) -> bool:
-        record = LeaseRecord(holder=self._holder, epoch=epoch, duration=DURATION)
-        written = await self._lease.write(record, over)
+    async def _write(self, epoch: int, current: LeaseRecord | None) -> bool:
+        record = LeaseRecord(holder=self._holder, epoch=epoch, duration=LEASE_SECONDS)
+        written = await self._lease.write(record, current)
         if written is not None:
             self.held = written
         return written is not None
@@ -138,12 +138,12 @@ class Election:
             current = await self._lease.read()
 
 
-def _lasts(read: LeaseRecord) -> float:
-    return min(max(read.duration, DURATION), LONGEST)
+def _effective_duration(lease: LeaseRecord) -> float:
+    return min(max(lease.duration, LEASE_SECONDS), MAX_LEASE_SECONDS)
 
 
-def _next(epoch: int) -> int:
-    if epoch >= epochs.LAST:
+def _next_epoch(epoch: int) -> int:
+    if epoch >= epochs.MAX_EPOCH:
         raise Refused(
             [
                 f"the fencing epoch has reached its maximum ({epoch}), so it was probably set "

@@ -6,29 +6,29 @@ from functools import partial
 
 from pawl.engine.context import Context, Interrupted
 from pawl.engine.executor import StepExecutor
-from pawl.engine.leftovers import Leftovers
-from pawl.engine.one_run import OneRun
+from pawl.engine.leftovers import Recovery
+from pawl.engine.one_run import RunScope
 from pawl.engine.run_journal import expired_approvals
-from pawl.engine.step_runner import ABORT, LEFT, StepRunner
-from pawl.engine.watchers import Watchers
+from pawl.engine.step_runner import ABORT_STEP, RECOVERY_STEP, StepRunner
+from pawl.engine.watchers import Monitors
 from pawl.model.errors import NEXT_ACTION, ArtifactError, StepFailed, Unreachable
 from pawl.model.events import RunEnded
 from pawl.model.facts.cluster import ClusterState
 from pawl.planning.ways_back import ways
 from pawl.rules import dead_workers, run_view
-from pawl.rules.run_view import RunView
+from pawl.rules.run_view import RunState
 
 
-class Ending:
+class RunFinalizer:
     """Ends one run. It runs in the steps' task group, so that its cleanup is fenced as well."""
 
     def __init__(
         self,
-        run: OneRun,
+        run: RunScope,
         executor: StepExecutor,
         steps: StepRunner,
-        leftovers: Leftovers,
-        watchers: Watchers,
+        leftovers: Recovery,
+        watchers: Monitors,
     ) -> None:
         self._executor = executor
         self._plan, self._record, self._cluster = run.plan, run.record, run.cluster
@@ -37,17 +37,19 @@ class Ending:
     async def end(self, outcome: str, why: str) -> RunEnded:
         """Restore components that are out of service, then journal and return the outcome."""
         if outcome != "done":
-            ctx = self._steps.context(self._steps.aside(LEFT), self._cluster.state)
-            why = _with_notes(why, *await self._leftovers.leave_none(ctx))
+            ctx = self._steps.context(self._steps.internal_step(RECOVERY_STEP), self._cluster.state)
+            why = _with_notes(why, *await self._leftovers.restore_all(ctx))
             if outcome == "failed":
                 notes = await self._executor.uncordon_unchanged_nodes(ctx, self._record.view())
                 why = _with_notes(why, *notes)
-            if outcome in ("failed", "paused") and not self._plan.goes_back:
-                why = _with_notes(why, dead_workers.without(self._plan, self._cluster.state))
-            if outcome not in run_view.ENDED and not self._plan.goes_back:
-                ctx.evidence(ways.EVIDENCE, ctx.way_back())
+            if outcome in ("failed", "paused") and not self._plan.is_rollback:
+                why = _with_notes(
+                    why, dead_workers.dead_worker_advice(self._plan, self._cluster.state)
+                )
+            if outcome not in run_view.ENDED and not self._plan.is_rollback:
+                ctx.evidence(ways.EVIDENCE, ctx.rollback_advice())
         if outcome != "aborted":
-            why = _with_notes(why, *await self._machines_go_on(over=outcome == "done"))
+            why = _with_notes(why, *await self._resume_provider(run_ended=outcome == "done"))
         self._watchers.finish()
         digest = self._plan.digest
         if outcome in run_view.ENDED and digest in dict(self._record.view().approvals):
@@ -56,30 +58,30 @@ class Ending:
         self._record.append(ended)
         return ended
 
-    async def _machines_go_on(self, *, over: bool) -> list[str]:
+    async def _resume_provider(self, *, run_ended: bool) -> list[str]:
         """Resume the machine provider's suspended processes. A failure is returned as a note."""
         try:
-            return await self._steps.insist(
-                self._steps.aside(LEFT),
+            return await self._steps.with_retries(
+                self._steps.internal_step(RECOVERY_STEP),
                 self._cluster.state,
-                partial(self._executor.resume_provider, run_ended=over),
+                partial(self._executor.resume_provider, run_ended=run_ended),
             )
         except (StepFailed, Unreachable) as error:
             return [f"Could not resume the machine provider's suspended processes: {error}"]
 
-    async def abort(self, view: RunView, state: ClusterState, why: str) -> RunEnded:
+    async def abort(self, view: RunState, state: ClusterState, why: str) -> RunEnded:
         """Abort the run and revert its temporary changes.
 
         A half-completed step is completed first, so that no component is left stopped.
         """
-        step = self._steps.aside(ABORT)
+        step = self._steps.internal_step(ABORT_STEP)
         notes: list[str] = []
 
         async def revert(ctx: Context) -> str:
             return await self._executor.revert_all(ctx, self._plan, view, notes)
 
         try:
-            why = f"{why} {await self._steps.insist(step, state, revert)}"
+            why = f"{why} {await self._steps.with_retries(step, state, revert)}"
         except (StepFailed, Unreachable, ArtifactError) as error:
             summary = " ".join([why, *notes])
             return await self.end(

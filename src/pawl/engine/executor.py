@@ -11,10 +11,10 @@ from pawl.model.actions.action import Action
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.plan import Plan
 from pawl.model.settings.config import Config
-from pawl.rules.run_view import RunView
+from pawl.rules.run_view import RunState
 
 
-class Out(NamedTuple):
+class OutOfService(NamedTuple):
     """A component that is stopped, or an API server that is drained.
 
     `version` is the version that ran before the stop, or "" for a drained API server. `by`
@@ -34,21 +34,25 @@ class StepExecutor(Protocol):
     """Everything that the engine does to a cluster. Each list holds messages for the operator."""
 
     def clock_blockers(
-        self, plan: Plan, view: RunView, state: ClusterState, config: Config, /
+        self, plan: Plan, view: RunState, state: ClusterState, config: Config, /
     ) -> list[str]:
         """Return the clock errors that prevent the run from starting."""
 
     async def perform(self, action: Action, ctx: Context, /) -> str:
         """Execute an action, verify its end state, and return a note for the journal."""
 
-    async def restore_components(self, ctx: Context, outages: Sequence[Out], /) -> list[str]:
+    async def restore_components(
+        self, ctx: Context, outages: Sequence[OutOfService], /
+    ) -> list[str]:
         """Restart stopped components and re-enable drained API servers."""
 
-    async def uncordon_unchanged_nodes(self, ctx: Context, view: RunView, /) -> list[str]:
+    async def uncordon_unchanged_nodes(self, ctx: Context, view: RunState, /) -> list[str]:
         """Uncordon the nodes of failed steps that still run their old kubelet."""
 
     async def resume_provider(self, ctx: Context, /, *, run_ended: bool) -> list[str]:
         """Resume the machine provider's processes that a run has suspended."""
 
-    async def revert_all(self, ctx: Context, plan: Plan, view: RunView, notes: list[str], /) -> str:
+    async def revert_all(
+        self, ctx: Context, plan: Plan, view: RunState, notes: list[str], /
+    ) -> str:
         """Revert all temporary changes of an aborted run, adding one note per change."""

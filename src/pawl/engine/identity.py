@@ -31,7 +31,7 @@ def _namespace() -> str:
         return "unknown"
 
 
-def holder(pid: int | None = None) -> str:
+def holder_identity(pid: int | None = None) -> str:
     """Return the identity of a process as "host/boot-id/pid-namespace/pid/start-time"."""
     pid = pid or os.getpid()
     machine = (socket.gethostname(), _boot_id(), _namespace())
@@ -43,7 +43,7 @@ def known_dead(name: str) -> bool:
 
     Only then can its Lease be taken before it expires.
     """
-    parts = _of_this_machine(name)
+    parts = _local_identity_parts(name)
     if not parts:
         return False
     if parts[1] != _boot_id():
@@ -51,16 +51,16 @@ def known_dead(name: str) -> bool:
     return parts[2] == _namespace() and str(start_time(int(parts[3]))) != parts[4]
 
 
-def lives_here(name: str) -> bool:
+def is_alive_locally(name: str) -> bool:
     """Return whether the holder is a running process on this machine.
 
     Returns False if that cannot be determined, for example for a process in another container.
     """
-    parts = _of_this_machine(name)
+    parts = _local_identity_parts(name)
     return parts[1:3] == [_boot_id(), _namespace()] and not known_dead(name)
 
 
-def _of_this_machine(name: str) -> list[str]:
+def _local_identity_parts(name: str) -> list[str]:
     """Split a holder identity. Returns [] if it is malformed or belongs to another machine."""
     parts = name.split(SEPARATOR)
     is_local = len(parts) == 5 and parts[0] == socket.gethostname() and parts[3].isdecimal()

@@ -13,9 +13,9 @@ import anyio
 from pawl.model.errors import PawlError
 from pawl.ports.lease import Lease, LeaseRecord
 
-LOOK = 1.0
+LEASE_POLL_SECONDS = 1.0
 """The interval between reads of the Lease."""
-UNSEEN = 5.0
+MAX_POLL_GAP_SECONDS = 5.0
 """After a longer gap between reads, pawl cannot assume that the API was available during the gap.
 """
 
@@ -32,23 +32,23 @@ class LeaseWatch:
         self.since = 0.0
         self._lease = lease
         self._version: str | None = None
-        self._heard = 0.0
-        self._silent = self._written = False
+        self._last_read_at = 0.0
+        self._read_failed = self._written = False
 
     async def read(self) -> LeaseRecord | None:
         """Return the current Lease, or None if it does not exist."""
-        has_gap = anyio.current_time() - self._heard > UNSEEN
+        has_gap = anyio.current_time() - self._last_read_at > MAX_POLL_GAP_SECONDS
         try:
             lease = await self._lease.read()
         except BaseException:
-            self._silent = True
+            self._read_failed = True
             raise
         now = anyio.current_time()
         if lease is None or lease.version != self._version:
             self._version, self.since = lease.version if lease else None, now
-        elif self._silent or has_gap:
-            self.since += now - self._heard
-        self._silent, self._heard = False, now
+        elif self._read_failed or has_gap:
+            self.since += now - self._last_read_at
+        self._read_failed, self._last_read_at = False, now
         return lease
 
     async def write(self, wanted: LeaseRecord, over: LeaseRecord | None) -> LeaseRecord | None:
@@ -62,4 +62,4 @@ class LeaseWatch:
         while not self._written:
             with contextlib.suppress(PawlError):
                 await self.read()
-            await anyio.sleep(LOOK)
+            await anyio.sleep(LEASE_POLL_SECONDS)

@@ -10,7 +10,7 @@ from pawl.model.plan import Step
 
 
 @dataclass
-class Live:
+class ActiveSteps:
     """The running steps and their outcome so far.
 
     `over` is set when a step ends, and is replaced when the next observation starts. While it is
@@ -18,8 +18,8 @@ class Live:
     """
 
     steps: dict[str, Step] = field(default_factory=dict)
-    breakable: dict[str, anyio.CancelScope] = field(default_factory=dict)
-    bound: set[str] = field(default_factory=set)
+    cancelable: dict[str, anyio.CancelScope] = field(default_factory=dict)
+    window_bound: set[str] = field(default_factory=set)
     """The steps that stop at a safe point when the maintenance window closes or a freeze begins."""
     over: anyio.Event = field(default_factory=anyio.Event)
     fatal: BaseException | None = None
@@ -27,4 +27,4 @@ class Live:
 
     def hosts(self) -> set[str]:
         """Return the hosts that the running steps affect."""
-        return {h for s in self.steps.values() for h in s.action.touches}
+        return {h for s in self.steps.values() for h in s.action.affected_hosts}

@@ -4,23 +4,23 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from pawl.engine.cluster_view import ClusterView
+from pawl.engine.cluster_view import StateCache
 from pawl.engine.effects import Effects
-from pawl.engine.guard import Guard
-from pawl.engine.live import Live
+from pawl.engine.guard import Fence
+from pawl.engine.live import ActiveSteps
 from pawl.engine.run_journal import RunJournal
-from pawl.engine.tools import Tools
+from pawl.engine.tools import ClusterPorts
 from pawl.model.plan import Plan
 
 
 @dataclass(frozen=True)
-class OneRun:
+class RunScope:
     """The plan, ports and mutable state of one run."""
 
     plan: Plan
-    tools: Tools
-    guard: Guard
+    tools: ClusterPorts
+    fence: Fence
     record: RunJournal
     effects: Effects
-    live: Live
-    cluster: ClusterView
+    live: ActiveSteps
+    cluster: StateCache

@@ -14,7 +14,7 @@ from pawl.ports.kube import Pod
 from pawl.ports.temporary_changes import TemporaryChange
 
 
-def seen(ctx: Context, pod: Pod) -> Pod:
+def without_foreign_labels(ctx: Context, pod: Pod) -> Pod:
     """Return the pod without any pawl labels that the journal does not confirm."""
     name = f"{pod.namespace}/{pod.name}"
     if pod.released and not ctx.intended(pod.marked_by, "release", name):
@@ -24,9 +24,9 @@ def seen(ctx: Context, pod: Pod) -> Pod:
     return pod
 
 
-async def released(ctx: Context) -> list[Pod]:
+async def released_pods(ctx: Context) -> list[Pod]:
     """Return the existing pods that a run has detached from their controller."""
-    return [p for p in await ctx.tools.kube.released() if seen(ctx, p).released]
+    return [p for p in await ctx.tools.kube.released() if without_foreign_labels(ctx, p).released]
 
 
 async def temporary_changes(ctx: Context) -> tuple[TemporaryChange, ...]:

@@ -12,8 +12,8 @@ from collections.abc import Iterable
 from contextlib import suppress
 
 from pawl.engine.concurrent import gather
-from pawl.engine.run_journal import view_of
-from pawl.engine.tools import Tools
+from pawl.engine.run_journal import read_run_state
+from pawl.engine.tools import ClusterPorts
 from pawl.model.errors import PawlError, Unreachable
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.plan import Plan, digest_of
@@ -43,18 +43,18 @@ async def write(
     await gather(record, names if plan.steps else ())
 
 
-async def end_origin(tools: Tools, names: Iterable[str], plan: Plan, epoch: int) -> None:
+async def end_origin(tools: ClusterPorts, names: Iterable[str], plan: Plan, epoch: int) -> None:
     """If the plan is a rollback, record that the plan which it reverts has ended.
 
     Otherwise that plan would count as in progress forever, and could run again unverified.
     """
     if plan.origin is not None:
         with suppress(PawlError, KeyError):  # a damaged journal must not prevent a rollback
-            reverted = tools.journal.plan(view_of(tools.journal, plan.origin.run).plan)
+            reverted = tools.journal.plan(read_run_state(tools.journal, plan.origin.run).plan)
             await write(tools.hosts, names, reverted, "ended", epoch)
 
 
-async def read(tools: Tools, plan: Plan) -> set[PlanStatus]:
+async def read(tools: ClusterPorts, plan: Plan) -> set[PlanStatus]:
     """Return the statuses that the trusted hosts have recorded for the plan.
 
     Raises:

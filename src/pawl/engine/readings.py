@@ -10,22 +10,24 @@ from collections import deque
 from collections.abc import Callable
 
 from pawl.model.facts.cluster import ClusterState
-from pawl.ports.observer import Part
+from pawl.ports.observer import StatePart
 
-KEPT = 24
+HISTORY_SIZE = 24
 """The number of observations to keep. At up to four polls per second, this covers at least 6 s."""
 
 
-class Readings:
+class ObservationHistory:
     def __init__(self) -> None:
-        self._kept: deque[tuple[float, frozenset[Part], ClusterState]] = deque(maxlen=KEPT)
+        self._history: deque[tuple[float, frozenset[StatePart], ClusterState]] = deque(
+            maxlen=HISTORY_SIZE
+        )
 
-    def note(self, at: float, parts: frozenset[Part], state: ClusterState) -> None:
+    def note(self, at: float, parts: frozenset[StatePart], state: ClusterState) -> None:
         """Add an observation of `parts`. `at` is the monotonic time in seconds."""
-        self._kept.append((at, parts, state))
+        self._history.append((at, parts, state))
 
-    def stood_since(
-        self, why: Callable[[ClusterState], str], parts: frozenset[Part]
+    def satisfied_since(
+        self, condition: Callable[[ClusterState], str], parts: frozenset[StatePart]
     ) -> float | None:
         """Return the time since which the condition has held in all observations that include
         `parts`.
@@ -34,9 +36,9 @@ class Readings:
         latest.
         """
         since = None
-        for at, observed_parts, state in reversed(self._kept):
+        for at, observed_parts, state in reversed(self._history):
             if parts <= observed_parts:
-                if why(state):
+                if condition(state):
                     break
                 since = at
         return since

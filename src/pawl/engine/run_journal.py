@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pawl.engine.guard import Guard
+from pawl.engine.guard import Fence
 from pawl.model.events import (
     AnyEvent,
     EffectDone,
@@ -15,23 +15,23 @@ from pawl.model.events import (
 from pawl.ports.clock import Clock
 from pawl.ports.journal import Journal, Stamp
 from pawl.rules import run_view
-from pawl.rules.run_view import RunView
+from pawl.rules.run_view import RunState
 
 APPROVALS = ""
 """The journal stream for approvals, which refer to a plan and are given before a run exists."""
 
 
-class Narrator:
+class RunListener:
     """Receives the progress of a run. The base class ignores it.
 
-    `event` is called for each journaled event, and `passing` with the current reason for waiting
+    `event` is called for each journaled event, and `progress` with the current reason for waiting
     after each poll.
     """
 
     def event(self, event: AnyEvent) -> None:
         return
 
-    def passing(self, step: str, why: str) -> None:
+    def progress(self, step: str, why: str) -> None:
         return
 
 
@@ -39,16 +39,16 @@ class RunJournal:
     """The journal of one run, with a cached view of the run's state."""
 
     def __init__(
-        self, journal: Journal, clock: Clock, guard: Guard, run: str, narrator: Narrator
+        self, journal: Journal, clock: Clock, guard: Fence, run: str, listener: RunListener
     ) -> None:
         self.run = run
-        self.narrator = narrator
+        self.listener = listener
         self._journal = journal
         self._clock = clock
         self._guard = guard
         self._waits: dict[str, str] = {}
-        self._view = RunView()
-        self._mark = 0
+        self._view = RunState()
+        self._cursor = 0
         self._intents: dict[str, tuple[set[tuple[str, str]], int]] = {}
         self.lost = False
         """Set when the journal has failed. Later events only go to the listener."""
@@ -69,16 +69,16 @@ class RunJournal:
             self._waits.pop(event.step, None)  # so that `pawl runs` shows the next wait again
         if not self.lost:
             self._journal.append(event)
-        self.narrator.event(event)
+        self.listener.event(event)
 
     def waiting(self, step: str, why: str, *, trouble: bool = False) -> None:
         """Show why a step waits, and journal it if the reason has changed."""
         if self._waits.get(step) != why:
             self._waits[step] = why
             self.append(Waiting(step=step, why=why, trouble=trouble, **self.stamp()))
-        self.narrator.passing(step, why)
+        self.listener.progress(step, why)
 
-    def view(self) -> RunView:
+    def view(self) -> RunState:
         """Return the current state of the run according to the journal.
 
         Other processes also write to the journal (pause, abort, approvals), so each call reads the
@@ -87,7 +87,7 @@ class RunJournal:
         if self.lost:
             return self._view
         started = bool(self._view.run)
-        events, self._mark = self._journal.since(self._mark, APPROVALS, self.run)
+        events, self._cursor = self._journal.since(self._cursor, APPROVALS, self.run)
         for event in events:
             if started and isinstance(event, Evidence) and event.name == run_view.USED_UP:
                 continue  # another process ended the run: stop at the fence, do not await approval
@@ -114,6 +114,6 @@ def expired_approvals(digest: str, at: float) -> Evidence:
     return Evidence(at=at, run=APPROVALS, name=run_view.USED_UP, data=digest)
 
 
-def view_of(journal: Journal, run: str) -> RunView:
+def read_run_state(journal: Journal, run: str) -> RunState:
     """Return the state of a run from the journal, including the approvals of its plan."""
     return run_view.fold((*journal.events(APPROVALS), *journal.events(run)))

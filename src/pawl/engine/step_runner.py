@@ -23,17 +23,17 @@ from anyio.abc import TaskGroup
 from pawl.drain.shared_state import DrainState
 from pawl.engine.context import Context, Interrupted
 from pawl.engine.executor import StepExecutor
-from pawl.engine.one_run import OneRun
-from pawl.engine.watchers import Watchers
+from pawl.engine.one_run import RunScope
+from pawl.engine.watchers import Monitors
 from pawl.gates.gate_watch import with_addresses
-from pawl.model.actions import BackupEtcd, Landed, StageBinaries, StageImages
+from pawl.model.actions import BackupEtcd, StageBinaries, StageImages, VerifyUpgrade
 from pawl.model.errors import (
     ArtifactError,
     PawlError,
     Refused,
     StepFailed,
     Temporary,
-    Unclassifiable,
+    UnexpectedState,
     Unreachable,
 )
 from pawl.model.events import Evidence, Paused, StepDone, StepStarted
@@ -42,19 +42,19 @@ from pawl.model.facts.cluster import ClusterState
 from pawl.model.plan import Step
 from pawl.rules import hours, invariants
 from pawl.rules.decide import Start
-from pawl.rules.predict import UPLOADS
-from pawl.rules.run_view import RunView
+from pawl.rules.predict import MAX_CONCURRENT_UPLOADS
+from pawl.rules.run_view import RunState
 
 T = TypeVar("T")
-LOOK_AGAIN = 6
+TRANSIENT_ATTEMPTS = 6
 """How often a step is attempted after transient errors before the attempt counts as failed."""
 UNREACHABLE_DELAY = 2.0
-BREAKABLE = (StageBinaries, StageImages, BackupEtcd)
+CANCELABLE_ACTIONS = (StageBinaries, StageImages, BackupEtcd)
 """Steps that are canceled immediately when the run stops. Their transfers can take minutes, and
 canceling leaves only a temporary directory."""
-LEFT = "left-out"
+RECOVERY_STEP = "left-out"
 """The ID of the internal step that restores out-of-service components. It cannot be stopped."""
-ABORT = "abort"
+ABORT_STEP = "abort"
 """The ID of the internal step that reverts an aborted run's changes. Only a signal stops it."""
 
 
@@ -64,155 +64,160 @@ class StepRunner:
     def __init__(
         self,
         group: TaskGroup,
-        run: OneRun,
+        run: RunScope,
         executor: StepExecutor,
-        watchers: Watchers,
+        watchers: Monitors,
         stop: Callable[[], str],
     ) -> None:
         self._executor = executor
         self._group, self._run, self._watchers, self._stop = group, run, watchers, stop
-        self._plan, self._tools, self._record = run.plan, run.tools, run.record
-        self._live, self._cluster = run.live, run.cluster
+        self._plan, self._tools, self._journal = run.plan, run.tools, run.record
+        self._active, self._cluster = run.live, run.cluster
         self._drains = DrainState(
             run.plan,
             run.tools.kube,
             group,
-            busy=lambda: with_addresses(run.cluster.state, run.live.hosts()),
-            behind=lambda: set(run.record.view().quarantined),
+            busy_nodes=lambda: with_addresses(run.cluster.state, run.live.hosts()),
+            skipped_nodes=lambda: set(run.record.view().quarantined),
             pause=self._pause,
-            recovers=run.tools.config.policy.recovery_timeout,
+            recovery_seconds=run.tools.config.policy.recovery_timeout,
         )
 
     def _pause(self, why: str) -> None:
         """Pause the run because an invariant is violated, unless the run is already paused."""
-        if not self._record.view().paused:
-            self._record.append(Paused(why=why, by="pawl", **self._record.stamp()))
+        if not self._journal.view().paused:
+            self._journal.append(Paused(why=why, by="pawl", **self._journal.stamp()))
 
     def stopping(self) -> str:
         """Return why the run must stop at the next safe point, or "" if it can continue."""
         if self._stop():
             return self._stop()
-        if self._live.failed:
-            return self._live.failed
-        view = self._record.view()
+        if self._active.failed:
+            return self._active.failed
+        view = self._journal.view()
         return view.paused or view.aborted
 
-    def _leaving(self, step: Step) -> str:
+    def _step_stop_reason(self, step: Step) -> str:
         """Return why this step must stop at the next safe point, or "" if it can continue."""
-        closed = step.id in self._live.bound and self._closed()
+        closed = step.id in self._active.window_bound and self._is_outside_window()
         return self.stopping() or ("The window has closed." if closed else "")
 
-    def _closed(self) -> bool:
+    def _is_outside_window(self) -> bool:
         """Return whether a maintenance window or freeze blocks the run. Both can change at any
         time."""
         schedule, now = self._tools.config.policy.schedule, self._tools.clock.now()
-        if hours.closes(schedule, now) > now:
+        if hours.window_end(schedule, now) > now:
             return False
-        return not hours.free(self._plan, self._record.view(), schedule)
+        return not hours.is_exempt(self._plan, self._journal.view(), schedule)
 
-    def may_begin(self, step: Step) -> bool:
+    def can_start(self, step: Step) -> bool:
         """Return whether the step can run concurrently with the running steps.
 
         Two steps never work on the same host. Binaries are uploaded only while no host is being
         changed, for example during a soak, because an upload slows down a restart.
         """
-        running = self._live.steps.values()
+        running = self._active.steps.values()
         uploads = [s for s in running if isinstance(s.action, StageBinaries)]
         busy = {
-            h for s in running if not isinstance(s.action, StageBinaries) for h in s.action.touches
+            h
+            for s in running
+            if not isinstance(s.action, StageBinaries)
+            for h in s.action.affected_hosts
         }
         if isinstance(step.action, StageBinaries):
-            return len(uploads) < UPLOADS and not busy
-        touches = step.action.touches
+            return len(uploads) < MAX_CONCURRENT_UPLOADS and not busy
+        touches = step.action.affected_hosts
         return not touches or (not uploads and not busy.intersection(touches))
 
-    def begin(self, start: Start, view: RunView, state: ClusterState) -> None:
+    def begin(self, start: Start, view: RunState, state: ClusterState) -> None:
         """Journal the start of a step and execute it in a new task."""
         step = start.step
-        self._record.append(
+        self._journal.append(
             StepStarted(
                 step=step.id,
                 attempt=view.step(step.id).attempts + 1,
                 why=start.why,
-                **self._record.stamp(),
+                **self._journal.stamp(),
             )
         )
-        self._live.steps[step.id] = step
-        self._cluster.touch(step.action.touches)
+        self._active.steps[step.id] = step
+        self._cluster.touch(step.action.affected_hosts)
         # Steps that only observe, or that complete half-completed work, may run past the window.
-        if not step.action.ALWAYS and not self._closed():
-            self._live.bound.add(step.id)
-        self._watchers.begun()
+        if not step.action.NON_DISRUPTIVE and not self._is_outside_window():
+            self._active.window_bound.add(step.id)
+        self._watchers.on_step_started()
         is_first_attempt = not view.step(step.id).attempts
         scope = anyio.CancelScope()
-        if isinstance(step.action, BREAKABLE):
-            self._live.breakable[step.id] = scope
+        if isinstance(step.action, CANCELABLE_ACTIONS):
+            self._active.cancelable[step.id] = scope
         self._group.start_soon(self._perform, step, state, is_first_attempt, scope)
 
     async def _perform(
-        self, step: Step, state: ClusterState, fresh: bool, scope: anyio.CancelScope
+        self, step: Step, state: ClusterState, is_first_attempt: bool, scope: anyio.CancelScope
     ) -> None:
         try:
-            if fresh:
+            if is_first_attempt:
                 self._assert_invariants(step, state)
             with scope:  # A canceled step stays in progress.
-                note = await self.insist(step, state, partial(self._executor.perform, step.action))
-                self._record.append(StepDone(step=step.id, note=note, **self._record.stamp()))
+                note = await self.with_retries(
+                    step, state, partial(self._executor.perform, step.action)
+                )
+                self._journal.append(StepDone(step=step.id, note=note, **self._journal.stamp()))
         except Interrupted:
             return  # The step stays in progress, and starts again when the run resumes.
         except (Temporary, Unreachable) as error:
-            self._failed(step, str(error))
+            self._record_failure(step, str(error))
         except (StepFailed, ArtifactError, Refused) as error:
-            self._live.failed = self._live.failed or f"{step.id}: {error}"
-            self._failed(step, str(error))
+            self._active.failed = self._active.failed or f"{step.id}: {error}"
+            self._record_failure(step, str(error))
         except PawlError as error:
-            self._live.fatal = error  # The process was fenced, or the journal failed.
+            self._active.fatal = error  # The process was fenced, or the journal failed.
         # A bug must not cancel other steps while they are half complete.
         except Exception as error:
-            why = self._mistake(error)
-            self._live.failed = self._live.failed or f"{step.id}: {why}"
-            self._failed(step, why)
+            why = self._record_bug(error)
+            self._active.failed = self._active.failed or f"{step.id}: {why}"
+            self._record_failure(step, why)
         finally:
-            self._cluster.touch(step.action.touches)
-            self._live.steps.pop(step.id, None)
-            self._live.breakable.pop(step.id, None)
-            self._live.bound.discard(step.id)
-            self._live.over.set()
+            self._cluster.touch(step.action.affected_hosts)
+            self._active.steps.pop(step.id, None)
+            self._active.cancelable.pop(step.id, None)
+            self._active.window_bound.discard(step.id)
+            self._active.over.set()
 
-    def _failed(self, step: Step, why: str) -> None:
+    def _record_failure(self, step: Step, why: str) -> None:
         try:
-            self._record.append(StepFailedEvent(step=step.id, why=why, **self._record.stamp()))
+            self._journal.append(StepFailedEvent(step=step.id, why=why, **self._journal.stamp()))
         except PawlError as error:
-            self._live.fatal = error
+            self._active.fatal = error
 
-    def _mistake(self, error: Exception) -> str:
+    def _record_bug(self, error: Exception) -> str:
         """Journal the traceback of an unexpected error, and return a message for the operator."""
         with contextlib.suppress(PawlError):
             trace = "".join(traceback.format_exception(error))
             data = msgspec.json.encode(trace).decode()
-            self._record.append(Evidence(name="mistake", data=data, **self._record.stamp()))
+            self._journal.append(Evidence(name="mistake", data=data, **self._journal.stamp()))
         return f"this is a bug in pawl: {error!r}. The traceback is in the journal."
 
-    async def insist(
-        self, step: Step, state: ClusterState, act: Callable[[Context], Awaitable[T]]
+    async def with_retries(
+        self, step: Step, state: ClusterState, operation: Callable[[Context], Awaitable[T]]
     ) -> T:
         """Run an operation, retrying after transient errors.
 
         The state is refreshed before each retry, because the failed call may have taken effect.
         """
-        for attempt in range(LOOK_AGAIN):
+        for attempt in range(TRANSIENT_ATTEMPTS):
             ctx = self.context(step, state)
             try:
-                return await act(ctx)
+                return await operation(ctx)
             except (Temporary, Unreachable) as error:
-                if (lost := self._run.guard.lost) is not None:
+                if (lost := self._run.fence.lost) is not None:
                     raise lost from error  # Losing the fence is the root cause of the error.
-                if attempt == LOOK_AGAIN - 1:
+                if attempt == TRANSIENT_ATTEMPTS - 1:
                     raise
                 delay = error.delay if isinstance(error, Temporary) else UNREACHABLE_DELAY
-                self._record.waiting(step.id, f"{error} Retrying.")
+                self._journal.waiting(step.id, f"{error} Retrying.")
                 await self._tools.clock.sleep(delay)
-                state = await self._tools.observer.refresh(ctx.state, *step.action.touches)
+                state = await self._tools.observer.refresh(ctx.state, *step.action.affected_hosts)
         raise AssertionError("unreachable")
 
     def _assert_invariants(self, step: Step, state: ClusterState) -> None:
@@ -221,21 +226,21 @@ class StepRunner:
         The planner has already checked this. The check is repeated here against the live state.
         """
         broken = invariants.broken_by(step.action, state)
-        if broken and self._live.steps.keys() <= {step.id}:
-            raise Unclassifiable(f"it would break an invariant: {' '.join(broken)}")
+        if broken and self._active.steps.keys() <= {step.id}:
+            raise UnexpectedState(f"it would break an invariant: {' '.join(broken)}")
 
-    def aside(self, name: str) -> Step:
+    def internal_step(self, name: str) -> Step:
         """Return a step that is not part of the plan, for cleanup and recovery work."""
-        return Step(id=name, phase="landed", action=Landed())
+        return Step(id=name, phase="landed", action=VerifyUpgrade())
 
     def context(self, step: Step, state: ClusterState) -> Context:
         """Create the context for one attempt of a step."""
-        stopping = {ABORT: self._stop, LEFT: lambda: ""}
+        stopping = {ABORT_STEP: self._stop, RECOVERY_STEP: lambda: ""}
         return Context(
             self._run,
             step,
             state,
-            stopping=stopping.get(step.id, lambda: self._leaving(step)),
+            stopping=stopping.get(step.id, lambda: self._step_stop_reason(step)),
             drains=self._drains,
-            gates=self._watchers.hold,
+            gates=self._watchers.health_check_blocker,
         )

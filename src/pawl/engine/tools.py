@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Protocol
 
 from pawl.engine.lease_watch import LeaseWatch
-from pawl.gates.gate_watch import Gating
-from pawl.gates.silencing import Silencing
+from pawl.gates.gate_watch import MetricCheckSetup
+from pawl.gates.silencing import SilenceSetup
 from pawl.model.settings.config import Config
 from pawl.ports.add_ons import AddOns
 from pawl.ports.artifacts import Artifacts
@@ -19,14 +19,14 @@ from pawl.ports.clock import Clock
 from pawl.ports.etcd import Etcd
 from pawl.ports.hosts import Hosts, Kubeadm, Runtime
 from pawl.ports.journal import Journal
-from pawl.ports.kube import Holders, Kube
+from pawl.ports.kube import Kube, LeaderLeases
 from pawl.ports.machines import Machines
 from pawl.ports.observer import Observer
 from pawl.ports.temporary_changes import TemporaryChanges
 from pawl.ports.workloads import WorkloadReader
 
 
-class Tools(Protocol):
+class ClusterPorts(Protocol):
     @property
     def config(self) -> Config: ...
     @property
@@ -56,7 +56,7 @@ class Tools(Protocol):
     @property
     def add_ons(self) -> AddOns: ...
     @property
-    def holders(self) -> Holders: ...
+    def holders(self) -> LeaderLeases: ...
     @property
     def temporary_changes(self) -> TemporaryChanges: ...
     @property
@@ -70,12 +70,12 @@ class Tools(Protocol):
     @property
     def artifacts(self) -> Artifacts: ...
     @property
-    def gating(self) -> Gating | None:
+    def health_checks(self) -> MetricCheckSetup | None:
         """Return the health check setup, or None if metrics are not configured or checks are
         off."""
         ...
 
     @property
-    def silencing(self) -> Silencing | None:
+    def silencing(self) -> SilenceSetup | None:
         """Return the alert silencing setup, or None if no Alertmanager is configured."""
         ...

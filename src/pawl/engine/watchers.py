@@ -5,26 +5,26 @@ from __future__ import annotations
 import msgspec
 from anyio.abc import TaskGroup
 
-from pawl.engine.one_run import OneRun
-from pawl.gates.gate_watch import GateWatch, with_addresses
+from pawl.engine.one_run import RunScope
+from pawl.gates.gate_watch import MetricCheckMonitor, with_addresses
 from pawl.gates.silencing import Silencer
 from pawl.model.actions import StageBinaries, StageImages
 
 
-class Watchers:
+class Monitors:
     """Starts each background task in `group`, if its metrics server or Alertmanager is
     configured."""
 
-    def __init__(self, group: TaskGroup, run: OneRun) -> None:
+    def __init__(self, group: TaskGroup, run: RunScope) -> None:
         tools, record = run.tools, run.record
         self._cluster, self._live = run.cluster, run.live
-        self._gates: GateWatch | None = None
+        self._gates: MetricCheckMonitor | None = None
         self._silencer: Silencer | None = None
-        if (gating := tools.gating) is not None:
-            if run.plan.goes_back:
+        if (gating := tools.health_checks) is not None:
+            if run.plan.is_rollback:
                 held = "because health checks never block a rollback."
-                gating = msgspec.structs.replace(gating, held=held)
-            self._gates = GateWatch(
+                gating = msgspec.structs.replace(gating, advisory_reason=held)
+            self._gates = MetricCheckMonitor(
                 gating,
                 run.plan,
                 record,
@@ -39,16 +39,16 @@ class Watchers:
                 tools.silencing,
                 tools.clock,
                 f"pawl:{record.run}",
-                self._worked_on,
-                lambda why: record.narrator.passing("", why),
+                self._hosts_in_maintenance,
+                lambda why: record.listener.progress("", why),
             )
             group.start_soon(self._silencer.keep)
 
-    def hold(self, since: float) -> str:
+    def health_check_blocker(self, since: float) -> str:
         """Return why the health checks block progress for the period since `since`, or ""."""
-        return self._gates.hold(since) if self._gates is not None else ""
+        return self._gates.soak_blocker(since) if self._gates is not None else ""
 
-    def begun(self) -> None:
+    def on_step_started(self) -> None:
         """Update the alert silences immediately, because a step has started."""
         if self._silencer is not None:
             self._silencer.wake()
@@ -57,7 +57,7 @@ class Watchers:
         if self._gates is not None:
             self._gates.finish()
 
-    def _worked_on(self) -> dict[str, frozenset[str]]:
+    def _hosts_in_maintenance(self) -> dict[str, frozenset[str]]:
         """Return the hosts that the running steps change, each with the names that alerts may use.
 
         Staging binaries and images does not affect a host's services, and is excluded.
@@ -66,5 +66,5 @@ class Watchers:
             host: with_addresses(self._cluster.state, {host})
             for step in self._live.steps.values()
             if not isinstance(step.action, StageBinaries | StageImages)
-            for host in step.action.touches
+            for host in step.action.affected_hosts
         }

@@ -9,41 +9,41 @@ from collections.abc import Iterator, Sequence
 import msgspec
 
 from pawl.model.plan import Plan
-from pawl.planning.render import installs, own_pace, what
+from pawl.planning.render import describe_target, installs, pace_overrides
 
 
-class Group(msgspec.Struct, frozen=True, kw_only=True):
+class PlanGroup(msgspec.Struct, frozen=True, kw_only=True):
     """Plans that reach the same target versions in the same way.
 
     Attributes:
         goal: A description of the target versions.
         plans: The plans in the group.
-        also: Traits that these plans have and the largest group does not.
-        lacks: Traits that the largest group has and these plans do not.
+        extra_traits: Traits that these plans have and the largest group does not.
+        missing_traits: Traits that the largest group has and these plans do not.
     """
 
     goal: str
     plans: tuple[Plan, ...]
-    also: tuple[str, ...] = ()
-    lacks: tuple[str, ...] = ()
+    extra_traits: tuple[str, ...] = ()
+    missing_traits: tuple[str, ...] = ()
 
 
-def groups(plans: Sequence[Plan]) -> tuple[Group, ...]:
+def group_plans(plans: Sequence[Plan]) -> tuple[PlanGroup, ...]:
     """Group equivalent plans, largest group first.
 
     The names and counts of hosts and workloads are ignored, because they differ in every cluster.
     """
     by_traits = defaultdict[tuple[str, frozenset[str]], list[Plan]](list)
     for plan in plans:
-        by_traits[what(plan), frozenset(_traits(plan))].append(plan)
+        by_traits[describe_target(plan), frozenset(_traits(plan))].append(plan)
     by_size = sorted(by_traits.items(), key=lambda group: -len(group[1]))
     baseline = by_size[0][0][1] if by_size else frozenset()
     return tuple(
-        Group(
+        PlanGroup(
             goal=goal,
             plans=tuple(similar),
-            also=tuple(sorted(traits - baseline)),
-            lacks=tuple(sorted(baseline - traits)),
+            extra_traits=tuple(sorted(traits - baseline)),
+            missing_traits=tuple(sorted(baseline - traits)),
         )
         for (goal, traits), similar in by_size
     )
@@ -66,7 +66,7 @@ def _traits(plan: Plan) -> Iterator[str]:
         yield f"{omission.what} not checked"
     for flags in plan.graceful_stops.values():
         yield f"kube-apiserver's manifest gets {flags}"
-    if plan.api_away:
+    if plan.api_outages:
         yield "API downtime"
-    yield from (f"pace {setting}" for setting in own_pace(plan))
+    yield from (f"pace {setting}" for setting in pace_overrides(plan))
     yield from installs(plan)

@@ -8,12 +8,12 @@ from datetime import UTC, datetime
 
 import msgspec
 
-from pawl.fleet.decide import Begin, Member, Wait, decide
+from pawl.fleet.decide import RolloutMember, StartNow, Wait, decide
 from pawl.model.icalendar import icalendar
 from pawl.model.settings.fleet import Wave
 
 
-class Entry(msgspec.Struct, frozen=True, kw_only=True):
+class CalendarEntry(msgspec.Struct, frozen=True, kw_only=True):
     """The predicted start and end of one cluster's upgrade, in Unix time.
 
     If the upgrade cannot start or finish, the time is None and `why` gives the reason. `skipped` is
@@ -30,7 +30,9 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
     skipped: str = ""
 
 
-def calendar(waves: Sequence[Wave], members: Sequence[Member], now: float) -> tuple[Entry, ...]:
+def predict_calendar(
+    waves: Sequence[Wave], members: Sequence[RolloutMember], now: float
+) -> tuple[CalendarEntry, ...]:
     """Return the predicted start and end of each cluster's upgrade, ordered by start time.
 
     The prediction assumes that active runs end on time and that operators provide missing plans and
@@ -38,17 +40,17 @@ def calendar(waves: Sequence[Wave], members: Sequence[Member], now: float) -> tu
     """
     state = {m.name: msgspec.structs.replace(m, missing="", landed=None) for m in members}
     for member in members:
-        if member.at_work:  # An overdue run cannot end in the past.
+        if member.is_active:  # An overdue run cannot end in the past.
             state[member.name] = msgspec.structs.replace(
-                state[member.name], ends=max(_end(member), now + 1.0)
+                state[member.name], ends=max(_predicted_end(member), now + 1.0)
             )
     at = now
     decisions = decide(waves, tuple(state.values()), at)
     while decisions:
         for name, decision in decisions.items():
-            if isinstance(decision, Begin):
+            if isinstance(decision, StartNow):
                 state[name] = msgspec.structs.replace(state[name], begun=at)
-        ends = [_end(m) for m in state.values() if m.at_work]
+        ends = [_predicted_end(m) for m in state.values() if m.is_active]
         retry_times = [
             a.until for a in decisions.values() if isinstance(a, Wait) and a.until is not None
         ]
@@ -57,16 +59,16 @@ def calendar(waves: Sequence[Wave], members: Sequence[Member], now: float) -> tu
             break
         at = min(upcoming)
         for member in state.values():
-            if member.at_work and _end(member) <= at:
-                state[member.name] = msgspec.structs.replace(member, done=_end(member))
+            if member.is_active and _predicted_end(member) <= at:
+                state[member.name] = msgspec.structs.replace(member, done=_predicted_end(member))
         decisions = decide(waves, tuple(state.values()), at)
     blocked = {n: a.why for n, a in decisions.items() if isinstance(a, Wait)}
     entries = (
-        Entry(
+        CalendarEntry(
             cluster=m.name,
             wave=m.wave,
             begins=m.begun,
-            done=m.done if m.done is not None or m.begun is None or m.failed else _end(m),
+            done=m.done if m.done is not None or m.begun is None or m.failed else _predicted_end(m),
             zone=m.schedule.zone,
             guessed=m.guessed,
             why="" if m.skipped else m.failed or blocked.get(m.name, ""),
@@ -77,11 +79,11 @@ def calendar(waves: Sequence[Wave], members: Sequence[Member], now: float) -> tu
     return tuple(sorted(entries, key=lambda e: (e.begins or float("inf"), e.cluster)))
 
 
-def _end(member: Member) -> float:
+def _predicted_end(member: RolloutMember) -> float:
     return member.ends or (member.begun or 0.0) + member.seconds
 
 
-def ics(entries: Sequence[Entry], now: float) -> str:
+def to_icalendar(entries: Sequence[CalendarEntry], now: float) -> str:
     """Return the calendar in iCalendar format, with one event per upcoming or active upgrade."""
     return icalendar(
         "fleet",

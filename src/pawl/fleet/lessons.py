@@ -7,7 +7,7 @@ from collections.abc import Mapping, Set
 from pawl.model.plan import Plan
 
 
-def lessons(plan: Plan) -> frozenset[str]:
+def plan_features(plan: Plan) -> frozenset[str]:
     """Return the features that running a plan would exercise: its step kinds, finding codes and
     source versions."""
     versions = (f"{c} {v}" for c, all_ in plan.source.versions.items() for v in all_)
@@ -15,14 +15,14 @@ def lessons(plan: Plan) -> frozenset[str]:
     return frozenset((*kinds, *(f.code for f in plan.findings), *versions))
 
 
-def teachers(clusters: Mapping[str, Set[str]], most: int) -> tuple[str, ...]:
-    """Greedily select up to `most` clusters that together cover the most plan features.
+def select_canaries(clusters: Mapping[str, Set[str]], limit: int) -> tuple[str, ...]:
+    """Greedily select up to `limit` clusters that together cover the most plan features.
 
     Each selected cluster is the one that adds the most features not yet covered.
     """
     chosen: list[str] = []
     covered: set[str] = set()
-    while len(chosen) < min(most, len(clusters)):
+    while len(chosen) < min(limit, len(clusters)):
         candidates = sorted(set(clusters) - set(chosen))
         best = max(candidates, key=lambda name: len(clusters[name] - covered))
         if chosen and not clusters[best] - covered:

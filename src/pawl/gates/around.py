@@ -5,13 +5,13 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 
-from pawl.gates.gate_watch import LATELY, Gating, excused
-from pawl.gates.measurements import Situation
-from pawl.measure.reading import Judgement, sum_up
+from pawl.gates.gate_watch import ALERT_GRACE_SECONDS, MetricCheckSetup, alert_grace_deadlines
+from pawl.gates.measurements import ComparisonScope
+from pawl.measure.reading import MetricEvaluation, summarize_results
 from pawl.model.facts.cluster import ClusterState
 
 
-def turned(states: Sequence[ClusterState]) -> dict[str, float]:
+def upgraded_nodes(states: Sequence[ClusterState]) -> dict[str, float]:
     """Return the nodes that were added or changed kubelet version since the first cluster state.
 
     Each node name maps to the Unix time at which the change was first observed.
@@ -25,7 +25,9 @@ def turned(states: Sequence[ClusterState]) -> dict[str, float]:
     return found
 
 
-async def judge_around(gating: Gating, states: Sequence[ClusterState], now: float) -> Judgement:
+async def evaluate_external_upgrade(
+    setup: MetricCheckSetup, states: Sequence[ClusterState], now: float
+) -> MetricEvaluation:
     """Compare the metrics of upgraded nodes with those of all other nodes.
 
     Args:
@@ -34,19 +36,19 @@ async def judge_around(gating: Gating, states: Sequence[ClusterState], now: floa
         now: The current Unix time.
     """
     first, last = states[0], states[-1]
-    upgraded_at = turned(states)
+    upgraded_at = upgraded_nodes(states)
     new = frozenset(upgraded_at)
-    until = {name: at + LATELY for name, at in upgraded_at.items()}
+    until = {name: at + ALERT_GRACE_SECONDS for name, at in upgraded_at.items()}
     until |= {n.name: math.inf for n in last.nodes if n.unschedulable or not n.ready}
-    scope = Situation(
+    scope = ComparisonScope(
         new=new,
         old=frozenset(n.name for n in first.nodes) - new,
         since=min(upgraded_at.values(), default=first.taken_at),
         begun=first.taken_at,
         now=now,
-        excused=excused(last, until),
-        turned=upgraded_at,
+        alerts_expected_until=alert_grace_deadlines(last, until),
+        upgraded_at=upgraded_at,
     )
-    data = await gating.measurer.measure(scope)
-    results = await gating.judge(data.sides)
-    return sum_up([*results, *data.rules], at=now, since=scope.since, errors=data.errors)
+    data = await setup.collector.collect(scope)
+    results = await setup.evaluator(data.comparisons)
+    return summarize_results([*results, *data.rules], at=now, since=scope.since, errors=data.errors)

@@ -4,22 +4,22 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from pawl.gates.measurements import Measurer, Situation
+from pawl.gates.measurements import ComparisonScope, MetricsCollector
 from pawl.measure import replay
-from pawl.measure.replay import History, Window
+from pawl.measure.replay import BacktestResult, BacktestWindow
 from pawl.model.errors import PawlError
 
 
 async def backtest(
-    measurer: Measurer,
+    measurer: MetricsCollector,
     *,
     digest: str,
     now: float,
     count: int,
     days: float,
     busy: Sequence[tuple[float, float]] = (),
-    told: Callable[[Window], None] = lambda window: None,
-) -> History:
+    on_window: Callable[[BacktestWindow], None] = lambda window: None,
+) -> BacktestResult:
     """Evaluate the metric checks on past time windows and count the false alarms.
 
     Args:
@@ -27,9 +27,9 @@ async def backtest(
         count: The number of windows, spread over the last `days` days.
         busy: The (start, end) times of real runs. Overlapping windows are skipped, because a
             failure in them may be a real regression.
-        told: Called after each window is evaluated.
+        on_window: Called after each window is evaluated.
     """
-    windows: list[Window] = []
+    windows: list[BacktestWindow] = []
     errors: list[str] = []
     for index, (start, end) in enumerate(replay.windows(now, count, days)):
         if any(a < end and start < b for a, b in busy):
@@ -39,9 +39,9 @@ async def backtest(
         except PawlError as error:
             errors.append(str(error))
             continue
-        new = replay.called_new(nodes, index)
-        data = await measurer.measure(
-            Situation(
+        new = replay.pick_new_nodes(nodes, index)
+        data = await measurer.collect(
+            ComparisonScope(
                 new=frozenset(new),
                 old=frozenset(nodes) - frozenset(new),
                 since=start - measurer.warm_up,
@@ -51,7 +51,7 @@ async def backtest(
         )
         errors += data.errors
         window = replay.replay(
-            data.sides,
+            data.comparisons,
             data.rules,
             start,
             end,
@@ -60,7 +60,7 @@ async def backtest(
             warm_up=measurer.warm_up,
         )
         windows.append(window)
-        told(window)
-    return History(
+        on_window(window)
+    return BacktestResult(
         at=now, gates=digest, windows=tuple(windows), errors=tuple(dict.fromkeys(errors))
     )

@@ -20,14 +20,14 @@ import anyio
 import anyio.to_thread
 import msgspec
 
-from pawl.gates.measurements import Measured, Measurer, Situation
-from pawl.measure.judge import judge
-from pawl.measure.reading import Judgement, Reading, sum_up
-from pawl.measure.series import Sides
-from pawl.model.actions import AddNode, RetireNode, SwapNode
-from pawl.model.durations import duration
+from pawl.gates.measurements import CollectedMetrics, ComparisonScope, MetricsCollector
+from pawl.measure.judge import evaluate_checks
+from pawl.measure.reading import MetricEvaluation, MetricResult, summarize_results
+from pawl.measure.series import MetricComparison
+from pawl.model.actions import AddNode, RetireNode, UpgradeNode
+from pawl.model.durations import format_duration
 from pawl.model.errors import PawlError
-from pawl.model.events import Evidence, GatesJudged, GatesWatched, Paused
+from pawl.model.events import Evidence, HealthChecksEvaluated, HealthChecksStarted, Paused
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.plan import Plan
 from pawl.model.settings.policy import GatesConfig
@@ -35,35 +35,35 @@ from pawl.model.version import Version
 from pawl.planning.ways_back import ways
 from pawl.ports.clock import Clock
 from pawl.ports.journal import RunLog
-from pawl.rules.run_view import GATES, RunView
+from pawl.rules.run_view import GATES, RunState
 from pawl.rules.versions import version_of
 
-RETRY, RETRIES = 10.0, 5
+RETRY_SECONDS, MIN_RETRIES = 10.0, 5
 """Retry interval and minimum number of retries for an unavailable metrics server. Argo Rollouts
 retries after 10 s and gives up after 4 errors."""
-LATELY = 300.0
+ALERT_GRACE_SECONDS = 300.0
 """Seconds after a step ends during which alerts about its host are still expected."""
 
-Judge = Callable[[Sequence[Sides]], Awaitable[tuple[Reading, ...]]]
+Evaluator = Callable[[Sequence[MetricComparison]], Awaitable[tuple[MetricResult, ...]]]
 
 
-async def judge_aside(sides: Sequence[Sides]) -> tuple[Reading, ...]:
+async def evaluate_in_thread(comparisons: Sequence[MetricComparison]) -> tuple[MetricResult, ...]:
     """Evaluate metric checks in a worker thread, so that Lease renewal is not blocked."""
-    return await anyio.to_thread.run_sync(judge, sides)
+    return await anyio.to_thread.run_sync(evaluate_checks, comparisons)
 
 
-class Gating(msgspec.Struct, frozen=True, kw_only=True):
+class MetricCheckSetup(msgspec.Struct, frozen=True, kw_only=True):
     """The metrics collector and evaluator that a run uses for its metric checks.
 
-    `held` is the reason why failed checks cannot pause the run, or "" if they can.
+    `advisory_reason` is the reason why failed checks cannot pause the run, or "" if they can.
     """
 
-    measurer: Measurer
-    held: str = ""
-    judge: Judge = judge_aside
+    collector: MetricsCollector
+    advisory_reason: str = ""
+    evaluator: Evaluator = evaluate_in_thread
 
 
-class GateWatch:
+class MetricCheckMonitor:
     """Monitors the metric checks of one run.
 
     Args:
@@ -73,63 +73,65 @@ class GateWatch:
 
     def __init__(
         self,
-        gating: Gating,
+        setup: MetricCheckSetup,
         plan: Plan,
-        record: RunLog,
+        journal: RunLog,
         clock: Clock,
         policy: GatesConfig,
         state: Callable[[], ClusterState],
-        running: Callable[[], frozenset[str]],
+        active_hosts: Callable[[], frozenset[str]],
     ) -> None:
-        self.latest: Judgement | None = None
-        self._gating = gating
+        self.latest: MetricEvaluation | None = None
+        self._setup = setup
         self._plan = plan
-        self._record = record
+        self._journal = journal
         self._clock = clock
         self._policy = policy
         self._state = state
-        self._running = running
-        self._suspects: frozenset[str] = frozenset()
-        self._kept: frozenset[str] = frozenset()
+        self._active_hosts = active_hosts
+        self._previous_failures: frozenset[str] = frozenset()
+        self._journaled_failures: frozenset[str] = frozenset()
         """Keys of the failed checks whose measurements are already in the journal."""
-        self._lost_since: float | None = None
+        self._unavailable_since: float | None = None
         """Monotonic time since which the metrics server has been unavailable."""
-        self._looked = float("-inf")
+        self._last_poll_started = float("-inf")
         """Monotonic time at which the most recent journaled poll started."""
 
     @property
     def blocking(self) -> bool:
-        return not self._gating.held
+        return not self._setup.advisory_reason
 
     @property
-    def _patience(self) -> float:
+    def _max_outage_seconds(self) -> float:
         """Return how many seconds the metrics server may be unavailable before the run pauses."""
-        return max(self._policy.soak_extension, RETRY * RETRIES)
+        return max(self._policy.soak_extension, RETRY_SECONDS * MIN_RETRIES)
 
     async def keep(self) -> None:
         """Poll the metric checks until canceled."""
-        self._record.append(
-            GatesWatched(blocking=self.blocking, why=self._gating.held, **self._record.stamp())
+        self._journal.append(
+            HealthChecksStarted(
+                blocking=self.blocking, why=self._setup.advisory_reason, **self._journal.stamp()
+            )
         )
         while True:
-            evaluation = await self.look()
-            await self._clock.sleep(RETRY if evaluation.errors else self._policy.interval)
+            evaluation = await self.poll()
+            await self._clock.sleep(RETRY_SECONDS if evaluation.errors else self._policy.interval)
 
-    async def look(self) -> Judgement:
+    async def poll(self) -> MetricEvaluation:
         """Collect and evaluate the metrics once, then journal and return the evaluation."""
         started = anyio.current_time()
-        run_state = self._record.view()
-        ends, scope = run_state.ends, self._situation(run_state)
-        data = await self._measured(scope)
+        run_state = self._journal.view()
+        ends, scope = run_state.ends, self._scope(run_state)
+        data = await self._collect(scope)
         try:
-            results = await self._gating.judge(data.sides)
+            results = await self._setup.evaluator(data.comparisons)
         except Exception as error:  # an evaluation bug must not abort an upgrade halfway
             results = ()
             message = f"evaluating the metrics failed, which is a bug in pawl: {error!r}"
             data = msgspec.structs.replace(data, errors=(*data.errors, message))
-        run_state = self._record.view()  # an operator may have paused or resumed in the meantime
+        run_state = self._journal.view()  # an operator may have paused or resumed in the meantime
         accepted = frozenset(run_state.gates.accepted) if run_state.gates else frozenset()
-        evaluation = sum_up(
+        evaluation = summarize_results(
             [*results, *data.rules],
             at=self._clock.now(),
             since=scope.since,
@@ -137,29 +139,29 @@ class GateWatch:
             accepted=accepted,
         )
         if not data.errors:
-            self._lost_since = None
-        elif self._lost_since is None:
-            self._lost_since = started
+            self._unavailable_since = None
+        elif self._unavailable_since is None:
+            self._unavailable_since = started
         if data.errors and evaluation.verdict == "inconclusive" and self.blocking:
             evaluation = msgspec.structs.replace(
                 evaluation,
                 why=f"{evaluation.why.rstrip('.')}. Meanwhile, etcd and control plane steps "
                 "continue, but no soak ends and no further node is started. The run pauses after "
-                f"{duration(self._patience)} without metrics.",
+                f"{format_duration(self._max_outage_seconds)} without metrics.",
             )
         failed = frozenset(r.key for r in evaluation.failed) - accepted
-        confirmed = failed & self._suspects
-        self._suspects = failed
+        confirmed = failed & self._previous_failures
+        self._previous_failures = failed
         if failed and not confirmed and evaluation.verdict == "fail":
             # A first failure only delays the next step; the next poll must confirm it.
             evaluation = msgspec.structs.replace(
                 evaluation, verdict="inconclusive", why=f"{evaluation.why} Rechecking to confirm."
             )
-        self._tell(evaluation, run_state, confirmed, ends)
-        self._looked = started
+        self._handle_evaluation(evaluation, run_state, confirmed, ends)
+        self._last_poll_started = started
         return evaluation
 
-    def hold(self, since: float) -> str:
+    def soak_blocker(self, since: float) -> str:
         """Return why a soak must be extended, or "" if it can end.
 
         A soak can end once a poll that started after its scheduled end finds no problem.
@@ -167,87 +169,96 @@ class GateWatch:
         Args:
             since: The scheduled end of the soak, as an `anyio.current_time()` value.
         """
-        gates = self._record.view().gates
+        gates = self._journal.view().gates
         if not self.blocking or gates is None:
             return ""
-        if self._looked < since:
+        if self._last_poll_started < since:
             return "the metric checks have not been evaluated since the soak time elapsed."
         return "" if gates.open else f"the metric checks are still inconclusive: {gates.why}"
 
-    async def _measured(self, situation: Situation) -> Measured:
+    async def _collect(self, scope: ComparisonScope) -> CollectedMetrics:
         try:
-            return await self._gating.measurer.measure(situation)
+            return await self._setup.collector.collect(scope)
         except PawlError as error:
-            return Measured(sides=(), rules=(), errors=(str(error),))
+            return CollectedMetrics(comparisons=(), rules=(), errors=(str(error),))
         except Exception as error:  # a collection bug must not abort an upgrade either
             message = f"collecting the metrics failed, which is a bug in pawl: {error!r}"
-            return Measured(sides=(), rules=(), errors=(message,))
+            return CollectedMetrics(comparisons=(), rules=(), errors=(message,))
 
-    def _tell(self, judgement: Judgement, view: RunView, again: frozenset[str], ends: int) -> None:
-        self.latest = judgement
-        self._record.append(
-            GatesJudged(
-                verdict=judgement.verdict,
-                why=judgement.why,
+    def _handle_evaluation(
+        self,
+        evaluation: MetricEvaluation,
+        run_state: RunState,
+        confirmed: frozenset[str],
+        ends: int,
+    ) -> None:
+        self.latest = evaluation
+        self._journal.append(
+            HealthChecksEvaluated(
+                verdict=evaluation.verdict,
+                why=evaluation.why,
                 ends=ends,
-                failed=tuple(sorted(again)),
-                **self._record.stamp(),
+                failed=tuple(sorted(confirmed)),
+                **self._journal.stamp(),
             )
         )
-        if again - self._kept:  # only once: an advisory check can keep failing for hours
-            self._evidence(judgement)
-        self._kept |= again
-        if not self.blocking or view.paused:
+        if (
+            confirmed - self._journaled_failures
+        ):  # only once: an advisory check can keep failing for hours
+            self._journal_evidence(evaluation)
+        self._journaled_failures |= confirmed
+        if not self.blocking or run_state.paused:
             return
-        waived = view.gates is not None and view.gates.waived
-        if again:
-            first = next(r for r in judgement.failed if r.key in again)
-            rollback = ways.told(self._plan, view, self._state())
+        waived = run_state.gates is not None and run_state.gates.waived
+        if confirmed:
+            first = next(r for r in evaluation.failed if r.key in confirmed)
+            rollback = ways.rollback_advice(self._plan, run_state, self._state())
             self._pause(f"A metric check failed: {first.why} {rollback}")
-        elif self._lost_since is not None and not waived:
-            outage = anyio.current_time() - self._lost_since
-            if outage >= self._patience:
+        elif self._unavailable_since is not None and not waived:
+            outage = anyio.current_time() - self._unavailable_since
+            if outage >= self._max_outage_seconds:
                 self._pause(
-                    f"Metrics have been unavailable for {duration(outage)}: {judgement.errors[0]}. "
+                    f"Metrics have been unavailable for {format_duration(outage)}: "
+                    f"{evaluation.errors[0]}. "
                     "This does not mean that the cluster is unhealthy. Once monitoring is back, "
                     "or to continue without it: pawl resume."
                 )
 
     def _pause(self, why: str) -> None:
-        self._record.append(Paused(why=why, by=GATES, **self._record.stamp()))
+        self._journal.append(Paused(why=why, by=GATES, **self._journal.stamp()))
 
-    def _evidence(self, judgement: Judgement) -> None:
-        data = msgspec.json.encode(judgement, order="sorted").decode()
-        self._record.append(Evidence(name="gates", data=data, **self._record.stamp()))
+    def _journal_evidence(self, evaluation: MetricEvaluation) -> None:
+        data = msgspec.json.encode(evaluation, order="sorted").decode()
+        self._journal.append(Evidence(name="gates", data=data, **self._journal.stamp()))
 
     def finish(self) -> None:
         """Journal the latest evaluation of the metric checks for the run report."""
         if self.latest is not None:
-            self._evidence(self.latest)
+            self._journal_evidence(self.latest)
 
     # -- comparison scope --------------------------------------------------------------------------
 
-    def _situation(self, view: RunView) -> Situation:
+    def _scope(self, run_state: RunState) -> ComparisonScope:
         state, now = self._state(), self._clock.now()
-        new, old = split_of_plan(self._plan, state)
-        run_start = view.started_at if view.started_at is not None else now
-        first = first_new_node(self._plan, view)
+        new, old = split_by_plan(self._plan, state)
+        run_start = run_state.started_at if run_state.started_at is not None else now
+        first = first_upgrade_time(self._plan, run_state)
         since = first if new and first is not None else run_start
         until: dict[str, float] = {}
         for step in self._plan.steps:  # the queries cover the last `window` seconds
-            ended = view.step(step.id).ended_at
-            if ended is not None and now - ended < LATELY + self._policy.window:
-                for name in step.action.touches:
-                    until[name] = max(until.get(name, 0.0), ended + LATELY)
-        until |= dict.fromkeys(self._running(), math.inf)
-        return Situation(
+            ended = run_state.step(step.id).ended_at
+            if ended is not None and now - ended < ALERT_GRACE_SECONDS + self._policy.window:
+                for name in step.action.affected_hosts:
+                    until[name] = max(until.get(name, 0.0), ended + ALERT_GRACE_SECONDS)
+        until |= dict.fromkeys(self._active_hosts(), math.inf)
+        return ComparisonScope(
             new=new,
             old=old,
             since=since,
             begun=min(run_start, since),
             now=now,
-            excused=excused(state, until),
-            turned=turned(self._plan, view),
+            alerts_expected_until=alert_grace_deadlines(state, until),
+            upgraded_at=in_place_upgrade_times(self._plan, run_state),
         )
 
 
@@ -265,7 +276,7 @@ def split_by_version(state: ClusterState) -> tuple[frozenset[str], frozenset[str
     return new, all_nodes - new
 
 
-def split_of_plan(plan: Plan, state: ClusterState) -> tuple[frozenset[str], frozenset[str]]:
+def split_by_plan(plan: Plan, state: ClusterState) -> tuple[frozenset[str], frozenset[str]]:
     """Split the nodes into those at the plan's target version and all others, even retired ones."""
     nodes = {n.name for n in state.nodes}
     if not plan.target.kubernetes:
@@ -276,26 +287,27 @@ def split_of_plan(plan: Plan, state: ClusterState) -> tuple[frozenset[str], froz
     return new, frozenset(nodes | retired) - new
 
 
-def first_new_node(plan: Plan, view: RunView) -> float | None:
+def first_upgrade_time(plan: Plan, run_state: RunState) -> float | None:
     """Return when the first upgraded node became Ready, or None if no node is upgraded yet."""
     ends = [
-        view.step(step.id).ended_at
+        run_state.step(step.id).ended_at
         for step in plan.steps
-        if isinstance(step.action, AddNode | SwapNode)
+        if isinstance(step.action, AddNode | UpgradeNode)
     ]
     return min((e for e in ends if e is not None), default=None)
 
 
-def turned(plan: Plan, view: RunView) -> dict[str, float]:
+def in_place_upgrade_times(plan: Plan, run_state: RunState) -> dict[str, float]:
     """Return the time at which each in-place node upgrade completed, keyed by node name."""
     return {
         step.action.node: ended
         for step in plan.steps
-        if isinstance(step.action, SwapNode) and (ended := view.step(step.id).ended_at) is not None
+        if isinstance(step.action, UpgradeNode)
+        and (ended := run_state.step(step.id).ended_at) is not None
     }
 
 
-def excused(state: ClusterState, until: Mapping[str, float]) -> dict[str, float]:
+def alert_grace_deadlines(state: ClusterState, until: Mapping[str, float]) -> dict[str, float]:
     """Extend the per-host deadlines for expected alerts to each host's addresses and node names."""
     found: dict[str, float] = {}
     for name, end in until.items():

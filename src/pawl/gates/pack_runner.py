@@ -12,10 +12,10 @@ from contextlib import AbstractAsyncContextManager
 import anyio
 import msgspec
 
-from pawl.measure.pack import Check, Ended, Outcome, Pack, Phase, judged
+from pawl.measure.pack import Check, CommandResult, Outcome, Pack, Phase, to_outcome
 from pawl.model.errors import PawlError
 
-Commands = Callable[[Check], Awaitable[Ended]]
+Commands = Callable[[Check], Awaitable[CommandResult]]
 """Runs a check's command to completion."""
 Experiments = Callable[[Check], AbstractAsyncContextManager[str]]
 """Injects a check's fault on entry, yields a description of the fault, and reverts it on exit."""
@@ -30,30 +30,30 @@ class PackRunner(msgspec.Struct, frozen=True, kw_only=True):
 
     async def make(self, phase: Phase) -> tuple[Outcome, ...]:
         """Run all checks of a phase in file order and return their outcomes."""
-        return tuple([await self.one(check, phase) for check in self.pack.of(phase)])
+        return tuple([await self.one(check, phase) for check in self.pack.checks_for(phase)])
 
     async def repeat(
-        self, told: Callable[[Outcome], None], sleep: Callable[[float], Awaitable[None]]
+        self, on_outcome: Callable[[Outcome], None], sleep: Callable[[float], Awaitable[None]]
     ) -> None:
         """Repeat the checks of the "during" phase until canceled."""
         async with anyio.create_task_group() as group:
-            for check in self.pack.of("during"):
-                group.start_soon(self._again, check, told, sleep)
+            for check in self.pack.checks_for("during"):
+                group.start_soon(self._repeat_check, check, on_outcome, sleep)
 
-    async def _again(
+    async def _repeat_check(
         self,
         check: Check,
-        told: Callable[[Outcome], None],
+        on_outcome: Callable[[Outcome], None],
         sleep: Callable[[float], Awaitable[None]],
     ) -> None:
         while True:
-            told(await self.one(check, "during"))
+            on_outcome(await self.one(check, "during"))
             await sleep(check.every)
 
     async def one(self, check: Check, phase: Phase) -> Outcome:
         """Run one verification check, including its chaos experiment if it has one."""
         if check.chaos is None:
-            return judged(check, phase, await self.commands(check))
+            return to_outcome(check, phase, await self.commands(check))
         if self.experiments is None:
             return Outcome(
                 check=check.name,
@@ -65,7 +65,7 @@ class PackRunner(msgspec.Struct, frozen=True, kw_only=True):
         started = anyio.current_time()
         try:
             async with self.experiments(check) as fault:
-                outcome = await self._held(check, phase)
+                outcome = await self._run_during_fault(check, phase)
         except PawlError as error:
             return Outcome(
                 check=check.name,
@@ -80,15 +80,15 @@ class PackRunner(msgspec.Struct, frozen=True, kw_only=True):
             seconds=anyio.current_time() - started,
         )
 
-    async def _held(self, check: Check, phase: Phase) -> Outcome:
+    async def _run_during_fault(self, check: Check, phase: Phase) -> Outcome:
         """Run a check's command during its experiment. Wait out the duration unless it fails."""
-        result = Ended(code=0, seconds=0.0)
+        result = CommandResult(code=0, seconds=0.0)
         if not check.command():
             await anyio.sleep(check.seconds)
-            return judged(check, phase, result)
+            return to_outcome(check, phase, result)
         async with anyio.create_task_group() as group:
             group.start_soon(anyio.sleep, check.seconds)
             result = await self.commands(check)
             if result.code != 0:
                 group.cancel_scope.cancel()
-        return judged(check, phase, result)
+        return to_outcome(check, phase, result)

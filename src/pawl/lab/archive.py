@@ -24,7 +24,7 @@ from pawl.adapters.files import flock
 from pawl.lab.shell import run
 from pawl.lab.store import write
 from pawl.model.errors import ArtifactError
-from pawl.model.processors import in_go
+from pawl.model.processors import to_goarch
 
 IMAGES: dict[str, tuple[str, Sequence[str]]] = {
     "pawl.lab/pause:1": ("app", ("/labapp", "pause")),
@@ -47,22 +47,22 @@ def ensure(cache: Path) -> Path:
     if not _REDIS.is_file():
         raise ArtifactError(f"{_REDIS} is missing; install the package redis-server for the lab")
     digest = hashlib.sha256(json.dumps(IMAGES).encode())
-    for path in (*sorted(source.iterdir()), *sorted(closure(_REDIS))):
+    for path in (*sorted(source.iterdir()), *sorted(runtime_files(_REDIS))):
         digest.update(f"{path.name} {hashlib.sha256(path.read_bytes()).hexdigest()}\n".encode())
     archive = cache / "containers" / f"lab-{digest.hexdigest()[:20]}.tar"
     with flock(cache / "containers" / ".lock"):
         if not archive.exists():
             program = _compile(source, cache)
-            write(program_of(archive), program, 0o755)
+            write(labapp_binary(archive), program, 0o755)
             layers = {
                 "app": layer({"/labapp": program}),
-                "redis": layer({str(p): p.read_bytes() for p in closure(_REDIS)}),
+                "redis": layer({str(p): p.read_bytes() for p in runtime_files(_REDIS)}),
             }
             write(archive, _archive(layers))
     return archive
 
 
-def program_of(archive: Path) -> Path:
+def labapp_binary(archive: Path) -> Path:
     """Return the path of the standalone labapp binary, for use outside a pod."""
     return archive.with_suffix("")
 
@@ -93,7 +93,7 @@ def _compile(source: Path, cache: Path) -> bytes:
         return out.read_bytes()
 
 
-def closure(binary: Path) -> list[Path]:
+def runtime_files(binary: Path) -> list[Path]:
     """Return the paths of the binary, its shared libraries and the dynamic loader."""
     found = [binary]
     # ldd fails for a static binary, which needs no other file.
@@ -144,7 +144,7 @@ def _archive(layers: dict[str, bytes]) -> bytes:
             diff = hashlib.sha256(layers[layer_name]).hexdigest()
             config = json.dumps(
                 {
-                    "architecture": in_go(os.uname().machine),
+                    "architecture": to_goarch(os.uname().machine),
                     "os": "linux",
                     "config": {"Entrypoint": list(entry_point), "WorkingDir": "/"},
                     "rootfs": {"type": "layers", "diff_ids": [f"sha256:{diff}"]},

@@ -29,7 +29,7 @@ from pawl.model.errors import PawlError, Refused
 IPTABLES = ("iptables", "-w", "5", "-t", "raw")
 ANY: tuple[str, ...] = ()
 API = ("-p", "tcp", "--dport", "6443")
-START = 120.0
+START_TIMEOUT = 120.0
 """Timeout in seconds for the packet delay process to start on a busy host."""
 
 
@@ -48,13 +48,13 @@ class Chaos:
                 selector = check.selector or "app=redis"
                 yield await self._kill_pod(check.namespace, selector)
             case "node-power-off":
-                self._known(check.machine)
-                await self._aside(self._lab.power_off, check.machine)
+                self._require_machine(check.machine)
+                await self._in_thread(self._lab.power_off, check.machine)
                 try:
                     yield f"{check.machine} was without power"
                 finally:
                     with anyio.CancelScope(shield=True):
-                        await self._aside(self._lab.power_on, check.machine)
+                        await self._in_thread(self._lab.power_on, check.machine)
             case "network-delay":
                 async with self._delayed([check.machine], check.milliseconds, ANY):
                     yield f"{check.milliseconds:g} ms of delay to {check.machine}"
@@ -68,7 +68,7 @@ class Chaos:
             case None:
                 raise Refused([f"{check.name} is not a chaos experiment"])
 
-    def _known(self, machine: str) -> None:
+    def _require_machine(self, machine: str) -> None:
         known = [m.name for m in self._lab.dir.machines()]
         if machine not in known:
             raise Refused([f"the lab has no machine {machine}; it has {', '.join(known)}"])
@@ -79,24 +79,24 @@ class Chaos:
 
         Any copy of the rule left by a killed pawl process is removed first.
         """
-        self._known(machine)
+        self._require_machine(machine)
         try:
-            await self._aside(self._clean, machine, rule)
-            await self._aside(self._iptables, machine, "-I", rule)
+            await self._in_thread(self._delete_rule, machine, rule)
+            await self._in_thread(self._iptables, machine, "-I", rule)
             yield
         finally:
             with anyio.CancelScope(shield=True):
-                await self._aside(self._clean, machine, rule)
+                await self._in_thread(self._delete_rule, machine, rule)
 
     def _iptables(self, machine: str, verb: str, rule: tuple[str, ...]) -> None:
-        run([*self._inside(machine), *IPTABLES, verb, "PREROUTING", "-i", "eth0", *rule])
+        run([*self._netns_command(machine), *IPTABLES, verb, "PREROUTING", "-i", "eth0", *rule])
 
-    def _clean(self, machine: str, rule: tuple[str, ...]) -> None:
+    def _delete_rule(self, machine: str, rule: tuple[str, ...]) -> None:
         with contextlib.suppress(ToolFailed):
             while True:
                 self._iptables(machine, "-D", rule)
 
-    def _inside(self, machine: str) -> list[str]:
+    def _netns_command(self, machine: str) -> list[str]:
         return ["ip", "netns", "exec", netns(self._lab.name, machine)]
 
     @asynccontextmanager
@@ -108,22 +108,22 @@ class Chaos:
 
     @asynccontextmanager
     async def _delayed(
-        self, machines: list[str], milliseconds: float, what: tuple[str, ...]
+        self, machines: list[str], milliseconds: float, match_args: tuple[str, ...]
     ) -> AsyncIterator[None]:
         async with AsyncExitStack() as stack:
             for machine in machines:
-                self._known(machine)
-                await stack.enter_async_context(self._line(machine, milliseconds))
+                self._require_machine(machine)
+                await stack.enter_async_context(self._delay_process(machine, milliseconds))
                 queue = ("-j", "NFQUEUE", "--queue-num", str(QUEUE), "--queue-bypass")
-                await stack.enter_async_context(self._rule(machine, *what, *queue))
+                await stack.enter_async_context(self._rule(machine, *match_args, *queue))
             yield
 
     @asynccontextmanager
-    async def _line(self, machine: str, milliseconds: float) -> AsyncIterator[None]:
+    async def _delay_process(self, machine: str, milliseconds: float) -> AsyncIterator[None]:
         """Run the packet delay process in the machine's namespace. It exits when stdin closes."""
         process = await anyio.open_process(
             [
-                *self._inside(machine),
+                *self._netns_command(machine),
                 sys.executable,
                 "-m",
                 "pawl.lab.machines.delayline",
@@ -135,7 +135,7 @@ class Chaos:
         try:
             assert process.stdout is not None
             try:
-                with anyio.fail_after(START):
+                with anyio.fail_after(START_TIMEOUT):
                     await process.stdout.receive()
             except (anyio.EndOfStream, TimeoutError) as error:
                 raise PawlError(f"could not start delaying packets to {machine}") from error
@@ -173,5 +173,5 @@ class Chaos:
             prober.close()
 
     @staticmethod
-    async def _aside(call: Callable[..., object], *arguments: object) -> None:
+    async def _in_thread(call: Callable[..., object], *arguments: object) -> None:
         await anyio.to_thread.run_sync(call, *arguments)

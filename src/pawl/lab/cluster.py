@@ -27,7 +27,7 @@ from pawl.lab.machines.addressing import MAX_LABS, capacity
 from pawl.lab.machines.machine import LabMachine, forget, new_identity
 from pawl.lab.pki import Pki, ssh_key
 from pawl.lab.probe import APPLY, NotReady, Prober, wait
-from pawl.lab.progress import Progress, Say
+from pawl.lab.progress import LogLine, Progress
 from pawl.lab.spec import LabRole, LabSpec, MachineSpec, check_name
 from pawl.lab.store import LabDir, default_root, labs, write
 from pawl.model.errors import Refused
@@ -62,7 +62,7 @@ class Lab:
         fetch: Fetch,
         cache: Path,
         root: Path | None = None,
-        say: Say = lambda _: None,
+        say: LogLine = lambda _: None,
     ) -> None:
         self.name = check_name("lab", name)
         self.dir = LabDir(root or default_root(), name)
@@ -103,33 +103,34 @@ class Lab:
             )
 
         try:
-            return _at_once(machine_status, self.dir.machines())
+            return _in_parallel(machine_status, self.dir.machines())
         finally:
             prober.close()
 
     # -- creation
 
-    def up(self, wanted: LabSpec | None = None) -> LabSpec:
-        """Create a new lab from `wanted`, or repair an existing lab according to its lab.json."""
-        known = self.dir.read() if self.dir.exists() else wanted
+    def up(self, requested: LabSpec | None = None) -> LabSpec:
+        """Create a new lab from `requested`, or repair an existing lab according to its
+        lab.json."""
+        known = self.dir.read() if self.dir.exists() else requested
         host.check(
             monitoring=known is not None and known.scrape > 0,
             cri_o=known is not None and known.cri_o > 0,
         )
         host.raise_limits()
-        with self.dir.locked(alone=True):
-            lab = self._choose(wanted)
+        with self.dir.locked(exclusive=True):
+            lab = self._load_or_create_spec(requested)
             self.dir.make_disks()
             progress = Progress(self._say)
             progress.enter("image", f"lab {lab.name}, Kubernetes {lab.versions['kubernetes']}")
-            self._identities(lab)
-            for m in lab.wanted():
+            self._create_credentials(lab)
+            for m in lab.initial_machines():
                 self._layer(m)
             network.ensure_bridge(lab.name, lab.network)
-            machines = self._settle(lab)
+            machines = self._ensure_machines(lab)
             progress.enter("boot", counted(len(machines), "machine"))
-            _at_once(lambda m: self._boot(self.machine(m.name)), machines)
-            _at_once(lambda m: self.machine(m.name).wait_ssh(), machines)
+            _in_parallel(lambda m: self._boot(self.machine(m.name)), machines)
+            _in_parallel(lambda m: self.machine(m.name).wait_ssh(), machines)
             self._await_ready(lab, machines, progress)
             if lab.layout == "kubeadm" and not (self.dir.path / "raised").exists():
                 node.unpin_etcd(lab, self.pki)
@@ -140,10 +141,10 @@ class Lab:
                 progress.note(f"to upgrade it: pawl plan --config {self.dir.config} {options}")
         return lab
 
-    def _choose(self, wanted: LabSpec | None) -> LabSpec:
+    def _load_or_create_spec(self, requested: LabSpec | None) -> LabSpec:
         if self.dir.exists():
             return self.dir.read()
-        if wanted is None:
+        if requested is None:
             return self.dir.read()  # raises Refused with the names of existing labs
         with flock(self.dir.root / ".lock"):
             taken = {LabDir(self.dir.root, n).read().index for n in labs(self.dir.root)}
@@ -153,12 +154,12 @@ class Lab:
                 raise Refused(
                     [f"all {MAX_LABS} lab address ranges are in use; free one with `pawl lab down`"]
                 )
-            lab = msgspec.structs.replace(wanted, index=free[0], token=secrets.token_hex(8))
+            lab = msgspec.structs.replace(requested, index=free[0], token=secrets.token_hex(8))
             self.dir.save(lab)
             network.ensure_bridge(lab.name, lab.network)
         return lab
 
-    def _identities(self, lab: LabSpec) -> None:
+    def _create_credentials(self, lab: LabSpec) -> None:
         """Create the client certificates, kubeconfig and SSH key before the first machine boots."""
         admin = self.pki.pair("admin", "ca", "pawl-lab-admin", organization="system:masters")
         self.pki.pair("pawl-etcd-client", "etcd-ca", "pawl")
@@ -168,10 +169,10 @@ class Lab:
         write(self.dir.kubeconfig, text, 0o600)
         ssh_key(self.dir.ssh / "id_ed25519", "pawl-lab")
 
-    def _settle(self, lab: LabSpec) -> list[MachineSpec]:
+    def _ensure_machines(self, lab: LabSpec) -> list[MachineSpec]:
         """Return the lab's machines, creating missing ones if the lab has never been fully up."""
         if not (self.dir.path / "raised").exists():
-            for spec in lab.wanted():
+            for spec in lab.initial_machines():
                 directory = self.dir.machine(spec.name)
                 if not directory.spec_file.exists():
                     if spec.has_etcd:
@@ -201,10 +202,10 @@ class Lab:
         with self._layers_lock:
             if key not in self._layers:
                 self._cache.mkdir(parents=True, exist_ok=True)
-                self._layers[key] = self._made(kind, versions)
+                self._layers[key] = self._build_image(kind, versions)
             return self._layers[key]
 
-    def _made(self, kind: str, versions: Mapping[str, str]) -> Path:
+    def _build_image(self, kind: str, versions: Mapping[str, str]) -> Path:
         images = archive.ensure(self._cache)
         if kind == "mirror":
             return mirror.build(self._cache, self._fetch, self.spec, images)
@@ -254,7 +255,7 @@ class Lab:
             progress.enter("etcd", counted(len(etcd), "member"))
             for m in etcd:
                 wait(f"a healthy etcd on {m.name}", lambda m=m: prober.etcd_serves(m))  # type: ignore[misc]
-                self._bootstrapped(m)
+                self._mark_bootstrapped(m)
             servers = [prober.address(m) for m in machines if m.role == "control-plane"]
             progress.enter("api servers", f"{len(servers)} behind one load balancer")
             for address in servers:
@@ -271,7 +272,7 @@ class Lab:
             self._await_add_ons(prober, balancer)
             if lab.scrape:
                 progress.enter("monitoring", monitoring.url(lab))
-                self._await_measured(prober)
+                self._await_scrapes(prober)
         finally:
             prober.close()
 
@@ -286,10 +287,10 @@ class Lab:
         progress.enter("workloads", "web, redis and its backend")
         for item in items:
             if item["kind"] in ("Deployment", "StatefulSet"):
-                path = workloads.place(item)
+                path = workloads.api_path(item)
                 wait(
                     f"{item['metadata']['name']} with all its replicas",
-                    lambda p=path: workloads.rolled_out(  # type: ignore[misc]
+                    lambda p=path: workloads.is_rolled_out(  # type: ignore[misc]
                         prober.request(balancer, "GET", p)
                     ),
                 )
@@ -305,24 +306,24 @@ class Lab:
 
         def all_ready(kind: str) -> bool:
             items = prober.request(balancer, "GET", f"{apps}/{kind}")["items"]
-            return all(map(workloads.rolled_out, items))
+            return all(map(workloads.is_rolled_out, items))
 
         wait("kube-proxy on every node", lambda: all_ready("daemonsets"))
         wait("CoreDNS with all its replicas", lambda: all_ready("deployments"))
 
     @staticmethod
-    def _await_measured(prober: Prober) -> None:
+    def _await_scrapes(prober: Prober) -> None:
         """Wait until Prometheus has scraped every target, which proves that its credentials
         work."""
 
         def all_read() -> bool:
-            if missing := prober.unmeasured():
+            if missing := prober.unscraped_targets():
                 raise NotReady("; ".join(missing))
             return True
 
         wait("Prometheus to scrape all targets", all_read, interval=0.5)
 
-    def _bootstrapped(self, spec: MachineSpec) -> None:
+    def _mark_bootstrapped(self, spec: MachineSpec) -> None:
         """Configure an etcd member to join the existing cluster on future starts."""
         if spec.etcd_state == "existing":
             return
@@ -336,7 +337,7 @@ class Lab:
 
     def _apply(self, prober: Prober, address: str, items: Iterable[workloads.Object]) -> None:
         for item in items:
-            path = workloads.place(item) + APPLY
+            path = workloads.api_path(item) + APPLY
             wait(
                 f"{item['kind']} {item['metadata']['name']}",
                 lambda p=path, i=item: bool(prober.request(address, "PATCH", p, i)),  # type: ignore[misc]
@@ -371,7 +372,7 @@ class Lab:
             raise Refused(
                 ["a mirror can only be added to a new lab: `pawl lab up --layout kubeadm`"]
             )
-        with self.dir.locked(alone=False):
+        with self.dir.locked(exclusive=False):
             lab = self.spec
             directory = self.dir.machine(name)
             with flock(self.dir.path / ".slots"):
@@ -411,7 +412,7 @@ class Lab:
         With `blank_disk`, the data disk is also erased, to simulate a volume that was not
         reattached. etcd then refuses to start.
         """
-        with self.dir.locked(alone=False):
+        with self.dir.locked(exclusive=False):
             machine = self.machine(name)
             with flock(machine.dir.path / ".lock"):
                 old = machine.dir.read()
@@ -434,7 +435,7 @@ class Lab:
 
     def remove(self, name: str) -> None:
         """Delete a machine with its disks and address. Do nothing if it does not exist."""
-        with self.dir.locked(alone=False):
+        with self.dir.locked(exclusive=False):
             directory = self.dir.machine(name)
             if directory.spec_file.exists():
                 with flock(directory.path / ".lock"):
@@ -447,7 +448,7 @@ class Lab:
 
     def power_off(self, name: str, *, gracefully: bool = False) -> None:
         """Power off a machine immediately, or shut it down cleanly if `gracefully` is set."""
-        with self.dir.locked(alone=False):
+        with self.dir.locked(exclusive=False):
             machine = self.machine(name)
             with flock(machine.dir.path / ".lock"):
                 if gracefully:
@@ -456,7 +457,7 @@ class Lab:
                     machine.kill()
 
     def power_on(self, name: str) -> None:
-        with self.dir.locked(alone=False):
+        with self.dir.locked(exclusive=False):
             machine = self.machine(name)
             with flock(machine.dir.path / ".lock"):
                 self._boot(machine)
@@ -472,7 +473,7 @@ class Lab:
     def down(self) -> None:
         """Stop all processes of the lab and delete its network and files, even if it is
         incomplete."""
-        with self.dir.locked(alone=True):
+        with self.dir.locked(exclusive=True):
             cgroups.kill(self.name)
             cgroups.remove(self.name)
             for name in network.netns_of(self.name):
@@ -489,7 +490,7 @@ def _node_ready(prober: Prober, address: str, name: str) -> bool:
     return any(c["type"] == "Ready" and c["status"] == "True" for c in conditions)
 
 
-def _at_once(action: Callable[[MachineSpec], T], machines: list[MachineSpec]) -> list[T]:
+def _in_parallel(action: Callable[[MachineSpec], T], machines: list[MachineSpec]) -> list[T]:
     """Run the action on all machines in parallel; raise the first error after all have ended."""
     with ThreadPoolExecutor(max_workers=max(1, len(machines))) as pool:
         return list(pool.map(action, machines))

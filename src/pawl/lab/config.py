@@ -11,7 +11,7 @@ from pawl.lab import monitoring
 from pawl.lab.kubeadm import kubespray, packages
 from pawl.lab.machines.cloudinit import USER
 from pawl.lab.roles.load_balancer import NODE_PORTS
-from pawl.lab.spec import OF_THE_CLUSTER, LabSpec, MachineSpec
+from pawl.lab.spec import CLUSTER_ROLES, LabSpec, MachineSpec
 from pawl.lab.store import LabDir, write
 from pawl.model.settings.access import ApiConfig, EtcdConfig, SshConfig
 from pawl.model.settings.artifacts import LAB_ARTIFACTS, ArtifactsConfig
@@ -79,7 +79,7 @@ def build(lab: LabSpec, directory: LabDir, machines: list[MachineSpec]) -> Confi
                 pool=m.pool,
             )
             for m in machines
-            if m.role in OF_THE_CLUSTER
+            if m.role in CLUSTER_ROLES
         ),
         ssh=SshConfig(
             user=USER,

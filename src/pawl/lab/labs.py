@@ -18,7 +18,7 @@ from pawl.lab.spec import LabSpec
 from pawl.model.errors import ArtifactError
 from pawl.model.settings.artifacts import LAB_ARTIFACTS
 from pawl.model.version import Version
-from pawl.ports.artifacts import Artifact, Report
+from pawl.ports.artifacts import Artifact, ProgressCallback
 
 
 def lab_store(*, keep_go_cache: bool = False) -> ArtifactStore:
@@ -36,10 +36,12 @@ def prefetch(lab: LabSpec) -> None:
     host.check(monitoring=lab.scrape > 0, cri_o=lab.cri_o > 0)
     store = lab_store(keep_go_cache=True)
     needed = [] if lab.layout == "pawl" else mirror.required_artifacts(lab)
-    needed += [artifact for machine in lab.wanted() for artifact in machine.versions.items()]
+    needed += [
+        artifact for machine in lab.initial_machines() for artifact in machine.versions.items()
+    ]
     failures: list[ArtifactError] = []
 
-    async def fetch(artifacts: list[tuple[str, str]], report: Report) -> None:
+    async def fetch(artifacts: list[tuple[str, str]], report: ProgressCallback) -> None:
         try:
             for name, version in artifacts:
                 if not failures:
@@ -51,7 +53,7 @@ def prefetch(lab: LabSpec) -> None:
         missing = [
             (name, version)
             for name, version in dict.fromkeys(needed)
-            if Version.parse(version) not in await store.resolver.held(name)
+            if Version.parse(version) not in await store.resolver.local_versions(name)
         ]
         kubernetes = [artifact for artifact in missing if artifact[0] in ("kubernetes", "kubeadm")]
         with ProgressLines() as report:

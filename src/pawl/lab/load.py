@@ -45,11 +45,13 @@ async def send(lab: LabSpec, *, rate: int, seconds: float) -> list[Traffic]:
         anyio.create_task_group() as group,
     ):
         for traffic in found:
-            group.start_soon(_one, client, traffic, rate, seconds)
+            group.start_soon(_send_to_workload, client, traffic, rate, seconds)
     return found
 
 
-async def _one(client: httpx2.AsyncClient, traffic: Traffic, rate: int, seconds: float) -> None:
+async def _send_to_workload(
+    client: httpx2.AsyncClient, traffic: Traffic, rate: int, seconds: float
+) -> None:
     times: list[float] = []
 
     async def ask() -> None:

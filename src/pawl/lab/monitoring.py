@@ -234,10 +234,10 @@ def access() -> list[Object]:
 
 def _granted(user: str, granted: list[Object]) -> list[Object]:
     role = {"apiVersion": f"{_RBAC}/v1", "kind": "ClusterRole", "metadata": {"name": user}}
-    return [role | {"rules": granted}, bound(user, user, user)]
+    return [role | {"rules": granted}, cluster_role_binding(user, user, user)]
 
 
-def bound(name: str, role: str, user: str) -> Object:
+def cluster_role_binding(name: str, role: str, user: str) -> Object:
     """Return a ClusterRoleBinding that grants `role` to `user`."""
     return {
         "apiVersion": f"{_RBAC}/v1",

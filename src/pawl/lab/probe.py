@@ -15,10 +15,10 @@ from pawl.lab.pki import Pki
 from pawl.lab.spec import LabSpec, MachineSpec
 from pawl.model.errors import PawlError
 
-SERVES = 300.0
+READY_TIMEOUT = 300.0
 """Seconds to wait for a lab component to become ready. It takes about ten on an idle host, and
 several times longer under CPU or disk contention."""
-ANSWERS = 15.0
+REQUEST_TIMEOUT = 15.0
 """Timeout in seconds for one request."""
 
 APPLY = "?fieldManager=pawl-lab&force=true"
@@ -41,7 +41,7 @@ class Prober:
     def _client(directory: Path, authority: str, name: str) -> httpx2.Client:
         context = ssl.create_default_context(cafile=str(directory / f"{authority}.crt"))
         context.load_cert_chain(directory / f"{name}.crt", directory / f"{name}.key")
-        timeout = httpx2.Timeout(ANSWERS, connect=5)
+        timeout = httpx2.Timeout(REQUEST_TIMEOUT, connect=5)
         return httpx2.Client(verify=context, timeout=timeout, trust_env=False)
 
     def close(self) -> None:
@@ -53,15 +53,15 @@ class Prober:
 
     def etcd_serves(self, machine: MachineSpec) -> bool:
         """Return whether the etcd member is healthy: it has a leader and no alarms."""
-        return self._says(
+        return self._responds_with(
             self._etcd, f"https://{self.address(machine)}:2379/health", '"health":"true"'
         )
 
     def api_ready(self, address: str) -> bool:
-        return self._says(self._api, f"https://{address}:6443/readyz", "ok")
+        return self._responds_with(self._api, f"https://{address}:6443/readyz", "ok")
 
     def proxy_serves(self, machine: MachineSpec) -> bool:
-        return self._says(self._api, f"http://{self.address(machine)}:10256/healthz", "")
+        return self._responds_with(self._api, f"http://{self.address(machine)}:10256/healthz", "")
 
     def serves(self, machine: MachineSpec) -> bool:
         """Return whether the machine passes the health check for its role."""
@@ -70,12 +70,12 @@ class Prober:
         if machine.role == "worker":
             return self.proxy_serves(machine)
         if machine.role == "mirror":
-            return self._says(self._api, f"http://{self.address(machine)}/v2/", "")
+            return self._responds_with(self._api, f"http://{self.address(machine)}/v2/", "")
         if machine.role == "monitoring":
-            return self._says(self._api, f"{monitoring.url(self.lab)}/-/ready", "")
+            return self._responds_with(self._api, f"{monitoring.url(self.lab)}/-/ready", "")
         return self.api_ready(self.address(machine))
 
-    def unmeasured(self) -> list[str]:
+    def unscraped_targets(self) -> list[str]:
         """Return the targets that Prometheus has not scraped successfully, each with the reason."""
         try:
             answer = self._api.get(f"{monitoring.url(self.lab)}/api/v1/targets?state=active")
@@ -89,7 +89,7 @@ class Prober:
         ] or ([] if targets else ["no targets discovered yet"])
 
     @staticmethod
-    def _says(client: httpx2.Client, url: str, expected: str) -> bool:
+    def _responds_with(client: httpx2.Client, url: str, expected: str) -> bool:
         try:
             answer = client.get(url)
         except httpx2.HTTPError:
@@ -116,7 +116,7 @@ class Prober:
 
 
 def wait(
-    what: str, ready: Callable[[], bool], timeout: float = SERVES, interval: float = 0.25
+    what: str, ready: Callable[[], bool], timeout: float = READY_TIMEOUT, interval: float = 0.25
 ) -> None:
     """Poll until `ready()` returns true, or raise `NotReady` with `what` and the last error.
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 
-Say = Callable[[str], None]
+LogLine = Callable[[str], None]
 
 EXPECTED = {
     "image": 2.0,
@@ -21,7 +21,7 @@ EXPECTED = {
 class Progress:
     """Lines like "[ 14 s] etcd: three members healthy; about 30 s left"."""
 
-    def __init__(self, say: Say) -> None:
+    def __init__(self, say: LogLine) -> None:
         self._say = say
         self._start = time.monotonic()
         self._left = dict(EXPECTED)

@@ -10,11 +10,11 @@ import anyio.from_thread
 
 from pawl.lab.cluster import Lab
 from pawl.lab.machines.machine import LabMachine
-from pawl.lab.spec import OF_THE_CLUSTER, MachineSpec
+from pawl.lab.spec import CLUSTER_ROLES, MachineSpec
 from pawl.model.errors import Refused
 from pawl.model.facts.cluster import Machine
 from pawl.ports.artifacts import Artifact, Artifacts
-from pawl.ports.machines import Checksums, Image
+from pawl.ports.machines import Checksums, MachineImage
 
 
 class LabMachines:
@@ -31,15 +31,15 @@ class LabMachines:
 
     async def list(self) -> tuple[Machine, ...]:
         def read() -> tuple[Machine, ...]:
-            names = [m.name for m in self._lab.dir.machines() if m.role in OF_THE_CLUSTER]
+            names = [m.name for m in self._lab.dir.machines() if m.role in CLUSTER_ROLES]
             return tuple(found for name in names if (found := self._unless_gone(name)))
 
         return await anyio.to_thread.run_sync(read)
 
-    async def add(self, name: str, role: str, pool: str, image: Image) -> Machine:
+    async def add(self, name: str, role: str, pool: str, image: MachineImage) -> Machine:
         """Create a machine. Raises `Refused` if it exists with a different role or versions."""
-        if role not in OF_THE_CLUSTER:
-            raise Refused([f"the lab has no role {role!r}; it has {', '.join(OF_THE_CLUSTER)}"])
+        if role not in CLUSTER_ROLES:
+            raise Refused([f"the lab has no role {role!r}; it has {', '.join(CLUSTER_ROLES)}"])
 
         def make() -> Machine:
             machine = self._lab.add(
@@ -56,10 +56,10 @@ class LabMachines:
 
         return await anyio.to_thread.run_sync(make)
 
-    async def may_replace(self, name: str, image: Image) -> None:
+    async def check_replaceable(self, name: str, image: MachineImage) -> None:
         return
 
-    async def replace(self, name: str, image: Image) -> Machine:
+    async def replace(self, name: str, image: MachineImage) -> Machine:
         def make() -> Machine:
             machine = self._lab.replace(
                 name, versions=image.versions, flags=image.flags, epoch=image.epoch
@@ -71,14 +71,16 @@ class LabMachines:
     async def remove(self, name: str) -> None:
         await anyio.to_thread.run_sync(self._lab.remove, name)
 
-    async def held(self, runs: Mapping[str, str], *, over: bool = True) -> tuple[str, ...]:
+    async def pending_cleanup(
+        self, versions: Mapping[str, str], *, run_ended: bool = True
+    ) -> tuple[str, ...]:
         return ()
 
-    async def give_back(
+    async def clean_up(
         self,
-        runs: Mapping[str, str],
+        versions: Mapping[str, str],
         *,
-        over: bool = True,
+        run_ended: bool = True,
         checksums: Mapping[str, Checksums] | None = None,
     ) -> None:
         return

@@ -19,7 +19,7 @@ from pawl.model.errors import Refused
 from pawl.model.settings.layout import CONTROL_PLANE, WORKER
 
 LabRole = Literal["etcd", "control-plane", "worker", "load-balancer", "monitoring", "mirror"]
-OF_THE_CLUSTER: tuple[LabRole, ...] = ("etcd", "control-plane", "worker", "load-balancer")
+CLUSTER_ROLES: tuple[LabRole, ...] = ("etcd", "control-plane", "worker", "load-balancer")
 """Roles that are listed as hosts in pawl.yaml. The monitoring and mirror machines are not part of
 the cluster."""
 Topology = Literal["external", "stacked"]
@@ -147,7 +147,7 @@ class LabSpec(msgspec.Struct, frozen=True, kw_only=True):
             layout=layout,
         )
 
-    def wanted(self) -> list[MachineSpec]:
+    def initial_machines(self) -> list[MachineSpec]:
         """Return the machines of a fresh lab, in boot order."""
         stacked, kubeadm = self.topology == "stacked", self.layout != "pawl"
 

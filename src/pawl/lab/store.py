@@ -117,8 +117,8 @@ class LabDir:
         if not MEMORY.is_dir() or shutil.disk_usage(MEMORY).free < MEMORY_FREE:
             self.disks.mkdir(mode=0o700)
             return
-        place = self._memory()
-        self._forget_memory()
+        place = self._memory_dir()
+        self._remove_memory_dir()
         place.mkdir(mode=0o700)
         self.disks.symlink_to(place)
 
@@ -128,7 +128,7 @@ class LabDir:
         lab.json is deleted last, because a non-empty directory without it is assumed not to belong
         to pawl and is never removed.
         """
-        self._forget_memory()
+        self._remove_memory_dir()
         lock = self.path / ".lock"  # deleted last, so that no other command starts meanwhile
         if self.exists():
             for path in self.path.iterdir():
@@ -141,17 +141,17 @@ class LabDir:
         with contextlib.suppress(OSError):  # it is not empty
             self.path.rmdir()
 
-    def _memory(self) -> Path:
+    def _memory_dir(self) -> Path:
         """Return the lab's directory in /dev/shm, which is unique across lab roots."""
         root = hashlib.sha256(str(self.root.resolve()).encode()).hexdigest()[:8]
         return MEMORY / f"pawl-lab-{self.name}-{root}"
 
-    def _forget_memory(self) -> None:
+    def _remove_memory_dir(self) -> None:
         """Delete the lab's directory in /dev/shm.
 
         /dev/shm is world-writable, so only a real directory owned by the current user is deleted.
         """
-        place = self._memory()
+        place = self._memory_dir()
         try:
             found = place.lstat()
         except FileNotFoundError:
@@ -188,17 +188,18 @@ class LabDir:
         return sorted(found, key=lambda m: (order.index(m.role), m.slot))
 
     @contextlib.contextmanager
-    def locked(self, *, alone: bool) -> Iterator[None]:
-        """Lock the lab: exclusively (`alone`) for up and down, shared for single-machine commands.
+    def locked(self, *, exclusive: bool) -> Iterator[None]:
+        """Lock the lab: exclusively (`exclusive`) for up and down, shared for single-machine
+        commands.
 
         Raises:
             Refused: Another command holds a conflicting lock, or a shared lock was requested for a
                 lab that does not exist. No files are created for such a lab.
         """
-        if not alone:
+        if not exclusive:
             self.read()
         self.path.mkdir(parents=True, exist_ok=True, mode=0o700)
-        with flock(self.path / ".lock", alone=alone, wait=False) as acquired:
+        with flock(self.path / ".lock", exclusive=exclusive, wait=False) as acquired:
             if not acquired:
                 raise Refused(
                     [f"another pawl lab command is using lab {self.name!r}; wait for it to finish"]

@@ -43,14 +43,14 @@ def intermediate_releases(source: str, target: str) -> list[str]:
     return [word for release in passed for word in ("--release", release)]
 
 
-def resolve(product: str, asked: str) -> str:
-    """Return the exact version for `asked`. `product` is "kubernetes" or "etcd".
+def resolve(product: str, requested: str) -> str:
+    """Return the exact version for `requested`. `product` is "kubernetes" or "etcd".
 
     Raises:
-        Refused: `asked` is neither a known minor version nor an exact version.
+        Refused: `requested` is neither a known minor version nor an exact version.
     """
     table = {"kubernetes": KUBERNETES, "etcd": ETCD}[product]
-    text = asked.strip().removeprefix("v")
+    text = requested.strip().removeprefix("v")
     if text in table:
         return table[text]
     try:
@@ -59,7 +59,7 @@ def resolve(product: str, asked: str) -> str:
         known = ", ".join(table)
         raise Refused(
             [
-                f"{product} {asked!r} is neither a minor that the lab knows ({known}) "
+                f"{product} {requested!r} is neither a minor that the lab knows ({known}) "
                 f"nor an exact version such as {next(iter(table.values()))}"
             ]
         ) from None

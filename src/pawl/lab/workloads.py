@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from pawl.lab.monitoring import bound
+from pawl.lab.monitoring import cluster_role_binding
 from pawl.lab.roles.load_balancer import NODE_PORTS
 
 NAMESPACE = "pawl-lab"
-SCRAPED = {"prometheus.io/scrape": "true", "prometheus.io/port": "8080"}
+SCRAPE_ANNOTATIONS = {"prometheus.io/scrape": "true", "prometheus.io/port": "8080"}
 """Annotations that make the lab's Prometheus scrape a pod (see lab/monitoring.py)."""
 
 Object = dict[str, Any]
@@ -21,7 +21,7 @@ def access() -> list[Object]:
     """Return the lab's namespace and the RBAC binding that lets API servers reach kubelets."""
     user = "apiserver-kubelet-client"
     return [
-        bound(f"pawl-lab:{user}", "system:kubelet-api-admin", f"kube-{user}"),
+        cluster_role_binding(f"pawl-lab:{user}", "system:kubelet-api-admin", f"kube-{user}"),
         {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": NAMESPACE}},
     ]
 
@@ -32,10 +32,10 @@ def applications() -> list[Object]:
     return [
         _service("redis", 6379),
         _stateful_redis(),
-        _budget("web"),
+        _pdb("web"),
         _service("web", 8080, NODE_PORTS["web"]),
         _deployment("web", 3, {}),
-        _budget("backend"),
+        _pdb("backend"),
         _service("backend", 8080, NODE_PORTS["backend"]),
         # Kubernetes puts the Service's address into the environment; the lab has no DNS.
         _deployment("backend", 2, {"REDIS": "$(REDIS_SERVICE_HOST):6379", "REDIS_NAME": redis}),
@@ -62,7 +62,7 @@ def _service(name: str, port: int, node_port: int = 0) -> Object:
     }
 
 
-def _budget(name: str) -> Object:
+def _pdb(name: str) -> Object:
     return {
         "apiVersion": "policy/v1",
         "kind": "PodDisruptionBudget",
@@ -102,7 +102,7 @@ def _deployment(name: str, replicas: int, environment: dict[str, str]) -> Object
                 "rollingUpdate": {"maxUnavailable": 0, "maxSurge": 1},
             },
             "template": {
-                "metadata": {"labels": {"app": name}, "annotations": SCRAPED},
+                "metadata": {"labels": {"app": name}, "annotations": SCRAPE_ANNOTATIONS},
                 "spec": {
                     "automountServiceAccountToken": False,
                     "dnsPolicy": "Default",
@@ -155,7 +155,7 @@ def _stateful_redis() -> Object:
     }
 
 
-_PLACES = {
+_API_PATHS = {
     "Namespace": "/api/v1/namespaces/{name}",
     "Service": "/api/v1/namespaces/{namespace}/services/{name}",
     "Deployment": "/apis/apps/v1/namespaces/{namespace}/deployments/{name}",
@@ -167,12 +167,12 @@ _PLACES = {
 }
 
 
-def place(item: Object) -> str:
+def api_path(item: Object) -> str:
     """Return the object's path in the API."""
-    return _PLACES[str(item["kind"])].format(**{"namespace": "", **item["metadata"]})
+    return _API_PATHS[str(item["kind"])].format(**{"namespace": "", **item["metadata"]})
 
 
-def rolled_out(item: Object) -> bool:
+def is_rolled_out(item: Object) -> bool:
     """Return whether all pods of a Deployment, StatefulSet or DaemonSet are ready."""
     status = item.get("status", {})
     if "desiredNumberScheduled" in status:

@@ -9,19 +9,19 @@ import msgspec
 from pawl.measure import robust
 from pawl.measure.series import Line
 
-POINTS = 60
+MAX_POINTS = 60
 
 
 class Curve(msgspec.Struct, frozen=True, kw_only=True):
-    """A time series downsampled to at most `POINTS` points by averaging adjacent samples."""
+    """A time series downsampled to at most `MAX_POINTS` points by averaging adjacent samples."""
 
     subject: str
     at: tuple[float, ...]
     values: tuple[float, ...]
 
 
-def curve(line: Line) -> Curve:
-    length = max(1, math.ceil(len(line.at) / POINTS))
+def downsample(line: Line) -> Curve:
+    length = max(1, math.ceil(len(line.at) / MAX_POINTS))
     return Curve(
         subject=line.subject,
         at=tuple(robust.blocks(line.at, length)),

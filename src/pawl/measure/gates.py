@@ -20,19 +20,19 @@ from pawl.model.settings.metrics import By, GateConfig, Kind, Level, MetricsConf
 
 WINDOW = "$window"
 """Placeholder in a query for the range used in rate calculations."""
-LAG = 3
+LAG_STEPS = 3
 """Number of query steps that a metric may be late before it is reported as missing."""
 
 
-def due_after(metrics: MetricsConfig) -> float:
+def first_sample_deadline(metrics: MetricsConfig) -> float:
     """Return how many seconds after a pod starts its metrics must be available.
 
     This is the sum of the warm-up, one rate window and the allowed lag.
     """
-    return metrics.warm_up + metrics.rate_window + LAG * metrics.step
+    return metrics.warm_up + metrics.rate_window + LAG_STEPS * metrics.step
 
 
-class Gate(msgspec.Struct, frozen=True, kw_only=True):
+class MetricCheck(msgspec.Struct, frozen=True, kw_only=True):
     """A check of one Prometheus metric for regressions during an upgrade.
 
     Attributes:
@@ -69,20 +69,22 @@ class Gate(msgspec.Struct, frozen=True, kw_only=True):
     def title(self) -> str:
         return self.name.replace("-", " ")
 
-    def beyond(self, value: float) -> bool:
+    def violates_limit(self, value: float) -> bool:
         """Return whether a value is beyond the threshold of a limit check."""
         return value < self.limit if self.worse == "down" else value > self.limit
 
 
-def effective(shipped: tuple[Gate, ...], changes: Mapping[str, GateConfig]) -> tuple[Gate, ...]:
+def effective_checks(
+    builtin: tuple[MetricCheck, ...], overrides: Mapping[str, GateConfig]
+) -> tuple[MetricCheck, ...]:
     """Apply the user's overrides and custom checks to the built-in metric checks.
 
     Raises:
         ValueError: The configuration is invalid. The message lists one problem per line.
     """
-    known = {g.name: g for g in shipped}
+    known = {g.name: g for g in builtin}
     problems: list[str] = []
-    for name, change in changes.items():
+    for name, change in overrides.items():
         values = {
             f.name: value
             for f in msgspec.structs.fields(change)
@@ -99,14 +101,14 @@ def effective(shipped: tuple[Gate, ...], changes: Mapping[str, GateConfig]) -> t
                 "needs `kind` and `query`"
             )
         else:
-            known[name] = Gate(**{"name": name, "required": True, **values})
+            known[name] = MetricCheck(**{"name": name, "required": True, **values})
     problems += [p for g in known.values() for p in _problems(g)]
     if problems:
         raise ValueError("\n".join(problems))
     return tuple(known.values())
 
 
-def _problems(gate: Gate) -> list[str]:
+def _problems(gate: MetricCheck) -> list[str]:
     setting = f"metrics.gates.{gate.name}"
     found = []
     if gate.kind != "limit" and gate.ratio <= 1:
@@ -120,7 +122,7 @@ def _problems(gate: Gate) -> list[str]:
     return found
 
 
-def shown(value: float, unit: Unit) -> str:
+def format_value(value: float, unit: Unit) -> str:
     """Format a metric value with its unit, such as "231 ms", "0.5 %" or "312 MiB"."""
     size = abs(value)
     match unit:

@@ -20,108 +20,122 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 
-from pawl.measure.curve import curve
-from pawl.measure.gates import shown
-from pawl.measure.hypothesis import ALPHA, LEAST, Test, adjusted, level, same_minutes, what
-from pawl.measure.levels import beyond, compare
-from pawl.measure.limits import limit
-from pawl.measure.reading import Reading, Verdict
-from pawl.measure.series import Sides, pooled
+from pawl.measure.curve import downsample
+from pawl.measure.gates import format_value
+from pawl.measure.hypothesis import (
+    ALPHA,
+    MIN_SAMPLES,
+    HypothesisResult,
+    aggregate,
+    align_control,
+    benjamini_hochberg,
+    check_label,
+)
+from pawl.measure.levels import compare, exceeds_thresholds
+from pawl.measure.limits import evaluate_limit
+from pawl.measure.reading import MetricResult, Verdict
+from pawl.measure.series import MetricComparison, pooled
 from pawl.measure.trends import trend
 
-Told = tuple[Test, float]
+AdjustedTest = tuple[HypothesisResult, float]
 """A statistical test result and its q-value."""
 
 
-def judge(sides: Sequence[Sides]) -> tuple[Reading, ...]:
+def evaluate_checks(comparisons: Sequence[MetricComparison]) -> tuple[MetricResult, ...]:
     """Evaluate each comparison and return one result per comparison, in the same order."""
-    aligned = [same_minutes(comparison) for comparison in sides]
+    aligned = [align_control(comparison) for comparison in comparisons]
     tests = [_tests(comparison) for comparison in aligned]
-    completed = [t for group_tests in tests for t in group_tests if not t.early]
-    q_values = iter(adjusted([t.p for t in completed]))
+    completed = [t for group_tests in tests for t in group_tests if not t.skip_reason]
+    q_values = iter(benjamini_hochberg([t.p for t in completed]))
     results = []
     for comparison, group_tests in zip(aligned, tests, strict=True):
-        scored = [(t, next(q_values)) for t in group_tests if not t.early]
+        scored = [(t, next(q_values)) for t in group_tests if not t.skip_reason]
         if not comparison.treated:
-            results.append(_missing(comparison))
+            results.append(_missing_data_result(comparison))
         elif comparison.gate.kind == "limit":
-            results.append(limit(comparison))
+            results.append(evaluate_limit(comparison))
         elif not scored:
             verdict: Verdict = "absent" if group_tests[0].optional else "inconclusive"
-            results.append(_made(comparison, verdict, group_tests[0].early, None))
+            results.append(_build_result(comparison, verdict, group_tests[0].skip_reason, None))
         else:
-            results.append(_reading(comparison, scored))
+            results.append(_decide(comparison, scored))
     return tuple(results)
 
 
-def _tests(sides: Sides) -> list[Test]:
-    if not sides.treated or sides.gate.kind == "limit":
+def _tests(comparison: MetricComparison) -> list[HypothesisResult]:
+    if not comparison.treated or comparison.gate.kind == "limit":
         return []
-    return trend(sides) if sides.gate.kind == "trend" else compare(sides)
+    return trend(comparison) if comparison.gate.kind == "trend" else compare(comparison)
 
 
-def _reading(sides: Sides, told: Sequence[Told]) -> Reading:
-    significant = [(t, q) for t, q in told if t.beyond and q <= ALPHA]
+def _decide(comparison: MetricComparison, scored: Sequence[AdjustedTest]) -> MetricResult:
+    significant = [(t, q) for t, q in scored if t.exceeds_thresholds and q <= ALPHA]
     if significant:
         # Report the whole group if it failed, otherwise its worst node.
         worst = min(significant, key=lambda tq: (tq[0].subject != "", tq[1]))
-        if reason := _was_so(sides, worst[0]):
-            return _made(sides, "pass", reason, worst, known=True)
-        return _made(sides, "fail", _sentence(sides, worst), worst)
-    overall = next((tq for tq in told if not tq[0].subject and tq[0].beyond), told[0])
-    message = _sentence(sides, overall)
-    if overall[0].beyond:
+        if reason := _preexisting_reason(comparison, worst[0]):
+            return _build_result(comparison, "pass", reason, worst, known=True)
+        return _build_result(comparison, "fail", _describe(comparison, worst), worst)
+    overall = next(
+        (tq for tq in scored if not tq[0].subject and tq[0].exceeds_thresholds), scored[0]
+    )
+    message = _describe(comparison, overall)
+    if overall[0].exceeds_thresholds:
         message += (
             " This exceeds the threshold but is not significant: more time or nodes are needed."
         )
-        return _made(sides, "inconclusive", message, overall)
-    return _made(sides, "pass", message, overall)
+        return _build_result(comparison, "inconclusive", message, overall)
+    return _build_result(comparison, "pass", message, overall)
 
 
-def _was_so(sides: Sides, test: Test) -> str:
+def _preexisting_reason(comparison: MetricComparison, test: HypothesisResult) -> str:
     """Return a message if the same nodes differed as much before the upgrade, otherwise "".
 
     For example, a slow disk is not caused by the new kubelet. The earlier difference is measured
     against the control at that time, so a period of higher load cannot hide a regression.
     """
-    gate, up = sides.gate, test.effect > 0
-    affected = {test.subject} if test.subject else {t.subject for t in sides.treated}
-    others = {c.subject for c in sides.control}
-    past = [v for b in sides.before if b.subject in affected for v in b.values]
-    control_past = [v for b in sides.before if b.subject in others for v in b.values]
-    if min(len(past), len(control_past)) < LEAST or gate.kind == "trend":
+    gate, up = comparison.gate, test.effect > 0
+    affected = {test.subject} if test.subject else {t.subject for t in comparison.treated}
+    others = {c.subject for c in comparison.control}
+    past = [v for b in comparison.before if b.subject in affected for v in b.values]
+    control_past = [v for b in comparison.before if b.subject in others for v in b.values]
+    if min(len(past), len(control_past)) < MIN_SAMPLES or gate.kind == "trend":
         return ""
-    before, base = level(gate, past), level(gate, control_past)
-    if not beyond(gate, before - base, base, up):
+    before, base = aggregate(gate, past), aggregate(gate, control_past)
+    if not exceeds_thresholds(gate, before - base, base, up):
         return ""
     expected = before / base * test.base if base > 0 else before
-    if beyond(gate, test.level - expected, expected, up):
+    if exceeds_thresholds(gate, test.level - expected, expected, up):
         return ""
     return (
-        f"{what(sides)} is {shown(test.level, gate.unit)} vs. {shown(test.base, gate.unit)}, "
-        f"and was {shown(before, gate.unit)} vs. {shown(base, gate.unit)} before the upgrade: "
+        f"{check_label(comparison)} is {format_value(test.level, gate.unit)} vs. "
+        f"{format_value(test.base, gate.unit)}, "
+        f"and was {format_value(before, gate.unit)} vs. {format_value(base, gate.unit)} before "
+        "the upgrade: "
         "not counted as a regression."
     )
 
 
-def _missing(sides: Sides) -> Reading:
+def _missing_data_result(comparison: MetricComparison) -> MetricResult:
     """Return the result for a metric that has no samples on new nodes.
 
     The result is inconclusive if old nodes or the baseline have the metric, and absent otherwise.
     """
-    if sides.control or sides.before:
+    if comparison.control or comparison.before:
         problem = (
             "has data on old nodes but not on new nodes"
-            if sides.control
+            if comparison.control
             else "had data before the upgrade but has none now"
         )
-        why = f"{what(sides)} {problem}: missing data never counts as a pass."
-        return _made(sides, "inconclusive", why, None)
-    suffix = ", but it is required" if sides.gate.required else ""
-    return _made(sides, "absent", f"{sides.gate.title} has no data in this cluster{suffix}.", None)
+        why = f"{check_label(comparison)} {problem}: missing data never counts as a pass."
+        return _build_result(comparison, "inconclusive", why, None)
+    suffix = ", but it is required" if comparison.gate.required else ""
+    return _build_result(
+        comparison, "absent", f"{comparison.gate.title} has no data in this cluster{suffix}.", None
+    )
 
 
-_WHERE = {
+_CONTROL_LABELS = {
     "old nodes": "on old nodes",
     "same age": "on old nodes at the same pod age",
     "earlier weeks": "in earlier weeks",
@@ -129,44 +143,57 @@ _WHERE = {
 }
 
 
-def _sentence(sides: Sides, told: Told) -> str:
-    (test, q), gate = told, sides.gate
+def _describe(comparison: MetricComparison, scored: AdjustedTest) -> str:
+    (test, q), gate = scored, comparison.gate
     where = f" on {test.subject}" if test.subject else ""
-    if not where and sides.against in ("old nodes", "same age"):
+    if not where and comparison.against in ("old nodes", "same age"):
         where = " on new nodes"
-    current, baseline = shown(test.level, gate.unit), shown(test.base, gate.unit)
+    current, baseline = format_value(test.level, gate.unit), format_value(test.base, gate.unit)
     if gate.kind == "trend":
-        summary = f"grows by {current} per hour{where}, by {baseline} {_WHERE[sides.against]}"
+        summary = (
+            f"grows by {current} per hour{where}, by {baseline} "
+            f"{_CONTROL_LABELS[comparison.against]}"
+        )
     else:
         change = f" ({test.effect / test.base:+.0%})" if test.base > 0 else ""
-        summary = f"is {current}{where}, {baseline} {_WHERE[sides.against]}{change}"
-    return f"{what(sides)} {summary}; q={q:.2g}, {test.counts[0]} and {test.counts[1]} samples."
+        summary = f"is {current}{where}, {baseline} {_CONTROL_LABELS[comparison.against]}{change}"
+    return (
+        f"{check_label(comparison)} {summary}; q={q:.2g}, {test.counts[0]} and {test.counts[1]} "
+        "samples."
+    )
 
 
-def _made(
-    sides: Sides, verdict: Verdict, why: str, told: Told | None, *, known: bool = False
-) -> Reading:
-    test, q = told if told else (None, None)
-    treated = sides.treated
+def _build_result(
+    comparison: MetricComparison,
+    verdict: Verdict,
+    why: str,
+    scored: AdjustedTest | None,
+    *,
+    known: bool = False,
+) -> MetricResult:
+    test, q = scored if scored else (None, None)
+    treated = comparison.treated
     if test is not None and test.subject:
         treated = tuple(t for t in treated if t.subject == test.subject)
-    return Reading(
-        gate=sides.gate.name,
-        group=sides.group,
-        kind=sides.gate.kind,
-        unit=sides.gate.unit,
+    return MetricResult(
+        gate=comparison.gate.name,
+        group=comparison.group,
+        kind=comparison.gate.kind,
+        unit=comparison.gate.unit,
         verdict=verdict,
         why=why,
-        against=sides.against,
+        against=comparison.against,
         subject=test.subject if test else "",
         treated=test.level if test else None,
         control=test.base if test else None,
         p=test.p if test else None,
         q=q,
         samples=test.counts if test else (0, 0),
-        smallest=test.smallest if test and math.isfinite(test.smallest) else None,
+        smallest=test.min_detectable_change
+        if test and math.isfinite(test.min_detectable_change)
+        else None,
         known=known,
-        required=sides.gate.required,
-        new=curve(pooled("new", treated)) if treated else None,
-        old=curve(pooled("old", sides.control)) if sides.control else None,
+        required=comparison.gate.required,
+        new=downsample(pooled("new", treated)) if treated else None,
+        old=downsample(pooled("old", comparison.control)) if comparison.control else None,
     )

@@ -10,21 +10,28 @@ import statistics
 from collections.abc import Mapping, Sequence
 
 from pawl.measure import node_variance, robust
-from pawl.measure.gates import Gate
-from pawl.measure.hypothesis import LEAST, LEAST_ALONE, Test, level, lines_of, too_few
+from pawl.measure.gates import MetricCheck
+from pawl.measure.hypothesis import (
+    MIN_SAMPLES,
+    MIN_SAMPLES_PER_NODE,
+    HypothesisResult,
+    aggregate,
+    all_lines,
+    insufficient_samples,
+)
 from pawl.measure.mann_whitney import mann_whitney
-from pawl.measure.series import Sides
+from pawl.measure.series import MetricComparison
 
 
-def compare(sides: Sides) -> list[Test]:
+def compare(comparison: MetricComparison) -> list[HypothesisResult]:
     """Test the new nodes against the control, together and individually, in each bad direction."""
-    gate = sides.gate
-    length = robust.block_length([line.values for line in lines_of(sides)])
-    new = {t.subject: robust.blocks(t.values, length) for t in sides.treated}
-    old = {c.subject: robust.blocks(c.values, length) for c in sides.control}
+    gate = comparison.gate
+    length = robust.block_length([line.values for line in all_lines(comparison)])
+    new = {t.subject: robust.blocks(t.values, length) for t in comparison.treated}
+    old = {c.subject: robust.blocks(c.values, length) for c in comparison.control}
     counts = (sum(map(len, new.values())), sum(map(len, old.values())))
-    if min(counts) < LEAST:
-        return [too_few(sides, counts, length)]
+    if min(counts) < MIN_SAMPLES:
+        return [insufficient_samples(comparison, counts, length)]
     tests = []
     for up in {"up": (True,), "down": (False,), "both": (True, False)}[gate.worse]:
         tests.append(_test(gate, "", list(new.values()), old, up))
@@ -32,46 +39,51 @@ def compare(sides: Sides) -> list[Test]:
             tests += [
                 _test(gate, subject, [values], old, up)
                 for subject, values in new.items()
-                if len(values) >= LEAST_ALONE
+                if len(values) >= MIN_SAMPLES_PER_NODE
             ]
     return tests
 
 
 def _test(
-    gate: Gate,
+    gate: MetricCheck,
     subject: str,
     new: Sequence[Sequence[float]],
     old: Mapping[str, Sequence[float]],
     up: bool,
-) -> Test:
+) -> HypothesisResult:
     treated = [v for values in new for v in values]
     control = [v for values in old.values() for v in values]
-    base = level(gate, control)
+    base = aggregate(gate, control)
     effect = (
         statistics.fmean(treated) - statistics.fmean(control)
         if gate.level == "mean"
         else robust.shift(treated, control)
     )
     spread = max(gate.spread * abs(base), gate.change / 4)
-    nodes = ([level(gate, v) for v in new if v], [level(gate, v) for v in old.values() if v])
+    nodes = (
+        [aggregate(gate, v) for v in new if v],
+        [aggregate(gate, v) for v in old.values() if v],
+    )
     ranks = mann_whitney(treated, control)
     if up:
-        p = max(ranks.greater, node_variance.greater_than_nodes_differ(nodes[0], nodes[1], spread))
+        p = max(ranks.greater, node_variance.moderated_t_test(nodes[0], nodes[1], spread))
     else:
-        p = max(ranks.less, node_variance.greater_than_nodes_differ(nodes[1], nodes[0], spread))
-    return Test(
+        p = max(ranks.less, node_variance.moderated_t_test(nodes[1], nodes[0], spread))
+    return HypothesisResult(
         subject=subject,
         p=min(1.0, p * (2 if gate.worse == "both" else 1)),
         effect=effect,
         level=base + effect,
         base=base,
-        beyond=beyond(gate, effect, base, up),
+        exceeds_thresholds=exceeds_thresholds(gate, effect, base, up),
         counts=(len(treated), len(control)),
-        smallest=_smallest(base, spread, treated, control, len(nodes[0]), len(nodes[1])),
+        min_detectable_change=_min_detectable_change(
+            base, spread, treated, control, len(nodes[0]), len(nodes[1])
+        ),
     )
 
 
-def beyond(gate: Gate, effect: float, base: float, up: bool) -> bool:
+def exceeds_thresholds(gate: MetricCheck, effect: float, base: float, up: bool) -> bool:
     """Return whether an effect exceeds both the relative and the absolute threshold.
 
     `up` selects whether an increase or a decrease is tested.
@@ -84,7 +96,7 @@ def beyond(gate: Gate, effect: float, base: float, up: bool) -> bool:
     return ratio > gate.ratio if up else ratio < gate.ratio_down
 
 
-def _smallest(
+def _min_detectable_change(
     base: float,
     spread: float,
     treated: Sequence[float],

@@ -16,9 +16,7 @@ PRIOR = 4
 """Degrees of freedom assigned to the expected variance between nodes."""
 
 
-def greater_than_nodes_differ(
-    first: Sequence[float], second: Sequence[float], spread: float
-) -> float:
+def moderated_t_test(first: Sequence[float], second: Sequence[float], spread: float) -> float:
     """Return the one-sided p-value for the first group of nodes having a greater mean.
 
     Each group has one value per node. `spread` is the expected standard deviation between identical

@@ -28,12 +28,12 @@ Experiment = Literal[
 K6_FAILS = {99: "k6 thresholds were crossed", 110: "the k6 script marked the test as failed"}
 """The k6 exit codes that mean a failed test. Other nonzero codes are errors (k6 errext/exitcodes;
 each was observed with k6 1.8.1)."""
-K6_THREW = ("source=stacktrace", '"source":"stacktrace"')
+K6_EXCEPTION_MARKERS = ("source=stacktrace", '"source":"stacktrace"')
 """Markers of a script exception in k6's text and JSON logs. k6 still exits with 0 (observed with k6
 1.8.1), and thresholds on metrics without samples pass."""
-LAST = 4000
+MAX_OUTPUT_CHARACTERS = 4000
 """Number of trailing characters of a command's output that are stored."""
-ON_MACHINE: tuple[Experiment, ...] = ("node-power-off", "network-delay", "network-loss")
+MACHINE_EXPERIMENTS: tuple[Experiment, ...] = ("node-power-off", "network-delay", "network-loss")
 
 
 class Check(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -76,7 +76,7 @@ class Pack(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     pack: str
     checks: tuple[Check, ...]
 
-    def of(self, phase: Phase) -> tuple[Check, ...]:
+    def checks_for(self, phase: Phase) -> tuple[Check, ...]:
         return tuple(c for c in self.checks if phase in c.when)
 
 
@@ -91,7 +91,7 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     output: str = ""
 
 
-def final(outcomes: Iterable[Outcome]) -> tuple[Outcome, ...]:
+def final_outcomes(outcomes: Iterable[Outcome]) -> tuple[Outcome, ...]:
     """Return a run's check outcomes, keeping only the last attempt of "before" and "after"
     checks."""
     attempts = tuple(outcomes)
@@ -101,10 +101,10 @@ def final(outcomes: Iterable[Outcome]) -> tuple[Outcome, ...]:
 
 def not_passed(outcomes: Iterable[Outcome]) -> tuple[Outcome, ...]:
     """Return the post-upgrade checks whose last attempt did not pass."""
-    return tuple(o for o in final(outcomes) if o.phase == "after" and o.verdict != "pass")
+    return tuple(o for o in final_outcomes(outcomes) if o.phase == "after" and o.verdict != "pass")
 
 
-class Ended(msgspec.Struct, frozen=True, kw_only=True):
+class CommandResult(msgspec.Struct, frozen=True, kw_only=True):
     """The result of a verification check's command.
 
     `code` is the exit code, or the negated signal number. It is None if the command could not start
@@ -133,40 +133,44 @@ def problems(pack: Pack) -> list[str]:
             found.append(f"{prefix} `when` is empty; use before, during or after")
         if 0 in c.fails:
             found.append(f"{prefix} exit code 0 is a pass and cannot be in `fails`")
-        if c.chaos in ON_MACHINE and not c.machine:
+        if c.chaos in MACHINE_EXPERIMENTS and not c.machine:
             found.append(f"{prefix} {c.chaos} needs `machine`")
         if c.chaos == "pod-kill" and not c.selector:
             found.append(f"{prefix} pod-kill needs `selector` (label=value)")
     return found
 
 
-def judged(check: Check, phase: Phase, ended: Ended) -> Outcome:
+def to_outcome(check: Check, phase: Phase, result: CommandResult) -> Outcome:
     """Classify the result of a check's command as a pass, a failure or an error."""
     prefix = f"{check.name}: "
     fails = tuple(K6_FAILS) if check.k6 else check.fails
     verdict: Literal["pass", "fail", "error"]
-    if ended.code == 0 and check.k6 and any(sign in ended.output for sign in K6_THREW):
+    if (
+        result.code == 0
+        and check.k6
+        and any(sign in result.output for sign in K6_EXCEPTION_MARKERS)
+    ):
         verdict = "error"
         why = f"{prefix}could not run: the script threw an exception, which k6 ignores."
-    elif ended.code == 0:
+    elif result.code == 0:
         verdict, why = "pass", f"{prefix}passed."
-    elif ended.trouble:
-        verdict, why = "error", f"{prefix}could not run: {ended.trouble}"
-    elif ended.code in fails:
-        reason = K6_FAILS[ended.code] if check.k6 else "failed"
-        verdict, why = "fail", f"{prefix}{reason} (exit code {ended.code})."
-    elif ended.code is not None and ended.code < 0:
-        verdict, why = "error", f"{prefix}could not run: killed by signal {-ended.code}."
+    elif result.trouble:
+        verdict, why = "error", f"{prefix}could not run: {result.trouble}"
+    elif result.code in fails:
+        reason = K6_FAILS[result.code] if check.k6 else "failed"
+        verdict, why = "fail", f"{prefix}{reason} (exit code {result.code})."
+    elif result.code is not None and result.code < 0:
+        verdict, why = "error", f"{prefix}could not run: killed by signal {-result.code}."
     else:
         verdict = "error"
-        why = f"{prefix}could not run: exit code {ended.code} is not a failure code {fails}."
+        why = f"{prefix}could not run: exit code {result.code} is not a failure code {fails}."
     return Outcome(
         check=check.name,
         phase=phase,
         verdict=verdict,
         why=why,
-        seconds=ended.seconds,
-        output=ended.output[-LAST:],
+        seconds=result.seconds,
+        output=result.output[-MAX_OUTPUT_CHARACTERS:],
     )
 
 

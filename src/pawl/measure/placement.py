@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
-from pawl.measure.series import Placed, Series
+from pawl.measure.series import PodPlacement, Series
 
 _ALPHABET = "bcdfghjklmnpqrstvwxz2456789"
 """The characters in generated Kubernetes names, which exclude vowels and look-alikes."""
@@ -17,13 +17,13 @@ _TAIL = re.compile(rf"-[{_ALPHABET}]{{5}}$")
 _RUN = re.compile(r"-\d{6,}$")
 
 
-def placed(
+def pod_placements(
     series: Sequence[Series],
     starts: Mapping[tuple[str, str], float],
     *,
-    first: float,
-    lately: float,
-) -> tuple[Placed, ...]:
+    range_start: float,
+    running_after: float,
+) -> tuple[PodPlacement, ...]:
     """Build pod placements from time series such as kube_pod_info.
 
     Args:
@@ -31,21 +31,22 @@ def placed(
             created_by_name and uid.
         starts: Start times of running pods, keyed by (namespace, pod). Any other pod is assumed to
             have started at its first sample.
-        first: The start of the queried range. A pod already present then counts as long-running.
-        lately: A pod with no sample after this time counts as deleted.
+        range_start: The start of the queried range. A pod already present then counts as
+            long-running.
+        running_after: A pod with no sample after this time counts as deleted.
     """
-    found: dict[tuple[str, str, str, str], Placed] = {}
+    found: dict[tuple[str, str, str, str], PodPlacement] = {}
     for s in series:
         namespace, pod = s.labels.get("namespace", ""), s.labels.get("pod", "")
         node = s.labels.get("node", "")
         if not pod or not node or not s.at:
             continue
         key = (namespace, pod, node, s.labels.get("uid", ""))
-        seen = s.at[0] if s.at[0] > first else -math.inf
-        until = math.inf if s.at[-1] > lately else s.at[-1]
+        seen = s.at[0] if s.at[0] > range_start else -math.inf
+        until = math.inf if s.at[-1] > running_after else s.at[-1]
         if key in found:  # the same pod with changed labels, such as a newly assigned IP
             seen, until = min(seen, found[key].since), max(until, found[key].until)
-        found[key] = Placed(
+        found[key] = PodPlacement(
             namespace=namespace,
             pod=pod,
             node=node,

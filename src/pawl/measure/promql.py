@@ -14,13 +14,15 @@ _TOKEN = re.compile(
       | (?P<mark>.)""",
     re.X | re.S,
 )
-_LABELS = ("by", "without", "on", "ignoring", "group_left", "group_right")
+_GROUPING_KEYWORDS = ("by", "without", "on", "ignoring", "group_left", "group_right")
 """PromQL keywords that can be followed by a list of labels."""
-_WORDS = frozenset({*_LABELS, "and", "or", "unless", "atan2", "bool", "offset", "inf", "nan"})
+_KEYWORDS = frozenset(
+    {*_GROUPING_KEYWORDS, "and", "or", "unless", "atan2", "bool", "offset", "inf", "nan"}
+)
 _CLOSE = {"{": "}", "[": "]", "(": ")"}
 
 
-def narrowed(query: str, labels: Mapping[str, str]) -> str:
+def add_matchers(query: str, labels: Mapping[str, str]) -> str:
     """Add equality matchers for these labels to every selector in the query."""
     if not labels:
         return query
@@ -35,11 +37,11 @@ def narrowed(query: str, labels: Mapping[str, str]) -> str:
             continue
         if until:
             until = "" if text == until else until
-        elif text in ("{", "[") or (text == "(" and last in _LABELS):
+        elif text in ("{", "[") or (text == "(" and last in _GROUPING_KEYWORDS):
             until = _CLOSE[text]
             if text == "{":
                 parts.append(f"{matchers},")
-        elif kind == "name" and text.lower() not in _WORDS:
+        elif kind == "name" and text.lower() not in _KEYWORDS:
             following = next((t.lower() for k, t in tokens[i + 1 :] if k != "space"), "")
             if following not in ("(", "{", "by", "without"):
                 parts.append(f"{{{matchers}}}")

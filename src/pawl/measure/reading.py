@@ -15,7 +15,7 @@ Verdict = Literal["pass", "fail", "inconclusive", "absent"]
 WORST_FIRST: tuple[Verdict, ...] = ("fail", "inconclusive", "pass", "absent")
 
 
-class Reading(msgspec.Struct, frozen=True, kw_only=True):
+class MetricResult(msgspec.Struct, frozen=True, kw_only=True):
     """The result of one metric check for one group, such as a workload.
 
     Attributes:
@@ -61,7 +61,7 @@ class Reading(msgspec.Struct, frozen=True, kw_only=True):
         return self.treated / self.control - 1
 
 
-class Judgement(msgspec.Struct, frozen=True, kw_only=True):
+class MetricEvaluation(msgspec.Struct, frozen=True, kw_only=True):
     """The results of all metric checks at one point in time, with an overall verdict.
 
     `errors` lists the failed queries. An evaluation with errors never passes.
@@ -71,33 +71,33 @@ class Judgement(msgspec.Struct, frozen=True, kw_only=True):
     since: float
     verdict: Verdict
     why: str
-    readings: tuple[Reading, ...] = ()
+    readings: tuple[MetricResult, ...] = ()
     errors: tuple[str, ...] = ()
 
     @property
-    def failed(self) -> tuple[Reading, ...]:
+    def failed(self) -> tuple[MetricResult, ...]:
         return tuple(r for r in self.readings if r.verdict == "fail")
 
 
-COVERED = 0.5
+MIN_COVERAGE = 0.5
 """Fraction of workloads that need a conclusive result for a metric check to be conclusive. This
 prevents one new pod without history or peers from blocking the whole cluster."""
 
 
-def sum_up(
-    readings: Sequence[Reading],
+def summarize_results(
+    results: Sequence[MetricResult],
     *,
     at: float,
     since: float,
     errors: Sequence[str] = (),
     accepted: frozenset[str] = frozenset(),
-) -> Judgement:
+) -> MetricEvaluation:
     """Combine the results of all metric checks into one verdict.
 
     `accepted` holds the keys (check/group) of failures that an operator acknowledged by resuming.
     They are still recorded but no longer affect the verdict.
     """
-    active = [r for r in readings if r.key not in accepted]
+    active = [r for r in results if r.key not in accepted]
     failed = [r for r in active if r.verdict == "fail"]
     verdict: Verdict
     if failed:
@@ -106,33 +106,33 @@ def sum_up(
         verdict, why = "fail", f"{worst.why}{more}"
     elif errors:
         verdict, why = "inconclusive", f"the metrics are unavailable: {errors[0]}"
-    elif inconclusive := _unclear(active):
+    elif inconclusive := _inconclusive_reasons(active):
         more = f" And {len(inconclusive) - 1} more." if len(inconclusive) > 1 else ""
         verdict, why = "inconclusive", f"{inconclusive[0]}{more}"
     elif not any(r.verdict == "pass" for r in active):
         verdict = "inconclusive"
         why = "no metric check has data, and missing data never counts as a pass."
-        if readings and len(active) < len(readings) and not active:
+        if results and len(active) < len(results) and not active:
             verdict, why = "pass", "an operator has accepted all results."
     else:
         passed = sum(r.verdict == "pass" for r in active)
         gates = len({r.gate for r in active if r.verdict == "pass"})
         verdict, why = "pass", f"{gates} metric checks passed, over {passed} comparisons."
-    return Judgement(
-        at=at, since=since, verdict=verdict, why=why, readings=tuple(readings), errors=tuple(errors)
+    return MetricEvaluation(
+        at=at, since=since, verdict=verdict, why=why, readings=tuple(results), errors=tuple(errors)
     )
 
 
-def _unclear(readings: Sequence[Reading]) -> list[str]:
+def _inconclusive_reasons(results: Sequence[MetricResult]) -> list[str]:
     """Return one explanation for each metric check that is inconclusive."""
     found = []
-    for gate in dict.fromkeys(r.gate for r in readings):
-        check_results = [r for r in readings if r.gate == gate]
+    for gate in dict.fromkeys(r.gate for r in results):
+        check_results = [r for r in results if r.gate == gate]
         inconclusive = [r for r in check_results if r.verdict == "inconclusive"]
         absent = [r for r in check_results if r.verdict == "absent" and r.required]
         passed = sum(r.verdict == "pass" for r in check_results)
         if absent:
             found.append(absent[0].why)
-        elif inconclusive and passed < COVERED * (passed + len(inconclusive)):
+        elif inconclusive and passed < MIN_COVERAGE * (passed + len(inconclusive)):
             found.append(inconclusive[0].why)
     return found

@@ -18,22 +18,22 @@ from typing import Literal
 
 import msgspec
 
-from pawl.measure.gates import Gate
-from pawl.measure.judge import judge
-from pawl.measure.reading import Reading, sum_up
+from pawl.measure.gates import MetricCheck
+from pawl.measure.judge import evaluate_checks
+from pawl.measure.reading import MetricResult, summarize_results
 from pawl.measure.rules import Rule
-from pawl.measure.series import WARM_UP, Line, Sides, within
+from pawl.measure.series import WARM_UP, Line, MetricComparison, within
 
-SPAN = 1200.0
+WINDOW_SECONDS = 1200.0
 """Length of one backtest window in seconds, equal to a canary soak including its warm-up."""
-LOOK = 120.0
-ENOUGH = 20
+POLL_SECONDS = 120.0
+MIN_WINDOWS = 20
 """Minimum number of conclusive windows for a reliable false alarm rate."""
-STALE = 30 * 24 * 3600.0
+MAX_AGE_SECONDS = 30 * 24 * 3600.0
 """A backtest expires after a month, because workloads change over time."""
 
 
-class Window(msgspec.Struct, frozen=True, kw_only=True):
+class BacktestWindow(msgspec.Struct, frozen=True, kw_only=True):
     """The result of one backtest window. An `outcome` of "fail" is a false alarm."""
 
     start: float
@@ -41,20 +41,20 @@ class Window(msgspec.Struct, frozen=True, kw_only=True):
     called_new: tuple[str, ...]
     outcome: Literal["pass", "fail", "inconclusive"]
     why: str
-    failed: tuple[Reading, ...] = ()
+    failed: tuple[MetricResult, ...] = ()
     comparisons: int = 0
 
 
-class History(msgspec.Struct, frozen=True, kw_only=True):
+class BacktestResult(msgspec.Struct, frozen=True, kw_only=True):
     """The results of a backtest. `gates` is the digest of the tested check configuration."""
 
     at: float
     gates: str
-    windows: tuple[Window, ...]
+    windows: tuple[BacktestWindow, ...]
     errors: tuple[str, ...] = ()
 
     @property
-    def judged(self) -> int:
+    def conclusive_windows(self) -> int:
         return sum(w.outcome != "inconclusive" for w in self.windows)
 
     @property
@@ -65,7 +65,7 @@ class History(msgspec.Struct, frozen=True, kw_only=True):
     def rate(self) -> float | None:
         """Return the fraction of conclusive windows with a false alarm, or None if there are
         none."""
-        return self.alarms / self.judged if self.judged else None
+        return self.alarms / self.conclusive_windows if self.conclusive_windows else None
 
     @property
     def by_gate(self) -> dict[str, int]:
@@ -75,13 +75,13 @@ class History(msgspec.Struct, frozen=True, kw_only=True):
         return dict(counts.most_common())
 
 
-def digest(gates: Sequence[Gate], rules: Sequence[Rule], more: object = None) -> str:
+def digest(gates: Sequence[MetricCheck], rules: Sequence[Rule], more: object = None) -> str:
     """Hash the metric checks and alerting rules. A backtest is valid only for the same digest."""
     data = msgspec.json.encode([list(gates), list(rules), more], order="sorted")
     return hashlib.sha256(data).hexdigest()
 
 
-def unproven(history: History | None, gates: str, allowed: float, now: float) -> str:
+def backtest_blocker(history: BacktestResult | None, gates: str, allowed: float, now: float) -> str:
     """Return why the metric checks may not pause a run yet, or "" if their backtest is valid.
 
     Args:
@@ -93,17 +93,19 @@ def unproven(history: History | None, gates: str, allowed: float, now: float) ->
         return f"the metric checks have not been backtested: {hint}."
     if history.gates != gates:
         return f"the metric checks have changed since the last backtest: {hint}."
-    if now - history.at > STALE:
+    if now - history.at > MAX_AGE_SECONDS:
         days = (now - history.at) / 86400
         return f"the backtest of the metric checks is {days:.0f} days old: {hint}."
-    if history.judged < ENOUGH:
+    if history.conclusive_windows < MIN_WINDOWS:
         return (
-            f"the metric checks were conclusive in only {history.judged} past windows, and "
-            f"{ENOUGH} are needed for a reliable false alarm rate: {hint}."
+            f"the metric checks were conclusive in only {history.conclusive_windows} past "
+            "windows, and "
+            f"{MIN_WINDOWS} are needed for a reliable false alarm rate: {hint}."
         )
     if history.rate is not None and history.rate > allowed:
         return (
-            f"the metric checks raised false alarms in {history.alarms} of {history.judged} past "
+            f"the metric checks raised false alarms in {history.alarms} of "
+            f"{history.conclusive_windows} past "
             f"windows ({history.rate:.1%}; the limit is {allowed:.1%}): relax "
             f"{', '.join(history.by_gate)} in metrics.gates, then backtest again."
         )
@@ -114,71 +116,73 @@ def windows(now: float, count: int, days: float) -> list[tuple[float, float]]:
     """Return the (start, end) times of `count` windows spread evenly over the last `days` days."""
     spacing = days * 24 * 3600.0 / max(count, 1)
     ends = [now - i * spacing for i in range(count)]
-    return [(end - SPAN, end) for end in ends if spacing >= SPAN or end == now]
+    return [(end - WINDOW_SECONDS, end) for end in ends if spacing >= WINDOW_SECONDS or end == now]
 
 
-def called_new(nodes: Sequence[str], turn: int) -> tuple[str, ...]:
+def pick_new_nodes(nodes: Sequence[str], index: int) -> tuple[str, ...]:
     """Choose the nodes to treat as new, alternating between half of them and a single canary."""
     ordered = sorted(nodes)
     if len(ordered) < 2:
         return ()
-    shuffled = random.Random(f"pawl/{turn}").sample(ordered, len(ordered))
-    return tuple(sorted(shuffled[: 1 if turn % 2 else len(ordered) // 2]))
+    shuffled = random.Random(f"pawl/{index}").sample(ordered, len(ordered))
+    return tuple(sorted(shuffled[: 1 if index % 2 else len(ordered) // 2]))
 
 
 def replay(
-    sides: Sequence[Sides],
-    rules: Sequence[Reading],
+    comparisons: Sequence[MetricComparison],
+    rules: Sequence[MetricResult],
     start: float,
     end: float,
     new: tuple[str, ...],
     errors: Sequence[str] = (),
     *,
     warm_up: float = WARM_UP,
-) -> Window:
+) -> BacktestWindow:
     """Evaluate one past window poll by poll, as a real run would."""
-    before: dict[str, Reading] = {}
+    before: dict[str, MetricResult] = {}
     last = None
-    for now in _looks(start + warm_up, end):
-        results = judge([_until(comparison, now) for comparison in sides])
-        last = sum_up([*results, *rules], at=now, since=start, errors=errors)
+    for now in _poll_times(start + warm_up, end):
+        results = evaluate_checks([_truncate(comparison, now) for comparison in comparisons])
+        last = summarize_results([*results, *rules], at=now, since=start, errors=errors)
         failed = {r.key: r for r in last.failed}
         confirmed = [r for key, r in failed.items() if key in before]
         if confirmed:
-            return Window(
+            return BacktestWindow(
                 start=start,
                 end=end,
                 called_new=new,
                 outcome="fail",
                 why=confirmed[0].why,
                 failed=tuple(confirmed),
-                comparisons=len(sides),
+                comparisons=len(comparisons),
             )
         before = failed
     outcome: Literal["pass", "inconclusive"] = "pass"
     if last is None or last.verdict == "inconclusive":
         outcome = "inconclusive"
-    return Window(
+    return BacktestWindow(
         start=start,
         end=end,
         called_new=new,
         outcome=outcome,
         why=last.why if last else "",
-        comparisons=len(sides),
+        comparisons=len(comparisons),
     )
 
 
-def _looks(start: float, end: float) -> Iterator[float]:
-    now = start + LOOK
+def _poll_times(start: float, end: float) -> Iterator[float]:
+    now = start + POLL_SECONDS
     while now < end:
         yield now
-        now += LOOK
+        now += POLL_SECONDS
     yield end
 
 
-def _until(sides: Sides, now: float) -> Sides:
+def _truncate(comparison: MetricComparison, now: float) -> MetricComparison:
     def cut(lines: tuple[Line, ...]) -> tuple[Line, ...]:
         trimmed = (within(line, float("-inf"), now) for line in lines)
         return tuple(line for line in trimmed if line.at)
 
-    return msgspec.structs.replace(sides, treated=cut(sides.treated), control=cut(sides.control))
+    return msgspec.structs.replace(
+        comparison, treated=cut(comparison.treated), control=cut(comparison.control)
+    )

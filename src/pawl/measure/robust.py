@@ -7,19 +7,19 @@ import statistics
 from collections.abc import Sequence
 from itertools import pairwise
 
-PAIRS = 40_000
+MAX_PAIRS = 40_000
 """Maximum number of pairwise differences to compute. Longer inputs are downsampled evenly."""
 LONGEST_BLOCK = 8
 
 
 def shift(first: Sequence[float], second: Sequence[float]) -> float:
     """Return the Hodges-Lehmann estimate: the median of all pairwise differences first - second."""
-    a, b = _thinned(first), _thinned(second)
+    a, b = _downsample(first), _downsample(second)
     return statistics.median(x - y for x in a for y in b)
 
 
-def _thinned(values: Sequence[float]) -> Sequence[float]:
-    limit = math.isqrt(PAIRS)
+def _downsample(values: Sequence[float]) -> Sequence[float]:
+    limit = math.isqrt(MAX_PAIRS)
     if len(values) <= limit:
         return values
     return [values[i * len(values) // limit] for i in range(limit)]
@@ -37,7 +37,7 @@ def slope(times: Sequence[float], values: Sequence[float]) -> float:
     return statistics.median(slopes) if slopes else 0.0
 
 
-def rising(values: Sequence[float]) -> float:
+def mann_kendall(values: Sequence[float]) -> float:
     """Return the one-sided Mann-Kendall p-value for an upward trend.
 
     Uses the normal approximation with a correction for ties. Returns 1.0 for fewer than four
@@ -56,7 +56,7 @@ def rising(values: Sequence[float]) -> float:
     return 0.5 * math.erfc((score - 1) / math.sqrt(2 * variance))
 
 
-def persistence(samples: Sequence[Sequence[float]]) -> float:
+def autocorrelation(samples: Sequence[Sequence[float]]) -> float:
     """Return the pooled lag-1 autocorrelation of several series, clamped to [0, 0.99].
 
     Each series is detrended first, so a trend is not mistaken for autocorrelation. Returns 0 if
@@ -75,7 +75,7 @@ def block_length(samples: Sequence[Sequence[float]]) -> int:
 
     This is (1 + r) / (1 - r), the variance inflation of a first-order autoregressive series.
     """
-    r = persistence(samples)
+    r = autocorrelation(samples)
     return max(1, min(LONGEST_BLOCK, math.ceil((1 + r) / (1 - r) - 0.5)))
 
 

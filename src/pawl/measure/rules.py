@@ -19,18 +19,20 @@ from itertools import pairwise
 
 import msgspec
 
-from pawl.measure.curve import curve
-from pawl.measure.reading import Reading
+from pawl.measure.curve import downsample
+from pawl.measure.reading import MetricResult
 from pawl.measure.series import Line, Series, between
 from pawl.model.plural import counted
 
-MOVING = frozenset({"pod", "instance", "node", "uid", "pod_ip", "host_ip", "endpoint", "id"})
+VOLATILE_LABELS = frozenset(
+    {"pod", "instance", "node", "uid", "pod_ip", "host_ip", "endpoint", "id"}
+)
 """Labels that change when a pod moves. They are ignored when matching an alert to earlier ones."""
-WORKLOADS = frozenset(
+WORKLOAD_LABELS = frozenset(
     {"pod", "container", "deployment", "statefulset", "daemonset", "replicaset", "job_name"}
 )
 """Labels that mark a series as describing a workload, which an upgrade may reschedule."""
-HUSHED = frozenset({"info", "none"})
+INFORMATIONAL_SEVERITIES = frozenset({"info", "none"})
 """Alert severities that do not page anyone."""
 
 
@@ -49,106 +51,113 @@ class Rule(msgspec.Struct, frozen=True, kw_only=True):
     source: str = ""
 
     @property
-    def hushed(self) -> bool:
-        return self.labels.get("severity", "") in HUSHED
+    def is_informational(self) -> bool:
+        return self.labels.get("severity", "") in INFORMATIONAL_SEVERITIES
 
 
-def judge_rule(
+def evaluate_rule(
     rule: Rule,
     now: Sequence[Series],
     before: Sequence[Series],
     *,
     step: float,
-    excused: Mapping[str, float] | None = None,
-    raised: bool = False,
+    expected_until: Mapping[str, float] | None = None,
+    expected_for_any_host: bool = False,
     warm_up: float = 0.0,
-) -> Reading:
+) -> MetricResult:
     """Fail if an alerting rule's expression has become true since the upgrade started.
 
     Args:
         now: The expression's series during the upgrade, with a point wherever it was true.
         before: The expression's series from before the upgrade.
         step: Seconds between samples.
-        excused: Until when alerts about a host are expected, keyed by host name and address.
-        raised: Whether upgrading any host triggers this alert, even if the alert has no host label
-            (such as TargetDown).
+        expected_until: Until when alerts about a host are expected, keyed by host name and address.
+        expected_for_any_host: Whether upgrading any host triggers this alert, even if the alert has
+            no host label (such as TargetDown).
         warm_up: Seconds that an alert about a workload is tolerated, unless the rule's `for`
             duration is shorter.
     """
-    unexpected = (_after_work(s, excused or {}, raised) for s in now)
-    active = [s for s in unexpected if _lasts(s, step, _patience(rule, s, warm_up))]
-    preexisting = Counter(_trouble(s) for s in before if _lasts(s, step))
+    unexpected = (
+        _drop_expected_samples(s, expected_until or {}, expected_for_any_host) for s in now
+    )
+    active = [s for s in unexpected if _is_sustained(s, step, _tolerated_seconds(rule, s, warm_up))]
+    preexisting = Counter(_alert_identity(s) for s in before if _is_sustained(s, step))
     fresh = []
     for series in active:
-        if preexisting[_trouble(series)] > 0:
-            preexisting[_trouble(series)] -= 1
+        if preexisting[_alert_identity(series)] > 0:
+            preexisting[_alert_identity(series)] -= 1
         else:
             fresh.append(series)
-    if fresh and not rule.hushed:
+    if fresh and not rule.is_informational:
         first = fresh[0]
         more = f" and {len(fresh) - 1} more" if len(fresh) > 1 else ""
         summary = f" ({rule.summary})" if rule.summary else ""
         why = (
-            f"the expression of {rule.name}{summary} is true for {_told(first)}{more}, "
+            f"the expression of {rule.name}{summary} is true for {_format_labels(first)}{more}, "
             f"{counted(len(first.at), 'sample')}; the alert itself would wait "
             f"{rule.hold / 60:.0f} min."
         )
-        return _made(rule, _told(first), "fail", why, first)
+        return _build_result(rule, _format_labels(first), "fail", why, first)
     if fresh:
-        why = f"{rule.name} is true for {_told(fresh[0])}, but its severity is informational."
-        return _made(rule, "", "absent", why, fresh[0])
+        why = (
+            f"{rule.name} is true for {_format_labels(fresh[0])}, but its severity is "
+            "informational."
+        )
+        return _build_result(rule, "", "absent", why, fresh[0])
     if active:
         why = (
-            f"{rule.name} is true for {_told(active[0])}, as it was before the upgrade: "
+            f"{rule.name} is true for {_format_labels(active[0])}, as it was before the upgrade: "
             "not counted as a regression."
         )
-        return _made(rule, "", "absent", why, active[0], known=True)
+        return _build_result(rule, "", "absent", why, active[0], known=True)
     why = f"{rule.name} is inactive, which does not count as a pass."
-    return _made(rule, "", "absent", why, None)
+    return _build_result(rule, "", "absent", why, None)
 
 
-def _patience(rule: Rule, series: Series, warm_up: float) -> float:
-    if WORKLOADS.isdisjoint(series.labels):
+def _tolerated_seconds(rule: Rule, series: Series, warm_up: float) -> float:
+    if WORKLOAD_LABELS.isdisjoint(series.labels):
         return 0.0
     return warm_up if rule.source == "server" else min(rule.hold, warm_up)
 
 
-def _lasts(series: Series, step: float, least: float = 0.0) -> bool:
-    """Return whether the alert holds at two consecutive samples and for `least` seconds."""
+def _is_sustained(series: Series, step: float, min_seconds: float = 0.0) -> bool:
+    """Return whether the alert holds at two consecutive samples and for `min_seconds` seconds."""
     since = series.at[0] if series.at else 0.0
     for a, b in pairwise(series.at):
         if b - a > 1.5 * step:
             since = b
-        elif b - since >= least:
+        elif b - since >= min_seconds:
             return True
     return False
 
 
-def _after_work(series: Series, excused: Mapping[str, float], raised: bool) -> Series:
+def _drop_expected_samples(
+    series: Series, expected_until: Mapping[str, float], expected_for_any_host: bool
+) -> Series:
     """Drop the samples from the period in which the upgrade of a host explains the alert."""
     host_labels = [series.labels.get(key, "") for key in ("node", "instance", "host", "nodename")]
     names = {name for value in host_labels if value for name in (value, value.rsplit(":", 1)[0])}
-    if raised and not names:
-        names = {*excused}
-    until = max((excused[name] for name in names & excused.keys()), default=None)
+    if expected_for_any_host and not names:
+        names = {*expected_until}
+    until = max((expected_until[name] for name in names & expected_until.keys()), default=None)
     return series if until is None else between(series, until, math.inf)
 
 
-def _trouble(series: Series) -> tuple[tuple[str, str], ...]:
-    return tuple(sorted((k, v) for k, v in series.labels.items() if k not in MOVING))
+def _alert_identity(series: Series) -> tuple[tuple[str, str], ...]:
+    return tuple(sorted((k, v) for k, v in series.labels.items() if k not in VOLATILE_LABELS))
 
 
-def _told(series: Series) -> str:
+def _format_labels(series: Series) -> str:
     hidden = {"__name__", "alertname", "alertstate", "severity", "job", "prometheus"}
     pairs = [f"{k}={v}" for k, v in sorted(series.labels.items()) if k not in hidden and v]
     return ", ".join(pairs[:4]) or "the cluster"
 
 
-def _made(
+def _build_result(
     rule: Rule, group: str, verdict: str, why: str, series: Series | None, *, known: bool = False
-) -> Reading:
+) -> MetricResult:
     line = Line(subject="", at=series.at, values=series.values) if series else None
-    return Reading(
+    return MetricResult(
         gate=f"rule {rule.name}",
         group=group or "the cluster",
         kind="limit",
@@ -158,5 +167,5 @@ def _made(
         treated=series.values[-1] if series else None,
         samples=(len(series.at) if series else 0, 0),
         known=known,
-        new=curve(line) if line else None,
+        new=downsample(line) if line else None,
     )

@@ -10,14 +10,14 @@ from typing import Literal
 
 import msgspec
 
-from pawl.measure.gates import Gate
+from pawl.measure.gates import MetricCheck
 from pawl.model.plural import counted
 
 Control = Literal["old nodes", "same age", "earlier weeks", "none"]
-WHOLE = "the cluster"
+CLUSTER_GROUP = "the cluster"
 WARM_UP = 120.0
 """Seconds after its start during which a pod is not evaluated (default of `metrics.warm_up`)."""
-TREND = 2.5
+TREND_WARM_UP_FACTOR = 2.5
 """Warm-up multiplier for trend checks, so that caches have mostly filled after a pod starts."""
 
 
@@ -37,7 +37,7 @@ class Line(msgspec.Struct, frozen=True, kw_only=True):
     values: tuple[float, ...]
 
 
-class Placed(msgspec.Struct, frozen=True, kw_only=True):
+class PodPlacement(msgspec.Struct, frozen=True, kw_only=True):
     """The node that a pod ran on, and the period during which it ran there.
 
     `workload` has the form "shop/Deployment/web". `until` is when the pod was last seen, or
@@ -53,16 +53,16 @@ class Placed(msgspec.Struct, frozen=True, kw_only=True):
     until: float = math.inf
 
 
-class Split(msgspec.Struct, frozen=True, kw_only=True):
+class NodeSplit(msgspec.Struct, frozen=True, kw_only=True):
     """The new nodes, the old nodes, and the placement of pods on them.
 
-    `turned` holds the time of each in-place upgrade. Before that time, the node counts as old.
+    `upgraded_at` holds the time of each in-place upgrade. Before that time, the node counts as old.
     """
 
     new: frozenset[str]
     old: frozenset[str]
-    placed: tuple[Placed, ...] = ()
-    turned: dict[str, float] = {}
+    placements: tuple[PodPlacement, ...] = ()
+    upgraded_at: dict[str, float] = {}
 
     @property
     def nodes(self) -> frozenset[str]:
@@ -70,7 +70,7 @@ class Split(msgspec.Struct, frozen=True, kw_only=True):
 
     def parts(self, node: str, series: Series) -> Iterator[tuple[bool, Series]]:
         """Yield (is_new, series) pairs, splitting the series at the node's in-place upgrade."""
-        upgrade_time = self.turned.get(node) if node in self.new else None
+        upgrade_time = self.upgraded_at.get(node) if node in self.new else None
         if upgrade_time is None:
             yield node in self.new, series
         else:
@@ -78,14 +78,14 @@ class Split(msgspec.Struct, frozen=True, kw_only=True):
             yield False, between(series, -math.inf, upgrade_time)
 
 
-class Sides(msgspec.Struct, frozen=True, kw_only=True):
+class MetricComparison(msgspec.Struct, frozen=True, kw_only=True):
     """The data that one metric check compares for a workload, the nodes, or the whole cluster.
 
     `treated` holds the series of new nodes. `before` holds the baseline from before the upgrade,
     which is used to recognize existing problems.
     """
 
-    gate: Gate
+    gate: MetricCheck
     group: str
     treated: tuple[Line, ...] = ()
     control: tuple[Line, ...] = ()
@@ -103,10 +103,10 @@ def finite(at: Iterable[float], values: Iterable[float]) -> tuple[tuple[float, .
     return tuple(t for t, _ in pairs), tuple(v for _, v in pairs)
 
 
-def arrange(
-    gate: Gate,
+def group_series(
+    gate: MetricCheck,
     series: Sequence[Series],
-    split: Split,
+    split: NodeSplit,
     *,
     node_label: str = "node",
     warm_up: float = WARM_UP,
@@ -130,15 +130,15 @@ def arrange(
                 for new, part in split.parts(node, s):
                     gathered.setdefault(("nodes", node, new), []).append(part)
     else:
-        pods: dict[tuple[str, str], list[Placed]] = {}
-        for p in sorted(split.placed, key=lambda p: p.since):
+        pods: dict[tuple[str, str], list[PodPlacement]] = {}
+        for p in sorted(split.placements, key=lambda p: p.since):
             pods.setdefault((p.namespace, p.pod), []).append(p)
         for s in series:
             places = pods.get((s.labels.get("namespace", ""), s.labels.get("pod", "")), [])
             for i, place in enumerate(places):
                 if place.node in split.nodes:
                     end = places[i + 1].since if i + 1 < len(places) else math.inf
-                    warmed_up = between(s, place.since + young(gate, warm_up), end)
+                    warmed_up = between(s, place.since + warm_up_seconds(gate, warm_up), end)
                     for new, part in split.parts(place.node, warmed_up):
                         gathered.setdefault((place.workload, place.node, new), []).append(part)
     groups: dict[str, tuple[list[Line], list[Line]]] = {}
@@ -149,15 +149,15 @@ def arrange(
     return {g: (tuple(new), tuple(old)) for g, (new, old) in groups.items()}
 
 
-def young(gate: Gate, warm_up: float) -> float:
+def warm_up_seconds(gate: MetricCheck, warm_up: float) -> float:
     """Return how many seconds after its start a pod is excluded from this metric check."""
-    return warm_up * (TREND if gate.kind == "trend" else 1.0)
+    return warm_up * (TREND_WARM_UP_FACTOR if gate.kind == "trend" else 1.0)
 
 
 def _name(series: Series, *, alone: bool) -> str:
     """Return the name of a series of a cluster-wide query: its labels, if any."""
     labels = ",".join(f"{k}={v}" for k, v in sorted(series.labels.items()) if k != "__name__")
-    return WHOLE if alone or not labels else labels
+    return CLUSTER_GROUP if alone or not labels else labels
 
 
 def between(series: Series, start: float, end: float) -> Series:
@@ -182,11 +182,11 @@ def mean_of(subject: str, series: Sequence[Series]) -> Line:
     )
 
 
-GROWTH = 2.0
+MAX_GROWTH_FACTOR = 2.0
 """Maximum factor for scaling an earlier week's data. A larger change is not ordinary growth."""
 
 
-def grown(now_before: Sequence[Line], then_before: Sequence[Line]) -> float:
+def growth_factor(now_before: Sequence[Line], then_before: Sequence[Line]) -> float:
     """Estimate how much a metric has grown since an earlier week, or return 1.0 if unknown.
 
     The factor compares the hour before each period, which corrects for daily and seasonal load.
@@ -198,14 +198,14 @@ def grown(now_before: Sequence[Line], then_before: Sequence[Line]) -> float:
     a, b = statistics.fmean(now), statistics.fmean(then)
     if a <= 0 or b <= 0:
         return 1.0
-    return min(max(a / b, 1 / GROWTH), GROWTH)
+    return min(max(a / b, 1 / MAX_GROWTH_FACTOR), MAX_GROWTH_FACTOR)
 
 
-def week(number: int, line: Line, factor: float, moved: float) -> Line:
+def weekly_control(number: int, line: Line, factor: float, offset_seconds: float) -> Line:
     """Turn an earlier week's series into a control, scaled by `factor` and shifted in time."""
     return Line(
         subject=f"{counted(number, 'week')} ago",
-        at=tuple(t + moved for t in line.at),
+        at=tuple(t + offset_seconds for t in line.at),
         values=tuple(v * factor for v in line.values),
     )
 

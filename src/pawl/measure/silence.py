@@ -2,7 +2,7 @@
 
 A silence covers only the configured alerts for one host, never the whole cluster. It works like a
 lease and expires soon after pawl dies, because a stuck upgrade should page someone. It never lasts
-longer than `CAP`.
+longer than `MAX_SILENCE_SECONDS`.
 """
 
 from __future__ import annotations
@@ -12,11 +12,11 @@ from collections.abc import Collection, Sequence
 
 TTL = 600.0
 """Seconds that a silence lasts unless it is renewed."""
-RENEW = 60.0
-TAIL = 300.0
+RENEW_SECONDS = 60.0
+TAIL_SECONDS = 300.0
 """Seconds that a silence continues after work on a host ends, because alerting rules look back five
 minutes. This is the default of `metrics.silence_after`."""
-CAP = 4 * 3600.0
+MAX_SILENCE_SECONDS = 4 * 3600.0
 """Maximum duration of a silence. After this long, the upgrade is assumed stuck (as in tuppr)."""
 
 
@@ -38,8 +38,8 @@ def matchers(
     )
 
 
-def ends(began: float, now: float) -> float | None:
+def expiry_time(started_at: float, now: float) -> float | None:
     """Return the new end time for a silence, or None if it has reached the maximum duration."""
-    if now - began >= CAP:
+    if now - started_at >= MAX_SILENCE_SECONDS:
         return None
-    return min(now + TTL, began + CAP)
+    return min(now + TTL, started_at + MAX_SILENCE_SECONDS)

@@ -3,7 +3,7 @@
 A waived finding no longer blocks the plan, but it stays in the plan and its digest, with its
 severity and the waiver's reason. Findings that protect the run itself, such as an unhealthy etcd
 member, a version skew violation or a full disk, cannot be waived. Their codes start with one of the
-prefixes in `GUARDS`.
+prefixes in `UNWAIVABLE_PREFIXES`.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ from pawl.model.dates import is_iso_date
 from pawl.model.errors import ConfigError
 from pawl.model.findings import Finding, Severity
 
-GUARDS = ("PAWL-E", "PAWL-C", "PAWL-H", "PAWL-N", "PAWL-P", "PAWL-W")
-WAIVABLE_GUARDS = (
+UNWAIVABLE_PREFIXES = ("PAWL-E", "PAWL-C", "PAWL-H", "PAWL-N", "PAWL-P", "PAWL-W")
+WAIVABLE_EXCEPTIONS = (
     "PAWL-H019",
     "PAWL-H023",
     "PAWL-H025",
@@ -45,10 +45,10 @@ def is_waivable(code: str) -> bool:
     """Return whether an operator may accept a finding with this code instead of fixing it."""
     if code in (RELEASE_NOTE, UNKNOWN_TARGET):
         return False
-    return code in WAIVABLE_GUARDS or not code.startswith(GUARDS)
+    return code in WAIVABLE_EXCEPTIONS or not code.startswith(UNWAIVABLE_PREFIXES)
 
 
-def refusal(blocker: Finding) -> str:
+def format_blocker(blocker: Finding) -> str:
     """Return the text of a blocker, followed by the command that waives it if it can be waived."""
     text = blocker.sentence()
     if not is_waivable(blocker.code) or "pawl waive" in blocker.remedy:
@@ -59,7 +59,7 @@ def refusal(blocker: Finding) -> str:
     return f"{text} To accept the risk instead, run `{command}`."
 
 
-class Accepted(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, order=True):
+class BaseWaiver(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, order=True):
     """The fields shared by plan waivers (by finding code) and lint and scan waivers (by rule).
 
     `expires` is the last UTC day on which the waiver applies, such as "2027-01-31".
@@ -73,12 +73,12 @@ class Accepted(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     def sentence(self) -> str:
         return f"waived by {self.owner} until {self.expires}: {self.reason}"
 
-    def covers(self, found: Any) -> bool:
+    def covers(self, finding: Any) -> bool:
         """Return whether this waiver matches the finding."""
         raise NotImplementedError
 
 
-class Waiver(Accepted, frozen=True, kw_only=True, order=True):
+class Waiver(BaseWaiver, frozen=True, kw_only=True, order=True):
     """A waiver for a plan finding. `code` must match exactly; `subject` and `where` are glob
     patterns."""
 
@@ -94,12 +94,12 @@ class Waiver(Accepted, frozen=True, kw_only=True, order=True):
         )
 
 
-E = TypeVar("E", bound=Accepted)
+E = TypeVar("E", bound=BaseWaiver)
 F = TypeVar("F", bound=msgspec.Struct)
 
 
-def entries(
-    data: object, where: str, kind: type[E], named: str, wrong: Callable[[E], str]
+def parse_waivers(
+    data: object, where: str, kind: type[E], key: str, validate: Callable[[E], str]
 ) -> tuple[E, ...]:
     """Return the waivers of one kind from a parsed document of the form {"waivers": [...]}.
 
@@ -107,8 +107,8 @@ def entries(
         data: The parsed document.
         where: The name of the file, for error messages.
         kind: The waiver class.
-        named: The key that identifies entries of this kind, "code" or "rule".
-        wrong: Returns an error message for an invalid waiver, and otherwise "".
+        key: The key that identifies entries of this kind, "code" or "rule".
+        validate: Returns an error message for an invalid waiver, and otherwise "".
 
     Raises:
         ConfigError: Lists all invalid entries.
@@ -119,14 +119,14 @@ def entries(
     waivers: list[E] = []
     problems: list[str] = []
     for number, entry in enumerate(items, 1):
-        if isinstance(entry, dict) and named not in entry and {"code", "rule"} & entry.keys():
+        if isinstance(entry, dict) and key not in entry and {"code", "rule"} & entry.keys():
             continue
         try:
             waiver = msgspec.convert(entry, type=kind)
         except msgspec.ValidationError as error:
             problems.append(f"waiver {number}: {error}")
             continue
-        if problem := wrong(waiver):
+        if problem := validate(waiver):
             problems.append(f"waiver {number}: {problem}")
         if not waiver.owner.strip() or not waiver.reason.strip():
             problems.append(f"waiver {number}: owner and reason must not be empty")
@@ -156,7 +156,7 @@ def decode(data: object, where: str, codes: Iterable[str]) -> tuple[Waiver, ...]
             return f"{waiver.code} protects the run itself and cannot be waived: fix its cause"
         return ""
 
-    return entries(data, where, Waiver, "code", validate)
+    return parse_waivers(data, where, Waiver, "code", validate)
 
 
 def mark(
@@ -189,23 +189,25 @@ def apply(
     problem.
     """
     marked, used, expired, unused = mark(findings, waivers, today)
-    notes = [_note(w, EXPIRED, f"ended on {w.expires}", "Renew it, or fix the cause.")
+    notes = [_waiver_warning(w, EXPIRED, f"ended on {w.expires}", "Renew it, or fix the cause.")
              for w in sorted(expired)]  # fmt: skip
-    notes += [_note(w, UNUSED, "covers no finding", "Take it out.") for w in sorted(unused)]
+    notes += [
+        _waiver_warning(w, UNUSED, "covers no finding", "Take it out.") for w in sorted(unused)
+    ]
     return (*marked, *notes), tuple(sorted(used))
 
 
-def _note(waiver: Waiver, code: str, what: str, remedy: str) -> Finding:
+def _waiver_warning(waiver: Waiver, code: str, problem: str, remedy: str) -> Finding:
     return Finding(
         code=code,
         severity=Severity.WARNING,
         subject=f"waiver of {waiver.code} by {waiver.owner}",
-        message=f"{what} ({waiver.reason}).",
+        message=f"{problem} ({waiver.reason}).",
         remedy=remedy,
     )
 
 
-def ended(waivers: Iterable[Waiver], today: str) -> tuple[str, ...]:
+def expiry_errors(waivers: Iterable[Waiver], today: str) -> tuple[str, ...]:
     """Return an error for each waiver that has expired. Such a plan must not start."""
     return tuple(
         f"the waiver of {w.code} by {w.owner} ended on {w.expires}; make a new plan"

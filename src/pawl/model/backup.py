@@ -34,7 +34,7 @@ class Backup(msgspec.Struct, frozen=True, kw_only=True):
     proof: str
 
 
-class Kept(msgspec.Struct, frozen=True, kw_only=True):
+class BackupRecord(msgspec.Struct, frozen=True, kw_only=True):
     """A backup with the run that created it and the Unix time of its creation."""
 
     run: str
@@ -42,24 +42,26 @@ class Kept(msgspec.Struct, frozen=True, kw_only=True):
     backup: Backup
 
 
-def kept(evidence: Iterable[Evidence]) -> tuple[Kept, ...]:
+def recorded_backups(evidence: Iterable[Evidence]) -> tuple[BackupRecord, ...]:
     """Return the backups recorded in the evidence, in order.
 
     Malformed records are skipped, so that they cannot cause a deletion.
     """
-    records: list[Kept] = []
+    records: list[BackupRecord] = []
     for entry in evidence:
         if entry.name == EVIDENCE:
             with contextlib.suppress(msgspec.DecodeError):
                 backup = msgspec.json.decode(entry.data, type=Backup)
-                records.append(Kept(run=entry.run, at=entry.at, backup=backup))
+                records.append(BackupRecord(run=entry.run, at=entry.at, backup=backup))
     return tuple(records)
 
 
-def outdated(there: Sequence[Kept], keep: int, open_runs: Collection[str]) -> tuple[Kept, ...]:
+def expired_backups(
+    existing: Sequence[BackupRecord], keep: int, open_runs: Collection[str]
+) -> tuple[BackupRecord, ...]:
     """Return the backups that can be deleted, given those whose files exist.
 
     The newest `keep` are retained, as are those of unfinished runs, which a rollback may need.
     """
-    newest = sorted(there, key=lambda k: k.at, reverse=True)
+    newest = sorted(existing, key=lambda k: k.at, reverse=True)
     return tuple(k for k in newest[keep:] if k.run not in open_runs)

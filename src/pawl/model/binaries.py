@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterable
 
 import msgspec
 
-from pawl.model.facts.cluster import Sums
+from pawl.model.facts.cluster import FileChecksums
 from pawl.model.names import Name
 
 
@@ -37,13 +37,13 @@ class Binaries(msgspec.Struct, frozen=True, kw_only=True):
         """Return whether the plan installs these files, as opposed to finding them on hosts."""
         return not self.hosts or bool(self.processor)
 
-    def is_for(self, place: Place) -> bool:
+    def is_for(self, place: HostComponent) -> bool:
         """Return whether these checksums apply to the given host, component and version."""
         matches_host = not self.hosts or place.host in self.hosts
         return matches_host and (self.component, self.version) == (place.component, place.version)
 
 
-class Place(msgspec.Struct, frozen=True, kw_only=True):
+class HostComponent(msgspec.Struct, frozen=True, kw_only=True):
     """One version of a component on one host."""
 
     host: str
@@ -51,12 +51,12 @@ class Place(msgspec.Struct, frozen=True, kw_only=True):
     version: str
 
 
-def installed(binaries: Iterable[Binaries], place: Place) -> Sums:
+def installed_checksums(binaries: Iterable[Binaries], place: HostComponent) -> FileChecksums:
     """Return the checksums of a release that the plan installs at `place`; {} if it does not."""
     return next((b.files for b in binaries if b.released and b.is_for(place)), {})
 
 
-def approved(binaries: Collection[Binaries], place: Place) -> Sums:
+def approved_checksums(binaries: Collection[Binaries], place: HostComponent) -> FileChecksums:
     """Return the checksums of the files that may run at `place`, or {} for an unknown release.
 
     A host that never had an old release, such as a new machine during a rollback, uses the
@@ -65,20 +65,21 @@ def approved(binaries: Collection[Binaries], place: Place) -> Sums:
     rows = [b for b in binaries if (b.component, b.version) == (place.component, place.version)]
     own = next((b.files for b in rows if b.is_for(place)), None)
     others = next((b.files for b in rows), {})
-    return installed(rows, place) or own or others
+    return installed_checksums(rows, place) or own or others
 
 
 def checksums_for(
     binaries: Collection[Binaries], host: str, version: str, components: Iterable[str]
-) -> dict[str, Sums]:
+) -> dict[str, FileChecksums]:
     """Return the approved checksums of a host's release, for each component that has any."""
     found = {
-        c: approved(binaries, Place(host=host, component=c, version=version)) for c in components
+        c: approved_checksums(binaries, HostComponent(host=host, component=c, version=version))
+        for c in components
     }
     return {component: files for component, files in found.items() if files}
 
 
-def holds(found: Sums, wanted: Sums) -> bool:
+def contains_files(actual: FileChecksums, expected: FileChecksums) -> bool:
     """Return whether all expected files are present with their checksums. Extra files are
     allowed."""
-    return bool(wanted) and wanted.items() <= found.items()
+    return bool(expected) and expected.items() <= actual.items()

@@ -10,9 +10,9 @@ def iso_date(seconds: float) -> str:
     return datetime.datetime.fromtimestamp(seconds, datetime.UTC).date().isoformat()
 
 
-def is_iso_date(word: str) -> bool:
+def is_iso_date(text: str) -> bool:
     """Return True for a valid date written as 2027-01-31."""
     try:
-        return datetime.date.fromisoformat(word).isoformat() == word
+        return datetime.date.fromisoformat(text).isoformat() == text
     except ValueError:
         return False

@@ -8,7 +8,7 @@ _PART = re.compile(r"(\d+(?:\.\d+)?)(ms|s|m|h)")
 _SECONDS = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0}
 
 
-def duration(seconds: float) -> str:
+def format_duration(seconds: float) -> str:
     """Format 0.84 as "0.8 s", 42 as "42 s", 187 as "3 min 7 s" and 7260 as "2 h 1 min"."""
     if seconds < 10:
         return f"{seconds:.1f} s".replace(".0 s", " s")
@@ -19,7 +19,7 @@ def duration(seconds: float) -> str:
     return " ".join(p for p in parts if p)
 
 
-def go_seconds(text: str) -> float:
+def parse_go_duration(text: str) -> float:
     """Return the seconds of a Go duration such as "1m30s" or "500ms", or 0.0 if it is invalid."""
     parts = _PART.findall(text)
     is_valid = "".join(number + unit for number, unit in parts) == text

@@ -22,7 +22,7 @@ import re
 from collections.abc import Sequence
 
 from pawl.model import similar_findings
-from pawl.model.text import plain
+from pawl.model.text import escape_controls
 
 PASSWORD = re.compile(r"(?<=://)[^\s`/?#]*:[^\s`]*(?=@)|(?<=password=)[^&\s`]+")
 """Matches the credentials in a URL: "user:password", or the value of a password parameter."""
@@ -38,7 +38,7 @@ class PawlError(Exception):
     """
 
     def __init__(self, message: object = "") -> None:
-        super().__init__(plain(str(message)))
+        super().__init__(escape_controls(str(message)))
 
 
 class ConfigError(PawlError):
@@ -60,7 +60,7 @@ class Refused(PawlError):
     def __init__(self, reasons: Sequence[str]) -> None:
         self.reasons = tuple(reasons)
         super().__init__(
-            "refused:\n" + "\n".join(f"  - {r}" for r in similar_findings.reasons(reasons))
+            "refused:\n" + "\n".join(f"  - {r}" for r in similar_findings.merge_reasons(reasons))
         )
 
 
@@ -87,12 +87,12 @@ class Temporary(StepFailed):
         super().__init__(message)
 
 
-class Outdated(Temporary):
+class CheckExpired(Temporary):
     """A host rejected a command because its safety check was too old. Repeat the check and
     retry."""
 
 
-class Unclassifiable(StepFailed):
+class UnexpectedState(StepFailed):
     """The cluster is in a state that pawl does not recognize. An operator must investigate."""
 
 

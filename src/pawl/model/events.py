@@ -143,7 +143,7 @@ class Rollback(msgspec.Struct, frozen=True, kw_only=True):
     error: str = ""
 
 
-class GatesWatched(Event, frozen=True, kw_only=True, tag="gates-watched"):
+class HealthChecksStarted(Event, frozen=True, kw_only=True, tag="gates-watched"):
     """The metric health checks have started.
 
     `blocking` is true if they can stop the run. Otherwise, `why` gives the reason.
@@ -153,7 +153,7 @@ class GatesWatched(Event, frozen=True, kw_only=True, tag="gates-watched"):
     why: str = ""
 
 
-class GatesJudged(Event, frozen=True, kw_only=True, tag="gates-judged"):
+class HealthChecksEvaluated(Event, frozen=True, kw_only=True, tag="gates-judged"):
     """The result of one evaluation of the metric health checks.
 
     `failed` has the keys ("check/group") that failed in two consecutive evaluations. `ends` is the
@@ -181,12 +181,12 @@ AnyEvent = (
     | RunEnded
     | Evidence
     | Quarantined
-    | GatesWatched
-    | GatesJudged
+    | HealthChecksStarted
+    | HealthChecksEvaluated
 )
 
 
-def kept(events: Iterable[Event], name: str, kind: type[T]) -> list[T]:
+def decode_evidence(events: Iterable[Event], name: str, kind: type[T]) -> list[T]:
     """Decode the evidence with this name as `kind`, skipping malformed entries."""
     values = []
     for event in events:

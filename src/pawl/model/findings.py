@@ -11,7 +11,7 @@ import enum
 import msgspec
 from msgspec.structs import force_setattr
 
-from pawl.model.text import line
+from pawl.model.text import single_line
 
 
 class Severity(enum.StrEnum):
@@ -60,14 +60,14 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True, order=True):
     def __post_init__(self) -> None:
         """Escape the text fields, because they contain names and text from cluster objects."""
         for name in ("subject", "message", "remedy", "where"):
-            force_setattr(self, name, line(getattr(self, name)))
+            force_setattr(self, name, single_line(getattr(self, name)))
 
     @property
-    def refuses(self) -> bool:
+    def is_blocking(self) -> bool:
         return self.severity is Severity.BLOCKER and not self.waived
 
     @property
-    def counts(self) -> Severity:
+    def effective_severity(self) -> Severity:
         """Return the severity that determines the exit code."""
         return self.severity.lowered if self.waived else self.severity
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 
-def process_of(holder: str) -> str:
+def describe_holder(holder: str) -> str:
     """Return "process 4711 on vm" for an identity from `engine.identity`, or other text
     unchanged."""
     match holder.split("/"):

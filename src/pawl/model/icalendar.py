@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 
-def icalendar(program: str, events: Iterable[Mapping[str, str]]) -> str:
+def icalendar(product: str, events: Iterable[Mapping[str, str]]) -> str:
     """Return a calendar with these events, each given as a mapping. Empty properties are
     omitted."""
     lines = [
         "BEGIN:VCALENDAR",
         "VERSION:2.0",
-        f"PRODID:-//pawl//{program}//EN",
+        f"PRODID:-//pawl//{product}//EN",
         "CALSCALE:GREGORIAN",
     ]
     for event in events:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from pawl.model.redaction import redact
-from pawl.model.text import line
+from pawl.model.text import single_line
 
 MAX_LINES = 5
 MAX_LINE_LENGTH = 400
@@ -38,7 +38,7 @@ def relevant_lines(log: str) -> list[str]:
     distinct: dict[str, str] = {}
     for text in reversed(errors or lines):
         distinct.setdefault(_VARYING.sub("", text), text)
-    return [_shorten(line(text)) for text in reversed(list(distinct.values())[:MAX_LINES])]
+    return [_shorten(single_line(text)) for text in reversed(list(distinct.values())[:MAX_LINES])]
 
 
 def _shorten(text: str) -> str:

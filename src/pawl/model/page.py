@@ -10,7 +10,7 @@ from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from pawl.model.text import plain
+from pawl.model.text import escape_controls
 
 if TYPE_CHECKING:
     from jinja2 import Environment
@@ -43,4 +43,4 @@ def _environment(directory: Path) -> Environment:
 
 def _escape_control_characters(value: object) -> object:
     """Escape the control characters in a template value, unless it is already rendered markup."""
-    return value if hasattr(value, "__html__") else plain(str(value))
+    return value if hasattr(value, "__html__") else escape_controls(str(value))

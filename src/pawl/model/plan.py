@@ -21,7 +21,7 @@ from pawl.model.findings import Finding
 from pawl.model.graceful_stop import GracefulStop
 from pawl.model.names import OptionalName, OptionalVersion
 from pawl.model.planned_change import PlannedChange
-from pawl.model.release_notes import Judged
+from pawl.model.release_notes import EvaluatedNote
 from pawl.model.settings.pace import Pace
 
 Phase = Literal["preflight", "etcd", "control-plane", "nodes", "add-ons", "landed"]
@@ -32,7 +32,7 @@ KEEP = "keep"
 """The value that replaces an etcd version to leave etcd unchanged."""
 
 
-class Exit(msgspec.Struct, frozen=True, kw_only=True):
+class RollbackPath(msgspec.Struct, frozen=True, kw_only=True):
     """The rollback that `pawl rollback` performs once a step is complete.
 
     `name` is "old-binary", "old-nodes", "old-add-on", "downgrade", "downgrade-cancel", "upgrade",
@@ -66,7 +66,7 @@ class Step(msgspec.Struct, frozen=True, kw_only=True):
     disruption: str = ""
     seconds: float = 0.0
     seconds_from: SecondsFrom = "table"
-    exit: Exit = Exit(name="none", how="")
+    exit: RollbackPath = RollbackPath(name="none", how="")
     approval: str = ""
 
 
@@ -147,7 +147,7 @@ class Origin(msgspec.Struct, frozen=True, kw_only=True):
     kept: str
 
 
-class LeftOut(msgspec.Struct, frozen=True, kw_only=True, order=True):
+class SkippedCheck(msgspec.Struct, frozen=True, kw_only=True, order=True):
     """A group of checks that was not run, such as "scan" or "changelog", and the reason."""
 
     what: str
@@ -174,9 +174,9 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     """The version of the release data that the planner used."""
     findings: tuple[Finding, ...] = ()
     waivers: tuple[Waiver, ...] = ()
-    notes: tuple[Judged, ...] = ()
+    notes: tuple[EvaluatedNote, ...] = ()
     asked: tuple[str, ...] = ()
-    left_out: tuple[LeftOut, ...] = ()
+    left_out: tuple[SkippedCheck, ...] = ()
     temporary_changes: tuple[PlannedChange, ...] = ()
     """All temporary changes that the run may make to workloads while it moves their pods."""
     pace: Pace = Pace()
@@ -188,7 +188,7 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     """The highest number of restarts of each static pod on any one host."""
     graceful_stops: dict[str, GracefulStop] = {}
     """The settings to add to each host's API server manifest during its restart."""
-    api_away: int = 0
+    api_outages: int = 0
     """The number of brief API outages. It is 0 if there are several control plane nodes."""
     steps: tuple[Step, ...] = ()
     digest: str = ""
@@ -221,11 +221,11 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
         return self.steps[ids.index(step_id)]
 
     @property
-    def goes_back(self) -> bool:
+    def is_rollback(self) -> bool:
         """Return whether this is a rollback plan, which health checks and packs never block."""
         return any(s.id.startswith("back/") for s in self.steps)
 
-    def sealed(self) -> Plan:
+    def with_digest(self) -> Plan:
         """Return the plan with its digest filled in.
 
         Numbers are converted to their declared types first (1 becomes 1.0), so that the digest
@@ -247,13 +247,13 @@ def encode(plan: Plan) -> bytes:
     return msgspec.json.format(msgspec.json.encode(plan, order="sorted"), indent=2) + b"\n"
 
 
-def decode(data: bytes, *, past: bool = False) -> Plan:
+def decode(data: bytes, *, allow_other_schema: bool = False) -> Plan:
     """Decode a plan and verify its digest.
 
     Args:
         data: The plan as JSON.
-        past: Accept a plan with another schema version, for display only. Its digest is not
-            verified, because it may cover fields that this version does not know.
+        allow_other_schema: Accept a plan with another schema version, for display only. Its digest
+            is not verified, because it may cover fields that this version does not know.
 
     Raises:
         ValueError: The plan is malformed, has another schema version, or was modified.
@@ -262,7 +262,7 @@ def decode(data: bytes, *, past: bool = False) -> Plan:
         plan = msgspec.json.decode(data, type=Plan)
     except msgspec.DecodeError as error:  # ValidationError carries the path
         raise ValueError(f"not a plan that this pawl can run: {error}") from error
-    if past and plan.schema != SCHEMA:
+    if allow_other_schema and plan.schema != SCHEMA:
         return plan
     if plan.schema != SCHEMA:
         raise ValueError(f"plan schema {plan.schema}, this pawl reads schema {SCHEMA}")

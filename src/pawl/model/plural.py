@@ -17,7 +17,7 @@ def counted(number: int, noun: str, verb: str = "") -> str:
     return f"{number} {noun}s {verb}".rstrip()
 
 
-def some(names: Sequence[str], most: int = 3) -> str:
+def abbreviate(names: Sequence[str], limit: int = 3) -> str:
     """Join the names, abbreviating a long list as "a, b, c and 2 more"."""
-    more = f" and {len(names) - most} more" if len(names) > most else ""
-    return ", ".join(names[:most]) + more
+    more = f" and {len(names) - limit} more" if len(names) > limit else ""
+    return ", ".join(names[:limit]) + more

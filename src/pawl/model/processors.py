@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-_IN_GO = {"x86_64": "amd64", "aarch64": "arm64"}
+_GOARCH = {"x86_64": "amd64", "aarch64": "arm64"}
 """The Kubernetes architectures for which `uname -m` and RPM use a different name."""
 
 
-def in_go(machine: str) -> str:
+def to_goarch(machine: str) -> str:
     """Return "amd64" for "x86_64" and "arm64" for "aarch64". Other names are only lowercased."""
-    return _IN_GO.get(machine.lower(), machine.lower())
+    return _GOARCH.get(machine.lower(), machine.lower())

@@ -17,7 +17,7 @@ TITLE_LENGTH = 160
 _MARKER = re.compile(r"^[\s*\[-]*action[ -]required[\]*:.!]*|^- ", re.I)
 
 
-class Item(msgspec.Struct, frozen=True, kw_only=True):
+class ReleaseNote(msgspec.Struct, frozen=True, kw_only=True):
     """One entry of the Kubernetes changelog.
 
     `version` is the release that contains it, and `also` lists other releases to which it was
@@ -49,7 +49,7 @@ class Item(msgspec.Struct, frozen=True, kw_only=True):
         return tuple(f"https://github.com/kubernetes/kubernetes/pull/{pr}" for pr in self.prs)
 
 
-class Judged(msgspec.Struct, frozen=True, kw_only=True):
+class EvaluatedNote(msgspec.Struct, frozen=True, kw_only=True):
     """A release note with its verdict for one cluster.
 
     `evidence` lists the reasons for the verdict. `advisory` is set for a note that cannot harm the
@@ -57,7 +57,7 @@ class Judged(msgspec.Struct, frozen=True, kw_only=True):
     the preflight check that reports the same cause, so that it is not reported twice.
     """
 
-    item: Item
+    item: ReleaseNote
     verdict: Verdict
     evidence: tuple[str, ...] = ()
     acknowledged: str = ""
@@ -103,17 +103,17 @@ class Checklist(msgspec.Struct, frozen=True, kw_only=True):
     schema: int = 1
     source: str
     target: str
-    judged: tuple[Judged, ...]
+    judged: tuple[EvaluatedNote, ...]
     read: tuple[str, ...] = ()
     unread: tuple[str, ...] = ()
     manifests_unread: tuple[str, ...] = ()
 
     @property
-    def open(self) -> tuple[Judged, ...]:
+    def open(self) -> tuple[EvaluatedNote, ...]:
         return tuple(j for j in self.judged if j.blocks)
 
 
-def identity(prs: tuple[int, ...], text: str) -> str:
+def note_id(prs: tuple[int, ...], text: str) -> str:
     """Return an ID from the first pull request number and a hash of the note's words.
 
     The ID does not change when the note is repeated with different whitespace.

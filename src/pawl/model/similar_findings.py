@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from pawl.model.facts.cluster import Unread
 
-NAMED = 3
+MAX_NAMES = 3
 """The number of additional objects that are listed by name. The rest are only counted."""
 _FIGURE = re.compile(
     r"[+-]?(?<![\d.,])[.,]*+\d[\d.,]*(?= ?(?:(?:ms|s|min|h|days?|[kMG]i?B|pods?|entries)\b|%))"
@@ -30,13 +30,13 @@ def merge_unread(unread: Iterable[Unread]) -> list[tuple[str, str]]:
     return merge_similar(((u.source, u.why) for u in unread), unread=True)
 
 
-def why_unread(unread: Iterable[Unread]) -> str:
+def describe_unread(unread: Iterable[Unread]) -> str:
     """Describe unavailable sources on one line: "nodes and 1 more (pods): timeout; host a: …"."""
     return "; ".join(f"{source}: {why}" for source, why in merge_unread(unread))
 
 
 def merge_similar(
-    said: Iterable[tuple[str, str]], *, unread: bool = False
+    pairs: Iterable[tuple[str, str]], *, unread: bool = False
 ) -> list[tuple[str, str]]:
     """Merge (subject, text) pairs that differ only by object, preserving their order.
 
@@ -45,11 +45,11 @@ def merge_similar(
     first text is kept: ("node worker-1 and 99 more (worker-2, worker-3, worker-4 …)", "is not
     Ready.").
     """
-    said = list(said)
-    causes = Counter(why for _, why in said if unread or why.startswith("could not be read: "))
+    pairs = list(pairs)
+    causes = Counter(why for _, why in pairs if unread or why.startswith("could not be read: "))
     groups: dict[tuple[str, str, int], list[tuple[str, str, str]]] = {}
     seen: Counter[tuple[str, str]] = Counter()
-    for subject, text in said:
+    for subject, text in pairs:
         found = (_SOURCE if causes[text] > 1 else _SUBJECT).fullmatch(subject)
         kind, name, place = found.groups("") if found else ("", "", subject)
         same = _FIGURE.sub("#", _without(name, f"{place}\n{text}"))
@@ -60,8 +60,8 @@ def merge_similar(
         (first, place, text), *others = members
         subject = f"{kind} {first}{place}".strip()
         if others:
-            names = ", ".join(name for name, *_ in others[:NAMED]) + (
-                " …" if others[NAMED:] else ""
+            names = ", ".join(name for name, *_ in others[:MAX_NAMES]) + (
+                " …" if others[MAX_NAMES:] else ""
             )
             subject += f" and {len(others)} more ({names})"
         joined.append((subject, text))
@@ -72,10 +72,10 @@ def _without(name: str, text: str) -> str:
     return re.sub(rf"(?<![\w.-]){re.escape(name)}(?![\w-])", "\0", text) if name else text
 
 
-def reasons(said: Iterable[str]) -> list[str]:
+def merge_reasons(messages: Iterable[str]) -> list[str]:
     """Return the reasons of a refusal, with findings that differ only by object merged."""
     pairs = []
-    for reason in said:
+    for reason in messages:
         subject, _, text = reason.partition(": ")
         pairs.append((subject, text) if subject.startswith("PAWL-") else ("", reason))
     return [f"{subject}: {text}" if subject else text for subject, text in merge_similar(pairs)]

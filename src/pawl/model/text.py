@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 
-_UNSEEN = re.compile(
+_CONTROL_CHARACTERS = re.compile(
     "[\x00-\x08\x0b-\x1f\x7f-\x9f"  # C0 but tab and newline, DEL, C1
     "\u061c\u200e\u200f\u2028-\u202e\u2066-\u206f"  # line separators, reading order (UAX #9)
     # Invisible characters.
@@ -24,35 +24,35 @@ _MARKDOWN = re.compile(
 _MENTION = re.compile(r"(?<![0-9A-Za-z_])@(?=[0-9A-Za-z])")
 
 
-def plain(text: str) -> str:
+def escape_controls(text: str) -> str:
     """Return the text with terminal control characters escaped as `\\u001b`; newlines stay."""
     if text.isprintable():
         return text
-    return _UNSEEN.sub(_escaped, text.replace("\r\n", "\n"))
+    return _CONTROL_CHARACTERS.sub(_escaped, text.replace("\r\n", "\n"))
 
 
-def _escaped(found: re.Match[str]) -> str:
-    units = found[0].encode("utf-16-be", "surrogatepass").hex()
+def _escaped(match: re.Match[str]) -> str:
+    units = match[0].encode("utf-16-be", "surrogatepass").hex()
     return "".join(f"\\u{units[offset : offset + 4]}" for offset in range(0, len(units), 4))
 
 
-def line(text: str) -> str:
+def single_line(text: str) -> str:
     """Return the text as a single escaped line, so that it cannot imitate pawl's own lines."""
-    return text if text.isprintable() else plain(_BREAKS.sub(" ", text.rstrip()))
+    return text if text.isprintable() else escape_controls(_BREAKS.sub(" ", text.rstrip()))
 
 
 def markdown(text: str) -> str:
     """Escape text as one line of Markdown, so that it creates no link, image, HTML or @-mention."""
-    return _MENTION.sub("@&#8203;", _MARKDOWN.sub(r"\\\1", line(text)))
+    return _MENTION.sub("@&#8203;", _MARKDOWN.sub(r"\\\1", single_line(text)))
 
 
 def code(text: str) -> str:
     """Return the text as a Markdown code span that is safe within a table."""
-    return f"`{line(text).replace('`', chr(39)).replace('|', chr(92) + '|')}`"
+    return f"`{single_line(text).replace('`', chr(39)).replace('|', chr(92) + '|')}`"
 
 
 def html(text: str) -> str:
     """Return the text escaped for HTML and SVG, between tags and in quoted attributes."""
     from html import escape  # Imported lazily, because its entity table slows down startup.
 
-    return escape(plain(text))
+    return escape(escape_controls(text))

@@ -88,7 +88,7 @@ class Version:
         return f"{self.major}.{self.minor}.{self.patch}" + (f"-{self.pre}" if self.pre else "")
 
 
-def reported(text: str) -> str | None:
+def parse_reported_version(text: str) -> str | None:
     """Return the version that a component reports, without the "v", or None if it is invalid.
 
     A suffix that is not valid in a semantic version is removed. For example, a virtual kubelet may
@@ -109,17 +109,17 @@ def minor_of(version: str) -> Minor | None:
         return None
 
 
-def stays_ahead(version: Version, target: Version, every: Iterable[Version]) -> bool:
+def keeps_newer_patch(version: Version, target: Version, all_versions: Iterable[Version]) -> bool:
     """Return whether a kubelet with a newer patch release than `target` should be left unchanged.
 
     This is the case if other kubelets are older than `target`: the plan is then an upgrade, and
     this node was created from a newer image.
     """
     newer = version > target and version.minor_line == target.minor_line
-    return newer and any(other < target for other in every)
+    return newer and any(other < target for other in all_versions)
 
 
-def arrived(version: str | None, source: str, target: str) -> bool | None:
+def has_reached(version: str | None, source: str, target: str) -> bool | None:
     """Return whether `version` has reached or passed `target`, coming from `source`.
 
     Returns None if the version is unknown or invalid.

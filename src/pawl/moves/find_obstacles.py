@@ -9,13 +9,13 @@ from collections.abc import Iterable, Sequence
 
 from pawl.model.findings import Severity
 from pawl.moves.obstacles import RETRY_REMEDY, Obstacle, Resolution
-from pawl.workloads.budgets import Reach
+from pawl.workloads.budgets import PdbAnalysis
 from pawl.workloads.classify import class_of, operator_of
-from pawl.workloads.facts import Claim, Controller, Pod, Shape, names_primary
-from pawl.workloads.quantity import size
-from pawl.workloads.surroundings import Method, Surroundings
+from pawl.workloads.facts import Claim, Controller, Pod, PodShape, has_primary_label
+from pawl.workloads.quantity import format_bytes
+from pawl.workloads.surroundings import Method, MoveConstraints
 
-LARGE_SCRATCH = 10 << 30
+LARGE_EMPTY_DIR_BYTES = 10 << 30
 """The emptyDir size limit from which data loss needs a waiver. Smaller limits are common for
 temporary files and caches in containers with a read-only root filesystem."""
 SYSTEM_PATHS = ("/dev/", "/etc/", "/lib/", "/proc/", "/run/", "/sys/", "/var/log/", "/var/run/")
@@ -24,49 +24,53 @@ JOB_TRACKING = "batch.kubernetes.io/job-tracking"
 """The finalizer that the Job controller adds and removes itself."""
 
 
-def of_budget(
-    c: Controller,
-    r: Reach,
+def pdb_obstacle(
+    controller: Controller,
+    pdb: PdbAnalysis,
     method: Method,
-    every: Sequence[Pod],
-    around: Surroundings,
-    one_more: bool = False,
+    all_pods: Sequence[Pod],
+    constraints: MoveConstraints,
+    can_add_replica: bool = False,
 ) -> Obstacle | None:
     """Return the obstacle that a PDB causes for a workload, or None.
 
     Args:
-        c: The workload's controller.
-        r: The analysis of the PDB.
+        controller: The workload's controller.
+        pdb: The analysis of the PDB.
         method: The method chosen for the workload.
-        every: All pods of the workload.
-        around: The cluster objects that constrain the move.
-        one_more: Whether the cluster and the quota have capacity for an extra replica.
+        all_pods: All pods of the workload.
+        constraints: The cluster objects that constrain the move.
+        can_add_replica: Whether the cluster and the quota have capacity for an extra replica.
     """
-    operator = budget_operator(c, r, every, around)
-    all_down = bool(every) and not any(p.ready for p in every)
-    if r.best > 0 or (all_down and method != "decide" and not operator):
-        return _unhealthy_pods(c, r, method, every)
-    found = _resolution(c, r, method, every, around, one_more) or ("retry" if operator else "")
+    operator = budget_operator(controller, pdb, all_pods, constraints)
+    all_down = bool(all_pods) and not any(p.ready for p in all_pods)
+    if pdb.max_allowed > 0 or (all_down and method != "decide" and not operator):
+        return _unhealthy_pods(controller, pdb, method, all_pods)
+    found = _resolution(controller, pdb, method, all_pods, constraints, can_add_replica) or (
+        "retry" if operator else ""
+    )
     # One extra pod does not open a PDB that is already short of healthy pods.
     needs_healthy = found == "scale" or (found == "surge" and method == "surge")
-    if needs_healthy and (unhealthy := _unhealthy_pods(c, r, method, every)):
+    if needs_healthy and (unhealthy := _unhealthy_pods(controller, pdb, method, all_pods)):
         return unhealthy
     retry = found == "retry"
-    verdict = f"allows no eviction of {c.key} until the operator of {operator} opens it"
+    verdict = f"allows no eviction of {controller.key} until the operator of {operator} opens it"
     return Obstacle(
         code="W101",
-        subject=f"PodDisruptionBudget {r.budget}",
-        workload=c.key,
+        subject=f"PodDisruptionBudget {pdb.budget}",
+        workload=controller.key,
         forever=True,
-        message=f"{verdict if retry else f'never allows an eviction of {c.key}'}: {r.why}",
-        remedy=RETRY_REMEDY if retry else "" if found else _remedy(r),
+        message=(
+            f"{verdict if retry else f'never allows an eviction of {controller.key}'}: {pdb.why}"
+        ),
+        remedy=RETRY_REMEDY if retry else "" if found else _remedy(pdb),
         resolution=found,
         severity=Severity.WARNING if found else Severity.BLOCKER,
     )
 
 
 def budget_operator(
-    c: Controller, r: Reach, every: Sequence[Pod], around: Surroundings
+    controller: Controller, pdb: PdbAnalysis, all_pods: Sequence[Pod], constraints: MoveConstraints
 ) -> str | None:
     """Return the custom resource whose operator can open a PDB during a drain, or None.
 
@@ -75,37 +79,43 @@ def budget_operator(
     by a custom resource that owns the PDB or its pods. An eviction webhook is no evidence, because
     those webhooks usually match every pod in the cluster.
     """
-    if len(every) == 1 and every[0].primary:
+    if len(all_pods) == 1 and all_pods[0].primary:
         return None  # there is no replica to fail over to
-    of_pods = operator_of(c) if r.cause == "all" else ""
-    return around.budget_objects[r.budget].operator or of_pods or None
+    of_pods = operator_of(controller) if pdb.cause == "all" else ""
+    return constraints.budget_objects[pdb.budget].operator or of_pods or None
 
 
 def _unhealthy_pods(
-    c: Controller, r: Reach, method: Method, every: Sequence[Pod]
+    controller: Controller, pdb: PdbAnalysis, method: Method, all_pods: Sequence[Pod]
 ) -> Obstacle | None:
     """Return an obstacle if pods that are not Ready use up the PDB."""
-    unready = [p for p in every if not p.ready and not p.terminating]
-    if r.now > 0 or not unready:
+    unready = [p for p in all_pods if not p.ready and not p.terminating]
+    if pdb.now > 0 or not unready:
         return None
     resolution: Resolution = ""
-    if not any(p.ready for p in every):
+    if not any(p.ready for p in all_pods):
         # The Eviction API ignores PDBs for Pending pods.
-        if r.always_allow or not any(p.phase == "Running" for p in unready):
+        if pdb.always_allow or not any(p.phase == "Running" for p in unready):
             return None
         resolution = "" if method == "decide" else "always-allow"
-    elif method == "surge" and r.healthy >= r.desired:
+    elif method == "surge" and pdb.healthy >= pdb.desired:
         resolution = "surge"
-    elif r.always_allow or not any(p.phase == "Running" or p.waiting for p in unready):
+    elif pdb.always_allow or not any(p.phase == "Running" or p.waiting for p in unready):
         return None  # the pods may become Ready on another node, or are still starting
     reason = f" ({unready[0].waiting})" if unready[0].waiting else ""
     return Obstacle(
         code="W103",
-        subject=f"PodDisruptionBudget {r.budget}",
-        workload=c.key,
+        subject=f"PodDisruptionBudget {pdb.budget}",
+        workload=controller.key,
         forever=True,
-        message=f"allows no eviction while {len(unready)} of {len(every)} pods of {c.key} are not "
-        f"Ready{reason}: {r.healthy} are healthy and {r.desired} are required.",
+        message=(
+            f"allows no eviction while {len(unready)} of {len(all_pods)} pods of {controller.key} "
+            "are not "
+            f"Ready{reason}: {pdb.healthy} are healthy and "
+            f"{pdb.desired} "
+            "are "
+            "required."
+        ),
         remedy="" if resolution else "Fix the pods, or relax the PDB for the upgrade.",
         resolution=resolution,
         severity=Severity.WARNING if resolution else Severity.BLOCKER,
@@ -113,53 +123,55 @@ def _unhealthy_pods(
 
 
 def _resolution(
-    c: Controller,
-    r: Reach,
+    controller: Controller,
+    pdb: PdbAnalysis,
     method: Method,
-    every: Sequence[Pod],
-    around: Surroundings,
-    one_more: bool,
+    all_pods: Sequence[Pod],
+    constraints: MoveConstraints,
+    can_add_replica: bool,
 ) -> Resolution:
     """Return the preferred resolution for a blocking PDB, or "" if it needs manual action."""
-    if method == "surge-restart" or (method == "surge" and r.surplus_helps):
+    if method == "surge-restart" or (method == "surge" and pdb.surplus_helps):
         # A detached pod still counts as healthy while the expected scale is unchanged, so the PDB
         # allows exactly as many disruptions as there are surplus pods.
         return "surge"
     # A PDB for the primary opens after a failover, which needs a second member. The StatefulSet may
     # not reference its operator, but a primary label in the pod template can never fail over.
-    can_fail_over = method == "operator" or not names_primary(c.pod_labels)
-    if can_fail_over and r.pods == 1 < len(every) and any(p.primary for p in every):
+    can_fail_over = method == "operator" or not has_primary_label(controller.pod_labels)
+    if can_fail_over and pdb.pods == 1 < len(all_pods) and any(p.primary for p in all_pods):
         return "operator"
-    scaler = around.autoscalers.get(c.key)
-    autoscaler_allows = scaler is None or scaler.maximum > max(c.replicas, scaler.minimum)
-    allows_second_pod = c.replicas > 1 or (c.strategy != "Recreate" and c.kind != "StatefulSet")
-    own_claims = c.claims or c.claim_templates
+    scaler = constraints.autoscalers.get(controller.key)
+    autoscaler_allows = scaler is None or scaler.maximum > max(controller.replicas, scaler.minimum)
+    allows_second_pod = controller.replicas > 1 or (
+        controller.strategy != "Recreate" and controller.kind != "StatefulSet"
+    )
+    own_claims = controller.claims or controller.claim_templates
     if (
-        r.surplus_helps
-        and r.counts_pods
-        and one_more
-        and c.kind in ("Deployment", "StatefulSet", "ReplicaSet")
+        pdb.surplus_helps
+        and pdb.counts_pods
+        and can_add_replica
+        and controller.kind in ("Deployment", "StatefulSet", "ReplicaSet")
         and not own_claims
         and allows_second_pod
         and autoscaler_allows
-        and len(r.workloads) == 1
+        and len(pdb.workloads) == 1
     ):
         return "scale"
     return ""
 
 
-def _remedy(r: Reach) -> str:
-    match r.cause:
+def _remedy(pdb: PdbAnalysis) -> str:
+    match pdb.cause:
         case "no scale" | "no controller":
             return "Set minAvailable to an integer below the number of pods, or delete the PDB."
-        case _ if r.counts_pods:
+        case _ if pdb.counts_pods:
             return "Set maxUnavailable: 1, run more replicas than the PDB requires, or delete it."
         case _:
             return "Set maxUnavailable: 1, or delete the PDB."
 
 
-def of_two_budgets(
-    moving: Sequence[Pod], around: Surroundings, surging: bool = False
+def overlapping_pdb_obstacles(
+    moving: Sequence[Pod], constraints: MoveConstraints, surging: bool = False
 ) -> Iterable[Obstacle]:
     """Yield an obstacle if several PDBs select one of the moving pods.
 
@@ -167,7 +179,7 @@ def of_two_budgets(
     checks the PDBs itself and deletes the old pod.
     """
     for p in moving:
-        pdbs = around.budgets.of_pod.get(p.key, ())
+        pdbs = constraints.budgets.by_pod.get(p.key, ())
         if len(pdbs) > 1:
             yield Obstacle(
                 code="W102",
@@ -184,12 +196,14 @@ def of_two_budgets(
             return
 
 
-def missing_capacity(c: Controller, every: Sequence[Pod], why: str) -> Obstacle:
+def reduced_capacity_obstacle(
+    controller: Controller, all_pods: Sequence[Pod], why: str
+) -> Obstacle:
     """Return the obstacle for a workload that cannot surge, with `why` as the reason."""
-    single_replica = len(every) <= 1
+    single_replica = len(all_pods) <= 1
     return Obstacle(
         code="W113",
-        workload=c.key,
+        workload=controller.key,
         message=(
             "is down while its pod moves. "
             if single_replica
@@ -203,38 +217,49 @@ def missing_capacity(c: Controller, every: Sequence[Pod], why: str) -> Obstacle:
     )
 
 
-def claims_of(c: Controller, pods: Iterable[Pod], around: Surroundings) -> list[Claim]:
+def claims_of(
+    controller: Controller, pods: Iterable[Pod], constraints: MoveConstraints
+) -> list[Claim]:
     """Return the existing PersistentVolumeClaims that the workload's template or pods use."""
-    names = dict.fromkeys([*c.claims, *(name for p in pods for name in p.claims)])
-    found = (around.claims.get(f"{c.namespace}/{n}") for n in names)
+    names = dict.fromkeys([*controller.claims, *(name for p in pods for name in p.claims)])
+    found = (constraints.claims.get(f"{controller.namespace}/{n}") for n in names)
     return [f for f in found if f is not None]
 
 
-def of_pods(c: Controller, moving: Sequence[Pod], around: Surroundings) -> Iterable[Obstacle]:
+def pod_obstacles(
+    controller: Controller, moving: Sequence[Pod], constraints: MoveConstraints
+) -> Iterable[Obstacle]:
     """Yield the obstacles that tie a workload's pods or their data to a node."""
-    for rule in _OF_PODS:
-        yield from rule(c, moving, around)
+    for rule in _POD_CHECKS:
+        yield from rule(controller, moving, constraints)
 
 
-def _asks_to_stay(c: Controller, moving: Sequence[Pod], _: Surroundings) -> Iterable[Obstacle]:
+def _do_not_evict(
+    controller: Controller, moving: Sequence[Pod], _: MoveConstraints
+) -> Iterable[Obstacle]:
     kept = next((p for p in moving if p.kept and not p.waiting), None)
-    if kept is not None and class_of(c) not in ("Job", "CronJob"):  # Jobs run to completion
+    if kept is not None and class_of(controller) not in (
+        "Job",
+        "CronJob",
+    ):  # Jobs run to completion
         yield Obstacle(
             code="W111",
-            workload=c.key,
+            workload=controller.key,
             message=f"pod {kept.key} opts out of eviction with the annotation {kept.kept}.",
             remedy="Move the pod at a time that suits its owner, or remove the annotation.",
         )
 
 
-def _finalizers(c: Controller, moving: Sequence[Pod], _: Surroundings) -> Iterable[Obstacle]:
+def _finalizers(
+    controller: Controller, moving: Sequence[Pod], _: MoveConstraints
+) -> Iterable[Obstacle]:
     with_finalizers = [p for p in moving if set(p.finalizers) - {JOB_TRACKING}]
     stuck = next((p for p in with_finalizers if p.terminating), None)
     if stuck is not None:
         yield Obstacle(
             code="W110",
             subject=f"pod {stuck.key}",
-            workload=c.key,
+            workload=controller.key,
             forever=True,
             message=f"is stuck terminating because of finalizer {', '.join(stuck.finalizers)}.",
             remedy="Check the controller that is responsible for removing the finalizer.",
@@ -244,7 +269,7 @@ def _finalizers(c: Controller, moving: Sequence[Pod], _: Surroundings) -> Iterab
         yield Obstacle(
             code="W110",
             subject=f"pod {running.key}",
-            workload=c.key,
+            workload=controller.key,
             message="will keep terminating after its eviction until finalizer "
             f"{', '.join(running.finalizers)} is removed.",
             remedy="Check that the finalizer's controller is running.",
@@ -252,40 +277,44 @@ def _finalizers(c: Controller, moving: Sequence[Pod], _: Surroundings) -> Iterab
         )
 
 
-def _grace(c: Controller, moving: Sequence[Pod], around: Surroundings) -> Iterable[Obstacle]:
-    grace = _shape(c, moving).grace
-    if grace > around.patience:
+def _long_grace_period(
+    controller: Controller, moving: Sequence[Pod], constraints: MoveConstraints
+) -> Iterable[Obstacle]:
+    grace = _shape(controller, moving).grace
+    if grace > constraints.eviction_timeout:
         yield Obstacle(
             code="W112",
-            workload=c.key,
+            workload=controller.key,
             message=f"may take {grace:.0f} s to terminate (terminationGracePeriodSeconds), but a "
-            f"drain waits only {around.patience:.0f} s.",
+            f"drain waits only {constraints.eviction_timeout:.0f} s.",
             remedy="Increase policy.timeouts.eviction; pawl never shortens a grace period.",
             severity=Severity.WARNING,
         )
 
 
-def _claims(c: Controller, moving: Sequence[Pod], around: Surroundings) -> Iterable[Obstacle]:
-    named = dict.fromkeys([*c.claims, *(n for p in moving for n in p.claims)])
-    missing = [n for n in named if f"{c.namespace}/{n}" not in around.claims]
+def _claims(
+    controller: Controller, moving: Sequence[Pod], constraints: MoveConstraints
+) -> Iterable[Obstacle]:
+    named = dict.fromkeys([*controller.claims, *(n for p in moving for n in p.claims)])
+    missing = [n for n in named if f"{controller.namespace}/{n}" not in constraints.claims]
     if missing and moving:
         yield Obstacle(
             code="W107",
-            workload=c.key,
+            workload=controller.key,
             forever=True,
             message=f"uses the PersistentVolumeClaim {missing[0]}, which does not exist, so a "
             "replacement pod cannot start.",
             remedy="Create the claim, or remove the volume from the pod template.",
             severity=Severity.BLOCKER if any(p.ready for p in moving) else Severity.WARNING,
         )
-    for claim in claims_of(c, moving, around):
-        volume = around.volumes.get(claim.volume)
-        if volume is None or not volume.local or (around.in_place and volume.node_terms):
+    for claim in claims_of(controller, moving, constraints):
+        volume = constraints.volumes.get(claim.volume)
+        if volume is None or not volume.local or (constraints.in_place and volume.node_terms):
             continue
-        if around.in_place:
+        if constraints.in_place:
             yield Obstacle(
                 code="W106",
-                workload=c.key,
+                workload=controller.key,
                 message=f"claim {claim.name} is the hostPath volume {volume.name}, which has no "
                 "node affinity. After the drain, the pod can start on a node without its data.",
                 remedy="Bind the pod to its node with a nodeSelector, or move the data.",
@@ -294,7 +323,7 @@ def _claims(c: Controller, moving: Sequence[Pod], around: Surroundings) -> Itera
         else:
             yield Obstacle(
                 code="W106",
-                workload=c.key,
+                workload=controller.key,
                 forever=True,
                 message=f"claim {claim.name} uses the local volume {volume.name}. Its data stays "
                 "on the old node, and a replacement pod cannot start on any other node.",
@@ -304,42 +333,54 @@ def _claims(c: Controller, moving: Sequence[Pod], around: Surroundings) -> Itera
         return
 
 
-def _scratch(c: Controller, moving: Sequence[Pod], _: Surroundings) -> Iterable[Obstacle]:
-    s = _shape(c, moving)
-    large = s.scratch_limit >= LARGE_SCRATCH
-    loses_data = moving and s.scratch and c.kind not in ("Job", "CronJob")
-    if loses_data and (large or c.kind == "StatefulSet"):
-        limit = f" of up to {size(s.scratch_limit)}" if s.scratch_limit else ""
+def _empty_dir_data(
+    controller: Controller, moving: Sequence[Pod], _: MoveConstraints
+) -> Iterable[Obstacle]:
+    s = _shape(controller, moving)
+    large = s.empty_dir_limit >= LARGE_EMPTY_DIR_BYTES
+    loses_data = moving and s.has_empty_dir and controller.kind not in ("Job", "CronJob")
+    if loses_data and (large or controller.kind == "StatefulSet"):
+        limit = f" of up to {format_bytes(s.empty_dir_limit)}" if s.empty_dir_limit else ""
         yield Obstacle(
             code="W106",
-            workload=c.key,
+            workload=controller.key,
             message=f"stores data in an emptyDir{limit}, which is lost when the pod is evicted.",
             remedy="Check that the data can be recreated, or use a persistent volume.",
             severity=Severity.BLOCKER if large else Severity.WARNING,
         )
 
 
-def _host_paths(c: Controller, moving: Sequence[Pod], around: Surroundings) -> Iterable[Obstacle]:
-    paths = _shape(c, moving).host_paths
-    if paths and not around.in_place and class_of(c) not in ("DaemonSet", "static"):
+def _host_paths(
+    controller: Controller, moving: Sequence[Pod], constraints: MoveConstraints
+) -> Iterable[Obstacle]:
+    paths = _shape(controller, moving).host_paths
+    if paths and not constraints.in_place and class_of(controller) not in ("DaemonSet", "static"):
         yield Obstacle(
             code="W106",
-            workload=c.key,
+            workload=controller.key,
             message=f"mounts the hostPath {', '.join(paths)}, which a new node may not have.",
             remedy="Check that the path exists on new nodes, or that it may be empty.",
             severity=Severity.WARNING,
         )
 
 
-def _host_data(c: Controller, moving: Sequence[Pod], around: Surroundings) -> Iterable[Obstacle]:
+def _host_data(
+    controller: Controller, moving: Sequence[Pod], constraints: MoveConstraints
+) -> Iterable[Obstacle]:
     """Find hostPath data that a pod leaves behind when an in-place upgrade moves it."""
-    s = _shape(c, moving)
+    s = _shape(controller, moving)
     paths = [p for p in s.host_paths if p != "/" and not f"{p}/".startswith(SYSTEM_PATHS)]
-    unbound = not (s.node_selector or s.node_terms or c.pinned or operator_of(c))
-    if around.in_place and moving and paths and unbound and c.kind not in ("Job", "Pod"):
+    unbound = not (s.node_selector or s.node_terms or controller.pinned or operator_of(controller))
+    if (
+        constraints.in_place
+        and moving
+        and paths
+        and unbound
+        and controller.kind not in ("Job", "Pod")
+    ):
         yield Obstacle(
             code="W106",
-            workload=c.key,
+            workload=controller.key,
             message=f"mounts the hostPath {', '.join(paths)}. The drain moves its pod to another "
             "node, where that directory has different contents.",
             remedy="If the pod stores data there, bind it to its node with a nodeSelector.",
@@ -347,17 +388,17 @@ def _host_data(c: Controller, moving: Sequence[Pod], around: Surroundings) -> It
         )
 
 
-def of_start_order(
-    c: Controller, moving: Sequence[Pod], every: Sequence[Pod]
+def start_order_obstacles(
+    controller: Controller, moving: Sequence[Pod], all_pods: Sequence[Pod]
 ) -> Iterable[Obstacle]:
     """Find healthy StatefulSet pods that are not recreated while a lower ordinal is not Ready."""
-    if c.kind != "StatefulSet" or not c.ordered:
+    if controller.kind != "StatefulSet" or not controller.ordered:
         return
-    first = min((p for p in every if not p.ready), key=lambda p: p.ordinal, default=None)
+    first = min((p for p in all_pods if not p.ready), key=lambda p: p.ordinal, default=None)
     if first and any(p.ready and p.ordinal > first.ordinal for p in moving):
         yield Obstacle(
             code="W122",
-            workload=c.key,
+            workload=controller.key,
             message=f"starts its pods in order, and pod {first.name} is not Ready. An evicted pod "
             "with a higher ordinal is not recreated until that changes, and the run then pauses.",
             remedy=f"Fix pod {first.key} before the upgrade.",
@@ -365,44 +406,48 @@ def of_start_order(
         )
 
 
-def _scheduler(c: Controller, moving: Sequence[Pod], _: Surroundings) -> Iterable[Obstacle]:
-    name = _shape(c, moving).scheduler
+def _custom_scheduler(
+    controller: Controller, moving: Sequence[Pod], _: MoveConstraints
+) -> Iterable[Obstacle]:
+    name = _shape(controller, moving).scheduler
     if name != "default-scheduler":
         yield Obstacle(
             code="W120",
-            workload=c.key,
+            workload=controller.key,
             message=f"uses the scheduler {name}, but pawl only simulates the default scheduler.",
             remedy="Check manually that this scheduler can place the pods on the remaining nodes.",
             severity=Severity.WARNING,
         )
 
 
-_OF_PODS = (
-    _asks_to_stay,
+_POD_CHECKS = (
+    _do_not_evict,
     _finalizers,
-    _grace,
+    _long_grace_period,
     _claims,
-    _scratch,
+    _empty_dir_data,
     _host_paths,
     _host_data,
-    _scheduler,
+    _custom_scheduler,
 )
 
 
-def _shape(c: Controller, moving: Sequence[Pod]) -> Shape:
+def _shape(controller: Controller, moving: Sequence[Pod]) -> PodShape:
     """Return the spec of a running pod, or of the pod template if no pod is moving."""
-    return moving[0].shape if moving else c.shape
+    return moving[0].shape if moving else controller.shape
 
 
-def of_operator(c: Controller, moving: Sequence[Pod], around: Surroundings) -> Iterable[Obstacle]:
+def operator_obstacles(
+    controller: Controller, moving: Sequence[Pod], constraints: MoveConstraints
+) -> Iterable[Obstacle]:
     """Yield findings for an operator-managed workload: a primary that moves, or an eviction
     webhook."""
-    eviction_webhooks = [h for h in around.hooks if h.evictions and h.service]
+    eviction_webhooks = [h for h in constraints.hooks if h.evictions and h.service]
     primaries = [p for p in moving if p.primary]
     if primaries:
         yield Obstacle(
             code="W114",
-            workload=c.key,
+            workload=controller.key,
             message=f"{primaries[0].key} is the primary. Its operator must switch over to a member "
             "on a schedulable node before the pod is evicted.",
             remedy="No action is needed: replicas move first and the primary moves last.",
@@ -412,7 +457,7 @@ def of_operator(c: Controller, moving: Sequence[Pod], around: Surroundings) -> I
     if eviction_webhooks:
         yield Obstacle(
             code="W115",
-            workload=c.key,
+            workload=controller.key,
             message=f"webhook {eviction_webhooks[0].name} is called for each eviction, and may "
             "deny it in order to move the pod itself.",
             remedy="No action is needed: pawl retries a denied eviction and never forces it.",

@@ -20,18 +20,18 @@ from pawl.model.facts.cluster import CONTROL_PLANE_POOL, ClusterState, Unread
 from pawl.model.findings import Finding, Severity
 from pawl.model.planned_change import PlannedChange
 from pawl.model.settings.pace import Pace
-from pawl.model.version import Minor, Version, minor_of, stays_ahead
+from pawl.model.version import Minor, Version, keeps_newer_patch, minor_of
 from pawl.model.version_table import UNHEALTHY_EVICTION_SINCE, WIDE_NODE_SKEW_SINCE
 from pawl.moves.moves import WorkloadPlan
 from pawl.moves.obstacles import Obstacle
-from pawl.moves.planner import plan
-from pawl.moves.scenario import Scenario, replace_all, successor
+from pawl.moves.planner import plan_pod_moves
+from pawl.moves.scenario import Scenario, replace_all, replacement_node
 from pawl.workloads.facts import ZONE, Workloads
 
 if TYPE_CHECKING:
     from pawl.model.plan import Target
 
-SAID_ELSEWHERE = frozenset({"W101", "W102", "W109", "W113", "W116", "W119"})
+REPORTED_ELSEWHERE = frozenset({"W101", "W102", "W109", "W113", "W116", "W119"})
 """Codes that preflight checks already report as PAWL-W001 to W005, or that do not affect the
 plan."""
 OBSERVED_KINDS = ("Deployment", "StatefulSet", "DaemonSet")
@@ -75,7 +75,7 @@ class DrainForecast(msgspec.Struct, frozen=True, kw_only=True):
     unread_objects: tuple[Unread, ...] = ()
 
     @property
-    def known(self) -> bool:
+    def is_available(self) -> bool:
         return not self.unread
 
     def findings(self) -> Iterator[Finding]:
@@ -93,7 +93,7 @@ def nodes_to_drain(state: ClusterState, target: Target) -> tuple[str, ...]:
         n.name
         for n in state.nodes
         if (v := versions.get(n.name)) != goal
-        and not (v and stays_ahead(v, goal, versions.values()))
+        and not (v and keeps_newer_patch(v, goal, versions.values()))
         and target.pool in ("", state.pool_of(n))
     )
 
@@ -104,11 +104,12 @@ def forecast_drains(
     target: Target,
     *,
     pace: Pace | None = None,
-    patience: float,
+    eviction_timeout: float,
 ) -> DrainForecast:
     """Predict the obstacles and durations of draining the nodes that the upgrade changes.
 
-    `patience` is the number of seconds that a drain waits for one pod (policy.timeouts.eviction).
+    `eviction_timeout` is the number of seconds that a drain waits for one pod
+    (policy.timeouts.eviction).
     """
     if facts.gaps:
         return DrainForecast(unread=facts.gaps)
@@ -116,7 +117,9 @@ def forecast_drains(
     if not nodes:
         return DrainForecast()
     replaced = target.node_strategy == "replace"
-    move_plan = plan(facts, _scenario(facts, nodes, target), pace=pace, patience=patience)
+    move_plan = plan_pod_moves(
+        facts, _scenario(facts, nodes, target), pace=pace, eviction_timeout=eviction_timeout
+    )
     moving = [w for w in move_plan.workloads if w.moving]
     budgets: dict[str, Obstacle] = {}
     pods: dict[str, Obstacle] = {}
@@ -130,7 +133,7 @@ def forecast_drains(
         elif o.code == "W102":
             pods.update({p.key: o for p in facts.pods if p.owner == o.workload})
         elif o.code == "W117":
-            backends = move_plan.graph.behind
+            backends = move_plan.graph.backends
             unhealthy[o.workload] = tuple(s for s in backends if o.workload in backends[s])
             if o.workload.split("/")[1] not in OBSERVED_KINDS:
                 others.append(o)
@@ -138,11 +141,11 @@ def forecast_drains(
             remedy = "Fix the pods, or relax the PDB for the upgrade."
             blocker = {"resolution": "", "severity": Severity.BLOCKER, "remedy": remedy}
             others.append(msgspec.structs.replace(o, **blocker))
-        elif o.code not in SAID_ELSEWHERE:
+        elif o.code not in REPORTED_ELSEWHERE:
             others.append(o)
     restarts = {w.key: w.seconds for w in moving}
     if replaced:
-        others += _zones_apart(facts, state, nodes, moving)
+        others += _zone_obstacles(facts, state, nodes, moving)
     return DrainForecast(
         budgets={k.removeprefix("PodDisruptionBudget "): o for k, o in budgets.items()},
         pods=pods,
@@ -170,7 +173,7 @@ def _can_evict_unhealthy_pods(state: ClusterState, target: Target) -> bool:
     return Minor.parse(target.kubernetes) >= UNHEALTHY_EVICTION_SINCE
 
 
-def _zones_apart(
+def _zone_obstacles(
     facts: Workloads, state: ClusterState, nodes: Sequence[str], moving: Sequence[WorkloadPlan]
 ) -> Iterator[Obstacle]:
     """Yield an obstacle for each workload with zonal volumes in a node pool that spans zones.
@@ -195,10 +198,10 @@ def _zones_apart(
 
 
 def unplanned_changes(
-    plan_loosens: Sequence[PlannedChange], now: DrainForecast
+    planned: Sequence[PlannedChange], forecast: DrainForecast
 ) -> tuple[PlannedChange, ...]:
     """Return the temporary changes that are needed now and that the plan does not contain."""
-    return tuple(x for x in now.temporary_changes if x not in plan_loosens)
+    return tuple(x for x in forecast.temporary_changes if x not in planned)
 
 
 def _scenario(facts: Workloads, nodes: Sequence[str], target: Target) -> Scenario:
@@ -207,7 +210,7 @@ def _scenario(facts: Workloads, nodes: Sequence[str], target: Target) -> Scenari
     if target.node_strategy == "replace":
         return replace_all(facts, version=target.kubernetes, only=only, surge=1)
     old = [n for n in facts.nodes if n.name in only]
-    upgraded = tuple(successor(n, f"{n.name} again") for n in old)
+    upgraded = tuple(replacement_node(n, f"{n.name} again") for n in old)
     return Scenario(old=tuple(n.name for n in old), new=upgraded, surge=1, in_place=True)
 
 

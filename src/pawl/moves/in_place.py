@@ -5,23 +5,23 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from pawl.model.findings import Severity
-from pawl.model.plural import some
+from pawl.model.plural import abbreviate
 from pawl.moves.find_obstacles import claims_of
-from pawl.moves.leaving import Leaving
-from pawl.moves.methods import Decision
+from pawl.moves.leaving import MoveScope
+from pawl.moves.methods import MethodChoice
 from pawl.moves.obstacles import Obstacle
-from pawl.workloads.admission import admits
+from pawl.workloads.admission import node_mismatch
 from pawl.workloads.facts import Controller, Node, Pod
-from pawl.workloads.surroundings import UNMOVED, Surroundings
+from pawl.workloads.surroundings import PASSIVE_METHODS, MoveConstraints
 
 
 def node_bound_obstacles(
-    leaving: Leaving, decisions: Mapping[str, Decision], around: Surroundings
+    scope: MoveScope, decisions: Mapping[str, MethodChoice], constraints: MoveConstraints
 ) -> Iterator[Obstacle]:
     """Yield a warning for each workload with Ready pods that can only run on their current node."""
-    for key, pods in leaving.moving.items():
-        controller = leaving.controllers[key]
-        if not pods or decisions[key].method in UNMOVED:
+    for key, pods in scope.moving.items():
+        controller = scope.controllers[key]
+        if not pods or decisions[key].method in PASSIVE_METHODS:
             continue
         if controller.pinned:
             yield Obstacle(
@@ -36,15 +36,21 @@ def node_bound_obstacles(
         causes = {
             p.node: cause
             for p in pods
-            if p.ready and (cause := _node_binding(controller, p, leaving.facts.nodes, around))
+            if p.ready and (cause := _node_binding(controller, p, scope.facts.nodes, constraints))
         }
         if causes:
             nodes = sorted(causes)
             yield Obstacle(
                 code="W121",
                 workload=key,
-                message=f"has a pod on {some(nodes)} that cannot run on any other node because of "
-                f"{causes[nodes[0]]}. The pod is down until its node is upgraded and uncordoned.",
+                message=(
+                    f"has a pod on {abbreviate(nodes)} that cannot run on any other node because "
+                    "of "
+                    f"{causes[nodes[0]]}. The pod is down until its node is "
+                    "upgraded "
+                    "and "
+                    "uncordoned."
+                ),
                 remedy="Announce the downtime, or run a replica on another node.",
                 severity=Severity.WARNING,
                 nodes=tuple(nodes),
@@ -52,15 +58,17 @@ def node_bound_obstacles(
 
 
 def _node_binding(
-    controller: Controller, pod: Pod, nodes: Sequence[Node], around: Surroundings
+    controller: Controller, pod: Pod, nodes: Sequence[Node], constraints: MoveConstraints
 ) -> str | None:
     """Return the constraint that binds the pod to its node, or None if another node matches."""
-    for claim in claims_of(controller, [pod], around):
-        volume = around.volumes.get(claim.volume)
+    for claim in claims_of(controller, [pod], constraints):
+        volume = constraints.volumes.get(claim.volume)
         terms = volume.node_terms if volume else ()
         if terms and not any(t.matches(n) for n in nodes if n.name != pod.node for t in terms):
             return f"its local volume (claim {claim.name})"
     restricted = pod.shape.node_selector or pod.shape.node_terms
-    if restricted and all(admits(n, pod.shape, taints=False) for n in nodes if n.name != pod.node):
+    if restricted and all(
+        node_mismatch(n, pod.shape, taints=False) for n in nodes if n.name != pod.node
+    ):
         return "its node selector or node affinity"
     return None

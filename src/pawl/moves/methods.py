@@ -22,119 +22,131 @@ from collections.abc import Sequence
 from pawl.model.findings import Severity
 from pawl.moves.find_obstacles import (
     claims_of,
-    missing_capacity,
-    of_budget,
-    of_operator,
-    of_pods,
-    of_start_order,
-    of_two_budgets,
+    operator_obstacles,
+    overlapping_pdb_obstacles,
+    pdb_obstacle,
+    pod_obstacles,
+    reduced_capacity_obstacle,
+    start_order_obstacles,
 )
 from pawl.moves.obstacles import Obstacle, Resolution
-from pawl.workloads.classify import Class, class_of, operator_of
-from pawl.workloads.facts import Controller, Part, Pod
+from pawl.workloads.classify import WorkloadClass, class_of, operator_of
+from pawl.workloads.facts import Controller, FrozenStruct, Pod
 from pawl.workloads.owners import HASH, ROLLOUT_HASH
-from pawl.workloads.quantity import share
-from pawl.workloads.surroundings import SURGES, Method, Surroundings
+from pawl.workloads.quantity import resolve_int_or_percent
+from pawl.workloads.surroundings import SURGE_METHODS, Method, MoveConstraints
 
-SURGE_SHARE = "25%"
+DEFAULT_ROLLING_SHARE = "25%"
 """The apps/v1 default for a Deployment's maxSurge and maxUnavailable."""
-SINGLE_NODE = ("ReadWriteOnce", "ReadWriteOncePod")
+SINGLE_NODE_ACCESS_MODES = ("ReadWriteOnce", "ReadWriteOncePod")
 
 
-class Decision(Part, frozen=True, kw_only=True):
+class MethodChoice(FrozenStruct, frozen=True, kw_only=True):
     """The method chosen for moving a workload, and the reason for it.
 
     `at_once` is the number of pods that may move concurrently. `notes` describe unavoidable impact.
     """
 
     workload: str
-    kind: Class
+    kind: WorkloadClass
     method: Method
     why: str
-    at_once: int = 1
+    max_concurrent: int = 1
     notes: tuple[str, ...] = ()
     resolutions: tuple[Resolution, ...] = ()
     obstacles: tuple[Obstacle, ...] = ()
 
 
-def decide(
-    c: Controller,
+def choose_method(
+    controller: Controller,
     moving: Sequence[Pod],
-    every: Sequence[Pod],
-    around: Surroundings,
-    no_place: str = "",
-    together: bool = True,
-) -> Decision:
+    all_pods: Sequence[Pod],
+    constraints: MoveConstraints,
+    unschedulable_reason: str = "",
+    single_wave: bool = True,
+) -> MethodChoice:
     """Choose how a workload's pods move, and find the obstacles.
 
     Args:
-        c: The workload's controller.
+        controller: The workload's controller.
         moving: The pods that must leave their nodes.
-        every: All pods of the workload.
-        around: The cluster objects that constrain the move.
-        no_place: Why a surge pod cannot be scheduled, or "" if it can.
-        together: Whether all pods move in the same wave, which a rolling update requires.
+        all_pods: All pods of the workload.
+        constraints: The cluster objects that constrain the move.
+        unschedulable_reason: Why a surge pod cannot be scheduled, or "" if it can.
+        single_wave: Whether all pods move in the same wave, which a rolling update requires.
     """
-    kind = class_of(c)
+    kind = class_of(controller)
     if kind in ("DaemonSet", "static"):
-        return _staying(c, kind)
+        return _staying(controller, kind)
     if kind == "bare":
-        return _bare(c, moving, around)
-    obstacles = [*of_pods(c, moving, around)]
+        return _bare(controller, moving, constraints)
+    obstacles = [*pod_obstacles(controller, moving, constraints)]
     if kind in ("Job", "CronJob"):
-        return _job(c, kind, moving, around, obstacles)
+        return _job(controller, kind, moving, constraints, obstacles)
     notes: list[str] = []
-    surge_problem = no_surge(c, kind, moving, around) or no_place
+    surge_problem = surge_blocker(controller, kind, moving, constraints) or unschedulable_reason
     method: Method
     if kind == "operator":
         method, why = (
             "operator",
-            f"An operator manages {operator_of(c)}: replicas move first and the primary last.",
+            f"An operator manages {operator_of(controller)}: replicas move first and the primary "
+            "last.",
         )
-        obstacles += of_operator(c, moving, around)
+        obstacles += operator_obstacles(controller, moving, constraints)
     elif surge_problem:
         method, why = "evict", surge_problem
-        if c.kind == "StatefulSet":
+        if controller.kind == "StatefulSet":
             why = "A StatefulSet pod must terminate before its replacement can start."
-    elif not (detach_problem := _cannot_release(c, moving, around)):
+    elif not (detach_problem := _detach_blocker(controller, moving, constraints)):
         method, why = "surge", "Each replacement pod is Ready before the old pod is evicted."
-    elif c.kind == "Deployment" and not c.paused and together and len(moving) == len(every):
+    elif (
+        controller.kind == "Deployment"
+        and not controller.paused
+        and single_wave
+        and len(moving) == len(all_pods)
+    ):
         method, why = "surge-restart", f"It moves by a rolling update because {detach_problem}."
     else:
         method, why = "evict", f"Its pods cannot be detached for a surge because {detach_problem}."
-    surging = method in SURGES
-    can_add_replica = method == "evict" and not no_place and not quota_full(c, around)
+    surging = method in SURGE_METHODS
+    can_add_replica = (
+        method == "evict"
+        and not unschedulable_reason
+        and not quota_blocker(controller, constraints)
+    )
     resolutions: list[Resolution] = []
-    for pdb in around.budgets.of(moving):
-        obstacle = of_budget(c, pdb, method, every, around, can_add_replica)
+    for pdb in constraints.budgets.selecting(moving):
+        obstacle = pdb_obstacle(controller, pdb, method, all_pods, constraints, can_add_replica)
         if obstacle is not None:
             obstacles.append(obstacle)
             if obstacle.resolution and obstacle.resolution not in resolutions:
                 resolutions.append(obstacle.resolution)
-    obstacles += of_two_budgets(moving, around, surging)
-    obstacles += of_start_order(c, moving, every)
-    at_once = _at_once(c, surging, moving, around, resolutions)
+    obstacles += overlapping_pdb_obstacles(moving, constraints, surging)
+    obstacles += start_order_obstacles(controller, moving, all_pods)
+    at_once = _max_concurrent(controller, surging, moving, constraints, resolutions)
     if method == "evict":
-        notes.append(_dip(every, at_once))
-        obstacles.append(missing_capacity(c, every, why))
-    elif method == "surge-restart" and (missing := missing_in_restart(c)):
-        notes.append(f"Its maxUnavailable allows {missing} of {c.replicas} pods to be unavailable.")
-    if surging and not c.shape.readiness and not c.shape.gates:
+        notes.append(_impact_note(all_pods, at_once))
+        obstacles.append(reduced_capacity_obstacle(controller, all_pods, why))
+    elif method == "surge-restart" and (missing := max_unavailable_pods(controller)):
+        notes.append(
+            f"Its maxUnavailable allows {missing} of {controller.replicas} pods to be unavailable."
+        )
+    if surging and not controller.shape.has_readiness_probe and not controller.shape.gates:
         obstacles.append(
             Obstacle(
                 code="W119",
-                workload=c.key,
+                workload=controller.key,
                 message="has no readiness probe: a new pod counts as Ready as soon as it runs.",
                 remedy="Add a readiness probe, or set minReadySeconds to the pod's startup time.",
                 severity=Severity.INFO,
             )
         )
-    return Decision(
-        workload=c.key,
+    return MethodChoice(
+        workload=controller.key,
         kind=kind,
         method=method,
         why=why,
-        at_once=at_once,
+        max_concurrent=at_once,
         notes=tuple(notes),
         resolutions=tuple(resolutions),
         obstacles=tuple(obstacles),
@@ -144,119 +156,144 @@ def decide(
 # -- surging ---------------------------------------------------------------------------------
 
 
-def no_surge(c: Controller, kind: Class, pods: Sequence[Pod], around: Surroundings) -> str:
+def surge_blocker(
+    controller: Controller, kind: WorkloadClass, pods: Sequence[Pod], constraints: MoveConstraints
+) -> str:
     """Return why a replacement pod cannot start before the old pod terminates, or "" if it can."""
     if kind not in ("Deployment", "Rollout"):
-        return f"A {c.kind} does not support surging."
-    if c.strategy == "Recreate":
+        return f"A {controller.kind} does not support surging."
+    if controller.strategy == "Recreate":
         return "Its strategy is Recreate, so the old pod terminates before the new one starts."
-    if c.max_surge and share(c.max_surge, c.replicas, up=True) == 0:
-        return f"It does not allow surging (maxSurge: {c.max_surge})."
-    for claim in claims_of(c, pods, around):
+    if (
+        controller.max_surge
+        and resolve_int_or_percent(controller.max_surge, controller.replicas, round_up=True) == 0
+    ):
+        return f"It does not allow surging (maxSurge: {controller.max_surge})."
+    for claim in claims_of(controller, pods, constraints):
         modes = set(claim.modes)
-        if modes and modes <= set(SINGLE_NODE):
+        if modes and modes <= set(SINGLE_NODE_ACCESS_MODES):
             return (
                 f"Its claim {claim.name} is {' '.join(claim.modes)}, so a second node cannot mount "
                 "the volume until it is detached from the first."
             )
-    return quota_full(c, around)
+    return quota_blocker(controller, constraints)
 
 
-def quota_full(c: Controller, around: Surroundings) -> str:
+def quota_blocker(controller: Controller, constraints: MoveConstraints) -> str:
     """Describe a ResourceQuota that prevents one more pod of the workload, or return ""."""
-    for quota in around.quotas.get(c.namespace, ()):
+    for quota in constraints.quotas.get(controller.namespace, ()):
         for left, need, what in (
             (quota.pods, 1, "pods"),
-            (quota.cpu, c.shape.cpu, "CPU"),
-            (quota.memory, c.shape.memory, "memory"),
+            (quota.cpu, controller.shape.cpu, "CPU"),
+            (quota.memory, controller.shape.memory, "memory"),
         ):
             if left is not None and left < need:
                 return f"ResourceQuota {quota.name} leaves no {what} for a second pod."
     return ""
 
 
-def _cannot_release(c: Controller, moving: Sequence[Pod], around: Surroundings) -> str:
+def _detach_blocker(
+    controller: Controller, moving: Sequence[Pod], constraints: MoveConstraints
+) -> str:
     """Return why pods cannot be detached by removing their template hash label, or "" if they
     can."""
-    label = ROLLOUT_HASH if c.kind == "Rollout" else HASH
+    label = ROLLOUT_HASH if controller.kind == "Rollout" else HASH
     if any(label not in p.labels for p in moving):
         return f"the pods have no {label} label"
-    for s in around.services.get(c.namespace, ()):
+    for s in constraints.services.get(controller.namespace, ()):
         by_hash = any(k == label for k, _ in s.selector)
-        if by_hash and all(c.pod_labels.get(k, v) == v for k, v in s.selector if k != label):
+        if by_hash and all(
+            controller.pod_labels.get(k, v) == v for k, v in s.selector if k != label
+        ):
             return f"Service {s.name} selects by {label}"
-    for key, b in around.budget_objects.items():
-        if b.namespace == c.namespace and b.selector and b.selector.names(label):
+    for key, b in constraints.budget_objects.items():
+        if b.namespace == controller.namespace and b.selector and b.selector.uses_label(label):
             return f"PodDisruptionBudget {key} selects by {label}"
-    for p in around.policies.get(c.namespace, ()):
-        if p.subject.names(label):
+    for p in constraints.policies.get(controller.namespace, ()):
+        if p.subject.uses_label(label):
             return f"NetworkPolicy {p.name} selects by {label}"
-    for pdb in around.budgets.of(moving):
-        if pdb.best == 0 and not pdb.surplus_helps:
+    for pdb in constraints.budgets.selecting(moving):
+        if pdb.max_allowed == 0 and not pdb.surplus_helps:
             return f"PodDisruptionBudget {pdb.budget} allows no disruption even with extra pods"
     return ""
 
 
-def missing_in_restart(c: Controller) -> int:
+def max_unavailable_pods(controller: Controller) -> int:
     """Return the number of pods that may be unavailable during a rolling update of the workload."""
-    return share(c.max_unavailable or SURGE_SHARE, c.replicas, up=False)
+    return resolve_int_or_percent(
+        controller.max_unavailable or DEFAULT_ROLLING_SHARE, controller.replicas, round_up=False
+    )
 
 
-def _at_once(
-    c: Controller,
+def _max_concurrent(
+    controller: Controller,
     surging: bool,
     moving: Sequence[Pod],
-    around: Surroundings,
+    constraints: MoveConstraints,
     resolutions: Sequence[Resolution],
 ) -> int:
     if surging:
-        return max(1, share(c.max_surge or SURGE_SHARE, c.replicas, up=True))
-    if c.kind not in ("Deployment", "Rollout", "ReplicaSet", "ReplicationController"):
+        return max(
+            1,
+            resolve_int_or_percent(
+                controller.max_surge or DEFAULT_ROLLING_SHARE, controller.replicas, round_up=True
+            ),
+        )
+    if controller.kind not in ("Deployment", "Rollout", "ReplicaSet", "ReplicationController"):
         return 1
-    max_unavailable = share(c.max_unavailable or SURGE_SHARE, c.replicas, up=False)
-    allowed = [pdb.best for pdb in around.budgets.of(moving) if pdb.best > 0]
+    max_unavailable = resolve_int_or_percent(
+        controller.max_unavailable or DEFAULT_ROLLING_SHARE, controller.replicas, round_up=False
+    )
+    allowed = [
+        pdb.max_allowed for pdb in constraints.budgets.selecting(moving) if pdb.max_allowed > 0
+    ]
     limit = min([max_unavailable, *allowed]) if "scale" not in resolutions else 1
     return max(1, limit)
 
 
-def _dip(every: Sequence[Pod], at_once: int) -> str:
-    if len(every) <= 1:
+def _impact_note(all_pods: Sequence[Pod], at_once: int) -> str:
+    if len(all_pods) <= 1:
         return "It is down until the replacement pod is Ready."
-    return f"{min(at_once, len(every))} of {len(every)} pods are unavailable at a time."
+    return f"{min(at_once, len(all_pods))} of {len(all_pods)} pods are unavailable at a time."
 
 
-def _staying(c: Controller, kind: Class) -> Decision:
+def _staying(controller: Controller, kind: WorkloadClass) -> MethodChoice:
     why = (
         "Each node runs its own pod, and new nodes get one when they join."
         if kind == "DaemonSet"
         else "It is a static pod, which is defined by a file on its node."
     )
-    return Decision(workload=c.key, kind=kind, method="stay", why=why)
+    return MethodChoice(workload=controller.key, kind=kind, method="stay", why=why)
 
 
-def _bare(c: Controller, moving: Sequence[Pod], around: Surroundings) -> Decision:
-    obstacles = [*of_pods(c, moving, around), *of_two_budgets(moving, around)]
+def _bare(
+    controller: Controller, moving: Sequence[Pod], constraints: MoveConstraints
+) -> MethodChoice:
+    obstacles = [
+        *pod_obstacles(controller, moving, constraints),
+        *overlapping_pdb_obstacles(moving, constraints),
+    ]
     if not moving:
         why = "It has finished, or it does not run on a node that is drained."
-        return Decision(
-            workload=c.key, kind="bare", method="stay", why=why, obstacles=tuple(obstacles)
+        return MethodChoice(
+            workload=controller.key, kind="bare", method="stay", why=why, obstacles=tuple(obstacles)
         )
-    for pdb in around.budgets.of(moving):
-        if (found := of_budget(c, pdb, "decide", moving, around)) is not None:
+    for pdb in constraints.budgets.selecting(moving):
+        if (found := pdb_obstacle(controller, pdb, "decide", moving, constraints)) is not None:
             obstacles.append(found)
     obstacles.append(
         Obstacle(
             code="W105",
-            subject=f"pod {c.namespace}/{c.name}",
-            workload=c.key,
+            subject=f"pod {controller.namespace}/{controller.name}",
+            workload=controller.key,
             uid=moving[0].uid,
             forever=True,
             message="has no controller, so the drain deletes it permanently.",
             remedy="Delete the pod, or run it from a Deployment or Job.",
         )
     )
-    return Decision(
-        workload=c.key,
+    return MethodChoice(
+        workload=controller.key,
         kind="bare",
         method="decide",
         why="No controller would recreate the pod.",
@@ -265,33 +302,33 @@ def _bare(c: Controller, moving: Sequence[Pod], around: Surroundings) -> Decisio
 
 
 def _job(
-    c: Controller,
-    kind: Class,
+    controller: Controller,
+    kind: WorkloadClass,
     moving: Sequence[Pod],
-    around: Surroundings,
+    constraints: MoveConstraints,
     obstacles: list[Obstacle],
-) -> Decision:
-    for pdb in around.budgets.of(moving):
-        if pdb.best == 0:
+) -> MethodChoice:
+    for pdb in constraints.budgets.selecting(moving):
+        if pdb.max_allowed == 0:
             obstacles.append(
                 Obstacle(
                     code="W101",
                     subject=f"PodDisruptionBudget {pdb.budget}",
-                    workload=c.key,
+                    workload=controller.key,
                     forever=True,
-                    message=f"never allows an eviction of {c.key}: {pdb.why}",
+                    message=f"never allows an eviction of {controller.key}: {pdb.why}",
                     remedy="",
                     resolution="wait",
                     severity=Severity.WARNING,
                 )
             )
     running = not all(p.waiting for p in moving)  # otherwise PAWL-W117 reports the Job
-    if running and not c.ignores_disruption:
-        fatal = c.backoff_limit == 0
+    if running and not controller.ignores_disruption:
+        fatal = controller.backoff_limit == 0
         obstacles.append(
             Obstacle(
                 code="W108",
-                workload=c.key,
+                workload=controller.key,
                 message="counts an eviction as a pod failure"
                 + (" and allows no failures (backoffLimit: 0)." if fatal else "."),
                 remedy="Wait for the Job, or add a podFailurePolicy rule that ignores "
@@ -300,19 +337,19 @@ def _job(
                 resolution="wait",
             )
         )
-    if running and c.deadline is None and not c.suspended:
+    if running and controller.deadline is None and not controller.suspended:
         obstacles.append(
             Obstacle(
                 code="W118",
-                workload=c.key,
+                workload=controller.key,
                 message="has no activeDeadlineSeconds, so the drain may wait for it indefinitely.",
                 remedy="Wait for the Job, or set a deadline. Its node stays cordoned until it "
                 "finishes.",
                 severity=Severity.WARNING,
             )
         )
-    return Decision(
-        workload=c.key,
+    return MethodChoice(
+        workload=controller.key,
         kind=kind,
         method="wait" if moving else "stay",
         why="It runs to completion while its node is cordoned."

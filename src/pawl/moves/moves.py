@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from pawl.model.findings import Severity
 from pawl.moves.obstacles import Obstacle, Resolution
-from pawl.moves.schedule import Job
-from pawl.workloads.classify import Class
-from pawl.workloads.facts import Part
-from pawl.workloads.graph import Graph
+from pawl.moves.schedule import MoveBatch
+from pawl.workloads.classify import WorkloadClass
+from pawl.workloads.facts import FrozenStruct
+from pawl.workloads.graph import DependencyGraph
 from pawl.workloads.surroundings import Method
 
 
-class Move(Part, frozen=True, kw_only=True):
+class Move(FrozenStruct, frozen=True, kw_only=True):
     """The planned move of one pod from the `source` node to another node.
 
     Attributes:
@@ -32,7 +32,7 @@ class Move(Part, frozen=True, kw_only=True):
     seconds: float
 
 
-class WorkloadPlan(Part, frozen=True, kw_only=True):
+class WorkloadPlan(FrozenStruct, frozen=True, kw_only=True):
     """The properties of a workload and the plan for moving its pods.
 
     Attributes:
@@ -42,14 +42,14 @@ class WorkloadPlan(Part, frozen=True, kw_only=True):
         moving: The number of its pods on the nodes to drain.
         at_once: The number of pods that may move concurrently.
         seconds: The predicted duration of one pod's move.
-        dip: The capacity lost during the move, in pod-seconds.
+        lost_pod_seconds: The capacity lost during the move, in pod-seconds.
         restarts: The number of pod starts that the move causes.
         apart: The topology keys of its required pod anti-affinity.
         providers: The workloads that it depends on.
     """
 
     key: str
-    kind: Class
+    kind: WorkloadClass
     operator: str
     tier: int
     tier_name: str
@@ -82,7 +82,7 @@ class WorkloadPlan(Part, frozen=True, kw_only=True):
     """Whether its pod template sets `nodeName`, which bypasses the scheduler and the cordon."""
 
 
-class Wave(Part, frozen=True, kw_only=True):
+class Wave(FrozenStruct, frozen=True, kw_only=True):
     """A group of nodes that are drained together.
 
     Attributes:
@@ -99,18 +99,18 @@ class Wave(Part, frozen=True, kw_only=True):
     peak: int
 
 
-class MovePlan(Part, frozen=True, kw_only=True):
+class MovePlan(FrozenStruct, frozen=True, kw_only=True):
     """The result of the move planner: workloads and pod moves in order, and all obstacles."""
 
     workloads: tuple[WorkloadPlan, ...]
     moves: tuple[Move, ...]
     waves: tuple[Wave, ...]
     obstacles: tuple[Obstacle, ...]
-    graph: Graph
-    starts_cap: int
+    graph: DependencyGraph
+    max_concurrent_starts: int
     clients: dict[str, int]
     """Workload -> the number of client pods that connect to it."""
-    jobs: tuple[tuple[Job, ...], ...]
+    jobs: tuple[tuple[MoveBatch, ...], ...]
     """The moves of each wave, by workload."""
 
     @property
@@ -118,7 +118,7 @@ class MovePlan(Part, frozen=True, kw_only=True):
         return sum(w.seconds for w in self.waves)
 
     @property
-    def dip(self) -> float:
+    def lost_pod_seconds(self) -> float:
         return sum(w.dip for w in self.workloads)
 
     @property
@@ -126,6 +126,6 @@ class MovePlan(Part, frozen=True, kw_only=True):
         return tuple(o for o in self.obstacles if o.severity is Severity.BLOCKER)
 
     @property
-    def forever(self) -> tuple[Obstacle, ...]:
+    def permanent_obstacles(self) -> tuple[Obstacle, ...]:
         """The obstacles that would block `kubectl drain` forever."""
         return tuple(o for o in self.obstacles if o.forever)

@@ -12,7 +12,7 @@ from typing import Literal
 from msgspec.structs import force_setattr
 
 from pawl.model.findings import Finding, Severity
-from pawl.workloads.facts import Part
+from pawl.workloads.facts import FrozenStruct
 
 Resolution = Literal["surge", "scale", "always-allow", "operator", "retry", "wait", ""]
 RESOLUTIONS: dict[Resolution, str] = {
@@ -57,7 +57,7 @@ RETRY_REMEDY = (
 )
 
 
-class Obstacle(Part, frozen=True, kw_only=True):
+class Obstacle(FrozenStruct, frozen=True, kw_only=True):
     """A problem that blocks or affects the drain of a workload.
 
     Attributes:
@@ -97,5 +97,5 @@ class Obstacle(Part, frozen=True, kw_only=True):
         )
 
 
-def order(o: Obstacle) -> tuple[object, ...]:
+def obstacle_sort_key(o: Obstacle) -> tuple[object, ...]:
     return (o.severity.rank, not o.forever, o.code, o.subject, o.message)

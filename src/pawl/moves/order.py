@@ -9,16 +9,16 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 
-from pawl.moves.tiers import components, levels, lowered
-from pawl.workloads.facts import Part
+from pawl.moves.tiers import levels, propagate_ranks, strongly_connected_components
+from pawl.workloads.facts import FrozenStruct
 from pawl.workloads.graph import Edge
 
-SHARE = 10
+PRUNE_DIVISOR = 10
 """Each round drops the weakest tenth of the edges in cycles. Dropping one at a time would be slow:
 each round searches the whole graph, and 100 fully connected workloads have 9,900 edges."""
 
 
-class Place(Part, frozen=True, kw_only=True):
+class Position(FrozenStruct, frozen=True, kw_only=True):
     """The position of a workload in the move order.
 
     Attributes:
@@ -36,9 +36,9 @@ class Place(Part, frozen=True, kw_only=True):
     after: tuple[str, ...]
 
 
-def arrange(
+def order_workloads(
     workloads: Iterable[str], edges: Iterable[Edge], ranks: Mapping[str, int]
-) -> dict[str, Place]:
+) -> dict[str, Position]:
     """Return the position of every workload, sorted in move order.
 
     `ranks` is the category of each workload, and `edges` are the dependencies.
@@ -49,9 +49,9 @@ def arrange(
     providers: dict[str, list[str]] = defaultdict(list)
     for e in known_edges:
         providers[e.consumer].append(e.provider)
-    groups = components(keys, providers)
+    groups = strongly_connected_components(keys, providers)
     level = levels(groups, providers)
-    rank = lowered(ranks, groups, providers)
+    rank = propagate_ranks(ranks, groups, providers)
     group_of = {m: g for g in groups for m in g}
     inner: dict[str, int] = dict.fromkeys(keys, 0)
     after: dict[str, list[str]] = defaultdict(list)
@@ -62,17 +62,17 @@ def arrange(
         else:
             after[e.consumer].append(e.provider)
     for group, cycle_edges in inside.items():
-        kept = _acyclic(group, cycle_edges)
+        kept = _break_cycles(group, cycle_edges)
         for e in kept:
             after[e.consumer].append(e.provider)
         below: dict[str, list[str]] = defaultdict(list)
         for e in kept:
             below[e.consumer].append(e.provider)
-        inner.update(levels(components(group, below), below))
+        inner.update(levels(strongly_connected_components(group, below), below))
     steps = sorted({(rank[k], level[k]) for k in keys})
     tier = {step: i for i, step in enumerate(steps)}
     placed = {
-        k: Place(
+        k: Position(
             rank=rank[k],
             tier=tier[rank[k], level[k]],
             inner=inner[k],
@@ -84,16 +84,18 @@ def arrange(
     return dict(sorted(placed.items(), key=lambda x: (x[1].tier, x[1].group, x[1].inner, x[0])))
 
 
-def _acyclic(group: tuple[str, ...], edges: list[Edge]) -> list[Edge]:
+def _break_cycles(group: tuple[str, ...], edges: list[Edge]) -> list[Edge]:
     """Remove the weakest edges of each cycle until none is left; return the other edges."""
     kept = sorted(edges, key=lambda e: (-e.strength, e.consumer, e.provider))
     while True:
         providers: dict[str, list[str]] = defaultdict(list)
         for e in kept:
             providers[e.consumer].append(e.provider)
-        cycle = {m: i for i, g in enumerate(components(group, providers)) for m in g}
+        cycle = {
+            m: i for i, g in enumerate(strongly_connected_components(group, providers)) for m in g
+        }
         cyclic = [i for i, e in enumerate(kept) if cycle[e.consumer] == cycle[e.provider]]
         if not cyclic:
             return kept
-        worst = set(cyclic[-1 - len(cyclic) // SHARE :])
+        worst = set(cyclic[-1 - len(cyclic) // PRUNE_DIVISOR :])
         kept = [e for i, e in enumerate(kept) if i not in worst]

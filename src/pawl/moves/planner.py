@@ -10,22 +10,26 @@ from collections.abc import Iterable, Mapping
 
 from pawl.model.findings import Severity
 from pawl.model.settings.pace import Pace
-from pawl.moves.describe import described
+from pawl.moves.describe import summarize_workload
 from pawl.moves.in_place import node_bound_obstacles
-from pawl.moves.leaving import Leaving
-from pawl.moves.methods import Decision, decide
+from pawl.moves.leaving import MoveScope
+from pawl.moves.methods import MethodChoice, choose_method
 from pawl.moves.moves import MovePlan
-from pawl.moves.obstacles import DEGRADED_REMEDY, Obstacle, order
-from pawl.moves.predicted_times import predicted
+from pawl.moves.obstacles import DEGRADED_REMEDY, Obstacle, obstacle_sort_key
+from pawl.moves.predicted_times import predict_move_times
 from pawl.moves.scenario import Scenario
-from pawl.moves.scheduler.find_places import find_places
+from pawl.moves.scheduler.find_places import place_pods
 from pawl.moves.timetable import Timetable
 from pawl.workloads.facts import Workloads
 from pawl.workloads.webhooks import DEADLOCK, DEADLOCK_REMEDY, blocks_own_backend
 
 
-def plan(
-    facts: Workloads, scenario: Scenario, *, pace: Pace | None = None, patience: float = 900.0
+def plan_pod_moves(
+    facts: Workloads,
+    scenario: Scenario,
+    *,
+    pace: Pace | None = None,
+    eviction_timeout: float = 900.0,
 ) -> MovePlan:
     """Plan how, when and in which order each pod leaves the old nodes.
 
@@ -33,30 +37,30 @@ def plan(
         facts: The workloads and nodes of the cluster.
         scenario: The nodes to drain and their replacements.
         pace: Concurrency limits and assumed durations. None selects the defaults.
-        patience: Seconds that a drain waits for one pod (policy.timeouts.eviction).
+        eviction_timeout: Seconds that a drain waits for one pod (policy.timeouts.eviction).
     """
     pace = pace or Pace()
-    scope = Leaving(facts, scenario)
-    constraints = scope.surroundings(patience)
+    scope = MoveScope(facts, scenario)
+    constraints = scope.constraints(eviction_timeout)
 
-    def choose(key: str, no_place: str = "") -> Decision:
+    def choose(key: str, no_place: str = "") -> MethodChoice:
         moving = scope.moving[key]
         together = len({scope.wave_of[p.node] for p in moving}) == 1
-        all_pods = scope.every[key]
-        return decide(
-            scope.controllers[key], moving, all_pods, constraints, no_place, together=together
+        all_pods = scope.all_pods[key]
+        return choose_method(
+            scope.controllers[key], moving, all_pods, constraints, no_place, single_wave=together
         )
 
-    decisions = {key: choose(key) for key in scope.places}
-    placements = find_places(scope, decisions, constraints)
-    for key, why in placements.one_at_a_time.items():
+    decisions = {key: choose(key) for key in scope.positions}
+    placements = place_pods(scope, decisions, constraints)
+    for key, why in placements.cannot_surge.items():
         decisions[key] = choose(key, f"A surge pod cannot be scheduled: {why}")
     times = {}
     for key, d in decisions.items():
         moving = scope.moving[key]
         claims = len(moving[0].claims) if moving else 0
-        c, all_pods = scope.controllers[key], scope.every[key]
-        times[key] = predicted(c, d.method, all_pods, claims, pace)
+        c, all_pods = scope.controllers[key], scope.all_pods[key]
+        times[key] = predict_move_times(c, d.method, all_pods, claims, pace)
     timetable = Timetable(scope, decisions, placements.nodes, times, pace)
     timetable.plan()
     obstacles = [o for d in decisions.values() for o in d.obstacles]
@@ -65,31 +69,35 @@ def plan(
     else:
         obstacles += placements.obstacles
     obstacles += _webhook_deadlocks(scope, decisions)
-    obstacles += [*_degraded(scope), *_misnamed(scope.graph.misnamed)]
+    obstacles += [*_degraded(scope), *_unknown_dependencies(scope.graph.annotation_errors)]
     return MovePlan(
-        workloads=tuple(described(scope, d, constraints, times[k]) for k, d in decisions.items()),
+        workloads=tuple(
+            summarize_workload(scope, d, constraints, times[k]) for k, d in decisions.items()
+        ),
         moves=tuple(timetable.moves),
         waves=tuple(timetable.waves),
-        obstacles=tuple(sorted(dict.fromkeys(obstacles), key=order)),
+        obstacles=tuple(sorted(dict.fromkeys(obstacles), key=obstacle_sort_key)),
         graph=scope.graph,
-        starts_cap=pace.starts(len(timetable.moves)),
+        max_concurrent_starts=pace.starts(len(timetable.moves)),
         clients=scope.clients,
         jobs=tuple(timetable.jobs),
     )
 
 
-def _webhook_deadlocks(leaving: Leaving, decisions: Mapping[str, Decision]) -> Iterable[Obstacle]:
+def _webhook_deadlocks(
+    scope: MoveScope, decisions: Mapping[str, MethodChoice]
+) -> Iterable[Obstacle]:
     """Yield the webhooks that would reject the replacement of their only backend.
 
     A surge does not resolve this, because a drain falls back to eviction when it cannot surge.
     """
-    for hook in leaving.facts.hooks:
-        owners = leaving.graph.behind.get(hook.service, ())
-        pods = [p for key in owners for p in leaving.every.get(key, ()) if p.ready]
-        if len({p.node for p in pods}) != 1 or pods[0].node not in leaving.wave_of:
+    for hook in scope.facts.hooks:
+        owners = scope.graph.backends.get(hook.service, ())
+        pods = [p for key in owners for p in scope.all_pods.get(key, ()) if p.ready]
+        if len({p.node for p in pods}) != 1 or pods[0].node not in scope.wave_of:
             continue
         name = pods[0].namespace
-        namespace = leaving.facts.namespaces.get(name, {"kubernetes.io/metadata.name": name})
+        namespace = scope.facts.namespaces.get(name, {"kubernetes.io/metadata.name": name})
         evicted = all(decisions[p.owner].method != "stay" for p in pods)
         if evicted and blocks_own_backend(hook, namespace, [p.labels for p in pods]):
             yield Obstacle(
@@ -102,14 +110,14 @@ def _webhook_deadlocks(leaving: Leaving, decisions: Mapping[str, Decision]) -> I
             )
 
 
-def _degraded(leaving: Leaving) -> Iterable[Obstacle]:
+def _degraded(scope: MoveScope) -> Iterable[Obstacle]:
     """Yield a warning for each workload that has pods that are not Ready.
 
     The pods of a Job need not be Ready, so a Job counts only if none of its pods can run.
     """
-    for key, pods in leaving.every.items():
+    for key, pods in scope.all_pods.items():
         unready = [p for p in pods if not p.ready and not p.terminating]
-        kind = leaving.controllers[key].kind
+        kind = scope.controllers[key].kind
         if not unready or kind == "Pod" or (kind == "Job" and not all(p.waiting for p in pods)):
             continue
         first = unready[0]
@@ -124,7 +132,7 @@ def _degraded(leaving: Leaving) -> Iterable[Obstacle]:
         )
 
 
-def _misnamed(annotations: Iterable[str]) -> Iterable[Obstacle]:
+def _unknown_dependencies(annotations: Iterable[str]) -> Iterable[Obstacle]:
     for problem in annotations:
         workload, _, message = problem.partition(" ")
         yield Obstacle(

@@ -8,18 +8,18 @@ from collections.abc import Sequence
 import msgspec
 
 from pawl.model.facts import marks
-from pawl.workloads.facts import CONTROL_PLANE, HOSTNAME, Node, Part, Workloads
+from pawl.workloads.facts import CONTROL_PLANE, HOSTNAME, FrozenStruct, Node, Workloads
 
-_PASSING = (
+_TRANSIENT_TAINTS = (
     "node.kubernetes.io/",
     "node.cloudprovider.kubernetes.io/",
-    marks.CLOSED.key,
-    marks.LEAVING.key,
+    marks.UPGRADE_TAINT.key,
+    marks.DELETION_TAINT.key,
 )
 """Prefixes of taints that reflect a node's current state. A new node does not inherit them."""
 
 
-class Scenario(Part, frozen=True, kw_only=True):
+class Scenario(FrozenStruct, frozen=True, kw_only=True):
     """The nodes to drain and their replacements.
 
     Attributes:
@@ -69,19 +69,21 @@ def replace_all(
     ]
     new = []
     for n in old:
-        name = marks.successor(n.name, version) if version else f"{marks.base(n.name)}-new"
-        new.append(by_name.get(name) or successor(n, name))
+        name = (
+            marks.successor_name(n.name, version) if version else f"{marks.base_name(n.name)}-new"
+        )
+        new.append(by_name.get(name) or replacement_node(n, name))
     return Scenario(old=tuple(n.name for n in old), new=tuple(new), surge=surge, canary=canary)
 
 
-def successor(node: Node, name: str) -> Node:
+def replacement_node(node: Node, name: str) -> Node:
     """Return a Ready, schedulable copy of a node under a new name."""
     labels = {k: name if k == HOSTNAME and v == node.name else v for k, v in node.labels.items()}
     return msgspec.structs.replace(
         node,
         name=name,
         labels=labels,
-        taints=tuple(t for t in node.taints if not t.key.startswith(_PASSING)),
+        taints=tuple(t for t in node.taints if not t.key.startswith(_TRANSIENT_TAINTS)),
         unschedulable=False,
         ready=True,
     )

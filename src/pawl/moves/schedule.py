@@ -16,11 +16,11 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 
 from pawl.model.settings.pace import Pace
-from pawl.moves.predicted_times import Times
-from pawl.workloads.facts import Part
+from pawl.moves.predicted_times import MoveTimes
+from pawl.workloads.facts import FrozenStruct
 
 
-class Job(Times, frozen=True, kw_only=True):
+class MoveBatch(MoveTimes, frozen=True, kw_only=True):
     """The pod moves of one workload in one wave.
 
     Each move occupies a slot of every applicable limit until its replacement pod is Ready.
@@ -28,34 +28,34 @@ class Job(Times, frozen=True, kw_only=True):
     Attributes:
         rank: The workload's category. Lower ranks move first.
         moves: The number of pods to move.
-        at_once: The number of pods that may move concurrently.
-        after: The workloads that must be Ready first. Those that are also in `providers` must have
-            settled.
-        providers: The workloads that this workload connects to.
+        max_concurrent: The number of pods that may move concurrently.
+        after: The workloads that must be Ready first. Those that are also in `dependencies` must
+            have settled.
+        dependencies: The workloads that this workload connects to.
         pulls: The number of moves, counted from the first, that pull an image from `registry`.
     """
 
     workload: str
     rank: int
     moves: int
-    at_once: int
+    max_concurrent: int
     after: tuple[str, ...] = ()
-    providers: tuple[str, ...] = ()
+    dependencies: tuple[str, ...] = ()
     registry: str = ""
     pulls: int = 0
 
     @property
-    def alone(self) -> float:
+    def unthrottled_seconds(self) -> float:
         """The seconds until the last replacement pod is Ready, if no other workload delays it."""
-        return math.ceil(self.moves / self.at_once) * self.seconds
+        return math.ceil(self.moves / self.max_concurrent) * self.seconds
 
 
-class _State:
+class _BatchState:
     """The progress of one batch in the simulation."""
 
     __slots__ = ("done", "in_flight", "job", "left", "pulls", "queued", "woken_by")
 
-    def __init__(self, job: Job) -> None:
+    def __init__(self, job: MoveBatch) -> None:
         self.job = job
         self.left = job.moves
         self.pulls = job.pulls
@@ -64,7 +64,7 @@ class _State:
         self.woken_by = ""
 
 
-class Schedule(Part, frozen=True, kw_only=True):
+class Schedule(FrozenStruct, frozen=True, kw_only=True):
     """The start time of each pod move by workload, and the total duration, in seconds."""
 
     starts: dict[str, tuple[float, ...]]
@@ -73,7 +73,9 @@ class Schedule(Part, frozen=True, kw_only=True):
     """The highest number of concurrent pod starts."""
 
 
-def schedule(jobs: Sequence[Job], pace: Pace, clients: Mapping[str, int], cap: int = 0) -> Schedule:
+def schedule(
+    jobs: Sequence[MoveBatch], pace: Pace, clients: Mapping[str, int], cap: int = 0
+) -> Schedule:
     """Simulate the pod moves under all limits, until the last old pod has terminated.
 
     Args:
@@ -82,10 +84,10 @@ def schedule(jobs: Sequence[Job], pace: Pace, clients: Mapping[str, int], cap: i
         clients: The number of client pods of each dependency.
         cap: The limit on concurrent pod starts, or 0 to derive it from `pace`.
     """
-    return _Play(jobs, pace, clients, cap).run()
+    return _Simulator(jobs, pace, clients, cap).run()
 
 
-class _Play:
+class _Simulator:
     """A discrete-event simulation of pod moves.
 
     A workload that is blocked by a limit waits in that limit's queue. When a slot becomes free, the
@@ -93,31 +95,31 @@ class _Play:
     """
 
     def __init__(
-        self, jobs: Sequence[Job], pace: Pace, clients: Mapping[str, int], cap: int
+        self, jobs: Sequence[MoveBatch], pace: Pace, clients: Mapping[str, int], cap: int
     ) -> None:
         self.pace = pace
-        self.states = {j.workload: _State(j) for j in jobs if j.moves}
+        self.states = {j.workload: _BatchState(j) for j in jobs if j.moves}
         self.starts: dict[str, list[float]] = {w: [] for w in self.states}
         self.cap = cap or pace.starts(sum(j.moves for j in jobs))
-        self.waiting, self.dependents = _waits(list(self.states.values()))
-        self.remaining = _remaining(jobs, self.dependents)
+        self.waiting, self.dependents = _wait_graph(list(self.states.values()))
+        self.remaining = _critical_path_seconds(jobs, self.dependents)
         self.limit: dict[str, int] = {}
         for j in jobs:
-            for p in j.providers:
+            for p in j.dependencies:
                 self.limit[p] = pace.clients(clients.get(p, 1))
             self.limit[f"pull {j.registry}"] = pace.pulls
         self.used: Counter[str] = Counter()
         self.parked: dict[str, list[tuple[float, str]]] = defaultdict(list)
         self.queue: list[tuple[float, str]] = []
         self.events: list[tuple[float, int, str, str]] = []
-        self.turn = itertools.count()
+        self.sequence = itertools.count()
         self.clock = self.end = 0.0
         self.in_flight = self.peak = self.settled = 0
 
     def run(self) -> Schedule:
         for workload, count in self.waiting.items():
             if not count:
-                self._offer(workload)
+                self._enqueue(workload)
         while True:
             self._start_all()
             if not self.events:
@@ -127,12 +129,12 @@ class _Play:
                 case "pulled":
                     self._free(f"pull {self.states[workload].job.registry}")
                 case "end":
-                    self._ended(self.states[workload])
+                    self._finish_move(self.states[workload])
                 case "whole":
                     self.settled += 1
-                    self._let(workload, settled=False)
+                    self._unblock_dependents(workload, settled=False)
                 case _:
-                    self._let(workload, settled=True)
+                    self._unblock_dependents(workload, settled=True)
         assert self.settled == len(self.states), "a batch is waiting for an event that never occurs"
         return Schedule(
             starts={w: tuple(starts) for w, starts in self.starts.items()},
@@ -140,21 +142,21 @@ class _Play:
             peak=self.peak,
         )
 
-    def _let(self, workload: str, *, settled: bool) -> None:
+    def _unblock_dependents(self, workload: str, *, settled: bool) -> None:
         """Unblock the workloads that wait for this one. Its clients are unblocked once it has
         `settled`."""
         for other in self.dependents.get(workload, ()):
-            if (workload in self.states[other].job.providers) is settled:
+            if (workload in self.states[other].job.dependencies) is settled:
                 self.waiting[other] -= 1
                 if not self.waiting[other]:
-                    self._offer(other)
+                    self._enqueue(other)
 
-    def _at(self, seconds: float, what: str, workload: str) -> None:
-        heapq.heappush(self.events, (self.clock + seconds, next(self.turn), what, workload))
+    def _add_event(self, seconds: float, event: str, workload: str) -> None:
+        heapq.heappush(self.events, (self.clock + seconds, next(self.sequence), event, workload))
 
-    def _offer(self, workload: str, woken: str = "") -> None:
+    def _enqueue(self, workload: str, woken: str = "") -> None:
         s = self.states[workload]
-        if s.left and not s.queued and s.in_flight < s.job.at_once:
+        if s.left and not s.queued and s.in_flight < s.job.max_concurrent:
             s.queued, s.woken_by = True, woken
             heapq.heappush(self.queue, (-self.remaining[workload], workload))
         elif woken:
@@ -163,14 +165,14 @@ class _Play:
     def _wake(self, cap: str) -> None:
         """Enqueue the most urgent workload that is waiting for a slot of the limit `cap`."""
         if self.parked[cap] and self.used[cap] < self.limit[cap]:
-            self._offer(heapq.heappop(self.parked[cap])[1], cap)
+            self._enqueue(heapq.heappop(self.parked[cap])[1], cap)
 
     def _free(self, cap: str) -> None:
         self.used[cap] -= 1
         self._wake(cap)
 
-    def _blocked(self, s: _State) -> str:
-        for p in s.job.providers:
+    def _exhausted_limit(self, s: _BatchState) -> str:
+        for p in s.job.dependencies:
             if self.used[p] >= self.limit[p]:
                 return p
         pull = f"pull {s.job.registry}"
@@ -181,44 +183,44 @@ class _Play:
             urgency, workload = heapq.heappop(self.queue)
             s = self.states[workload]
             s.queued, woken = False, s.woken_by
-            if cap := self._blocked(s):
+            if cap := self._exhausted_limit(s):
                 heapq.heappush(self.parked[cap], (urgency, workload))
                 if woken and woken != cap:
                     self._wake(woken)
                 continue
             self._start(s)
-            self._offer(workload)
+            self._enqueue(workload)
             if woken:
                 self._wake(woken)
 
-    def _start(self, s: _State) -> None:
+    def _start(self, s: _BatchState) -> None:
         workload = s.job.workload
         s.left -= 1
         s.in_flight += 1
         self.in_flight += 1
         self.peak = max(self.peak, self.in_flight)
-        self.used.update(s.job.providers)
+        self.used.update(s.job.dependencies)
         if s.pulls:
             s.pulls -= 1
             self.used[f"pull {s.job.registry}"] += 1
-            self._at(min(self.pace.pull, s.job.seconds), "pulled", workload)
+            self._add_event(min(self.pace.pull, s.job.seconds), "pulled", workload)
         self.starts[workload].append(self.clock)
         self.end = max(self.end, self.clock + max(s.job.seconds, s.job.gone))
-        self._at(s.job.seconds, "end", workload)
+        self._add_event(s.job.seconds, "end", workload)
 
-    def _ended(self, s: _State) -> None:
+    def _finish_move(self, s: _BatchState) -> None:
         s.in_flight -= 1
         s.done += 1
         self.in_flight -= 1
-        for p in s.job.providers:
+        for p in s.job.dependencies:
             self._free(p)
-        self._offer(s.job.workload)
+        self._enqueue(s.job.workload)
         if s.done == s.job.moves:
-            self._at(s.job.hold, "whole", s.job.workload)
-            self._at(s.job.hold + self.pace.settle, "settled", s.job.workload)
+            self._add_event(s.job.handover_seconds, "whole", s.job.workload)
+            self._add_event(s.job.handover_seconds + self.pace.settle, "settled", s.job.workload)
 
 
-def _waits(states: Sequence[_State]) -> tuple[dict[str, int], dict[str, list[str]]]:
+def _wait_graph(states: Sequence[_BatchState]) -> tuple[dict[str, int], dict[str, list[str]]]:
     """Return the number of prerequisites of each workload, and the workloads that wait for each.
 
     Every workload also waits for all workloads of the previous rank.
@@ -241,12 +243,12 @@ def _waits(states: Sequence[_State]) -> tuple[dict[str, int], dict[str, list[str
     return waiting, dependents
 
 
-def turns(jobs: Sequence[Job]) -> dict[str, int]:
+def dependency_levels(jobs: Sequence[MoveBatch]) -> dict[str, int]:
     """Return the level of each workload: 0, or one more than the highest level that it waits for.
 
     `jobs` must be sorted by rank and with dependencies first.
     """
-    waiting, dependents = _waits([_State(j) for j in jobs if j.moves])
+    waiting, dependents = _wait_graph([_BatchState(j) for j in jobs if j.moves])
     level = dict.fromkeys(waiting, 0)
     for workload in level:
         for other in dependents.get(workload, ()):
@@ -254,10 +256,12 @@ def turns(jobs: Sequence[Job]) -> dict[str, int]:
     return level
 
 
-def _remaining(jobs: Sequence[Job], dependents: Mapping[str, Iterable[str]]) -> dict[str, float]:
+def _critical_path_seconds(
+    jobs: Sequence[MoveBatch], dependents: Mapping[str, Iterable[str]]
+) -> dict[str, float]:
     """Return the longest time from each workload's start until all its dependents have moved."""
     left: dict[str, float] = {}
     for j in reversed(jobs):
         after = max((left.get(d, 0.0) for d in dependents.get(j.workload, ())), default=0.0)
-        left[j.workload] = j.alone + after
+        left[j.workload] = j.unthrottled_seconds + after
     return left

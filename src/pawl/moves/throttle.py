@@ -15,10 +15,10 @@ from collections.abc import Iterable, Mapping
 
 from pawl.model.plural import counted
 from pawl.model.settings.pace import Pace
-from pawl.workloads.facts import Part
+from pawl.workloads.facts import FrozenStruct
 
 
-class PodStart(Part, frozen=True, kw_only=True):
+class PodStart(FrozenStruct, frozen=True, kw_only=True):
     """A replacement pod that is starting.
 
     Attributes:
@@ -48,30 +48,35 @@ class Throttle:
         self.peak = 0
         self.why = ""
         """Why the limit is currently below the maximum, or "" if it is not."""
-        self._clean = 0
-        self._cut_at = float("-inf")
+        self._good_starts = 0
+        self._reduced_at = float("-inf")
 
-    def why_not(
-        self, workload: str, at_once: int, needs: Mapping[str, int], trouble: str = ""
+    def start_blocker(
+        self,
+        workload: str,
+        max_concurrent: int,
+        slots: Mapping[str, int],
+        dependency_problem: str = "",
     ) -> str:
         """Return why no pod of the workload may start now, or "" if one may.
 
         Args:
             workload: The workload's key.
-            at_once: The number of its pods that may start concurrently.
-            needs: The slots that the pod would occupy, each with its limit.
-            trouble: A problem with one of its dependencies, which blocks the start if set.
+            max_concurrent: The number of its pods that may start concurrently.
+            slots: The slots that the pod would occupy, each with its limit.
+            dependency_problem: A problem with one of its dependencies, which blocks the start if
+                set.
         """
-        if trouble:
-            return trouble
+        if dependency_problem:
+            return dependency_problem
         running = self.starting.values()
-        if sum(f.workload == workload for f in running) >= at_once:
-            return f"{workload} has reached its limit of concurrent moves ({at_once})"
+        if sum(f.workload == workload for f in running) >= max_concurrent:
+            return f"{workload} has reached its limit of concurrent moves ({max_concurrent})"
         if len(self.starting) >= int(self.allowed):
             slowdown = f" ({self.why})" if self.why else ""
             return f"{counted(len(self.starting), 'pod', 'are')} already starting{slowdown}"
         used = Counter(n for f in running for n in f.needs)
-        exhausted = next((n for n, limit in needs.items() if used[n] >= limit), "")
+        exhausted = next((n for n, limit in slots.items() if used[n] >= limit), "")
         return (
             f"the limit on concurrent {exhausted} is reached ({used[exhausted]})"
             if exhausted
@@ -96,10 +101,13 @@ class Throttle:
         if start.expected and took > self._pace.slow_start_ratio * start.expected:
             self.slow_down(f"a pod of {start.workload} took {took:.0f} s to be Ready", now)
             return start
-        self._clean += 1
-        if self._clean >= self._pace.recover_after * int(self.allowed) and self.allowed < self.cap:
+        self._good_starts += 1
+        if (
+            self._good_starts >= self._pace.recover_after * int(self.allowed)
+            and self.allowed < self.cap
+        ):
             self.allowed = min(float(self.cap), int(self.allowed) + 1.0)
-            self._clean = 0
+            self._good_starts = 0
             if self.allowed >= self.cap:
                 self.why = ""
         return start
@@ -111,8 +119,8 @@ class Throttle:
 
     def slow_down(self, why: str, now: float) -> None:
         """Halve the number of pods that may start at once, because the cluster is under strain."""
-        self._clean = 0
-        if now - self._cut_at >= self._pace.backoff_interval:
-            self._cut_at = now
+        self._good_starts = 0
+        if now - self._reduced_at >= self._pace.backoff_interval:
+            self._reduced_at = now
             self.allowed = max(1.0, self.allowed / 2)
             self.why = why

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 
-def components(
-    nodes: Iterable[str], providers: Mapping[str, Iterable[str]]
+def strongly_connected_components(
+    nodes: Iterable[str], dependencies: Mapping[str, Iterable[str]]
 ) -> list[tuple[str, ...]]:
     """Return the strongly connected components, dependencies first (Tarjan's algorithm)."""
     index: dict[str, int] = {}
@@ -22,7 +22,7 @@ def components(
     for root in nodes:
         if root in index:
             continue
-        work = [(root, iter(sorted(providers.get(root, ()))))]
+        work = [(root, iter(sorted(dependencies.get(root, ()))))]
         index[root] = low[root] = len(index)
         stack.append(root)
         on_stack.add(root)
@@ -33,7 +33,7 @@ def components(
                     index[nxt] = low[nxt] = len(index)
                     stack.append(nxt)
                     on_stack.add(nxt)
-                    work.append((nxt, iter(sorted(providers.get(nxt, ())))))
+                    work.append((nxt, iter(sorted(dependencies.get(nxt, ())))))
                     break
                 if nxt in on_stack:
                     low[node] = min(low[node], index[nxt])
@@ -53,18 +53,22 @@ def components(
     return found
 
 
-def levels(groups: list[tuple[str, ...]], providers: Mapping[str, Iterable[str]]) -> dict[str, int]:
+def levels(
+    groups: list[tuple[str, ...]], dependencies: Mapping[str, Iterable[str]]
+) -> dict[str, int]:
     """Return the level of every graph node. `groups` are the components, dependencies first."""
     group_of = {member: i for i, group in enumerate(groups) for member in group}
     level: list[int] = []
     for i, group in enumerate(groups):
-        below = {group_of[p] for member in group for p in providers.get(member, ())} - {i}
+        below = {group_of[p] for member in group for p in dependencies.get(member, ())} - {i}
         level.append(1 + max((level[b] for b in below), default=-1))
     return {member: level[i] for i, group in enumerate(groups) for member in group}
 
 
-def lowered(
-    ranks: Mapping[str, int], groups: list[tuple[str, ...]], providers: Mapping[str, Iterable[str]]
+def propagate_ranks(
+    ranks: Mapping[str, int],
+    groups: list[tuple[str, ...]],
+    dependencies: Mapping[str, Iterable[str]],
 ) -> dict[str, int]:
     """Lower the ranks so that no workload depends on one with a higher rank.
 
@@ -75,7 +79,7 @@ def lowered(
     rank = [min(ranks[m] for m in group) for group in groups]
     for i in range(len(groups) - 1, -1, -1):
         for member in groups[i]:
-            for p in providers.get(member, ()):
+            for p in dependencies.get(member, ()):
                 below = group_of[p]
                 rank[below] = min(rank[below], rank[i])
     return {member: rank[i] for i, group in enumerate(groups) for member in group}

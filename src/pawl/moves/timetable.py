@@ -10,13 +10,13 @@ from msgspec import structs
 
 from pawl.model.facts.images import registry_of
 from pawl.model.settings.pace import Pace
-from pawl.moves.leaving import Leaving
-from pawl.moves.methods import Decision
+from pawl.moves.leaving import MoveScope
+from pawl.moves.methods import MethodChoice
 from pawl.moves.moves import Move, Wave
-from pawl.moves.predicted_times import Times
-from pawl.moves.schedule import Job, Schedule, schedule
+from pawl.moves.predicted_times import MoveTimes
+from pawl.moves.schedule import MoveBatch, Schedule, schedule
 from pawl.workloads.facts import Pod
-from pawl.workloads.surroundings import UNMOVED
+from pawl.workloads.surroundings import PASSIVE_METHODS
 
 
 @dataclass(slots=True)
@@ -24,37 +24,37 @@ class Timetable:
     """Schedules the waves of a scenario in order. `plan` stores the results in `moves` and
     `waves`."""
 
-    leaving: Leaving
-    decisions: Mapping[str, Decision]
+    scope: MoveScope
+    decisions: Mapping[str, MethodChoice]
     nodes: Mapping[str, str]
     """Moving pod -> the node of its replacement."""
-    times: Mapping[str, Times]
+    times: Mapping[str, MoveTimes]
     """Workload -> the predicted durations of one pod move."""
     pace: Pace
     moves: list[Move] = field(default_factory=list)
     waves: list[Wave] = field(default_factory=list)
-    jobs: list[tuple[Job, ...]] = field(default_factory=list)
+    jobs: list[tuple[MoveBatch, ...]] = field(default_factory=list)
     """For each wave: its moves, by workload."""
     _pulled: set[tuple[str, str]] = field(default_factory=set)
     """The (node, image) pairs that were pulled for earlier moves."""
 
     def plan(self) -> None:
-        for i in range(len(self.leaving.waves)):
-            self._plan(i)
+        for i in range(len(self.scope.waves)):
+            self._plan_wave(i)
         self.moves.sort(key=lambda m: (m.wave, m.start, m.tier, m.workload, m.pod))
 
-    def _plan(self, i: int) -> None:
-        a, b = self.leaving.scenario.waves()[i]
-        clients, cap = self.leaving.clients, self.pace.starts(len(self.nodes))
+    def _plan_wave(self, i: int) -> None:
+        a, b = self.scope.scenario.waves()[i]
+        clients, cap = self.scope.clients, self.pace.starts(len(self.nodes))
         moving_workloads = {
             key: moving_pods
-            for key, pods in self.leaving.waves[i].items()
-            if self.decisions[key].method not in UNMOVED
+            for key, pods in self.scope.waves[i].items()
+            if self.decisions[key].method not in PASSIVE_METHODS
             and (moving_pods := [p for p in pods if p.key in self.nodes])
         }
         known: dict[str, frozenset[str]] = {}
         jobs = [
-            self._job(key, moving_pods, self._after(key, moving_workloads, known))
+            self._batch(key, moving_pods, self._prerequisites(key, moving_workloads, known))
             for key, moving_pods in moving_workloads.items()
         ]
         self.jobs.append(tuple(jobs))
@@ -62,14 +62,14 @@ class Timetable:
         self.moves += [
             m for j in jobs for m in self._moves(i, j, moving_workloads[j.workload], simulated)
         ]
-        old, new = self.leaving.scenario.old[a:b], self.leaving.scenario.new[a:b]
-        existing = {n.name for n in self.leaving.facts.nodes}
+        old, new = self.scope.scenario.old[a:b], self.scope.scenario.new[a:b]
+        existing = {n.name for n in self.scope.facts.nodes}
         boot = self.pace.boot if any(n.name not in existing for n in new) else 0.0
         # A node attaches its volumes one at a time, which the schedule does not simulate.
         volumes = sum(
             len(p.claims) for moving_pods in moving_workloads.values() for p in moving_pods
         )
-        per_node = math.ceil(volumes / max(1, len(self.leaving.staying) + b))
+        per_node = math.ceil(volumes / max(1, len(self.scope.remaining_nodes) + b))
         moving = max(simulated.seconds, per_node * self.pace.attach)
         self.waves.append(
             Wave(
@@ -82,7 +82,9 @@ class Timetable:
             )
         )
 
-    def _moves(self, wave: int, job: Job, pods: Sequence[Pod], played: Schedule) -> list[Move]:
+    def _moves(
+        self, wave: int, job: MoveBatch, pods: Sequence[Pod], simulated: Schedule
+    ) -> list[Move]:
         return [
             Move(
                 pod=p.key,
@@ -92,15 +94,15 @@ class Timetable:
                 source=p.node,
                 target=self.nodes[p.key],
                 wave=wave,
-                tier=self.leaving.places[job.workload].tier,
+                tier=self.scope.positions[job.workload].tier,
                 start=start,
                 seconds=job.seconds,
             )
-            for p, start in zip(pods, sorted(played.starts[job.workload]), strict=True)
+            for p, start in zip(pods, sorted(simulated.starts[job.workload]), strict=True)
         ]
 
-    def _after(
-        self, key: str, going: Mapping[str, object], known: dict[str, frozenset[str]]
+    def _prerequisites(
+        self, key: str, moving_workloads: Mapping[str, object], known: dict[str, frozenset[str]]
     ) -> frozenset[str]:
         """Return the workloads in this wave that must move before the workload `key`.
 
@@ -108,29 +110,31 @@ class Timetable:
         cycle share a tier and do not wait for each other. The search is iterative because chains
         can be long.
         """
-        places, work = self.leaving.places, [key]
+        places, work = self.scope.positions, [key]
         while work:
             top = work[-1]
             after = [a for a in places[top].after if a not in places[top].group]
-            through = [a for a in after if a not in going and a not in known]
+            through = [a for a in after if a not in moving_workloads and a not in known]
             if through:
                 work += through
                 continue
             work.pop()
-            known[top] = frozenset(w for a in after for w in ((a,) if a in going else known[a]))
+            known[top] = frozenset(
+                w for a in after for w in ((a,) if a in moving_workloads else known[a])
+            )
         return known[key]
 
-    def _job(self, key: str, own: Sequence[Pod], after: frozenset[str]) -> Job:
-        images = self.leaving.controllers[key].shape.images
-        needs = {(self.nodes[p.key], image) for p in own for image in images} - self._pulled
+    def _batch(self, key: str, moving_pods: Sequence[Pod], after: frozenset[str]) -> MoveBatch:
+        images = self.scope.controllers[key].shape.images
+        needs = {(self.nodes[p.key], image) for p in moving_pods for image in images} - self._pulled
         self._pulled |= needs
-        return Job(
+        return MoveBatch(
             workload=key,
-            rank=self.leaving.places[key].rank,
-            moves=len(own),
-            at_once=self.decisions[key].at_once,
+            rank=self.scope.positions[key].rank,
+            moves=len(moving_pods),
+            max_concurrent=self.decisions[key].max_concurrent,
             after=tuple(sorted(after)),
-            providers=tuple(sorted(self.leaving.providers[key])),
+            dependencies=tuple(sorted(self.scope.dependencies[key])),
             registry=registry_of(images[0] if images else ""),
             pulls=len({node for node, _ in needs}),
             **structs.asdict(self.times[key]),

@@ -13,17 +13,17 @@ from typing import Literal
 from msgspec.structs import replace
 
 from pawl.model.actions import InstallAddOn, SetAddOnImages, Soak, UpgradeAddOns
-from pawl.model.facts.add_ons import KUBE_PROXY, OF_KUBEADM, name_of, release_of, workers
+from pawl.model.facts.add_ons import KUBE_PROXY, KUBEADM_ADD_ONS, name_of, release_of, workers
 from pawl.model.settings.add_ons import with_version
 from pawl.model.version import Version
 from pawl.planning.draft import Draft
 from pawl.rules import coredns
-from pawl.rules.add_ons import behind, going_along
+from pawl.rules.add_ons import add_ons_in_scope, is_outdated
 
-_ROLLING = "A rolling update replaces the add-on's pods on all nodes."
+_ROLLING_UPDATE_RISK = "A rolling update replaces the add-on's pods on all nodes."
 
 
-def plan_kubeadms(draft: Draft, target: Version, *, nodes_change: bool) -> None:
+def plan_kubeadm_add_ons(draft: Draft, target: Version, *, nodes_change: bool) -> None:
     """Add the step in which kubeadm upgrades kube-proxy and CoreDNS.
 
     The step is needed if nodes are upgraded to `target` or if kube-proxy is older than `target`.
@@ -35,7 +35,7 @@ def plan_kubeadms(draft: Draft, target: Version, *, nodes_change: bool) -> None:
         a.workload: a.images
         or earlier_images[0][a.workload]  # An earlier hop's images are unknown.
         for a in draft.state.add_ons
-        if a.workload in OF_KUBEADM and a.workload not in configured and not a.kept_by_others
+        if a.workload in KUBEADM_ADD_ONS and a.workload not in configured and not a.kept_by_others
     }
     if coredns.migration_obstacle(draft.state, target.minor_line):
         old.pop(coredns.WORKLOAD, None)
@@ -66,22 +66,22 @@ def _disruption(draft: Draft, workloads: Collection[str]) -> str:
     )
 
 
-def kubeadms_back(draft: Draft, action: UpgradeAddOns) -> None:
+def roll_back_kubeadm_add_ons(draft: Draft, action: UpgradeAddOns) -> None:
     """Add a rollback step for each add-on whose images kubeadm changed."""
     for workload, images in action.changed(draft.state).items():
         draft.add(
             f"add-ons/{action.target}/images/{name_of(workload)}",
             SetAddOnImages(workload=workload, images=images),
             why=f"Reverts the add-on's images to {', '.join(image for _, image in images)}.",
-            risk=_ROLLING,
+            risk=_ROLLING_UPDATE_RISK,
             disruption=_disruption(draft, (workload,)),
         )
 
 
-def plan_own(draft: Draft, when: Literal["before", "after"]) -> None:
+def plan_configured_add_ons(draft: Draft, when: Literal["before", "after"]) -> None:
     """Add an install step and a soak for each add-on in pawl.yaml that is scheduled for `when`."""
-    for add_on in going_along(draft.target, draft.config):
-        if add_on.when != when or not behind(add_on, draft.state):
+    for add_on in add_ons_in_scope(draft.target, draft.config):
+        if add_on.when != when or not is_outdated(add_on, draft.state):
             continue
         old = release_of(draft.state.add_on(add_on.workload))
         action = InstallAddOn(
@@ -89,27 +89,27 @@ def plan_own(draft: Draft, when: Literal["before", "after"]) -> None:
         )
         _install(draft, action)
         draft.add(
-            f"{_part(action)}/soak",
+            f"{_step_id_prefix(action)}/soak",
             Soak(gate="add-on", seconds=draft.config.policy.soak.add_on),
             why=f"Monitors the cluster with the new version of {name_of(add_on.workload)}.",
         )
 
 
-def own_back(draft: Draft, action: InstallAddOn) -> None:
+def roll_back_configured_add_on(draft: Draft, action: InstallAddOn) -> None:
     """Add the step that reinstalls the previous release of an add-on configured in pawl.yaml."""
     _install(draft, replace(action, old=action.new, new=action.old))
 
 
-def _part(action: InstallAddOn) -> str:
+def _step_id_prefix(action: InstallAddOn) -> str:
     return f"add-ons/{name_of(action.workload)}-{action.new}"
 
 
 def _install(draft: Draft, action: InstallAddOn) -> None:
     command = shlex.join(with_version(action.install, action.new))
-    dry_runs = "" if action.goes_back else f", after dry runs with {action.old} and {action.new}"
+    dry_runs = "" if action.is_rollback else f", after dry runs with {action.old} and {action.new}"
     draft.add(
-        f"{_part(action)}/install",
+        f"{_step_id_prefix(action)}/install",
         action,
         why=f"Runs this command on the runner{dry_runs}: {command}",
-        risk=_ROLLING,
+        risk=_ROLLING_UPDATE_RISK,
     )

@@ -36,26 +36,26 @@ def disruption(host: str, state: ClusterState, config: Config) -> str:
         return failover
     if balancer.kind != "health":
         return "none through the load balancer: the server is drained first and re-added when ready"
-    impact = _leaves_by_itself(state.installed(host, API_SERVER), balancer)
+    impact = _health_check_impact(state.installed(host, API_SERVER), balancer)
     return f"{impact}; {failover}" if balancer.address else impact
 
 
-def with_others(told: str, host: str, state: ClusterState, config: Config) -> str:
-    """Extend the impact description `told` with the impact of an API server restart.
+def with_api_server_impact(impact: str, host: str, state: ClusterState, config: Config) -> str:
+    """Extend the impact description `impact` with the impact of an API server restart.
 
     This applies to steps that restart the API server on `host` together with another component.
     """
     balancer = config.load_balancer
-    if len(state.api_servers) > 1 and balancer and balancer.driven and not balancer.address:
-        return f"{told}, while the host is out of the load balancer"
-    return f"{told}: {disruption(host, state, config).removeprefix('none: ')}"
+    if len(state.api_servers) > 1 and balancer and balancer.is_managed and not balancer.address:
+        return f"{impact}, while the host is out of the load balancer"
+    return f"{impact}: {disruption(host, state, config).removeprefix('none: ')}"
 
 
-def _leaves_by_itself(server: Installed, balancer: LoadBalancerConfig) -> str:
+def _health_check_impact(server: Installed, balancer: LoadBalancerConfig) -> str:
     """Describe the user impact when only the load balancer's health check removes a server."""
     if balancer.misses_shutdown:
         return graceful_stop.missed_shutdown_impact(balancer)
-    delay = graceful_stop.serves_on(server)
+    delay = graceful_stop.effective_delay_seconds(server)
     if delay >= balancer.detection_time:
         return f"none: the load balancer removes the server during its {delay:g} s shutdown delay"
     return (
@@ -64,19 +64,24 @@ def _leaves_by_itself(server: Installed, balancer: LoadBalancerConfig) -> str:
     )
 
 
-def longer(action: AnyAction, state: ClusterState) -> float:
+def extra_shutdown_seconds(action: AnyAction, state: ClusterState) -> float:
     """Return the extra seconds that a step takes because of an API server's shutdown delay.
 
-    The baseline (`RollApiServer.SECONDS`) was measured with a delay of `graceful_stop.DRAINED`.
+    The baseline (`RollApiServer.SECONDS`) was measured with a delay of
+    `graceful_stop.DEFAULT_DELAY_SECONDS`.
     """
     if not action.leaves_balancer(state):
         return 0.0
     host = action.on(state) if isinstance(action, Swap) else action.host
     server = state.installed(host, API_SERVER)
-    return max(0.0, graceful_stop.serves_on(server) - graceful_stop.DRAINED)
+    return max(
+        0.0, graceful_stop.effective_delay_seconds(server) - graceful_stop.DEFAULT_DELAY_SECONDS
+    )
 
 
-def lacking(action: AnyAction, state: ClusterState, config: Config) -> GracefulStop | None:
+def missing_shutdown_settings(
+    action: AnyAction, state: ClusterState, config: Config
+) -> GracefulStop | None:
     """Return the graceful shutdown settings to add to the manifest of an API server that stops.
 
     Return None if the step stops no API server pod or if no setting is missing. A cluster's only
@@ -90,16 +95,20 @@ def lacking(action: AnyAction, state: ClusterState, config: Config) -> GracefulS
     if isinstance(action, RollApiServer):
         versions += [action.source, action.target]
     minors = [minor for text in versions if (minor := minor_of(text))]
-    return graceful_stop.lacking(server, config.load_balancer, min(minors)) if minors else None
+    return (
+        graceful_stop.missing_settings(server, config.load_balancer, min(minors))
+        if minors
+        else None
+    )
 
 
-def written(state: ClusterState, host: str, more: GracefulStop) -> ClusterState:
+def with_shutdown_settings(state: ClusterState, host: str, settings: GracefulStop) -> ClusterState:
     """Return the cluster state after adding shutdown settings to the API server on `host`."""
     server = state.installed(host, API_SERVER)
     return edits.installed(
         state,
         host,
         API_SERVER,
-        flags=flags.with_absent(server.flags, more.flags),
-        grace=float(more.grace) if more.grace else server.grace,
+        flags=flags.with_defaults(server.flags, settings.flags),
+        grace=float(settings.grace) if settings.grace else server.grace,
     )

@@ -35,7 +35,7 @@ def as_planned(state: ClusterState, source: Source | None) -> ClusterState:
         state = edits.leader(state, planned_leaders["etcd"])
 
     def cordoned_as_before(node: Node) -> Node:
-        if marks.ours(node):
+        if marks.is_cordoned_by_pawl(node):
             return node
         return replace(node, unschedulable=source.cordoned.get(node.name, False), cordoned_by="")
 

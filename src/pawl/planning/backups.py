@@ -2,8 +2,8 @@
 
 After a point of no return, restoring that snapshot may be the only rollback path, so the snapshot
 must exist, be verified, and lack at most the last few minutes of writes.
-`ways_back.ways.with_exits` refers to a snapshot only if an earlier step of the same plan takes it.
-If the approval is delayed, `steps.backup.renewed` takes a new snapshot.
+`ways_back.ways.with_rollback_paths` refers to a snapshot only if an earlier step of the same plan
+takes it. If the approval is delayed, `steps.backup.refresh_snapshot` takes a new snapshot.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from pawl.planning.draft import Draft
 
 def back_up(draft: Draft, step: str, why: str, prefer: str = "") -> None:
     """Add a step that takes an etcd snapshot, from the member on host `prefer` if it is healthy."""
-    host = _source(draft.state, prefer)
+    host = _snapshot_host(draft.state, prefer)
     if not host:
         draft.refuse(
             "Cannot take a snapshot because no etcd member is healthy. Repair etcd first.", "P002"
@@ -28,7 +28,7 @@ def back_up(draft: Draft, step: str, why: str, prefer: str = "") -> None:
     )
 
 
-def _source(state: ClusterState, prefer: str) -> str:
+def _snapshot_host(state: ClusterState, prefer: str) -> str:
     """Return the host to take a snapshot from, or "" if no member is healthy.
 
     Unless `prefer` is healthy, choose a follower, which keeps the read load off the leader.
@@ -39,8 +39,8 @@ def _source(state: ClusterState, prefer: str) -> str:
     return healthy[0].host if healthy else ""
 
 
-def point_of_no_return(
-    draft: Draft, base: str, action: PointOfNoReturn, more: str = "", prefer: str = ""
+def add_point_of_no_return(
+    draft: Draft, base: str, action: PointOfNoReturn, note: str = "", prefer: str = ""
 ) -> None:
     """Add a point of no return, preceded by an etcd snapshot.
 
@@ -48,7 +48,7 @@ def point_of_no_return(
         draft: The plan to extend.
         base: The prefix of the step IDs.
         action: The point of no return.
-        more: Text to append to the step's description.
+        note: Text to append to the step's description.
         prefer: The preferred host to take the snapshot from.
     """
     if not draft.steps or not isinstance(draft.steps[-1].action, BackupEtcd):
@@ -58,5 +58,5 @@ def point_of_no_return(
             "Takes another etcd snapshot, so that all writes up to this point can be restored.",
             prefer,
         )
-    why = f"{action.loses} {more}".rstrip()
+    why = f"{action.loses} {note}".rstrip()
     draft.add(f"{base}/point-of-no-return", action, why=why, approval=action.approval)

@@ -25,29 +25,29 @@ from collections.abc import Mapping
 
 from pawl.model.actions import (
     AddControlPlane,
-    FinishEmulation,
+    FinalizeApiServer,
     PointOfNoReturn,
     RenewCertificates,
     RetireControlPlane,
     Soak,
-    SwapApiServer,
-    SwapController,
+    UpgradeApiServer,
+    UpgradeController,
 )
 from pawl.model.actions.controllers import CONTROLLERS
-from pawl.model.actions.gates import Guarded
+from pawl.model.actions.gates import CheckpointCondition
 from pawl.model.facts import edits, marks
 from pawl.model.facts.cluster import ApiServer, ClusterState, Controller, Node
-from pawl.model.facts.effective_version import effective
+from pawl.model.facts.effective_version import effective_api_server_minor
 from pawl.model.version import Minor, Version
 from pawl.planning.api_stops import API_SERVER, disruption
-from pawl.planning.backups import back_up, point_of_no_return
-from pawl.planning.control_plane_nodes import emulates, finish_with_kubelet, shares_restart
-from pawl.planning.draft import BEFORE_A_STOP, Draft
+from pawl.planning.backups import add_point_of_no_return, back_up
+from pawl.planning.control_plane_nodes import combined_restart_node, emulates, finalize_with_kubelet
+from pawl.planning.draft import STAGE_DESCRIPTION, Draft
 from pawl.planning.kubeadm import plan_config_update
 from pawl.rules import canary, renewal, skew
-from pawl.rules.versions import apart, version_of
+from pawl.rules.versions import mixed_direction_blocker, version_of
 
-FINISH = "control-plane-finish"
+FINALIZE_APPROVAL = "control-plane-finish"
 Versions = Mapping[tuple[str, str], Version]
 """A version for each (component, host)."""
 
@@ -62,26 +62,26 @@ def plan_control_plane(draft: Draft, target: Version) -> None:
             "P002",
         )
         return
-    if problem := apart("API servers", versions, target):
+    if problem := mixed_direction_blocker("API servers", versions, target):
         draft.refuse(problem)
         return
     if target < max(versions):
         servers = [(API_SERVER, a.host) for a in draft.state.api_servers]
         controllers = [(c.component, c.host) for c in draft.state.controllers]
-        go_back(draft, dict.fromkeys((*servers, *controllers), target))
+        roll_back_control_plane(draft, dict.fromkeys((*servers, *controllers), target))
         running = [version_of(c.component, c, draft.state) for c in draft.state.controllers]
         if any(
             v is not None and v < target for v in running
         ):  # Only the API servers were upgraded.
             _stage(draft, target)
-            _controllers(draft, target)
+            _upgrade_controllers(draft, target)
         return
     old = _oldest_effective(draft.state, versions)
-    finalizing = _any_at(draft.state, target.minor_line)
+    finalizing = _any_serves(draft.state, target.minor_line)
     two_step = draft.target.two_step and skew.can_emulate(target, old) and not finalizing
     emulate = str(old) if two_step else ""
     is_minor_upgrade = old < target.minor_line
-    vip_holders = _gives_up_address(draft.state, target)
+    vip_holders = _hosts_losing_vip(draft.state, target)
     if draft.target.control_plane_strategy == "replace":
         if is_minor_upgrade and not two_step and not finalizing:
             draft.refuse(
@@ -96,10 +96,10 @@ def plan_control_plane(draft: Draft, target: Version) -> None:
         _stage(draft, target)
         if _needs_canary(draft, target, versions):
             _plan_canary(draft, target)
-        _swap_all(draft, target, emulate)
+        _upgrade_all(draft, target, emulate)
         plan_config_update(draft, "control-plane")
-    _finish(draft, target, old, vip_holders)
-    _controllers(draft, target)
+    _finalize(draft, target, old, vip_holders)
+    _upgrade_controllers(draft, target)
 
 
 def _oldest_effective(state: ClusterState, versions: list[Version]) -> Minor:
@@ -107,16 +107,19 @@ def _oldest_effective(state: ClusterState, versions: list[Version]) -> Minor:
     return span[0] if span is not None else min(versions).minor_line
 
 
-def _any_at(state: ClusterState, minor: Minor) -> bool:
+def _any_serves(state: ClusterState, minor: Minor) -> bool:
     """Return whether any API server already serves `minor`, which means finalization has begun."""
-    return any((m := effective(a, state)) is not None and m >= minor for a in state.api_servers)
+    return any(
+        (m := effective_api_server_minor(a, state)) is not None and m >= minor
+        for a in state.api_servers
+    )
 
 
-def _names(state: ClusterState) -> tuple[str, ...]:
+def _api_server_hosts(state: ClusterState) -> tuple[str, ...]:
     return tuple(sorted(a.host for a in state.api_servers))
 
 
-def _hosts(state: ClusterState) -> list[ApiServer]:
+def _in_upgrade_order(state: ClusterState) -> list[ApiServer]:
     """Return the API servers in upgrade order, with interrupted and unready servers first.
 
     The holder of the virtual IP comes last, so that the address fails over only once, to a server
@@ -132,7 +135,7 @@ def _hosts(state: ClusterState) -> list[ApiServer]:
     )
 
 
-def _gives_up_address(state: ClusterState, target: Version) -> set[str]:
+def _hosts_losing_vip(state: ClusterState, target: Version) -> set[str]:
     """Return the hosts that hold the virtual IP and will lose it when upgraded to `target`."""
     behind = (a for a in state.api_servers if version_of(API_SERVER, a, state) != target)
     return {a.host for a in behind if state.holds_address(a.host)}
@@ -147,18 +150,18 @@ def _stage(draft: Draft, target: Version) -> None:
     stacked = {m.host for m in draft.state.members} & {a.host for a in draft.state.api_servers}
     if draft.before_soak is not None and not stacked:
         earlier, draft.before_soak = draft.before_soak, None
-    with draft.side_by_side(earlier):
+    with draft.parallel(earlier):
         for server in sorted(draft.state.api_servers, key=lambda a: a.host):
             components: dict[str, ApiServer | Controller | Node] = {API_SERVER: server}
             components |= {c.component: c for c in draft.state.controllers if c.host == server.host}
-            if node := shares_restart(draft, server.host, target):
+            if node := combined_restart_node(draft, server.host, target):
                 components["kubelet"] = node
             for component, fact in sorted(components.items()):
                 if version_of(component, fact, draft.state) != target:
-                    draft.stage("control-plane", server.host, component, target, BEFORE_A_STOP)
+                    draft.stage("control-plane", server.host, component, target, STAGE_DESCRIPTION)
 
 
-def _beside(state: ClusterState, host: str) -> list[str]:
+def _controllers_on(state: ClusterState, host: str) -> list[str]:
     """Return the names of the controllers that run on `host`."""
     return sorted(c.component for c in state.controllers if c.host == host)
 
@@ -179,7 +182,7 @@ def _plan_canary(draft: Draft, target: Version) -> None:
     base, new = f"control-plane/{target}", target.minor_line
     host = canary.canary_host(draft.state, new)
     if host is None:
-        host = _hosts(draft.state)[0].host
+        host = _in_upgrade_order(draft.state)[0].host
         back_up(
             draft,
             f"{base}/{canary.BACKUP}",
@@ -187,12 +190,12 @@ def _plan_canary(draft: Draft, target: Version) -> None:
         )
     server = next(a for a in draft.state.api_servers if a.host == host)
     _renew(draft, server, target)
-    _swap(draft, server, target, "")
-    guards = Guarded(
+    _upgrade_api_server(draft, server, target, "")
+    guards = CheckpointCondition(
         component=API_SERVER,
         version=str(target),
         new=(host,),
-        held_back=tuple(name for name in _names(draft.state) if name != host),
+        held_back=tuple(name for name in _api_server_hosts(draft.state) if name != host),
     )
     draft.add(
         f"{base}/soak",
@@ -200,11 +203,11 @@ def _plan_canary(draft: Draft, target: Version) -> None:
         why=f"Monitors the cluster while only the canary API server on {host} runs {new}. Rolling "
         "it back to the old binary is best effort.",
     )
-    point_of_no_return(
+    add_point_of_no_return(
         draft,
         base,
         PointOfNoReturn(
-            approval=FINISH,
+            approval=FINALIZE_APPROVAL,
             loses=f"After this step, only an etcd snapshot rolls the API servers back from {new}. "
             f"Before it, the canary on {host} can return to the old binary as a best effort.",
             guards=guards,
@@ -212,12 +215,12 @@ def _plan_canary(draft: Draft, target: Version) -> None:
     )
 
 
-def _swap_all(draft: Draft, target: Version, emulate: str) -> None:
-    for server in _hosts(draft.state):
+def _upgrade_all(draft: Draft, target: Version, emulate: str) -> None:
+    for server in _in_upgrade_order(draft.state):
         current = version_of(API_SERVER, server, draft.state)
         if current is None or current <= target:
             _renew(draft, server, target)
-            _swap(draft, server, target, emulate)
+            _upgrade_api_server(draft, server, target, emulate)
 
 
 def _renew(draft: Draft, server: ApiServer, target: Version) -> None:
@@ -234,14 +237,14 @@ def _renew(draft: Draft, server: ApiServer, target: Version) -> None:
         )
 
 
-def _swap(draft: Draft, server: ApiServer, target: Version, emulate: str) -> None:
+def _upgrade_api_server(draft: Draft, server: ApiServer, target: Version, emulate: str) -> None:
     current = version_of(API_SERVER, server, draft.state)
-    served = effective(server, draft.state)
+    served = effective_api_server_minor(server, draft.state)
     if current == target and served is not None and served < target.minor_line:
         emulate = str(served)  # Already upgraded; only finalization remains.
     draft.add(
         f"control-plane/{target}/swap/{server.host}",
-        SwapApiServer(
+        UpgradeApiServer(
             host=server.host,
             source=str(current) if current else "",
             target=str(target),
@@ -256,18 +259,18 @@ def _swap(draft: Draft, server: ApiServer, target: Version, emulate: str) -> Non
 
 
 def _replace(draft: Draft, target: Version, emulate: str) -> None:
-    servers = _hosts(draft.state)
+    servers = _in_upgrade_order(draft.state)
     old = [
         a for a in servers if (v := version_of(API_SERVER, a, draft.state)) is None or v < target
     ]
     for server in old:
         host = draft.state.host(server.host)
         pool = host.pool if host else "default"
-        name = marks.successor(server.host, str(target))
+        name = marks.successor_name(server.host, str(target))
         if name == server.host:  # Created for this release, then rolled back in place.
-            for component in (API_SERVER, *_beside(draft.state, server.host)):
+            for component in (API_SERVER, *_controllers_on(draft.state, server.host)):
                 draft.stage("control-plane", server.host, component, target)
-            _swap(draft, server, target, emulate)
+            _upgrade_api_server(draft, server, target, emulate)
             continue
         source = str(version_of(API_SERVER, server, draft.state) or "")
         draft.add(
@@ -292,7 +295,7 @@ def _replace(draft: Draft, target: Version, emulate: str) -> None:
         )
 
 
-def _finish(draft: Draft, target: Version, old: Minor, gave_up_address: set[str]) -> None:
+def _finalize(draft: Draft, target: Version, old: Minor, previous_vip_holders: set[str]) -> None:
     """Add the steps that end the emulation of the old minor, in reverse upgrade order.
 
     Clients keep a connection until the server closes it, so the most recently restarted server has
@@ -308,14 +311,16 @@ def _finish(draft: Draft, target: Version, old: Minor, gave_up_address: set[str]
     """
 
     def leads(host: str) -> bool:
-        return edits.is_leader(draft.state, host) and bool(shares_restart(draft, host, target))
+        return edits.is_leader(draft.state, host) and bool(
+            combined_restart_node(draft, host, target)
+        )
 
     emulating = [
         a
         for a in sorted(
             draft.state.api_servers,
             key=lambda a: (
-                a.host in gave_up_address,
+                a.host in previous_vip_holders,
                 not draft.state.holds_address(a.host),
                 not leads(a.host),
                 a.host,
@@ -323,15 +328,15 @@ def _finish(draft: Draft, target: Version, old: Minor, gave_up_address: set[str]
             reverse=True,
         )
         if version_of(API_SERVER, a, draft.state) == target
-        and FinishEmulation(host=a.host, target=str(target)).reached(draft.state) is not True
+        and FinalizeApiServer(host=a.host, target=str(target)).is_complete(draft.state) is not True
     ]
     if not emulating:
         return
-    if not _any_at(draft.state, target.minor_line):
-        guards = Guarded(
+    if not _any_serves(draft.state, target.minor_line):
+        guards = CheckpointCondition(
             component="kube-apiserver",
             version=str(target),
-            new=_names(draft.state),
+            new=_api_server_hosts(draft.state),
             acting_as=str(old),
         )
         draft.add(
@@ -344,29 +349,29 @@ def _finish(draft: Draft, target: Version, old: Minor, gave_up_address: set[str]
             why=f"Monitors the cluster. While all API servers emulate {old}, they can be rolled "
             "back to the old binary.",
         )
-        point_of_no_return(
+        add_point_of_no_return(
             draft,
             f"control-plane/{target}",
             PointOfNoReturn(
-                approval=FINISH,
+                approval=FINALIZE_APPROVAL,
                 loses=f"After this step, the API servers serve and store {target.minor_line} APIs, "
                 f"and a rollback to the {old} binary is no longer safe.",
                 guards=guards,
             ),
         )
     for server in emulating:
-        if node := shares_restart(draft, server.host, target):
-            finish_with_kubelet(draft, server, node, target)
+        if node := combined_restart_node(draft, server.host, target):
+            finalize_with_kubelet(draft, server, node, target)
             continue
         draft.add(
             f"control-plane/{target}/finish/{server.host}",
-            FinishEmulation(host=server.host, target=str(target)),
+            FinalizeApiServer(host=server.host, target=str(target)),
             why=f"Restarts the API server without emulation, so it serves {target.minor_line}.",
             disruption=disruption(server.host, draft.state, draft.config),
         )
 
 
-def _controllers(draft: Draft, target: Version) -> None:
+def _upgrade_controllers(draft: Draft, target: Version) -> None:
     for component in CONTROLLERS:
         instances = [c for c in draft.state.controllers if c.component == component]
         for c in sorted(instances, key=lambda c: (c.healthy, c.leader, c.host)):
@@ -375,7 +380,7 @@ def _controllers(draft: Draft, target: Version) -> None:
                 continue
             draft.add(
                 f"control-plane/{target}/{component}/{c.host}",
-                SwapController(
+                UpgradeController(
                     component=component,
                     host=c.host,
                     source=str(current) if current else "",
@@ -387,7 +392,7 @@ def _controllers(draft: Draft, target: Version) -> None:
             )
 
 
-def go_back(draft: Draft, to: Versions, *, best_effort: bool = False) -> None:
+def roll_back_control_plane(draft: Draft, to: Versions, *, best_effort: bool = False) -> None:
     """Add the steps that roll each (component, host) back to the version that `to` gives.
 
     A replacement machine whose predecessor still exists is retired instead.
@@ -402,7 +407,7 @@ def go_back(draft: Draft, to: Versions, *, best_effort: bool = False) -> None:
         a.host
         for a in state.api_servers
         if (target := to.get((API_SERVER, a.host))) is not None
-        and (m := effective(a, state)) is not None
+        and (m := effective_api_server_minor(a, state)) is not None
         and m > target.minor_line
     ]
     if too_new and not best_effort:
@@ -417,7 +422,7 @@ def go_back(draft: Draft, to: Versions, *, best_effort: bool = False) -> None:
     for component, host in to:
         old = marks.predecessors(state).get(host) if component == API_SERVER else None
         if old and (not state.balancer or state.balancer_member(old) is not None):
-            _old_machine_again(draft, old, host)
+            _reinstate_old_machine(draft, old, host)
             retired.add(host)
         elif old:
             _retire(draft, old, host, "Completes the removal of a machine that is out of service.")
@@ -434,18 +439,18 @@ def _roll_back_controllers(draft: Draft, state: ClusterState, to: Versions) -> N
         for c in state.controllers:
             current, target = version_of(c.component, c, state), to.get((component, c.host))
             if c.component == component and current and target and current > target:
-                _swap_back(draft, c, current, target)
+                _roll_back_controller(draft, c, current, target)
 
 
 def _roll_back_api_servers(draft: Draft, state: ClusterState, to: Versions) -> None:
-    for server in _hosts(state):
+    for server in _in_upgrade_order(state):
         current, target = version_of(API_SERVER, server, state), to.get((API_SERVER, server.host))
         if target is None:
             continue
-        action = SwapApiServer(host=server.host, source=str(current or ""), target=str(target))
-        if current == target and action.reached(draft.state):
+        action = UpgradeApiServer(host=server.host, source=str(current or ""), target=str(target))
+        if current == target and action.is_complete(draft.state):
             continue
-        serves = effective(server, state)
+        serves = effective_api_server_minor(server, state)
         draft.stage("control-plane", server.host, API_SERVER, target)
         draft.add(
             f"control-plane/{target}/swap/{server.host}",
@@ -457,7 +462,7 @@ def _roll_back_api_servers(draft: Draft, state: ClusterState, to: Versions) -> N
         )
 
 
-def _old_machine_again(draft: Draft, old: str, new: str) -> None:
+def _reinstate_old_machine(draft: Draft, old: str, new: str) -> None:
     """Add the steps that return machine `old` to service and retire its replacement `new`.
 
     An interrupted retirement may already have stopped the old machine's components.
@@ -469,10 +474,10 @@ def _old_machine_again(draft: Draft, old: str, new: str) -> None:
         return
     for c in draft.state.controllers:
         if c.host == old:
-            _swap_back(draft, c, version, version)
+            _roll_back_controller(draft, c, version, version)
     draft.add(
         f"control-plane/{version}/swap/{old}",
-        SwapApiServer(host=old, source=str(version), target=str(version)),
+        UpgradeApiServer(host=old, source=str(version), target=str(version)),
         why="Returns the API server to service, because its retirement is being rolled back.",
     )
     _retire(draft, new, old, f"Removes the replacement machine, because {old} still exists.")
@@ -489,10 +494,17 @@ def _retire(draft: Draft, host: str, successor: str, why: str) -> None:
     )
 
 
-def _swap_back(draft: Draft, c: Controller, now: Version, target: Version) -> None:
-    draft.stage("control-plane", c.host, c.component, target)
+def _roll_back_controller(
+    draft: Draft, controller: Controller, current: Version, target: Version
+) -> None:
+    draft.stage("control-plane", controller.host, controller.component, target)
     draft.add(
-        f"control-plane/{target}/{c.component}/{c.host}",
-        SwapController(component=c.component, host=c.host, source=str(now), target=str(target)),
+        f"control-plane/{target}/{controller.component}/{controller.host}",
+        UpgradeController(
+            component=controller.component,
+            host=controller.host,
+            source=str(current),
+            target=str(target),
+        ),
         why="Rolls back the controller, which must not be newer than any API server.",
     )

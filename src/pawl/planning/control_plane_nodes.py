@@ -13,10 +13,10 @@ through the load balancer must wait until every API server serves the new minor.
 from __future__ import annotations
 
 from pawl.model.actions import (
-    FinishEmulation,
-    SwapController,
-    SwapControlPlaneNode,
-    SwapEtcdMember,
+    FinalizeApiServer,
+    UpgradeController,
+    UpgradeControlPlaneNode,
+    UpgradeEtcdMember,
 )
 from pawl.model.facts import stacked
 from pawl.model.facts.cluster import (
@@ -29,7 +29,7 @@ from pawl.model.facts.cluster import (
 from pawl.model.plan import Target
 from pawl.model.version import Minor, Version
 from pawl.planning.draft import Draft
-from pawl.planning.nodes import disruption, kubeadm_writes
+from pawl.planning.nodes import disruption, kubeadm_subcommand
 from pawl.rules import skew
 from pawl.rules.versions import version_of
 
@@ -39,7 +39,7 @@ def emulates(goal: Target, hop: Version) -> bool:
     return goal.two_step and skew.can_emulate(hop, Minor(hop.major, hop.minor - 1))
 
 
-def shares_restart(draft: Draft, host: str, target: Version) -> Node | None:
+def combined_restart_node(draft: Draft, host: str, target: Version) -> Node | None:
     """Return the node on `host` if its kubelet and static pods are upgraded in a single restart.
 
     Return None if the kubelet is upgraded in separate steps.
@@ -48,20 +48,20 @@ def shares_restart(draft: Draft, host: str, target: Version) -> Node | None:
     node = next((n for n in state.nodes if (n.host or n.name) == host), None)
     current = version_of("kubelet", node, state) if node else None
     last_hop = emulates(goal, target) and target == Version.parse(goal.kubernetes)
-    in_scope = draft.wants("nodes") and goal.pool in ("", CONTROL_PLANE_POOL) and last_hop
+    in_scope = draft.includes("nodes") and goal.pool in ("", CONTROL_PLANE_POOL) and last_hop
     clients = ("kubelet", *(c.component for c in _controllers(host, state)))
     return (
         node
         if in_scope
         and current is not None
         and current.minor_line < target.minor_line
-        and {"kube-apiserver", *clients[1:]} <= set(stacked.pods_of(host, state))
-        and all(skew.asks_beside(host, c, state) for c in clients)
+        and {"kube-apiserver", *clients[1:]} <= set(stacked.static_pods_of(host, state))
+        and all(skew.uses_local_api_server(host, c, state) for c in clients)
         else None
     )
 
 
-def finish_with_kubelet(draft: Draft, server: ApiServer, node: Node, target: Version) -> None:
+def finalize_with_kubelet(draft: Draft, server: ApiServer, node: Node, target: Version) -> None:
     """Add one step that finalizes an API server and upgrades its host's kubelet and controllers.
 
     The step also upgrades the local etcd member if that upgrade was deferred to this restart.
@@ -69,7 +69,7 @@ def finish_with_kubelet(draft: Draft, server: ApiServer, node: Node, target: Ver
     state, host, etcd = draft.state, server.host, draft.etcd_with_kubelets
     member = state.member(host) if etcd else None
     etcd_version = version_of("etcd", member, state) if member else None
-    restarts = stacked.pods_of(host, state)
+    restarts = stacked.static_pods_of(host, state)
     outdated = [
         (c.component, current)
         for c in _controllers(host, state)
@@ -77,17 +77,17 @@ def finish_with_kubelet(draft: Draft, server: ApiServer, node: Node, target: Ver
     ]
     draft.add(
         f"control-plane/{target}/finish/{host}",
-        SwapControlPlaneNode(
+        UpgradeControlPlaneNode(
             node=node.name,
             host=host,
             source=str(version_of("kubelet", node, state) or ""),
             target=str(target),
             restarts=restarts,
-            kubeadm=kubeadm_writes(draft, node, target),
+            kubeadm=kubeadm_subcommand(draft, node, target),
             changes=(
-                FinishEmulation(host=host, target=str(target)),
+                FinalizeApiServer(host=host, target=str(target)),
                 *(
-                    SwapController(
+                    UpgradeController(
                         component=component,
                         host=host,
                         source=str(current or ""),
@@ -96,7 +96,11 @@ def finish_with_kubelet(draft: Draft, server: ApiServer, node: Node, target: Ver
                     for component, current in outdated
                 ),
                 *(
-                    (SwapEtcdMember(host=host, source=str(etcd_version or ""), target=str(etcd)),)
+                    (
+                        UpgradeEtcdMember(
+                            host=host, source=str(etcd_version or ""), target=str(etcd)
+                        ),
+                    )
                     if member and etcd_version != etcd
                     else ()
                 ),

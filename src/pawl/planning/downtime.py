@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
-from pawl.model.durations import duration
+from pawl.model.durations import format_duration
 from pawl.model.findings import Finding
 from pawl.model.plan import Step
 from pawl.moves.forecast import DrainForecast
@@ -26,7 +26,7 @@ def with_downtime(
         if bound is None or finding.code != "PAWL-W121":
             return finding
         drains = [s.seconds for s in steps if s.action.node in bound.nodes]
-        downtime = duration(max(drains, default=0.0) + bound.restart_seconds)
+        downtime = format_duration(max(drains, default=0.0) + bound.restart_seconds)
         return replace(
             finding, message=f"{finding.message} Predicted downtime: {downtime} per drain."
         )

@@ -22,9 +22,9 @@ from pawl.model.settings.config import Config
 from pawl.model.version import Minor, Version
 from pawl.planning import api_stops
 from pawl.rules import interrupted, invariants, predict
-from pawl.rules.experience import Experience
+from pawl.rules.experience import DurationHistory
 
-BEFORE_A_STOP = (
+STAGE_DESCRIPTION = (
     "Stages the new binary on the host and checks that it accepts the current flags, before any "
     "component is stopped."
 )
@@ -45,7 +45,7 @@ class Draft:
     releases: Mapping[Minor, Version]
     drain_seconds: Mapping[str, float] = field(default_factory=dict)
     """Seconds until each node's evicted pods are Ready on other nodes, if known."""
-    experience: Experience = field(default_factory=dict)
+    experience: DurationHistory = field(default_factory=dict)
     """How long steps took in earlier runs of this cluster."""
     binaries: tuple[Binaries, ...] = ()
     """The checksums of the binaries to install, if already known."""
@@ -60,10 +60,10 @@ class Draft:
     before_soak: tuple[str, ...] | None = None
     """The frontier before the etcd soak. Steps that may run during the soak depend only on it."""
     problems: list[str] = field(default_factory=list)
-    _row: list[str] | None = None
+    _parallel_group: list[str] | None = None
     """The IDs of the steps in the parallel group that is being built, if any."""
 
-    def wants(self, part: str) -> bool:
+    def includes(self, part: str) -> bool:
         """Return whether the target includes this part ("etcd", "control-plane", "nodes")."""
         return not self.target.only or part in self.target.only
 
@@ -105,16 +105,20 @@ class Draft:
         if isinstance(action, AddMachine):
             self._assert_name_is_free(action)
         satisfied = (
-            action.lies_there(self.state, self.binaries)
+            action.is_staged(self.state, self.binaries)
             if isinstance(action, StageBinaries)
-            else action.reached(self.state)
+            else action.is_complete(self.state)
         )
         if satisfied and not keep:
             return
         balancer, durations = self.config.load_balancer, self.config.policy.durations
-        extra_seconds = predict.balancing(action, self.state, balancer.times if balancer else None)
-        extra_seconds += action.rolls(self.state) + api_stops.longer(action, self.state)
-        seconds, seconds_from = predict.predicted(
+        extra_seconds = predict.load_balancer_seconds(
+            action, self.state, balancer.times if balancer else None
+        )
+        extra_seconds += action.rollout_seconds(self.state) + api_stops.extra_shutdown_seconds(
+            action, self.state
+        )
+        seconds, seconds_from = predict.predict_step_seconds(
             action, durations, self.drain_seconds, self.experience, extra_seconds
         )
         self._assert_invariants(step_id, action)
@@ -134,10 +138,10 @@ class Draft:
         )
         self._write_manifest(action)
         self.state = action.after(self.state)
-        if self._row is None:
+        if self._parallel_group is None:
             self.frontier = (step_id,)
         else:
-            self._row.append(step_id)
+            self._parallel_group.append(step_id)
 
     def _assert_name_is_free(self, action: AddMachine) -> None:
         """Refuse a replacement whose name belongs to a machine that replaces another host, or none.
@@ -177,10 +181,10 @@ class Draft:
 
     def _write_manifest(self, action: AnyAction) -> None:
         """Record the shutdown settings that an API server's manifest gets at its first stop."""
-        settings = api_stops.lacking(action, self.state, self.config)
+        settings = api_stops.missing_shutdown_settings(action, self.state, self.config)
         if settings and action.host not in self.graceful_stops:
             self.graceful_stops[action.host] = settings
-            self.state = api_stops.written(self.state, action.host, settings)
+            self.state = api_stops.with_shutdown_settings(self.state, action.host, settings)
 
     def stage(
         self,
@@ -196,7 +200,7 @@ class Draft:
         self.add(f"{phase}/{version}/stage/{part}{host}", action, why=why)
 
     @contextmanager
-    def side_by_side(self, earlier: tuple[str, ...] | None = None) -> Iterator[None]:
+    def parallel(self, earlier: tuple[str, ...] | None = None) -> Iterator[None]:
         """Make the steps added inside this context run in parallel.
 
         The steps depend on the preceding steps but not on each other, and later steps depend on all
@@ -205,10 +209,10 @@ class Draft:
         Args:
             earlier: Step IDs to depend on instead of the current frontier, for an earlier start.
         """
-        before, self._row = self.frontier, []
+        before, self._parallel_group = self.frontier, []
         self.frontier = before if earlier is None else earlier
         yield
-        added, self._row = tuple(self._row), None
+        added, self._parallel_group = tuple(self._parallel_group), None
         if self.frontier != before:
             self.frontier = (*before, *added)
         elif added:

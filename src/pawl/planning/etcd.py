@@ -27,22 +27,22 @@ from pawl.model.actions import (
     PointOfNoReturn,
     ReplaceEtcdMachine,
     Soak,
-    SwapEtcdMember,
+    UpgradeEtcdMember,
 )
-from pawl.model.actions.gates import Guarded
+from pawl.model.actions.gates import CheckpointCondition
 from pawl.model.facts import stacked
 from pawl.model.facts.cluster import ClusterState, EtcdMember
 from pawl.model.plan import Phase
 from pawl.model.version import Minor, Version, minor_of
-from pawl.planning.api_stops import API_SERVER, QUORUM_LOST, with_others
-from pawl.planning.backups import back_up, point_of_no_return
-from pawl.planning.control_plane_nodes import shares_restart
-from pawl.planning.draft import BEFORE_A_STOP, Draft
+from pawl.planning.api_stops import API_SERVER, QUORUM_LOST, with_api_server_impact
+from pawl.planning.backups import add_point_of_no_return, back_up
+from pawl.planning.control_plane_nodes import combined_restart_node
+from pawl.planning.draft import STAGE_DESCRIPTION, Draft
 from pawl.rules import etcd, quorum
-from pawl.rules.versions import apart, version_of
+from pawl.rules.versions import mixed_direction_blocker, version_of
 
 LAST_MEMBER = "etcd-last-member"
-_ONE_LESS = "etcd tolerates one fewer member failure until this member has caught up."
+_REDUCED_TOLERANCE_RISK = "etcd tolerates one fewer member failure until this member has caught up."
 
 
 def cluster_minor(state: ClusterState) -> Minor | None:
@@ -53,7 +53,7 @@ def cluster_minor(state: ClusterState) -> Minor | None:
     return max(reported) if reported else None
 
 
-def coming_minor(state: ClusterState) -> Minor | None:
+def pending_cluster_minor(state: ClusterState) -> Minor | None:
     """Return the etcd cluster version that the members will converge on within seconds.
 
     The cluster version follows the oldest running binary, unless a downgrade pins it.
@@ -77,7 +77,7 @@ def needs_downgrade(state: ClusterState, target: Version) -> bool:
     machines.
     """
     lowest = min((v for m in state.members if (v := version_of("etcd", m, state))), default=target)
-    return target.minor_line < (coming_minor(state) or lowest.minor_line)
+    return target.minor_line < (pending_cluster_minor(state) or lowest.minor_line)
 
 
 def plan_etcd(draft: Draft) -> None:
@@ -94,7 +94,7 @@ def plan_etcd(draft: Draft) -> None:
             "P002",
         )
         return
-    if quorum.announced_outage(state) and draft.target.etcd_strategy == "replace":
+    if quorum.restart_causes_outage(state) and draft.target.etcd_strategy == "replace":
         draft.refuse(
             "etcd has fewer than three members, so replacing a machine would break quorum and pawl "
             "could not hold its Lease. Use --strategy etcd=in-place, or add members first.",
@@ -102,14 +102,14 @@ def plan_etcd(draft: Draft) -> None:
         )
         return
     highest, lowest = max(versions), min(versions)
-    if why := apart("etcd members", versions, target):
+    if why := mixed_direction_blocker("etcd members", versions, target):
         draft.refuse(why)
         return
     if target < highest and needs_downgrade(state, target):
         _downgrade(draft, target, highest)
         return
     if target < highest:
-        _back(draft, target)
+        _roll_back(draft, target)
         return
     if any(m.downgrade_target for m in state.members):
         draft.add(
@@ -121,27 +121,27 @@ def plan_etcd(draft: Draft) -> None:
     path, problems = etcd.hops(lowest, target, draft.releases)
     for problem in problems:
         draft.refuse(problem)
-    if path == (target,) and _changes_with_kubelets(draft, target):
+    if path == (target,) and _upgrades_with_kubelets(draft, target):
         draft.etcd_with_kubelets = target
-        _stage(draft, _behind(state, target), target)
+        _stage(draft, _members_to_upgrade(state, target), target)
         return
     for hop in path or (target,):
         _hop(draft, hop)
     _converge(draft, target)
 
 
-def _changes_with_kubelets(draft: Draft, target: Version) -> bool:
+def _upgrades_with_kubelets(draft: Draft, target: Version) -> bool:
     """Return whether every member can be upgraded to `target` during its kubelet upgrade."""
     state, goal = draft.state, draft.target
     return (
         bool(goal.kubernetes)
-        and draft.wants("control-plane")
+        and draft.includes("control-plane")
         and goal.etcd_strategy == "in-place"
-        and not _crosses(state, target)
+        and not _is_minor_upgrade(state, target)
         and all(
             state.installed(m.host, "etcd").pod
-            and shares_restart(draft, m.host, Version.parse(goal.kubernetes))
-            for m in _behind(state, target)
+            and combined_restart_node(draft, m.host, Version.parse(goal.kubernetes))
+            for m in _members_to_upgrade(state, target)
         )
     )
 
@@ -149,13 +149,13 @@ def _changes_with_kubelets(draft: Draft, target: Version) -> bool:
 def complete_etcd(draft: Draft) -> None:
     """Add the remaining etcd steps after the control plane kubelets are upgraded."""
     target = draft.etcd_with_kubelets
-    if target and _behind(draft.state, target):
+    if target and _members_to_upgrade(draft.state, target):
         _hop(draft, target)  # An API server was finalized without its kubelet.
     elif target:
         _converge(draft, target, keep=True, phase="control-plane")
 
 
-def _behind(state: ClusterState, target: Version) -> list[EtcdMember]:
+def _members_to_upgrade(state: ClusterState, target: Version) -> list[EtcdMember]:
     """Return the members that are older than `target` or unhealthy, in upgrade order."""
     todo = [
         m
@@ -167,24 +167,24 @@ def _behind(state: ClusterState, target: Version) -> list[EtcdMember]:
     return sorted(todo, key=lambda m: (m.healthy, m.leader, m.host))
 
 
-def _others(state: ClusterState, target: Version) -> list[EtcdMember]:
+def _members_not_at(state: ClusterState, target: Version) -> list[EtcdMember]:
     """Return the members that are unhealthy or run any version but `target`, in restart order."""
     todo = [m for m in state.members if version_of("etcd", m, state) != target or not m.healthy]
     return sorted(todo, key=lambda m: (m.healthy, m.leader, m.host))
 
 
-def _swap(draft: Draft, member: EtcdMember, target: Version) -> AnyAction:
+def _upgrade_action(draft: Draft, member: EtcdMember, target: Version) -> AnyAction:
     current = version_of("etcd", member, draft.state)
     source = str(current) if current is not None else ""
     if draft.target.etcd_strategy == "replace":
         return ReplaceEtcdMachine(host=member.host, source=source, target=str(target))
-    return SwapEtcdMember(host=member.host, source=source, target=str(target))
+    return UpgradeEtcdMember(host=member.host, source=source, target=str(target))
 
 
 def _stage(draft: Draft, todo: list[EtcdMember], target: Version) -> None:
-    with draft.side_by_side():
+    with draft.parallel():
         for member in sorted(todo, key=lambda m: m.host):
-            draft.stage("etcd", member.host, "etcd", target, BEFORE_A_STOP)
+            draft.stage("etcd", member.host, "etcd", target, STAGE_DESCRIPTION)
 
 
 def _stage_and_back_up(draft: Draft, todo: list[EtcdMember], target: Version) -> None:
@@ -198,17 +198,17 @@ def _stage_and_back_up(draft: Draft, todo: list[EtcdMember], target: Version) ->
     )
 
 
-def _move(draft: Draft, away: EtcdMember, target: Version) -> None:
+def _transfer_leadership(draft: Draft, leader: EtcdMember, target: Version) -> None:
     upgraded = tuple(
         sorted(
             m.host
             for m in draft.state.voters
-            if m.host != away.host and m.healthy and version_of("etcd", m, draft.state) == target
+            if m.host != leader.host and m.healthy and version_of("etcd", m, draft.state) == target
         )
     )
     draft.add(
-        f"etcd/{target}/move-leader/{away.host}",
-        MoveEtcdLeader(away_from=away.host, prefer=upgraded),
+        f"etcd/{target}/move-leader/{leader.host}",
+        MoveEtcdLeader(away_from=leader.host, prefer=upgraded),
         why="Transfers leadership to a member that already runs the target version. Stopping the "
         "leader without a transfer can stall all writes for 7 s.",
         disruption="writes pause for about 50 ms; an in-flight write may fail after 7 s",
@@ -217,12 +217,12 @@ def _move(draft: Draft, away: EtcdMember, target: Version) -> None:
 
 def _hop(draft: Draft, target: Version) -> None:
     """Add the steps that upgrade every outdated member to `target`, which is one hop away."""
-    todo = _behind(draft.state, target)
+    todo = _members_to_upgrade(draft.state, target)
     if not todo:
         return
     base = f"etcd/{target}"
     single = len(draft.state.voters) == 1
-    minor_hop = _crosses(draft.state, target)
+    minor_hop = _is_minor_upgrade(draft.state, target)
     floor = etcd.floor_for(target.minor_line) if minor_hop else None
     unknown = [m.name for m in todo if version_of("etcd", m, draft.state) is None]
     if floor is not None and unknown:
@@ -235,22 +235,22 @@ def _hop(draft: Draft, target: Version) -> None:
     for member in todo[:-1]:
         draft.add(
             f"{base}/swap/{member.host}",
-            _swap(draft, member, target),
-            why=_why_now(member),
-            risk=_ONE_LESS,
+            _upgrade_action(draft, member, target),
+            why=_follower_description(member),
+            risk=_REDUCED_TOLERANCE_RISK,
             disruption=_disruption(draft, member),
         )
     last = todo[-1]
     leader = draft.state.leader
     if leader is not None and leader.host == last.host and not single:
-        _move(draft, leader, target)
+        _transfer_leadership(draft, leader, target)
     if minor_hop:
-        _gate(draft, last, target, single=single)
+        _add_soak_and_approval(draft, last, target, single=single)
     draft.add(
         f"{base}/swap/{last.host}",
-        _swap(draft, last, target),
+        _upgrade_action(draft, last, target),
         why="Upgrades the last etcd member, keeping its data.",
-        risk="" if single else _ONE_LESS,
+        risk="" if single else _REDUCED_TOLERANCE_RISK,
         disruption=_disruption(draft, last),
     )
     _converge(draft, target, keep=True)
@@ -267,14 +267,14 @@ def _disruption(draft: Draft, member: EtcdMember) -> str:
     if len(state.voters) == 1:
         return "etcd and all API servers are down for a few seconds during the restart"
     impact = "clients of this endpoint reconnect; writes pause for at most 150 ms"
-    pods = stacked.pods_of(host, state)
-    if not {"etcd", API_SERVER} <= set(pods) or not stacked.asks_only(member, state):
+    pods = stacked.static_pods_of(host, state)
+    if not {"etcd", API_SERVER} <= set(pods) or not stacked.is_only_etcd_endpoint(member, state):
         return impact
     impact = f"{impact}; the API server on the same host restarts"
-    return with_others(impact, host, state, draft.config)
+    return with_api_server_impact(impact, host, state, draft.config)
 
 
-def _why_now(member: EtcdMember) -> str:
+def _follower_description(member: EtcdMember) -> str:
     if not member.healthy:
         return "Upgrades this etcd member first, because an interrupted step left it stopped."
     return (
@@ -283,14 +283,16 @@ def _why_now(member: EtcdMember) -> str:
     )
 
 
-def _crosses(state: ClusterState, target: Version) -> bool:
+def _is_minor_upgrade(state: ClusterState, target: Version) -> bool:
     cluster = cluster_minor(state)
     return cluster is None or cluster < target.minor_line
 
 
-def _gate(draft: Draft, last: EtcdMember, target: Version, *, single: bool) -> None:
+def _add_soak_and_approval(
+    draft: Draft, last: EtcdMember, target: Version, *, single: bool
+) -> None:
     base = f"etcd/{target}"
-    guards = Guarded(
+    guards = CheckpointCondition(
         component="etcd",
         version=str(target),
         new=tuple(sorted(m.host for m in draft.state.members if m.host != last.host)),
@@ -311,7 +313,7 @@ def _gate(draft: Draft, last: EtcdMember, target: Version, *, single: bool) -> N
         else f" There is no online downgrade to {previous}: a rollback then needs a snapshot "
         "restore, which loses all later writes."
     )
-    point_of_no_return(
+    add_point_of_no_return(
         draft,
         base,
         PointOfNoReturn(
@@ -345,19 +347,19 @@ def _converge(
     )
 
 
-def _back(draft: Draft, target: Version) -> None:
+def _roll_back(draft: Draft, target: Version) -> None:
     """Add the steps that roll members back to the old binary while keeping their current data."""
     state = draft.state
-    todo = _others(state, target)
+    todo = _members_not_at(state, target)
     if any(m.downgrade_target for m in state.members):
-        _swap_down(draft, todo, target)
+        _restart_with_older(draft, todo, target)
         return
     _stage_and_back_up(draft, todo, target)
-    _swap_down(draft, todo, target)
+    _restart_with_older(draft, todo, target)
 
 
-def _swap_down(draft: Draft, todo: list[EtcdMember], target: Version) -> None:
-    _swap_each(
+def _restart_with_older(draft: Draft, todo: list[EtcdMember], target: Version) -> None:
+    _restart_each(
         draft,
         todo,
         target,
@@ -366,17 +368,17 @@ def _swap_down(draft: Draft, todo: list[EtcdMember], target: Version) -> None:
     _converge(draft, target, down=True, keep=bool(todo))
 
 
-def _swap_each(draft: Draft, todo: list[EtcdMember], target: Version, why: str) -> None:
+def _restart_each(draft: Draft, todo: list[EtcdMember], target: Version, why: str) -> None:
     """Add a step that moves each member to `target`, transferring leadership away if necessary."""
     for member in todo:
         leader = draft.state.leader
         if leader is not None and leader.host == member.host and len(draft.state.voters) > 1:
-            _move(draft, leader, target)
+            _transfer_leadership(draft, leader, target)
         draft.add(
             f"etcd/{target}/swap/{member.host}",
-            _swap(draft, member, target),
+            _upgrade_action(draft, member, target),
             why=why,
-            risk=_ONE_LESS,
+            risk=_REDUCED_TOLERANCE_RISK,
             disruption=_disruption(draft, member),
         )
 
@@ -394,9 +396,9 @@ def undo_downgrade(draft: Draft) -> None:
             why="Cancels the etcd downgrade, which pins the cluster version to the older minor.",
             keep=True,
         )
-    todo = _others(state, target)
+    todo = _members_not_at(state, target)
     why = "Restarts the etcd member with the newer binary. Followers go first."
-    _swap_each(draft, todo, target, why)
+    _restart_each(draft, todo, target, why)
     _converge(draft, target, keep=True)
 
 
@@ -426,9 +428,9 @@ def _downgrade(draft: Draft, target: Version, highest: Version) -> None:
         )
         return
     state = draft.state
-    todo = _others(state, target)
+    todo = _members_not_at(state, target)
     _stage_and_back_up(draft, todo, target)
-    if cluster_minor(state) != coming_minor(state):
+    if cluster_minor(state) != pending_cluster_minor(state):
         _converge(draft, highest, keep=True)  # The last member was upgraded seconds ago.
     draft.add(
         f"etcd/{target}/enable-downgrade",
@@ -437,4 +439,4 @@ def _downgrade(draft: Draft, target: Version, highest: Version) -> None:
         "binary can start.",
         risk="The cluster version stays pinned until the downgrade is completed or canceled.",
     )
-    _swap_down(draft, todo, target)
+    _restart_with_older(draft, todo, target)

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from pawl.model.actions import StageImages, SwapNode, UpdateKubeadmConfig, UpgradeAddOns
+from pawl.model.actions import StageImages, UpdateKubeadmConfig, UpgradeAddOns, UpgradeNode
 from pawl.model.facts import flags
-from pawl.model.facts.add_ons import OF_KUBEADM
+from pawl.model.facts.add_ons import KUBEADM_ADD_ONS
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.plan import Phase
 from pawl.planning.api_stops import API_SERVER
@@ -33,9 +33,9 @@ def prepend_image_staging(draft: Draft, state: ClusterState) -> None:
     for action in (step.action for step in draft.steps):
         if isinstance(action, UpgradeAddOns):
             kubeadm_hosts.setdefault(action.target, action.host)
-            names = {str(OF_KUBEADM[w]): tuple(h.name for h in pullers) for w in action.old}
+            names = {str(KUBEADM_ADD_ONS[w]): tuple(h.name for h in pullers) for w in action.old}
             needed.setdefault(action.target, {}).update(names)
-        elif isinstance(action, SwapNode) and action.kubeadm:
+        elif isinstance(action, UpgradeNode) and action.kubeadm:
             kubeadm_hosts.setdefault(action.target, action.on(state))
     steps, draft.steps, draft.frontier = draft.steps, [], ()
     for version, kubeadm_host in kubeadm_hosts.items():
@@ -60,7 +60,7 @@ def plan_config_update(draft: Draft, phase: Phase) -> None:
         return
     missing = tuple(
         flag
-        for flag in graceful_stop.by_plan(servers[0], draft.config.load_balancer)
+        for flag in graceful_stop.managed_flags(servers[0], draft.config.load_balancer)
         if all(flag in server.flags for server in servers)
         and flags.value_of(draft.kubeadm_flags or (), flags.name_of(flag)) is None
     )

@@ -17,23 +17,23 @@ from typing import Literal
 
 from pawl.model.actions import (
     AddNode,
-    CloseNodes,
-    OpenNodes,
     RetireNode,
     Soak,
-    SwapKubeProxy,
-    SwapNode,
+    TaintNodes,
+    UntaintNodes,
+    UpgradeKubeProxy,
+    UpgradeNode,
 )
-from pawl.model.actions.gates import LAST, Guarded
+from pawl.model.actions.gates import FINAL_SOAK, CheckpointCondition
 from pawl.model.facts import edits, marks, stacked
 from pawl.model.facts.cluster import CONTROL_PLANE_POOL, Node
-from pawl.model.version import Version, stays_ahead
+from pawl.model.version import Version, keeps_newer_patch
 from pawl.planning import add_ons, api_stops
-from pawl.planning.draft import BEFORE_A_STOP, Draft
+from pawl.planning.draft import STAGE_DESCRIPTION, Draft
 from pawl.rules import skew
 from pawl.rules.versions import version_of
 
-_DRAINED = "the node's pods are evicted, respecting their PodDisruptionBudgets"
+_DRAIN_IMPACT = "the node's pods are evicted, respecting their PodDisruptionBudgets"
 
 
 def plan_nodes(draft: Draft, target: Version) -> None:
@@ -60,14 +60,14 @@ def plan_nodes(draft: Draft, target: Version) -> None:
     for pool in pools:
         replace = draft.target.node_strategy == "replace" and pool != CONTROL_PLANE_POOL
         if newer := _too_new(draft, pool, target):
-            go_back(draft, newer, target, replace=replace)
+            roll_back_nodes(draft, newer, target, replace=replace)
             rolled_back = True
         if replace:
             _replace(draft, pool, target)
         else:
             _in_place(draft, pool, target, earlier)
         earlier = _add_ons(draft, target) if pool == CONTROL_PLANE_POOL else None
-    _proxies(draft, pools, target)
+    _plan_kube_proxies(draft, pools, target)
     if not rolled_back:
         _last_soak(draft, target)
 
@@ -76,11 +76,11 @@ def _last_soak(draft: Draft, target: Version) -> None:
     """Add a final soak, so that metric checks also cover the last batch of nodes."""
     policy = draft.config.policy
     checks_enabled = draft.config.metrics is not None and policy.gates.mode != "off"
-    changed = any(isinstance(s.action, SwapNode | RetireNode) for s in draft.steps)
+    changed = any(isinstance(s.action, UpgradeNode | RetireNode) for s in draft.steps)
     if checks_enabled and changed and policy.soak.final:
         draft.add(
             f"nodes/{target}/soak",
-            Soak(gate=LAST, seconds=policy.soak.final),
+            Soak(gate=FINAL_SOAK, seconds=policy.soak.final),
             phase="landed",
             why="Evaluates the metric checks for the last nodes before the run completes.",
         )
@@ -90,20 +90,24 @@ def _in_pool(draft: Draft, pool: str) -> list[Node]:
     return [n for n in draft.state.nodes if draft.state.pool_of(n) == pool]
 
 
-def _ours_first(node: Node) -> tuple[bool, bool, str]:
+def _cordon_sort_key(node: Node) -> tuple[bool, bool, str]:
     """Return the sort key that orders nodes by their cordon status.
 
     Nodes that an interrupted step left cordoned come first. Nodes that an operator cordoned come
     last, because they receive no pods and would be useless as canaries.
     """
-    return (not marks.ours(node), node.unschedulable and not marks.ours(node), node.name)
+    return (
+        not marks.is_cordoned_by_pawl(node),
+        node.unschedulable and not marks.is_cordoned_by_pawl(node),
+        node.name,
+    )
 
 
-def _to_do(draft: Draft, pool: str, target: Version) -> list[Node]:
+def _nodes_to_upgrade(draft: Draft, pool: str, target: Version) -> list[Node]:
     todo = []
     for node in _in_pool(draft, pool):
         current = version_of("kubelet", node, draft.state)
-        if current is None or current < target or marks.ours(node):
+        if current is None or current < target or marks.is_cordoned_by_pawl(node):
             todo.append(node)
 
     return _in_order(draft, todo)
@@ -117,12 +121,12 @@ def _in_order(draft: Draft, nodes: Sequence[Node]) -> list[Node]:
     """
 
     def late(node: Node) -> tuple[bool, bool]:
-        if marks.ours(node):
+        if marks.is_cordoned_by_pawl(node):
             return False, False
         holds = bool(_restarts(draft, node)) and draft.state.holds_address(node.host)
         return holds, edits.is_leader(draft.state, node.host)
 
-    return sorted(sorted(nodes, key=_ours_first), key=late)
+    return sorted(sorted(nodes, key=_cordon_sort_key), key=late)
 
 
 def _at_target(draft: Draft, pool: str, target: Version) -> tuple[str, ...]:
@@ -130,7 +134,9 @@ def _at_target(draft: Draft, pool: str, target: Version) -> tuple[str, ...]:
         sorted(
             n.name
             for n in _in_pool(draft, pool)
-            if (v := version_of("kubelet", n, draft.state)) and v >= target and not marks.ours(n)
+            if (v := version_of("kubelet", n, draft.state))
+            and v >= target
+            and not marks.is_cordoned_by_pawl(n)
         )
     )
 
@@ -141,7 +147,7 @@ def _soak(draft: Draft, pool: str, target: Version, canary: str) -> None:
         Soak(
             gate="node",
             seconds=draft.config.policy.soak.node,
-            guards=Guarded(
+            guards=CheckpointCondition(
                 component="kubelet", version=str(target), new=_at_target(draft, pool, target)
             ),
         ),
@@ -159,11 +165,11 @@ def _too_new(draft: Draft, pool: str, target: Version) -> list[Node]:
         n
         for n in _in_pool(draft, pool)
         if (v := versions.get(n.name, target)) > target
-        and not stays_ahead(v, target, versions.values())
+        and not keeps_newer_patch(v, target, versions.values())
     ]
 
 
-def go_back(draft: Draft, nodes: Sequence[Node], target: Version, *, replace: bool) -> None:
+def roll_back_nodes(draft: Draft, nodes: Sequence[Node], target: Version, *, replace: bool) -> None:
     """Add the steps that roll these nodes back to an older kubelet version.
 
     The skew policy must allow that version. There is no canary, because the cluster ran the version
@@ -175,14 +181,14 @@ def go_back(draft: Draft, nodes: Sequence[Node], target: Version, *, replace: bo
     """
     todo = _in_order(draft, nodes)
     if replace:
-        _open(draft, todo, target)
+        _uncordon_remaining(draft, todo, target)
     for node in todo:
         current = version_of("kubelet", node, draft.state)
         if not replace:
             draft.stage("nodes", node.host or node.name, "kubelet", target)
             draft.add(
                 f"nodes/{target}/swap/{node.name}",
-                SwapNode(
+                UpgradeNode(
                     node=node.name,
                     source=str(current),
                     target=str(target),
@@ -199,13 +205,15 @@ def go_back(draft: Draft, nodes: Sequence[Node], target: Version, *, replace: bo
         _retire_batch(draft, [node], target)
 
 
-def _open(draft: Draft, leaving: Sequence[Node], target: Version) -> None:
+def _uncordon_remaining(draft: Draft, leaving: Sequence[Node], target: Version) -> None:
     staying = {n.name for n in draft.state.nodes} - {n.name for n in leaving}
-    cordoned = [n.name for n in draft.state.nodes if n.name in staying and marks.touched(n)]
+    cordoned = [
+        n.name for n in draft.state.nodes if n.name in staying and marks.is_tainted_or_cordoned(n)
+    ]
     if cordoned:
         draft.add(
             f"nodes/{target}/open",
-            OpenNodes(nodes=tuple(sorted(cordoned))),
+            UntaintNodes(nodes=tuple(sorted(cordoned))),
             why="Uncordons the remaining old nodes, so that they can run pods again.",
         )
 
@@ -217,44 +225,46 @@ def _in_place(
 
     If `earlier` is given, staging the binaries depends only on those steps.
     """
-    todo = _to_do(draft, pool, target)
+    todo = _nodes_to_upgrade(draft, pool, target)
     if not todo:
         return
-    with draft.side_by_side(earlier):
+    with draft.parallel(earlier):
         for node in sorted(_in_pool(draft, pool), key=lambda n: n.name):
             for component in ("kubelet", "kube-proxy"):
                 current = version_of(component, node, draft.state)
                 if current is not None and current < target:
-                    draft.stage("nodes", node.host or node.name, component, target, BEFORE_A_STOP)
+                    draft.stage(
+                        "nodes", node.host or node.name, component, target, STAGE_DESCRIPTION
+                    )
     upgraded = len(_at_target(draft, pool, target))
     size = 1 if pool == CONTROL_PLANE_POOL else draft.config.policy.limits.max_unavailable
     if upgraded == 0:
-        _swap_batch(draft, pool, todo[:1], target)
+        _upgrade_batch(draft, pool, todo[:1], target)
         rest, canary = todo[1:], todo[0].name
     else:
         rest, canary = todo, "the first node"
     if rest and upgraded <= 1 and pool != CONTROL_PLANE_POOL:
         _soak(draft, pool, target, canary)
     for i in range(0, len(rest), size):
-        _swap_batch(draft, pool, rest[i : i + size], target)
+        _upgrade_batch(draft, pool, rest[i : i + size], target)
 
 
-def _swap_batch(draft: Draft, pool: str, nodes: list[Node], target: Version) -> None:
+def _upgrade_batch(draft: Draft, pool: str, nodes: list[Node], target: Version) -> None:
     """Add steps that upgrade these nodes in parallel, after all preceding steps."""
-    with draft.side_by_side():
+    with draft.parallel():
         for node in nodes:
             host, restarts = node.host or node.name, _restarts(draft, node)
             draft.add(
                 f"nodes/{target}/swap/{node.name}",
-                SwapNode(
+                UpgradeNode(
                     node=node.name,
-                    source=_told(node, draft),
+                    source=_kubelet_version(node, draft),
                     target=str(target),
                     restarts=restarts,
-                    kubeadm=kubeadm_writes(draft, node, target),
+                    kubeadm=kubeadm_subcommand(draft, node, target),
                 ),
                 why="Upgrades this node first, because an interrupted step left it cordoned."
-                if marks.ours(node)
+                if marks.is_cordoned_by_pawl(node)
                 else f"Drains the node (pool {pool}), upgrades its kubelet, and uncordons it.",
                 risk="Other nodes need spare capacity for the evicted pods.",
                 disruption=disruption(draft, host, restarts),
@@ -262,7 +272,7 @@ def _swap_batch(draft: Draft, pool: str, nodes: list[Node], target: Version) -> 
 
 
 def _restarts(draft: Draft, node: Node) -> tuple[str, ...]:
-    return stacked.pods_of(node.host or node.name, draft.state)
+    return stacked.static_pods_of(node.host or node.name, draft.state)
 
 
 def disruption(draft: Draft, host: str, restarts: tuple[str, ...]) -> str:
@@ -274,18 +284,18 @@ def disruption(draft: Draft, host: str, restarts: tuple[str, ...]) -> str:
     facts = draft.state.host(host)
     others = sorted(set(facts.manifests if facts else ()) - set(restarts))
     if not restarts and not others:
-        return _DRAINED
+        return _DRAIN_IMPACT
     pods = (*restarts, *others)
     restart = "restart" if len(pods) > 1 else "restarts"
-    impact = f"{_DRAINED}; {', '.join(pods)} {restart} with the kubelet"
+    impact = f"{_DRAIN_IMPACT}; {', '.join(pods)} {restart} with the kubelet"
     if "etcd" in restarts and len(draft.state.voters) == 2:
         return f"{impact}: {api_stops.QUORUM_LOST}"
     if api_stops.API_SERVER not in restarts:
         return impact
-    return api_stops.with_others(impact, host, draft.state, draft.config)
+    return api_stops.with_api_server_impact(impact, host, draft.state, draft.config)
 
 
-def kubeadm_writes(draft: Draft, node: Node, target: Version) -> Literal["", "apply", "node"]:
+def kubeadm_subcommand(draft: Draft, node: Node, target: Version) -> Literal["", "apply", "node"]:
     """Return how kubeadm upgrades the node: "apply" on the first control plane, else "node".
 
     "apply" also writes the cluster's configuration. Return "" if kubeadm does not manage the
@@ -304,12 +314,13 @@ def _add_ons(draft: Draft, target: Version) -> tuple[str, ...]:
     kube-proxy rollout.
     """
     before = draft.frontier
-    upgraded = any(isinstance(s.action, SwapNode) and s.action.kubeadm for s in draft.steps)
+    upgraded = any(isinstance(s.action, UpgradeNode) and s.action.kubeadm for s in draft.steps)
     pending = any(
-        _to_do(draft, p, target) for p in {draft.state.pool_of(n) for n in draft.state.nodes}
+        _nodes_to_upgrade(draft, p, target)
+        for p in {draft.state.pool_of(n) for n in draft.state.nodes}
     )
     if draft.config.layout.kind == "kubeadm":
-        add_ons.plan_kubeadms(draft, target, nodes_change=upgraded or pending)
+        add_ons.plan_kubeadm_add_ons(draft, target, nodes_change=upgraded or pending)
     return before
 
 
@@ -319,31 +330,31 @@ def _replace(draft: Draft, pool: str, target: Version) -> None:
         for n in _in_pool(draft, pool)
         if (v := version_of("kubelet", n, draft.state)) is None or v < target
     ]
-    old.sort(key=_ours_first)
-    for node in [n for n in old if marks.successor(n.name, str(target)) == n.name]:
+    old.sort(key=_cordon_sort_key)
+    for node in [n for n in old if marks.successor_name(n.name, str(target)) == n.name]:
         old.remove(node)  # Created for this release, then rolled back in place.
         draft.stage("nodes", node.host or node.name, "kubelet", target)
-        _swap_batch(draft, pool, [node], target)
+        _upgrade_batch(draft, pool, [node], target)
     if not old:
         return
     upgraded = len(_at_target(draft, pool, target))
     canary = old[:1] if upgraded <= 1 else []
-    cordon = CloseNodes(nodes=tuple(sorted(n.name for n in old)))
+    cordon = TaintNodes(nodes=tuple(sorted(n.name for n in old)))
     if canary:
         _add_batch(draft, pool, canary, target)
-    _close(draft, pool, cordon, target)
+    _cordon_old_nodes(draft, pool, cordon, target)
     if canary:
         _retire_batch(draft, canary, target)
     rest = old[len(canary) :]
     if rest and upgraded <= 1:
-        _soak(draft, pool, target, marks.successor(old[0].name, str(target)))
+        _soak(draft, pool, target, marks.successor_name(old[0].name, str(target)))
     surge = draft.config.policy.limits.max_surge
     for i in range(0, len(rest), surge):
         _add_batch(draft, pool, rest[i : i + surge], target)
         _retire_batch(draft, rest[i : i + surge], target)
 
 
-def _close(draft: Draft, pool: str, action: CloseNodes, target: Version) -> None:
+def _cordon_old_nodes(draft: Draft, pool: str, action: TaintNodes, target: Version) -> None:
     draft.add(
         f"nodes/{target}/{pool}/close",
         action,
@@ -353,9 +364,9 @@ def _close(draft: Draft, pool: str, action: CloseNodes, target: Version) -> None
 
 
 def _add_batch(draft: Draft, pool: str, nodes: list[Node], target: Version) -> None:
-    with draft.side_by_side():
+    with draft.parallel():
         for node in nodes:
-            name = marks.successor(node.name, str(target))
+            name = marks.successor_name(node.name, str(target))
             draft.add(
                 f"nodes/{target}/add/{name}",
                 AddNode(
@@ -363,35 +374,35 @@ def _add_batch(draft: Draft, pool: str, nodes: list[Node], target: Version) -> N
                     pool=pool,
                     target=str(target),
                     replaces=node.name,
-                    source=_told(node, draft),
+                    source=_kubelet_version(node, draft),
                 ),
                 why="Creates a new node for the evicted pods and waits until it is Ready.",
                 risk="The provider must have capacity for an additional machine.",
             )
 
 
-def _told(node: Node, draft: Draft) -> str:
+def _kubelet_version(node: Node, draft: Draft) -> str:
     return str(version_of("kubelet", node, draft.state) or "")
 
 
 def _retire_batch(draft: Draft, nodes: list[Node], target: Version) -> None:
-    with draft.side_by_side():
+    with draft.parallel():
         for node in nodes:
-            successor = marks.successor(node.name, str(target))
+            successor = marks.successor_name(node.name, str(target))
             draft.add(
                 f"nodes/{target}/retire/{node.name}",
                 RetireNode(
                     node=node.name,
                     machine=node.host or node.name,
                     successor=successor,
-                    source=_told(node, draft),
+                    source=_kubelet_version(node, draft),
                 ),
                 why="Drains the old node and removes its machine.",
-                disruption=_DRAINED,
+                disruption=_DRAIN_IMPACT,
             )
 
 
-def _proxies(draft: Draft, pools: list[str], target: Version) -> None:
+def _plan_kube_proxies(draft: Draft, pools: list[str], target: Version) -> None:
     for node in sorted(draft.state.nodes, key=lambda n: n.name):
         if draft.state.pool_of(node) not in pools:
             continue
@@ -402,10 +413,10 @@ def _proxies(draft: Draft, pools: list[str], target: Version) -> None:
         )
         if current is None or current == target or (current > target and stays):
             continue
-        swap_proxy(draft, node, target)
+        plan_kube_proxy(draft, node, target)
 
 
-def swap_proxy(draft: Draft, node: Node, target: Version) -> None:
+def plan_kube_proxy(draft: Draft, node: Node, target: Version) -> None:
     """Add the step that moves a node's kube-proxy to `target`.
 
     For a rollback, also add the step that stages the older binary.
@@ -415,13 +426,13 @@ def swap_proxy(draft: Draft, node: Node, target: Version) -> None:
         draft.stage("nodes", host, "kube-proxy", target)
     draft.add(
         f"add-ons/{target}/kube-proxy/{host}",
-        SwapKubeProxy(host=host, source=str(current or ""), target=str(target)),
+        UpgradeKubeProxy(host=host, source=str(current or ""), target=str(target)),
         why="Restarts kube-proxy with this version. It must not be newer than any API server.",
         disruption="existing Service connections are kept; Service updates lag by a few seconds",
     )
 
 
-def remove(draft: Draft, name: str, target: Version) -> None:
+def remove_orphaned_machine(draft: Draft, name: str, target: Version) -> None:
     """Add a step that deletes a partly created or partly removed machine that has no node."""
     draft.add(
         f"nodes/{target}/retire/{name}",

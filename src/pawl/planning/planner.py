@@ -20,15 +20,18 @@ from collections.abc import Mapping, Sequence
 import msgspec
 
 from pawl.compat.knowledge import bundle
-from pawl.compat.knowledge.rows import newest
-from pawl.compat.knowledge.store import Knowledge, shipped
+from pawl.compat.knowledge.rows import latest_patches_by_minor
+from pawl.compat.knowledge.store import ReleaseData, default_release_data
 from pawl.model import accept
-from pawl.model.actions import Landed, PointOfNoReturn, Preflight
+from pawl.model.actions import PointOfNoReturn, Preflight, VerifyUpgrade
 from pawl.model.binaries import Binaries
 from pawl.model.dates import iso_date
 from pawl.model.errors import Refused
 from pawl.model.facts.cluster import ClusterState
-from pawl.model.facts.effective_version import effective, effective_controller
+from pawl.model.facts.effective_version import (
+    effective_api_server_minor,
+    effective_controller_minor,
+)
 from pawl.model.findings import Finding
 from pawl.model.plan import Plan, Source, Step, Target, decode
 from pawl.model.release_notes import URGENT
@@ -41,9 +44,9 @@ from pawl.planning.downtime import with_downtime
 from pawl.planning.draft import Draft
 from pawl.planning.etcd import complete_etcd, plan_etcd
 from pawl.planning.nodes import plan_nodes
-from pawl.planning.ways_back.ways import with_exits
+from pawl.planning.ways_back.ways import with_rollback_paths
 from pawl.rules import checks, skew
-from pawl.rules.experience import Experience
+from pawl.rules.experience import DurationHistory
 from pawl.rules.plan_evidence import PlanEvidence
 from pawl.rules.pool_sizes import pool_sizes
 from pawl.rules.root_causes import OUTAGES, root_causes
@@ -56,12 +59,12 @@ def plan(
     config: Config,
     *,
     releases: Mapping[str, str] | None = None,
-    complaints: Sequence[checks.FlagComplaint] = (),
+    complaints: Sequence[checks.FlagRejection] = (),
     evidence: PlanEvidence | None = None,
     waivers: Sequence[accept.Waiver] = (),
-    knowledge: Knowledge | None = None,
+    knowledge: ReleaseData | None = None,
     binaries: Sequence[Binaries] = (),
-    experience: Experience | None = None,
+    experience: DurationHistory | None = None,
     as_of: Source | None = None,
 ) -> Plan:
     """Return the plan that moves the cluster from `state` to `target`.
@@ -85,7 +88,7 @@ def plan(
     Raises:
         Refused: No plan is possible. The error lists every blocker from the checks and the planner.
     """
-    data = knowledge or shipped()
+    data = knowledge or default_release_data()
     facts = checks.Facts(
         state=state,
         target=target,
@@ -97,7 +100,7 @@ def plan(
         binaries=tuple(binaries),
     )
     findings, used = accept.apply(checks.run(facts), tuple(waivers), iso_date(state.taken_at))
-    blockers = [f for f in findings if f.refuses]
+    blockers = [f for f in findings if f.is_blocking]
     for code in (accept.UNSUPPORTED_VERSION, accept.UNKNOWN_TARGET):
         if unsupported := [f.sentence() for f in blockers if f.code == code]:
             raise Refused(unsupported)  # Other findings are incomplete for such a version.
@@ -107,7 +110,7 @@ def plan(
         target=target,
         config=config,
         releases={
-            **newest(r for r in data.releases if r.project == "etcd"),
+            **latest_patches_by_minor(r for r in data.releases if r.project == "etcd"),
             **{Minor.parse(m): Version.parse(v) for m, v in (releases or {}).items()},
         },
         drain_seconds=facts.moves.drain_seconds if facts.moves else {},
@@ -123,15 +126,15 @@ def plan(
     )
     reasons = (
         [
-            accept.refusal(f)
+            accept.format_blocker(f)
             for f in root_causes(blockers, state, evidence.notes if evidence else ())
         ]
         + expired_waivers
-        + [p for p in draft.problems if not _said_already(p, blockers)]
+        + [p for p in draft.problems if not _is_already_reported(p, blockers)]
     )
     if reasons:
         raise Refused(reasons)
-    steps = _each_its_own_approval(_with_preflight(draft.steps))
+    steps = _with_unique_approvals(_with_preflight(draft.steps))
     sealed = Plan(
         cluster=state.cluster,
         target=target,
@@ -145,11 +148,11 @@ def plan(
         temporary_changes=evidence.moves.temporary_changes if evidence and evidence.moves else (),
         pace=config.policy.pace,
         binaries=facts.binaries,
-        restarts=restarts.of_pods(steps, state),
+        restarts=restarts.count_pod_restarts(steps, state),
         graceful_stops=draft.graceful_stops,
-        api_away=restarts.of_the_api(steps, state),
-        steps=with_exits(steps, state),
-    ).sealed()
+        api_outages=restarts.count_api_outages(steps, state),
+        steps=with_rollback_paths(steps, state),
+    ).with_digest()
     try:
         return decode(msgspec.json.encode(sealed))
     except ValueError as error:
@@ -161,7 +164,7 @@ def plan(
         ) from error
 
 
-def _said_already(problem: str, blockers: Sequence[Finding]) -> bool:
+def _is_already_reported(problem: str, blockers: Sequence[Finding]) -> bool:
     """Return whether a check already reported this planning problem."""
     if problem.startswith("PAWL-P004") and any(f.code in OUTAGES for f in blockers):
         return True  # while a component is down, every step that stops another one is unsafe
@@ -170,16 +173,16 @@ def _said_already(problem: str, blockers: Sequence[Finding]) -> bool:
 
 
 def _steps(draft: Draft) -> None:
-    add_ons.plan_own(draft, "before")
-    if draft.wants("etcd"):
+    add_ons.plan_configured_add_ons(draft, "before")
+    if draft.includes("etcd"):
         plan_etcd(draft)
     if draft.target.kubernetes:
         _kubernetes(draft, Version.parse(draft.target.kubernetes))
-    add_ons.plan_own(draft, "after")
+    add_ons.plan_configured_add_ons(draft, "after")
     kubeadm.plan_config_update(draft, "landed")
     draft.add(
         "landed",
-        Landed(),
+        VerifyUpgrade(),
         why="Verifies that every component runs its new version and that pawl has reverted its "
         "temporary changes.",
     )
@@ -202,7 +205,7 @@ def _with_preflight(steps: list[Step]) -> tuple[Step, ...]:
     )
 
 
-def _each_its_own_approval(steps: tuple[Step, ...]) -> tuple[Step, ...]:
+def _with_unique_approvals(steps: tuple[Step, ...]) -> tuple[Step, ...]:
     """Give each point of no return a unique approval name when a plan has several hops.
 
     The release is appended to the name, as in "etcd-last-member-3.7.1", so that a single approval
@@ -223,23 +226,23 @@ def _each_its_own_approval(steps: tuple[Step, ...]) -> tuple[Step, ...]:
 
 
 def _kubernetes(draft: Draft, target: Version) -> None:
-    if not draft.wants("control-plane"):
-        if draft.wants("nodes"):
+    if not draft.includes("control-plane"):
+        if draft.includes("nodes"):
             plan_nodes(draft, target)
         return
-    path = _chain(draft, target)
+    path = _upgrade_path(draft, target)
     if not path:
         return
     for hop in path:
-        if draft.wants("nodes"):
-            _lagging_nodes(draft, hop)
+        if draft.includes("nodes"):
+            _upgrade_lagging_nodes(draft, hop)
         plan_control_plane(draft, hop)
     complete_etcd(draft)
-    if draft.wants("nodes"):
+    if draft.includes("nodes"):
         plan_nodes(draft, target)
 
 
-def _chain(draft: Draft, target: Version) -> list[Version]:
+def _upgrade_path(draft: Draft, target: Version) -> list[Version]:
     """Return the releases that the control plane is upgraded through, ending with `target`.
 
     If the release of an intermediate minor is unknown, refuse the plan and return an empty list.
@@ -276,7 +279,7 @@ def _chain(draft: Draft, target: Version) -> list[Version]:
 def _controllers_behind(state: ClusterState, minor: Minor) -> bool:
     """Return whether any controller runs or emulates a minor version older than `minor`."""
     for c in state.controllers:
-        emulated = effective_controller(c, state)
+        emulated = effective_controller_minor(c, state)
         version = version_of(c.component, c, state)
         if (emulated is not None and emulated < minor) or (
             version is not None and version.minor_line < minor
@@ -285,7 +288,7 @@ def _controllers_behind(state: ClusterState, minor: Minor) -> bool:
     return False
 
 
-def _lagging_nodes(draft: Draft, hop: Version) -> None:
+def _upgrade_lagging_nodes(draft: Draft, hop: Version) -> None:
     """Upgrade the nodes first if they would violate the skew policy with API servers at `hop`."""
     span = skew.api_range(draft.state)
     if span is None:
@@ -294,7 +297,7 @@ def _lagging_nodes(draft: Draft, hop: Version) -> None:
         n.name
         for n in draft.state.nodes
         for v in (version_of("kubelet", n, draft.state), version_of("kube-proxy", n, draft.state))
-        if v is not None and hop.minor_line - v.minor_line > skew.node_may_lag(v.minor_line)
+        if v is not None and hop.minor_line - v.minor_line > skew.max_node_skew(v.minor_line)
     ]
     if too_old:
         present = [
@@ -327,7 +330,8 @@ def fingerprint(state: ClusterState) -> str:
             for m in state.members
         ),
         sorted(
-            [a.host, a.version or "", str(effective(a, state) or "")] for a in state.api_servers
+            [a.host, a.version or "", str(effective_api_server_minor(a, state) or "")]
+            for a in state.api_servers
         ),
         sorted([c.component, c.host, c.version or ""] for c in state.controllers),
         sorted(

@@ -12,16 +12,16 @@ from itertools import chain, groupby
 
 from msgspec.structs import asdict
 
-from pawl.compat.knowledge.rows import key
+from pawl.compat.knowledge.rows import minor_sort_key
 from pawl.model.actions import InstallAddOn, PointOfNoReturn, SetAddOnImages, Soak
-from pawl.model.durations import duration
+from pawl.model.durations import format_duration
 from pawl.model.facts.add_ons import name_of
 from pawl.model.findings import Finding
 from pawl.model.plan import Phase, Plan, Step
 from pawl.model.plural import counted
 from pawl.model.settings.pace import Pace
 from pawl.model.similar_findings import merge_similar
-from pawl.model.text import line as escaped
+from pawl.model.text import single_line as escaped
 from pawl.moves.obstacles import RESOLUTIONS
 from pawl.planning.api_stops import API_SERVER
 from pawl.rules import gate_condition, predict
@@ -36,17 +36,18 @@ PHASES: dict[Phase, str] = {
 }
 
 
-LONG_ROW, KEPT_OF_ROW = 12, 4
-"""More than `LONG_ROW` similar steps in a row are shortened to the first `KEPT_OF_ROW`."""
+MAX_SIMILAR_STEPS, SHOWN_SIMILAR_STEPS = 12, 4
+"""More than `MAX_SIMILAR_STEPS` similar steps in a row are shortened to the first
+`SHOWN_SIMILAR_STEPS`."""
 
-LOOSENED = {
+TEMPORARY_CHANGES = {
     "scale": RESOLUTIONS["scale"],
     "restart": "one rolling restart",
     "always-allow": RESOLUTIONS["always-allow"],
 }
 
 
-def what(plan: Plan) -> str:
+def describe_target(plan: Plan) -> str:
     """Return a plan's goal: "Kubernetes 1.36.0 -> 1.37.0, etcd 3.5.33 -> 3.6.14 (in-place)"."""
     t = plan.target
     parts = []
@@ -75,9 +76,9 @@ def summary(plan: Plan) -> list[str]:
     soaks = sum(s.action.fixed_seconds or 0.0 for s in plan.steps)
     wall = predict.wall_seconds(plan.steps)
     lines = [
-        f"Plan {plan.digest[:12]} for {plan.cluster}: {what(plan)}",
-        f"{counted(len(plan.steps), 'step')}, about {duration(wall)}"
-        + (f", of which {duration(soaks)} is soaking." if soaks else "."),
+        f"Plan {plan.digest[:12]} for {plan.cluster}: {describe_target(plan)}",
+        f"{counted(len(plan.steps), 'step')}, about {format_duration(wall)}"
+        + (f", of which {format_duration(soaks)} is soaking." if soaks else "."),
     ]
     if plan.restarts:
         counts = ", ".join(f"{name} {n}×" for name, n in plan.restarts.items())
@@ -95,9 +96,9 @@ def summary(plan: Plan) -> list[str]:
             f"Adds these missing settings to the kube-apiserver manifest on {', '.join(hosts)}: "
             f"{settings_text}."
         )
-    if plan.api_away:
+    if plan.api_outages:
         lines.append(
-            f"API downtime: {counted(plan.api_away, 'outage')}, each as long as one restart."
+            f"API downtime: {counted(plan.api_outages, 'outage')}, each as long as one restart."
         )
     return lines + points_of_no_return(plan)
 
@@ -108,7 +109,7 @@ def points_of_no_return(plan: Plan) -> list[str]:
     return [f"Point of no return {g.approval}: {g.loses}" for g in gates]
 
 
-def times(plan: Plan) -> str:
+def prediction_sources(plan: Plan) -> str:
     """Return a line that names the sources of the predicted durations, or "" if all are
     defaults."""
     counts = Counter(str(s.seconds_from) for s in plan.steps)
@@ -124,7 +125,7 @@ def findings(found: Iterable[Finding]) -> list[str]:
     about many objects are merged.
     """
     entries: list[tuple[str, str]] = []
-    ordered = sorted(found, key=lambda f: key(f.minor) if f.minor else (0, 0))
+    ordered = sorted(found, key=lambda f: minor_sort_key(f.minor) if f.minor else (0, 0))
     for f in ordered:
         at = f"at {f.minor}: " if f.minor else ""
         word = "waived" if f.waived else f.severity.value
@@ -159,7 +160,7 @@ def columns(plan: Plan) -> list[tuple[str, str, str, str, str]]:
         (
             str(number),
             step.id,
-            duration(step.seconds) if step.seconds else "",
+            format_duration(step.seconds) if step.seconds else "",
             "" if step.exit.name == "none" else step.exit.name,
             step.approval,
         )
@@ -192,61 +193,63 @@ def installs(plan: Plan) -> list[str]:
     ]
 
 
-def own_pace(plan: Plan) -> list[str]:
+def pace_overrides(plan: Plan) -> list[str]:
     """Return the eviction pace settings that differ from the defaults, such as "settle 20"."""
     pace = asdict(plan.pace).items()
     return [f"{name} {value:g}" for name, value in pace if value != getattr(Pace(), name)]
 
 
-def _step_lines(number: int, step: Step, said: dict[str, list[str]]) -> list[str]:
+def _step_lines(number: int, step: Step, shown: dict[str, list[str]]) -> list[str]:
     """Return the lines that describe a step, omitting repeated details.
 
-    `said` holds the last rollback path shown and the last details shown for each kind of step. This
-    function updates it.
+    `shown` holds the last rollback path shown and the last details shown for each kind of step.
+    This function updates it.
     """
-    time = f"  [{duration(step.seconds)}]" if step.seconds else ""
+    time = f"  [{format_duration(step.seconds)}]" if step.seconds else ""
     guards = step.action.guards if isinstance(step.action, Soak) else None
     fields = {
         "approval": step.approval,
-        "while": f"{gate_condition.sentence(guards)}." if guards else "",
+        "while": f"{gate_condition.describe_condition(guards)}." if guards else "",
         "risk": step.risk,
         "disruption": "" if step.disruption == "none" else step.disruption,
     }
     details = [f"      {step.why}", *(f"      {k:<11}{v}" for k, v in fields.items() if v)]
     rollback = "" if step.exit.name == "none" else f"{step.exit.name}: {step.exit.how}"
     lines = [f"{number:>4}. {step.id}{time}"]
-    if said.get(step.action.kind) != details:
+    if shown.get(step.action.kind) != details:
         lines += details
-    if rollback and said["exit"] != [rollback]:
+    if rollback and shown["exit"] != [rollback]:
         lines.append(f"      {'rollback':<11}{rollback}")
-    said |= {step.action.kind: details, "exit": [rollback]}
+    shown |= {step.action.kind: details, "exit": [rollback]}
     return lines
 
 
-def _shortened(said: Iterable[tuple[type, list[str]]]) -> list[str]:
+def _shortened(rendered: Iterable[tuple[type, list[str]]]) -> list[str]:
     """Join the lines of (action type, lines) pairs, truncating long runs of similar steps."""
     lines: list[str] = []
-    for (_, bare), row in groupby(said, key=lambda s: (s[0], len(s[1]) == 1)):
+    for (_, bare), row in groupby(rendered, key=lambda s: (s[0], len(s[1]) == 1)):
         steps = [step_lines for _, step_lines in row]
-        if not bare or len(steps) <= LONG_ROW:
+        if not bare or len(steps) <= MAX_SIMILAR_STEPS:
             lines += chain.from_iterable(steps)
             continue
-        lines += chain.from_iterable(steps[:KEPT_OF_ROW])
-        lines.append(f"      and {len(steps) - KEPT_OF_ROW} more like these; -o table lists all")
+        lines += chain.from_iterable(steps[:SHOWN_SIMILAR_STEPS])
+        lines.append(
+            f"      and {len(steps) - SHOWN_SIMILAR_STEPS} more like these; -o table lists all"
+        )
     return lines
 
 
 def text(plan: Plan) -> str:
     """Return the whole plan as text. Details that repeat between steps are shown once."""
     lines = summary(plan)
-    if sources := times(plan):
+    if sources := prediction_sources(plan):
         lines += [sources]
     if plan.findings:
         lines += ["", "Findings", *(f"  {line}" for line in findings(plan.findings))]
     if plan.temporary_changes:
         lines += ["", "Temporary changes (reverted after the pods have moved)"]
-        lines += [f"  {x.workload}: {LOOSENED[x.what]}" for x in plan.temporary_changes]
-    if overrides := own_pace(plan):
+        lines += [f"  {x.workload}: {TEMPORARY_CHANGES[x.what]}" for x in plan.temporary_changes]
+    if overrides := pace_overrides(plan):
         lines += ["", f"Custom eviction pace: {', '.join(overrides)} (policy.pace)"]
     if plan.notes:
         lines += ["", "Urgent release notes", *(f"  {line}" for line in notes(plan))]
@@ -260,7 +263,7 @@ def text(plan: Plan) -> str:
     number, when = 0, predict.schedule(plan.steps)
     for phase, row in groupby(plan.steps, key=lambda s: s.phase):
         steps = list(row)
-        total = duration(predict.busy_seconds(when[s.id] for s in steps))
+        total = format_duration(predict.busy_seconds(when[s.id] for s in steps))
         lines += ["", f"{PHASES[phase]}  ({counted(len(steps), 'step')}, {total})"]
         shown = {"exit": shown["exit"]}
         numbered = enumerate(steps, number + 1)

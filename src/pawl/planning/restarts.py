@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable
 
-from pawl.model.actions import SwapNode
+from pawl.model.actions import UpgradeNode
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.plan import Step
 from pawl.rules import quorum
 
 
-def of_pods(steps: Iterable[Step], state: ClusterState) -> dict[str, int]:
+def count_pod_restarts(steps: Iterable[Step], state: ClusterState) -> dict[str, int]:
     """Return the maximum number of restarts on any one host for each static pod component.
 
     `state` is the cluster before the first step. The result is empty if it has no static pods.
@@ -21,9 +21,9 @@ def of_pods(steps: Iterable[Step], state: ClusterState) -> dict[str, int]:
     stops: Counter[tuple[str, str]] = Counter()
     for step in steps:
         worst = step.action.during(state)
-        for host in (h for h in state.hosts if h.name in step.action.touches):
-            if isinstance(step.action, SwapNode):
-                stops.update((host.name, c) for c in step.action.started_anew)
+        for host in (h for h in state.hosts if h.name in step.action.affected_hosts):
+            if isinstance(step.action, UpgradeNode):
+                stops.update((host.name, c) for c in step.action.restarted_pods)
                 continue
             for installed in host.installed:
                 if (
@@ -39,17 +39,17 @@ def of_pods(steps: Iterable[Step], state: ClusterState) -> dict[str, int]:
     return most
 
 
-def of_the_api(steps: Iterable[Step], state: ClusterState) -> int:
+def count_api_outages(steps: Iterable[Step], state: ClusterState) -> int:
     """Return the number of steps during which the Kubernetes API is unavailable.
 
     Such steps occur in clusters with a single API server or a single etcd member.
     """
     times = 0
     for step in steps:
-        times += _answers(state) and not _answers(step.action.during(state))
+        times += _is_api_available(state) and not _is_api_available(step.action.during(state))
         state = step.action.after(state)
     return times
 
 
-def _answers(state: ClusterState) -> bool:
-    return quorum.kept(state) and any(state.serves(a.host) for a in state.api_servers)
+def _is_api_available(state: ClusterState) -> bool:
+    return quorum.has_quorum(state) and any(state.is_serving(a.host) for a in state.api_servers)

@@ -49,18 +49,18 @@ class Artifact(msgspec.Struct, frozen=True, kw_only=True):
 class ArtifactProgress(msgspec.Struct, frozen=True, kw_only=True):
     """A progress message, with the estimated remaining time in seconds if it is known.
 
-    `passing` marks a transient message, such as a counter, that the next message replaces.
+    `transient` marks a transient message, such as a counter, that the next message replaces.
     """
 
     text: str
     eta: float | None = None
-    passing: bool = False
+    transient: bool = False
 
 
-Report = Callable[[ArtifactProgress], None]
+ProgressCallback = Callable[[ArtifactProgress], None]
 
 
-def silent(_: ArtifactProgress) -> None:
+def ignore_progress(_: ArtifactProgress) -> None:
     """Discard a progress message."""
 
 
@@ -72,8 +72,8 @@ class Artifacts(Protocol):
         component: str,
         version: Version | str,
         *,
-        processor: str = "",
-        progress: Report = silent,
+        architecture: str = "",
+        progress: ProgressCallback = ignore_progress,
     ) -> Artifact:
         """Return the verified binaries of a component ("kubelet") or bundle ("kubernetes").
 
@@ -81,7 +81,7 @@ class Artifacts(Protocol):
         Debian packages `kubelet.deb`, `kubeadm.deb` and `kubectl.deb`.
 
         Args:
-            processor: The hosts' CPU architecture, such as "amd64". Defaults to this machine's.
+            architecture: The hosts' CPU architecture, such as "amd64". Defaults to this machine's.
 
         Raises:
             ArtifactError: No source has the artifact; the message gives the reason for each source.
@@ -89,6 +89,6 @@ class Artifacts(Protocol):
         """
         ...
 
-    async def held(self, component: str) -> tuple[Version, ...]:
+    async def local_versions(self, component: str) -> tuple[Version, ...]:
         """Return the versions that are available without a download or build, oldest first."""
         ...

@@ -14,7 +14,7 @@ from pawl.model.facts.cluster import BalancerMember
 class Balancer(Protocol):
     async def members(self) -> tuple[BalancerMember, ...]: ...
 
-    async def given(self, name: str) -> int | None:
+    async def connection_count(self, name: str) -> int | None:
         """Return a counter of the connections that the load balancer has sent to the server.
 
         The counter starts at an arbitrary value and never decreases. A caller polls it to detect

@@ -54,7 +54,7 @@ class Etcd(Protocol):
         """
         ...
 
-    async def saved(self, path: Path, size: int) -> bool:
+    async def snapshot_exists(self, path: Path, size: int) -> bool:
         """Return whether the snapshot file still exists and has this size in bytes."""
         ...
 

@@ -16,7 +16,7 @@ from typing import Literal, Protocol
 
 import msgspec
 
-from pawl.model.facts.cluster import Sums
+from pawl.model.facts.cluster import FileChecksums
 
 
 class StagedFile(msgspec.Struct, frozen=True, kw_only=True):
@@ -28,15 +28,15 @@ class StagedFile(msgspec.Struct, frozen=True, kw_only=True):
     sha256: str
 
 
-class Release(msgspec.Struct, frozen=True, kw_only=True):
+class HostRelease(msgspec.Struct, frozen=True, kw_only=True):
     """One version of a component on a host. `files` maps each file name to its SHA-256 checksum."""
 
     component: str
     version: str
-    files: Sums
+    files: FileChecksums
 
 
-class Left(msgspec.Struct, frozen=True, kw_only=True):
+class OutOfServiceRecord(msgspec.Struct, frozen=True, kw_only=True):
     """A host's record of a component that a pawl process stopped or drained and did not restore.
 
     For a stopped component, `version` is the version that was running. A drained API server is
@@ -53,7 +53,7 @@ PlanStatus = Literal["running", "ended"]
 
 
 class Hosts(Protocol):
-    async def claim(self, host: str, epoch: int) -> tuple[Left, ...]:
+    async def claim(self, host: str, epoch: int) -> tuple[OutOfServiceRecord, ...]:
         """Store `epoch` on the host, and return its records of out-of-service components.
 
         Raises `Fenced` if the host has accepted a higher epoch.
@@ -80,18 +80,24 @@ class Hosts(Protocol):
         """Return the last few hundred lines of a component's log, unredacted; "" if it has none."""
         ...
 
-    async def installing(self, host: str) -> str:
+    async def active_package_manager(self, host: str) -> str:
         """Return the name of the process that holds the package manager's lock, or "".
         Read-only."""
         ...
 
     async def restore_snapshot(
-        self, host: str, snapshot: Path, expected_revision: int, epoch: int, tools: Collection[str]
+        self,
+        host: str,
+        snapshot: Path,
+        expected_revision: int,
+        epoch: int,
+        etcdutl_checksums: Collection[str],
     ) -> str:
         """Test a snapshot by restoring it into a temporary directory and counting its keys.
 
         Args:
-            tools: The SHA-256 checksums that are accepted for the host's etcdutl binary.
+            etcdutl_checksums: The SHA-256 checksums that are accepted for the host's etcdutl
+                binary.
 
         Returns:
             A sentence that describes the restored data.
@@ -118,7 +124,7 @@ KubeadmPart = Literal["apply", "node", "kube-proxy", "coredns"]
 
 
 class Kubeadm(Protocol):
-    async def upgrade(self, host: str, part: KubeadmPart, release: Release, epoch: int) -> None:
+    async def upgrade(self, host: str, part: KubeadmPart, release: HostRelease, epoch: int) -> None:
         """Run one part of `kubeadm upgrade` with a release that is staged on the host.
 
         "apply" updates the cluster's configuration and the host's, and runs once per cluster.
@@ -147,7 +153,7 @@ class Kubeadm(Protocol):
 
 
 class Runtime(Protocol):
-    def comes_as(self, component: str) -> Delivery:
+    def delivery(self, component: str) -> Delivery:
         """Return how a release of the component is delivered to a host."""
         ...
 
@@ -160,7 +166,7 @@ class Runtime(Protocol):
         """
         ...
 
-    async def sums(self, host: str, component: str, version: str) -> Sums:
+    async def checksums(self, host: str, component: str, version: str) -> FileChecksums:
         """Hash the files of a version on the host. Returns {} if there are none. Read-only."""
         ...
 
@@ -172,21 +178,21 @@ class Runtime(Protocol):
         """
         ...
 
-    async def program(self, host: str, component: str) -> str:
+    async def running_checksum(self, host: str, component: str) -> str:
         """Return the SHA-256 checksum of the running binary, or "" if the component is not running.
 
         The file on disk may have been replaced since the process started. Read-only.
         """
         ...
 
-    async def accepts_flags(
+    async def flag_errors(
         self, host: str, component: str, version: str, flags: Sequence[str]
     ) -> tuple[str, ...]:
         """Validate the flags with the staged binary, and return one message per error.
         Read-only."""
         ...
 
-    async def switch(self, host: str, release: Release, epoch: int) -> None:
+    async def switch(self, host: str, release: HostRelease, epoch: int) -> None:
         """Verify the release's files on the host, and atomically select it for the next start.
 
         Raises `StepFailed` if a file is missing or has the wrong checksum.
@@ -211,18 +217,19 @@ class Runtime(Protocol):
         timeout: float,
         epoch: int,
         *,
-        back_to: Release | None = None,
-        since: float | None = None,
+        restart_release: HostRelease | None = None,
+        checked_at_uptime: float | None = None,
     ) -> None:
         """Send SIGTERM and wait for the component to exit. pawl never sends SIGKILL.
 
         Args:
             timeout: The time to wait, in seconds.
-            back_to: The release that `revive` starts if this process never restarts the component.
-                None means that the component is stopped permanently.
-            since: The host's `Hosts.uptime` from before the safety check. The host rejects the
-                command if it arrives more than `timeouts.check_ttl` later, because other members
-                may have failed since. Using the host's uptime avoids comparing two clocks.
+            restart_release: The release that `revive` starts if this process never restarts the
+                component. None means that the component is stopped permanently.
+            checked_at_uptime: The host's `Hosts.uptime` from before the safety check. The host
+                rejects the command if it arrives more than `timeouts.check_ttl` later, because
+                other members may have failed since. Using the host's uptime avoids comparing two
+                clocks.
 
         Raises:
             Temporary: The component did not exit in time, or the safety check has expired.

@@ -6,7 +6,7 @@ from typing import Protocol, TypedDict
 
 from pawl.model.events import AnyEvent, Evidence
 from pawl.model.plan import Plan
-from pawl.rules.run_view import RunView
+from pawl.rules.run_view import RunState
 
 
 class OwnPlans(Protocol):
@@ -27,22 +27,22 @@ class Journal(Protocol):
 
     def events(self, run: str) -> tuple[AnyEvent, ...]: ...
 
-    def since(self, mark: int, *runs: str) -> tuple[tuple[AnyEvent, ...], int]:
-        """Return the events of these runs after the cursor `mark`, and the new cursor.
+    def since(self, cursor: int, *runs: str) -> tuple[tuple[AnyEvent, ...], int]:
+        """Return the events of these runs after the cursor `cursor`, and the new cursor.
 
         Reads are incremental, because a run that lasts a day writes about 100,000 events and polls
         the journal several times per second.
         """
         ...
 
-    def written(self) -> int:
+    def change_token(self) -> int:
         """Return a number that changes with each new event or plan.
 
         It may be up to half a second out of date, and is meant for polling many journals cheaply.
         """
         ...
 
-    def ends(self, run: str, last: int) -> tuple[AnyEvent, ...]:
+    def first_and_last(self, run: str, last: int) -> tuple[AnyEvent, ...]:
         """Return the first event of a run and its `last` most recent events, oldest first."""
         ...
 
@@ -88,4 +88,4 @@ class RunLog(Protocol):
 
     def append(self, event: AnyEvent) -> None: ...
 
-    def view(self) -> RunView: ...
+    def view(self) -> RunState: ...

@@ -14,7 +14,7 @@ import msgspec
 from pawl.model.facts.cluster import Taint
 
 if TYPE_CHECKING:
-    from pawl.ports.watch import Change
+    from pawl.ports.watch import WatchEvent
 
 
 class Pod(msgspec.Struct, frozen=True, kw_only=True):
@@ -45,7 +45,7 @@ class Pod(msgspec.Struct, frozen=True, kw_only=True):
     marked_by: str = ""
     """The run that set pawl's labels ("pawl:<run>"), according to the pod's own metadata."""
     finalizers: tuple[str, ...] = ()
-    tolerant: bool = False
+    tolerates_cordon: bool = False
     """Whether the pod tolerates a cordon, as the operators of many network plugins do. The
     scheduler may then place its replacement on the same node."""
     cpu: int = 0
@@ -71,11 +71,11 @@ class ReplicaStatus(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     ready: int
-    wanted: int
+    desired: int
     pending: str = ""
 
 
-class Evicted(msgspec.Struct, frozen=True, kw_only=True):
+class EvictionResult(msgspec.Struct, frozen=True, kw_only=True):
     """The result of an eviction request.
 
     Attributes:
@@ -96,7 +96,7 @@ class Evicted(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Kube(Protocol):
-    async def watch(self, tell: Callable[[Change], None]) -> None:
+    async def watch(self, on_change: Callable[[WatchEvent], None]) -> None:
         """Report all pods, nodes, PDBs and VolumeAttachments, then every change, until canceled.
 
         An interrupted watch is reported as well, and reconnects automatically.
@@ -113,7 +113,7 @@ class Kube(Protocol):
         """Add flags to `apiServer.extraArgs` in kubeadm-config, unless they are already set."""
         ...
 
-    async def tell_kubeadm(self, version: str) -> None:
+    async def set_kubeadm_version(self, version: str) -> None:
         """Raise `kubernetesVersion` in kubeadm-config, and replace the frozen image registry."""
         ...
 
@@ -133,7 +133,7 @@ class Kube(Protocol):
         """Remove exactly this taint. A taint with the same key but another value is kept."""
         ...
 
-    async def evict(self, pod: Pod) -> Evicted:
+    async def evict(self, pod: Pod) -> EvictionResult:
         """Evict the pod with a UID precondition, which protects a new pod with the same name."""
         ...
 
@@ -144,7 +144,7 @@ class Kube(Protocol):
         """
         ...
 
-    async def allowances(self, pod: Pod) -> dict[str, int]:
+    async def allowed_disruptions(self, pod: Pod) -> dict[str, int]:
         """Return the currently allowed disruptions of each PDB that selects the pod, by PDB
         name."""
         ...
@@ -156,7 +156,7 @@ class Kube(Protocol):
         """
         ...
 
-    async def take_back(self, pod: Pod) -> None:
+    async def reattach(self, pod: Pod) -> None:
         """Return a detached pod to its ReplicaSet, which then deletes the surplus pod."""
         ...
 
@@ -168,7 +168,7 @@ class Kube(Protocol):
         """Return the ready and desired replicas of "Kind/name", counting only its own pods."""
         ...
 
-    async def loads(self, namespace: str) -> dict[str, float]:
+    async def cpu_utilization(self, namespace: str) -> dict[str, float]:
         """Return the CPU usage of each pod as a fraction of its limit.
 
         Pods without a limit are omitted. The result is empty if metrics.k8s.io is not available.
@@ -182,7 +182,7 @@ class Kube(Protocol):
         ...
 
 
-class Holders(Protocol):
+class LeaderLeases(Protocol):
     """The leader election Leases of kube-controller-manager and kube-scheduler in kube-system."""
 
     async def holder(self, component: str) -> str | None:

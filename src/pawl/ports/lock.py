@@ -7,10 +7,10 @@ from typing import Protocol
 import msgspec
 
 from pawl.model.errors import Busy
-from pawl.model.holder import process_of
+from pawl.model.holder import describe_holder
 
 
-class LockNote(msgspec.Struct, frozen=True, kw_only=True):
+class LockRecord(msgspec.Struct, frozen=True, kw_only=True):
     """The identity, epoch and run of the lock's most recent holder."""
 
     holder: str = ""
@@ -21,9 +21,9 @@ class LockNote(msgspec.Struct, frozen=True, kw_only=True):
 class Locked(Busy):
     """A running process holds the lock. `note` identifies it once it has acquired the cluster."""
 
-    def __init__(self, note: LockNote) -> None:
+    def __init__(self, note: LockRecord) -> None:
         self.note = note
-        who = f" ({process_of(note.holder)}, run {note.run})" if note.holder else ""
+        who = f" ({describe_holder(note.holder)}, run {note.run})" if note.holder else ""
         super().__init__(
             f"another pawl{who} is running for this cluster. `pawl runs` shows its status, and "
             "`pawl pause` stops it at its next safe point."
@@ -31,21 +31,21 @@ class Locked(Busy):
 
 
 class LocalLock(Protocol):
-    def acquire(self) -> LockNote:
+    def acquire(self) -> LockRecord:
         """Acquire the lock and return the previous holder's record. Raises `Locked`."""
         ...
 
-    def note(self, note: LockNote) -> None:
+    def note(self, note: LockRecord) -> None:
         """Record the current holder of the lock."""
         ...
 
     def release(self) -> None: ...
 
-    def read(self) -> LockNote:
+    def read(self) -> LockRecord:
         """Return the record of the current or last holder, without acquiring the lock."""
         ...
 
-    def elsewhere(self) -> bool:
+    def is_held_in_fleet(self) -> bool:
         """Return whether any machine of the fleet holds the lock. False without a shared
         journal."""
         ...

@@ -12,13 +12,13 @@ from typing import Protocol
 
 import msgspec
 
-from pawl.model.facts.cluster import Machine, Sums
+from pawl.model.facts.cluster import FileChecksums, Machine
 
-Checksums = Mapping[str, Sums]
+Checksums = Mapping[str, FileChecksums]
 """The SHA-256 checksums of a machine's files, by component and file name."""
 
 
-class Image(msgspec.Struct, frozen=True, kw_only=True):
+class MachineImage(msgspec.Struct, frozen=True, kw_only=True):
     """The exact versions and additional flags for a new machine.
 
     Attributes:
@@ -33,7 +33,7 @@ class Image(msgspec.Struct, frozen=True, kw_only=True):
     versions: dict[str, str]
     flags: dict[str, tuple[str, ...]] = {}
     epoch: int = 0
-    checksums: dict[str, Sums] = {}
+    checksums: dict[str, FileChecksums] = {}
     """The plan's checksums by component. A machine that downloads binaries must verify them."""
     replaces: str = ""
 
@@ -41,42 +41,44 @@ class Image(msgspec.Struct, frozen=True, kw_only=True):
 class Machines(Protocol):
     async def list(self) -> tuple[Machine, ...]: ...
 
-    async def add(self, name: str, role: str, pool: str, image: Image) -> Machine:
+    async def add(self, name: str, role: str, pool: str, image: MachineImage) -> Machine:
         """Create a machine, and return it once its SSH server responds."""
         ...
 
-    async def may_replace(self, name: str, image: Image) -> None:
+    async def check_replaceable(self, name: str, image: MachineImage) -> None:
         """Raise the errors of `replace` that can be detected while the machine is still running."""
         ...
 
-    async def replace(self, name: str, image: Image) -> Machine:
+    async def replace(self, name: str, image: MachineImage) -> Machine:
         """Delete and recreate the machine with the same name, data disk and address."""
         ...
 
     async def remove(self, name: str) -> None: ...
 
-    async def held(self, runs: Mapping[str, str], *, over: bool = True) -> tuple[str, ...]:
-        """Describe the changes that `give_back` would make, with one sentence for each.
+    async def pending_cleanup(
+        self, versions: Mapping[str, str], *, run_ended: bool = True
+    ) -> tuple[str, ...]:
+        """Describe the changes that `clean_up` would make, with one sentence for each.
 
         These are resuming the processes that pawl suspended to prevent machine terminations, and
         setting the release for future machines. Most providers have none.
 
         Args:
-            runs: The Kubernetes version of each machine.
-            over: Whether the run has ended, as opposed to being paused, possibly for weeks.
+            versions: The Kubernetes version of each machine.
+            run_ended: Whether the run has ended, as opposed to being paused, possibly for weeks.
         """
         ...
 
-    async def give_back(
+    async def clean_up(
         self,
-        runs: Mapping[str, str],
+        versions: Mapping[str, str],
         *,
-        over: bool = True,
+        run_ended: bool = True,
         checksums: Mapping[str, Checksums] | None = None,
     ) -> None:
-        """Make the changes that `held` describes. This is idempotent.
+        """Make the changes that `pending_cleanup` describes. This is idempotent.
 
-        `checksums` are those of the release in `runs`, by machine, for machines that the provider
-        creates later on its own.
+        `checksums` are those of the release in `versions`, by machine, for machines that the
+        provider creates later on its own.
         """
         ...

@@ -6,10 +6,10 @@ from typing import Literal, Protocol
 
 from pawl.model.facts.cluster import ClusterState
 
-Part = Literal["machines", "etcd", "api", "nodes", "balancer", "startup"]
+StatePart = Literal["machines", "etcd", "api", "nodes", "balancer", "startup"]
 """What a refresh may read in addition to the named hosts. `startup`: the free disk space,
 certificates and other startup inputs of those hosts, which are otherwise reused."""
-EVERYTHING: frozenset[Part] = frozenset({"machines", "etcd", "api", "nodes", "balancer"})
+ALL_PARTS: frozenset[StatePart] = frozenset({"machines", "etcd", "api", "nodes", "balancer"})
 
 
 class Observer(Protocol):
@@ -25,7 +25,7 @@ class Observer(Protocol):
         ...
 
     async def refresh(
-        self, state: ClusterState, *hosts: str, parts: frozenset[Part] = EVERYTHING
+        self, state: ClusterState, *hosts: str, parts: frozenset[StatePart] = ALL_PARTS
     ) -> ClusterState:
         """Return `state` with `parts` and the named hosts read again.
 

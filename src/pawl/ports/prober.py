@@ -36,8 +36,8 @@ class Prober(Protocol):
         none."""
         ...
 
-    def read(self, name: str, since: int, most: int) -> bytes:
-        """Return about `most` bytes of a prober's output, starting at byte `since`."""
+    def read(self, name: str, offset: int, limit: int) -> bytes:
+        """Return about `limit` bytes of a prober's output, starting at byte `offset`."""
         ...
 
     def records(self, start: float, end: float) -> Iterable[AnyRecord]:

@@ -35,7 +35,7 @@ class Repository(Protocol):
         """Return whether HEAD is merged into the branch, or None if the branch is unknown."""
         ...
 
-    def newer(self, branch: str, path: Path) -> Commit | None:
+    def newer_commit(self, branch: str, path: Path) -> Commit | None:
         """Return the branch's latest commit for `path` if the path differs from HEAD, else None."""
         ...
 

@@ -31,7 +31,7 @@ class Silences(Protocol):
         """Return the unexpired silences that `by` created. Raises `Unreachable`."""
         ...
 
-    async def hold(self, wanted: Silence) -> Silence:
+    async def upsert(self, silence: Silence) -> Silence:
         """Create the silence, or extend the existing one with this ID.
 
         The returned silence may have a different ID. Raises `Unreachable`.

@@ -12,7 +12,7 @@ import msgspec
 
 from pawl.ports.kube import Pod
 
-Kind = Literal["scale", "always-allow", "restart", "victim"]
+ChangeKind = Literal["scale", "always-allow", "restart", "victim"]
 
 
 class TemporaryChange(msgspec.Struct, frozen=True, kw_only=True, order=True):
@@ -22,7 +22,7 @@ class TemporaryChange(msgspec.Struct, frozen=True, kw_only=True, order=True):
     unset), and `owner` is "pawl:<run>".
     """
 
-    what: Kind
+    what: ChangeKind
     namespace: str
     object: str
     previous: str
@@ -46,11 +46,11 @@ class TemporaryChanges(Protocol):
         """Trigger one rolling restart of the workload."""
         ...
 
-    async def rolled_out(self, namespace: str, workload: str) -> str:
+    async def rollout_blocker(self, namespace: str, workload: str) -> str:
         """Return why the rollout is incomplete, or "" if it is complete or the workload is gone."""
         ...
 
-    async def choose(self, pod: Pod, owner: str) -> None:
+    async def mark_for_scale_down(self, pod: Pod, owner: str) -> None:
         """Mark the pod to be deleted first when its ReplicaSet scales down."""
         ...
 
@@ -58,7 +58,7 @@ class TemporaryChanges(Protocol):
         """Return the temporary changes of all runs that have not been reverted."""
         ...
 
-    async def revert(self, lent: TemporaryChange) -> None:
+    async def revert(self, change: TemporaryChange) -> None:
         """Restore the previous value if pawl's value is still set, and remove the marker.
 
         For a restart, only the marker is removed, because reverting the pod template would restart

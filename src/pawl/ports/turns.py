@@ -5,34 +5,34 @@ from __future__ import annotations
 from typing import Protocol
 
 
-class Turns(Protocol):
+class WorkClaims(Protocol):
     """Named claims, each held until it is released or its process exits or stops responding.
 
     Claims only prevent duplicate work. Safety comes from each cluster's fence.
     """
 
-    def take(self, what: str) -> bool:
-        """Claim `what`, or return False if another process holds it. Claims are reentrant."""
+    def claim(self, name: str) -> bool:
+        """Claim `name`, or return False if another process holds it. Claims are reentrant."""
         ...
 
-    def give_back(self, what: str) -> None: ...
+    def release(self, name: str) -> None: ...
 
-    def taken(self, what: str) -> bool:
+    def taken(self, name: str) -> bool:
         """Return whether any process held this claim at the last refresh."""
         ...
 
-    def look(self) -> None:
+    def refresh(self) -> None:
         """Read the current claims and the latest journal changes."""
         ...
 
-    def lost(self) -> int:
+    def lost_count(self) -> int:
         """Return how many times this process is known to have lost its claims."""
         ...
 
-    def settled(self) -> bool:
+    def is_settled(self) -> bool:
         """Return whether other workers have had time to reclaim their work after an outage."""
         ...
 
-    def clock_off(self) -> str:
+    def clock_skew_error(self) -> str:
         """Return why this machine's clock cannot be compared with the others', or "" if it can."""
         ...

@@ -12,7 +12,7 @@ import msgspec
 
 from pawl.ports.kube import Pod
 
-What = Literal["pods", "nodes", "budgets", "volumes"]
+WatchKind = Literal["pods", "nodes", "budgets", "volumes"]
 
 
 class WatchedNode(msgspec.Struct, frozen=True, kw_only=True):
@@ -46,35 +46,35 @@ class WatchedVolume(msgspec.Struct, frozen=True, kw_only=True):
     node: str
 
 
-Item = Pod | WatchedNode | WatchedBudget | WatchedVolume
+WatchedObject = Pod | WatchedNode | WatchedBudget | WatchedVolume
 
 
 class Listed(msgspec.Struct, frozen=True, kw_only=True):
     """The complete list of a kind, which replaces all previously known objects of that kind."""
 
-    what: What
-    items: tuple[Item, ...]
+    what: WatchKind
+    items: tuple[WatchedObject, ...]
 
 
-class Put(msgspec.Struct, frozen=True, kw_only=True):
+class Upserted(msgspec.Struct, frozen=True, kw_only=True):
     """An object was created or updated."""
 
-    what: What
-    item: Item
+    what: WatchKind
+    item: WatchedObject
 
 
-class Gone(msgspec.Struct, frozen=True, kw_only=True):
+class Deleted(msgspec.Struct, frozen=True, kw_only=True):
     """An object was deleted. `item` is its last known state."""
 
-    what: What
-    item: Item
+    what: WatchKind
+    item: WatchedObject
 
 
 class WatchLost(msgspec.Struct, frozen=True, kw_only=True):
     """The watch of a kind was interrupted, and will reconnect automatically."""
 
-    what: What
+    what: WatchKind
     why: str
 
 
-Change = Listed | Put | Gone | WatchLost
+WatchEvent = Listed | Upserted | Deleted | WatchLost

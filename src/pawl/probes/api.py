@@ -15,10 +15,16 @@ from dataclasses import dataclass, field
 
 import msgspec
 
-from pawl.probes.apiclient import AGENT, ApiClient, Outcome, Pool
+from pawl.probes.apiclient import AGENT, ApiClient, Pool, RequestOutcome
 from pawl.probes.pacing import every
 from pawl.probes.sink import Sink
-from pawl.probes.transport import MOST, Answer, Ask, Endless, TryFailed
+from pawl.probes.transport import (
+    MAX_RESPONSE_BYTES,
+    AttemptFailed,
+    HttpRequest,
+    HttpResponse,
+    ResponseTooLarge,
+)
 from pawl.report.evidence import WatchOpened, WatchSeen
 
 NAMESPACE = "pawl-probe"
@@ -67,34 +73,34 @@ def config_map(name: str, value: str) -> bytes:
     )
 
 
-async def ensure_namespace(client: ApiClient) -> Outcome:
+async def ensure_namespace(client: ApiClient) -> RequestOutcome:
     metadata = {"name": NAMESPACE, "labels": {MADE_BY: "probe"}}
     body = {"apiVersion": "v1", "kind": "Namespace", "metadata": metadata}
-    request = Ask("POST", "/api/v1/namespaces", msgspec.json.encode(body), JSON)
+    request = HttpRequest("POST", "/api/v1/namespaces", msgspec.json.encode(body), JSON)
     return await client.request("create namespace", request, expect=(201, 409))
 
 
-async def remove_namespace(client: ApiClient) -> Outcome:
+async def remove_namespace(client: ApiClient) -> RequestOutcome:
     """Delete the probe namespace if a prober created it; otherwise delete only the probe
     objects."""
     path = f"/api/v1/namespaces/{NAMESPACE}"
-    found = await client.request("get namespace", Ask("GET", path), expect=(200, 404))
+    found = await client.request("get namespace", HttpRequest("GET", path), expect=(200, 404))
     if not found.record.ok or found.answer is None or found.answer.status != 200:
         return found
     metadata = _object.decode(found.answer.body).metadata
     if metadata.labels.get(MADE_BY) != "probe":
-        request = Ask("DELETE", f"{CONFIGMAPS}?labelSelector=app%3D{NAMESPACE}")
+        request = HttpRequest("DELETE", f"{CONFIGMAPS}?labelSelector=app%3D{NAMESPACE}")
         return await client.request("delete own objects", request, expect=(200,))
     options = msgspec.json.encode({"preconditions": {"uid": metadata.uid}})
-    request = Ask("DELETE", path, options, JSON)
+    request = HttpRequest("DELETE", path, options, JSON)
     return await client.request("delete namespace", request, expect=(200, 202, 404))
 
 
-ALONE = 2.0
+OTHER_PROBER_IDLE_SECONDS = 2.0
 """Seconds without a write from another prober after which that prober is assumed to be gone."""
 
 
-class Ledger:
+class WatchTracker:
     """Matches acknowledged writes with their watch events, to measure lag and find missed events.
 
     Writes are keyed by (name, resourceVersion), with an empty version for a deletion. Object names
@@ -104,60 +110,60 @@ class Ledger:
 
     def __init__(self, sink: Sink, owner: str = "") -> None:
         self.owner = owner
-        self._others = float("-inf")
+        self._last_foreign_write = float("-inf")
         self._sink = sink
-        self._owed: dict[tuple[str, str], float] = {}
-        self._early: dict[tuple[str, str], float] = {}
+        self._pending: dict[tuple[str, str], float] = {}
+        self._early_events: dict[tuple[str, str], float] = {}
 
-    def wrote(self, name: str, version: str) -> None:
+    def record_write(self, name: str, version: str) -> None:
         """Record an acknowledged write. Its watch event may arrive before the response."""
         now = time.monotonic()
-        if self._early.pop((name, version), None) is not None:
-            self._tell(name, version, now)
+        if self._early_events.pop((name, version), None) is not None:
+            self._emit(name, version, now)
         else:
-            self._owed[(name, version)] = now
+            self._pending[(name, version)] = now
 
-    def saw(self, name: str, version: str) -> None:
+    def record_event(self, name: str, version: str) -> None:
         """Record a watch event and match it with the write that caused it."""
         now = time.monotonic()
         if not name.startswith(self.owner):
-            self._others = now
+            self._last_foreign_write = now
             return
-        since = self._owed.pop((name, version), None)
+        since = self._pending.pop((name, version), None)
         if since is None:
-            self._early[(name, version)] = now
+            self._early_events[(name, version)] = now
         else:
-            self._tell(name, version, since)
+            self._emit(name, version, since)
 
-    def _tell(self, name: str, version: str, since: float, *, missed: bool = False) -> None:
+    def _emit(self, name: str, version: str, since: float, *, missed: bool = False) -> None:
         ago = time.monotonic() - since
         at, lag = time.time() - ago, round(ago * 1000, 2)
         self._sink.write(WatchSeen(at=at, name=name, version=version, lag_ms=lag, missed=missed))
 
-    def alone(self) -> bool:
+    def is_only_prober(self) -> bool:
         """Return whether no other prober is currently writing to the namespace."""
-        return time.monotonic() - self._others > ALONE
+        return time.monotonic() - self._last_foreign_write > OTHER_PROBER_IDLE_SECONDS
 
-    def sweep(self, patience: float = WATCH_DEADLINE) -> None:
+    def sweep(self, timeout_seconds: float = WATCH_DEADLINE) -> None:
         """Record overdue watch events as missed, and drop old events that match no write."""
         now = time.monotonic()
-        late = [key for key, since in self._owed.items() if now - since > patience]
+        late = [key for key, since in self._pending.items() if now - since > timeout_seconds]
         for key in late:
-            self._tell(*key, self._owed.pop(key), missed=True)
-        for key in [k for k, at in self._early.items() if now - at > 60]:
-            del self._early[key]
+            self._emit(*key, self._pending.pop(key), missed=True)
+        for key in [k for k, at in self._early_events.items() if now - at > 60]:
+            del self._early_events[key]
 
-    async def settle(self) -> None:
+    async def wait_for_pending(self) -> None:
         """Wait for the outstanding watch events after the last write, and record the rest as
         missed."""
         for _ in range(int(WATCH_DEADLINE / 0.1)):
-            if not self._owed:
+            if not self._pending:
                 return
             await asyncio.sleep(0.1)
         self.sweep(0.0)
 
 
-LIST = Ask("GET", f"{CONFIGMAPS}?resourceVersion=0")
+LIST = HttpRequest("GET", f"{CONFIGMAPS}?resourceVersion=0")
 """A LIST from the watch cache, as informers send. Without a resourceVersion, API servers from 1.31
 check the cache's freshness with etcd at most every 100 ms (the cacher's progressRequestPeriod).
 Such a list can take 100 ms or more on an idle cluster, which would hide a stall. The GET probe is
@@ -175,10 +181,10 @@ class ApiLane:
     name: str
     client: ApiClient
     sink: Sink
-    ledger: Ledger
+    ledger: WatchTracker
     per_second: float
     writers: int = 5
-    turn: int = 0
+    read_count: int = 0
     made: Iterator[int] = field(default_factory=itertools.count)
     """Counter that gives each object a unique name."""
 
@@ -193,9 +199,9 @@ class ApiLane:
                 group.create_task(self._writer(half * self.writers, (i + 0.5) * half))
 
     async def _read(self) -> None:
-        self.turn += 1
-        if self.turn % 2:
-            outcome = await self.client.request("get", Ask("GET", f"{CONFIGMAPS}/kept"))
+        self.read_count += 1
+        if self.read_count % 2:
+            outcome = await self.client.request("get", HttpRequest("GET", f"{CONFIGMAPS}/kept"))
         else:
             outcome = await self.client.request("list", LIST)
         self.sink.write(outcome.record)
@@ -207,10 +213,10 @@ class ApiLane:
             name = f"{self.ledger.owner}-{self.name.replace(' ', '-')}-{number}"
             path = f"{CONFIGMAPS}/{name}"
             patch = msgspec.json.encode({"data": {"value": "patched"}})
-            steps: list[tuple[str, Ask, tuple[int, ...]]] = [
-                ("create", Ask("POST", CONFIGMAPS, config_map(name, "new"), JSON), (201,)),
-                ("patch", Ask("PATCH", path, patch, MERGE), (200,)),
-                ("delete", Ask("DELETE", path), (200,)),
+            steps: list[tuple[str, HttpRequest, tuple[int, ...]]] = [
+                ("create", HttpRequest("POST", CONFIGMAPS, config_map(name, "new"), JSON), (201,)),
+                ("patch", HttpRequest("PATCH", path, patch, MERGE), (200,)),
+                ("delete", HttpRequest("DELETE", path), (200,)),
             ]
             for op, request, expect in steps:
                 await asyncio.sleep(max(0.0, due - loop.time()))
@@ -220,21 +226,22 @@ class ApiLane:
                 if not outcome.record.ok or outcome.answer is None:
                     break
                 if op == "delete":
-                    self.ledger.wrote(name, "")
+                    self.ledger.record_write(name, "")
                 else:
                     written = _object.decode(outcome.answer.body)
-                    self.ledger.wrote(name, written.metadata.resourceVersion)
+                    self.ledger.record_write(name, written.metadata.resourceVersion)
 
 
-SOONEST, LATEST = 0.05, 1.0
+MIN_BACKOFF_SECONDS, MAX_BACKOFF_SECONDS = 0.05, 1.0
 """Backoff before reopening a closed watch. It starts short, to measure how long events were
 unavailable, and grows while the watch keeps closing. client-go waits from 0.8 s to 30 s."""
 
 
 class Watch:
-    """Watches the probe ConfigMaps as an informer would, and passes events to the `Ledger`."""
+    """Watches the probe ConfigMaps as an informer would, and passes events to the
+    `WatchTracker`."""
 
-    def __init__(self, pool: Pool, sink: Sink, ledger: Ledger, client: ApiClient) -> None:
+    def __init__(self, pool: Pool, sink: Sink, ledger: WatchTracker, client: ApiClient) -> None:
         self._pool = pool
         self._sink = sink
         self._ledger = ledger
@@ -244,19 +251,19 @@ class Watch:
 
     async def run(self) -> None:
         loop = asyncio.get_running_loop()
-        how, why, pause = "list", "", SOONEST
+        how, why, pause = "list", "", MIN_BACKOFF_SECONDS
         while True:
             if not self._version and not await self._list():
-                await asyncio.sleep(LATEST)
+                await asyncio.sleep(MAX_BACKOFF_SECONDS)
                 continue
             self._sink.write(WatchOpened(at=time.time(), how=how, why=why))
             opened = loop.time()
             try:
                 why = await self._follow()
-            except TryFailed as failure:
+            except AttemptFailed as failure:
                 why = str(failure)
-            lasted = loop.time() - opened > LATEST
-            pause = SOONEST if lasted else min(2 * pause, LATEST)
+            lasted = loop.time() - opened > MAX_BACKOFF_SECONDS
+            pause = MIN_BACKOFF_SECONDS if lasted else min(2 * pause, MAX_BACKOFF_SECONDS)
             await asyncio.sleep(pause)
             how = "resume" if self._version else "relist"
 
@@ -266,7 +273,9 @@ class Watch:
             self._ledger.sweep()
 
     async def _list(self) -> bool:
-        outcome = await self._client.request("watch list", Ask("GET", f"{CONFIGMAPS}?limit=1"))
+        outcome = await self._client.request(
+            "watch list", HttpRequest("GET", f"{CONFIGMAPS}?limit=1")
+        )
         if outcome.answer is None or not outcome.record.ok:
             return False
         self._version = _object.decode(outcome.answer.body).metadata.resourceVersion
@@ -284,8 +293,8 @@ class Watch:
         headers = {"user-agent": AGENT, "accept": "application/json"} | self._pool.access.headers
         connection = await self._pool.get()
         buffer = bytearray()
-        async for part in connection.stream(Ask("GET", path, headers=headers)):
-            if isinstance(part, Answer):
+        async for part in connection.stream(HttpRequest("GET", path, headers=headers)):
+            if isinstance(part, HttpResponse):
                 if part.status == 410:
                     self._version = ""
                     return "410: the resourceVersion is too old"
@@ -294,17 +303,17 @@ class Watch:
                 self.ready.set()
                 continue
             buffer += part
-            if len(buffer) > MOST:
-                raise Endless(MOST)
+            if len(buffer) > MAX_RESPONSE_BYTES:
+                raise ResponseTooLarge(MAX_RESPONSE_BYTES)
             while (end := buffer.find(b"\n")) >= 0:
                 line = bytes(buffer[:end])
                 del buffer[: end + 1]
-                if line and not self._take(line):
+                if line and not self._handle_event(line):
                     self._version = ""
                     return "410 within the stream: the resourceVersion is too old"
         return "the server closed the stream"
 
-    def _take(self, line: bytes) -> bool:
+    def _handle_event(self, line: bytes) -> bool:
         """Process one watch event. Return False if it is a 410 error, which requires a relist."""
         event = _event.decode(line)
         if event.type == "ERROR":
@@ -314,7 +323,7 @@ class Watch:
         if meta.resourceVersion:
             self._version = meta.resourceVersion
         if event.type in ("ADDED", "MODIFIED"):
-            self._ledger.saw(meta.name, meta.resourceVersion)
+            self._ledger.record_event(meta.name, meta.resourceVersion)
         elif event.type == "DELETED":
-            self._ledger.saw(meta.name, "")
+            self._ledger.record_event(meta.name, "")
         return True

@@ -13,19 +13,19 @@ from dataclasses import dataclass
 
 from pawl.probes.http2 import Http2Connection
 from pawl.probes.kubeconfig import ApiAccess
-from pawl.probes.retries import MAX_RETRIES, Retry, after_answer, after_failure
-from pawl.probes.transport import Answer, Ask, NotProcessed, TryFailed
+from pawl.probes.retries import MAX_RETRIES, Retry, after_failure, after_response
+from pawl.probes.transport import AttemptFailed, HttpRequest, HttpResponse, NotProcessed
 from pawl.report.evidence import Request
 
 AGENT = "pawl-probe"
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
+class RequestOutcome:
     """The result of an API request: its probe record, and the response if one was received."""
 
     record: Request
-    answer: Answer | None
+    answer: HttpResponse | None
 
 
 class Pool:
@@ -62,14 +62,21 @@ class ApiClient:
         self._fresh = fresh
         self._deadline = deadline
 
-    async def request(self, op: str, ask: Ask, expect: tuple[int, ...] = (200, 201)) -> Outcome:
+    async def request(
+        self, op: str, request: HttpRequest, expect: tuple[int, ...] = (200, 201)
+    ) -> RequestOutcome:
         """Send a request with retries. Network and server errors are recorded instead of raised."""
         headers = {"user-agent": AGENT, "accept": "application/json"}
-        ask = Ask(ask.method, ask.path, ask.body, headers | self._pool.access.headers | ask.headers)
+        request = HttpRequest(
+            request.method,
+            request.path,
+            request.body,
+            headers | self._pool.access.headers | request.headers,
+        )
         started_at, started = time.time(), time.monotonic()
         rules: list[str] = []
         tries = 0
-        response: Answer | None = None
+        response: HttpResponse | None = None
         error = ""
         try:
             async with asyncio.timeout(self._deadline):
@@ -77,12 +84,12 @@ class ApiClient:
                     tries += 1
                     retry: Retry | None
                     try:
-                        response = await self._once(ask)
+                        response = await self._attempt(request)
                         error = ""
-                        retry = after_answer(response)
-                    except TryFailed as failure:
+                        retry = after_response(response)
+                    except AttemptFailed as failure:
                         response, error = None, f"{type(failure).__name__}: {failure}"
-                        retry = after_failure(ask.method, failure, rules.count("not-processed"))
+                        retry = after_failure(request.method, failure, rules.count("not-processed"))
                     if retry is None or tries > MAX_RETRIES:
                         break
                     rules.append(retry.rule)
@@ -105,14 +112,14 @@ class ApiClient:
             rules=tuple(rules),
             error=error,
         )
-        return Outcome(record, response)
+        return RequestOutcome(record, response)
 
-    async def _once(self, ask: Ask) -> Answer:
+    async def _attempt(self, request: HttpRequest) -> HttpResponse:
         if not self._fresh:
-            return await (await self._pool.get()).request(ask)
+            return await (await self._pool.get()).request(request)
         connection = await self._pool.dial()
         try:
-            return await connection.request(ask)
+            return await connection.request(request)
         except NotProcessed as failure:  # a stale connection cannot be the cause here
             raise NotProcessed(f"{failure} on a new connection") from failure
         finally:

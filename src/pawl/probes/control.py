@@ -18,20 +18,20 @@ ECHO_SECONDS = 0.1
 TIMER_SECONDS = 0.02
 
 
-class Control:
+class ControlProbe:
     """Measures loopback latency and event loop lag, and flushes the records once per second."""
 
     def __init__(self, sink: Sink) -> None:
         self._sink = sink
-        self._control = 0.0
-        self._late = 0.0
+        self._max_echo_ms = 0.0
+        self._max_lag_ms = 0.0
         self._echoes = 0
 
     async def run(self) -> None:
         server = await asyncio.start_server(self._echo, "127.0.0.1", 0)
         port = server.sockets[0].getsockname()[1]
         async with server, asyncio.TaskGroup() as group:
-            group.create_task(self._ask(port))
+            group.create_task(self._measure_echo(port))
             group.create_task(self._timer())
             group.create_task(self._tick())
 
@@ -44,7 +44,7 @@ class Control:
         finally:
             writer.close()
 
-    async def _ask(self, port: int) -> None:
+    async def _measure_echo(self, port: int) -> None:
         while True:
             started = time.monotonic()
             try:
@@ -55,7 +55,7 @@ class Control:
                 self._echoes += 1
             except (OSError, asyncio.IncompleteReadError):
                 pass
-            self._control = max(self._control, (time.monotonic() - started) * 1000)
+            self._max_echo_ms = max(self._max_echo_ms, (time.monotonic() - started) * 1000)
             await asyncio.sleep(ECHO_SECONDS)
 
     async def _timer(self) -> None:
@@ -63,7 +63,7 @@ class Control:
             started = time.monotonic()
             await asyncio.sleep(TIMER_SECONDS)
             late = (time.monotonic() - started - TIMER_SECONDS) * 1000
-            self._late = max(self._late, late)
+            self._max_lag_ms = max(self._max_lag_ms, late)
 
     async def _tick(self) -> None:
         while True:
@@ -71,12 +71,12 @@ class Control:
             self._sink.write(
                 Tick(
                     at=round(time.time(), 3),
-                    control_ms=round(self._control, 2),
-                    loop_ms=round(self._late, 2),
+                    control_ms=round(self._max_echo_ms, 2),
+                    loop_ms=round(self._max_lag_ms, 2),
                     cpu=round(time.process_time(), 2),
                     echoes=self._echoes,
                 )
             )
-            self._control = self._late = 0.0
+            self._max_echo_ms = self._max_lag_ms = 0.0
             self._echoes = 0
             await asyncio.to_thread(self._sink.flush)

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from pawl.model.facts import compaction
 from pawl.probes.etcdclient import (
     PREFIX,
-    UPGRADE,
+    UPGRADE_PREFIX,
     Gateway,
     Writer,
     b64,
@@ -29,23 +29,23 @@ from pawl.probes.etcdclient import (
     value_of,
 )
 from pawl.probes.sink import Sink
-from pawl.probes.transport import TryFailed
+from pawl.probes.transport import AttemptFailed
 from pawl.report.evidence import (
     EtcdWrite,
     HashSeen,
-    LeftBehind,
     MemberSeen,
     MemberStatus,
     Note,
+    OrphanedWrites,
     ReadBack,
 )
 
-LOOK_SECONDS = 0.02
+POLL_SECONDS = 0.02
 STATUS_SECONDS = 0.1
 STATUS_DEADLINE = 2.0
-PAGE = 2000
+PAGE_SIZE = 2000
 """Number of keys to read or delete in one etcd request."""
-KEY = re.compile(rf"{PREFIX}({UPGRADE}[0-9a-f-]+)/(\d{{1,9}})/(\d{{1,18}})", re.ASCII)
+KEY = re.compile(rf"{PREFIX}({UPGRADE_PREFIX}[0-9a-f-]+)/(\d{{1,9}})/(\d{{1,18}})", re.ASCII)
 
 
 class Writers:
@@ -58,7 +58,7 @@ class Writers:
     def __init__(
         self,
         run: str,
-        make: Callable[[], Sequence[Gateway]],
+        make_gateways: Callable[[], Sequence[Gateway]],
         sink: Sink,
         *,
         count: int,
@@ -67,7 +67,7 @@ class Writers:
     ) -> None:
         self.acked = [bytearray() for _ in range(count)]
         self._sink = sink
-        self._writers = [Writer(n, run, make(), deadline) for n in range(count)]
+        self._writers = [Writer(n, run, make_gateways(), deadline) for n in range(count)]
         self._spacing = count / per_second if per_second else 0.0
 
     async def run(self) -> None:
@@ -103,47 +103,47 @@ class MemberWatch:
         last_poll = 0.0
         while True:
             now = time.monotonic()
-            if self._gateway.lost or now - last_poll >= STATUS_SECONDS:
-                if self._up and self._gateway.lost:
-                    self._say(False, time.time(), "connection closed")
+            if self._gateway.is_disconnected or now - last_poll >= STATUS_SECONDS:
+                if self._up and self._gateway.is_disconnected:
+                    self._record_availability(False, time.time(), "connection closed")
                 last_poll = now
-                await self._ask()
-            await asyncio.sleep(max(0.0, LOOK_SECONDS - (time.monotonic() - now)))
+                await self._poll_status()
+            await asyncio.sleep(max(0.0, POLL_SECONDS - (time.monotonic() - now)))
 
-    async def _ask(self) -> None:
+    async def _poll_status(self) -> None:
         sent = time.time()
         try:
             status = await self._gateway.call("/v3/maintenance/status", {}, STATUS_DEADLINE)
-        except (TryFailed, TimeoutError) as failure:
+        except (AttemptFailed, TimeoutError) as failure:
             self._gateway.close()
-            self._say(False, sent, str(failure) or "no response within 2 s")
+            self._record_availability(False, sent, str(failure) or "no response within 2 s")
             return
-        self._say(True, time.time(), "")
+        self._record_availability(True, time.time(), "")
         header = status.get("header", {})
         seen = MemberStatus(
             at=0.0,
             host=self._host,
-            member_id=hexed(header.get("member_id")),
+            member_id=format_member_id(header.get("member_id")),
             version=str(status.get("version", "")),
-            leader_id=hexed(status.get("leader")),
+            leader_id=format_member_id(status.get("leader")),
             term=int(status.get("raftTerm", 0)),
         )
         if seen != self._last:
             self._last = seen
             self._sink.write(replace(seen, at=round(time.time(), 4)))
 
-    def _say(self, up: bool, at: float, why: str) -> None:
+    def _record_availability(self, up: bool, at: float, why: str) -> None:
         if up != self._up:
             self._up = up
             self._sink.write(MemberSeen(at=round(at, 4), host=self._host, up=up, why=why))
 
 
-def hexed(number: Any) -> str:
+def format_member_id(number: Any) -> str:
     """Format an etcd member ID in lowercase hex, as etcdctl does. A missing ID becomes "0"."""
     return format(int(number or 0), "x")
 
 
-async def hashes(members: Sequence[Gateway], sink: Sink) -> None:
+async def record_hashes(members: Sequence[Gateway], sink: Sink) -> None:
     """Record every etcd member's HashKV at the same revision.
 
     Uses the revision that all members have already hashed, or else the lowest current revision.
@@ -151,10 +151,10 @@ async def hashes(members: Sequence[Gateway], sink: Sink) -> None:
     """
     try:
         hashed = [compaction.hashed_revision(await g.metrics(5.0)) for g in members]
-        if not (revision := compaction.ready_on_all(hashed)):
-            reads = [await g.call("/v3/kv/range", _everything(), 5.0) for g in members]
+        if not (revision := compaction.common_hashed_revision(hashed)):
+            reads = [await g.call("/v3/kv/range", _revision_request(), 5.0) for g in members]
             revision = min((int(read["header"]["revision"]) for read in reads), default=0)
-    except (TryFailed, TimeoutError, ValueError) as failure:
+    except (AttemptFailed, TimeoutError, ValueError) as failure:
         text = f"HashKV: not measured, could not determine a common revision ({failure})"
         sink.write(Note(at=time.time(), lane="etcd", text=text))
         return
@@ -164,13 +164,13 @@ async def hashes(members: Sequence[Gateway], sink: Sink) -> None:
         try:
             body = {"revision": str(revision)}
             found = await gateway.call("/v3/maintenance/hashkv", body, 10.0)
-        except (TryFailed, TimeoutError) as failure:
+        except (AttemptFailed, TimeoutError) as failure:
             error = str(failure) or "no response within 10 s"
         sink.write(
             HashSeen(
                 at=round(time.time(), 4),
                 endpoint=gateway.endpoint,
-                member_id=hexed(found.get("header", {}).get("member_id")),
+                member_id=format_member_id(found.get("header", {}).get("member_id")),
                 revision=revision,
                 compact_revision=int(found.get("compact_revision", 0)),
                 hash=int(found.get("hash", 0)),
@@ -186,9 +186,9 @@ async def read_back(
     for _, gateway in members:
         for attempt in range(3):
             try:
-                record = await _read_one(gateway, run, acked)
+                record = await _read_back_member(gateway, run, acked)
                 break
-            except (TryFailed, TimeoutError) as failure:
+            except (AttemptFailed, TimeoutError) as failure:
                 record = ReadBack(
                     at=time.time(),
                     endpoint=gateway.endpoint,
@@ -202,19 +202,19 @@ async def read_back(
         sink.write(record)
 
 
-async def _read_one(gateway: Gateway, run: str, acked: Sequence[bytearray]) -> ReadBack:
+async def _read_back_member(gateway: Gateway, run: str, acked: Sequence[bytearray]) -> ReadBack:
     revision = lost = wrong = 0
     first_lost = ""
     for writer, writer_acked in enumerate(acked):
-        for first in range(0, len(writer_acked), PAGE):
+        for first in range(0, len(writer_acked), PAGE_SIZE):
             body = {"key": b64(key_of(run, writer, first))}
-            body["range_end"] = b64(key_of(run, writer, first + PAGE))
+            body["range_end"] = b64(key_of(run, writer, first + PAGE_SIZE))
             if revision:
                 body["revision"] = str(revision)
             page = await gateway.call("/v3/kv/range", body, 30.0)
             revision = revision or int(page["header"]["revision"])
             stored = {unb64(p["key"]): unb64(p.get("value", "")) for p in page.get("kvs", ())}
-            for seq in range(first, min(first + PAGE, len(writer_acked))):
+            for seq in range(first, min(first + PAGE_SIZE, len(writer_acked))):
                 key = key_of(run, writer, seq)
                 if writer_acked[seq] and key not in stored:
                     lost += 1
@@ -232,23 +232,27 @@ async def _read_one(gateway: Gateway, run: str, acked: Sequence[bytearray]) -> R
     )
 
 
-async def read_left(members: Sequence[tuple[str, Gateway]], here: str, sink: Sink) -> None:
+async def collect_orphaned_writes(
+    members: Sequence[tuple[str, Gateway]], local_prefix: str, sink: Sink
+) -> None:
     """Record and delete the etcd keys left by upgrade probers that ran on other machines.
 
-    A write is recorded only if all members have it. Write sets whose name starts with `here` belong
-    to this machine and are skipped.
+    A write is recorded only if all members have it. Write sets whose name starts with
+    `local_prefix` belong to this machine and are skipped.
 
     Raises:
-        TryFailed, TimeoutError: A member did not respond. No keys are deleted in that case.
+        AttemptFailed, TimeoutError: A member did not respond. No keys are deleted in that case.
     """
     common: dict[str, set[tuple[int, int]]] | None = None
     revisions = []
     for _, gateway in members:
-        revision, stored = await _held(gateway, f"{PREFIX}{UPGRADE}", f"{PREFIX}{UPGRADE}~")
+        revision, stored = await _read_range(
+            gateway, f"{PREFIX}{UPGRADE_PREFIX}", f"{PREFIX}{UPGRADE_PREFIX}~"
+        )
         revisions.append(revision)
         found: dict[str, set[tuple[int, int]]] = {}
         for key, value in stored.items():
-            if (parsed := KEY.fullmatch(key)) and not parsed[1].startswith(here):
+            if (parsed := KEY.fullmatch(key)) and not parsed[1].startswith(local_prefix):
                 run, writer, seq = parsed[1], int(parsed[2]), int(parsed[3])
                 sequences = found.setdefault(run, set())
                 if value == value_of(run, writer, seq):
@@ -257,18 +261,18 @@ async def read_left(members: Sequence[tuple[str, Gateway]], here: str, sink: Sin
         common = {r: before.get(r, set()) & found.get(r, set()) for r in before | found}
     for run, numbers in (common or {}).items():
         sink.write(
-            LeftBehind(
+            OrphanedWrites(
                 at=round(time.time(), 4),
                 writes=run,
                 endpoints=tuple(gateway.endpoint for _, gateway in members),
                 revision=min(revisions),
-                held=(ranges := _rows(numbers)),
+                held=(ranges := _sequence_ranges(numbers)),
             )
         )
-        await clean(members, run, ranges)
+        await delete_keys(members, run, ranges)
 
 
-def _rows(numbers: Iterable[tuple[int, int]]) -> tuple[tuple[int, int, int], ...]:
+def _sequence_ranges(numbers: Iterable[tuple[int, int]]) -> tuple[tuple[int, int, int], ...]:
     """Compress (writer, sequence number) pairs into contiguous (writer, first, last) ranges."""
     ranges: list[tuple[int, int, int]] = []
     for writer, seq in sorted(numbers):
@@ -279,12 +283,12 @@ def _rows(numbers: Iterable[tuple[int, int]]) -> tuple[tuple[int, int, int], ...
     return tuple(ranges)
 
 
-async def _held(gateway: Gateway, start: str, end: str) -> tuple[int, dict[str, str]]:
+async def _read_range(gateway: Gateway, start: str, end: str) -> tuple[int, dict[str, str]]:
     """Return an etcd member's revision and its keys and values in the range [start, end)."""
     stored: dict[str, str] = {}
     revision = 0
     while True:
-        body = {"key": b64(start), "range_end": b64(end), "limit": str(PAGE)}
+        body = {"key": b64(start), "range_end": b64(end), "limit": str(PAGE_SIZE)}
         if revision:
             body["revision"] = str(revision)
         page = await gateway.call("/v3/kv/range", body, 30.0)
@@ -297,18 +301,21 @@ async def _held(gateway: Gateway, start: str, end: str) -> tuple[int, dict[str, 
         start = unb64(pairs[-1]["key"]) + "\0"
 
 
-async def clean(
-    members: Sequence[tuple[str, Gateway]], run: str, rows: Iterable[tuple[int, int, int]]
+async def delete_keys(
+    members: Sequence[tuple[str, Gateway]],
+    run: str,
+    sequence_ranges: Iterable[tuple[int, int, int]],
 ) -> str:
     """Delete a prober's etcd keys. Return "" on success, or the error message.
 
-    `rows` lists (writer, first, last) sequence ranges that cover most of the keys. They are deleted
-    page by page, because a large delete blocks etcd. A final prefix delete removes the rest.
+    `sequence_ranges` lists (writer, first, last) sequence ranges that cover most of the keys. They
+    are deleted page by page, because a large delete blocks etcd. A final prefix delete removes the
+    rest.
     """
     ranges = [
-        (key_of(run, writer, seq), key_of(run, writer, seq + PAGE))
-        for writer, first, last in rows
-        for seq in range(first, last + 1, PAGE)
+        (key_of(run, writer, seq), key_of(run, writer, seq + PAGE_SIZE))
+        for writer, first, last in sequence_ranges
+        for seq in range(first, last + 1, PAGE_SIZE)
     ]
     ranges.append((f"{PREFIX}{run}/", f"{PREFIX}{run}0"))
     why = ""
@@ -319,11 +326,11 @@ async def clean(
                 await gateway.call("/v3/kv/deleterange", body, 30.0)
                 del ranges[0]
             return ""
-        except (TryFailed, TimeoutError) as failure:
+        except (AttemptFailed, TimeoutError) as failure:
             why = str(failure) or "no response within 30 s"
     return why
 
 
-def _everything() -> dict[str, object]:
+def _revision_request() -> dict[str, object]:
     """Return the body of a linearizable read that fetches only the current revision."""
     return {"key": b64(PREFIX), "count_only": True, "limit": "1"}

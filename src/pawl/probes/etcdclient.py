@@ -16,23 +16,24 @@ from typing import Any
 import msgspec
 
 from pawl.probes.http1 import Http1Connection
-from pawl.probes.transport import Answer, Ask, NotProcessed, TryFailed
+from pawl.probes.transport import AttemptFailed, HttpRequest, HttpResponse, NotProcessed
 from pawl.report.evidence import EtcdWrite
 
 PREFIX = "/pawl-probe/"
-UPGRADE = "upgrade-"
+UPGRADE_PREFIX = "upgrade-"
 """Prefix of the etcd keys written by an upgrade's prober. A machine ID follows it, so a prober on
 another machine can verify and delete keys that were left behind."""
 JSON = {"content-type": "application/json"}
 DIAL_SECONDS = 2.0
 """Connect timeout before trying the next endpoint, because a powered-off host never responds."""
-AGAIN, AGAIN_LATER = 0.05, 0.25
-"""Seconds to wait after all endpoints have failed. The longer delay applies after `LONG` seconds
-without a response: each attempt costs about 1 ms of CPU, which adds up during an outage."""
-LONG = 3.0
+RETRY_SECONDS, SLOW_RETRY_SECONDS = 0.05, 0.25
+"""Seconds to wait after all endpoints have failed. The longer delay applies after
+`LONG_OUTAGE_SECONDS` seconds without a response: each attempt costs about 1 ms of CPU, which adds
+up during an outage."""
+LONG_OUTAGE_SECONDS = 3.0
 
 
-class GatewayError(TryFailed):
+class GatewayError(AttemptFailed):
     """etcd returned an error. `text` is the gRPC error message."""
 
     def __init__(self, status: int, text: str) -> None:
@@ -54,19 +55,21 @@ class Gateway:
         return f"{self.host}:{self.port}"
 
     @property
-    def lost(self) -> bool:
+    def is_disconnected(self) -> bool:
         """Return whether the connection is missing or was closed by the etcd member."""
         return self._connection is None or self._connection.closed_by_peer
 
     async def call(self, path: str, body: object, timeout: float) -> dict[str, Any]:
-        return _decoded(
-            await self._ask(Ask("POST", path, msgspec.json.encode(body), JSON), timeout)
+        return _decode(
+            await self._send(HttpRequest("POST", path, msgspec.json.encode(body), JSON), timeout)
         )
 
     async def metrics(self, timeout: float) -> str:
-        return (await self._ask(Ask("GET", "/metrics"), timeout)).body.decode(errors="replace")
+        return (await self._send(HttpRequest("GET", "/metrics"), timeout)).body.decode(
+            errors="replace"
+        )
 
-    async def _ask(self, ask: Ask, timeout: float) -> Answer:
+    async def _send(self, request: HttpRequest, timeout: float) -> HttpResponse:
         """Send one request. Like Go's client, reconnect if the idle connection was closed."""
         async with asyncio.timeout(timeout):
             connection = self._connection
@@ -74,11 +77,11 @@ class Gateway:
                 self.close()
                 connection = self._connection = await self._dial()
             try:
-                return await connection.request(ask)
+                return await connection.request(request)
             except NotProcessed:
                 self.close()
                 self._connection = await self._dial()
-                return await self._connection.request(ask)
+                return await self._connection.request(request)
 
     async def _dial(self) -> Http1Connection:
         try:
@@ -93,14 +96,14 @@ class Gateway:
             self._connection = None
 
 
-def _decoded(answer: Answer) -> dict[str, Any]:
+def _decode(response: HttpResponse) -> dict[str, Any]:
     try:
-        document = msgspec.json.decode(answer.body or b"{}")
+        document = msgspec.json.decode(response.body or b"{}")
     except msgspec.DecodeError as error:
-        raise GatewayError(answer.status, "not JSON") from error
-    if answer.status != 200:
+        raise GatewayError(response.status, "not JSON") from error
+    if response.status != 200:
         text = document.get("message") or document.get("error") or "no message"
-        raise GatewayError(answer.status, str(text))
+        raise GatewayError(response.status, str(text))
     assert isinstance(document, dict)
     return document
 
@@ -136,9 +139,9 @@ class Writer:
         self.number = number
         self._run = run
         self._endpoints = list(endpoints)
-        self._at = number % len(self._endpoints)
+        self._endpoint_index = number % len(self._endpoints)
         self._deadline = deadline
-        self._answered = time.monotonic()
+        self._last_success = time.monotonic()
 
     async def write(self, seq: int) -> EtcdWrite:
         body = {
@@ -149,24 +152,26 @@ class Writer:
         rules: list[str] = []
         tries, revision, error, endpoint = 0, 0, "", ""
         while (left := started + self._deadline - time.monotonic()) > 0:
-            gateway = self._endpoints[self._at]
+            gateway = self._endpoints[self._endpoint_index]
             endpoint = gateway.endpoint
             tries += 1
             try:
                 response = await gateway.call("/v3/kv/put", body, left)
                 revision, error = int(response["header"]["revision"]), ""
-                self._answered = time.monotonic()
+                self._last_success = time.monotonic()
                 break
             except TimeoutError:
                 error = "no response within the deadline"
-            except TryFailed as failure:
+            except AttemptFailed as failure:
                 error = f"{type(failure).__name__}: {failure}"
                 rules.append(f"next-endpoint after {type(failure).__name__}")
             gateway.close()
-            self._at = (self._at + 1) % len(self._endpoints)
+            self._endpoint_index = (self._endpoint_index + 1) % len(self._endpoints)
             if tries % len(self._endpoints) == 0:
-                silent = time.monotonic() - self._answered
-                await asyncio.sleep(AGAIN if silent < LONG else AGAIN_LATER)
+                silent = time.monotonic() - self._last_success
+                await asyncio.sleep(
+                    RETRY_SECONDS if silent < LONG_OUTAGE_SECONDS else SLOW_RETRY_SECONDS
+                )
         if not revision and not error:
             error = "deadline passed"
         return EtcdWrite(

@@ -13,17 +13,17 @@ import httptools
 
 from pawl.model.endpoints import with_port
 from pawl.probes.transport import (
-    MOST,
-    Answer,
-    Ask,
+    MAX_RESPONSE_BYTES,
+    AttemptFailed,
     ConnectionLost,
     DialFailed,
-    Endless,
+    HttpRequest,
+    HttpResponse,
     NotProcessed,
-    TryFailed,
+    ResponseTooLarge,
 )
 
-ENOUGH = 1 << 20
+MAX_DISCARDED_BYTES = 1 << 20
 """When only the status is needed, a response counts as complete after this many bytes."""
 
 
@@ -34,15 +34,15 @@ class Http1Connection(asyncio.Protocol):
         self._authority = authority
         self._transport: asyncio.Transport | None = None
         self._parser = httptools.HttpResponseParser(self)
-        self._waiting: asyncio.Future[Answer] | None = None
+        self._waiting: asyncio.Future[HttpResponse] | None = None
         self._headers: dict[str, str] = {}
         self._body = bytearray()
-        self._came = 0
-        self._keeps = True
+        self._bytes_received = 0
+        self._keep_body = True
         self._status = 0
         """Status of the response being received, or 0 until its headers are complete."""
         self._ended = False
-        self._keep = True
+        self._keep_alive = True
 
     @classmethod
     async def open(
@@ -63,34 +63,35 @@ class Http1Connection(asyncio.Protocol):
 
     @property
     def usable(self) -> bool:
-        return not self._ended and self._keep and self._waiting is None
+        return not self._ended and self._keep_alive and self._waiting is None
 
     @property
     def closed_by_peer(self) -> bool:
         return self._ended
 
-    async def request(self, ask: Ask) -> Answer:
-        """Send a request and return the complete response. Raise `TryFailed` if there is none."""
-        return await self._ask(ask, keeps=True)
+    async def request(self, request: HttpRequest) -> HttpResponse:
+        """Send a request and return the complete response. Raise `AttemptFailed` if there is
+        none."""
+        return await self._send(request, keep_body=True)
 
-    async def status(self, ask: Ask) -> int:
+    async def status(self, request: HttpRequest) -> int:
         """Send a request and return only its status code.
 
-        Returns when the response ends or exceeds `ENOUGH` bytes. The body is discarded, because the
-        server is not trusted.
+        Returns when the response ends or exceeds `MAX_DISCARDED_BYTES` bytes. The body is
+        discarded, because the server is not trusted.
         """
-        return (await self._ask(ask, keeps=False)).status
+        return (await self._send(request, keep_body=False)).status
 
-    async def _ask(self, ask: Ask, *, keeps: bool) -> Answer:
+    async def _send(self, request: HttpRequest, *, keep_body: bool) -> HttpResponse:
         if self._ended or self._transport is None:
             raise NotProcessed("the idle connection was closed before the request was sent")
-        head = [f"{ask.method} {ask.path} HTTP/1.1", f"host: {self._authority}"]
-        head += [f"{name}: {value}" for name, value in ask.headers.items()]
-        head += [f"content-length: {len(ask.body)}", "", ""]
+        head = [f"{request.method} {request.path} HTTP/1.1", f"host: {self._authority}"]
+        head += [f"{name}: {value}" for name, value in request.headers.items()]
+        head += [f"content-length: {len(request.body)}", "", ""]
         self._headers, self._body = {}, bytearray()
-        self._came, self._keeps, self._status = 0, keeps, 0
+        self._bytes_received, self._keep_body, self._status = 0, keep_body, 0
         self._waiting = asyncio.get_running_loop().create_future()
-        self._transport.write("\r\n".join(head).encode("latin-1") + ask.body)
+        self._transport.write("\r\n".join(head).encode("latin-1") + request.body)
         try:
             return await self._waiting
         except BaseException:
@@ -116,17 +117,19 @@ class Http1Connection(asyncio.Protocol):
         except (httptools.HttpParserError, httptools.HttpParserUpgrade) as error:
             self._fail(ConnectionLost(f"not HTTP ({type(error).__name__})"))
             self.close()
-        self._came += len(data)
-        if self._came > (limit := MOST if self._keeps else ENOUGH):
-            if self._status and not self._keeps:
-                self._answer()
-            self._fail(Endless(limit))
+        self._bytes_received += len(data)
+        if self._bytes_received > (
+            limit := MAX_RESPONSE_BYTES if self._keep_body else MAX_DISCARDED_BYTES
+        ):
+            if self._status and not self._keep_body:
+                self._complete_response()
+            self._fail(ResponseTooLarge(limit))
             self.close()
 
     def eof_received(self) -> bool:
         self._ended = True
         if self._status and not {"content-length", "transfer-encoding"} & self._headers.keys():
-            self._answer()  # without a length, the body ends at EOF (RFC 9112, 6.3)
+            self._complete_response()  # without a length, the body ends at EOF (RFC 9112, 6.3)
         return False
 
     def connection_lost(self, exc: BaseException | None) -> None:
@@ -142,21 +145,21 @@ class Http1Connection(asyncio.Protocol):
         self._status = self._parser.get_status_code()
 
     def on_body(self, body: bytes) -> None:
-        if self._keeps:
+        if self._keep_body:
             self._body += body
 
     def on_message_complete(self) -> None:
         if self._status < 200:  # informational; the final response follows (RFC 9110, 15.2)
             self._status, self._headers = 0, {}
             return
-        self._keep = self._parser.should_keep_alive()
-        self._answer()
+        self._keep_alive = self._parser.should_keep_alive()
+        self._complete_response()
 
-    def _answer(self) -> None:
+    def _complete_response(self) -> None:
         if self._waiting is not None and not self._waiting.done():
-            self._waiting.set_result(Answer(self._status, self._headers, bytes(self._body)))
+            self._waiting.set_result(HttpResponse(self._status, self._headers, bytes(self._body)))
 
-    def _fail(self, why: TryFailed) -> None:
+    def _fail(self, why: AttemptFailed) -> None:
         if self._waiting is not None and not self._waiting.done():
             self._waiting.set_exception(why)
 

@@ -25,15 +25,15 @@ import h2.settings
 
 from pawl.probes.http1 import describe
 from pawl.probes.transport import (
-    MOST,
-    Answer,
-    Ask,
+    MAX_RESPONSE_BYTES,
+    AttemptFailed,
     ConnectionLost,
     DialFailed,
-    Endless,
+    HttpRequest,
+    HttpResponse,
     NotProcessed,
+    ResponseTooLarge,
     StreamReset,
-    TryFailed,
 )
 
 GOAWAY = 7
@@ -55,10 +55,10 @@ class _Stream:
         self.status = 0
         self.headers: dict[str, str] = {}
         self.started = asyncio.Event()
-        self.queue: asyncio.Queue[bytes | TryFailed | None] = asyncio.Queue()
+        self.queue: asyncio.Queue[bytes | AttemptFailed | None] = asyncio.Queue()
         self.done = False
 
-    def end(self, why: TryFailed | None) -> None:
+    def end(self, why: AttemptFailed | None) -> None:
         if not self.done:
             self.done = True
             self.queue.put_nowait(why)
@@ -77,7 +77,7 @@ class Http2Connection(asyncio.Protocol):
         self._streams: dict[int, _Stream] = {}
         self._incoming = bytearray()
         self._closed = False
-        self._patience: asyncio.TimerHandle | None = None
+        self._ping_timer: asyncio.TimerHandle | None = None
         """Timer for the ping health check. It starts with the first request after data was
         received."""
         self.goaway = False
@@ -119,7 +119,7 @@ class Http2Connection(asyncio.Protocol):
         self._flush()
 
     def data_received(self, data: bytes) -> None:
-        self._heard()
+        self._cancel_ping()
         frames, goaways = self._split(data)
         try:
             events = self._h2.receive_data(frames) if frames else []
@@ -166,31 +166,32 @@ class Http2Connection(asyncio.Protocol):
     def idle(self) -> bool:
         return not self._streams
 
-    async def request(self, ask: Ask) -> Answer:
-        """Send a request and return the complete response. Raise `TryFailed` if there is none."""
-        stream_id, stream = self._send(ask)
+    async def request(self, request: HttpRequest) -> HttpResponse:
+        """Send a request and return the complete response. Raise `AttemptFailed` if there is
+        none."""
+        stream_id, stream = self._send(request)
         try:
             body = bytearray()
             while (part := await stream.queue.get()) is not None:
-                if isinstance(part, TryFailed):
+                if isinstance(part, AttemptFailed):
                     raise part
                 body += part
-                if len(body) > MOST:
-                    raise Endless(MOST)
-            return Answer(stream.status, stream.headers, bytes(body))
+                if len(body) > MAX_RESPONSE_BYTES:
+                    raise ResponseTooLarge(MAX_RESPONSE_BYTES)
+            return HttpResponse(stream.status, stream.headers, bytes(body))
         finally:
             self._drop(stream_id)
 
-    async def stream(self, ask: Ask) -> AsyncIterator[Answer | bytes]:
-        """Stream a response, such as a watch: yield an `Answer` without a body, then body
+    async def stream(self, request: HttpRequest) -> AsyncIterator[HttpResponse | bytes]:
+        """Stream a response, such as a watch: yield an `HttpResponse` without a body, then body
         chunks."""
-        stream_id, stream = self._send(ask)
+        stream_id, stream = self._send(request)
         try:
             await stream.started.wait()
             if stream.status:
-                yield Answer(stream.status, stream.headers, b"")
+                yield HttpResponse(stream.status, stream.headers, b"")
             while (part := await stream.queue.get()) is not None:
-                if isinstance(part, TryFailed):
+                if isinstance(part, AttemptFailed):
                     raise part
                 yield part
         finally:
@@ -198,34 +199,34 @@ class Http2Connection(asyncio.Protocol):
 
     def close(self) -> None:
         self._closed = True
-        self._heard()
+        self._cancel_ping()
         if self._transport is not None:
             self._transport.close()
 
     # Internals
 
-    def _send(self, ask: Ask) -> tuple[int, _Stream]:
+    def _send(self, request: HttpRequest) -> tuple[int, _Stream]:
         if not self.usable:
             raise NotProcessed("the connection no longer accepts requests")
         headers = [
-            (":method", ask.method),
+            (":method", request.method),
             (":scheme", "https"),
             (":authority", self._authority),
-            (":path", ask.path),
-            *ask.headers.items(),
+            (":path", request.path),
+            *request.headers.items(),
         ]
-        if ask.body:
-            headers.append(("content-length", str(len(ask.body))))
+        if request.body:
+            headers.append(("content-length", str(len(request.body))))
         try:
             stream_id = self._h2.get_next_available_stream_id()
-            self._h2.send_headers(stream_id, headers, end_stream=not ask.body)
-            if ask.body:
-                self._h2.send_data(stream_id, ask.body, end_stream=True)
+            self._h2.send_headers(stream_id, headers, end_stream=not request.body)
+            if request.body:
+                self._h2.send_data(stream_id, request.body, end_stream=True)
         except h2.exceptions.ProtocolError as error:
             raise NotProcessed(f"HTTP/2: {type(error).__name__}") from error
         stream = self._streams[stream_id] = _Stream()
-        if self._patience is None:
-            self._patience = asyncio.get_running_loop().call_later(PING_AFTER, self._ping)
+        if self._ping_timer is None:
+            self._ping_timer = asyncio.get_running_loop().call_later(PING_AFTER, self._ping)
         self._flush()
         return stream_id, stream
 
@@ -278,23 +279,23 @@ class Http2Connection(asyncio.Protocol):
         if self._transport is not None and not self._transport.is_closing():
             self._transport.write(self._h2.data_to_send())
 
-    def _heard(self) -> None:
-        if self._patience is not None:
-            self._patience.cancel()
-            self._patience = None
+    def _cancel_ping(self) -> None:
+        if self._ping_timer is not None:
+            self._ping_timer.cancel()
+            self._ping_timer = None
 
     def _ping(self) -> None:
         self._h2.ping(bytes(8))
         self._flush()
-        self._patience = asyncio.get_running_loop().call_later(PING_WAIT, self._give_up)
+        self._ping_timer = asyncio.get_running_loop().call_later(PING_WAIT, self._on_ping_timeout)
 
-    def _give_up(self) -> None:
+    def _on_ping_timeout(self) -> None:
         self._fail(ConnectionLost("the server does not respond to pings"))
         if self._transport is not None:
             self._transport.abort()
 
-    def _fail(self, why: TryFailed) -> None:
+    def _fail(self, why: AttemptFailed) -> None:
         self._closed = True
-        self._heard()
+        self._cancel_ping()
         for stream in self._streams.values():
             stream.end(why)

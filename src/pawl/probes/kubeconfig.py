@@ -25,18 +25,18 @@ from pawl.model.errors import ConfigError
 T = TypeVar("T")
 
 
-class _Part(msgspec.Struct, frozen=True, kw_only=True, rename="kebab"):
+class _Section(msgspec.Struct, frozen=True, kw_only=True, rename="kebab"):
     """Base class for kubeconfig sections. Fields that pawl does not use are ignored."""
 
 
-class Variable(_Part, frozen=True, kw_only=True):
+class Variable(_Section, frozen=True, kw_only=True):
     """An environment variable for an exec credential plugin."""
 
     name: str
     value: str
 
 
-class Plugin(_Part, frozen=True, kw_only=True, rename="camel"):
+class Plugin(_Section, frozen=True, kw_only=True, rename="camel"):
     """An exec credential plugin: a command that returns credentials."""
 
     api_version: str
@@ -47,14 +47,14 @@ class Plugin(_Part, frozen=True, kw_only=True, rename="camel"):
     provide_cluster_info: bool = False
 
 
-class Extension(_Part, frozen=True, kw_only=True):
+class Extension(_Section, frozen=True, kw_only=True):
     """A kubeconfig extension, in which other tools store their own data."""
 
     name: str
     extension: Any = None
 
 
-class Cluster(_Part, frozen=True, kw_only=True):
+class Cluster(_Section, frozen=True, kw_only=True):
     """The API server address and TLS settings of a kubeconfig cluster.
 
     If `tls_server_name` is set, the certificate is verified against it instead of the address.
@@ -69,7 +69,7 @@ class Cluster(_Part, frozen=True, kw_only=True):
     extensions: tuple[Extension, ...] | None = None
 
 
-class User(_Part, frozen=True, kw_only=True):
+class User(_Section, frozen=True, kw_only=True):
     """The credentials and impersonation settings of a kubeconfig user."""
 
     client_certificate: str | None = None
@@ -112,7 +112,7 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
         types."""
         url = self.cluster.proxy_url or None
         if url and not url.lower().startswith(("http://", "https://")):
-            raise unusable(
+            raise kubeconfig_error(
                 self.path,
                 "its cluster's `proxy-url` must start with http:// or https://, because pawl "
                 "supports only HTTP proxies. Set `ssh.forward: true` in pawl.yaml to reach the "
@@ -144,10 +144,10 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
             if certificate:
                 key = self._pem(user.client_key_data, user.client_key)
                 _load_chain(context, f"{certificate}\n{key}\n")
-                if why := expired(certificate):
+                if why := expiry_problem(certificate):
                     raise ValueError(f"its client certificate {why}")
         except (OSError, ValueError) as error:
-            raise unusable(self.path, error) from error
+            raise kubeconfig_error(self.path, error) from error
         return context
 
     def _pem(self, data: str | None, name: str | None) -> str:
@@ -156,27 +156,27 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
         return self.read(name) if name else ""
 
 
-def current(path: Path) -> Context:
+def current_context(path: Path) -> Context:
     """Load the current context of a kubeconfig. Raise `ConfigError` if it is unusable."""
     try:
         document = yaml.load(path.read_bytes(), getattr(yaml, "CSafeLoader", yaml.SafeLoader))
         context_name = document["current-context"]
-        context = _named(document, "contexts", context_name, dict[str, Any])
+        context = _find_entry(document, "contexts", context_name, dict[str, Any])
         found = Context(
             path=path,
             cluster_name=context["cluster"],
-            cluster=_named(document, "clusters", context["cluster"], Cluster),
-            user=_named(document, "users", context["user"], User),
+            cluster=_find_entry(document, "clusters", context["cluster"], Cluster),
+            user=_find_entry(document, "users", context["user"], User),
         )
     except OSError as error:
-        raise unusable(path, error) from error
+        raise kubeconfig_error(path, error) from error
     except (KeyError, TypeError, AttributeError, yaml.YAMLError) as error:
         problem = "is not a valid kubeconfig: see `kubectl config view`"
         raise ConfigError(str(path), [problem]) from error
     except ValueError as error:
-        raise unusable(path, error) from error
+        raise kubeconfig_error(path, error) from error
     if found.cluster.insecure_skip_tls_verify:
-        raise unusable(
+        raise kubeconfig_error(
             path,
             f"the cluster of its context {context_name} has `insecure-skip-tls-verify: true`, "
             "and pawl does not send administrator credentials to an unverified server. Remove the "
@@ -185,7 +185,7 @@ def current(path: Path) -> Context:
     return found
 
 
-def _named(document: dict[str, Any], group: str, name: str, kind: type[T]) -> T:
+def _find_entry(document: dict[str, Any], group: str, name: str, kind: type[T]) -> T:
     """Return the named entry from a kubeconfig's `contexts`, `clusters` or `users` list."""
     for entry in document[group]:
         if entry["name"] == name:
@@ -193,7 +193,7 @@ def _named(document: dict[str, Any], group: str, name: str, kind: type[T]) -> T:
     raise ValueError(f"it has no {group.removesuffix('s')} {name!r}")
 
 
-def unusable(kubeconfig: Path, why: object) -> ConfigError:
+def kubeconfig_error(kubeconfig: Path, why: object) -> ConfigError:
     return ConfigError(
         str(kubeconfig), [f"cannot be used as a kubeconfig: {why}; see `kubectl config`"]
     )
@@ -224,13 +224,13 @@ def load(path: Path, endpoint: str) -> ApiAccess:
     stay valid while API servers are replaced. Proxies are rejected, because their failures would be
     measured as cluster downtime.
     """
-    kube_context = current(path)
+    kube_context = current_context(path)
     context = kube_context.tls()
     context.set_alpn_protocols(["h2"])
     by_token = not (
         kube_context.user.client_certificate_data or kube_context.user.client_certificate
     )
-    if why := _not_for_the_prober(kube_context, by_token):
+    if why := _unsupported_reason(kube_context, by_token):
         raise ConfigError(str(path), [why])
     url = urlsplit(endpoint if "//" in endpoint else f"https://{endpoint}")
     if url.scheme != "https" or not url.hostname:
@@ -244,10 +244,10 @@ def load(path: Path, endpoint: str) -> ApiAccess:
     )
 
 
-def _not_for_the_prober(chosen: Context, by_token: bool) -> str:
+def _unsupported_reason(kube_context: Context, by_token: bool) -> str:
     """Return why the prober cannot use a kubeconfig and how to fix it, or "" if it can."""
-    user = chosen.user
-    if chosen.cluster.proxy_url:
+    user = kube_context.user
+    if kube_context.cluster.proxy_url:
         return "the prober does not support `proxy-url`: use a kubeconfig without it"
     if user.acts_as:
         return (
@@ -255,10 +255,10 @@ def _not_for_the_prober(chosen: Context, by_token: bool) -> str:
             "use a kubeconfig without impersonation"
         )
     try:
-        if not by_token or chosen.token():
+        if not by_token or kube_context.token():
             return ""
     except OSError as error:
-        raise unusable(chosen.path, error) from error
+        raise kubeconfig_error(kube_context.path, error) from error
     how = f"uses the exec plugin {user.exec.command}" if user.exec else "has no credentials"
     return (
         f"its user {how}, and the prober needs static credentials: use a kubeconfig with a client "
@@ -278,7 +278,7 @@ def etcd_context(ca: Path, certificate: Path, key: Path) -> ssl.SSLContext:
     return context
 
 
-def expired(certificate: str) -> str:
+def expiry_problem(certificate: str) -> str:
     """Return a message if the first certificate in a PEM bundle has expired, otherwise ""."""
     from cryptography import x509  # slow to import, and only needed to connect
 

@@ -12,9 +12,9 @@ import msgspec
 
 from pawl.ports.lease import LEASES, NAME
 from pawl.probes.apiclient import ApiClient
-from pawl.probes.transport import Ask
+from pawl.probes.transport import HttpRequest
 
-LOOK = 5.0
+POLL_SECONDS = 5.0
 
 
 class _Spec(msgspec.Struct):
@@ -31,24 +31,26 @@ def machine_of(holder: str) -> str:
     return holder.rsplit("/", 2)[0] + "/"
 
 
-async def moved(client: ApiClient, holder: str, here: asyncio.Event) -> str:
+async def wait_for_takeover(client: ApiClient, holder: str, running_here: asyncio.Event) -> str:
     """Wait until a process on another machine acquires the Lease, and return its identity.
 
-    A previous holder that has not reacquired the Lease does not count. `here` is set once the Lease
-    is held on the same machine as `holder`.
+    A previous holder that has not reacquired the Lease does not count. `running_here` is set once
+    the Lease is held on the same machine as `holder`.
     """
     machine = machine_of(holder)
     known_epoch: int | None = None
     while True:
-        found = await client.request("get lease", Ask("GET", f"{LEASES}/{NAME}"), (200, 404))
+        found = await client.request(
+            "get lease", HttpRequest("GET", f"{LEASES}/{NAME}"), (200, 404)
+        )
         if found.record.ok and found.answer:
             lease = msgspec.json.decode(found.answer.body, type=_Lease).spec
             current_holder, epoch = lease.holder or "", lease.epoch or 0
             if current_holder.startswith(machine):
-                here.set()
+                running_here.set()
                 known_epoch = epoch
             elif known_epoch is None:
                 known_epoch = epoch
             elif current_holder and epoch > known_epoch:
                 return current_holder
-        await asyncio.sleep(LOOK)
+        await asyncio.sleep(POLL_SECONDS)

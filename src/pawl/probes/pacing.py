@@ -27,12 +27,12 @@ async def every(seconds: float, work: Callable[[], Coroutine[Any, Any, None]]) -
             due = max(due + seconds, loop.time())
 
 
-async def kept_alive(
-    work: Callable[[], Coroutine[Any, Any, None]], told: Callable[[str], None]
+async def restart_on_error(
+    work: Callable[[], Coroutine[Any, Any, None]], on_error: Callable[[str], None]
 ) -> None:
     """Run a probe and restart it one second after a crash, because a dead probe hides failures.
 
-    `told` is called with an error message, only once for consecutive identical errors.
+    `on_error` is called with an error message, only once for consecutive identical errors.
     """
     last = ""
     while True:
@@ -41,6 +41,6 @@ async def kept_alive(
         except Exception as error:
             fault = repr(error)
         if fault != last:
-            told(f"an internal prober error interrupted this measurement: {fault}")
+            on_error(f"an internal prober error interrupted this measurement: {fault}")
         last = fault
         await asyncio.sleep(1.0)

@@ -18,17 +18,17 @@ from zlib import crc32
 import msgspec
 
 from pawl import __version__
-from pawl.model.durations import duration
+from pawl.model.durations import format_duration
 from pawl.model.errors import ConfigError
 from pawl.model.settings.config import Config
 from pawl.probes import api, etcd, kubeconfig, services
 from pawl.probes.apiclient import ApiClient, Pool
-from pawl.probes.control import Control
-from pawl.probes.etcdclient import UPGRADE, Gateway
-from pawl.probes.moved import machine_of, moved
-from pawl.probes.pacing import kept_alive
+from pawl.probes.control import ControlProbe
+from pawl.probes.etcdclient import UPGRADE_PREFIX, Gateway
+from pawl.probes.moved import machine_of, wait_for_takeover
+from pawl.probes.pacing import restart_on_error
 from pawl.probes.sink import Sink
-from pawl.probes.transport import Ask, TryFailed
+from pawl.probes.transport import AttemptFailed, HttpRequest
 from pawl.report.evidence import Note, Started, Stopped
 
 
@@ -51,7 +51,7 @@ class Prober:
         self._holder = holder
         self._name = secrets.token_hex(3)
         machine = f"{crc32(machine_of(holder).encode()):08x}"
-        self._machine = f"{UPGRADE}{machine}-" if holder else ""
+        self._machine = f"{UPGRADE_PREFIX}{machine}-" if holder else ""
         self._run = f"{self._machine}{int(time.time())}-{self._name}"
         self._deadline = config.probes.deadline
         access = kubeconfig.load(Path(config.api.kubeconfig), config.api.endpoint)
@@ -59,8 +59,8 @@ class Prober:
         members = () if config.ssh.forward else config.with_role("etcd")
         self._etcd_hosts = [(h.name, h.address) for h in members]
         self._stop = asyncio.Event()
-        self._why = "the maximum run time was reached"
-        self._here, self._moved = asyncio.Event(), False
+        self._stop_reason = "the maximum run time was reached"
+        self._running_here, self._taken_over = asyncio.Event(), False
 
     @cached_property
     def _etcd_context(self) -> ssl.SSLContext:
@@ -73,12 +73,12 @@ class Prober:
         port = self._config.etcd.client_port
         return [Gateway(address, port, self._etcd_context) for _, address in self._etcd_hosts]
 
-    def _named(self) -> list[tuple[str, Gateway]]:
+    def _named_gateways(self) -> list[tuple[str, Gateway]]:
         names = [name for name, _ in self._etcd_hosts]
         return list(zip(names, self._gateways(), strict=True))
 
     def stop(self, why: str) -> None:
-        self._why = why
+        self._stop_reason = why
         self._stop.set()
 
     async def run(self) -> None:
@@ -102,13 +102,13 @@ class Prober:
             )
         )
         self._sink.flush()
-        watchers = [self._guard("evidence", self._while_useful)]
+        watchers = [self._supervise("evidence", self._stop_if_abandoned)]
         new_pool, reused_pool, helper_pool = self._pools
         fresh = ApiClient(new_pool, "api new", fresh=True, deadline=self._deadline)
         reused = ApiClient(reused_pool, "api reused", fresh=False, deadline=self._deadline)
         helper = ApiClient(helper_pool, "api prober", fresh=False, deadline=self._deadline)
         await self._prepare(helper)
-        ledger = api.Ledger(self._sink, self._name)
+        ledger = api.WatchTracker(self._sink, self._name)
         watch = api.Watch(reused_pool, self._sink, ledger, helper)
         nodes = services.NodeList(helper)
         writers = etcd.Writers(
@@ -120,72 +120,72 @@ class Prober:
             deadline=self._deadline,
         )
         watchers += [
-            self._guard("watch", watch.run),
-            self._guard("watch ledger", watch.sweep),
-            self._guard("control", Control(self._sink).run),
+            self._supervise("watch", watch.run),
+            self._supervise("watch ledger", watch.sweep),
+            self._supervise("control", ControlProbe(self._sink).run),
         ]
         if self._holder:
-            watchers.append(self._guard("lease", partial(self._while_run_here, helper)))
+            watchers.append(self._supervise("lease", partial(self._stop_on_takeover, helper)))
         lanes_running: list[asyncio.Task[None]] = []
         if any(s.node_port for s in p.services):
-            watchers.append(self._guard("nodes", nodes.run))
-        for host, gateway in self._named():
+            watchers.append(self._supervise("nodes", nodes.run))
+        for host, gateway in self._named_gateways():
             member = etcd.MemberWatch(host, gateway, self._sink)
-            watchers.append(self._guard(f"member {host}", member.run))
+            watchers.append(self._supervise(f"member {host}", member.run))
         try:
             await asyncio.wait_for(watch.ready.wait(), self._deadline)
         except TimeoutError:
             self._note("watch", "the watch could not be opened at startup; retrying")
         for name, client in (("new", fresh), ("reused", reused)):
             lane = api.ApiLane(f"api {name}", client, self._sink, ledger, p.api_per_second)
-            lanes_running.append(self._guard(lane.name, lane.run))
-        lanes_running.append(self._guard("etcd", writers.run))
+            lanes_running.append(self._supervise(lane.name, lane.run))
+        lanes_running.append(self._supervise("etcd", writers.run))
         for s in p.services:
             service = services.ServiceLane(
                 s, nodes, self._sink, per_second=p.service_per_second, deadline=self._deadline
             )
-            lanes_running.append(self._guard(f"service {s.name}", service.run))
+            lanes_running.append(self._supervise(f"service {s.name}", service.run))
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(self._stop.wait(), p.max_hours * 3600)
-        await self._end(lanes_running, watchers, ledger, writers, helper)
+        await self._shut_down(lanes_running, watchers, ledger, writers, helper)
 
-    async def _end(
+    async def _shut_down(
         self,
         lanes: list[asyncio.Task[None]],
         watchers: list[asyncio.Task[None]],
-        ledger: api.Ledger,
+        ledger: api.WatchTracker,
         writers: etcd.Writers,
         helper: ApiClient,
     ) -> None:
         await _cancel(lanes)
-        await ledger.settle()
-        if not self._moved:
+        await ledger.wait_for_pending()
+        if not self._taken_over:
             await self._read_back(writers)
         await _cancel(watchers)
-        if ledger.alone():
+        if ledger.is_only_prober():
             removed = await api.remove_namespace(helper)
             if not removed.record.ok:
                 self._note("api", f"namespace pawl-probe was not removed: {removed.record.error}")
         for pool in self._pools:
             pool.close()
-        self._sink.write(Stopped(at=time.time(), why=self._why))
+        self._sink.write(Stopped(at=time.time(), why=self._stop_reason))
         self._sink.close()
 
     async def _read_back(self, writers: etcd.Writers) -> None:
         """Verify this prober's etcd writes and, in a fleet, those of earlier probers elsewhere."""
-        members = self._named()
+        members = self._named_gateways()
         await etcd.read_back(members, self._run, writers.acked, self._sink)
-        await etcd.hashes([gateway for _, gateway in members], self._sink)
+        await etcd.record_hashes([gateway for _, gateway in members], self._sink)
         ranges = [(writer, 0, len(acked)) for writer, acked in enumerate(writers.acked)]
-        if why := await etcd.clean(members, self._run, ranges):
+        if why := await etcd.delete_keys(members, self._run, ranges):
             self._note("etcd", f"the keys under /pawl-probe/{self._run}/ were not removed: {why}")
-        if self._here.is_set() and self._config.store:
+        if self._running_here.is_set() and self._config.store:
             try:
-                await etcd.read_left(members, self._machine, self._sink)
-            except (TryFailed, TimeoutError) as failure:
+                await etcd.collect_orphaned_writes(members, self._machine, self._sink)
+            except (AttemptFailed, TimeoutError) as failure:
                 self._note("etcd", f"could not verify the writes of other probers: {failure}")
 
-    async def _while_useful(self) -> None:
+    async def _stop_if_abandoned(self) -> None:
         """Stop the prober if its output file is deleted or the cluster appears to be gone.
 
         A cluster that has not responded for `probes.give_up` seconds is assumed to be shut down.
@@ -195,17 +195,17 @@ class Prober:
             await asyncio.sleep(1.0)
             if self._sink.gone:
                 return self.stop("its evidence file was removed")
-            if self._sink.unanswered > silence:
-                return self.stop(f"the cluster has not responded for {duration(silence)}")
+            if self._sink.seconds_since_success > silence:
+                return self.stop(f"the cluster has not responded for {format_duration(silence)}")
 
-    async def _while_run_here(self, client: ApiClient) -> None:
+    async def _stop_on_takeover(self, client: ApiClient) -> None:
         """Stop the prober when another machine takes over the upgrade and starts its own prober.
 
         In a fleet, reports combine the records of both probers, and the new prober verifies this
         prober's writes.
         """
-        new_holder = await moved(client, self._holder, self._here)
-        self._moved = bool(self._config.store)
+        new_holder = await wait_for_takeover(client, self._holder, self._running_here)
+        self._taken_over = bool(self._config.store)
         self.stop(f"{new_holder} has taken over the upgrade")
 
     async def _prepare(self, helper: ApiClient) -> None:
@@ -215,7 +215,9 @@ class Prober:
             if self._stop.is_set():
                 return
             if namespace.record.ok:
-                request = Ask("POST", api.CONFIGMAPS, api.config_map("kept", "kept"), api.JSON)
+                request = HttpRequest(
+                    "POST", api.CONFIGMAPS, api.config_map("kept", "kept"), api.JSON
+                )
                 created = await helper.request("create", request, (201, 409))
                 if created.record.ok:
                     return
@@ -225,11 +227,11 @@ class Prober:
     def _note(self, lane: str, text: str) -> None:
         self._sink.write(Note(at=time.time(), lane=lane, text=text))
 
-    def _guard(
+    def _supervise(
         self, lane: str, work: Callable[[], Coroutine[Any, Any, None]]
     ) -> asyncio.Task[None]:
         """Start a probe task that is restarted after a crash and does not affect other probes."""
-        return asyncio.create_task(kept_alive(work, partial(self._note, lane)))
+        return asyncio.create_task(restart_on_error(work, partial(self._note, lane)))
 
 
 async def _cancel(tasks: list[asyncio.Task[None]]) -> None:

@@ -34,7 +34,7 @@ STOP_SECONDS = 300.0
 """Timeout for the prober to verify its etcd writes and exit. Verification takes about 1 s per
 100,000 writes per member, and deletion takes as long. Twelve hours produce two million writes."""
 
-LAST = 1 << 16
+TAIL_BYTES = 1 << 16
 """Number of bytes at the end of a probe file that always include one complete record."""
 
 
@@ -64,7 +64,7 @@ def running(out_dir: Path) -> Handle | None:
     return handle if _alive(handle) else None
 
 
-def detached(argv: list[str], log: Path) -> subprocess.Popen[bytes]:
+def start_detached(argv: list[str], log: Path) -> subprocess.Popen[bytes]:
     """Start a command that outlives this process and its terminal.
 
     Its output overwrites the file `log` (mode 0600). Raises `OSError` if it cannot start.
@@ -113,7 +113,7 @@ def start(
         argv += ["--max-hours", str(max_hours)]
     if holder:
         argv += ["--holder", holder]
-    process = detached(argv, out_dir / LOG_FILE)
+    process = start_detached(argv, out_dir / LOG_FILE)
     handle = Handle(pid=process.pid, started=start_time(process.pid) or 0, file=str(path))
     _save(out_dir / PID_FILE, handle)
     end = time.monotonic() + START_SECONDS
@@ -174,10 +174,10 @@ class ProberProcess:
         found = max(self._out_dir.glob("probe-*.ndjson"), default=None)
         return (str(found), found.stat().st_size) if found else None
 
-    def read(self, name: str, since: int, most: int) -> bytes:
+    def read(self, name: str, offset: int, limit: int) -> bytes:
         with open(name, "rb") as file:
-            file.seek(since)
-            return file.read(most)
+            file.seek(offset)
+            return file.read(limit)
 
     def records(self, start: float, end: float) -> Iterator[evidence.AnyRecord]:
         for path in sorted(self._out_dir.glob("probe-*.ndjson")):
@@ -195,7 +195,7 @@ def _first_and_last(path: Path) -> tuple[evidence.AnyRecord, ...]:
     """
     with path.open("rb") as file:
         first = file.readline()
-        file.seek(max(len(first), path.stat().st_size - LAST))
+        file.seek(max(len(first), path.stat().st_size - TAIL_BYTES))
         return tuple(evidence.parse((first, *file.read().splitlines())))
 
 
@@ -232,9 +232,9 @@ def _measuring(path: Path) -> bool:
         return False
 
 
-def _save(path: Path, what: Handle | Config) -> None:
+def _save(path: Path, value: Handle | Config) -> None:
     part = path.with_suffix(".part")
     descriptor = os.open(part, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
     with os.fdopen(descriptor, "wb") as file:
-        file.write(msgspec.json.encode(what))
+        file.write(msgspec.json.encode(value))
     part.replace(path)

@@ -13,7 +13,13 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from pawl.probes.transport import Answer, ConnectionLost, NotProcessed, StreamReset, TryFailed
+from pawl.probes.transport import (
+    AttemptFailed,
+    ConnectionLost,
+    HttpResponse,
+    NotProcessed,
+    StreamReset,
+)
 
 MAX_RETRIES = 10
 """client-go's default `maxRetries`."""
@@ -31,7 +37,7 @@ class Retry:
     wait: float
 
 
-def after_failure(method: str, failure: TryFailed, transport_retries: int) -> Retry | None:
+def after_failure(method: str, failure: AttemptFailed, transport_retries: int) -> Retry | None:
     """Return how client-go retries a request that got no response, or None if it does not retry."""
     match failure:
         case NotProcessed() if transport_retries < TRANSPORT_RETRIES:
@@ -42,11 +48,11 @@ def after_failure(method: str, failure: TryFailed, transport_retries: int) -> Re
             return None
 
 
-def after_answer(answer: Answer) -> Retry | None:
+def after_response(response: HttpResponse) -> Retry | None:
     """Apply client-go's `checkWait`: retry a 429 or 5xx that has an integer Retry-After header."""
-    if answer.status != 429 and answer.status // 100 != 5:
+    if response.status != 429 and response.status // 100 != 5:
         return None
-    seconds = answer.headers.get("retry-after", "")
+    seconds = response.headers.get("retry-after", "")
     if not seconds.isdigit():
         return None
-    return Retry(f"retry-after-{answer.status}", float(seconds))
+    return Retry(f"retry-after-{response.status}", float(seconds))

@@ -21,7 +21,7 @@ from pawl.probes.apiclient import ApiClient
 from pawl.probes.http1 import Http1Connection
 from pawl.probes.pacing import every
 from pawl.probes.sink import Sink
-from pawl.probes.transport import Ask, DialFailed, NotProcessed, TryFailed
+from pawl.probes.transport import AttemptFailed, DialFailed, HttpRequest, NotProcessed
 from pawl.report.evidence import Request
 
 DIAL_SECONDS = 0.5
@@ -40,16 +40,18 @@ class NodeList:
 
     async def run(self) -> None:
         while True:
-            outcome = await self._client.request("nodes", Ask("GET", "/api/v1/nodes?limit=500"))
+            outcome = await self._client.request(
+                "nodes", HttpRequest("GET", "/api/v1/nodes?limit=500")
+            )
             if outcome.record.ok and outcome.answer is not None:
                 document = msgspec.json.decode(outcome.answer.body)
-                found = tuple(a for n in document.get("items", []) if (a := eligible(n)))
+                found = tuple(a for n in document.get("items", []) if (a := eligible_address(n)))
                 if found:
                     self.addresses = found
             await asyncio.sleep(1.0)
 
 
-def eligible(node: dict[str, Any]) -> str:
+def eligible_address(node: dict[str, Any]) -> str:
     """Return the node's internal address if a load balancer would use it, else ""."""
     metadata, spec, status = node.get("metadata", {}), node.get("spec", {}), node.get("status", {})
     if EXCLUDED in metadata.get("labels", {}) or metadata.get("deletionTimestamp"):
@@ -89,7 +91,7 @@ class ServiceLane:
 
     async def run(self) -> None:
         if self._per_second > 0:
-            await every(1 / self._per_second, self._once)
+            await every(1 / self._per_second, self._send_request)
 
     def _targets(self) -> list[_Target]:
         found: list[_Target]
@@ -108,7 +110,7 @@ class ServiceLane:
         path = urlunsplit(("", "", parts.path or "/", parts.query, ""))
         return parts.hostname or "", parts.port or (443 if tls else 80), path, tls
 
-    async def _once(self) -> None:
+    async def _send_request(self) -> None:
         targets = self._targets()
         if not targets:
             return
@@ -127,7 +129,7 @@ class ServiceLane:
                     except (DialFailed, NotProcessed) as failure:
                         error = f"{type(failure).__name__}: {failure}"
                         rules.append("next-node")
-                    except TryFailed as failure:
+                    except AttemptFailed as failure:
                         error = f"{type(failure).__name__}: {failure}"
                         break
         except TimeoutError:
@@ -158,6 +160,6 @@ class ServiceLane:
             raise DialFailed("no connection within 0.5 s") from error
         try:
             headers = {"connection": "close", "user-agent": "pawl-probe"}
-            return await connection.status(Ask("GET", path, headers=headers))
+            return await connection.status(HttpRequest("GET", path, headers=headers))
         finally:
             connection.close()

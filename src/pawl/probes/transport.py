@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-MOST = 64 << 20
+MAX_RESPONSE_BYTES = 64 << 20
 """Maximum response size. The largest expected response, a list of 500 nodes, is about 15 MB."""
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class HttpResponse:
     """A complete HTTP response. Header names are lowercase."""
 
     status: int
@@ -22,7 +22,7 @@ class Answer:
 
 
 @dataclass(frozen=True, slots=True)
-class Ask:
+class HttpRequest:
     """An HTTP request. `path` includes the query string."""
 
     method: str
@@ -31,28 +31,28 @@ class Ask:
     headers: dict[str, str] = field(default_factory=dict)
 
 
-class TryFailed(Exception):
+class AttemptFailed(Exception):
     """A request attempt got no complete response. The message is short and contains no secrets."""
 
 
-class DialFailed(TryFailed):
+class DialFailed(AttemptFailed):
     """The connection was refused, the host was unreachable, or the TLS handshake failed."""
 
 
-class NotProcessed(TryFailed):
+class NotProcessed(AttemptFailed):
     """The server did not process the request (GOAWAY, REFUSED_STREAM, or it was never sent)."""
 
 
-class ConnectionLost(TryFailed):
+class ConnectionLost(AttemptFailed):
     """The connection closed without a response. The server may have processed the request."""
 
 
-class StreamReset(TryFailed):
+class StreamReset(AttemptFailed):
     """The server reset the stream with an error. It may have processed the request."""
 
 
-class Endless(TryFailed):
+class ResponseTooLarge(AttemptFailed):
     """The response exceeded the size limit, and the rest of it was not read."""
 
-    def __init__(self, most: int) -> None:
-        super().__init__(f"the response is larger than {most >> 20} MB")
+    def __init__(self, limit_bytes: int) -> None:
+        super().__init__(f"the response is larger than {limit_bytes >> 20} MB")

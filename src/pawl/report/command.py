@@ -12,15 +12,15 @@ from collections.abc import Callable, Sequence
 
 import msgspec
 
-from pawl.measure.reading import Judgement
+from pawl.measure.reading import MetricEvaluation
 from pawl.model.errors import PASSWORD
 from pawl.model.facts.cluster import ClusterState, Node
 from pawl.report.evidence import Interval
-from pawl.report.figures import Figure, figures_of
+from pawl.report.figures import Indicator, evaluate_indicators
 from pawl.report.inventory import compare
-from pawl.report.measured import Measured
-from pawl.report.report import LOOK_BACK, Outcome, Report, StepRow, judged
-from pawl.report.tracks import seen
+from pawl.report.measured import ProbeResults
+from pawl.report.report import BASELINE_SECONDS, Outcome, Report, StepRow, build_verdict
+from pawl.report.tracks import tracks_from_observations
 
 _SECRET = re.compile(
     r"""(.*?(?:token|secret|passw|passphrase|credential|api.?key|certificate-key)[^=:]*)([=:]?)""",
@@ -29,11 +29,11 @@ _SECRET = re.compile(
 """Matches a command-line argument that names a secret, up to the start of the value."""
 
 
-class Ran(msgspec.Struct, frozen=True, kw_only=True):
+class ExternalCommand(msgspec.Struct, frozen=True, kw_only=True):
     """A finished external upgrade command. Times are Unix times; `until` is when measuring
     ended."""
 
-    words: tuple[str, ...]
+    argv: tuple[str, ...]
     start: float
     end: float
     until: float
@@ -41,10 +41,10 @@ class Ran(msgspec.Struct, frozen=True, kw_only=True):
     by: str
 
     @property
-    def line(self) -> str:
+    def redacted_command_line(self) -> str:
         """The shell-quoted command with secrets redacted, because reports are often shared."""
         redacted, redact_next = list[str](), False
-        for word in self.words:
+        for word in self.argv:
             name = _SECRET.match(word)
             safe_word = name[0] + "..." if name and name[2] else PASSWORD.sub("...", word)
             redacted.append("..." if redact_next else safe_word)
@@ -52,48 +52,51 @@ class Ran(msgspec.Struct, frozen=True, kw_only=True):
         return shlex.join(redacted)
 
     @property
-    def quiet(self) -> Interval:
+    def baseline_interval(self) -> Interval:
         """The period before the command started, which serves as the baseline for measurements."""
-        return Interval(self.start - LOOK_BACK, self.start)
+        return Interval(self.start - BASELINE_SECONDS, self.start)
 
 
-def report_of(
+def build_external_report(
     run: str,
-    ran: Ran,
+    command: ExternalCommand,
     states: Sequence[ClusterState],
-    measured: Measured | None,
-    gates: Judgement | None = None,
+    measured: ProbeResults | None,
+    gates: MetricEvaluation | None = None,
 ) -> Report:
     """Build the report for an upgrade that an external command performed.
 
     Args:
         run: The ID under which the report is stored.
-        ran: The finished command.
+        command: The finished command.
         states: Observations of the cluster from before the command until after it, oldest first.
         measured: The prober's results, or None if it did not run.
         gates: The last evaluation of the metric checks, or None if no metrics are available.
     """
-    outcome: Outcome = "failed" if ran.code else "done"
-    opening = f"The command ended with exit code {ran.code}."
-    figures = (*figures_of(measured, ledger_open=None), *_gates(gates))
+    outcome: Outcome = "failed" if command.code else "done"
+    opening = f"The command ended with exit code {command.code}."
+    figures = (
+        *evaluate_indicators(measured, unreverted_changes=None),
+        *_metric_check_indicators(gates),
+    )
     before, after = (states[0], states[-1]) if states else (None, None)
     return Report(
         cluster=before.cluster if before else "",
         run=run,
         plan="",
-        goal=ran.line,
-        operator=ran.by,
-        start=ran.start,
-        end=ran.until,
+        goal=command.redacted_command_line,
+        operator=command.by,
+        start=command.start,
+        end=command.until,
         outcome=outcome,
         outcome_why=opening,
         resumed=0,
-        verdict=judged(outcome, opening, figures, measured),
+        verdict=build_verdict(outcome, opening, figures, measured),
         figures=figures,
         phases=(),
-        steps=(_command(ran), *_steps(states, ran)),
+        steps=(_command_row(command), *_node_condition_rows(states, command)),
         approvals=(),
-        tracks=seen(states),
+        tracks=tracks_from_observations(states),
         ledger=(),
         effects=0,
         inventory=compare(before, after),
@@ -102,52 +105,60 @@ def report_of(
     )
 
 
-def _gates(judgement: Judgement | None) -> tuple[Figure, ...]:
-    if judgement is None:
+def _metric_check_indicators(evaluation: MetricEvaluation | None) -> tuple[Indicator, ...]:
+    if evaluation is None:
         return ()
-    passed = {"pass": True, "fail": False}.get(judgement.verdict)
-    description = f"metric checks {judgement.verdict}: {judgement.why}"
+    passed = {"pass": True, "fail": False}.get(evaluation.verdict)
+    description = f"metric checks {evaluation.verdict}: {evaluation.why}"
     return (
-        Figure(name="gates", value=judgement.verdict, target="pass", ok=passed, said=description),
+        Indicator(
+            name="gates",
+            value=evaluation.verdict,
+            target="pass",
+            ok=passed,
+            description=description,
+        ),
     )
 
 
-def _command(ran: Ran) -> StepRow:
+def _command_row(command: ExternalCommand) -> StepRow:
     return StepRow(
         id="command",
         phase="control-plane",
         kind="command",
-        why=ran.line,
+        why=command.redacted_command_line,
         predicted=0.0,
-        start=ran.start,
-        end=ran.end,
-        state="failed" if ran.code else "done",
+        start=command.start,
+        end=command.end,
+        state="failed" if command.code else "done",
         attempts=1,
-        note=f"exit code {ran.code}",
+        note=f"exit code {command.code}",
     )
 
 
-_MARKS: tuple[tuple[str, Callable[[Node], bool]], ...] = (
+_NODE_CONDITIONS: tuple[tuple[str, Callable[[Node], bool]], ...] = (
     ("cordoned", lambda n: n.unschedulable),
     ("not ready", lambda n: not n.ready),
 )
 
 
-def _steps(states: Sequence[ClusterState], ran: Ran) -> list[StepRow]:
+def _node_condition_rows(states: Sequence[ClusterState], command: ExternalCommand) -> list[StepRow]:
     """Return a row for each period in which a node was cordoned or not Ready, oldest first."""
     since: dict[tuple[str, str], float] = {}
     rows: list[StepRow] = []
     for state in (s for s in states if s.nodes):
-        now = {(n.name, kind) for n in state.nodes for kind, applies in _MARKS if applies(n)}
+        now = {
+            (n.name, kind) for n in state.nodes for kind, applies in _NODE_CONDITIONS if applies(n)
+        }
         for key in since.keys() - now:
-            rows.append(_marked(*key, since.pop(key), state.taken_at, over=True))
+            rows.append(_node_condition_row(*key, since.pop(key), state.taken_at, ended=True))
         for key in now:
             since.setdefault(key, state.taken_at)
-    rows += [_marked(*key, at, ran.until, over=False) for key, at in since.items()]
+    rows += [_node_condition_row(*key, at, command.until, ended=False) for key, at in since.items()]
     return sorted(rows, key=lambda row: (row.start or 0.0, row.id))
 
 
-def _marked(node: str, kind: str, start: float, end: float, *, over: bool) -> StepRow:
+def _node_condition_row(node: str, kind: str, start: float, end: float, *, ended: bool) -> StepRow:
     return StepRow(
         id=f"{node} {kind}",
         phase="nodes",
@@ -156,7 +167,7 @@ def _marked(node: str, kind: str, start: float, end: float, *, over: bool) -> St
         predicted=0.0,
         start=start,
         end=end,
-        state="done" if over else "running",
+        state="done" if ended else "running",
         attempts=1,
-        note="" if over else "still in this state at the end",
+        note="" if ended else "still in this state at the end",
     )

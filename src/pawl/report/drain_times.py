@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-from pawl.model.events import AnyEvent, kept
+from pawl.model.events import AnyEvent, decode_evidence
 from pawl.model.plural import counted
 
 EVIDENCE = "drained"
@@ -28,12 +28,12 @@ class DrainTimes(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def drain_times(events: Iterable[AnyEvent]) -> tuple[DrainTimes, ...]:
-    return tuple(kept(events, EVIDENCE, DrainTimes))
+    return tuple(decode_evidence(events, EVIDENCE, DrainTimes))
 
 
-def sentence(found: Iterable[DrainTimes]) -> str:
+def summarize_drains(drains: Iterable[DrainTimes]) -> str:
     """Return a summary of all node drains, or "" if no pods were moved."""
-    rows = [r for r in found if r.moved]
+    rows = [r for r in drains if r.moved]
     if not rows:
         return ""
     seconds = sum(r.seconds for r in rows)

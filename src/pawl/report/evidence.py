@@ -20,7 +20,7 @@ FORMAT = 1
 STALL_MS = 100.0
 """Latency in milliseconds above which a request counts as stalled."""
 
-GAPS = 40
+MAX_WRITE_GAPS = 40
 """Number of gaps between etcd writes that a report shows, longest first."""
 
 
@@ -149,7 +149,7 @@ class ReadBack(Record, frozen=True, kw_only=True, tag="b"):
     error: str = ""
 
 
-class LeftBehind(Record, frozen=True, kw_only=True, tag="l"):
+class OrphanedWrites(Record, frozen=True, kw_only=True, tag="l"):
     """The etcd writes of an earlier prober that exited without verifying them.
 
     `held` lists the writes that all members had at `revision`, as (writer, first, last) ranges of
@@ -203,7 +203,7 @@ AnyRecord = (
     | WatchOpened
     | Tick
     | ReadBack
-    | LeftBehind
+    | OrphanedWrites
     | HashSeen
     | Note
     | Stopped
@@ -247,7 +247,7 @@ class Interval(msgspec.Struct, frozen=True):
         return self.end - self.start
 
 
-def uncovered(
+def unmeasured_intervals(
     ticks: Iterable[float], start: float, end: float, slack: float = 3.0
 ) -> tuple[Interval, ...]:
     """Return the intervals within [start, end] in which no heartbeat occurred for more than `slack`
@@ -277,18 +277,19 @@ def write_gaps(acks: Sequence[float], holes: Sequence[Interval] = ()) -> tuple[I
         if not any(h.start < b and a < h.end for h in holes)
     )
     return tuple(
-        Interval(*gap) for gap in heapq.nlargest(GAPS, candidates, key=lambda g: g[1] - g[0])
+        Interval(*gap)
+        for gap in heapq.nlargest(MAX_WRITE_GAPS, candidates, key=lambda g: g[1] - g[0])
     )
 
 
 def down_intervals(
-    seen: Sequence[MemberSeen], start: float, end: float
+    observations: Sequence[MemberSeen], start: float, end: float
 ) -> dict[str, tuple[Interval, ...]]:
     """Return the downtime intervals of each etcd host within [start, end]. Hosts that were never
     observed are omitted."""
     result: dict[str, list[Interval]] = {}
     since: dict[str, float | None] = {}
-    for record in sorted(seen, key=lambda r: r.at):
+    for record in sorted(observations, key=lambda r: r.at):
         spans = result.setdefault(record.host, [])
         open_since = since.get(record.host)
         if record.up and open_since is not None:
@@ -309,7 +310,7 @@ def down_intervals(
     }
 
 
-def most_at_once(spans: dict[str, tuple[Interval, ...]]) -> int:
+def max_concurrently_down(spans: dict[str, tuple[Interval, ...]]) -> int:
     """Return the highest number of hosts that were down at the same time."""
     edges = sorted(
         [(i.start, 1) for intervals in spans.values() for i in intervals]

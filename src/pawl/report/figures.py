@@ -12,10 +12,10 @@ from collections.abc import Iterator
 import msgspec
 from msgspec.structs import replace
 
-from pawl.model.durations import duration
+from pawl.model.durations import format_duration
 from pawl.model.plural import counted
 from pawl.report.lanes import SLOW_MS, Lane
-from pawl.report.measured import EtcdFigures, Measured, WatchFigures
+from pawl.report.measured import EtcdStats, ProbeResults, WatchStats
 
 P99_MS = 1000.0
 """The Kubernetes API call latency SLO for single objects (kubernetes/community,
@@ -28,89 +28,95 @@ WRITE_STALL_MS = 2000.0
 LONG_OUTAGE = 60.0
 """Downtime of an etcd member, in seconds, above which the report shows the duration next to the
 number of members down."""
-SEVERAL = 5
+MIN_BASELINE_FAILURES = 5
 """Number of failed requests before the run at which a probe lane counts as already failing."""
-LOST, DIFFERS = "acknowledged etcd writes lost", "etcd member ids and HashKV"
-DATA = (LOST, DIFFERS)
+WRITES_LOST, ETCD_CONSISTENCY = "acknowledged etcd writes lost", "etcd member ids and HashKV"
+DATA_INTEGRITY_INDICATORS = (WRITES_LOST, ETCD_CONSISTENCY)
 """The indicators that detect lost or inconsistent etcd data."""
-NOT_THE_SAME = "member ids changed, or HashKV differs between members"
+INCONSISTENT_MESSAGE = "member ids changed, or HashKV differs between members"
 
 
-class Figure(msgspec.Struct, frozen=True, kw_only=True):
+class Indicator(msgspec.Struct, frozen=True, kw_only=True):
     """One service level indicator of a run, compared with its target.
 
-    `ok` is None if the result is inconclusive. `said` describes the result in words, such as "0 of
-    5,120 acknowledged etcd writes lost".
+    `ok` is None if the result is inconclusive. `description` describes the result in words, such as
+    "0 of 5,120 acknowledged etcd writes lost".
     """
 
     name: str
     value: str
     target: str
     ok: bool | None
-    said: str
+    description: str
 
 
-def tells_of_data(said: str) -> bool:
+def is_data_integrity_failure(description: str) -> bool:
     """Return whether the description of a missed target reports lost or inconsistent etcd data. An
     operator cannot accept such a failure."""
-    return LOST in said or NOT_THE_SAME in said
+    return WRITES_LOST in description or INCONSISTENT_MESSAGE in description
 
 
-def _figure(name: str, value: str, target: str, ok: bool | None, said: str) -> Figure:
+def _indicator(name: str, value: str, target: str, ok: bool | None, description: str) -> Indicator:
     if ok is None:
-        value, said = "not measured", f"{name}: not measured"
-    return Figure(name=name, value=value, target=target, ok=ok, said=said)
+        value, description = "not measured", f"{name}: not measured"
+    return Indicator(name=name, value=value, target=target, ok=ok, description=description)
 
 
-def figures_of(measured: Measured | None, *, ledger_open: int | None) -> tuple[Figure, ...]:
+def evaluate_indicators(
+    measured: ProbeResults | None, *, unreverted_changes: int | None
+) -> tuple[Indicator, ...]:
     """Return all indicators of a run in report order, including those that were not measured.
 
     Args:
         measured: The prober's results, or None if it did not run.
-        ledger_open: The number of temporary changes that pawl has not reverted, or None if another
-            tool performed the upgrade.
+        unreverted_changes: The number of temporary changes that pawl has not reverted, or None if
+            another tool performed the upgrade.
     """
     lanes = {lane.name: lane for lane in measured.lanes} if measured else {}
-    indicators = [_coverage(measured), *_etcd((measured and measured.etcd) or EtcdFigures())]
+    indicators = [_coverage(measured), *_etcd((measured and measured.etcd) or EtcdStats())]
     for name, label in (("api new", "new connections"), ("api reused", "reused connections")):
         lane = lanes.pop(name, Lane(name=name))
         label = f"API through the load balancer, {label}"
-        indicators += [_failed(lane, label), _latency(lane, label)]
-    indicators.append(_watch((measured and measured.watch) or WatchFigures()))
-    indicators += [_failed(lane, name) for name, lane in sorted(lanes.items())]
-    if ledger_open is not None:
-        ok = ledger_open == 0
+        indicators += [_failed_requests(lane, label), _latency(lane, label)]
+    indicators.append(_watch((measured and measured.watch) or WatchStats()))
+    indicators += [_failed_requests(lane, name) for name, lane in sorted(lanes.items())]
+    if unreverted_changes is not None:
+        ok = unreverted_changes == 0
         description = "all temporary changes were reverted"
         description = (
-            description if ok else f"{counted(ledger_open, 'change', 'were')} not reverted"
+            description if ok else f"{counted(unreverted_changes, 'change', 'were')} not reverted"
         )
-        indicators.append(_figure("changes not reverted", str(ledger_open), "0", ok, description))
+        indicators.append(
+            _indicator("changes not reverted", str(unreverted_changes), "0", ok, description)
+        )
     return tuple(indicators)
 
 
-def _coverage(measured: Measured | None) -> Figure:
+def _coverage(measured: ProbeResults | None) -> Indicator:
     name, target = "time measured", "all of the run"
     if measured is None:
-        return _figure(name, "", target, None, "")
+        return _indicator(name, "", target, None, "")
     total = max(measured.end - measured.start, 1e-9)
     missing = sum(h.seconds for h in measured.holes)
     share = f"{int(100 * (1 - min(missing / total, 1)))} %"  # Round down: 100 % means no gaps.
     if missing:
-        description = f"{duration(missing)} of {duration(total)} were not measured"
-        return Figure(name=name, value=share, target=target, ok=None, said=description)
+        description = f"{format_duration(missing)} of {format_duration(total)} were not measured"
+        return Indicator(name=name, value=share, target=target, ok=None, description=description)
     if lines := measured.unreadable_lines:
         description = f"{counted(lines, 'line')} of the prober's output cannot be read"
-        return Figure(name=name, value=description, target=target, ok=None, said=description)
-    return _figure(
-        name, share, target, True, f"the prober measured all {duration(total)} of the run"
+        return Indicator(
+            name=name, value=description, target=target, ok=None, description=description
+        )
+    return _indicator(
+        name, share, target, True, f"the prober measured all {format_duration(total)} of the run"
     )
 
 
-def _etcd(etcd: EtcdFigures) -> Iterator[Figure]:
+def _etcd(etcd: EtcdStats) -> Iterator[Indicator]:
     wrote = etcd.acked + etcd.failed > 0
     none_lost = etcd.acked > 0 and etcd.lost == 0 and not etcd.read_back_errors
-    yield _figure(
-        LOST,
+    yield _indicator(
+        WRITES_LOST,
         f"{etcd.lost} of {etcd.acked:,}",
         "0",
         False if etcd.lost else none_lost or None,
@@ -119,7 +125,9 @@ def _etcd(etcd: EtcdFigures) -> Iterator[Figure]:
     )
     name = "etcd writes failed by their deadline"
     ok = etcd.failed == 0 if wrote else None
-    yield _whole(_figure(name, str(etcd.failed), "0", ok, f"{etcd.failed} {name}"), etcd.unasked)
+    yield _inconclusive_if_idle(
+        _indicator(name, str(etcd.failed), "0", ok, f"{etcd.failed} {name}"), etcd.idle_seconds
+    )
     yield _write_stalls(etcd)
     changes = etcd.leader_changes
     description = f"etcd's leader changed {'once' if changes == 1 else f'{changes} times'}"
@@ -128,66 +136,74 @@ def _etcd(etcd: EtcdFigures) -> Iterator[Figure]:
     down = _at_most_one("etcd members down at once", etcd.most_down, description)
     longest = max((outage.seconds for outage in etcd.down), default=0.0)
     if longest >= LONG_OUTAGE:
-        down = replace(down, value=f"{down.value}, for up to {duration(longest)}")
+        down = replace(down, value=f"{down.value}, for up to {format_duration(longest)}")
     yield down
     known = etcd.ids_unchanged is not None and etcd.hashes_equal is not None
     same = bool(etcd.ids_unchanged and etcd.hashes_equal)
-    yield _figure(
-        DIFFERS,
+    yield _indicator(
+        ETCD_CONSISTENCY,
         "unchanged, equal" if same else "differ",
         "unchanged, equal",
         same if known else None,
-        "member ids are unchanged and HashKV is equal on all members" if same else NOT_THE_SAME,
+        "member ids are unchanged and HashKV is equal on all members"
+        if same
+        else INCONSISTENT_MESSAGE,
     )
 
 
-def _at_most_one(name: str, count: int | None, said: str) -> Figure:
-    return _figure(name, str(count), "≤ 1", None if count is None else count <= 1, said)
+def _at_most_one(name: str, count: int | None, description: str) -> Indicator:
+    return _indicator(name, str(count), "≤ 1", None if count is None else count <= 1, description)
 
 
-def _watch(watch: WatchFigures) -> Figure:
+def _watch(watch: WatchStats) -> Indicator:
     events = watch.delivered + watch.missed
     value = f"{watch.missed} of {events:,}"
     ok = watch.missed == 0 if events else None
-    return _figure("watch events missed", value, "0", ok, f"{value} watch events missed")
+    return _indicator("watch events missed", value, "0", ok, f"{value} watch events missed")
 
 
-def _failed(lane: Lane, label: str) -> Figure:
+def _failed_requests(lane: Lane, label: str) -> Indicator:
     """Evaluate the failed requests of a probe lane. The result is inconclusive if the failure rate
     was at least as high before the run."""
     value, name = f"{lane.failed} of {lane.requests:,}", f"{label}: requests failed"
     baseline = lane.before
     if (
         baseline
-        and baseline.failed >= SEVERAL
+        and baseline.failed >= MIN_BASELINE_FAILURES
         and baseline.failed * lane.requests >= lane.failed * baseline.requests
     ):
         baseline_text = f"before the run {baseline.failed} of {baseline.requests:,}"
         description = f"{label}: {value} requests failed, {baseline_text}"
-        return Figure(
-            name=name, value=f"{value}, {baseline_text}", target="0", ok=None, said=description
+        return Indicator(
+            name=name,
+            value=f"{value}, {baseline_text}",
+            target="0",
+            ok=None,
+            description=description,
         )
     during = f" during {lane.lost_seconds} s" if lane.failed else ""
-    result = _figure(
+    result = _indicator(
         name,
         f"{value}{during}; {lane.retried:,} retried",
         "0",
         lane.failed == 0 if lane.requests else None,
         f"{label}: {value} requests failed",
     )
-    return _whole(result, lane.unasked)
+    return _inconclusive_if_idle(result, lane.idle_seconds)
 
 
-def _whole(figure: Figure, unasked: float) -> Figure:
-    """Mark a passing indicator as inconclusive if its probe sent no requests for `unasked` seconds,
-    because an idle probe cannot detect failures."""
-    if not figure.ok or not unasked:
+def _inconclusive_if_idle(figure: Indicator, idle_seconds: float) -> Indicator:
+    """Mark a passing indicator as inconclusive if its probe sent no requests for `idle_seconds`
+    seconds, because an idle probe cannot detect failures."""
+    if not figure.ok or not idle_seconds:
         return figure
-    suffix = f", but nothing was sent for {unasked:.0f} s"
-    return replace(figure, ok=None, value=figure.value + suffix, said=figure.said + suffix)
+    suffix = f", but nothing was sent for {idle_seconds:.0f} s"
+    return replace(
+        figure, ok=None, value=figure.value + suffix, description=figure.description + suffix
+    )
 
 
-def _latency(lane: Lane, label: str) -> Figure:
+def _latency(lane: Lane, label: str) -> Indicator:
     """Evaluate the 99th percentile and the number of slow requests against the baseline."""
     baseline = (lane.before and lane.before.p90_ms) or 0.0
     limit, threshold = P99_MS + baseline, f"{(SLOW_MS + baseline) / 1000:.1f} s"
@@ -199,10 +215,10 @@ def _latency(lane: Lane, label: str) -> Figure:
         f"{label}: the 99th percentile was {p99:,.0f} ms, and "
         f"{counted(lane.over_threshold, 'request')} took longer than {threshold}"
     )
-    return _figure(f"{label}: latency", value, target, ok, description)
+    return _indicator(f"{label}: latency", value, target, ok, description)
 
 
-def _write_stalls(etcd: EtcdFigures) -> Figure:
+def _write_stalls(etcd: EtcdStats) -> Indicator:
     """Count the long intervals in which etcd acknowledged no write.
 
     The result is inconclusive if such an interval also occurred before the run.
@@ -216,7 +232,9 @@ def _write_stalls(etcd: EtcdFigures) -> Figure:
     )
     if stalls and (etcd.gap_before_ms or 0.0) > WRITE_STALL_MS:
         suffix = ", as before the run"
-        return Figure(
-            name=name, value=value + suffix, target="0", ok=None, said=description + suffix
+        return Indicator(
+            name=name, value=value + suffix, target="0", ok=None, description=description + suffix
         )
-    return _figure(name, value, "0", None if etcd.worst_gap_ms is None else not stalls, description)
+    return _indicator(
+        name, value, "0", None if etcd.worst_gap_ms is None else not stalls, description
+    )

@@ -7,12 +7,12 @@ from collections.abc import Iterator, Sequence
 from pawl.model.events import AnyEvent, EffectDone, Quarantined, RunEnded
 from pawl.model.findings import Severity
 from pawl.model.plan import Plan
-from pawl.model.plural import some
+from pawl.model.plural import abbreviate
 from pawl.model.settings.layout import LayoutConfig
 from pawl.model.similar_findings import merge_similar
 from pawl.model.version import Minor
 from pawl.report.incidents import incidents
-from pawl.report.ledger import LedgerRow
+from pawl.report.ledger import TemporaryChangeRow
 
 LASTING_WARNINGS = {
     f"PAWL-{code}" for code in ("C014", "E025", "H015", "H017", "N010", "U008", "U009")
@@ -23,7 +23,7 @@ LASTING_WARNINGS = {
 def follow_ups(
     plan: Plan,
     events: Sequence[AnyEvent],
-    changes: Sequence[LedgerRow],
+    changes: Sequence[TemporaryChangeRow],
     layout: LayoutConfig,
     *,
     completed: bool,
@@ -44,8 +44,8 @@ def follow_ups(
     ]
     if not completed:
         tasks.append(_next_command(events))
-    if open_changes := [f"{c.what} {c.target}" for c in changes if c.given_back is None]:
-        task = f"Revert the temporary changes that remain: {some(open_changes, 5)}."
+    if open_changes := [f"{c.what} {c.target}" for c in changes if c.reverted_at is None]:
+        task = f"Revert the temporary changes that remain: {abbreviate(open_changes, 5)}."
         resumable = not completed and not _aborted(events)
         tasks.append(f"{task} `pawl resume` or `pawl abort` does that." if resumable else task)
     tasks += [
@@ -79,7 +79,7 @@ def _next_command(events: Sequence[AnyEvent]) -> str:
 
 def _after_completion(plan: Plan, layout: LayoutConfig) -> Iterator[str]:
     target = plan.target
-    if target.kubernetes and (target.only or target.pool) and not plan.goes_back:
+    if target.kubernetes and (target.only or target.pool) and not plan.is_rollback:
         yield (
             "This plan covered only part of the cluster. Check what remains with "
             f"`pawl plan --to {target.kubernetes}`."
@@ -110,4 +110,4 @@ def _after_completion(plan: Plan, layout: LayoutConfig) -> Iterator[str]:
     yield from (f"{subject}: {text}" for subject, text in merge_similar(lasting))
     if plan.waivers:
         codes = sorted({waiver.code for waiver in plan.waivers})
-        yield f"Remove the waivers that only this upgrade needed: {some(codes, 5)}."
+        yield f"Remove the waivers that only this upgrade needed: {abbreviate(codes, 5)}."

@@ -10,9 +10,9 @@ from pawl.model.page import render_template
 from pawl.model.plural import counted
 from pawl.report.report import Report
 from pawl.report.svg import timeline
-from pawl.report.tables import TOLD, incident_heading, notes, tables, took
+from pawl.report.tables import RESULT_LABELS, format_run_time, incident_heading, notes, tables
 
-PICTURES = 24
+MAX_CHARTS = 24
 """Maximum number of metric check charts in a report."""
 _TEMPLATES = Path(__file__).parent / "templates"
 _RESULT_CLASSES = {True: "good", False: "bad", None: "open"}
@@ -33,7 +33,8 @@ def render(report: Report) -> str:
             for incident in report.incidents
         ],
         indicators=[
-            (f.name, f.value, f.target, TOLD[f.ok], _RESULT_CLASSES[f.ok]) for f in report.figures
+            (f.name, f.value, f.target, RESULT_LABELS[f.ok], _RESULT_CLASSES[f.ok])
+            for f in report.figures
         ],
         **timeline(report),
         checks_verdict=checks.verdict if checks else None,
@@ -53,9 +54,10 @@ def svg(report: Report) -> str:
 def _byline(report: Report) -> str:
     """Return the line below the title: the run, its plan, its operator and its duration."""
     if not report.plan:
-        return f"Run {report.run} · {report.operator} · {took(report)}"
+        return f"Run {report.run} · {report.operator} · {format_run_time(report)}"
     return (
-        f"Run {report.run} · plan {report.plan[:12]} · {report.operator} · {took(report)} · "
+        f"Run {report.run} · plan {report.plan[:12]} · {report.operator} · "
+        f"{format_run_time(report)} · "
         f"{report.effects} effects · resumed {counted(report.resumed, 'time')}"
     )
 
@@ -66,4 +68,4 @@ def _charts(report: Report) -> list[tuple[str, str]]:
         return []
     results = [x for x in report.gates.readings if x.new and (x.verdict != "absent" or x.known)]
     results.sort(key=lambda x: (WORST_FIRST.index(x.verdict), not x.known, x.gate))
-    return [(picture.svg(x), f"{x.verdict}: {x.why}") for x in results[:PICTURES]]
+    return [(picture.svg(x), f"{x.verdict}: {x.why}") for x in results[:MAX_CHARTS]]

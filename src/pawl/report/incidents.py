@@ -10,8 +10,8 @@ from typing import Literal
 import msgspec
 
 from pawl.model import events as journal
-from pawl.model.events import AnyEvent, HostStatus, Rollback, kept
-from pawl.model.holder import process_of
+from pawl.model.events import AnyEvent, HostStatus, Rollback, decode_evidence
+from pawl.model.holder import describe_holder
 from pawl.model.plural import counted
 
 Kind = Literal[
@@ -46,28 +46,30 @@ class Incident(msgspec.Struct, frozen=True, kw_only=True):
 
 def incidents(events: Sequence[AnyEvent]) -> list[Incident]:
     """Return the incidents in the journal of one run, oldest first."""
-    collected = [*_of_steps(events), *_of_hosts(events), *_of_run(events)]
+    collected = [*_step_incidents(events), *_host_incidents(events), *_run_incidents(events)]
     return sorted(collected, key=lambda incident: incident.at)
 
 
-def summary(found: Sequence[Incident]) -> str:
+def summary(run_incidents: Sequence[Incident]) -> str:
     """Return the number of incidents by kind, such as "2 incidents (1 pause, 1 lost host)"."""
-    kinds = Counter(incident.kind for incident in found)
+    kinds = Counter(incident.kind for incident in run_incidents)
     listed = ", ".join(counted(count, kind) for kind, count in kinds.items())
-    return f"{counted(len(found), 'incident')} ({listed})"
+    return f"{counted(len(run_incidents), 'incident')} ({listed})"
 
 
-def _next(events: Sequence[AnyEvent], index: int, ends: Callable[[AnyEvent], bool]) -> float | None:
+def _next_event_time(
+    events: Sequence[AnyEvent], index: int, matches: Callable[[AnyEvent], bool]
+) -> float | None:
     """Return the time of the first event after `index` that matches, or None."""
-    return next((events[i].at for i in range(index + 1, len(events)) if ends(events[i])), None)
+    return next((events[i].at for i in range(index + 1, len(events)) if matches(events[i])), None)
 
 
-def _of_steps(events: Sequence[AnyEvent]) -> Iterator[Incident]:
+def _step_incidents(events: Sequence[AnyEvent]) -> Iterator[Incident]:
     """Yield failed attempts, automatic rollbacks, quarantined nodes and long waits for health."""
     waited_until = 0.0
     for index, event in enumerate(events):
         if isinstance(event, journal.StepFailed):
-            until = _completion(events, index, event.step)
+            until = _completion_time(events, index, event.step)
             yield Incident(
                 kind="failed attempt",
                 at=event.at,
@@ -84,7 +86,7 @@ def _of_steps(events: Sequence[AnyEvent]) -> Iterator[Incident]:
                 detail=event.why,
             )
         elif isinstance(event, journal.Waiting) and event.trouble and event.at >= waited_until:
-            ended = _next(events, index, partial(_ends_health_wait, event.step))
+            ended = _next_event_time(events, index, partial(_ends_health_wait, event.step))
             waited_until = events[-1].at if ended is None else ended
             if waited_until - event.at >= HEALTH_WAIT:
                 yield Incident(
@@ -94,12 +96,14 @@ def _of_steps(events: Sequence[AnyEvent]) -> Iterator[Incident]:
                     subject=event.step,
                     detail=event.why,
                 )
-        for rollback in kept([event], Rollback.EVIDENCE, Rollback):
+        for rollback in decode_evidence([event], Rollback.EVIDENCE, Rollback):
             outcome = rollback.error or "It is healthy again."
             yield Incident(
                 kind="failed rollback" if rollback.error else "rollback",
                 at=rollback.started,
-                until=_completion(events, index, rollback.step) if rollback.error else event.at,
+                until=_completion_time(events, index, rollback.step)
+                if rollback.error
+                else event.at,
                 subject=f"{rollback.component} on {rollback.host}",
                 detail=f"Automatic rollback to {rollback.version}. {outcome}",
             )
@@ -112,11 +116,13 @@ def _ends_health_wait(step: str, event: AnyEvent) -> bool:
     return isinstance(event, journal.StepStarted | journal.Paused | journal.RunEnded)
 
 
-def _completion(events: Sequence[AnyEvent], index: int, step: str) -> float | None:
-    return _next(events, index, lambda e: isinstance(e, journal.StepDone) and e.step == step)
+def _completion_time(events: Sequence[AnyEvent], index: int, step: str) -> float | None:
+    return _next_event_time(
+        events, index, lambda e: isinstance(e, journal.StepDone) and e.step == step
+    )
 
 
-def _of_hosts(events: Sequence[AnyEvent]) -> Iterator[Incident]:
+def _host_incidents(events: Sequence[AnyEvent]) -> Iterator[Incident]:
     """Yield the hosts that were lost or rebooted, except for machines that the run replaces."""
     replacing: dict[str, str] = {}
     removed: set[str] = set()
@@ -139,7 +145,7 @@ def _of_hosts(events: Sequence[AnyEvent]) -> Iterator[Incident]:
             for host in [h for h in lost if event.step.endswith(f"/{h}")]:
                 yield outage(host, event.at, "")
             replacing = {host: step for host, step in replacing.items() if step != event.step}
-        for status in kept([event], HostStatus.EVIDENCE, HostStatus):
+        for status in decode_evidence([event], HostStatus.EVIDENCE, HostStatus):
             if status.host in lost and status.reachable:
                 yield outage(status.host, event.at, " and rebooted" if status.rebooted else "")
             elif status.host in replacing or status.host in removed:
@@ -155,7 +161,7 @@ def _of_hosts(events: Sequence[AnyEvent]) -> Iterator[Incident]:
         yield outage(host, None, "")
 
 
-def _of_run(events: Sequence[AnyEvent]) -> Iterator[Incident]:
+def _run_incidents(events: Sequence[AnyEvent]) -> Iterator[Incident]:
     """Yield pauses, aborts, halts, and the times when the pawl process was stopped or killed."""
     process: journal.RunStarted | None = None
     last_activity, step_failed = 0.0, False
@@ -168,15 +174,15 @@ def _of_run(events: Sequence[AnyEvent]) -> Iterator[Incident]:
             case journal.RunStarted():
                 if process is not None:
                     detail = (
-                        f"pawl ({process_of(process.operator)}) ended unexpectedly. "
-                        f"The run was resumed by {process_of(event.operator)}."
+                        f"pawl ({describe_holder(process.operator)}) ended unexpectedly. "
+                        f"The run was resumed by {describe_holder(event.operator)}."
                     )
                     yield run_incident("interruption", last_activity, event.at, detail)
                 process, step_failed = event, False
             case journal.StepFailed():
                 step_failed = True
             case journal.Paused():
-                until = _next(
+                until = _next_event_time(
                     events, index, lambda e: isinstance(e, journal.Resumed | journal.Aborted)
                 )
                 yield run_incident("pause", event.at, until, f"Paused by {event.by}: {event.why}")
@@ -186,7 +192,7 @@ def _of_run(events: Sequence[AnyEvent]) -> Iterator[Incident]:
                 )
             case journal.RunEnded() if process is not None and event.epoch >= process.epoch:
                 process = None
-                until = _next(events, index, lambda e: isinstance(e, journal.RunStarted))
+                until = _next_event_time(events, index, lambda e: isinstance(e, journal.RunStarted))
                 if event.outcome == "interrupted":
                     yield run_incident("interruption", event.at, until, event.why)
                 elif event.outcome == "failed" and not step_failed:

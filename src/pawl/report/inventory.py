@@ -22,8 +22,8 @@ class InventoryRow(msgspec.Struct, frozen=True, kw_only=True):
 def compare(before: ClusterState | None, after: ClusterState | None) -> tuple[InventoryRow, ...]:
     """Return one row per component with its state before and after the run, or no rows if neither
     cluster state was recorded."""
-    old = _objects(before) if before else {}
-    new = _objects(after) if after else {}
+    old = _describe_components(before) if before else {}
+    new = _describe_components(after) if after else {}
     return tuple(
         InventoryRow(
             kind=kind,
@@ -35,7 +35,7 @@ def compare(before: ClusterState | None, after: ClusterState | None) -> tuple[In
     )
 
 
-def _objects(state: ClusterState) -> dict[tuple[str, str], str]:
+def _describe_components(state: ClusterState) -> dict[tuple[str, str], str]:
     descriptions: dict[tuple[str, str], str] = {}
     for m in state.members:
         cluster = f", cluster version {m.cluster_version}" if m.cluster_version else ""

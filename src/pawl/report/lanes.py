@@ -13,18 +13,18 @@ from itertools import chain
 
 import msgspec
 
-from pawl.report.evidence import STALL_MS, Interval, Request, percentile, uncovered
+from pawl.report.evidence import STALL_MS, Interval, Request, percentile, unmeasured_intervals
 
 BUCKETS = 240
 """Number of time buckets in the latency chart of a probe lane."""
-ENOUGH = 20
+MIN_BASELINE_REQUESTS = 20
 """Minimum number of requests before the run that is needed to compute a baseline latency."""
 SLOW_MS = 2000.0
 """Latency in milliseconds above which a request counts as slow. This is twice the one-second
 Retry-After that an API server normally returns while it shuts down."""
-SLOWEST = 12
+MAX_SAMPLES = 12
 """Number of sample requests to keep per probe lane: failed requests first, then the slowest."""
-UNASKED = 30.0
+IDLE_THRESHOLD = 30.0
 """Seconds without a request after which a probe lane counts as idle. Lanes with a low request rate
 get a longer threshold."""
 
@@ -40,7 +40,7 @@ class Bucket(msgspec.Struct, frozen=True, kw_only=True):
     worst_ms: float
 
 
-class Slow(msgspec.Struct, frozen=True, kw_only=True):
+class RequestSample(msgspec.Struct, frozen=True, kw_only=True):
     """A failed or slow probe request. `control_ms` is the prober's own longest delay at that
     time."""
 
@@ -52,7 +52,7 @@ class Slow(msgspec.Struct, frozen=True, kw_only=True):
     control_ms: float | None
 
 
-class Before(msgspec.Struct, frozen=True, kw_only=True):
+class LaneBaseline(msgspec.Struct, frozen=True, kw_only=True):
     """The baseline of a probe lane, measured before the run changed anything.
 
     `p90_ms` and `worst_ms` describe the successful requests, and are None if there were too few.
@@ -71,7 +71,7 @@ class Lane(msgspec.Struct, frozen=True, kw_only=True):
         retried: Requests that succeeded only after a retry.
         over_threshold: Requests that took more than `SLOW_MS` longer than the baseline's p90.
         lost_seconds: Wall-clock seconds in which at least one request failed.
-        unasked: Seconds in which the prober was running but this lane sent no requests.
+        idle_seconds: Seconds in which the prober was running but this lane sent no requests.
         before: The baseline, or None if there were too few requests before the run.
     """
 
@@ -82,18 +82,18 @@ class Lane(msgspec.Struct, frozen=True, kw_only=True):
     stalled: int = 0
     over_threshold: int = 0
     lost_seconds: int = 0
-    unasked: float = 0.0
+    idle_seconds: float = 0.0
     p50_ms: float | None = None
     p99_ms: float | None = None
     worst_ms: float | None = None
     rules: dict[str, int] = {}
-    slowest: tuple[Slow, ...] = ()
+    slowest: tuple[RequestSample, ...] = ()
     errors: dict[str, int] = {}
     buckets: tuple[Bucket, ...] = ()
-    before: Before | None = None
+    before: LaneBaseline | None = None
 
 
-class Columns:
+class LatencyBuckets:
     """Collects request latencies into the time buckets of a chart."""
 
     def __init__(self, start: float, end: float) -> None:
@@ -125,7 +125,7 @@ class Columns:
         )
 
 
-class Asked:
+class LaneActivity:
     """Tracks the seconds in which a probe lane had a request in flight."""
 
     def __init__(self) -> None:
@@ -134,7 +134,9 @@ class Asked:
     def add(self, at: float, ms: float) -> None:
         self._seconds.update(range(int(at), int(at + ms / 1000) + 1))
 
-    def unasked(self, start: float, end: float, holes: Sequence[Interval], rate: float) -> float:
+    def idle_seconds(
+        self, start: float, end: float, holes: Sequence[Interval], rate: float
+    ) -> float:
         """Return the number of seconds in which the probe lane sent no requests.
 
         This detects a crashed lane, which would otherwise report no failures.
@@ -149,51 +151,54 @@ class Asked:
             return 0.0
         unmeasured = (range(int(h.start), int(h.end) + 1) for h in holes)
         accounted = self._seconds.union(*unmeasured)
-        return sum(h.seconds for h in uncovered(accounted, start, end, max(UNASKED, 10 / rate)))
+        return sum(
+            h.seconds
+            for h in unmeasured_intervals(accounted, start, end, max(IDLE_THRESHOLD, 10 / rate))
+        )
 
 
-class Requests:
+class LaneAggregator:
     """Aggregates one probe lane's requests during the run (`start` to `end`) and before it."""
 
     def __init__(self, start: float, end: float) -> None:
         self._start, self._end = start, end
-        self._columns, self._asked = Columns(start, end), Asked()
+        self._buckets, self._activity = LatencyBuckets(start, end), LaneActivity()
         self._stalled = self._failed = self._retried = 0
-        self._lost = set[int]()
+        self._failed_seconds = set[int]()
         self._rules, self._errors = Counter[str](), Counter[str]()
-        self._odd: list[Request] = []
-        self._early_failed = 0
-        self._early_ms = array("d")
+        self._samples: list[Request] = []
+        self._baseline_failed = 0
+        self._baseline_ms = array("d")
 
     def add(self, r: Request) -> None:
-        self._columns.add(r.at, r.ms, failed=bool(r.error))
-        self._asked.add(r.at, r.ms)
+        self._buckets.add(r.at, r.ms, failed=bool(r.error))
+        self._activity.add(r.at, r.ms)
         self._retried += r.ok and (r.tries > 1 or bool(r.rules))
         if r.rules:
             self._rules.update(r.rules)
         if r.error:
             self._failed += 1
-            self._lost.add(int(r.at))
+            self._failed_seconds.add(int(r.at))
             self._errors[r.error] += 1
         if r.error or r.ms > STALL_MS:
             self._stalled += r.ms > STALL_MS
-            self._odd.append(r)
-            if len(self._odd) > 100 * SLOWEST:
-                self._odd = self._slowest()
+            self._samples.append(r)
+            if len(self._samples) > 100 * MAX_SAMPLES:
+                self._samples = self._slowest()
 
-    def add_early(self, r: Request) -> None:
+    def add_baseline(self, r: Request) -> None:
         """Add a request from before the run to the baseline."""
         if r.ok:
-            self._early_ms.append(r.ms)
+            self._baseline_ms.append(r.ms)
         else:
-            self._early_failed += 1
+            self._baseline_failed += 1
 
     def lane(
         self, name: str, control: Mapping[int, float], holes: Sequence[Interval], rate: float
     ) -> Lane:
         """Return the statistics of the lane. `control` maps each second to the prober's own longest
         delay in milliseconds."""
-        times, before = self._columns.all_ms(), self._before()
+        times, before = self._buckets.all_ms(), self._baseline()
         threshold = SLOW_MS + ((before and before.p90_ms) or 0.0)
         return Lane(
             name=name,
@@ -202,14 +207,14 @@ class Requests:
             retried=self._retried,
             stalled=self._stalled,
             over_threshold=len(times) - bisect_right(times, threshold),
-            lost_seconds=len(self._lost),
-            unasked=self._asked.unasked(self._start, self._end, holes, rate),
+            lost_seconds=len(self._failed_seconds),
+            idle_seconds=self._activity.idle_seconds(self._start, self._end, holes, rate),
             p50_ms=percentile(times, 0.5),
             p99_ms=percentile(times, 0.99),
             worst_ms=max(times, default=None),
             rules=dict(self._rules),
             slowest=tuple(
-                Slow(
+                RequestSample(
                     at=r.at,
                     op=r.op,
                     ms=r.ms,
@@ -220,21 +225,21 @@ class Requests:
                 for r in self._slowest()
             ),
             errors=dict(self._errors.most_common(8)),
-            buckets=self._columns.buckets(),
+            buckets=self._buckets.buckets(),
             before=before,
         )
 
     def _slowest(self) -> list[Request]:
-        return sorted(self._odd, key=lambda r: (r.ok, -r.ms))[:SLOWEST]
+        return sorted(self._samples, key=lambda r: (r.ok, -r.ms))[:MAX_SAMPLES]
 
-    def _before(self) -> Before | None:
-        requests = len(self._early_ms) + self._early_failed
-        if requests < ENOUGH:
+    def _baseline(self) -> LaneBaseline | None:
+        requests = len(self._baseline_ms) + self._baseline_failed
+        if requests < MIN_BASELINE_REQUESTS:
             return None
-        times = self._early_ms if len(self._early_ms) >= ENOUGH else ()
-        return Before(
+        times = self._baseline_ms if len(self._baseline_ms) >= MIN_BASELINE_REQUESTS else ()
+        return LaneBaseline(
             requests=requests,
-            failed=self._early_failed,
+            failed=self._baseline_failed,
             worst_ms=max(times, default=None),
             p90_ms=percentile(times, 0.9),
         )

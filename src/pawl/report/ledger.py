@@ -11,18 +11,18 @@ from msgspec.structs import replace
 from pawl.model.events import AnyEvent, EffectDone, EffectIntended, StepDone
 
 
-class LedgerRow(msgspec.Struct, frozen=True, kw_only=True):
-    """A temporary change that pawl made. `given_back` is the Unix time when it was reverted, or
+class TemporaryChangeRow(msgspec.Struct, frozen=True, kw_only=True):
+    """A temporary change that pawl made. `reverted_at` is the Unix time when it was reverted, or
     None."""
 
     what: str
     target: str
     at: float
-    given_back: float | None = None
+    reverted_at: float | None = None
     by: str = ""
 
 
-RETURNS: dict[str, tuple[str, ...]] = {
+REVERTING_EFFECTS: dict[str, tuple[str, ...]] = {
     "drain-balancer": ("enable-balancer", "remove-from-balancer"),
     "cordon": ("uncordon", "delete-node"),
     "leave-load-balancers": ("return-to-load-balancers", "delete-node"),
@@ -35,24 +35,24 @@ RETURNS: dict[str, tuple[str, ...]] = {
 }
 """Maps each effect that makes a temporary change to the effects that revert it. Deleting an object,
 such as a replaced node, also removes its cordon."""
-FINISHED_BY_ITSELF = frozenset({"enable-downgrade"})
+SELF_REVERTING_EFFECTS = frozenset({"enable-downgrade"})
 """Effects that need no revert. etcd ends a downgrade automatically once the last member is
 downgraded; the report's inventory shows the result."""
 
 
-def ledger(events: Sequence[AnyEvent]) -> tuple[LedgerRow, ...]:
+def list_temporary_changes(events: Sequence[AnyEvent]) -> tuple[TemporaryChangeRow, ...]:
     """Return each temporary change of a run, and when it was reverted.
 
     A change that was started but never confirmed counts as made, because it may have happened. A
     revert that was interrupted by a crash counts as done once its step completes, because the
     resuming process has verified the step's end state.
     """
-    rows: dict[tuple[str, str], LedgerRow] = {}
-    reverted: list[LedgerRow] = []
+    rows: dict[tuple[str, str], TemporaryChangeRow] = {}
+    reverted: list[TemporaryChangeRow] = []
     unconfirmed: dict[tuple[str, str], EffectIntended] = {}
 
     def mark_reverted(key: tuple[str, str], by: str, at: float) -> None:
-        reverted.append(replace(rows.pop(key), given_back=at, by=by))
+        reverted.append(replace(rows.pop(key), reverted_at=at, by=by))
         unconfirmed.pop(key, None)
 
     for e in events:
@@ -63,20 +63,22 @@ def ledger(events: Sequence[AnyEvent]) -> tuple[LedgerRow, ...]:
         if not isinstance(e, EffectIntended | EffectDone):
             continue
         target = e.target.split(" ")[0]
-        if e.effect in RETURNS:
+        if e.effect in REVERTING_EFFECTS:
             changed = e.effect, target
-            rows.setdefault(changed, LedgerRow(what=e.effect, target=target, at=e.at))
+            rows.setdefault(changed, TemporaryChangeRow(what=e.effect, target=target, at=e.at))
             unconfirmed.pop(changed, None)
-        for key in [k for k in rows if e.effect in RETURNS[k[0]] and _same(k[1], target)]:
+        for key in [
+            k for k in rows if e.effect in REVERTING_EFFECTS[k[0]] and _covers_target(k[1], target)
+        ]:
             if isinstance(e, EffectDone):
                 mark_reverted(key, e.effect, e.at)
             else:
                 unconfirmed[key] = e
-    remaining = [r for r in rows.values() if r.what not in FINISHED_BY_ITSELF]
+    remaining = [r for r in rows.values() if r.what not in SELF_REVERTING_EFFECTS]
     return tuple(sorted([*reverted, *remaining], key=lambda r: r.at))
 
 
-def _same(changed: str, returned: str) -> bool:
+def _covers_target(changed: str, reverted: str) -> bool:
     """Return whether the target of a revert is the changed object itself or the host that it runs
     on."""
-    return changed == returned or changed.split("/")[0] == returned
+    return changed == reverted or changed.split("/")[0] == reverted

@@ -14,10 +14,10 @@ import msgspec
 from pawl.model.findings import Finding
 from pawl.model.plan import Plan
 from pawl.rules.predict import wall_seconds, worked_seconds
-from pawl.rules.run_view import RunView
+from pawl.rules.run_view import RunState
 
 
-class Ran(msgspec.Struct, frozen=True, kw_only=True):
+class CompletedRun(msgspec.Struct, frozen=True, kw_only=True):
     """A completed run on one cluster, with its predicted and actual working time in seconds."""
 
     cluster: str
@@ -25,7 +25,7 @@ class Ran(msgspec.Struct, frozen=True, kw_only=True):
     took: float
 
 
-class Likeness(msgspec.Struct, frozen=True, kw_only=True):
+class PlanComparison(msgspec.Struct, frozen=True, kw_only=True):
     """The result of comparing a plan with completed runs.
 
     Attributes:
@@ -34,12 +34,12 @@ class Likeness(msgspec.Struct, frozen=True, kw_only=True):
         steps: The step kinds that occurred in none of those runs, with their counts.
     """
 
-    ran: tuple[Ran, ...] = ()
+    ran: tuple[CompletedRun, ...] = ()
     findings: tuple[Finding, ...] = ()
     steps: tuple[str, ...] = ()
 
 
-def compare(plan: Plan, others: Sequence[tuple[Plan, RunView]]) -> Likeness:
+def compare(plan: Plan, others: Sequence[tuple[Plan, RunState]]) -> PlanComparison:
     """Compare a plan with the completed runs in `others` that had the same target."""
     comparable = [
         (other, view)
@@ -47,13 +47,13 @@ def compare(plan: Plan, others: Sequence[tuple[Plan, RunView]]) -> Likeness:
         if view.outcome == "done" and other.target == plan.target and other.digest != plan.digest
     ]
     if not comparable:
-        return Likeness()
+        return PlanComparison()
     codes = {f.code for other, _ in comparable for f in other.findings}
     kinds = {s.action.kind for other, _ in comparable for s in other.steps}
     new = Counter(s.action.kind for s in plan.steps if s.action.kind not in kinds)
-    return Likeness(
+    return PlanComparison(
         ran=tuple(
-            Ran(
+            CompletedRun(
                 cluster=other.cluster,
                 predicted=wall_seconds(other.steps),
                 took=worked_seconds(view, view.ended_at or 0.0),

@@ -7,7 +7,7 @@ import re
 from pawl.model.plural import counted
 from pawl.model.text import code, markdown
 from pawl.report.report import Report
-from pawl.report.tables import Table, incident_heading, notes, tables, took
+from pawl.report.tables import Table, format_run_time, incident_heading, notes, tables
 
 
 def table(t: Table) -> list[str]:
@@ -22,36 +22,45 @@ def _with_commands(text: str) -> str:
     return "".join(code(part) if index % 2 else markdown(part) for index, part in parts)
 
 
-def _incidents(r: Report) -> list[str]:
-    if r.redundancy is None:
+def _incidents(report: Report) -> list[str]:
+    if report.redundancy is None:
         return []
     lines = ["## Incidents", ""]
-    for incident in r.incidents:
-        lines.append(f"- **{markdown(incident_heading(incident, r.start))}**")
+    for incident in report.incidents:
+        lines.append(f"- **{markdown(incident_heading(incident, report.start))}**")
         details = (line.strip() for line in incident.detail.splitlines() if line.strip())
         lines += [f"  - {_with_commands(line)}" for line in details]
-    return [*lines, *([] if r.incidents else ["None."]), "", markdown(r.redundancy.sentence()), ""]
-
-
-def render(r: Report) -> str:
-    lines = [
-        f"# {markdown(f'{r.cluster}: {r.goal}')}",
+    return [
+        *lines,
+        *([] if report.incidents else ["None."]),
         "",
-        f"**{markdown(r.verdict.sentence)}**",
+        markdown(report.redundancy.sentence()),
+        "",
+    ]
+
+
+def render(report: Report) -> str:
+    lines = [
+        f"# {markdown(f'{report.cluster}: {report.goal}')}",
+        "",
+        f"**{markdown(report.verdict.sentence)}**",
         "",
     ]
     plan, effects = (
-        (f", plan `{r.plan[:12]}`", f", {r.effects} effects, resumed {counted(r.resumed, 'time')}")
-        if r.plan
+        (
+            f", plan `{report.plan[:12]}`",
+            f", {report.effects} effects, resumed {counted(report.resumed, 'time')}",
+        )
+        if report.plan
         else ("", "")
     )
-    by = f"by {markdown(r.operator)}; {took(r)}"
-    lines += [f"Run `{r.run}`{plan}, {by}{effects}.", ""]
-    lines += _incidents(r)
-    for t in tables(r):
+    by = f"by {markdown(report.operator)}; {format_run_time(report)}"
+    lines += [f"Run `{report.run}`{plan}, {by}{effects}.", ""]
+    lines += _incidents(report)
+    for t in tables(report):
         lines += [f"## {t.title}", "", *table(t)]
-    lines += ["## Notes", "", *(f"- {markdown(n)}" for n in notes(r)), ""]
-    if r.follow_ups:
+    lines += ["## Notes", "", *(f"- {markdown(n)}" for n in notes(report)), ""]
+    if report.follow_ups:
         lines += ["## What you still have to do", ""]
-        lines += [*(f"- [ ] {_with_commands(task)}" for task in r.follow_ups), ""]
+        lines += [*(f"- [ ] {_with_commands(task)}" for task in report.follow_ups), ""]
     return "\n".join(lines)

@@ -21,10 +21,10 @@ from pawl.report.evidence import (
     EtcdWrite,
     HashSeen,
     Interval,
-    LeftBehind,
     MemberSeen,
     MemberStatus,
     Note,
+    OrphanedWrites,
     ReadBack,
     Record,
     Request,
@@ -36,16 +36,23 @@ from pawl.report.evidence import (
     WatchSeen,
     down_intervals,
     leader_changes,
-    most_at_once,
-    uncovered,
+    max_concurrently_down,
+    unmeasured_intervals,
     write_gaps,
 )
-from pawl.report.lanes import ENOUGH, Asked, Bucket, Columns, Lane, Requests
+from pawl.report.lanes import (
+    MIN_BASELINE_REQUESTS,
+    Bucket,
+    Lane,
+    LaneActivity,
+    LaneAggregator,
+    LatencyBuckets,
+)
 
 WARM_UP = 2.0
 """Seconds after the prober starts that are excluded from the baseline, because its first
 connections are always slow."""
-INTERNAL = frozenset({"api prober"})
+INTERNAL_LANES = frozenset({"api prober"})
 """Probe lanes that carry the prober's own housekeeping requests and are excluded from reports."""
 
 
@@ -64,25 +71,25 @@ class Leader(msgspec.Struct, frozen=True, kw_only=True):
     term: int
 
 
-class Down(msgspec.Struct, frozen=True, kw_only=True):
+class MemberDowntime(msgspec.Struct, frozen=True, kw_only=True):
     host: str
     at: float
     seconds: float
 
 
-class EtcdFigures(msgspec.Struct, frozen=True, kw_only=True):
+class EtcdStats(msgspec.Struct, frozen=True, kw_only=True):
     """Statistics of etcd from a client's point of view.
 
     Attributes:
         lost: Acknowledged writes that are missing or have a different value on a member, or None if
             the writes were not read back.
-        unasked: Seconds in which the prober was running but sent no writes.
+        idle_seconds: Seconds in which the prober was running but sent no writes.
     """
 
     acked: int = 0
     failed: int = 0
     stalled: int = 0
-    unasked: float = 0.0
+    idle_seconds: float = 0.0
     lost: int | None = None
     read_back_from: int = 0
     read_back_errors: tuple[str, ...] = ()
@@ -94,14 +101,14 @@ class EtcdFigures(msgspec.Struct, frozen=True, kw_only=True):
     leaders: tuple[Leader, ...] = ()
     leader_changes: int | None = None
     most_down: int | None = None
-    down: tuple[Down, ...] = ()
+    down: tuple[MemberDowntime, ...] = ()
     ids_before: dict[str, str] = {}
     ids_after: dict[str, str] = {}
     ids_unchanged: bool | None = None
     hashes_equal: bool | None = None
 
 
-class WatchFigures(msgspec.Struct, frozen=True, kw_only=True):
+class WatchStats(msgspec.Struct, frozen=True, kw_only=True):
     delivered: int = 0
     missed: int = 0
     worst_lag_ms: float | None = None
@@ -109,17 +116,17 @@ class WatchFigures(msgspec.Struct, frozen=True, kw_only=True):
     relisted: int = 0
 
 
-class Measured(msgspec.Struct, frozen=True, kw_only=True):
+class ProbeResults(msgspec.Struct, frozen=True, kw_only=True):
     """All results that the prober measured between `start` and `end`."""
 
     start: float
     end: float
     holes: tuple[Interval, ...]
-    whole: bool
+    exited_cleanly: bool
     """Whether every prober process exited cleanly."""
     lanes: tuple[Lane, ...]
-    etcd: EtcdFigures | None
-    watch: WatchFigures | None
+    etcd: EtcdStats | None
+    watch: WatchStats | None
     control_worst_ms: float | None
     control_buckets: tuple[Bucket, ...]
     cpu_share: float | None
@@ -131,45 +138,45 @@ class Measured(msgspec.Struct, frozen=True, kw_only=True):
 R = TypeVar("R", bound=Record)
 
 
-class _Prober:
+class _ProberRecords:
     """The records of one prober process.
 
     etcd writes are too numerous to keep as objects, so only their numbers are stored. The
-    infrequent record types are kept in `rest`.
+    infrequent record types are kept in `by_type`.
     """
 
-    def __init__(self, began: float) -> None:
-        self.warm = began + WARM_UP
-        self.inside = False
-        self.wrote = False
+    def __init__(self, started_at: float) -> None:
+        self.warm_up_end = started_at + WARM_UP
+        self.overlaps_interval = False
+        self.has_writes = False
         self.acked = array("q")
         """A flat array of (writer, sequence number, revision) for each acknowledged write."""
-        self.rest: dict[type, list[Any]] = {}
+        self.by_type: dict[type, list[Any]] = {}
 
     def only(self, kind: type[R]) -> list[R]:
-        return self.rest.get(kind, [])
+        return self.by_type.get(kind, [])
 
 
-class _Seen:
+class _RecordAggregator:
     """Aggregates the records of all prober processes in a single pass."""
 
-    def __init__(self, start: float, end: float, quiet: Interval | None) -> None:
+    def __init__(self, start: float, end: float, baseline: Interval | None) -> None:
         self.start, self.end = start, end
-        self.quiet = quiet or Interval(math.inf, -math.inf)
-        self.probers: list[_Prober] = []
-        self.lanes: dict[str, Requests] = {}
+        self.baseline = baseline or Interval(math.inf, -math.inf)
+        self.probers: list[_ProberRecords] = []
+        self.lanes: dict[str, LaneAggregator] = {}
         self.acks, self.acks_before = array("d"), array("d")
         self.failed = self.stalled = 0
-        self.asked = Asked()
+        self.write_activity = LaneActivity()
         self.delivered = self.missed = 0
         self.lag: float | None = None
 
-    def take(self, record: AnyRecord) -> None:
+    def add(self, record: AnyRecord) -> None:
         if isinstance(record, Started) or not self.probers:
-            self.probers.append(_Prober(record.at))
+            self.probers.append(_ProberRecords(record.at))
         prober = self.probers[-1]
         inside = self.start <= record.at <= self.end
-        prober.inside = prober.inside or inside
+        prober.overlaps_interval = prober.overlaps_interval or inside
         match record:
             case Request():
                 self._request(record, prober, inside)
@@ -182,32 +189,35 @@ class _Seen:
                     self.delivered += 1
                     self.lag = max(self.lag or 0.0, record.lag_ms)
             case _:
-                prober.rest.setdefault(type(record), []).append(record)
+                prober.by_type.setdefault(type(record), []).append(record)
 
-    def _request(self, r: Request, prober: _Prober, inside: bool) -> None:
-        if r.lane in INTERNAL:
+    def _request(self, r: Request, prober: _ProberRecords, inside: bool) -> None:
+        if r.lane in INTERNAL_LANES:
             return
         if r.lane not in self.lanes:
-            self.lanes[r.lane] = Requests(self.start, self.end)
+            self.lanes[r.lane] = LaneAggregator(self.start, self.end)
         if inside:
             self.lanes[r.lane].add(r)
-        if max(self.quiet.start, prober.warm) <= r.at and r.at + r.ms / 1000 < self.quiet.end:
-            self.lanes[r.lane].add_early(r)
+        if (
+            max(self.baseline.start, prober.warm_up_end) <= r.at
+            and r.at + r.ms / 1000 < self.baseline.end
+        ):
+            self.lanes[r.lane].add_baseline(r)
 
-    def _write(self, w: EtcdWrite, prober: _Prober, inside: bool) -> None:
+    def _write(self, w: EtcdWrite, prober: _ProberRecords, inside: bool) -> None:
         acked_at = w.acked_at
         if inside:
-            self.asked.add(w.at, w.ms)
+            self.write_activity.add(w.at, w.ms)
             self.stalled += w.ms > STALL_MS
             self.failed += not w.ok
         if not w.ok:
             return
-        prober.wrote = True
+        prober.has_writes = True
         if inside:
             self.acks.append(acked_at)
         if w.at <= self.end:
             prober.acked.extend((w.writer, w.seq, w.revision))
-        if max(self.quiet.start, prober.warm) <= acked_at < self.quiet.end:
+        if max(self.baseline.start, prober.warm_up_end) <= acked_at < self.baseline.end:
             self.acks_before.append(acked_at)
 
     def all(self, kind: type[R]) -> list[R]:
@@ -220,29 +230,32 @@ class _Seen:
 
 
 def measure(
-    records: Iterable[AnyRecord], start: float, end: float, quiet: Interval | None = None
-) -> Measured | None:
+    records: Iterable[AnyRecord], start: float, end: float, baseline: Interval | None = None
+) -> ProbeResults | None:
     """Compute the probe results for [start, end], or return None if the interval contains no
     records.
 
-    `quiet` is the period before the run changed anything, which serves as the baseline.
+    `baseline` is the period before the run changed anything, which serves as the baseline.
     """
-    aggregator = _Seen(start, end, quiet)
+    aggregator = _RecordAggregator(start, end, baseline)
     for record in records:
-        aggregator.take(record)
-    probers = [p for p in aggregator.probers if p.inside]
+        aggregator.add(record)
+    probers = [p for p in aggregator.probers if p.overlaps_interval]
     if not probers:
         return None
     ticks = sorted(aggregator.within(Tick), key=lambda t: t.at)
-    holes = (*uncovered([t.at for t in ticks], start, end), *_set_back(probers, start, end))
+    holes = (
+        *unmeasured_intervals([t.at for t in ticks], start, end),
+        *_clock_rewinds(probers, start, end),
+    )
     control = {int(t.at): max(t.control_ms, t.loop_ms) for t in ticks}
-    control_latency = Columns(start, end)
+    control_latency = LatencyBuckets(start, end)
     for t in ticks:
         control_latency.add(t.at, max(t.control_ms, t.loop_ms))
     rates = {n: rate for p in probers for s in p.only(Started) for n, rate in s.lanes.items()}
     for name, rate in rates.items():
         if rate and name != "etcd":
-            aggregator.lanes.setdefault(name, Requests(start, end))
+            aggregator.lanes.setdefault(name, LaneAggregator(start, end))
     lanes = [
         requests.lane(name, control, holes, rates.get(name, 0.0))
         for name, requests in aggregator.lanes.items()
@@ -250,18 +263,18 @@ def measure(
     opened = aggregator.within(WatchOpened)
     watch = None
     if aggregator.delivered or aggregator.missed or opened:
-        watch = WatchFigures(
+        watch = WatchStats(
             delivered=aggregator.delivered,
             missed=aggregator.missed,
             worst_lag_ms=aggregator.lag,
             reopened=sum(o.how == "resume" for o in opened),
             relisted=sum(o.how == "relist" for o in opened),
         )
-    return Measured(
+    return ProbeResults(
         start=start,
         end=end,
         holes=holes,
-        whole=all(p.only(Stopped) for p in probers),
+        exited_cleanly=all(p.only(Stopped) for p in probers),
         lanes=tuple(lane for lane in lanes if lane.requests or rates.get(lane.name)),
         etcd=_etcd(aggregator, probers, holes, rates.get("etcd", 0.0)),
         watch=watch,
@@ -273,7 +286,7 @@ def measure(
     )
 
 
-def _set_back(probers: Sequence[_Prober], start: float, end: float) -> list[Interval]:
+def _clock_rewinds(probers: Sequence[_ProberRecords], start: float, end: float) -> list[Interval]:
     """Return the intervals that occurred twice because the system clock was set back. Events in
     these intervals cannot be ordered."""
     return [
@@ -284,7 +297,7 @@ def _set_back(probers: Sequence[_Prober], start: float, end: float) -> list[Inte
     ]
 
 
-def _cpu_share(probers: Sequence[_Prober]) -> float | None:
+def _cpu_share(probers: Sequence[_ProberRecords]) -> float | None:
     ticks = [series for p in probers if len(series := p.only(Tick)) > 1]
     seconds = sum(series[-1].at - series[0].at for series in ticks)
     used = sum(series[-1].cpu - series[0].cpu for series in ticks)
@@ -292,14 +305,17 @@ def _cpu_share(probers: Sequence[_Prober]) -> float | None:
 
 
 def _etcd(
-    seen: _Seen, probers: Sequence[_Prober], holes: tuple[Interval, ...], rate: float
-) -> EtcdFigures | None:
-    start, end = seen.start, seen.end
-    statuses = sorted((s for s in seen.all(MemberStatus) if s.at <= end), key=lambda s: s.at)
-    if not seen.acks and not seen.failed and not statuses:
+    aggregator: _RecordAggregator,
+    probers: Sequence[_ProberRecords],
+    holes: tuple[Interval, ...],
+    rate: float,
+) -> EtcdStats | None:
+    start, end = aggregator.start, aggregator.end
+    statuses = sorted((s for s in aggregator.all(MemberStatus) if s.at <= end), key=lambda s: s.at)
+    if not aggregator.acks and not aggregator.failed and not statuses:
         return None
-    gaps = write_gaps(seen.acks, holes)
-    read_backs = [_read_back(p, seen.all(LeftBehind)) for p in probers if p.wrote]
+    gaps = write_gaps(aggregator.acks, holes)
+    read_backs = [_read_back(p, aggregator.all(OrphanedWrites)) for p in probers if p.has_writes]
     successful = [[b for b in results if not b.error] for results in read_backs]
     names = {s.member_id: s.host for s in statuses}
     terms = leader_changes(statuses)
@@ -308,32 +324,32 @@ def _etcd(
     # If no leader was observed before the interval, the first observed leader is not a change.
     initial = [before[-1]] if before else within[:1]
     changes = within if before else within[1:]
-    members = [m for m in seen.all(MemberSeen) if m.at <= end]
+    members = [m for m in aggregator.all(MemberSeen) if m.at <= end]
     spans = down_intervals(members, start, end)
     last = {s.host: s.member_id for s in statuses}
     first = {s.host: s.member_id for s in reversed(statuses)}
     first |= {s.host: s.member_id for s in statuses if s.at <= start}
-    return EtcdFigures(
-        acked=len(seen.acks),
-        failed=seen.failed,
-        stalled=seen.stalled,
-        unasked=seen.asked.unasked(start, end, holes, rate),
-        lost=_of_all([[b.lost + b.wrong for b in results] for results in successful]),
+    return EtcdStats(
+        acked=len(aggregator.acks),
+        failed=aggregator.failed,
+        stalled=aggregator.stalled,
+        idle_seconds=aggregator.write_activity.idle_seconds(start, end, holes, rate),
+        lost=_total_lost([[b.lost + b.wrong for b in results] for results in successful]),
         read_back_from=min(map(len, successful), default=0),
         read_back_errors=tuple(
             f"{b.endpoint}: {b.error}" for results in read_backs for b in results if b.error
         ),
         worst_gap_ms=round(gaps[0].seconds * 1000, 1) if gaps else None,
         gaps=tuple(WriteGap(at=g.start, ms=round(g.seconds * 1000, 1)) for g in gaps),
-        gap_before_ms=_gap_before(seen),
+        gap_before_ms=_gap_before(aggregator),
         leaders=tuple(
             Leader(at=max(at, start), member_id=member, host=names.get(member, ""), term=term)
             for at, member, term in initial + changes
         ),
         leader_changes=len(changes) if initial else None,
-        most_down=most_at_once(spans) if members else None,
+        most_down=max_concurrently_down(spans) if members else None,
         down=tuple(
-            Down(host=host, at=i.start, seconds=round(i.seconds, 3))
+            MemberDowntime(host=host, at=i.start, seconds=round(i.seconds, 3))
             for host, intervals in sorted(spans.items())
             for i in intervals
         ),
@@ -344,23 +360,23 @@ def _etcd(
     )
 
 
-def _read_back(own: _Prober, left: Sequence[LeftBehind]) -> Sequence[ReadBack]:
+def _read_back(prober: _ProberRecords, orphaned: Sequence[OrphanedWrites]) -> Sequence[ReadBack]:
     """Return the results of verifying one prober's etcd writes on each member.
 
     The writes were read back either by that prober or by a later prober of the same upgrade, which
     then deleted them. Writes made after that check cannot be verified.
     """
-    names = {s.writes for s in own.only(Started) if s.writes}
-    checks = [check for check in left if check.writes in names]
+    names = {s.writes for s in prober.only(Started) if s.writes}
+    checks = [check for check in orphaned if check.writes in names]
     if not checks:
-        return own.only(ReadBack)
+        return prober.only(ReadBack)
     rows: dict[int, list[range]] = {}
     for check in checks:
         for writer, first, last in check.held:
             rows.setdefault(writer, []).append(range(first, last + 1))
     missing = [
         revision
-        for writer, seq, revision in zip(*(own.acked[i::3] for i in range(3)), strict=True)
+        for writer, seq, revision in zip(*(prober.acked[i::3] for i in range(3)), strict=True)
         if not any(seq in row for row in rows.get(writer, ()))
     ]
     newest = max(checks, key=lambda check: check.revision)
@@ -371,23 +387,23 @@ def _read_back(own: _Prober, left: Sequence[LeftBehind]) -> Sequence[ReadBack]:
         at=newest.at,
         endpoint="",
         revision=newest.revision,
-        acked=len(own.acked) // 3,
+        acked=len(prober.acked) // 3,
         lost=lost,
         wrong=0,
     )
     return [result] * len(newest.endpoints)
 
 
-def _of_all(counted: Sequence[Sequence[int]]) -> int | None:
+def _total_lost(lost_per_member: Sequence[Sequence[int]]) -> int | None:
     """Return the total number of lost etcd writes, counting the worst member for each prober.
 
     Returns None if no loss was found but at least one prober did not verify its writes.
     """
-    total = sum(max(counts, default=0) for counts in counted)
-    return total if total or (counted and all(counted)) else None
+    total = sum(max(counts, default=0) for counts in lost_per_member)
+    return total if total or (lost_per_member and all(lost_per_member)) else None
 
 
-def _hashes_equal(seen: Sequence[Sequence[HashSeen]]) -> bool | None:
+def _hashes_equal(hashes_by_prober: Sequence[Sequence[HashSeen]]) -> bool | None:
     """Return whether all etcd members had the same HashKV at every check, or None if the last check
     was inconclusive.
 
@@ -397,15 +413,15 @@ def _hashes_equal(seen: Sequence[Sequence[HashSeen]]) -> bool | None:
         len({h.hash for h in hashes}) == 1
         if len({(h.error, h.compact_revision) for h in hashes}) == 1 and not hashes[0].error
         else None
-        for hashes in seen
+        for hashes in hashes_by_prober
     ]
     return False if False in results else next(reversed(results), None)
 
 
-def _gap_before(seen: _Seen) -> float | None:
-    acks = seen.acks_before
-    if len(acks) < ENOUGH:
+def _gap_before(aggregator: _RecordAggregator) -> float | None:
+    acks = aggregator.acks_before
+    if len(acks) < MIN_BASELINE_REQUESTS:
         return None
-    unmeasured = uncovered((t.at for t in seen.all(Tick)), min(acks), max(acks))
+    unmeasured = unmeasured_intervals((t.at for t in aggregator.all(Tick)), min(acks), max(acks))
     gaps = write_gaps(acks, unmeasured)
     return round(gaps[0].seconds * 1000, 1) if gaps else None

@@ -8,16 +8,16 @@ import msgspec
 
 from pawl.model import similar_findings
 from pawl.model.actions import PointOfNoReturn
-from pawl.model.durations import duration
+from pawl.model.durations import format_duration
 from pawl.model.plan import Plan
 from pawl.model.plural import counted
 from pawl.model.text import code, markdown
 from pawl.planning import render
 from pawl.rules import predict
 
-LONG = 40
+COLLAPSE_ABOVE_STEPS = 40
 """Number of steps above which the step table in a pull request comment is collapsed."""
-MOST = 300
+MAX_STEPS = 300
 """Maximum number of steps in a pull request comment. GitHub limits comments to 65,536
 characters."""
 
@@ -28,20 +28,20 @@ class Proposal(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         environment: The name of the environment.
         commit: The commit from which the files were read, or "" if they are not in a commit.
-        wanted: The desired version of each component.
+        desired_versions: The desired version of each component.
         plan: The upgrade plan, or None if pawl rejects the upgrade.
         refused: The reasons why pawl rejects the upgrade.
         applied: Terraform changes, other than to machines, that are applied before the upgrade.
-        touched: Violations of the Terraform policy, which block the merge.
+        policy_violations: Violations of the Terraform policy, which block the merge.
     """
 
     environment: str
     commit: str = ""
-    wanted: dict[str, str]
+    desired_versions: dict[str, str]
     plan: Plan | None = None
     refused: tuple[str, ...] = ()
     applied: tuple[str, ...] = ()
-    touched: tuple[str, ...] = ()
+    policy_violations: tuple[str, ...] = ()
 
     @property
     def nothing(self) -> bool:
@@ -49,32 +49,34 @@ class Proposal(msgspec.Struct, frozen=True, kw_only=True):
         return self.plan is not None and len(self.plan.steps) <= 1
 
 
-def text(proposal: Proposal) -> str:
+def render_comment(proposal: Proposal) -> str:
     """Return the pull request comment as Markdown."""
     return "\n".join(_lines(proposal))
 
 
 def _lines(p: Proposal) -> Iterator[str]:
-    versions = ", ".join(f"{product} {version}" for product, version in sorted(p.wanted.items()))
+    versions = ", ".join(
+        f"{product} {version}" for product, version in sorted(p.desired_versions.items())
+    )
     yield f"### {markdown(p.environment)}: {markdown(versions)}"
     yield ""
-    if p.touched:
+    if p.policy_violations:
         yield "**Do not merge.** pawl would refuse to apply this Terraform plan:"
         yield ""
-        yield from (f"- {markdown(t)}" for t in p.touched)
+        yield from (f"- {markdown(t)}" for t in p.policy_violations)
         yield ""
         yield "pawl's docs/terraform.md describes the policy and how to acknowledge a change."
         yield ""
     if p.refused:
         yield "**Do not merge.** pawl refuses to run this:"
         yield ""
-        yield from (f"- {markdown(r)}" for r in similar_findings.reasons(p.refused))
+        yield from (f"- {markdown(r)}" for r in similar_findings.merge_reasons(p.refused))
         yield ""
     elif p.nothing:
         yield "The cluster already runs these versions, so merging does not start an upgrade."
         yield ""
     elif p.plan is not None:
-        yield from _planned(p.plan)
+        yield from _plan_lines(p.plan)
     if p.applied:
         yield "Terraform applies these changes before the upgrade starts:"
         yield ""
@@ -85,10 +87,10 @@ def _lines(p: Proposal) -> Iterator[str]:
         yield ""
 
 
-def _planned(plan: Plan) -> Iterator[str]:
-    wall = duration(predict.wall_seconds(plan.steps))
+def _plan_lines(plan: Plan) -> Iterator[str]:
+    wall = format_duration(predict.wall_seconds(plan.steps))
     steps = counted(len(plan.steps), "step")
-    yield f"Merging rolls out **{markdown(render.what(plan))}**: {steps}, about {wall}."
+    yield f"Merging rolls out **{markdown(render.describe_target(plan))}**: {steps}, about {wall}."
     yield ""
     irreversible = [s.action for s in plan.steps if isinstance(s.action, PointOfNoReturn)]
     if irreversible:
@@ -105,20 +107,20 @@ def _planned(plan: Plan) -> Iterator[str]:
         yield "```"
         yield ""
     rows = render.columns(plan)
-    if len(rows) > LONG:
+    if len(rows) > COLLAPSE_ABOVE_STEPS:
         yield f"<details><summary>{len(rows)} steps</summary>"
         yield ""
     yield "| # | step | time | rollback after this step |"
     yield "| --- | --- | --- | --- |"
     yield from (
         f"| {n} | {code(step)} | {time} | {markdown(rollback)} |"
-        for n, step, time, rollback, _ in rows[:MOST]
+        for n, step, time, rollback, _ in rows[:MAX_STEPS]
     )
     yield ""
-    if len(rows) > MOST:
-        yield f"{len(rows) - MOST} more steps are not shown here; `pawl plan` prints all of them."
+    if len(rows) > MAX_STEPS:
+        yield f"{len(rows) - MAX_STEPS} more steps are not shown; `pawl plan` prints them all."
         yield ""
-    if len(rows) > LONG:
+    if len(rows) > COLLAPSE_ABOVE_STEPS:
         yield "</details>"
         yield ""
     yield (

@@ -7,14 +7,14 @@ from collections.abc import Iterator, Sequence
 import msgspec
 
 from pawl.model import events as journal
-from pawl.model.durations import duration
-from pawl.model.events import AnyEvent, Rollback, kept
+from pawl.model.durations import format_duration
+from pawl.model.events import AnyEvent, Rollback, decode_evidence
 from pawl.report.incidents import Incident
-from pawl.report.measured import Down, Measured
+from pawl.report.measured import MemberDowntime, ProbeResults
 from pawl.rules.predict import busy_seconds
 
 ETCD, API_SERVER = "etcd", "kube-apiserver"
-TAKES_OUT = {"drain-balancer": API_SERVER, "replace-machine": ETCD}
+DISRUPTING_EFFECTS = {"drain-balancer": API_SERVER, "replace-machine": ETCD}
 """Effects on a host that take a component out of service, in addition to `stop`."""
 
 
@@ -46,17 +46,19 @@ class Redundancy(msgspec.Struct, frozen=True, kw_only=True):
             if affected := [o for o in self.outages if o.component == component]:
                 longest = max(affected, key=lambda o: o.seconds)
                 parts.append(
-                    f"{name} was out of service for {duration(_union(affected))} "
-                    f"(longest: {duration(longest.seconds)} on {longest.host})"
+                    f"{name} was out of service for {format_duration(_union_seconds(affected))} "
+                    f"(longest: {format_duration(longest.seconds)} on {longest.host})"
                 )
         if not parts:
             return "No etcd member or API server was out of service."
-        return f"Time at reduced redundancy: {duration(self.seconds)}; {', and '.join(parts)}."
+        return (
+            f"Time at reduced redundancy: {format_duration(self.seconds)}; {', and '.join(parts)}."
+        )
 
 
 def redundancy(
     events: Sequence[AnyEvent],
-    measured: Measured | None,
+    measured: ProbeResults | None,
     lost_hosts: Sequence[Incident],
     hosts: dict[str, set[str]],
 ) -> Redundancy:
@@ -72,7 +74,7 @@ def redundancy(
         hosts: The names of the hosts that run each component.
     """
     end = max(event.at for event in events)
-    outages = [*_planned(events, end)]
+    outages = [*_planned_outages(events, end)]
     outages += [
         Outage(component=component, host=i.subject, at=i.at, seconds=(i.until or end) - i.at)
         for i in lost_hosts
@@ -86,12 +88,16 @@ def redundancy(
             Outage(component=ETCD, host=d.host, at=d.at, seconds=d.seconds)
             for d in measured.etcd.down
         ]
-    return Redundancy(seconds=_union(outages), outages=tuple(sorted(outages, key=lambda o: o.at)))
+    return Redundancy(
+        seconds=_union_seconds(outages), outages=tuple(sorted(outages, key=lambda o: o.at))
+    )
 
 
-def unplanned_etcd_outages(events: Sequence[AnyEvent], down: Sequence[Down]) -> Iterator[Incident]:
+def unplanned_etcd_outages(
+    events: Sequence[AnyEvent], down: Sequence[MemberDowntime]
+) -> Iterator[Incident]:
     """Yield an incident for each measured outage of a member that the run had not stopped."""
-    stops = [o for o in _planned(events, max(e.at for e in events)) if o.component == ETCD]
+    stops = [o for o in _planned_outages(events, max(e.at for e in events)) if o.component == ETCD]
     for outage in down:
         if not any(o.host == outage.host and o.at <= outage.at <= o.until for o in stops):
             yield Incident(
@@ -103,13 +109,15 @@ def unplanned_etcd_outages(events: Sequence[AnyEvent], down: Sequence[Down]) -> 
             )
 
 
-def _planned(events: Sequence[AnyEvent], end: float) -> Iterator[Outage]:
+def _planned_outages(events: Sequence[AnyEvent], end: float) -> Iterator[Outage]:
     """Yield the intervals from taking a component out of service until it was verified again."""
     out: dict[tuple[str, str], journal.EffectIntended] = {}
     for event in events:
         if isinstance(event, journal.EffectIntended):
             host, _, component = event.target.split(" ")[0].partition("/")
-            component = component if event.effect == "stop" else TAKES_OUT.get(event.effect, "")
+            component = (
+                component if event.effect == "stop" else DISRUPTING_EFFECTS.get(event.effect, "")
+            )
             if component in (ETCD, API_SERVER):
                 out.setdefault((host, component), event)
         for (host, component), cause in list(out.items()):
@@ -132,8 +140,11 @@ def _restores(event: AnyEvent, cause: journal.EffectIntended, host: str, compone
         if cause.effect == "drain-balancer":
             return (event.effect, event.target) == ("enable-balancer", host)
         return (event.effect, event.target) == ("revive", f"{host}/{component}")
-    return any(r.host == host and not r.error for r in kept([event], Rollback.EVIDENCE, Rollback))
+    return any(
+        r.host == host and not r.error
+        for r in decode_evidence([event], Rollback.EVIDENCE, Rollback)
+    )
 
 
-def _union(outages: Sequence[Outage]) -> float:
+def _union_seconds(outages: Sequence[Outage]) -> float:
     return busy_seconds((o.at, o.until) for o in outages)

@@ -14,8 +14,8 @@ from typing import Literal
 import msgspec
 
 from pawl.measure.pack import Outcome as PackOutcome
-from pawl.measure.pack import final
-from pawl.measure.reading import Judgement
+from pawl.measure.pack import final_outcomes
+from pawl.measure.reading import MetricEvaluation
 from pawl.model import actions
 from pawl.model.events import (
     AnyEvent,
@@ -29,30 +29,30 @@ from pawl.model.events import (
     StepFailed,
     StepStarted,
     Waiting,
-    kept,
+    decode_evidence,
 )
 from pawl.model.facts.cluster import ClusterState
-from pawl.model.holder import process_of
+from pawl.model.holder import describe_holder
 from pawl.model.plan import Plan
-from pawl.model.plural import some
+from pawl.model.plural import abbreviate
 from pawl.model.settings.layout import LayoutConfig
 from pawl.planning.ways_back import ways
-from pawl.report.drain_times import DrainTimes, drain_times, sentence
+from pawl.report.drain_times import DrainTimes, drain_times, summarize_drains
 from pawl.report.evidence import Interval
-from pawl.report.figures import Figure, figures_of
+from pawl.report.figures import Indicator, evaluate_indicators
 from pawl.report.follow_ups import follow_ups
 from pawl.report.incidents import Incident, incidents, summary
 from pawl.report.inventory import InventoryRow, compare
-from pawl.report.ledger import LedgerRow, ledger
-from pawl.report.measured import Measured
+from pawl.report.ledger import TemporaryChangeRow, list_temporary_changes
+from pawl.report.measured import ProbeResults
 from pawl.report.redundancy import API_SERVER, ETCD, Redundancy, redundancy, unplanned_etcd_outages
-from pawl.report.tracks import Track, tracks
+from pawl.report.tracks import Track, tracks_from_actions
 from pawl.rules.predict import busy_seconds, schedule
 
 Outcome = Literal["done", "failed", "not finished", "waiting"]
 ROLLBACK_LIMITS = ("PAWL-C005", "PAWL-C029")
 """The warnings about a best-effort rollback, which the report repeats."""
-LOOK_BACK = 600.0
+BASELINE_SECONDS = 600.0
 """Length of the period before a run's first change that is used as the latency baseline."""
 
 
@@ -113,7 +113,7 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
 
     good: bool | None
     sentence: str
-    proved: tuple[str, ...]
+    passed: tuple[str, ...]
     broken: tuple[str, ...]
     unmeasured: tuple[str, ...]
 
@@ -133,17 +133,17 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
     outcome_why: str
     resumed: int
     verdict: Verdict
-    figures: tuple[Figure, ...]
+    figures: tuple[Indicator, ...]
     phases: tuple[PhaseRow, ...]
     steps: tuple[StepRow, ...]
     approvals: tuple[ApprovalRow, ...]
     tracks: tuple[Track, ...]
-    ledger: tuple[LedgerRow, ...]
+    ledger: tuple[TemporaryChangeRow, ...]
     effects: int
     inventory: tuple[InventoryRow, ...]
-    measured: Measured | None
+    measured: ProbeResults | None
     notes: tuple[str, ...] = ()
-    gates: Judgement | None = None
+    gates: MetricEvaluation | None = None
     """The last failed evaluation of the metric checks, or else the last evaluation. None if they
     were never evaluated."""
     packs: tuple[PackOutcome, ...] = ()
@@ -158,7 +158,7 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
         return self.end - self.start
 
 
-def window(events: Sequence[AnyEvent], now: float) -> tuple[float, float]:
+def measurement_window(events: Sequence[AnyEvent], now: float) -> tuple[float, float]:
     """Return the interval that the report measures: from the start of the first step to the last
     step event."""
     starts = [e.at for e in events if isinstance(e, StepStarted)]
@@ -167,22 +167,22 @@ def window(events: Sequence[AnyEvent], now: float) -> tuple[float, float]:
     return start, max([start, *ends])
 
 
-def quiet(events: Sequence[AnyEvent], earlier: float = 0.0) -> Interval:
+def baseline_interval(events: Sequence[AnyEvent], earlier: float = 0.0) -> Interval:
     """Return the baseline period before the run's first change. Preflight is read-only, so it
     counts as baseline.
 
-    The period is at most `LOOK_BACK` seconds long and starts no earlier than `earlier`, the Unix
-    time of the previous run's last event.
+    The period is at most `BASELINE_SECONDS` seconds long and starts no earlier than `earlier`, the
+    Unix time of the previous run's last event.
     """
     changed = [e.at for e in events if isinstance(e, EffectIntended)]
-    until = min(changed, default=window(events, 0.0)[0])
-    return Interval(max(until - LOOK_BACK, earlier), until)
+    until = min(changed, default=measurement_window(events, 0.0)[0])
+    return Interval(max(until - BASELINE_SECONDS, earlier), until)
 
 
 def build(
     plan: Plan,
     events: Sequence[AnyEvent],
-    measured: Measured | None,
+    measured: ProbeResults | None,
     layout: LayoutConfig | None = None,
 ) -> Report:
     """Build the report for one run.
@@ -190,19 +190,21 @@ def build(
     `events` must contain the events of the run in order, including the approvals of its plan.
     """
     started = next(e for e in events if isinstance(e, RunStarted))
-    start, end = window(events, started.at)
+    start, end = measurement_window(events, started.at)
     steps = _steps(plan, events, end)
     ends = [e for e in reversed(events) if isinstance(e, RunEnded)]
     ended = max(ends, key=lambda e: e.epoch, default=None)  # Ignore a stale, fenced process.
     all_steps_done = bool(steps) and all(s.state in ("done", "was so already") for s in steps)
     outcome, why = _outcome(ended, all_steps_done)
     inventory_notes: list[str] = []
-    before = _state(events, "before", inventory_notes)
-    after = _state(events, "after", inventory_notes)
-    changes = ledger(events)
+    before = _recorded_state(events, "before", inventory_notes)
+    after = _recorded_state(events, "after", inventory_notes)
+    changes = list_temporary_changes(events)
     drains = drain_times(events)
-    figures = figures_of(measured, ledger_open=sum(r.given_back is None for r in changes))
-    gates = _gates(events)
+    figures = evaluate_indicators(
+        measured, unreverted_changes=sum(r.reverted_at is None for r in changes)
+    )
+    gates = _metric_evaluation(events)
     failed = gates.why if gates and gates.verdict == "fail" else ""
     run_events = [e for e in events if e.run == started.run]
     down = measured.etcd.down if measured and measured.etcd else ()
@@ -218,13 +220,13 @@ def build(
         run=started.run,
         plan=plan.digest,
         goal=_goal(plan),
-        operator=process_of(started.operator),
+        operator=describe_holder(started.operator),
         start=start,
         end=end,
         outcome=outcome,
         outcome_why=why,
         resumed=sum(isinstance(e, RunStarted) and e.resumed for e in events),
-        verdict=judged(outcome, opening, figures, measured, failed),
+        verdict=build_verdict(outcome, opening, figures, measured, failed),
         figures=figures,
         phases=_phases(plan, steps),
         steps=steps,
@@ -233,16 +235,16 @@ def build(
             for e in events
             if isinstance(e, Approved)
         ),
-        tracks=tracks(before, start, _in_order(plan, steps)),
+        tracks=tracks_from_actions(before, start, _completed_actions(plan, steps)),
         ledger=changes,
         effects=sum(isinstance(e, EffectDone) for e in events),
         inventory=compare(before, after),
         measured=measured,
         notes=(
             *inventory_notes,
-            *filter(None, [sentence(drains)]),
+            *filter(None, [summarize_drains(drains)]),
             *(f.message for f in plan.findings if f.code in ROLLBACK_LIMITS),
-            *(_way_back(events) if outcome != "done" else []),
+            *(_rollback_note(events) if outcome != "done" else []),
         ),
         drained=drains,
         gates=gates,
@@ -255,22 +257,24 @@ def build(
     )
 
 
-def _way_back(events: Sequence[AnyEvent]) -> list[str]:
+def _rollback_note(events: Sequence[AnyEvent]) -> list[str]:
     """Return a note on the rollback path that was available when the run last stopped."""
     return [
         f"When the run stopped: {description}"
-        for description in kept(events, ways.EVIDENCE, str)[-1:]
+        for description in decode_evidence(events, ways.EVIDENCE, str)[-1:]
     ]
 
 
-def _gates(events: Sequence[AnyEvent]) -> Judgement | None:
-    evaluations = kept(events, "gates", Judgement)
+def _metric_evaluation(events: Sequence[AnyEvent]) -> MetricEvaluation | None:
+    evaluations = decode_evidence(events, "gates", MetricEvaluation)
     failed = [j for j in evaluations if j.verdict == "fail"]
     return next(reversed(failed or evaluations), None)
 
 
 def _packs(events: Sequence[AnyEvent]) -> tuple[PackOutcome, ...]:
-    return final(chain.from_iterable(kept(events, "packs", tuple[PackOutcome, ...])))
+    return final_outcomes(
+        chain.from_iterable(decode_evidence(events, "packs", tuple[PackOutcome, ...]))
+    )
 
 
 def _goal(plan: Plan) -> str:
@@ -282,10 +286,10 @@ def _goal(plan: Plan) -> str:
     return " and ".join(p for p in parts if p) or "nothing"
 
 
-def _outcome(ended: RunEnded | None, landed: bool) -> tuple[Outcome, str]:
+def _outcome(ended: RunEnded | None, all_steps_done: bool) -> tuple[Outcome, str]:
     if ended is None:
         return "not finished", "The journal has no end event: the run is in progress or was killed."
-    if ended.outcome == "done" and landed:
+    if ended.outcome == "done" and all_steps_done:
         return "done", ended.why
     if ended.outcome == "done":
         return "not finished", ended.why or "The run is marked done, but some steps are incomplete."
@@ -379,7 +383,7 @@ def _phases(plan: Plan, steps: Sequence[StepRow]) -> tuple[PhaseRow, ...]:
     return tuple(rows)
 
 
-def _state(events: Sequence[AnyEvent], name: str, notes: list[str]) -> ClusterState | None:
+def _recorded_state(events: Sequence[AnyEvent], name: str, notes: list[str]) -> ClusterState | None:
     recorded = [e for e in events if isinstance(e, Evidence) and e.name == name]
     if not recorded:
         notes.append(f"The inventory {name!r} was not recorded.")
@@ -393,7 +397,9 @@ def _state(events: Sequence[AnyEvent], name: str, notes: list[str]) -> ClusterSt
         return None
 
 
-def _in_order(plan: Plan, steps: Sequence[StepRow]) -> list[tuple[float, actions.AnyAction]]:
+def _completed_actions(
+    plan: Plan, steps: Sequence[StepRow]
+) -> list[tuple[float, actions.AnyAction]]:
     """Return (end time, action) for each completed step, oldest first."""
     completed = [
         (row.end, step.action)
@@ -408,7 +414,7 @@ def _opening(plan: Plan, outcome: Outcome, why: str, unplanned: Sequence[Inciden
     why = why.partition("\n")[0]  # the incidents contain the log excerpts
     match outcome:
         case "done":
-            subject = "The rollback" if plan.goes_back else "The upgrade"
+            subject = "The rollback" if plan.is_rollback else "The upgrade"
             detail = f"with {summary(unplanned)}" if unplanned else "without incidents"
             return f"{subject} completed {detail}."
         case "waiting":
@@ -420,12 +426,12 @@ def _opening(plan: Plan, outcome: Outcome, why: str, unplanned: Sequence[Inciden
     return f"{ending} It had {summary(unplanned)}. So far:" if unplanned else f"{ending} So far:"
 
 
-def judged(
+def build_verdict(
     outcome: Outcome,
     opening: str,
-    figures: Sequence[Figure],
-    measured: Measured | None,
-    gate: str = "",
+    figures: Sequence[Indicator],
+    measured: ProbeResults | None,
+    metric_failure: str = "",
 ) -> Verdict:
     """Return the overall verdict for a run.
 
@@ -434,33 +440,35 @@ def judged(
         opening: The first sentence of the verdict, which describes the outcome.
         figures: The evaluated indicators.
         measured: The prober's results, or None if it did not run.
-        gate: The failure that a metric check reported, or "". The upgrade may not have caused it,
-            but it makes the verdict inconclusive.
+        metric_failure: The failure that a metric check reported, or "". The upgrade may not have
+            caused it, but it makes the verdict inconclusive.
     """
-    passed = tuple(f.said for f in figures if f.ok is True)
-    missed = tuple(f.said for f in figures if f.ok is False)
-    missing = tuple(f.said for f in figures if f.ok is None)
+    passed = tuple(f.description for f in figures if f.ok is True)
+    missed = tuple(f.description for f in figures if f.ok is False)
+    missing = tuple(f.description for f in figures if f.ok is None)
     if measured is None:
         conclusion = "No prober was running, so the user impact is unknown."
     elif missed:
         conclusion = "Targets were missed: " + "; ".join(missed) + "."
-    elif gate:
+    elif metric_failure:
         conclusion = "The prober detected no failures."
     elif missing:
-        conclusion = f"No failures were detected, but not everything was measured: {some(missing)}."
+        conclusion = (
+            f"No failures were detected, but not everything was measured: {abbreviate(missing)}."
+        )
     else:
         conclusion = "No data was lost, and the user impact stayed within the targets."
-    if gate:
-        conclusion += f" A metric check failed: {gate}"
+    if metric_failure:
+        conclusion += f" A metric check failed: {metric_failure}"
     good: bool | None = True
     if outcome == "failed" or missed:
         good = False
-    elif outcome != "done" or missing or measured is None or gate:
+    elif outcome != "done" or missing or measured is None or metric_failure:
         good = None
     return Verdict(
         good=good,
         sentence=f"{opening} {conclusion}",
-        proved=passed,
+        passed=passed,
         broken=missed,
         unmeasured=missing,
     )

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from pawl.report.evidence import STALL_MS
 from pawl.report.lanes import BUCKETS, Bucket
 from pawl.report.report import Report
-from pawl.report.tables import clock
+from pawl.report.tables import format_time
 
 LEFT, RIGHT, WIDTH = 190.0, 30.0, 1100.0
 ROW, LANE = 18.0, 54.0
@@ -157,8 +157,8 @@ def _lane(c: Canvas, name: str, buckets: Sequence[Bucket]) -> None:
         height = max((1.0 if b.failed else level(b.worst_ms)) * (LANE - 8), 1.0)
         css = "bad" if b.failed else ("slow" if b.worst_ms > STALL_MS else "ok")
         tooltip = (
-            f"{clock(b.at, c.start)} {name}: {b.requests} requests, slowest {b.worst_ms:.0f} ms, "
-            + (f"{b.failed} failed" if b.failed else "none failed")
+            f"{format_time(b.at, c.start)} {name}: {b.requests} requests, slowest "
+            f"{b.worst_ms:.0f} ms, " + (f"{b.failed} failed" if b.failed else "none failed")
         )
         c.rect(css, tooltip, x=c.x(b.at), y=base - height, width=width, height=height)
     c.y += LANE
@@ -170,5 +170,5 @@ def _axis(c: Canvas) -> list[Element]:
     for i in range(7):
         at = c.start + (c.end - c.start) * i / 6
         axis.path("g", f"M{c.x(at):.1f} 22V{c.y:.1f}")
-        axis.text("t", c.x(at), 14, clock(at, c.start))
+        axis.text("t", c.x(at), 14, format_time(at, c.start))
     return axis.parts

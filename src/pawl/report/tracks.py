@@ -11,18 +11,18 @@ from pawl.model.actions import (
     AddNode,
     RetireControlPlane,
     RetireNode,
-    SwapControlPlaneNode,
+    UpgradeControlPlaneNode,
 )
 from pawl.model.actions.action import Action, Swap
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.settings.layout import CONTROL_PLANE, WORKER
 
 GONE = "gone"
-Told = tuple[str, str, str | None]
+ComponentVersion = tuple[str, str, str | None]
 """The version of a component on a host, as (component, host, version)."""
 
 
-class Change(msgspec.Struct, frozen=True, kw_only=True):
+class VersionChange(msgspec.Struct, frozen=True, kw_only=True):
     """The version that a component ran from Unix time `at` onward."""
 
     at: float
@@ -34,52 +34,57 @@ class Track(msgspec.Struct, frozen=True, kw_only=True):
 
     component: str
     host: str
-    changes: tuple[Change, ...]
+    changes: tuple[VersionChange, ...]
 
 
-def tracks(
-    before: ClusterState | None, start: float, landed: Iterable[tuple[float, Action]]
+def tracks_from_actions(
+    before: ClusterState | None, start: float, completed: Iterable[tuple[float, Action]]
 ) -> tuple[Track, ...]:
     """Return the version history of each component, based on the actions of a run.
 
     Args:
         before: The cluster state at `start`, or None if it was not recorded.
         start: Unix time when the run started.
-        landed: The completed actions, each with its end time.
+        completed: The completed actions, each with its end time.
     """
-    running = [(start, entry) for entry in _running(before)] if before is not None else []
-    return _drawn([*running, *((at, entry) for at, action in landed for entry in _changed(action))])
+    running = [(start, entry) for entry in _running_versions(before)] if before is not None else []
+    return _build_tracks(
+        [*running, *((at, entry) for at, action in completed for entry in _versions_after(action))]
+    )
 
 
-def seen(states: Sequence[ClusterState]) -> tuple[Track, ...]:
+def tracks_from_observations(states: Sequence[ClusterState]) -> tuple[Track, ...]:
     """Return the version history of each component, based on successive observations of the
     cluster.
 
     Only nodes are marked as removed, when a later node list omits them. Other missing components
     may just have been unreachable.
     """
-    return _drawn(
+    return _build_tracks(
         (state.taken_at, entry)
         for before, state in zip([None, *states], states, strict=False)
-        for entry in (*_running(state), *(_gone(before, state) if before and state.nodes else ()))
+        for entry in (
+            *_running_versions(state),
+            *(_removed_components(before, state) if before and state.nodes else ()),
+        )
     )
 
 
-def _gone(before: ClusterState, state: ClusterState) -> Iterator[Told]:
+def _removed_components(before: ClusterState, state: ClusterState) -> Iterator[ComponentVersion]:
     names = {n.name for n in state.nodes}
     for node in before.nodes:
         if node.name not in names:
             yield from ((c, node.host or node.name, GONE) for c in WORKER)
 
 
-def _drawn(told: Iterable[tuple[float, Told]]) -> tuple[Track, ...]:
-    history: dict[tuple[str, str], list[Change]] = {}
-    for at, (component, host, version) in told:
+def _build_tracks(entries: Iterable[tuple[float, ComponentVersion]]) -> tuple[Track, ...]:
+    history: dict[tuple[str, str], list[VersionChange]] = {}
+    for at, (component, host, version) in entries:
         changes = history.setdefault((component, host), [])
         if version == GONE and not changes:
             continue
         if version and (not changes or changes[-1].version != version):
-            changes.append(Change(at=at, version=version))
+            changes.append(VersionChange(at=at, version=version))
     return tuple(
         Track(component=component, host=host, changes=tuple(changes))
         for (component, host), changes in history.items()
@@ -87,11 +92,15 @@ def _drawn(told: Iterable[tuple[float, Told]]) -> tuple[Track, ...]:
     )
 
 
-def _running(state: ClusterState) -> Iterator[Told]:
+def _running_versions(state: ClusterState) -> Iterator[ComponentVersion]:
     for m in state.members:
         yield "etcd", m.host, m.version
     for s in state.api_servers:
-        yield "kube-apiserver", s.host, s.version and _acting(s.version, s.emulation_version or "")
+        yield (
+            "kube-apiserver",
+            s.host,
+            s.version and _version_label(s.version, s.emulation_version or ""),
+        )
     for c in state.controllers:
         yield c.component, c.host, c.version
     for n in state.nodes:
@@ -99,17 +108,17 @@ def _running(state: ClusterState) -> Iterator[Told]:
         yield "kube-proxy", n.host or n.name, n.kube_proxy
 
 
-def _changed(action: Action) -> Iterator[Told]:
+def _versions_after(action: Action) -> Iterator[ComponentVersion]:
     match action:
-        case SwapControlPlaneNode():
+        case UpgradeControlPlaneNode():
             yield action.component, action.place, action.target
             for change in action.changes:
-                yield from _changed(change)
+                yield from _versions_after(change)
         case Swap():
-            yield action.component, action.place, _acting(action.target, action.emulate)
+            yield action.component, action.place, _version_label(action.target, action.emulate)
         case AddControlPlane() as a:
             yield from ((c, a.machine, a.target) for c in CONTROL_PLANE[1:])
-            yield CONTROL_PLANE[0], a.machine, _acting(a.target, a.emulate)
+            yield CONTROL_PLANE[0], a.machine, _version_label(a.target, a.emulate)
         case RetireControlPlane() as a:
             yield from ((c, a.host, GONE) for c in CONTROL_PLANE)
         case AddNode() as a:
@@ -118,7 +127,7 @@ def _changed(action: Action) -> Iterator[Told]:
             yield from ((c, a.node, GONE) for c in WORKER)
 
 
-def _acting(version: str, emulates: str) -> str:
+def _version_label(version: str, emulates: str) -> str:
     """Return a label such as "1.37.0 as 1.36" for an emulated version, or else the plain
     version."""
     is_native = not emulates or version.startswith(f"{emulates}.")

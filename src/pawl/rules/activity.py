@@ -2,21 +2,21 @@
 
 from __future__ import annotations
 
-from pawl.model.durations import duration
-from pawl.rules.run_view import RunView
+from pawl.model.durations import format_duration
+from pawl.rules.run_view import RunState
 
 MAX_STEPS = 3
 """Concurrent steps that are described; the others are only counted."""
 
 
-def current_activity(view: RunView, now: float) -> str | None:
+def current_activity(view: RunState, now: float) -> str | None:
     """Return the longest-lasting activities and their durations on one line, or None if idle."""
     oldest = sorted(view.activities.items(), key=lambda item: item[1].since)
     parts = []
     for step, activity in oldest[:MAX_STEPS]:
         what = activity.description.partition("\n")[0].rstrip(".") or "in progress"
         label = f"{step}: " if step and not what.startswith(step) else ""
-        parts.append(f"{label}{what} ({duration(max(0.0, now - activity.since))})")
+        parts.append(f"{label}{what} ({format_duration(max(0.0, now - activity.since))})")
     if len(oldest) > MAX_STEPS:
         parts.append(f"and {len(oldest) - MAX_STEPS} more")
     return "; ".join(parts) or None

@@ -7,10 +7,10 @@ from pawl.model.facts.cluster import ClusterState
 from pawl.model.plan import Target
 from pawl.model.settings.add_ons import AddOnConfig
 from pawl.model.settings.config import Config
-from pawl.model.version import arrived
+from pawl.model.version import has_reached
 
 
-def going_along(target: Target, config: Config) -> list[AddOnConfig]:
+def add_ons_in_scope(target: Target, config: Config) -> list[AddOnConfig]:
     """Return the configured add-ons that an upgrade to `target` includes.
 
     Add-ons with `when: before` are included if the control plane is upgraded. The others are
@@ -25,6 +25,6 @@ def going_along(target: Target, config: Config) -> list[AddOnConfig]:
     return [add_on for add_on in config.add_ons if in_scope(add_on)]
 
 
-def behind(own: AddOnConfig, state: ClusterState) -> bool:
+def is_outdated(add_on: AddOnConfig, state: ClusterState) -> bool:
     """Return whether the add-on is known to run an older release than pawl.yaml specifies."""
-    return arrived(release_of(state.add_on(own.workload)), "", own.release) is False
+    return has_reached(release_of(state.add_on(add_on.workload)), "", add_on.release) is False

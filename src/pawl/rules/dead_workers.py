@@ -8,7 +8,7 @@ from pawl.model.facts.cluster import ClusterState
 from pawl.model.plan import Plan
 
 
-def without(plan: Plan, state: ClusterState) -> str:
+def dead_worker_advice(plan: Plan, state: ClusterState) -> str:
     """Return instructions for continuing without dead workers, or "" if there are none.
 
     A worker is dead if it is unreachable over SSH and its node is not Ready.

@@ -25,7 +25,7 @@ from pawl.model.actions import (
     MoveEtcdLeader,
     PointOfNoReturn,
     RetireNode,
-    SwapNode,
+    UpgradeNode,
 )
 from pawl.model.actions.action import Action
 from pawl.model.actions.etcd_member import SwapMember
@@ -35,11 +35,11 @@ from pawl.model.plan import Plan, Step, Target
 from pawl.model.plural import counted
 from pawl.model.settings.policy import PolicyConfig
 from pawl.rules import approvals, drift, gate_condition, hours, interrupted, invariants, quorum
-from pawl.rules.run_view import WAITING, RunView
+from pawl.rules.run_view import WAITING, RunState
 
-LONG = 600.0
+SNAPSHOT_MAX_AGE_SECONDS = 600.0
 """Seconds after which a resumed run repeats a point of no return, if no later step has started."""
-POLL = 1.0
+POLL_SECONDS = 1.0
 """Seconds between polls while a run waits for the cluster."""
 
 
@@ -78,7 +78,7 @@ class Done(Struct, frozen=True, kw_only=True, tag="done"):
 Decision = Start | Wait | Halt | Done
 
 
-def finished(plan: Plan, view: RunView, state: ClusterState) -> frozenset[str]:
+def completed_steps(plan: Plan, view: RunState, state: ClusterState) -> frozenset[str]:
     """Return the IDs of the steps whose result is in effect and whose dependencies are all done.
 
     A result that appears early, such as a leader election or a manual member upgrade, does not
@@ -86,20 +86,20 @@ def finished(plan: Plan, view: RunView, state: ClusterState) -> frozenset[str]:
     early.
     """
     done: set[str] = set()
-    expired = _passed_long_ago(plan, view, state.taken_at)
+    expired = _expired_points_of_no_return(plan, view, state.taken_at)
     last_change: dict[str, int] = {}  # Step ID -> latest lasting change up to that step.
     for step in plan.steps:  # `after` refers only to earlier steps.
         before = max((last_change.get(earlier, 0) for earlier in step.after), default=0)
-        lasts = step.action.LASTS
+        lasts = step.action.MUST_PERSIST
         last_change[step.id] = max(before, view.step(step.id).number) if lasts else before
         if step.id in expired or not done.issuperset(step.after):
             continue
-        if _stands(step, view, state, before):
+        if _is_satisfied(step, view, state, before):
             done.add(step.id)
     return frozenset(done)
 
 
-def _passed_long_ago(plan: Plan, view: RunView, now: float) -> set[str]:
+def _expired_points_of_no_return(plan: Plan, view: RunState, now: float) -> set[str]:
     """Return the points of no return that must be repeated because their snapshot is too old.
 
     This applies if an earlier runner process passed the point and no later step has started.
@@ -112,7 +112,10 @@ def _passed_long_ago(plan: Plan, view: RunView, now: float) -> set[str]:
         earlier = history.done and history.number <= view.resumed
         # A timestamp at or after this process's start came from a clock that was ahead.
         latest = min(now, view.resumed_at or 0.0)
-        fresh = history.ended_at is not None and now - LONG <= history.ended_at < latest
+        fresh = (
+            history.ended_at is not None
+            and now - SNAPSHOT_MAX_AGE_SECONDS <= history.ended_at < latest
+        )
         if earlier and not fresh:
             passed.add(step.id)
     if not passed:
@@ -121,7 +124,7 @@ def _passed_long_ago(plan: Plan, view: RunView, now: float) -> set[str]:
     return passed.difference(*started)
 
 
-def _stands(step: Step, view: RunView, state: ClusterState, changed: int) -> bool:
+def _is_satisfied(step: Step, view: RunState, state: ClusterState, changed: int) -> bool:
     """Return whether a step's result is in effect, according to the cluster or else the journal.
 
     A soak or approval step must be repeated if it completed before the last change that it guards.
@@ -130,19 +133,19 @@ def _stands(step: Step, view: RunView, state: ClusterState, changed: int) -> boo
     if action.node in view.quarantined:
         return True
     if isinstance(action, Gate):
-        obsolete = action.guards is not None and gate_condition.over(action.guards, state)
+        obsolete = action.guards is not None and gate_condition.is_obsolete(action.guards, state)
         return obsolete or (history.done and history.number > changed)
-    reached = action.reached(state)
+    reached = action.is_complete(state)
     if not history.done:
         must_run = isinstance(action, ConvergeEtcd)  # Its check has not run yet.
         return reached is True and not must_run and not history.running
     if isinstance(action, ConvergeEtcd):
         return reached is not False
-    return not action.LASTS or drift.still_there(action, state)
+    return not action.MUST_PERSIST or drift.is_still_applied(action, state)
 
 
 def decide(
-    plan: Plan, view: RunView, state: ClusterState, now: float, policy: PolicyConfig
+    plan: Plan, view: RunState, state: ClusterState, now: float, policy: PolicyConfig
 ) -> Decision:
     """Return the run's next action, with the reason for it.
 
@@ -155,15 +158,15 @@ def decide(
     """
     if view.aborted:
         return Halt(why=f"Aborted by {view.aborted_by}: {view.aborted}", outcome="aborted")
-    done = finished(plan, view, state)
+    done = completed_steps(plan, view, state)
     pending = [s for s in plan.steps if s.id not in done]
     if not pending:
-        return Done(why=f"All {len(plan.steps)} steps are done.{_left_behind(view)}")
-    if unapproved := approvals.of_plan(plan, view, policy):
+        return Done(why=f"All {len(plan.steps)} steps are done.{_quarantine_summary(view)}")
+    if unapproved := approvals.plan_blocker(plan, view, policy):
         return Wait(why=unapproved)
     if view.paused:
         return Halt(why=f"Paused by {view.paused_by}: {view.paused}")
-    drifted = drift.strayed(plan, pending, state)
+    drifted = drift.detect_drift(plan, pending, state)
     if drifted:
         return Halt(why=drifted)
     startable = [
@@ -184,7 +187,7 @@ def decide(
 
     def answer(step: Step) -> Start | Wait | Halt:
         if not _half_done(step, view, state):  # A half-done step ignores maintenance windows.
-            held = hours.step_held(plan, step, pending, view, now, policy.schedule)
+            held = hours.step_delay(plan, step, pending, view, now, policy.schedule)
             if held:
                 return Halt(why=held.why, outcome=WAITING)
         return _may_start(plan, step, view, state, projected, now, policy, running)
@@ -202,7 +205,7 @@ def decide(
     return Wait(why=f"{halts[0].why} Waiting for {running[0].id} to finish.", step=running[0].id)
 
 
-def _half_done(step: Step, view: RunView, state: ClusterState) -> bool:
+def _half_done(step: Step, view: RunState, state: ClusterState) -> bool:
     """Return whether the step was started and left its host out of service.
 
     Such a step is completed first, even if an earlier step has been reverted since, because nothing
@@ -210,10 +213,10 @@ def _half_done(step: Step, view: RunView, state: ClusterState) -> bool:
     """
     if not view.step(step.id).attempts:
         return False
-    return step.action.place in {*_out(state), *(n.name for n in state.nodes if not n.ready)}
+    return step.action.place in {*_outages(state), *(n.name for n in state.nodes if not n.ready)}
 
 
-def _left_behind(view: RunView) -> str:
+def _quarantine_summary(view: RunState) -> str:
     if not view.quarantined:
         return ""
     reasons = " ".join(f"{node}: {why}" for node, why in sorted(view.quarantined.items()))
@@ -224,7 +227,7 @@ def _left_behind(view: RunView) -> str:
 def _may_start(
     plan: Plan,
     step: Step,
-    view: RunView,
+    view: RunState,
     state: ClusterState,
     projected: ClusterState,
     now: float,
@@ -247,23 +250,23 @@ def _may_start(
             until=now - since + policy.retry_delay,
             step=step.id,
         )
-    if unapproved := approvals.of_step(plan, step, view):
+    if unapproved := approvals.step_blocker(plan, step, view):
         return Wait(why=unapproved, step=step.id)
-    held = _held_by_gates(plan, step, view, now, policy)
+    held = _wait_for_metric_checks(plan, step, view, now, policy)
     if held:
         return held
-    problem = _trouble(step.action, plan.target, state, projected, running)
+    problem = _start_blocker(step.action, plan.target, state, projected, running)
     if state.replaced_by and not _half_done(step, view, state):
         problem = f"machines are being replaced by {state.replaced_by}."
     if problem:
-        return _patiently(problem, step, view, now, policy)
+        return _wait_for_recovery(problem, step, view, now, policy)
     if step.id in view.interrupted or history.failures:
         return Start(step=step, why=f"Resuming this unfinished step. {step.why}".strip())
     return Start(step=step, why=step.why)
 
 
-def _held_by_gates(
-    plan: Plan, step: Step, view: RunView, now: float, policy: PolicyConfig
+def _wait_for_metric_checks(
+    plan: Plan, step: Step, view: RunState, now: float, policy: PolicyConfig
 ) -> Wait | Halt | None:
     """Return a Wait or Halt if metric checks hold back the next batch of nodes, otherwise None.
 
@@ -273,12 +276,12 @@ def _held_by_gates(
     clock may be wrong.
     """
     gates = view.gates
-    if gates is None or not gates.blocking or not isinstance(step.action, AddNode | SwapNode):
+    if gates is None or not gates.blocking or not isinstance(step.action, AddNode | UpgradeNode):
         return None
     before = [
         view.step(earlier)
         for earlier in step.after
-        if isinstance(plan.step(earlier).action, SwapNode | RetireNode)
+        if isinstance(plan.step(earlier).action, UpgradeNode | RetireNode)
     ]
     last = max((s for s in before if s.ended_at is not None), key=lambda s: s.number, default=None)
     if last is None or (gates.open and gates.ends >= last.number):
@@ -286,7 +289,7 @@ def _held_by_gates(
     if gates.ends < last.number:
         return Wait(
             why=f"{step.id} is waiting for the metric checks of the previous batch of nodes.",
-            until=now + POLL,
+            until=now + POLL_SECONDS,
             step=step.id,
         )
     since = max(last.ended_at or 0.0, view.resumed_at or 0.0)
@@ -298,27 +301,27 @@ def _held_by_gates(
         )
     return Wait(
         why=f"{step.id} is waiting for conclusive metric checks: {gates.why}",
-        until=now + POLL,
+        until=now + POLL_SECONDS,
         step=step.id,
     )
 
 
-def _patiently(
-    trouble: str, step: Step, view: RunView, now: float, policy: PolicyConfig
+def _wait_for_recovery(
+    problem: str, step: Step, view: RunState, now: float, policy: PolicyConfig
 ) -> Wait | Halt:
     """Return a Wait for a cluster problem, or a Halt after `policy.recovery_timeout` seconds."""
     since = view.waiting_since
     if since is not None and now - since >= policy.recovery_timeout:
         return Halt(
-            why=f"{step.id} has waited for {now - since:.0f} s: {trouble} Fix the cause, then run "
+            why=f"{step.id} has waited for {now - since:.0f} s: {problem} Fix the cause, then run "
             "`pawl resume`.",
             outcome="failed",
         )
-    why = f"{step.id} is waiting: {trouble}"
-    return Wait(why=why, until=now + POLL, step=step.id, trouble=True)
+    why = f"{step.id} is waiting: {problem}"
+    return Wait(why=why, until=now + POLL_SECONDS, step=step.id, trouble=True)
 
 
-def _trouble(
+def _start_blocker(
     action: Action,
     target: Target,
     state: ClusterState,
@@ -333,39 +336,39 @@ def _trouble(
     ]
     if unread:
         return f"{unread[0].source} could not be read ({unread[0].why})."
-    if action.ALWAYS:
+    if action.NON_DISRUPTIVE:
         return ""
     if isinstance(action, SwapMember):
-        why = quorum.why_not_stop(state, action.host)
+        why = quorum.stop_blocker(state, action.host)
         if why:
             return why
     if isinstance(action, BackupEtcd | MoveEtcdLeader | EnableEtcdDowngrade):
         unhealthy = [m.name for m in state.voters if not m.healthy]
         if unhealthy and not isinstance(action, BackupEtcd):
             return f"etcd member {', '.join(unhealthy)} is not healthy."
-        if not quorum.kept(state):
+        if not quorum.has_quorum(state):
             return "etcd has no quorum."
-        if alarm := quorum.alarmed(state):
+        if alarm := quorum.alarm_blocker(state):
             return alarm
     if action.ON_CONTROL_PLANE:
-        why = _elsewhere(action, state)
+        why = _control_plane_blocker(action, state)
         if why:
             return why
     if action.node:
-        why = _node_trouble(action.node, state, running)
+        why = _node_blocker(action.node, state, running)
         if why:
             return why
     return next(iter(invariants.broken_by(action, projected)), "")
 
 
-def _out(state: ClusterState) -> dict[str, str]:
+def _outages(state: ClusterState) -> dict[str, str]:
     """Return a description of the outage on each control plane or etcd host that has one."""
     out: dict[str, str] = {}
     for member in state.voters:
         if not member.healthy:
             out[member.host] = f"etcd member {member.name} is not healthy"
     for server in state.api_servers:
-        if not state.serves(server.host):
+        if not state.is_serving(server.host):
             out[server.host] = f"API server {server.host} is not serving"
     for controller in state.controllers:
         if not controller.healthy:
@@ -375,19 +378,19 @@ def _out(state: ClusterState) -> dict[str, str]:
     return out
 
 
-def _elsewhere(action: Action, state: ClusterState) -> str:
+def _control_plane_blocker(action: Action, state: ClusterState) -> str:
     """Return the reason why the action's control plane host cannot be taken down, or "".
 
     Only one host may be out of service at a time, whether for etcd, an API server or a controller.
     If the action's own host is already down, the action may always proceed and complete its work.
     """
-    out = _out(state)
+    out = _outages(state)
     if not out or action.place in out:
         return ""
     return f"{next(iter(out.values()))}, so {action.place} cannot be taken out of service."
 
 
-def _node_trouble(node: str, state: ClusterState, running: list[Step]) -> str:
+def _node_blocker(node: str, state: ClusterState, running: list[Step]) -> str:
     """Return a message if other nodes are not Ready, so that `node` must stay in service, or ""."""
     busy = {node, *(s.action.node for s in running)}
     not_ready = [n.name for n in state.nodes if not n.ready and n.name not in busy]

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
-from pawl.compat.knowledge.store import Knowledge
+from pawl.compat.knowledge.store import ReleaseData
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.plan import Target
 from pawl.model.version import Minor, Version, minor_of
@@ -22,7 +22,7 @@ DEFAULT = "kubeadm default"
 """Row names in the `demands` table of the release data."""
 
 
-def required(knowledge: Knowledge, demand: str, minor: Minor) -> Version | None:
+def required(knowledge: ReleaseData, demand: str, minor: Minor) -> Version | None:
     """Return the etcd version that the release data row `demand` gives for a Kubernetes minor."""
     for row in knowledge.demands:
         if (row.on, row.demand, minor_of(row.minor)) == ("etcd", demand, minor):
@@ -49,7 +49,7 @@ def with_default(
     target: Target,
     state: ClusterState,
     config: KubeadmConfig | None,
-    knowledge: Knowledge,
+    knowledge: ReleaseData,
     releases: Mapping[str, str],
 ) -> Target:
     """Return the target with the etcd upgrade that its kubeadm would make, if there is one.
@@ -92,6 +92,6 @@ def _follows_kubeadm(target: Target, state: ClusterState) -> bool:
 
 def _nearest_safe(version: Version) -> Version:
     """Return the oldest patch release from `version` on that has no known bug."""
-    while bugs := etcd.bad(version):
+    while bugs := etcd.known_bugs(version):
         version = Version.parse(f"{version.minor_line}.{max(b.last for b in bugs).patch + 1}")
     return version

@@ -17,16 +17,16 @@ from pawl.model.plan import Plan, Step
 from pawl.model.version import Version
 
 
-def still_there(action: Action, state: ClusterState) -> bool:
+def is_still_applied(action: Action, state: ClusterState) -> bool:
     """Return whether the version that a completed step installed is still in place.
 
     An unhealthy component is not drift, because the next step waits for it to recover. The result
     is always True for steps that change no version.
     """
-    return not isinstance(action, Swap) or action.there(state) is not False
+    return not isinstance(action, Swap) or action.is_at_target(state) is not False
 
 
-def strayed(plan: Plan, left: Sequence[Step], state: ClusterState) -> str:
+def detect_drift(plan: Plan, pending: Sequence[Step], state: ClusterState) -> str:
     """Describe an external change that invalidates the pending steps, or return "" if none does."""
     ids = {m.host: m.member_id for m in state.members}
     rebuilt = {s.action.host for s in plan.steps if isinstance(s.action, ReplaceEtcdMachine)}
@@ -42,11 +42,11 @@ def strayed(plan: Plan, left: Sequence[Step], state: ClusterState) -> str:
                 "removed and added again. Check the etcd membership, then make a new plan."
             )
     checked: set[tuple[str, str]] = set()
-    for step in left:
+    for step in pending:
         action = step.action
         if not isinstance(action, Swap) or (action.component, action.place) in checked:
             continue  # Only a component's first pending hop has a current source.
-        if action.there(state):
+        if action.is_at_target(state):
             continue  # Reached early, or by a later hop.
         checked.add((action.component, action.place))
         source, version = action.source, action.runs(state)
@@ -61,15 +61,17 @@ def strayed(plan: Plan, left: Sequence[Step], state: ClusterState) -> str:
 def unread_elsewhere(actions: Sequence[Action], state: ClusterState) -> tuple[Unread, ...]:
     """Return the unreadable sources, except those on the hosts that these actions are changing."""
     hosts = [action.place for action in actions if action.place]
-    return tuple(u for u in state.unread if not any(names(u, name) for name in hosts))
+    return tuple(u for u in state.unread if not any(is_about_host(u, name) for name in hosts))
 
 
-def names(unread: Unread, name: str) -> bool:
+def is_about_host(unread: Unread, name: str) -> bool:
     """Return whether an unreadable source belongs to host `name` (cp-1 does not match cp-10)."""
     return bool(re.search(rf"(?<![\w.-]){re.escape(name)}(?![\w-])", unread.source))
 
 
-def because(component: str, host: str, state: ClusterState) -> str:
+def read_error_suffix(component: str, host: str, state: ClusterState) -> str:
     """Return why a component could not be read, formatted as " (timed out)", or "" if unknown."""
-    errors = (u.why for u in state.unread if u.source.startswith(component) and names(u, host))
+    errors = (
+        u.why for u in state.unread if u.source.startswith(component) and is_about_host(u, host)
+    )
     return next((f" ({why.rstrip('.')})" for why in errors), "")

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 
 from pawl.compat.knowledge import bundle, etcd_rules
 from pawl.compat.knowledge.etcd_rules import BadRange, Downgrade, Floor
-from pawl.compat.knowledge.etcd_rules import Dropped as Dropped
+from pawl.compat.knowledge.etcd_rules import RemovedEtcdFlag as RemovedEtcdFlag
 from pawl.model.facts import etcd_flags
 from pawl.model.facts import flags as flag_list
 from pawl.model.version import Minor, Version
@@ -38,11 +38,13 @@ def floor_for(into: Minor) -> Floor | None:
     return next((f for f in rules().floors if f.into == into), None)
 
 
-def bad(version: Version) -> tuple[BadRange, ...]:
+def known_bugs(version: Version) -> tuple[BadRange, ...]:
     return tuple(r for r in rules().bad if r.first <= version <= r.last)
 
 
-def dropped_flags(flags: tuple[str, ...], target: Version) -> tuple[tuple[str, Dropped], ...]:
+def dropped_flags(
+    flags: tuple[str, ...], target: Version
+) -> tuple[tuple[str, RemovedEtcdFlag], ...]:
     """Return the flags in use that a binary of `target` rejects, each with its rule."""
     found = []
     for flag in flags:
@@ -55,9 +57,9 @@ def dropped_flags(flags: tuple[str, ...], target: Version) -> tuple[tuple[str, D
     return tuple(found)
 
 
-def remedy(flag: str, row: Dropped, target: Version) -> str:
+def remedy(flag: str, row: RemovedEtcdFlag, target: Version) -> str:
     """Return the remedy for a flag that etcd `target` rejects, such as "use --x=1"."""
-    (replacement,) = etcd_flags.taken_by(str(target), (flag,))
+    (replacement,) = etcd_flags.for_version(str(target), (flag,))
     return row.remedy if replacement == flag else f"use {replacement}"
 
 

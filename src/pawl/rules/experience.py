@@ -14,21 +14,21 @@ from statistics import median
 from pawl.model.events import AnyEvent, RunStarted, StepDone, StepStarted
 from pawl.model.plan import Plan
 
-LAST = 20
+MAX_SAMPLES = 20
 """The number of recent durations kept per kind of step: one run's worth in a 20-node cluster."""
-SHIPPED = 2
+DEFAULT_WEIGHT = 2
 """The weight of the default duration, as a number of samples."""
-Experience = Mapping[str, tuple[float, ...]]
+DurationHistory = Mapping[str, tuple[float, ...]]
 """Recent durations in seconds for each kind of step, newest first."""
 
 
-def took(plan: Plan, events: Iterable[AnyEvent]) -> list[tuple[str, float]]:
+def measured_durations(plan: Plan, events: Iterable[AnyEvent]) -> list[tuple[str, float]]:
     """Return (kind, seconds) for the last attempt of each completed step, in completion order.
 
     Only attempts that started and ended in the same runner process count. Soaks are skipped,
     because their duration is fixed.
     """
-    kinds = {s.id: s.action.timed_as for s in plan.steps if s.action.fixed_seconds is None}
+    kinds = {s.id: s.action.timing_key for s in plan.steps if s.action.fixed_seconds is None}
     started: dict[str, float] = {}
     durations: list[tuple[str, float]] = []
     for event in events:
@@ -44,21 +44,21 @@ def took(plan: Plan, events: Iterable[AnyEvent]) -> list[tuple[str, float]]:
     return durations
 
 
-def of_runs(runs: Iterable[tuple[Plan, Iterable[AnyEvent]]]) -> Experience:
+def history_of_runs(runs: Iterable[tuple[Plan, Iterable[AnyEvent]]]) -> DurationHistory:
     """Return the step durations measured in these runs, which must be ordered newest first."""
     found: dict[str, tuple[float, ...]] = {}
     for plan, events in runs:
-        for kind, seconds in reversed(took(plan, events)):
-            found[kind] = (*found.get(kind, ()), seconds)[:LAST]
+        for kind, seconds in reversed(measured_durations(plan, events)):
+            found[kind] = (*found.get(kind, ()), seconds)[:MAX_SAMPLES]
     return found
 
 
-def learned(shipped: float, times: Sequence[float]) -> float:
+def blend_duration(default: float, times: Sequence[float]) -> float:
     """Return a predicted duration in seconds, blending the default with the measured `times`."""
     if not times:
-        return shipped
+        return default
     samples = len(times)
-    return (SHIPPED * shipped + samples * median(times)) / (SHIPPED + samples)
+    return (DEFAULT_WEIGHT * default + samples * median(times)) / (DEFAULT_WEIGHT + samples)
 
 
 def rounded(seconds: float) -> float:

@@ -8,7 +8,7 @@ from pawl.model.plan import Plan
 from pawl.model.settings.policy import PolicyConfig
 from pawl.rules import hours
 from pawl.rules.predict import schedule
-from pawl.rules.run_view import RunView
+from pawl.rules.run_view import RunState
 from pawl.rules.windows import FOREVER
 
 
@@ -18,8 +18,8 @@ class Forecast(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         begins: When the run starts or resumes.
         ends: When the run finishes.
-        closes: When the maintenance window closes or a freeze starts.
-        again: When the run resumes after `closes`, or None if it finishes before then.
+        window_end: When the maintenance window closes or a freeze starts.
+        again: When the run resumes after `window_end`, or None if it finishes before then.
     """
 
     begins: float
@@ -28,21 +28,21 @@ class Forecast(msgspec.Struct, frozen=True, kw_only=True):
     again: float | None = None
 
 
-def forecast(plan: Plan, view: RunView, now: float, policy: PolicyConfig) -> Forecast | None:
+def forecast(plan: Plan, view: RunState, now: float, policy: PolicyConfig) -> Forecast | None:
     """Predict the schedule of a run that starts or resumes as early as it may.
 
     Approvals are assumed to be immediate. Return None if no window within a year is long enough.
     """
     windows = policy.schedule
-    held = hours.run_held(plan, view, now, windows)
+    held = hours.run_delay(plan, view, now, windows)
     if held and held.until is None:
         return None
     begins = held.until if held and held.until else now
     spent = {s.id: now - (s.started_at or now) for s in view.steps.values() if s.running}
     times = schedule(plan.steps, view.done, spent)
     ends = begins + max((end for _, end in times.values()), default=0.0)
-    closes = FOREVER if hours.free(plan, view, windows) else hours.closes(windows, begins)
-    if ends <= closes or not hours.begun(plan, view):  # A new run starts only if it fits.
+    closes = FOREVER if hours.is_exempt(plan, view, windows) else hours.window_end(windows, begins)
+    if ends <= closes or not hours.has_started(plan, view):  # A new run starts only if it fits.
         return Forecast(begins=begins, ends=ends, closes=closes)
     delay, resumes = 0.0, None
     pending = [s for s in plan.steps if s.id in times]
@@ -50,7 +50,7 @@ def forecast(plan: Plan, view: RunView, now: float, policy: PolicyConfig) -> For
         starts = begins + times[step.id][0] + delay
         if step.id in spent:
             continue
-        if held := hours.step_held(plan, step, pending[number:], view, starts, windows):
+        if held := hours.step_delay(plan, step, pending[number:], view, starts, windows):
             if held.until is None:
                 return None
             delay += held.until - starts

@@ -7,13 +7,13 @@ obsolete, so a run that has lost its journal does not repeat the soak.
 
 from __future__ import annotations
 
-from pawl.model.actions.gates import Guarded
+from pawl.model.actions.gates import CheckpointCondition
 from pawl.model.facts.cluster import ClusterState
-from pawl.model.facts.effective_version import effective
-from pawl.model.version import Minor, arrived
+from pawl.model.facts.effective_version import effective_api_server_minor
+from pawl.model.version import Minor, has_reached
 
 
-def sentence(guarded: Guarded) -> str:
+def describe_condition(guarded: CheckpointCondition) -> str:
     """Return the condition in words: "etcd 3.6.14 runs on etcd-2 and not yet on etcd-1"."""
     release, held = f"{guarded.component} {guarded.version}", ", ".join(guarded.held_back)
     if not guarded.new:
@@ -23,31 +23,33 @@ def sentence(guarded: Guarded) -> str:
     return f"{text} and not yet on {held}" if held else text
 
 
-def silent(guarded: Guarded, state: ClusterState) -> str:
+def unknown_version_message(guarded: CheckpointCondition, state: ClusterState) -> str:
     """Return a message that names the hosts that report no version, or "" if all report one."""
     hosts = ", ".join(h for h, version in _new(guarded, state) if version is None)
     return f"{guarded.component} on {hosts} does not report its version." if hosts else ""
 
 
-def unmet(guarded: Guarded, state: ClusterState) -> str:
+def unmet(guarded: CheckpointCondition, state: ClusterState) -> str:
     """Return a message if a host runs an older version than the condition requires, or ""."""
     for host, version in _new(guarded, state):
-        if arrived(version, "", guarded.version) is False:
+        if has_reached(version, "", guarded.version) is False:
             return f"{guarded.component} on {host} runs {version}, not {guarded.version}."
     return ""
 
 
-def over(guarded: Guarded, state: ClusterState) -> bool:
+def is_obsolete(guarded: CheckpointCondition, state: ClusterState) -> bool:
     """Return whether a component that the soak or approval held back has since been upgraded."""
     if guarded.acting_as:
         old = Minor.parse(guarded.acting_as)
-        served = [effective(a, state) for a in state.api_servers if a.host in guarded.new]
+        served = [
+            effective_api_server_minor(a, state) for a in state.api_servers if a.host in guarded.new
+        ]
         return any(minor is not None and minor > old for minor in served)
     held = _versions(guarded.component, state)
-    return any(arrived(held.get(h), "", guarded.version) for h in guarded.held_back)
+    return any(has_reached(held.get(h), "", guarded.version) for h in guarded.held_back)
 
 
-def _new(guarded: Guarded, state: ClusterState) -> list[tuple[str, str | None]]:
+def _new(guarded: CheckpointCondition, state: ClusterState) -> list[tuple[str, str | None]]:
     """Return (host, running version) for each upgraded host that is still in the cluster."""
     found = _versions(guarded.component, state)
     return [(host, found[host]) for host in guarded.new if host in found]

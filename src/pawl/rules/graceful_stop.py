@@ -13,7 +13,7 @@ from math import ceil
 
 from msgspec.structs import replace
 
-from pawl.model.durations import go_seconds
+from pawl.model.durations import parse_go_duration
 from pawl.model.facts import flags
 from pawl.model.facts.cluster import Installed
 from pawl.model.graceful_stop import GracefulStop
@@ -23,18 +23,18 @@ from pawl.model.version_table import WATCH_TERMINATION_SINCE
 
 DELAY = "--shutdown-delay-duration"
 WATCHES = "--shutdown-watch-termination-grace-period"
-DRAINED = 5
+DEFAULT_DELAY_SECONDS = 5
 """The shutdown delay if pawl drains the load balancer itself, or if there is no load balancer."""
-BY_KUBELET = 30
+DEFAULT_GRACE_SECONDS = 30
 """The default of terminationGracePeriodSeconds."""
-ENDING = 5
+EXIT_SECONDS = 5
 """Seconds that an API server needs to exit after its shutdown delay (docs/findings.md, C012)."""
 
 
-def needed(balancer: LoadBalancerConfig | None) -> int:
+def required_delay_seconds(balancer: LoadBalancerConfig | None) -> int:
     """Return the shutdown delay in seconds that an API server needs behind this load balancer."""
     if balancer is None or not balancer.detects_shutdown:
-        return DRAINED
+        return DEFAULT_DELAY_SECONDS
     return ceil(balancer.detection_time)
 
 
@@ -48,23 +48,23 @@ def missed_shutdown_impact(balancer: LoadBalancerConfig) -> str:
     )
 
 
-def delay(server: Installed) -> float:
+def delay_seconds(server: Installed) -> float:
     """Return the API server's configured shutdown delay in seconds."""
-    return go_seconds(flags.value_of(server.flags, DELAY) or "")
+    return parse_go_duration(flags.value_of(server.flags, DELAY) or "")
 
 
-def killed(server: Installed) -> float:
+def grace_period_seconds(server: Installed) -> float:
     """Return the seconds from SIGTERM until the kubelet kills the API server's static pod.
 
     Return infinity for a systemd unit, because pawl does not read TimeoutStopSec (90 s by default).
     """
-    default = float(BY_KUBELET) if server.pod else float("inf")
+    default = float(DEFAULT_GRACE_SECONDS) if server.pod else float("inf")
     return default if server.grace is None else server.grace
 
 
-def serves_on(server: Installed) -> float:
+def effective_delay_seconds(server: Installed) -> float:
     """Return how many seconds the API server actually keeps serving after SIGTERM."""
-    return min(delay(server), killed(server))
+    return min(delay_seconds(server), grace_period_seconds(server))
 
 
 def grace_for(seconds: float) -> int:
@@ -72,19 +72,23 @@ def grace_for(seconds: float) -> int:
 
     The result leaves the full default grace period for the shutdown that follows the delay.
     """
-    return ceil(seconds) + BY_KUBELET if seconds + ENDING > BY_KUBELET else 0
+    return (
+        ceil(seconds) + DEFAULT_GRACE_SECONDS
+        if seconds + EXIT_SECONDS > DEFAULT_GRACE_SECONDS
+        else 0
+    )
 
 
-def complete(server: Installed, balancer: LoadBalancerConfig | None) -> GracefulStop:
+def recommended_settings(server: Installed, balancer: LoadBalancerConfig | None) -> GracefulStop:
     """Return the recommended shutdown settings, without flags that the running release rejects."""
-    seconds = needed(balancer)
+    seconds = required_delay_seconds(balancer)
     grace = grace_for(seconds) if server.pod else 0
     minor = minor_of(server.version)
     watches = () if minor and minor < WATCH_TERMINATION_SINCE else (f"{WATCHES}=2s",)
     return GracefulStop(flags=(f"{DELAY}={seconds}s", *watches), grace=grace)
 
 
-def lacking(
+def missing_settings(
     server: Installed, balancer: LoadBalancerConfig | None, oldest: Minor
 ) -> GracefulStop | None:
     """Return the shutdown settings that an API server's static pod manifest lacks, or None.
@@ -94,22 +98,22 @@ def lacking(
     """
     if not server.pod or not server.flags:
         return None
-    seconds = needed(balancer)
+    seconds = required_delay_seconds(balancer)
     if server.grace is not None:
-        seconds = min(seconds, int(server.grace) - ENDING)
+        seconds = min(seconds, int(server.grace) - EXIT_SECONDS)
     values = {DELAY: seconds, WATCHES: 2 if oldest >= WATCH_TERMINATION_SINCE else 0}
     added = tuple(
         f"{name}={value}s"
         for name, value in values.items()
         if value > 0 and flags.value_of(server.flags, name) is None
     )
-    delay_after = seconds if flags.value_of(server.flags, DELAY) is None else delay(server)
+    delay_after = seconds if flags.value_of(server.flags, DELAY) is None else delay_seconds(server)
     grace = grace_for(delay_after) if server.grace is None else 0
     return GracefulStop(flags=added, grace=grace) if added or grace else None
 
 
-def by_plan(server: Installed, balancer: LoadBalancerConfig | None) -> tuple[str, ...]:
+def managed_flags(server: Installed, balancer: LoadBalancerConfig | None) -> tuple[str, ...]:
     """Return the exact shutdown flags that a plan adds to a manifest that has none."""
     others = flags.without_flag(flags.without_flag(server.flags, DELAY), WATCHES)
-    settings = lacking(replace(server, flags=others), balancer, WATCH_TERMINATION_SINCE)
+    settings = missing_settings(replace(server, flags=others), balancer, WATCH_TERMINATION_SINCE)
     return settings.flags if settings else ()

@@ -23,7 +23,7 @@ from pawl.model.facts.cluster import (
 )
 from pawl.model.plan import Target
 from pawl.model.version import Version
-from pawl.rules.drift import names
+from pawl.rules.drift import is_about_host
 
 _ORDERLY = ("down", "starting", "stopping")
 NEEDED = (
@@ -35,29 +35,31 @@ END_FIRST = "Restore it by ending that run with `pawl abort`, or continue the ru
 RESUMED_BY_PLAN = "No action is required: the plan completes the interrupted step first."
 
 
-def _stopped_in_order(host: str, component: str, state: ClusterState) -> bool:
-    return _seen(host, component, state).state in _ORDERLY
+def _stopped_cleanly(host: str, component: str, state: ClusterState) -> bool:
+    return _live_component(host, component, state).state in _ORDERLY
 
 
-def _seen(host: str, component: str, state: ClusterState) -> Installed:
+def _live_component(host: str, component: str, state: ClusterState) -> Installed:
     """Return a component's current status, or an empty status if its host is unreachable."""
     found = state.host(host)
-    return found.of(component) if found and found.reachable else Installed(component=component)
+    return (
+        found.component(component) if found and found.reachable else Installed(component=component)
+    )
 
 
-def _versions_beside(host: str, component: str, state: ClusterState) -> bool:
+def _has_upgrade_evidence(host: str, component: str, state: ClusterState) -> bool:
     """Return whether the host shows that pawl was upgrading the component.
 
     The evidence is either several versions on disk, or a record that pawl stopped the component.
     """
     installed = state.installed(host, component)
     return (
-        _seen(host, component, state).by_pawl
+        _live_component(host, component, state).by_pawl
         or len({*installed.ready, installed.chosen} - {""}) > 1
     )
 
 
-def _on_its_way(m: EtcdMember, state: ClusterState, target: str) -> bool:
+def _is_mid_upgrade(m: EtcdMember, state: ClusterState, target: str) -> bool:
     """Return whether the member's host is in the middle of an etcd upgrade to `target`.
 
     This is the case if `target` or an intermediate release is staged or selected for the next
@@ -76,13 +78,13 @@ def _on_its_way(m: EtcdMember, state: ClusterState, target: str) -> bool:
     return any(Version.parse(v).minor_line < selected.minor_line for v in cluster_versions)
 
 
-def member(m: EtcdMember, state: ClusterState, target: Target) -> bool:
+def is_member_interrupted(m: EtcdMember, state: ClusterState, target: Target) -> bool:
     """Return whether an unfinished step stopped this unhealthy member or is rebuilding it."""
     if m.healthy:
         return False
-    if _seen(m.host, "etcd", state).by_pawl:
+    if _live_component(m.host, "etcd", state).by_pawl:
         return True
-    if _stopped_in_order(m.host, "etcd", state) and _on_its_way(m, state, target.etcd):
+    if _stopped_cleanly(m.host, "etcd", state) and _is_mid_upgrade(m, state, target.etcd):
         return True
     if target.etcd_strategy != "replace":
         return False
@@ -91,51 +93,51 @@ def member(m: EtcdMember, state: ClusterState, target: Target) -> bool:
     return gone or (machine is not None and machine.versions.get("etcd") == target.etcd)
 
 
-def server(a: ApiServer, state: ClusterState) -> bool:
+def is_server_interrupted(a: ApiServer, state: ClusterState) -> bool:
     """Return whether an unfinished step took this API server out of service."""
     entry = state.balancer_member(a.host)
     drained = entry is None or entry.admin != "ready"
     if state.balancer and not drained and a.ready:
         return False
     by_pawl = (
-        _versions_beside(a.host, "kube-apiserver", state)
+        _has_upgrade_evidence(a.host, "kube-apiserver", state)
         or _is_new(a.host, state)
-        or replaced(a.host, state)
+        or is_replaced(a.host, state)
     )
     if not by_pawl:
         return False
-    stopped = _stopped_in_order(a.host, "kube-apiserver", state)
+    stopped = _stopped_cleanly(a.host, "kube-apiserver", state)
     booting = _is_new(a.host, state) and not a.ready
     return stopped or booting or (bool(state.balancer) and drained)
 
 
-def controller(c: Controller, state: ClusterState) -> bool:
+def is_controller_interrupted(c: Controller, state: ClusterState) -> bool:
     """Return whether an unfinished step stopped this controller, or its new machine is booting."""
     if c.healthy and c.version is not None:
         return False
-    if _stopped_in_order(c.host, c.component, state) and (
-        _versions_beside(c.host, c.component, state) or _is_new(c.host, state)
+    if _stopped_cleanly(c.host, c.component, state) and (
+        _has_upgrade_evidence(c.host, c.component, state) or _is_new(c.host, state)
     ):
         return True
-    return _is_new(c.host, state) or replaced(c.host, state)
+    return _is_new(c.host, state) or is_replaced(c.host, state)
 
 
 def out_of_service(state: ClusterState, target: Target) -> list[str]:
     """Return the hosts whose etcd member or API server an unfinished step left out of service."""
-    hosts = {m.host for m in state.members if member(m, state, target)}
-    return sorted(hosts | {a.host for a in state.api_servers if server(a, state)})
+    hosts = {m.host for m in state.members if is_member_interrupted(m, state, target)}
+    return sorted(hosts | {a.host for a in state.api_servers if is_server_interrupted(a, state)})
 
 
-def node(n: Node, state: ClusterState) -> bool:
+def is_node_interrupted(n: Node, state: ClusterState) -> bool:
     """Return whether pawl cordoned the node, or it is an unfinished replacement and not Ready."""
-    return marks.ours(n) or (not n.ready and _is_new(n.host or n.name, state))
+    return marks.is_cordoned_by_pawl(n) or (not n.ready and _is_new(n.host or n.name, state))
 
 
 def _is_new(host: str, state: ClusterState) -> bool:
     return host in marks.predecessors(state)
 
 
-def replaced(host: str, state: ClusterState) -> bool:
+def is_replaced(host: str, state: ClusterState) -> bool:
     """Return whether a replacement machine exists for this host."""
     names = (host, marks.identity(state, host))
     return any(m.name != host and m.replaces in names for m in state.machines)
@@ -149,7 +151,7 @@ def unexplained(state: ClusterState, target: Target) -> tuple[Unread, ...]:
 def explained(unread: Unread, state: ClusterState, target: Target) -> bool:
     """Return whether a source is unreadable only because an unfinished step stopped it."""
     hosts = out_of_service(state, target)
-    hosts += [c.host for c in state.controllers if controller(c, state)]
-    hosts += [n.host or n.name for n in state.nodes if node(n, state)]
-    hosts += [n.name for n in state.nodes if node(n, state)]
-    return any(names(unread, h) for h in hosts)
+    hosts += [c.host for c in state.controllers if is_controller_interrupted(c, state)]
+    hosts += [n.host or n.name for n in state.nodes if is_node_interrupted(n, state)]
+    hosts += [n.name for n in state.nodes if is_node_interrupted(n, state)]
+    return any(is_about_host(unread, h) for h in hosts)

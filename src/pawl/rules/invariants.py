@@ -19,10 +19,10 @@ from pawl.rules import quorum, skew
 
 def violations(state: ClusterState) -> tuple[str, ...]:
     """Return a message for each safety invariant that this cluster state violates."""
-    found = list(skew.breaches(state))
+    found = list(skew.skew_violations(state))
     voters = state.voters
     down = [m.name for m in voters if not m.healthy]
-    if not quorum.announced_outage(state) and not quorum.kept(state):
+    if not quorum.restart_causes_outage(state) and not quorum.has_quorum(state):
         found.append(
             f"etcd has {len(voters) - len(down)} of {len(voters)} voters healthy and needs "
             f"{quorum.size(len(voters))} for quorum."
@@ -30,7 +30,7 @@ def violations(state: ClusterState) -> tuple[str, ...]:
     elif len(down) > 1:
         found.append(f"etcd members {', '.join(down)} are down at the same time.")
     servers = state.api_servers
-    not_serving = [a.host for a in servers if not state.serves(a.host)]
+    not_serving = [a.host for a in servers if not state.is_serving(a.host)]
     if len(servers) > 1 and len(not_serving) == len(servers):
         found.append("no API server serves through the load balancer.")
     elif len(not_serving) > 1:

@@ -34,7 +34,7 @@ class KubeadmConfig(msgspec.Struct, frozen=True, kw_only=True):
     etcd_image_tag: str = ""
 
 
-_WRITTEN = {
+_GENERATED_FLAGS = {
     "kube-apiserver": """
         --advertise-address --secure-port --etcd-cafile --etcd-certfile --etcd-keyfile
         --allow-privileged=true --authorization-mode=Node,RBAC
@@ -87,10 +87,10 @@ _POD_SUBNET = """
     --allocate-node-cidrs=true --cluster-cidr={config.pod_subnet}
     --service-cluster-ip-range={config.service_subnet}"""
 """The additional controller manager flags for a configuration with a `podSubnet`."""
-_BESIDE = ("https://127.0.0.1:2379", "https://[::1]:2379")
+_LOCAL_ETCD_URLS = ("https://127.0.0.1:2379", "https://[::1]:2379")
 
 
-def by_hand(component: str, flags: Iterable[str], config: KubeadmConfig) -> tuple[str, ...]:
+def manual_flags(component: str, flags: Iterable[str], config: KubeadmConfig) -> tuple[str, ...]:
     """Return the names of a static pod's flags that kubeadm would drop or set differently.
 
     `--emulated-version` is ignored, because pawl removes it at the end of the upgrade.
@@ -98,7 +98,7 @@ def by_hand(component: str, flags: Iterable[str], config: KubeadmConfig) -> tupl
     expected = (
         EMULATED_VERSION,
         *config.extra_args.get(component, ()),
-        *_written(component, config),
+        *_generated_flags(component, config),
     )
     known = {setting for flag in expected for setting in _settings(component, flag)}
     others = (
@@ -122,12 +122,12 @@ def _settings(component: str, flag: str) -> list[str]:
     return [f"{name}={gate}" for gate in value.split(",")] if split else [flag]
 
 
-def _written(component: str, config: KubeadmConfig) -> list[str]:
+def _generated_flags(component: str, config: KubeadmConfig) -> list[str]:
     """Return the flags that kubeadm generates for a component."""
-    text = _WRITTEN.get(component, "")
+    text = _GENERATED_FLAGS.get(component, "")
     if component == "kube-controller-manager" and config.pod_subnet:
         text += _POD_SUBNET
-    servers = (config.etcd_servers,) if config.etcd_servers else _BESIDE
+    servers = (config.etcd_servers,) if config.etcd_servers else _LOCAL_ETCD_URLS
     return [
         *(flag.format(pki=config.certificates, config=config) for flag in text.split()),
         *(f"--etcd-servers={urls}" for urls in servers if component == "kube-apiserver"),

@@ -12,28 +12,28 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from pawl.model.accept import Waiver
-from pawl.model.binaries import Binaries, Place, approved
+from pawl.model.binaries import Binaries, HostComponent, approved_checksums
 from pawl.model.dates import iso_date
 from pawl.model.facts.cluster import ClusterState
-from pawl.model.plan import Exit, Plan, Source, Step
+from pawl.model.plan import Plan, RollbackPath, Source, Step
 
 
 def differences(
-    stored: Plan, own: Plan, state: ClusterState, waivers: Sequence[Waiver]
+    stored: Plan, local: Plan, state: ClusterState, waivers: Sequence[Waiver]
 ) -> list[str]:
-    """Return one sentence for each way in which `stored` would act differently from `own`.
+    """Return one sentence for each way in which `stored` would act differently from `local`.
 
     Args:
         stored: The untrusted plan.
-        own: The plan that this machine has just made for the same target.
+        local: The plan that this machine has just made for the same target.
         state: The live cluster state.
         waivers: The waivers in this machine's waiver file.
     """
-    left, right = _comparable(stored), _comparable(own)
+    left, right = _comparable(stored), _comparable(local)
     found = [f"Its `{name}` differs." for name in _unequal(left, right) if name != "steps"]
     found += _first_step_difference(left.steps, right.steps)
-    found += _checksum_differences(stored, own, state)
-    found += _waiver_differences(stored, own, waivers)
+    found += _checksum_differences(stored, local, state)
+    found += _waiver_differences(stored, local, waivers)
     return list(dict.fromkeys(found))
 
 
@@ -44,7 +44,7 @@ def _comparable(plan: Plan) -> Plan:
     comparisons below. `temporary_changes` depends on where pods run, and it only narrows what the
     drain itself finds necessary.
     """
-    no_exit = Exit(name="", how="")
+    no_exit = RollbackPath(name="", how="")
     steps = tuple(
         replace(s, why="", risk="", disruption="", seconds=0.0, seconds_from="table", exit=no_exit)
         for s in plan.steps
@@ -74,8 +74,8 @@ def _comparable(plan: Plan) -> Plan:
     )
 
 
-def _unequal(one: Struct, other: Struct) -> list[str]:
-    return [name for name in one.__struct_fields__ if getattr(one, name) != getattr(other, name)]
+def _unequal(left: Struct, right: Struct) -> list[str]:
+    return [name for name in left.__struct_fields__ if getattr(left, name) != getattr(right, name)]
 
 
 def _first_step_difference(stored: Sequence[Step], own: Sequence[Step]) -> list[str]:
@@ -92,16 +92,20 @@ def _first_step_difference(stored: Sequence[Step], own: Sequence[Step]) -> list[
     return []
 
 
-def _checksum_differences(stored: Plan, own: Plan, state: ClusterState) -> Iterator[str]:
+def _checksum_differences(stored: Plan, local: Plan, state: ClusterState) -> Iterator[str]:
     """Yield a message for each release whose checksums match neither the source nor the host."""
-    needed = [p for step in own.steps for p in step.action.installs(state)]
-    needed += [p for row in own.binaries for p in _places(row)]
-    wrong = [p for p in needed if approved(stored.binaries, p) != approved(own.binaries, p)]
+    needed = [p for step in local.steps for p in step.action.installs(state)]
+    needed += [p for row in local.binaries for p in _places(row)]
+    wrong = [
+        p
+        for p in needed
+        if approved_checksums(stored.binaries, p) != approved_checksums(local.binaries, p)
+    ]
     for row in stored.binaries:
         for place in _places(row):
             on_host = state.installed(place.host, place.component).ready.get(place.version)
-            if row not in own.binaries and row.files not in (
-                approved(own.binaries, place),
+            if row not in local.binaries and row.files not in (
+                approved_checksums(local.binaries, place),
                 on_host,
             ):
                 wrong.append(place)
@@ -109,15 +113,18 @@ def _checksum_differences(stored: Plan, own: Plan, state: ClusterState) -> Itera
         yield f"Its checksums for {place.component} {place.version} differ."
 
 
-def _places(row: Binaries) -> list[Place]:
-    return [Place(host=h, component=row.component, version=row.version) for h in row.hosts or [""]]
+def _places(row: Binaries) -> list[HostComponent]:
+    return [
+        HostComponent(host=h, component=row.component, version=row.version)
+        for h in row.hosts or [""]
+    ]
 
 
-def _waiver_differences(stored: Plan, own: Plan, waivers: Sequence[Waiver]) -> Iterator[str]:
+def _waiver_differences(stored: Plan, local: Plan, waivers: Sequence[Waiver]) -> Iterator[str]:
     """Yield a message for each waiver in `stored` that the local waiver file does not grant."""
-    current = [w for w in waivers if w.expires >= iso_date(own.source.taken_at)]
+    current = [w for w in waivers if w.expires >= iso_date(local.source.taken_at)]
     for found in stored.findings:
-        covered = own.accepts(found.code, found.subject) or any(w.covers(found) for w in current)
+        covered = local.accepts(found.code, found.subject) or any(w.covers(found) for w in current)
         if found.waived and not covered:
             yield f"It waives {found.code!r} for {found.subject}, and the waiver file does not."
     for waiver in stored.waivers:

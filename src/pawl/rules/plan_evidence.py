@@ -11,8 +11,8 @@ import msgspec
 from pawl.compat.inuse.facts import HostUse
 from pawl.model.facts.cluster import Unread
 from pawl.model.findings import Finding
-from pawl.model.plan import LeftOut
-from pawl.model.release_notes import Judged
+from pawl.model.plan import SkippedCheck
+from pawl.model.release_notes import EvaluatedNote
 from pawl.moves.forecast import DrainForecast
 from pawl.rules.kubeadm_manifests import KubeadmConfig
 
@@ -33,7 +33,7 @@ class PlanEvidence(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     uses: tuple[HostUse, ...] = ()
-    notes: tuple[Judged, ...] = ()
+    notes: tuple[EvaluatedNote, ...] = ()
     notes_unread: tuple[str, ...] = ()
     notes_newer: tuple[str, ...] = ()
     scan: tuple[Finding, ...] = ()
@@ -46,4 +46,4 @@ class PlanEvidence(msgspec.Struct, frozen=True, kw_only=True):
     """The predicted effects of draining the nodes."""
     asked: tuple[str, ...] = ()
     not_asked: tuple[Unread, ...] = ()
-    left_out: tuple[LeftOut, ...] = ()
+    left_out: tuple[SkippedCheck, ...] = ()

@@ -17,21 +17,21 @@ from statistics import median
 from pawl.model.actions import AnyAction, StageBinaries
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.plan import SecondsFrom, Step
-from pawl.model.settings.balancing import Times
-from pawl.rules.experience import Experience, learned, rounded
-from pawl.rules.run_view import RunView
+from pawl.model.settings.balancing import BalancerTiming
+from pawl.rules.experience import DurationHistory, blend_duration, rounded
+from pawl.rules.run_view import RunState
 
-UPLOADS = 2
+MAX_CONCURRENT_UPLOADS = 2
 """The number of binaries staged at once, so that one uploads while the other is verified on its
 host. More would not be faster, because uploads are limited by one CPU core of the runner."""
 
 
-def predicted(
+def predict_step_seconds(
     action: AnyAction,
     settings: Mapping[str, float],
     drain_seconds: Mapping[str, float],
-    experience: Experience,
-    others: float = 0.0,
+    experience: DurationHistory,
+    extra_seconds: float = 0.0,
 ) -> tuple[float, SecondsFrom]:
     """Return a step's predicted duration in seconds, and the source of the prediction.
 
@@ -41,24 +41,26 @@ def predicted(
         drain_seconds: The seconds that each node's pods need to become Ready on other nodes.
         experience: The durations from earlier runs. They are scaled by the node's drain time
             relative to the median node.
-        others: Additional seconds of waiting for the load balancer or for rolling updates.
+        extra_seconds: Additional seconds of waiting for the load balancer or for rolling updates.
     """
     if action.fixed_seconds is not None:
         return action.fixed_seconds, "itself"
     if action.kind in settings:
         return settings[action.kind], "setting"
-    estimate = typical = action.SECONDS + others
+    estimate = typical = action.SECONDS + extra_seconds
     pods = action.node in drain_seconds
     if pods:
-        estimate = drain_seconds[action.node] + action.BESIDE_PODS + others
-        typical = median(drain_seconds.values()) + action.BESIDE_PODS + others
-    if times := experience.get(action.timed_as):
-        blended = learned(typical, times)
+        estimate = drain_seconds[action.node] + action.SECONDS_WITHOUT_DRAIN + extra_seconds
+        typical = median(drain_seconds.values()) + action.SECONDS_WITHOUT_DRAIN + extra_seconds
+    if times := experience.get(action.timing_key):
+        blended = blend_duration(typical, times)
         return rounded(blended * estimate / typical if typical else blended), "runs"
     return estimate, "pods" if pods else "table"
 
 
-def balancing(action: AnyAction, state: ClusterState, times: Times | None) -> float:
+def load_balancer_seconds(
+    action: AnyAction, state: ClusterState, times: BalancerTiming | None
+) -> float:
     """Return the seconds that a step waits for an API server to leave and rejoin the load balancer.
 
     `times` is None if the cluster has no load balancer.
@@ -73,29 +75,29 @@ def schedule(
     steps: Iterable[Step],
     done: Collection[str] = (),
     spent: Mapping[str, float] | None = None,
-    takes: Mapping[str, float] | None = None,
+    durations: Mapping[str, float] | None = None,
 ) -> dict[str, tuple[float, float]]:
     """Return (start, end) for each remaining step, in seconds from now.
 
-    Steps run in parallel where their dependencies allow it, with at most `UPLOADS` concurrent
-    uploads.
+    Steps run in parallel where their dependencies allow it, with at most `MAX_CONCURRENT_UPLOADS`
+    concurrent uploads.
 
     Args:
         steps: The steps of the plan.
         done: The IDs of the completed steps.
         spent: The seconds that each running step has already taken.
-        takes: Corrected durations in seconds, which replace the plan's predictions.
+        durations: Corrected durations in seconds, which replace the plan's predictions.
     """
-    free = [0.0] * UPLOADS
+    free = [0.0] * MAX_CONCURRENT_UPLOADS
     found: dict[str, tuple[float, float]] = {}
     for step in steps:
         if step.id in done:
             continue
         begin = max((found[a][1] for a in step.after if a in found), default=0.0)
-        total = step.seconds if takes is None else takes[step.id]
+        total = step.seconds if durations is None else durations[step.id]
         remaining = max(0.0, total - (spent or {}).get(step.id, 0.0))
         if isinstance(step.action, StageBinaries):
-            lane = min(range(UPLOADS), key=free.__getitem__)
+            lane = min(range(MAX_CONCURRENT_UPLOADS), key=free.__getitem__)
             begin = max(begin, free[lane])
             free[lane] = begin + remaining
         found[step.id] = (begin, begin + remaining)
@@ -107,7 +109,7 @@ def wall_seconds(steps: Iterable[Step], done: Collection[str] = ()) -> float:
     return max((end for _, end in schedule(steps, done).values()), default=0.0)
 
 
-def worked_seconds(view: RunView, now: float) -> float:
+def worked_seconds(view: RunState, now: float) -> float:
     """Return the seconds that a run has spent executing steps, as of `now`.
 
     This excludes waits for approvals and maintenance windows, which predictions do not cover.

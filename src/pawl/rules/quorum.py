@@ -28,18 +28,18 @@ def healthy_others(state: ClusterState, host: str) -> tuple[EtcdMember, ...]:
     return tuple(m for m in state.voters if m.host != host and m.healthy)
 
 
-def kept(state: ClusterState) -> bool:
+def has_quorum(state: ClusterState) -> bool:
     """Return whether etcd has quorum; True if the cluster has no etcd members."""
     voters = state.voters
     return not voters or sum(m.healthy for m in voters) >= size(len(voters))
 
 
-def announced_outage(state: ClusterState) -> bool:
+def restart_causes_outage(state: ClusterState) -> bool:
     """Return whether etcd has one or two voters, so that restarting one causes downtime."""
     return len(state.voters) in (1, 2)
 
 
-def why_not_stop(state: ClusterState, host: str) -> str:
+def stop_blocker(state: ClusterState, host: str) -> str:
     """Return the reason why the etcd member on `host` cannot be stopped now, or "" if it can.
 
     A member that is already down may always be worked on. This cannot make the outage worse, and it
@@ -60,7 +60,7 @@ def why_not_stop(state: ClusterState, host: str) -> str:
     others = healthy_others(state, host)
     need = size(len(voters))
     unhealthy = [m.name for m in voters if m.host != host and not m.healthy]
-    if len(others) < need and not announced_outage(state):
+    if len(others) < need and not restart_causes_outage(state):
         return (
             f"only {len(others)} of {len(voters)} etcd voters besides {host} are healthy, and "
             f"{need} are needed for quorum: fix {', '.join(unhealthy)} first."
@@ -73,10 +73,10 @@ def why_not_stop(state: ClusterState, host: str) -> str:
     learners = [m.name for m in state.members if m.learner]
     if learners:
         return f"etcd member {', '.join(learners)} is a learner: promote or remove it first."
-    return alarmed(state)
+    return alarm_blocker(state)
 
 
-def alarmed(state: ClusterState) -> str:
+def alarm_blocker(state: ClusterState) -> str:
     """Return a message that names the active etcd alarms, or "" if there are none.
 
     A NOSPACE alarm blocks all writes, including updates of pawl's own Lease.

@@ -16,15 +16,15 @@ from pawl.model.events import AnyEvent, StepDone, StepStarted
 from pawl.model.plan import Plan, Step
 from pawl.rules.predict import schedule
 
-AS_PREDICTED = 120.0
+PRIOR_SECONDS = 120.0
 """The seconds (A) that are assumed to have gone as predicted, because one kind of step says little
 about others. In an upgrade whose first steps took twice as long as planned, the mean error of the
 estimate was two minutes with A = 30 s, and one minute with this value."""
-OF_THE_RUN = 0.5
+RUN_PACE_WEIGHT = 0.5
 """The weight, in steps, of the run's overall pace in the pace of each kind of step."""
 
 
-class Remaining:
+class RemainingTime:
     """Estimates the remaining time of a run from its events. `done` holds the completed step
     IDs."""
 
@@ -64,13 +64,13 @@ class Remaining:
                 actual[step.action.kind] += seconds
                 planned[step.action.kind].append(step.seconds)
         total_planned = sum(map(sum, planned.values()))
-        run = (AS_PREDICTED + sum(actual.values())) / (AS_PREDICTED + total_planned)
+        run = (PRIOR_SECONDS + sum(actual.values())) / (PRIOR_SECONDS + total_planned)
 
         def pace(step: Step) -> float:
             if step.action.fixed_seconds is not None:
                 return 1.0
             same_kind = planned[step.action.kind]
-            prior = OF_THE_RUN * sum(same_kind) / len(same_kind) if same_kind else 0.0
+            prior = RUN_PACE_WEIGHT * sum(same_kind) / len(same_kind) if same_kind else 0.0
             if not prior:
                 return run
             return (prior * run + actual[step.action.kind]) / (prior + sum(same_kind))

@@ -14,8 +14,8 @@ from msgspec.structs import replace
 
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.findings import Finding
-from pawl.model.plural import some
-from pawl.model.release_notes import Judged
+from pawl.model.plural import abbreviate
+from pawl.model.release_notes import EvaluatedNote
 
 UNREACHABLE, UNREAD, UNREAD_CONFIGURATION = "PAWL-H002", "PAWL-H001", "PAWL-U012"
 OUTAGES = (UNREACHABLE, *(f"PAWL-{c}" for c in ("H009", "E001", "C001", "C007", "N001")))
@@ -28,7 +28,7 @@ BROKEN_FILES = ("PAWL-H014", "PAWL-H020")
 
 
 def root_causes(
-    blockers: Iterable[Finding], state: ClusterState, notes: Iterable[Judged] = ()
+    blockers: Iterable[Finding], state: ClusterState, notes: Iterable[EvaluatedNote] = ()
 ) -> list[Finding]:
     """Return the blockers with symptoms merged into the finding for their cause.
 
@@ -81,12 +81,14 @@ def _merge_certificate_copies(blockers: list[Finding], state: ClusterState) -> l
             path, name = places[other]
             hosts.setdefault(path, []).append(name)
             merged[other] = None
-        if listed := "; ".join(f"{path} on {some(names)}" for path, names in hosts.items()):
+        if listed := "; ".join(f"{path} on {abbreviate(names)}" for path, names in hosts.items()):
             merged[first] = replace(first, message=f"{first.message} It is also in {listed}.")
     return [kept for found in blockers if (kept := merged.get(found, found))]
 
 
-def _without_undecided_notes(blockers: list[Finding], notes: Iterable[Judged]) -> list[Finding]:
+def _without_undecided_notes(
+    blockers: list[Finding], notes: Iterable[EvaluatedNote]
+) -> list[Finding]:
     """Drop the release notes that could be ruled out if the unavailable sources were readable."""
     if not {f.code for f in blockers} & {UNREACHABLE, UNREAD, UNREAD_CONFIGURATION}:
         return blockers

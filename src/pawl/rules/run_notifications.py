@@ -12,13 +12,13 @@ from urllib.parse import quote
 import msgspec
 
 from pawl.model.notification import Notification
-from pawl.model.settings.watch import ReaderConfig
-from pawl.model.text import line
-from pawl.rules.run_view import RunView, goes_on
-from pawl.rules.standing import Standing, to_accept
+from pawl.model.settings.watch import RunSubscriberConfig
+from pawl.model.text import single_line
+from pawl.rules.run_view import RunState, resume_command
+from pawl.rules.standing import ClusterStatus, accept_command
 
 
-class News(msgspec.Struct, frozen=True, kw_only=True):
+class RunAlert(msgspec.Struct, frozen=True, kw_only=True):
     """A run event to announce, with a deduplication `key`, a heading and the next command."""
 
     key: str
@@ -40,42 +40,44 @@ class RunNotification(Notification, frozen=True, kw_only=True):
 
     @property
     def text(self) -> str:
-        out = [line(self.why), "", f"Command: {self.command}"]
+        out = [single_line(self.why), "", f"Command: {self.command}"]
         return "\n".join([*out, *([f"Web UI: {self.link}"] if self.link else [])]) + "\n"
 
 
-def news(standing: Standing, view: RunView) -> News | None:
+def alert_for(standing: ClusterStatus, view: RunState) -> RunAlert | None:
     """Return the event to announce for a cluster's status, or None if it needs no attention."""
     plan, run = standing.plan[:12], standing.run
     if standing.kind == "approval":
         name = standing.asks[0]
         if name == run:
             what = "is upgraded, but blocks other clusters"
-            return News(key=f"{run} holds", what=what, command=to_accept(run))
+            return RunAlert(key=f"{run} holds", what=what, command=accept_command(run))
         command = f"pawl approve {plan}" + (f" {name}" if name != "plan" else "")
-        return News(key=f"{plan} {name}", what=f"waits for the approval {name}", command=command)
+        return RunAlert(
+            key=f"{plan} {name}", what=f"waits for the approval {name}", command=command
+        )
     if standing.kind == "done":
-        return News(key=f"{run} done", what="is upgraded", command=f"pawl report {run}")
+        return RunAlert(key=f"{run} done", what="is upgraded", command=f"pawl report {run}")
     if not (run or plan) or standing.kind not in ("paused", "failed", "stopped"):
         return None
     if not run:
-        return News(key=f"{plan} stopped", what="cannot start", command=f"pawl run {plan}")
+        return RunAlert(key=f"{plan} stopped", what="cannot start", command=f"pawl run {plan}")
     if standing.kind == "stopped":
-        resume = goes_on(run, "paused" if view.paused else "", aborted=bool(view.aborted))
-        return News(key=f"{run} stopped {view.epoch}", what="has stopped", command=resume)
+        resume = resume_command(run, "paused" if view.paused else "", aborted=bool(view.aborted))
+        return RunAlert(key=f"{run} stopped {view.epoch}", what="has stopped", command=resume)
     what = "has failed" if standing.kind == "failed" else "is paused"
     key = f"{run} {standing.kind} {view.resumes}"
-    return News(key=key, what=what, command=f"pawl resume {run}")
+    return RunAlert(key=key, what=what, command=f"pawl resume {run}")
 
 
 def notification(
-    cluster: str, found: News, standing: Standing, reader: ReaderConfig, url: str
+    cluster: str, alert: RunAlert, standing: ClusterStatus, reader: RunSubscriberConfig, url: str
 ) -> RunNotification:
     """Build the notification of an event for one recipient.
 
     `url` is the base URL of the web UI, or "" if there is none.
     """
-    parts = (cluster, found.key, reader.notifier, *reader.to)
+    parts = (cluster, alert.key, reader.notifier, *reader.to)
     cluster_url = f"{url.rstrip('/')}/cluster/{quote(cluster)}" if url else ""
     return RunNotification(
         id=hashlib.sha256("\0".join(parts).encode()).hexdigest()[:32],
@@ -84,9 +86,9 @@ def notification(
         owner="",
         notifier=reader.notifier,
         to=reader.to,
-        what=found.what,
+        what=alert.what,
         why=standing.why,
-        command=found.command,
+        command=alert.command,
         link=f"{cluster_url}/plan/{standing.plan}"
         if cluster_url and standing.kind == "approval"
         else cluster_url,

@@ -1,8 +1,8 @@
 """Computes the state of a run by replaying its journal events.
 
 The journal records who did what, the attempts, and the timing. Whether a step's end state is in
-effect is always checked against the cluster (`Action.reached`). An empty journal is a run that has
-not started, so losing the journal loses history and repeats soaks and approvals, but is safe.
+effect is always checked against the cluster (`Action.is_complete`). An empty journal is a run that
+has not started, so losing the journal loses history and repeats soaks and approvals, but is safe.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ from pawl.model.events import (
     EffectDone,
     EffectIntended,
     Evidence,
-    GatesJudged,
-    GatesWatched,
+    HealthChecksEvaluated,
+    HealthChecksStarted,
     Paused,
     Quarantined,
     Resumed,
@@ -31,7 +31,7 @@ from pawl.model.events import (
     StepFailed,
     StepStarted,
     Waiting,
-    kept,
+    decode_evidence,
 )
 
 ENDED = ("done", "aborted")
@@ -63,7 +63,7 @@ class Activity(msgspec.Struct, frozen=True, kw_only=True):
     since: float
 
 
-class GatesView(msgspec.Struct, frozen=True, kw_only=True):
+class MetricCheckState(msgspec.Struct, frozen=True, kw_only=True):
     """The latest result of a run's metric checks.
 
     Running `pawl resume` after the checks paused or timed out the run acknowledges that result. The
@@ -87,7 +87,7 @@ class GatesView(msgspec.Struct, frozen=True, kw_only=True):
         return self.waived and not set(self.failed) - set(self.accepted)
 
 
-class StepView(msgspec.Struct, frozen=True, kw_only=True):
+class StepState(msgspec.Struct, frozen=True, kw_only=True):
     """The history of one step, with times in Unix time.
 
     `failures` counts from the last resume, so `pawl resume` restores the full number of attempts.
@@ -117,7 +117,7 @@ class StepView(msgspec.Struct, frozen=True, kw_only=True):
         return self.ended_at - self.started_at
 
 
-class RunView(msgspec.Struct, frozen=True, kw_only=True):
+class RunState(msgspec.Struct, frozen=True, kw_only=True):
     """The state of a run, derived from its journal events.
 
     `interrupted` lists the steps that a runner process started but did not finish.
@@ -131,7 +131,7 @@ class RunView(msgspec.Struct, frozen=True, kw_only=True):
     ended_at: float | None = None
     outcome: str = ""
     outcome_why: str = ""
-    steps: dict[str, StepView] = {}
+    steps: dict[str, StepState] = {}
     ends: int = 0
     """The number of step completions so far."""
     resumes: int = 0
@@ -167,11 +167,11 @@ class RunView(msgspec.Struct, frozen=True, kw_only=True):
     quarantined: dict[str, str] = {}
     """The nodes that stay cordoned at the old version because their drain failed, with the
     reason."""
-    gates: GatesView | None = None
+    gates: MetricCheckState | None = None
     """The state of the metric checks, or None if they are not running."""
 
-    def step(self, step_id: str) -> StepView:
-        return self.steps.get(step_id) or StepView(id=step_id)
+    def step(self, step_id: str) -> StepState:
+        return self.steps.get(step_id) or StepState(id=step_id)
 
     def approved(self, digest: str, name: str) -> bool:
         return (digest, name) in self.approvals
@@ -185,7 +185,7 @@ class RunView(msgspec.Struct, frozen=True, kw_only=True):
         return tuple(s.id for s in self.steps.values() if s.running)
 
 
-def goes_on(run: str, outcome: str, *, aborted: bool = False) -> str:
+def resume_command(run: str, outcome: str, *, aborted: bool = False) -> str:
     """Return the command that continues a run that stopped with this outcome.
 
     Only `pawl resume` ends a pause and resets the attempts of a failed step.
@@ -194,25 +194,25 @@ def goes_on(run: str, outcome: str, *, aborted: bool = False) -> str:
     return f"pawl {'abort' if aborted else verb} {run}"
 
 
-def fold(events: Iterable[AnyEvent]) -> RunView:
+def fold(events: Iterable[AnyEvent]) -> RunState:
     """Return the run state that results from replaying these events in order."""
-    view = RunView()
+    view = RunState()
     for event in events:
         view = apply(view, event)
     return view
 
 
-def with_approvals(view: RunView, given: RunView) -> RunView:
+def with_approvals(view: RunState, given: RunState) -> RunState:
     """Return the run state with the approvals in `given`, which were granted by plan digest."""
     return replace(view, approvals=tuple(dict.fromkeys((*given.approvals, *view.approvals))))
 
 
-def left(view: RunView, at_work: Collection[str] = ()) -> RunView:
-    """Return the run state with running steps that are not in `at_work` marked as interrupted.
+def mark_interrupted(view: RunState, active: Collection[str] = ()) -> RunState:
+    """Return the run state with running steps that are not in `active` marked as interrupted.
 
     Their runner process died, or they stopped at a safe point.
     """
-    stopped = [s for s in view.running if s not in at_work]
+    stopped = [s for s in view.running if s not in active]
     if not stopped:
         return view
     steps = {**view.steps, **{s: replace(view.step(s), running=False) for s in stopped}}
@@ -221,7 +221,7 @@ def left(view: RunView, at_work: Collection[str] = ()) -> RunView:
     )
 
 
-def _none_later(view: RunView, now: float) -> RunView:
+def _clamp_times(view: RunState, now: float) -> RunState:
     """Return the run state with all timestamps capped at `now`.
 
     This applies when a new runner process takes over, because the previous runner's clock may have
@@ -244,11 +244,11 @@ def _none_later(view: RunView, now: float) -> RunView:
     return replace(view, steps=steps, started_at=past(view.started_at))
 
 
-def _with(view: RunView, step: StepView) -> RunView:
+def _with(view: RunState, step: StepState) -> RunState:
     return replace(view, steps={**view.steps, step.id: step})
 
 
-def apply(view: RunView, event: AnyEvent) -> RunView:
+def apply(view: RunState, event: AnyEvent) -> RunState:
     """Return the run state after one more event.
 
     Events with an outdated epoch are ignored. They come from a runner process that stalled and lost
@@ -262,7 +262,7 @@ def apply(view: RunView, event: AnyEvent) -> RunView:
     match event:
         case RunStarted():
             return replace(
-                _none_later(left(view), event.at),
+                _clamp_times(mark_interrupted(view), event.at),
                 run=event.run,
                 plan=event.plan,
                 operator=event.operator,
@@ -359,7 +359,7 @@ def apply(view: RunView, event: AnyEvent) -> RunView:
         case Paused():
             return replace(view, paused=event.why, paused_by=event.by)
         case Resumed():
-            view = _open_again(view)
+            view = _reopen(view)
             steps = {k: replace(s, failures=0) for k, s in view.steps.items()}
             gates = view.gates
             # Resuming from a verification pack's or an operator's pause does not acknowledge the
@@ -377,16 +377,16 @@ def apply(view: RunView, event: AnyEvent) -> RunView:
                 gates=gates,
             )
         case Aborted():
-            return replace(_open_again(view), aborted=event.why, aborted_by=event.by)
+            return replace(_reopen(view), aborted=event.why, aborted_by=event.by)
         case RunEnded():
             return replace(view, ended_at=event.at, outcome=event.outcome, outcome_why=event.why)
-        case GatesWatched():
-            checks = view.gates or GatesView()
+        case HealthChecksStarted():
+            checks = view.gates or MetricCheckState()
             return replace(view, gates=replace(checks, blocking=event.blocking))
-        case GatesJudged():
+        case HealthChecksEvaluated():
             if view.paused_by == GATES:  # Keep the result that caused the pause.
                 return view
-            checks = view.gates or GatesView()
+            checks = view.gates or MetricCheckState()
             checks = replace(
                 checks,
                 verdict=event.verdict,
@@ -401,7 +401,7 @@ def apply(view: RunView, event: AnyEvent) -> RunView:
         case Evidence(name=name, data=data) if name == USED_UP:
             return replace(view, approvals=tuple(a for a in view.approvals if a[0] != data))
         case Evidence(name=name) if name == UNHEALTHY:
-            found = kept([event], UNHEALTHY, tuple[str, ...])
+            found = decode_evidence([event], UNHEALTHY, tuple[str, ...])
             return replace(view, unhealthy_before=found[0] if found else ())
         case Evidence():
             return view
@@ -409,7 +409,7 @@ def apply(view: RunView, event: AnyEvent) -> RunView:
             assert_never(event)
 
 
-def _activities(view: RunView, event: AnyEvent) -> dict[str, Activity]:
+def _activities(view: RunState, event: AnyEvent) -> dict[str, Activity]:
     """Return the activities after an event. An eviction does not replace the wait of its drain."""
     activities = view.activities
     if isinstance(event, StepStarted | StepDone | StepFailed):
@@ -432,7 +432,7 @@ def _activities(view: RunView, event: AnyEvent) -> dict[str, Activity]:
     return {**activities, event.step: Activity(description=description, since=event.at)}
 
 
-def _open_again(view: RunView) -> RunView:
+def _reopen(view: RunState) -> RunState:
     """Clear the outcome of a stopped run after an operator command, so that a runner continues
     it."""
     if view.outcome in (*ENDED, WAITING):
@@ -440,7 +440,7 @@ def _open_again(view: RunView) -> RunView:
     return replace(view, outcome="", outcome_why="", ended_at=None)
 
 
-def _accepted(gates: GatesView) -> GatesView:
+def _accepted(gates: MetricCheckState) -> MetricCheckState:
     """Mark the failed metric checks as accepted, because an operator resumed the run."""
     return replace(
         gates,

@@ -24,7 +24,10 @@ from collections.abc import Mapping
 
 from pawl.model.endpoints import host_and_port
 from pawl.model.facts.cluster import ClusterState, Controller, Node
-from pawl.model.facts.effective_version import effective, effective_controller
+from pawl.model.facts.effective_version import (
+    effective_api_server_minor,
+    effective_controller_minor,
+)
 from pawl.model.version import Minor, Version, minor_of
 from pawl.model.version_table import EMULATION_FLOOR, EMULATION_RANGE, WIDE_NODE_SKEW_SINCE
 
@@ -45,11 +48,13 @@ def can_emulate(target: Version, minor: Minor) -> bool:
 
 def api_range(state: ClusterState) -> tuple[Minor, Minor] | None:
     """Return the oldest and the newest API server's minor; None if no version is known."""
-    minors = [m for a in state.api_servers if (m := effective(a, state)) is not None]
+    minors = [
+        m for a in state.api_servers if (m := effective_api_server_minor(a, state)) is not None
+    ]
     return (min(minors), max(minors)) if minors else None
 
 
-def asks_beside(host: str, component: str, state: ClusterState) -> bool:
+def uses_local_api_server(host: str, component: str, state: ClusterState) -> bool:
     """Return whether the component connects only to the API server on its own host.
 
     If that server is a static pod, a different port on the same host is assumed to be a load
@@ -60,26 +65,26 @@ def asks_beside(host: str, component: str, state: ClusterState) -> bool:
         return False
     endpoint, port = host_and_port(facts.asks.get(component, ""))
     name, server_port = host_and_port(server.url)
-    if facts.of("kube-apiserver").pod and port != server_port:
+    if facts.component("kube-apiserver").pod and port != server_port:
         return False
     return endpoint != "" and endpoint in (facts.address, name)
 
 
-def _beside(state: ClusterState) -> dict[tuple[str, str], tuple[Minor, Minor] | None]:
+def _local_api_ranges(state: ClusterState) -> dict[tuple[str, str], tuple[Minor, Minor] | None]:
     """Return the API version range for each (host, component) that uses only its local API server.
 
     The range is (oldest, newest), or None while that server does not respond.
     """
     found: dict[tuple[str, str], tuple[Minor, Minor] | None] = {}
     for server in state.api_servers:
-        minor, host = effective(server, state), state.host(server.host)
+        minor, host = effective_api_server_minor(server, state), state.host(server.host)
         for component in host.asks if host else ():
-            if asks_beside(server.host, component, state):
+            if uses_local_api_server(server.host, component, state):
                 found[server.host, component] = (minor, minor) if minor else None
     return found
 
 
-def node_may_lag(component_minor: Minor) -> int:
+def max_node_skew(component_minor: Minor) -> int:
     """Return how many minors a kubelet or kube-proxy of this version may lag the API server."""
     return NODE_OLDER if component_minor >= WIDE_NODE_SKEW_SINCE else NODE_OLDER_BEFORE_1_25
 
@@ -88,7 +93,7 @@ def controller_allowed(minor: Minor, oldest: Minor, newest: Minor) -> bool:
     return minor <= oldest and newest - minor <= CONTROLLER_OLDER
 
 
-def breaches(state: ClusterState) -> tuple[str, ...]:
+def skew_violations(state: ClusterState) -> tuple[str, ...]:
     """Return a message for each violation of the version skew policy.
 
     Components with an unknown version are skipped, because a separate check reports them.
@@ -97,12 +102,12 @@ def breaches(state: ClusterState) -> tuple[str, ...]:
     if span is None:
         return ()
     oldest, newest = span
-    local_ranges = _beside(state)
+    local_ranges = _local_api_ranges(state)
     found: list[str] = []
     if newest - oldest > API_SERVER_SPREAD:
         found.append(f"API servers span {oldest} to {newest}, but may differ by one minor at most.")
     for controller in state.controllers:
-        minor = effective_controller(controller, state)
+        minor = effective_controller_minor(controller, state)
         reached = local_ranges.get((controller.host, controller.component), span)
         if minor is not None and reached and not controller_allowed(minor, *reached):
             found.append(_controller_sentence(controller, minor, *reached))
@@ -144,13 +149,13 @@ def _node_sentences(
             found.append(
                 f"{name} of node {{node}} is {minor}, newer than the oldest API server ({oldest})."
             )
-        elif minor.major < newest.major or newest - minor > node_may_lag(minor):
+        elif minor.major < newest.major or newest - minor > max_node_skew(minor):
             found.append(
-                f"{name} of node {{node}} is {minor}, more than {node_may_lag(minor)} minors "
+                f"{name} of node {{node}} is {minor}, more than {max_node_skew(minor)} minors "
                 f"older than the newest API server ({newest})."
             )
     if kubelet is not None and proxy is not None:
-        lag = node_may_lag(min(kubelet, proxy))
+        lag = max_node_skew(min(kubelet, proxy))
         if kubelet.major != proxy.major or abs(kubelet - proxy) > lag:
             found.append(
                 f"kube-proxy ({proxy}) of node {{node}} is more than {lag} minors away from its "

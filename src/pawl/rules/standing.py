@@ -10,20 +10,20 @@ from typing import Literal, get_args
 
 import msgspec
 
-from pawl.model.holder import process_of
+from pawl.model.holder import describe_holder
 from pawl.model.plan import Plan
 from pawl.model.settings.policy import PolicyConfig
 from pawl.rules import approvals, hours
-from pawl.rules.run_view import WAITING, RunView, goes_on
+from pawl.rules.run_view import WAITING, RunState, resume_command
 
 Kind = Literal["failed", "stopped", "paused", "approval", "running", "waiting", "idle", "done"]
 KINDS: tuple[Kind, ...] = get_args(Kind)
 """The status categories, most urgent first."""
-NEEDS_YOU = KINDS[:4]
+NEEDS_OPERATOR = KINDS[:4]
 """The status categories in which a run cannot continue without an operator."""
 
 
-class Standing(msgspec.Struct, frozen=True, kw_only=True):
+class ClusterStatus(msgspec.Struct, frozen=True, kw_only=True):
     """The upgrade status of one cluster.
 
     `asks` lists the pending approvals. `done` and `steps` count the completed and the total steps,
@@ -39,19 +39,19 @@ class Standing(msgspec.Struct, frozen=True, kw_only=True):
     steps: int = 0
 
 
-NOTHING = Standing(kind="idle", why="No plan exists. Make one with: pawl plan --to VERSION.")
+NO_PLAN = ClusterStatus(kind="idle", why="No plan exists. Make one with: pawl plan --to VERSION.")
 
 
-def standing(
-    plan: Plan, view: RunView, now: float, policy: PolicyConfig, *, alive: bool
-) -> Standing:
+def status_of_plan(
+    plan: Plan, view: RunState, now: float, policy: PolicyConfig, *, alive: bool
+) -> ClusterStatus:
     """Return the status of a cluster whose plan has not started or has not finished running.
 
     `alive` is whether a runner process is still working on the run.
     """
     pending = approvals.missing(plan, view, policy)
-    kind, why = _told(plan, view, now, policy, pending, alive)
-    return Standing(
+    kind, why = _classify(plan, view, now, policy, pending, alive)
+    return ClusterStatus(
         kind=kind,
         why=why,
         plan=plan.digest,
@@ -62,54 +62,59 @@ def standing(
     )
 
 
-def over(view: RunView) -> Standing:
+def status_after_run(view: RunState) -> ClusterStatus:
     """Return a cluster's status after its run has ended, without loading the plan or its steps."""
     kind: Kind = "done" if view.outcome == "done" else "idle"
-    return Standing(kind=kind, why=view.outcome_why, plan=view.plan, run=view.run)
+    return ClusterStatus(kind=kind, why=view.outcome_why, plan=view.plan, run=view.run)
 
 
-def to_accept(run: str) -> str:
+def accept_command(run: str) -> str:
     """Return the command that accepts the promotion blockers of a completed run."""
     return f"pawl approve {run} --why REASON"
 
 
-def asks_to_accept(plan: str, run: str, why: str) -> Standing:
+def status_awaiting_acceptance(plan: str, run: str, why: str) -> ClusterStatus:
     """Return the status of a cluster whose completed run blocks other clusters because of `why`."""
     why = f"The upgrade is complete, but blocks other clusters: {why}"
-    return Standing(kind="approval", why=why, plan=plan, run=run, asks=(run,))
+    return ClusterStatus(kind="approval", why=why, plan=plan, run=run, asks=(run,))
 
 
-def cut_off(view: RunView, *, alive: bool) -> str:
+def orphaned_run_message(view: RunState, *, alive: bool) -> str:
     """Return a message if an unfinished run has no runner process, otherwise ""."""
     if alive or not view.run or view.outcome not in ("", WAITING):
         return ""
-    problem = f"No local pawl process is running it; the last was {process_of(view.operator)}."
+    problem = f"No local pawl process is running it; the last was {describe_holder(view.operator)}."
     hint = "To complete the abort, run" if view.aborted else "To continue, run"
-    command = goes_on(view.run, "paused" if view.paused else "", aborted=bool(view.aborted))
+    command = resume_command(view.run, "paused" if view.paused else "", aborted=bool(view.aborted))
     return f"{problem} {hint}: {command}."
 
 
-def _told(
-    plan: Plan, view: RunView, now: float, policy: PolicyConfig, asks: dict[str, str], alive: bool
+def _classify(
+    plan: Plan,
+    view: RunState,
+    now: float,
+    policy: PolicyConfig,
+    pending: dict[str, str],
+    alive: bool,
 ) -> tuple[Kind, str]:
-    if why := cut_off(view, alive=alive):
+    if why := orphaned_run_message(view, alive=alive):
         return "stopped", why
     if view.paused:
         return "paused", view.outcome_why or f"Paused by {view.paused_by}: {view.paused}"
     if view.outcome in ("failed", "interrupted"):
         return ("failed" if view.outcome == "failed" else "stopped"), view.outcome_why
-    if asks:
-        return "approval", next(iter(asks.values()))
+    if pending:
+        return "approval", next(iter(pending.values()))
     if view.run and not view.outcome:
-        return "running", _at_work(plan, view)
-    if held := hours.run_held(plan, view, now, policy.schedule):
+        return "running", _progress_message(plan, view)
+    if held := hours.run_delay(plan, view, now, policy.schedule):
         return ("waiting" if held.until else "stopped"), held.why
     if view.outcome and view.outcome != WAITING:
         return "stopped", view.outcome_why
     return "waiting", f"Ready to start: pawl run {view.run or plan.digest[:12]}."
 
 
-def _at_work(plan: Plan, view: RunView) -> str:
+def _progress_message(plan: Plan, view: RunState) -> str:
     if view.waiting:
         return view.waiting
     steps = [plan.step(s) for s in view.running if any(s == known.id for known in plan.steps)]

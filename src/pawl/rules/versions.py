@@ -37,17 +37,18 @@ def version_of(
     return None if isinstance(fact, Node) and version.major != 1 else version
 
 
-def apart(what: str, runs: Collection[Version], target: Version) -> str:
+def mixed_direction_blocker(components: str, versions: Collection[Version], target: Version) -> str:
     """Return an error message if `target` lies between the running versions, otherwise "".
 
     Such a target would upgrade some components by a minor version, which needs a soak and an
     approval, and downgrade others, which has neither.
     """
-    low, high = min(runs), max(runs)
+    low, high = min(versions), max(versions)
     if low.minor_line == target.minor_line or not low < target < high:
         return ""
     return (
-        f"{what} run {low} to {high}, and {target} is between them. Choose {high} or newer, so "
+        f"{components} run {low} to {high}, and {target} is between them. Choose {high} or newer, "
+        "so "
         "that none is downgraded."
     )
 

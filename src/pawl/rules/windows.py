@@ -23,14 +23,14 @@ from pawl.model.settings.schedule import FIRST_DAY, Freeze, Schedule, Window
 DAY = 86_400.0
 MONTH = 31 * DAY
 YEAR = 366 * DAY
-AHEAD = 13 * MONTH
+LOOKAHEAD = 13 * MONTH
 """How many seconds ahead to search for windows. This is long enough to find yearly windows."""
 _RULE = re.compile(r"FREQ=(YEARLY|MONTHLY|WEEKLY|DAILY)(;[A-Z]+=[-+0-9A-Z,]+)*")
 _NO_INTERVAL = re.compile(r";INTERVAL=(?!0*[1-9]\d*(;|$))")
 _UNTIL = re.compile(r"(?<=;UNTIL=)(\d{8})(T\d{6}Z)?(?=;|$)")
 _LIBRARY = "pip install '.[schedule]'"
 FOREVER = float("inf")
-LAST = datetime(9999, 12, 31, 9, tzinfo=UTC).timestamp()
+MAX_TIMESTAMP = datetime(9999, 12, 31, 9, tzinfo=UTC).timestamp()
 """The latest Unix time that is still before the year 10000 in every time zone."""
 
 
@@ -42,45 +42,45 @@ class Opening(msgspec.Struct, frozen=True, order=True):
 
 
 def openings(schedule: Schedule, now: float) -> tuple[Opening, ...]:
-    """Return the current and future open intervals in order, up to `AHEAD` seconds after `now`.
+    """Return the current and future open intervals in order, up to `LOOKAHEAD` seconds after `now`.
 
     If the schedule has no windows, the last interval may end at `FOREVER`.
     """
-    found = _from(schedule, now // YEAR)
+    found = _openings_for_year(schedule, now // YEAR)
     first = bisect_right(found, now, key=lambda o: o.end)
-    return found[first : bisect_left(found, now + AHEAD, key=lambda o: o.begin)]
+    return found[first : bisect_left(found, now + LOOKAHEAD, key=lambda o: o.begin)]
 
 
 @lru_cache(maxsize=4096)
-def _from(schedule: Schedule, year: float) -> tuple[Opening, ...]:
+def _openings_for_year(schedule: Schedule, year: float) -> tuple[Opening, ...]:
     """Return the open intervals that are relevant in a given year.
 
     The result is cached, because a campaign queries it for every cluster, months in advance.
     """
     found = [Opening(year * YEAR - MONTH, FOREVER)]
     for windows in filter(None, (schedule.windows, schedule.outer)):
-        found = common(found, _together(windows, year))
+        found = intersect(found, _union(windows, year))
     for freeze in schedule.freezes:
         found = list(_without(found, *bounds(freeze, schedule.zone)))
     return tuple(found)
 
 
 @lru_cache(maxsize=4096)
-def _together(windows: tuple[Window, ...], year: float) -> Sequence[Opening]:
+def _union(windows: tuple[Window, ...], year: float) -> Sequence[Opening]:
     """Return the intervals in which any of the windows is open, cached because clusters share
     them."""
-    since, until = year * YEAR, (year + 1) * YEAR + AHEAD
-    return _joined(o for w in windows for o in _opened(w, since, until))
+    since, until = year * YEAR, (year + 1) * YEAR + LOOKAHEAD
+    return _merge(o for w in windows for o in _occurrences(w, since, until))
 
 
-def common(one: Sequence[Opening], other: Sequence[Opening]) -> list[Opening]:
+def intersect(first: Sequence[Opening], second: Sequence[Opening]) -> list[Opening]:
     """Return the intersection of two sorted interval lists, in linear time."""
     found, a, b = list[Opening](), 0, 0
-    while a < len(one) and b < len(other):
-        begin, end = max(one[a].begin, other[b].begin), min(one[a].end, other[b].end)
+    while a < len(first) and b < len(second):
+        begin, end = max(first[a].begin, second[b].begin), min(first[a].end, second[b].end)
         if begin < end:
             found.append(Opening(begin, end))
-        if one[a].end == end:
+        if first[a].end == end:
             a += 1
         else:
             b += 1
@@ -97,12 +97,14 @@ def bounds(freeze: Freeze, zone: str) -> tuple[float, float]:
     begin, end = datetime.fromisoformat(freeze.begin), datetime.fromisoformat(freeze.until)
     if is_iso_date(freeze.until) and end.date() < date.max:  # 9999-12-31 means "forever".
         end += timedelta(days=1)
-    return _moment(begin, freeze.zone or zone), min(_moment(end, freeze.zone or zone), LAST)
+    return _moment(begin, freeze.zone or zone), min(
+        _moment(end, freeze.zone or zone), MAX_TIMESTAMP
+    )
 
 
-def mistakes(window: Window) -> Iterator[str]:
+def window_errors(window: Window) -> Iterator[str]:
     """Yield an error message, with a remedy, for each problem in a maintenance window."""
-    if problem := wrong_zone(window.zone):
+    if problem := time_zone_error(window.zone):
         yield problem
         return
     try:
@@ -124,7 +126,7 @@ def mistakes(window: Window) -> Iterator[str]:
         yield "first: is missing; COUNT needs a start date"
         return
     try:
-        happens = _names_a_day(window) and next(_opened(window, 0.0, FOREVER), None)
+        happens = _matches_any_date(window) and next(_occurrences(window, 0.0, FOREVER), None)
     except ImportError:
         yield f"rule: needs the library python-dateutil; run {_LIBRARY} in pawl's checkout"
     except ValueError as error:
@@ -134,9 +136,9 @@ def mistakes(window: Window) -> Iterator[str]:
             yield f"rule: `{window.rule}` never matches a date; correct its days"
 
 
-def freeze_mistakes(freeze: Freeze) -> Iterator[str]:
+def freeze_errors(freeze: Freeze) -> Iterator[str]:
     """Yield an error message, with a remedy, for each problem in a freeze."""
-    if problem := freeze.zone and wrong_zone(freeze.zone):
+    if problem := freeze.zone and time_zone_error(freeze.zone):
         yield problem
         return
     try:
@@ -158,7 +160,7 @@ def zone_of(name: str) -> tzinfo:
     return UTC if name == "UTC" else ZoneInfo(name)
 
 
-def wrong_zone(zone: str) -> str:
+def time_zone_error(zone: str) -> str:
     """Return an error message if the time zone name is invalid, otherwise ""."""
     try:
         zone_of(zone)
@@ -167,23 +169,23 @@ def wrong_zone(zone: str) -> str:
     return ""
 
 
-def near(at: float, now: float, zone: str) -> str:
+def format_time_short(at: float, now: float, zone: str) -> str:
     """Format a Unix time as "22:00 CET" if it is today, or "Sat 22:00 CET" if within a week.
 
-    Other times are formatted in full, as by `shown`.
+    Other times are formatted in full, as by `format_local_time`.
     """
     moment, today = (datetime.fromtimestamp(t, zone_of(zone)) for t in (at, now))
     if moment.date() == today.date():
         return moment.strftime("%H:%M %Z")
-    return moment.strftime("%a %H:%M %Z") if 0 < at - now < 6 * DAY else shown(at, zone)
+    return moment.strftime("%a %H:%M %Z") if 0 < at - now < 6 * DAY else format_local_time(at, zone)
 
 
-def shown(at: float, zone: str) -> str:
+def format_local_time(at: float, zone: str) -> str:
     """Format a Unix time in a time zone, as in "Sat 2027-01-23 22:00 CET"."""
     return datetime.fromtimestamp(at, zone_of(zone)).strftime("%a %Y-%m-%d %H:%M %Z")
 
 
-def _opened(window: Window, since: float, until: float) -> Iterator[Opening]:
+def _occurrences(window: Window, since: float, until: float) -> Iterator[Opening]:
     """Yield the occurrences of a window that end after `since` and start before `until`."""
     from dateutil.rrule import rrulestr
 
@@ -228,7 +230,7 @@ def _recurrence(window: Window) -> tuple[str, datetime]:
     return _UNTIL.sub(until, _plain(window.rule)), first
 
 
-def _names_a_day(window: Window) -> bool:
+def _matches_any_date(window: Window) -> bool:
     """Return whether the window's recurrence rule matches any date.
 
     dateutil tries every day up to the year 9999 before it gives up, which takes 20 s from the
@@ -246,7 +248,7 @@ def _names_a_day(window: Window) -> bool:
     return next(iter(rrulestr(rule, dtstart=first.replace(year=same_calendar))), None) is not None
 
 
-def _joined(found: Iterable[Opening]) -> list[Opening]:
+def _merge(found: Iterable[Opening]) -> list[Opening]:
     """Return the intervals in order, merging those that touch or overlap."""
     joined: list[Opening] = []
     for each in sorted(found):

@@ -9,14 +9,19 @@ from pawl.model.facts.cluster import ClusterState
 from pawl.model.plan import Plan, Target
 from pawl.model.settings.config import Config
 from pawl.planning import planner
-from pawl.simulator.machine import release
+from pawl.simulator.machine import release_checksums
 
 
-def pinned(state: ClusterState, target: Target, config: Config, **more: Any) -> Plan:
-    """Call `planner.plan` with simulated checksums. Raises `Refused` in the same cases."""
-    first = planner.plan(state, target, config, **more)
+def plan_with_checksums(
+    state: ClusterState, target: Target, config: Config, **options: Any
+) -> Plan:
+    """Call `planner.plan_pod_moves` with simulated checksums. Raises `Refused` in the same
+    cases."""
+    first = planner.plan(state, target, config, **options)
     releases = {(p.component, p.version) for s in first.steps for p in s.action.installs(state)}
-    rows = [Binaries(component=c, version=v, files=release(c, v)) for c, v in sorted(releases)]
+    rows = [
+        Binaries(component=c, version=v, files=release_checksums(c, v)) for c, v in sorted(releases)
+    ]
     for host in state.hosts:
         for installed in host.installed:
             rows += [
@@ -24,4 +29,4 @@ def pinned(state: ClusterState, target: Target, config: Config, **more: Any) -> 
                 for v, files in installed.ready.items()
                 if (installed.component, v) not in releases and files
             ]
-    return planner.plan(state, target, config, **more, binaries=rows)
+    return planner.plan(state, target, config, **options, binaries=rows)

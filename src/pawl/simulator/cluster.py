@@ -7,10 +7,10 @@ from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 
 from pawl.engine.lease_watch import LeaseWatch
-from pawl.gates.gate_watch import Gating
+from pawl.gates.gate_watch import MetricCheckSetup
 from pawl.gates.pack_runner import PackRunner
-from pawl.gates.silencing import Silencing
-from pawl.model.facts.add_ons import OF_KUBEADM
+from pawl.gates.silencing import SilenceSetup
+from pawl.model.facts.add_ons import KUBEADM_ADD_ONS
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.settings.access import ApiConfig, EtcdConfig, SshConfig
 from pawl.model.settings.config import Config
@@ -21,14 +21,14 @@ from pawl.model.settings.policy import BackupConfig, PolicyConfig, SoakConfig
 from pawl.model.version import Minor
 from pawl.ports.balancer import Balancer
 from pawl.ports.journal import Journal
-from pawl.ports.lock import Locked, LockNote
+from pawl.ports.lock import Locked, LockRecord
 from pawl.ports.machines import Machines
 from pawl.simulator import hosts, ports
-from pawl.simulator.compat_sources import NothingBreaks
+from pawl.simulator.compat_sources import CompatibleCluster
 from pawl.simulator.etcd import Member
 from pawl.simulator.journal import MemoryJournal
 from pawl.simulator.kubernetes.add_ons import SimAddOns
-from pawl.simulator.kubernetes.holders import SimHolders
+from pawl.simulator.kubernetes.holders import SimLeaderLeases
 from pawl.simulator.kubernetes.kube import SimKube
 from pawl.simulator.kubernetes.pods import Deployment, SimNode
 from pawl.simulator.kubernetes.rollout import SimAddOn
@@ -36,7 +36,7 @@ from pawl.simulator.kubernetes.temporary_changes import SimTemporaryChanges
 from pawl.simulator.machine import SimHost
 from pawl.simulator.process import PawlProcess
 from pawl.simulator.virtual import EPOCH
-from pawl.simulator.world import LOAD_BALANCER, Entry, World
+from pawl.simulator.world import LOAD_BALANCER, BalancerEntry, World
 
 
 class SimLock:
@@ -44,32 +44,32 @@ class SimLock:
 
     def __init__(self) -> None:
         self.held = False
-        self.last = LockNote()
+        self.last = LockRecord()
 
-    def acquire(self) -> LockNote:
+    def acquire(self) -> LockRecord:
         if self.held:
             raise Locked(self.last)
         self.held = True
         return self.last
 
-    def note(self, note: LockNote) -> None:
+    def note(self, note: LockRecord) -> None:
         self.last = note
 
     def release(self) -> None:
         self.held = False
 
-    def read(self) -> LockNote:
+    def read(self) -> LockRecord:
         return self.last
 
-    def elsewhere(self) -> bool:
+    def is_held_in_fleet(self) -> bool:
         return False
 
 
-class SimSession(NothingBreaks):
+class SimSession(CompatibleCluster):
     """The simulated `pawl.app.cluster.Cluster` of one pawl process."""
 
     prober = None
-    packers: tuple[PackRunner, ...] = ()
+    pack_runners: tuple[PackRunner, ...] = ()
 
     def __init__(
         self, world: World, config: Config, journal: Journal, lock: SimLock, name: str
@@ -90,7 +90,7 @@ class SimSession(NothingBreaks):
         self.etcd = ports.SimEtcdPort(self.process)
         self.kube = SimKube(self.process)
         self.add_ons = SimAddOns(self.process)
-        self.holders = SimHolders(self.process)
+        self.holders = SimLeaderLeases(self.process)
         self.temporary_changes = SimTemporaryChanges(self.process)
         self.workloads = ports.SimWorkloads(self.process)
         self.lease = LeaseWatch(ports.SimLease(self.process))
@@ -101,9 +101,9 @@ class SimSession(NothingBreaks):
             ports.SimMachines(self.process) if world.machines_provider else None
         )
         self.artifacts = ports.SimArtifacts(self.process)
-        self.gathering = nullcontext
-        self.gating: Gating | None = None
-        self.silencing: Silencing | None = None
+        self.cached_lists = nullcontext
+        self.health_checks: MetricCheckSetup | None = None
+        self.silencing: SilenceSetup | None = None
 
     def debug_log(self, run: str) -> AbstractContextManager[Path | None]:
         """Write no debug log: a simulation has no state directory."""
@@ -162,7 +162,7 @@ class SimCluster:
                 world.nodes[f"cp-{i}"] = SimNode(
                     name=f"cp-{i}", host=f"cp-{i}", kubelet=kubernetes, kube_proxy=""
                 )
-            world.balancer[f"cp-{i}"] = Entry(host=f"cp-{i}")
+            world.balancer[f"cp-{i}"] = BalancerEntry(host=f"cp-{i}")
         for i in range(1, workers + 1):
             proxy = () if kubeadm else ("kube-proxy",)
             parts = dict.fromkeys(("kubelet", *proxy), kubernetes)
@@ -173,7 +173,7 @@ class SimCluster:
                 kubelet=kubernetes,
                 kube_proxy="" if kubeadm else kubernetes,
             )
-        for workload, name in OF_KUBEADM.items() if kubeadm else ():
+        for workload, name in KUBEADM_ADD_ONS.items() if kubeadm else ():
             release = kubernetes if name == "kube-proxy" else hosts.coredns_of(kubernetes)
             images = ((name, f"registry.k8s.io/{name}:v{release}"),)
             world.add_ons[workload] = SimAddOn(workload, images)
@@ -194,7 +194,7 @@ class SimCluster:
             world.etcd.lead(members[0])
             world.etcd.leader_changes = 0
             if elections is not None:
-                world.etcd.elects_at_random(elections)
+                world.etcd.enable_random_elections(elections)
         world.settle()
         for pod in world.pods.pods.values():
             pod.ready_at = EPOCH
@@ -213,7 +213,7 @@ class SimCluster:
             host.install(component, version)
             unit = host.units[component]
             unit.state, unit.version, unit.ready_at = "up", version, EPOCH - 3600
-            unit.program = host.lies(component, version)
+            unit.checksum = host.staged_checksum(component, version)
             unit.since = EPOCH - 3600
         self.world.hosts[name] = host
 
@@ -251,18 +251,18 @@ class SimCluster:
         )
 
     def session(self, name: str = "pawl") -> SimSession:
-        self.world.self_leaving.before(self.config.load_balancer)
+        self.world.health_check_balancer.configure(self.config.load_balancer)
         return SimSession(self.world, self.config, self.journal, self.lock, name)
 
-    def copied(self) -> SimCluster:
+    def copy(self) -> SimCluster:
         """Return an independent copy of the cluster and its journal.
 
         Scheduled events are not copied, except that spontaneous elections continue.
         """
         other = copy.deepcopy(self)
-        other.world.forget()
+        other.world.clear_schedule()
         other.world.etcd.stalled.clear()
-        other.world.etcd.elects_at_random(2)
+        other.world.etcd.enable_random_elections(2)
         return other
 
     def state(self) -> ClusterState:

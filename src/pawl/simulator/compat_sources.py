@@ -7,29 +7,29 @@ from collections.abc import Sequence
 from pawl.compat.changelog.facts import ApiFacts
 from pawl.compat.inuse.facts import FlagUse, HostUse
 from pawl.compat.inventory.facts import InventoryFacts
-from pawl.compat.ports.inuse import Reading
-from pawl.compat.ports.scan import AuditLogs, Take
+from pawl.compat.ports.inuse import HostConfigSnapshot
+from pawl.compat.ports.scan import AuditLogs, FactSink
 from pawl.compat.scan.api_verdicts import ApiVerdicts
 from pawl.compat.scan.facts import Running
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.version import Version
-from pawl.rules.checks import FlagComplaint
+from pawl.rules.checks import FlagRejection
 from pawl.simulator.world import World
 
-ASKED = ("kube-apiserver", "kubelet")
+VALIDATED_COMPONENTS = ("kube-apiserver", "kubelet")
 
 
-class Content:
+class EmptyScanSource:
     """The `ScanSource` of a cluster that uses no removed APIs."""
 
     def __init__(self, release: str) -> None:
         self._release = release
 
-    async def read(self, take: Take) -> None:
+    async def read(self, take: FactSink) -> None:
         take((Running(minor=str(Version.parse(self._release).minor_line)),))
 
 
-class Dependents:
+class EmptyInventorySource:
     def __init__(self, release: str) -> None:
         self._release = release
 
@@ -37,30 +37,30 @@ class Dependents:
         return InventoryFacts(server=self._release)
 
 
-class NothingBreaks:
+class CompatibleCluster:
     """The part of `pawl.app.cluster.Cluster` that the compatibility checks use."""
 
     def __init__(self, world: World) -> None:
         self._world = world
 
     @property
-    def oracle(self) -> NothingBreaks:
+    def oracle(self) -> CompatibleCluster:
         return self
 
-    async def ask(
-        self, readings: Sequence[Reading], component: str, version: str
-    ) -> tuple[FlagComplaint, ...]:
+    async def validate(
+        self, readings: Sequence[HostConfigSnapshot], component: str, version: str
+    ) -> tuple[FlagRejection, ...]:
         return ()
 
-    async def readings(self) -> tuple[Reading, ...]:
+    async def read_host_usage(self) -> tuple[HostConfigSnapshot, ...]:
         return tuple(
-            Reading(
+            HostConfigSnapshot(
                 use=HostUse(
                     host=host.name,
                     selinux="disabled",
                     flags=tuple(
                         FlagUse(component=c, flag=flag, path=f"/etc/kubernetes/{c}.env", line=line)
-                        for c in ASKED
+                        for c in VALIDATED_COMPONENTS
                         if c in host.current
                         for line, flag in enumerate(("--v=2", *host.flags.get(c, ())), 1)
                     ),
@@ -72,15 +72,17 @@ class NothingBreaks:
     async def api_facts(self) -> ApiFacts:
         return ApiFacts(log_readers=(), dynamic_resources=False, proxies=())
 
-    def scan_source(self, verdicts: ApiVerdicts, state: ClusterState, logs: AuditLogs) -> Content:
-        return Content(_oldest(state))
+    def scan_source(
+        self, verdicts: ApiVerdicts, state: ClusterState, logs: AuditLogs
+    ) -> EmptyScanSource:
+        return EmptyScanSource(_oldest(state))
 
     def inventory_source(
         self, state: ClusterState | None, logs: AuditLogs, *, clients: bool = True
-    ) -> Dependents:
+    ) -> EmptyInventorySource:
         served = [h.current["kube-apiserver"] for h in self._world.hosts.values()
                   if "kube-apiserver" in h.current]  # fmt: skip
-        return Dependents(min(served, key=Version.parse, default=""))
+        return EmptyInventorySource(min(served, key=Version.parse, default=""))
 
 
 def _oldest(state: ClusterState) -> str:

@@ -13,12 +13,12 @@ if TYPE_CHECKING:
     from pawl.simulator.machine import SimHost
     from pawl.simulator.world import World
 
-MONITOR = 4.0
+VERSION_MONITOR_SECONDS = 4.0
 """The delay of etcd's version monitor, measured as 3.4 to 4.1 s after the last member starts."""
-ELECTED_EVERY = 40.0
+MEAN_ELECTION_INTERVAL = 40.0
 """The mean time in seconds between spontaneous elections. It is much shorter than in a healthy
 cluster, so that every run encounters some at unplanned moments."""
-ELECTION = 1.0
+ELECTION_SECONDS = 1.0
 """etcd's election timeout. No member serves linearizable reads during an election."""
 ENTRIES_PER_SECOND = 150
 
@@ -60,7 +60,7 @@ class SimEtcd:
     def version(self, host: str) -> str:
         return self.world.hosts[host].units["etcd"].version
 
-    def refuses(self, host: SimHost) -> bool:
+    def fails_to_start(self, host: SimHost) -> bool:
         """Return whether etcd on this host would fail to start.
 
         It fails with an empty disk, with a binary that is older than the data, and with flags that
@@ -93,7 +93,7 @@ class SimEtcd:
             self.downgrade = None
         if lowest > self.cluster and self.downgrade is None and not self._advancing:
             self._advancing = True
-            self.world.later(MONITOR, self._advance)
+            self.world.later(VERSION_MONITOR_SECONDS, self._advance)
 
     def _advance(self) -> None:
         self._advancing = False
@@ -109,19 +109,19 @@ class SimEtcd:
         self.term += 1
         self.leader_changes += 1
 
-    def elects_at_random(self, seed: int) -> None:
+    def enable_random_elections(self, seed: int) -> None:
         """Schedule leader elections at random intervals from now on."""
         generator = random.Random(seed)
 
         def elect() -> None:
             others = [h for h in self.up() if h != self.leader]
             if others and self.has_quorum():
-                self.world.briefly(ELECTION, self.stalled, *self.members)
+                self.world.briefly(ELECTION_SECONDS, self.stalled, *self.members)
                 self.lead(generator.choice(others))
             schedule()
 
         def schedule() -> None:
-            self.world.later(generator.expovariate(1 / ELECTED_EVERY), elect)
+            self.world.later(generator.expovariate(1 / MEAN_ELECTION_INTERVAL), elect)
 
         schedule()
 
@@ -131,7 +131,7 @@ class SimEtcd:
         def lowered() -> None:
             self.storage = minor
 
-        self.world.later(MONITOR, lowered)
+        self.world.later(VERSION_MONITOR_SECONDS, lowered)
 
     def cancel_downgrade(self) -> None:
         self.downgrade = None
@@ -153,7 +153,7 @@ class SimEtcd:
         _, self.cluster = self.snapshots[path]
         self.storage, self.downgrade = self.cluster, None
 
-    def broken(self) -> list[str]:
+    def violations(self) -> list[str]:
         if not self.members:
             return []
         world = self.world

@@ -6,15 +6,22 @@ from collections.abc import Collection, Sequence
 from pathlib import Path
 
 from pawl.model.errors import ArtifactError, StepFailed, Temporary
-from pawl.model.facts.add_ons import OF_KUBEADM, at_release
+from pawl.model.facts.add_ons import KUBEADM_ADD_ONS, at_release
 from pawl.model.facts.certificates import YEAR
-from pawl.model.facts.cluster import Sums
+from pawl.model.facts.cluster import FileChecksums
 from pawl.model.facts.images import short_name
 from pawl.model.version import Minor
 from pawl.model.version_table import KUBEADM_COREDNS
-from pawl.ports.hosts import Delivery, KubeadmPart, Left, PlanStatus, Release, StagedFile
+from pawl.ports.hosts import (
+    Delivery,
+    HostRelease,
+    KubeadmPart,
+    OutOfServiceRecord,
+    PlanStatus,
+    StagedFile,
+)
 from pawl.simulator.machine import SimHost
-from pawl.simulator.ports import in_time
+from pawl.simulator.ports import require_recent_check
 from pawl.simulator.process import SSH, PawlProcess, SimPort
 from pawl.simulator.world import World
 
@@ -24,27 +31,27 @@ BALANCER, POD = "198.18.200.1", "198.18.201.1"
 
 class SimHosts(SimPort):
     async def reach(self, host: str) -> tuple[World, SimHost]:
-        world = await self._process.turn(SSH)
+        world = await self._process.spend(SSH)
         return world, world.host(host)
 
     async def guarded(self, host: str, epoch: int) -> tuple[World, SimHost]:
         """Return the host after acquiring its lock and checking the epoch."""
         world, found = await self.reach(host)
         if seconds := world.slow_locks.get(host):
-            await self._process.turn(seconds)
+            await self._process.spend(seconds)
             world.host(host)
         found.fence(world.epoch_file, epoch)
         return world, found
 
-    async def claim(self, host: str, epoch: int) -> tuple[Left, ...]:
+    async def claim(self, host: str, epoch: int) -> tuple[OutOfServiceRecord, ...]:
         world, found = await self.guarded(host, epoch)
         stopped = [
-            Left(what="stopped", name=name, epoch=r.epoch, version=r.version)
+            OutOfServiceRecord(what="stopped", name=name, epoch=r.epoch, version=r.version)
             for name, r in found.stopped.items()
             if not found.units[name].up
         ]
         drained = [
-            Left(what="drained", name=name, epoch=entry.drained_by)
+            OutOfServiceRecord(what="drained", name=name, epoch=entry.drained_by)
             for name, entry in world.balancer.items()
             if host == (world.balancer_host or name) and entry.drained_by
         ]
@@ -58,22 +65,22 @@ class SimHosts(SimPort):
         world, found = await self.reach(host)
         return found.plans.get((world.epoch_file, digest))
 
-    async def put_on_record(
+    async def record_drain_state(
         self, host: str, epoch: int, state: str, server: str, since: float | None = None
     ) -> None:
         """Record on the host that a server was drained from the load balancer or re-enabled."""
         world, found = await self.guarded(host, epoch)
-        in_time(world, found, since)
+        require_recent_check(world, found, since)
         if state in ("drain", "ready"):
             world.balancer[server].drained_by = epoch if state == "drain" else 0
 
-    async def connected(self, host: str, port: int) -> frozenset[str]:
+    async def connected_peers(self, host: str, port: int) -> frozenset[str]:
         """Return the current client connections.
 
         The load balancer opens a new one every seven seconds until the server is drained, and a pod
         reconnects every five seconds.
         """
-        world = await self._process.turn(2.0)
+        world = await self._process.spend(2.0)
         entry = world.balancer[host]
         until = world.now if entry.admin == "ready" else entry.drained_at
         sent, direct = int(until / 7) % 50_000, int(world.now / 5) % 50_000
@@ -91,7 +98,7 @@ class SimHosts(SimPort):
         crash = f'"command failed" err="simulated crash of {component} {unit.version}"\n'
         return f"starting {component} {unit.version}\n{crash if unit.restarts else ''}"
 
-    async def installing(self, host: str) -> str:
+    async def active_package_manager(self, host: str) -> str:
         world, _ = await self.reach(host)
         return world.installing.get(host, "")
 
@@ -100,10 +107,15 @@ class SimHosts(SimPort):
         return port in world.listens(world, host)
 
     async def restore_snapshot(
-        self, host: str, snapshot: Path, expected_revision: int, epoch: int, tools: Collection[str]
+        self,
+        host: str,
+        snapshot: Path,
+        expected_revision: int,
+        epoch: int,
+        etcdutl_checksums: Collection[str],
     ) -> str:
         await self.guarded(host, epoch)
-        await self._process.turn(0.7)
+        await self._process.spend(0.7)
         return f"Restored on {host}: 1000 keys at revision {expected_revision}."
 
 
@@ -113,12 +125,12 @@ def coredns_of(kubernetes: str) -> str:
     return KUBEADM_COREDNS.get(minor, "1.8.6" if minor < min(KUBEADM_COREDNS) else "1.15.0")
 
 
-def _rolled(world: World, part: KubeadmPart, version: str) -> bool:
+def _start_rollout(world: World, part: KubeadmPart, version: str) -> bool:
     """Set an add-on's image to this kubeadm's version, and return whether it changed.
 
     The pods on all control plane nodes are replaced at once.
     """
-    found = next((a for w, a in world.add_ons.items() if OF_KUBEADM.get(w) == part), None)
+    found = next((a for w, a in world.add_ons.items() if KUBEADM_ADD_ONS.get(w) == part), None)
     if found is None:
         return False
     release = version if part == "kube-proxy" else coredns_of(version)
@@ -131,16 +143,16 @@ class SimKubeadm(SimPort):
         super().__init__(process)
         self._hosts = hosts
 
-    async def upgrade(self, host: str, part: KubeadmPart, release: Release, epoch: int) -> None:
+    async def upgrade(self, host: str, part: KubeadmPart, release: HostRelease, epoch: int) -> None:
         world, _ = await self._hosts.guarded(host, epoch)
         target = f"{host} {part} {release.version}"
         world.trigger("before", "kubeadm-upgrade", target)
-        await self._process.turn(10.0)
+        await self._process.spend(10.0)
         world.api()
         behind = Minor.parse(release.version) - Minor.parse(world.kubeadm_config)
         if part in ("apply", "node") and behind > 1:
             raise StepFailed(f"kubeadm {release.version} supports no {world.kubeadm_config}.")
-        if _rolled(world, part, release.version) or target not in world.configured:
+        if _start_rollout(world, part, release.version) or target not in world.configured:
             world.configured.add(target)
             world.changed("kubeadm-upgrade", target)
         world.trigger("after", "kubeadm-upgrade", target)
@@ -158,7 +170,7 @@ class SimKubeadm(SimPort):
     async def renew(self, host: str, epoch: int) -> None:
         world, found = await self._hosts.guarded(host, epoch)
         world.trigger("before", "renew-certificates", host)
-        await self._process.turn(2.0)
+        await self._process.spend(2.0)
         found.certificates = dict.fromkeys(found.certificates, world.now + YEAR)
         world.changed("renew-certificates", host)
         world.trigger("after", "renew-certificates", host)
@@ -171,7 +183,7 @@ class SimRuntime(SimPort):
         self._hosts = hosts
         self._packages = packages
 
-    def comes_as(self, component: str) -> Delivery:
+    def delivery(self, component: str) -> Delivery:
         return "packages" if self._packages and component == "kubelet" else "files"
 
     async def stage(
@@ -193,19 +205,19 @@ class SimRuntime(SimPort):
             world.changed("stage", target)
         world.trigger("after", "stage", target)
 
-    async def sums(self, host: str, component: str, version: str) -> Sums:
+    async def checksums(self, host: str, component: str, version: str) -> FileChecksums:
         _, found = await self._hosts.reach(host)
         return found.staged.get(component, {}).get(version, {})
 
     async def has_image(self, host: str, component: str, version: str) -> bool:
         return (host, component, version) not in self._process.world.lost_images
 
-    async def program(self, host: str, component: str) -> str:
+    async def running_checksum(self, host: str, component: str) -> str:
         _, found = await self._hosts.reach(host)
         unit = found.units.get(component)
-        return unit.program if unit is not None and unit.up else ""
+        return unit.checksum if unit is not None and unit.up else ""
 
-    async def accepts_flags(
+    async def flag_errors(
         self, host: str, component: str, version: str, flags: Sequence[str]
     ) -> tuple[str, ...]:
         world, found = await self._hosts.reach(host)
@@ -217,7 +229,7 @@ class SimRuntime(SimPort):
             if at == version and any(f.split("=")[0] == name for f in flags)
         )
 
-    async def switch(self, host: str, release: Release, epoch: int) -> None:
+    async def switch(self, host: str, release: HostRelease, epoch: int) -> None:
         world, found = await self._hosts.guarded(host, epoch)
         component, version = release.component, release.version
         target = f"{host}/{component} to {version}"
@@ -247,13 +259,13 @@ class SimRuntime(SimPort):
         timeout: float,
         epoch: int,
         *,
-        back_to: Release | None = None,
-        since: float | None = None,
+        restart_release: HostRelease | None = None,
+        checked_at_uptime: float | None = None,
     ) -> None:
         world, found = await self._hosts.guarded(host, epoch)
-        in_time(world, found, since)
+        require_recent_check(world, found, checked_at_uptime)
         target = f"{host}/{component}"
-        found.record(component, epoch, back_to.version if back_to else "")
+        found.record(component, epoch, restart_release.version if restart_release else "")
         world.trigger("before", "stop", target)
         world.host(host)
         if component in found.pods and not found.units["kubelet"].up:
@@ -262,11 +274,11 @@ class SimRuntime(SimPort):
             world.changed("stop", target)
         world.trigger("after", "stop", target)
         end = world.now + timeout
-        await self._process.turn(0.1)
+        await self._process.spend(0.1)
         while found.units[component].state == "stopping":
             if world.now >= end:
                 raise Temporary(f"{component} on {host} still runs after {timeout:g} s.", 5.0)
-            await self._process.turn(0.5)
+            await self._process.spend(0.5)
 
     async def start(self, host: str, component: str, epoch: int) -> None:
         world, found = await self._hosts.guarded(host, epoch)

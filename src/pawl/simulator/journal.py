@@ -19,13 +19,13 @@ class MemoryJournal:
     def events(self, run: str) -> tuple[AnyEvent, ...]:
         return tuple(e for e in self.entries if e.run == run)
 
-    def since(self, mark: int, *runs: str) -> tuple[tuple[AnyEvent, ...], int]:
-        return tuple(e for e in self.entries[mark:] if e.run in runs), len(self.entries)
+    def since(self, cursor: int, *runs: str) -> tuple[tuple[AnyEvent, ...], int]:
+        return tuple(e for e in self.entries[cursor:] if e.run in runs), len(self.entries)
 
-    def written(self) -> int:
+    def change_token(self) -> int:
         return len(self.entries) + len(self._plans)
 
-    def ends(self, run: str, last: int) -> tuple[AnyEvent, ...]:
+    def first_and_last(self, run: str, last: int) -> tuple[AnyEvent, ...]:
         events = self.events(run)
         return events[:1] + events[1:][-last:]
 

@@ -6,7 +6,7 @@ import hashlib
 from dataclasses import dataclass, field
 
 from pawl.model.errors import Fenced
-from pawl.model.facts.cluster import ProcessState, Sums
+from pawl.model.facts.cluster import FileChecksums, ProcessState
 from pawl.ports.hosts import PlanStatus
 
 START_SECONDS = {
@@ -21,7 +21,7 @@ BOOT_SECONDS = 5.0
 NEVER = float("inf")
 
 
-def release(component: str, version: str) -> Sums:
+def release_checksums(component: str, version: str) -> FileChecksums:
     """Return the checksums of the unmodified files of a simulated release."""
     return {component: hashlib.sha256(f"{component}-{version}".encode()).hexdigest()}
 
@@ -30,7 +30,7 @@ def release(component: str, version: str) -> Sums:
 class Unit:
     """The process state of a component.
 
-    `version`, `flags` and `program` (the binary's SHA-256 checksum) are those of the last start.
+    `version`, `flags` and `checksum` (the binary's SHA-256 checksum) are those of the last start.
     `ready_at` is the time from which it serves.
     """
 
@@ -39,7 +39,7 @@ class Unit:
     restarts: int = 0
     version: str = ""
     flags: tuple[str, ...] = ()
-    program: str = ""
+    checksum: str = ""
     ready_at: float = NEVER
     grace: float | None = None
     """For a static pod, the terminationGracePeriodSeconds that it was started with."""
@@ -76,7 +76,7 @@ class SimHost:
     """The accepted epochs by epoch file. Each cluster that uses this host has its own file."""
     plans: dict[tuple[str, str], PlanStatus] = field(default_factory=dict)
     """The status of each started plan, by epoch file and digest."""
-    staged: dict[str, dict[str, Sums]] = field(default_factory=dict)
+    staged: dict[str, dict[str, FileChecksums]] = field(default_factory=dict)
     current: dict[str, str] = field(default_factory=dict)
     flags: dict[str, tuple[str, ...]] = field(default_factory=dict)
     grace: dict[str, float] = field(default_factory=dict)
@@ -118,13 +118,19 @@ class SimHost:
             )
 
     def install(
-        self, component: str, version: str, flags: tuple[str, ...] = (), files: Sums | None = None
+        self,
+        component: str,
+        version: str,
+        flags: tuple[str, ...] = (),
+        files: FileChecksums | None = None,
     ) -> None:
-        self.staged.setdefault(component, {})[version] = files or release(component, version)
+        self.staged.setdefault(component, {})[version] = files or release_checksums(
+            component, version
+        )
         self.current[component] = version
         self.flags[component] = flags
         self.units.setdefault(component, Unit())
 
-    def lies(self, component: str, version: str) -> str:
+    def staged_checksum(self, component: str, version: str) -> str:
         """Return the SHA-256 checksum of a staged binary, or "" if that version is not staged."""
         return self.staged.get(component, {}).get(version, {}).get(component, "")

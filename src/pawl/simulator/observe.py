@@ -80,11 +80,11 @@ def _snapshot(world: World, clock_offset: float) -> ClusterState:
                 name=d.name,
                 desired=d.replicas,
                 ready=world.pods.serving(d),
-                nodes=tuple(sorted({p.node for p in world.pods.of(d)})),
+                nodes=tuple(sorted({p.node for p in world.pods.pods_of(d)})),
             )
             for d in world.pods.deployments
         ),
-        add_ons=tuple(a.seen(world.now, len(world.nodes)) for a in world.add_ons.values()),
+        add_ons=tuple(a.observe(world.now, len(world.nodes)) for a in world.add_ons.values()),
         unread=tuple(unread),
     )
 
@@ -277,7 +277,7 @@ def _budgets(world: World) -> tuple[DisruptionBudget, ...]:
             desired_healthy=d.minimum,
             expected=d.replicas,
             min_available=str(d.minimum),
-            selected=tuple(f"{p.namespace}/{p.name}" for p in world.pods.of(d)),
+            selected=tuple(f"{p.namespace}/{p.name}" for p in world.pods.pods_of(d)),
         )
         for d in world.pods.deployments
         if d.minimum is not None

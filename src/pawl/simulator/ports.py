@@ -13,30 +13,30 @@ from pathlib import Path
 
 import msgspec
 
-from pawl.model.errors import Outdated, StepFailed, Temporary, Unreachable
+from pawl.model.errors import CheckExpired, StepFailed, Temporary, Unreachable
 from pawl.model.facts import marks
 from pawl.model.facts.cluster import BalancerMember, ClusterState, Host, Machine
-from pawl.model.settings.layout import OF_ROLE
+from pawl.model.settings.layout import COMPONENTS_BY_ROLE
 from pawl.model.settings.policy import TimeoutConfig
 from pawl.model.version import Minor, Version
-from pawl.ports.artifacts import Artifact, ArtifactFile, Report, silent
+from pawl.ports.artifacts import Artifact, ArtifactFile, ProgressCallback, ignore_progress
 from pawl.ports.etcd import Hash, MemberRevision, Snapshot
 from pawl.ports.lease import LeaseRecord
-from pawl.ports.machines import Checksums, Image
-from pawl.ports.observer import EVERYTHING, Part
+from pawl.ports.machines import Checksums, MachineImage
+from pawl.ports.observer import ALL_PARTS, StatePart
 from pawl.simulator.kubernetes.workloads import workload_facts
 from pawl.simulator.machine import BOOT_SECONDS, SimHost
 from pawl.simulator.observe import snapshot
 from pawl.simulator.process import API, SSH, SimPort
-from pawl.simulator.world import Entry, World
+from pawl.simulator.world import BalancerEntry, World
 from pawl.workloads.facts import Workloads
 
-SNAPSHOT = 20_000_000
+SNAPSHOT_BYTES = 20_000_000
 OBSERVE = 0.3
 REFRESH = 0.1
-SILENT = 5.0
+CONNECT_TIMEOUT_SECONDS = 5.0
 """The time until a client gives up on a machine that is powered off."""
-CHECKED = TimeoutConfig().check_ttl
+CHECK_TTL_SECONDS = TimeoutConfig().check_ttl
 
 
 class SimClock(SimPort):
@@ -44,36 +44,36 @@ class SimClock(SimPort):
         return self._process.clock.now()
 
     async def sleep(self, seconds: float) -> None:
-        await self._process.turn(max(0.0, seconds))
+        await self._process.spend(max(0.0, seconds))
 
 
 class SimObserver(SimPort):
     async def observe(self, known: ClusterState | None = None) -> ClusterState:
-        return await self._seen(OBSERVE)
+        return await self._observe_for(OBSERVE)
 
-    async def _seen(self, seconds: float) -> ClusterState:
+    async def _observe_for(self, seconds: float) -> ClusterState:
         """Spend `seconds`, and return the state at the end (or at the start, if reads are slow)."""
         process = self._process
         world = process.world
-        if not world.slow_readings:
-            world = await process.turn(seconds)
+        if not world.slow_reads:
+            world = await process.spend(seconds)
             return snapshot(world, process.clock.offset)
         world.advance()
         state = snapshot(world, process.clock.offset)
-        await process.turn(seconds)
+        await process.spend(seconds)
         return state
 
     async def refresh(
-        self, state: ClusterState, *hosts: str, parts: frozenset[Part] = EVERYTHING
+        self, state: ClusterState, *hosts: str, parts: frozenset[StatePart] = ALL_PARTS
     ) -> ClusterState:
         """Refresh only the requested hosts, so that the rest is as stale as with a real
         observer."""
-        fresh = await self._seen(REFRESH)
+        fresh = await self._observe_for(REFRESH)
         world = self._process.world
         if parts & {"api", "nodes"}:
             await self._process.hang()
         elif "etcd" in parts and any(not world.hosts[m].up for m in world.etcd.members):
-            await self._process.turn(SILENT)
+            await self._process.spend(CONNECT_TIMEOUT_SECONDS)
         refreshed = {*hosts, *(n.host for n in state.nodes if n.name in hosts)}
         known = {h.name: h for h in state.hosts}
 
@@ -99,21 +99,21 @@ class SimObserver(SimPort):
         )
 
 
-def in_time(world: World, host: SimHost, since: float | None) -> None:
-    """Raise `Outdated` if the safety check has expired, as the guard script on a host does."""
-    if since is not None and not 0 <= world.now - host.booted - since <= CHECKED:
-        raise Outdated(f"{host.name}: the safety check has expired.", 1.0)
+def require_recent_check(world: World, host: SimHost, since: float | None) -> None:
+    """Raise `CheckExpired` if the safety check has expired, as the guard script on a host does."""
+    if since is not None and not 0 <= world.now - host.booted - since <= CHECK_TTL_SECONDS:
+        raise CheckExpired(f"{host.name}: the safety check has expired.", 1.0)
 
 
 class SimEtcdPort(SimPort):
     async def move_leader(self, leader_host: str, to_host: str, timeout: float) -> None:
-        world = await self._process.turn(API)
+        world = await self._process.spend(API)
         world.trigger("before", "move-leader", to_host)
         etcd = world.etcd
         if etcd.leader != leader_host:
             raise Temporary(f"etcd member {leader_host} is not the leader.", 0.5)
         if not etcd.alive(to_host):
-            await self._process.turn(timeout)
+            await self._process.spend(timeout)
             raise Unreachable(f"move-leader to {to_host} had no answer within {timeout:.0f} s.")
         etcd.lead(to_host)
         world.changed("move-leader", to_host)
@@ -123,7 +123,7 @@ class SimEtcdPort(SimPort):
         raise Unreachable("The simulator does not model etcd revisions.")
 
     async def snapshot(self, host: str, directory: Path, cluster: str) -> Snapshot:
-        world = await self._process.turn(0.9)
+        world = await self._process.spend(0.9)
         if not world.etcd.alive(host):
             raise Unreachable(f"etcd member {host} does not answer.")
         world.changed("snapshot", host)
@@ -131,10 +131,10 @@ class SimEtcdPort(SimPort):
         path = directory / f"{cluster}-{host}-{revision}.db"
         digest = hashlib.sha256(path.name.encode()).hexdigest()
         world.etcd.snapshots[str(path)] = (digest, world.etcd.cluster)
-        return Snapshot(path=path, sha256=digest, size=SNAPSHOT, revision=revision)
+        return Snapshot(path=path, sha256=digest, size=SNAPSHOT_BYTES, revision=revision)
 
-    async def saved(self, path: Path, size: int) -> bool:
-        return str(path) in self._process.world.etcd.snapshots and size == SNAPSHOT
+    async def snapshot_exists(self, path: Path, size: int) -> bool:
+        return str(path) in self._process.world.etcd.snapshots and size == SNAPSHOT_BYTES
 
     async def discard(self, path: Path, sha256: str) -> None:
         snapshots = self._process.world.etcd.snapshots
@@ -144,7 +144,7 @@ class SimEtcdPort(SimPort):
     async def hashes(
         self, of: Collection[str] = (), *, only_ready: bool = False
     ) -> tuple[Hash, ...]:
-        world = await self._process.turn(API)
+        world = await self._process.spend(API)
         etcd = world.etcd
         return tuple(
             Hash(
@@ -158,7 +158,7 @@ class SimEtcdPort(SimPort):
         )
 
     async def downgrade(self, verb: str, minor: str = "") -> str:
-        world = await self._process.turn(API)
+        world = await self._process.spend(API)
         etcd = world.etcd
         match verb:
             case "validate":
@@ -179,17 +179,17 @@ class SimWorkloads(SimPort):
     """The simulated `WorkloadReader`: Deployments with their pods and PDBs."""
 
     async def read(self) -> Workloads:
-        world = await self._called()
+        world = await self._call_api()
         world.settle()
         return workload_facts(world)
 
 
 class SimLease(SimPort):
     async def read(self) -> LeaseRecord | None:
-        return (await self._called(hangs=True)).lease
+        return (await self._call_api(hangs=True)).lease
 
     async def write(self, wanted: LeaseRecord, over: LeaseRecord | None) -> LeaseRecord | None:
-        world = await self._called(hangs=True)
+        world = await self._call_api(hangs=True)
         if "NOSPACE" in world.etcd.alarms:
             raise Temporary("the API refused the lease: etcd has no space left.", 1.0)
         if world.lease != over:
@@ -202,26 +202,26 @@ class SimLease(SimPort):
 class SimBalancer(SimPort):
     async def _reach(self, epoch: int) -> World:
         world = self._process.world
-        await self._process.turn(SSH + world.slow_locks.get(world.balancer_host, 0.0))
+        await self._process.spend(SSH + world.slow_locks.get(world.balancer_host, 0.0))
         if not world.balancer_up:
             raise Unreachable("the load balancer's runtime socket does not answer.")
         world.host(world.balancer_host).fence(world.epoch_file, epoch)
         return world
 
     async def members(self) -> tuple[BalancerMember, ...]:
-        world = await self._process.turn(SSH)
+        world = await self._process.spend(SSH)
         if not world.balancer_up:
             raise Unreachable("the load balancer's runtime socket does not answer.")
         return snapshot(world).balancer
 
-    async def given(self, name: str) -> int | None:
-        world = await self._process.turn(SSH)
+    async def connection_count(self, name: str) -> int | None:
+        world = await self._process.spend(SSH)
         entry = world.balancer[name]
         return int(10 * (world.now if entry.admin == "ready" else entry.drained_at))
 
     async def drain(self, name: str, epoch: int, since: float | None = None) -> None:
         world = await self._reach(epoch)
-        in_time(world, world.hosts[world.balancer_host], since)
+        require_recent_check(world, world.hosts[world.balancer_host], since)
         world.trigger("before", "drain", name)
         entry = world.balancer[name]
         if entry.admin != "drain":
@@ -243,7 +243,7 @@ class SimBalancer(SimPort):
     async def add(self, name: str, address: str, epoch: int) -> None:
         world = await self._reach(epoch)
         if name not in world.balancer:
-            world.balancer[name] = Entry(host=name, admin="maint")
+            world.balancer[name] = BalancerEntry(host=name, admin="maint")
             world.changed("add-to-balancer", name)
 
     async def remove(self, name: str, epoch: int) -> None:
@@ -252,11 +252,15 @@ class SimBalancer(SimPort):
             world.changed("remove-from-balancer", name)
 
 
-def make(world: World, name: str, role: str, pool: str, image: Image) -> SimHost:
+def create_machine(world: World, name: str, role: str, pool: str, image: MachineImage) -> SimHost:
     """Add a machine with this image to the world. The caller must boot it."""
     taken = {h.address for h in world.hosts.values()}
     free = (f"198.18.9.{n}" for n in itertools.count(len(taken) + 1))
-    others = (h.processor for h in world.hosts.values() if marks.base(h.name) == marks.base(name))
+    others = (
+        h.processor
+        for h in world.hosts.values()
+        if marks.base_name(h.name) == marks.base_name(name)
+    )
     host = SimHost(
         name=name,
         processor=next(others, ""),
@@ -269,7 +273,7 @@ def make(world: World, name: str, role: str, pool: str, image: Image) -> SimHost
         epochs={world.epoch_file: image.epoch},
     )
     by_daemonset = any(h.pods for h in world.hosts.values())  # as kubeadm runs kube-proxy
-    for part in (p for p in OF_ROLE[role] if not (p == "kube-proxy" and by_daemonset)):
+    for part in (p for p in COMPONENTS_BY_ROLE[role] if not (p == "kube-proxy" and by_daemonset)):
         version = image.versions["kubernetes"]
         files = world.release(part, version, host.processor)
         host.install(part, version, image.flags.get(part, ()), files)
@@ -281,25 +285,25 @@ def make(world: World, name: str, role: str, pool: str, image: Image) -> SimHost
 
 class SimMachines(SimPort):
     async def list(self) -> tuple[Machine, ...]:
-        return snapshot(await self._process.turn(SSH)).machines
+        return snapshot(await self._process.spend(SSH)).machines
 
-    async def add(self, name: str, role: str, pool: str, image: Image) -> Machine:
-        world = await self._process.turn(SSH)
+    async def add(self, name: str, role: str, pool: str, image: MachineImage) -> Machine:
+        world = await self._process.spend(SSH)
         if name not in world.hosts:
-            make(world, name, role, pool, image)
+            create_machine(world, name, role, pool, image)
             world.later(BOOT_SECONDS, lambda: world.boot(name))
         return await self._booted(name)
 
     async def _booted(self, name: str) -> Machine:
         while not self._process.world.hosts[name].up:
-            await self._process.turn(0.5)
+            await self._process.spend(0.5)
         return next(m for m in snapshot(self._process.world).machines if m.name == name)
 
-    async def may_replace(self, name: str, image: Image) -> None:
+    async def check_replaceable(self, name: str, image: MachineImage) -> None:
         return
 
-    async def replace(self, name: str, image: Image) -> Machine:
-        world = await self._process.turn(SSH)
+    async def replace(self, name: str, image: MachineImage) -> Machine:
+        world = await self._process.spend(SSH)
         world.trigger("before", "replace", name)
         host = world.hosts[name]
         versions = {
@@ -327,20 +331,22 @@ class SimMachines(SimPort):
         return made
 
     async def remove(self, name: str) -> None:
-        world = await self._process.turn(SSH)
+        world = await self._process.spend(SSH)
         if name in world.hosts:
             world.power_off(name)
             del world.hosts[name]
             world.changed("remove-machine", name)
 
-    async def held(self, runs: Mapping[str, str], *, over: bool = True) -> tuple[str, ...]:
+    async def pending_cleanup(
+        self, versions: Mapping[str, str], *, run_ended: bool = True
+    ) -> tuple[str, ...]:
         return ()
 
-    async def give_back(
+    async def clean_up(
         self,
-        runs: Mapping[str, str],
+        versions: Mapping[str, str],
         *,
-        over: bool = True,
+        run_ended: bool = True,
         checksums: Mapping[str, Checksums] | None = None,
     ) -> None:
         return
@@ -352,13 +358,13 @@ class SimArtifacts(SimPort):
         component: str,
         version: Version | str,
         *,
-        processor: str = "",
-        progress: Report = silent,
+        architecture: str = "",
+        progress: ProgressCallback = ignore_progress,
     ) -> Artifact:
-        world = await self._process.turn(0.2)
+        world = await self._process.spend(0.2)
         files = tuple(
             ArtifactFile(name=name, path=Path("/nowhere", name), sha256=sha256, size=1)
-            for name, sha256 in world.release(component, str(version), processor).items()
+            for name, sha256 in world.release(component, str(version), architecture).items()
         )
         at = version if isinstance(version, Version) else Version.parse(version)
         return Artifact(
@@ -369,5 +375,5 @@ class SimArtifacts(SimPort):
             verified_by="the simulator",
         )
 
-    async def held(self, component: str) -> tuple[Version, ...]:
+    async def local_versions(self, component: str) -> tuple[Version, ...]:
         return ()

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 SSH = 0.05
 API = 0.01
-HANGS = 15.0
+API_TIMEOUT_SECONDS = 15.0
 """The time until a client gives up on the API while etcd has no quorum: one timeout for each
 address that it tries."""
 
@@ -37,7 +37,7 @@ class PawlProcess:
     def thaw(self) -> None:
         self._running.set()
 
-    async def turn(self, seconds: float) -> World:
+    async def spend(self, seconds: float) -> World:
         """Let `seconds` of virtual time pass, and return the world."""
         await self._running.wait()
         await asyncio.sleep(seconds)
@@ -48,7 +48,7 @@ class PawlProcess:
     async def hang(self) -> None:
         """Wait for the API timeout if etcd has no quorum."""
         if self.world.etcd.members and not self.world.etcd.has_quorum():
-            await self.turn(HANGS)
+            await self.spend(API_TIMEOUT_SECONDS)
 
 
 class SimPort:
@@ -57,9 +57,9 @@ class SimPort:
     def __init__(self, process: PawlProcess) -> None:
         self._process = process
 
-    async def _called(self, *, hangs: bool = False) -> World:
+    async def _call_api(self, *, hangs: bool = False) -> World:
         """Simulate a Kubernetes API call and return the world. Raises `Unreachable`."""
-        world = await self._process.turn(API)
+        world = await self._process.spend(API)
         if hangs:
             await self._process.hang()
         world.api()

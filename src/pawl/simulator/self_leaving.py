@@ -10,7 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from pawl.model.durations import go_seconds
+from pawl.model.durations import parse_go_duration
 from pawl.model.facts import flags
 from pawl.model.settings.load_balancer import LoadBalancerConfig
 
@@ -18,12 +18,12 @@ if TYPE_CHECKING:
     from pawl.simulator.machine import SimHost
     from pawl.simulator.world import World
 
-BY_KUBELET, BY_SYSTEMD = 30.0, 90.0
+KUBELET_GRACE_SECONDS, SYSTEMD_GRACE_SECONDS = 30.0, 90.0
 """The default times until a stopping process is killed (terminationGracePeriodSeconds and
 DefaultTimeoutStopSec)."""
 
 
-def serves_on(host: SimHost, component: str) -> float:
+def shutdown_seconds(host: SimHost, component: str) -> float:
     """Return how long a component keeps serving after SIGTERM.
 
     For an API server, this is its shutdown delay, limited by the time until it is killed.
@@ -31,40 +31,42 @@ def serves_on(host: SimHost, component: str) -> float:
     unit = host.units[component]
     if component != "kube-apiserver":
         return 0.0
-    delay = go_seconds(flags.value_of(unit.flags, "--shutdown-delay-duration") or "")
-    default_grace = BY_KUBELET if component in host.pods else BY_SYSTEMD
+    delay = parse_go_duration(flags.value_of(unit.flags, "--shutdown-delay-duration") or "")
+    default_grace = KUBELET_GRACE_SECONDS if component in host.pods else SYSTEMD_GRACE_SECONDS
     return min(delay, default_grace if unit.grace is None else unit.grace)
 
 
 @dataclass
-class SelfLeaving:
-    """`notices` is the time in seconds to detect a change in a server's readiness.
+class HealthCheckBalancer:
+    """`detection_seconds` is the time in seconds to detect a change in a server's readiness.
 
     It is None if pawl drains the load balancer or there is none.
     """
 
-    notices: float | None = None
+    detection_seconds: float | None = None
     misses_shutdown: bool = False
     """Whether its health check keeps passing during an API server's shutdown delay."""
     refused: list[tuple[str, float]] = field(default_factory=list)
     """One (API server, seconds) entry for each period in which new connections were refused."""
 
-    def before(self, balancer: LoadBalancerConfig | None) -> None:
+    def configure(self, balancer: LoadBalancerConfig | None) -> None:
         """Apply the load balancer settings from pawl.yaml."""
         uses_health_checks = balancer is not None and balancer.kind == "health"
-        self.notices = balancer.detection_time if balancer and uses_health_checks else None
+        self.detection_seconds = (
+            balancer.detection_time if balancer and uses_health_checks else None
+        )
         self.misses_shutdown = balancer is not None and balancer.misses_shutdown
 
     def stopped(self, world: World, host: str, serves: float) -> None:
         """Record refused connections for a server that was stopped and keeps serving for `serves`
         seconds."""
         others = [n for n, h in world.hosts.items() if "kube-apiserver" in h.units and n != host]
-        if self.notices is None or not others:
+        if self.detection_seconds is None or not others:
             return
         serves = 0.0 if self.misses_shutdown else serves
-        if serves < self.notices:
-            self.refused.append((host, self.notices - serves))
-        since = world.now - self.notices
+        if serves < self.detection_seconds:
+            self.refused.append((host, self.detection_seconds - serves))
+        since = world.now - self.detection_seconds
         if not any(world.hosts[n].units["kube-apiserver"].ready_at <= since for n in others):
             world.violations.append(
                 f"API server {host} was stopped before the load balancer had found another one"

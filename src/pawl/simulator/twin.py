@@ -13,25 +13,27 @@ from msgspec.structs import replace
 
 import pawl.steps
 from pawl.engine.runner import Runner
-from pawl.model.binaries import Binaries, Place, approved
+from pawl.model.binaries import Binaries, HostComponent, approved_checksums
 from pawl.model.events import Approved, RunEnded
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.plan import Plan
 from pawl.model.settings.config import Config
 from pawl.model.version import Minor
-from pawl.rules.hours import NOW
+from pawl.rules.hours import OVERRIDE_APPROVAL
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.etcd import Member
 from pawl.simulator.kubernetes.pods import Deployment, SimNode
 from pawl.simulator.kubernetes.rollout import SimAddOn
-from pawl.simulator.machine import SimHost, Unit, release
+from pawl.simulator.machine import SimHost, Unit, release_checksums
 from pawl.simulator.virtual import EPOCH, run_virtual
-from pawl.simulator.world import Change, Entry
+from pawl.simulator.world import BalancerEntry, Change
 
 RUN = "dry-run"
 
 
-def twin(state: ClusterState, config: Config, binaries: Collection[Binaries] = ()) -> SimCluster:
+def simulate_cluster(
+    state: ClusterState, config: Config, binaries: Collection[Binaries] = ()
+) -> SimCluster:
     """Return a simulated copy of the cluster, with the files whose checksums are in the plan.
 
     Must be called inside a virtual loop.
@@ -67,13 +69,15 @@ def twin(state: ClusterState, config: Config, binaries: Collection[Binaries] = (
                 continue
             staged = copy.staged.setdefault(component, {})
             for name in {version, *installed.ready}:
-                place = Place(host=host.name, component=component, version=name)
-                staged[name] = approved(binaries, place) or release(component, name)
+                place = HostComponent(host=host.name, component=component, version=name)
+                staged[name] = approved_checksums(binaries, place) or release_checksums(
+                    component, name
+                )
             unit = copy.units.setdefault(component, Unit())
             if installed.state in ("", "up"):
                 unit.state = "up"
                 unit.version = installed.version
-                unit.program = copy.lies(component, unit.version)
+                unit.checksum = copy.staged_checksum(component, unit.version)
                 unit.flags, unit.grace = installed.flags, installed.grace
                 unit.ready_at = EPOCH - 3600.0
         world.hosts[host.name] = copy
@@ -84,7 +88,7 @@ def twin(state: ClusterState, config: Config, binaries: Collection[Binaries] = (
         if member.leader:
             world.etcd.leader = member.host
     for entry in state.balancer:
-        world.balancer[entry.host or entry.name] = Entry(
+        world.balancer[entry.host or entry.name] = BalancerEntry(
             host=entry.host or entry.name, admin="ready" if entry.admin == "ready" else "drain"
         )
     if config.load_balancer is not None:
@@ -116,14 +120,14 @@ def twin(state: ClusterState, config: Config, binaries: Collection[Binaries] = (
     return cluster
 
 
-def rehearse(
+def simulate_run(
     plan: Plan, state: ClusterState, config: Config
 ) -> tuple[RunEnded, tuple[Change, ...], tuple[str, ...]]:
     """Run the plan in the simulator. Returns its outcome, changes and invariant violations."""
 
     async def run() -> tuple[RunEnded, tuple[Change, ...], tuple[str, ...]]:
-        cluster = twin(state, config, plan.binaries)
-        for name in sorted({NOW, *(s.approval for s in plan.steps if s.approval)}):
+        cluster = simulate_cluster(state, config, plan.binaries)
+        for name in sorted({OVERRIDE_APPROVAL, *(s.approval for s in plan.steps if s.approval)}):
             # A real run would wait here for an operator's approval or a maintenance window.
             given = Approved(at=EPOCH, run=RUN, digest=plan.digest, name=name, by=RUN)
             cluster.journal.append(given)

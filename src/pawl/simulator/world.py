@@ -20,7 +20,7 @@ from functools import partial
 
 from pawl.model.errors import Unreachable
 from pawl.model.facts import flags
-from pawl.model.facts.cluster import Sums
+from pawl.model.facts.cluster import FileChecksums
 from pawl.model.settings.layout import LayoutConfig
 from pawl.model.version import Minor
 from pawl.ports.lease import LeaseRecord
@@ -29,9 +29,16 @@ from pawl.simulator.etcd import SimEtcd
 from pawl.simulator.kubernetes.holders import Leases
 from pawl.simulator.kubernetes.pods import SimNode, SimPods
 from pawl.simulator.kubernetes.rollout import SimAddOn
-from pawl.simulator.machine import BOOT_SECONDS, NEVER, START_SECONDS, SimHost, Unit, release
+from pawl.simulator.machine import (
+    BOOT_SECONDS,
+    NEVER,
+    START_SECONDS,
+    SimHost,
+    Unit,
+    release_checksums,
+)
 from pawl.simulator.observe import snapshot
-from pawl.simulator.self_leaving import SelfLeaving, serves_on
+from pawl.simulator.self_leaving import HealthCheckBalancer, shutdown_seconds
 from pawl.simulator.virtual import VirtualClock
 
 LOAD_BALANCER = "lb-1"
@@ -52,7 +59,7 @@ class Change:
 
 
 @dataclass
-class Entry:
+class BalancerEntry:
     """A server behind the load balancer."""
 
     host: str
@@ -73,13 +80,13 @@ def listening(world: World, host: str) -> set[int]:
 @dataclass
 class World:
     hosts: dict[str, SimHost] = field(default_factory=dict)
-    balancer: dict[str, Entry] = field(default_factory=dict)
+    balancer: dict[str, BalancerEntry] = field(default_factory=dict)
     has_balancer: bool = True
     balancer_host: str = LOAD_BALANCER
     """The host that records drains. "" means each server's own host, as with a cloud load
     balancer."""
     balancer_up: bool = True
-    self_leaving: SelfLeaving = field(default_factory=SelfLeaving)
+    health_check_balancer: HealthCheckBalancer = field(default_factory=HealthCheckBalancer)
     """The model of a load balancer that pawl cannot drain."""
     machines_provider: bool = True
     epoch_file: str = LayoutConfig().for_cluster("sim").epoch
@@ -94,7 +101,7 @@ class World:
     """The (component, version) pairs that exit right after starting. Use "component@host" to limit
     the fault to one host."""
     never_ready: set[tuple[str, str]] = field(default_factory=set)
-    releases: dict[tuple[str, str, str], Sums] = field(default_factory=dict)
+    releases: dict[tuple[str, str, str], FileChecksums] = field(default_factory=dict)
     """Overrides the files of a release, by (component, version, architecture or "" for any)."""
     bad_checksums: set[tuple[str, str]] = field(default_factory=set)
     lost_images: set[tuple[str, str, str]] = field(default_factory=set)
@@ -107,7 +114,7 @@ class World:
     """The process that holds the package manager's lock, by host."""
     slow_locks: dict[str, float] = field(default_factory=dict)
     """The seconds that a command waits for the host's lock, by host."""
-    slow_readings: bool = False
+    slow_reads: bool = False
     """Whether observations return the state from their start, which is the stalest possible."""
     unready: set[str] = field(default_factory=set)
     """The hosts whose API server is running but not ready."""
@@ -156,10 +163,10 @@ class World:
         finally:
             self._at = before
 
-    def later(self, seconds: float, what: Callable[[], object]) -> None:
-        heapq.heappush(self._heap, (self.now + seconds, next(self._order), what))
+    def later(self, seconds: float, callback: Callable[[], object]) -> None:
+        heapq.heappush(self._heap, (self.now + seconds, next(self._order), callback))
 
-    def forget(self) -> None:
+    def clear_schedule(self) -> None:
         """Cancel all scheduled events."""
         self._heap.clear()
 
@@ -192,9 +199,9 @@ class World:
             callback(self)
             self.settle()
 
-    def on(self, when: str, verb: str, target: str, what: Trigger) -> None:
-        """Call `what` once, immediately before or after an operation on a target."""
-        self.triggers.setdefault((when, verb, target), []).append(what)
+    def on(self, when: str, verb: str, target: str, callback: Trigger) -> None:
+        """Call `callback` once, immediately before or after an operation on a target."""
+        self.triggers.setdefault((when, verb, target), []).append(callback)
 
     # -- machines and units ------------------------------------------------------------------------
 
@@ -227,13 +234,13 @@ class World:
             and Minor.parse(unit.version) != Minor.parse(version)
         ):
             since = self.now
-            self.later(1.0, lambda: self._start_pods_anew(host, since))
+            self.later(1.0, lambda: self._restart_static_pods(host, since))
         unit.version, unit.flags = version, host.flags.get(component, ())
         unit.grace = host.grace.get(component)
-        unit.program = host.lies(component, version)
+        unit.checksum = host.staged_checksum(component, version)
         unit.state, unit.since, unit.restarts = "up", self.now, 0
         unit.ready_at = self.now + START_SECONDS.get(component, 1.0)
-        refused = component == "etcd" and self.etcd.refuses(host)
+        refused = component == "etcd" and self.etcd.fails_to_start(host)
         if refused or self._is_in(self.crashing, host, component, version):
             self._crash_loop(host, component)
         elif self._is_in(self.never_ready, host, component, version):
@@ -242,11 +249,11 @@ class World:
             self.later(START_SECONDS.get(component, 1.0), lambda: self._came_up(host, component))
         return True
 
-    def _start_pods_anew(self, host: SimHost, since: float) -> None:
+    def _restart_static_pods(self, host: SimHost, since: float) -> None:
         """Restart the static pods that started before `since`, as a kubelet of a new minor does."""
         for component in host.pods:
             if host.units[component].up and host.units[component].since < since:
-                delay = serves_on(host, component)
+                delay = shutdown_seconds(host, component)
                 self.stop(host, component)
                 if delay:
                     self.later(delay, partial(self.start, host, component))
@@ -275,7 +282,7 @@ class World:
 
     def _came_up(self, host: SimHost, component: str) -> None:
         if self.runs(host.name, component) and component in ("kubelet", "kube-proxy"):
-            self.pods.reports(host, component)
+            self.pods.register(host, component)
 
     def stop(self, host: SimHost, component: str) -> bool:
         unit = host.units.setdefault(component, Unit())
@@ -287,8 +294,8 @@ class World:
         delay = 0.0
         if component == "kube-apiserver" and unit.up:
             self._stopped_in_service(host)
-            delay = serves_on(host, component)
-            self.self_leaving.stopped(self, host.name, delay)
+            delay = shutdown_seconds(host, component)
+            self.health_check_balancer.stopped(self, host.name, delay)
         unit.state, unit.since, unit.ready_at = "stopping" if delay else "down", self.now, NEVER
         if delay:
             self.later(delay, partial(self._ended, unit, self.now))
@@ -310,9 +317,9 @@ class World:
         for unit in host.units.values():
             unit.state, unit.ready_at = "down", NEVER
 
-    def release(self, component: str, version: str, processor: str = "") -> Sums:
+    def release(self, component: str, version: str, processor: str = "") -> FileChecksums:
         found = (self.releases.get((component, version, kind)) for kind in (processor, ""))
-        return next(filter(None, found), None) or release(component, version)
+        return next(filter(None, found), None) or release_checksums(component, version)
 
     def boot(self, name: str) -> None:
         """Power on a machine, which starts all of its units."""
@@ -357,7 +364,11 @@ class World:
     # -- invariants --------------------------------------------------------------------------------
 
     def _check(self) -> None:
-        for found in (*self.etcd.broken(), *self._control_plane_broken(), *self.pods.broken()):
+        for found in (
+            *self.etcd.violations(),
+            *self._control_plane_broken(),
+            *self.pods.violations(),
+        ):
             if found not in self.violations:
                 self.violations.append(found)
 
@@ -375,5 +386,5 @@ class World:
         )
         if seen != self._skew_seen:
             self._skew_seen = seen
-            broken.extend(skew.breaches(snapshot(self)))
+            broken.extend(skew.skew_violations(snapshot(self)))
         return broken

@@ -18,15 +18,15 @@ from pawl.model.facts import marks
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.plan import Plan, Step
 from pawl.model.settings.layout import CONTROL_PLANE, WORKER
-from pawl.rules.run_view import RunView
+from pawl.rules.run_view import RunState
 from pawl.steps import api_server, component, nodes
 from pawl.steps.executors import perform
 
-HELD = ("nodes", "load balancer")
+REQUIRED_SOURCES = ("nodes", "load balancer")
 """The sources that must be readable to find pawl's cordons and drained API servers."""
 
 
-async def revert_all(ctx: Context, plan: Plan, view: RunView, notes: list[str]) -> str:
+async def revert_all(ctx: Context, plan: Plan, view: RunState, notes: list[str]) -> str:
     """Uncordon nodes, remove taints and return drained API servers to the load balancer.
 
     Args:
@@ -42,30 +42,30 @@ async def revert_all(ctx: Context, plan: Plan, view: RunView, notes: list[str]) 
     """
     completed_hosts: set[str] = set()
     first_error: StepFailed | None = None
-    state = await ctx.look_everywhere()
+    state = await ctx.observe_all()
     for step_id in view.interrupted:
         step = next((s for s in plan.steps if s.id == step_id), None)
-        if step is not None and step.action.half_done(state):
+        if step is not None and step.action.is_half_complete(state):
             try:
-                notes.append(await _finish(ctx, step))
+                notes.append(await _complete_step(ctx, step))
                 completed_hosts.add(step.action.host)
             except StepFailed as error:
                 first_error = first_error or error
-    state = await _seen(ctx)
+    state = await _observe_completely(ctx)
     for node in state.nodes:
-        if node.cordoned_by == ctx.owner or marks.leaving(node):
-            await nodes.give_back(ctx, node.name)
+        if node.cordoned_by == ctx.owner or marks.has_deletion_taint(node):
+            await nodes.uncordon(ctx, node.name)
             notes.append(f"Node {node.name} is schedulable again.")
-        if await nodes.reopen(ctx, node):
+        if await nodes.remove_upgrade_taint(ctx, node):
             notes.append(f"Removed pawl's taint from node {node.name}.")
     notes += await resume_provider(ctx)
-    notes += await releasing.take_back(ctx)
-    notes += await temporary_changes.revert_changes(ctx, all_of_it=True)
-    for host in _out_of_balancer(state):
+    notes += await releasing.reattach_pods(ctx)
+    notes += await temporary_changes.revert_changes(ctx, include_in_use=True)
+    for host in _drained_hosts(state):
         if host in {*view.drained, *completed_hosts}:
             await api_server.enter_balancer(ctx, host)
             notes.append(f"Returned API server {host} to the load balancer.")
-        elif host in _hosts_of(plan):
+        elif host in _api_server_hosts(plan):
             notes.append(f"API server {host} stays drained, because this run did not drain it.")
     if first_error is not None:
         raise first_error
@@ -91,7 +91,9 @@ async def resume_provider(ctx: Context, *, run_ended: bool = True) -> list[str]:
         if (release := ctx.state.installed(m.name, component_name).runs)
     }
     suspended = (
-        await provider.held(running_versions, over=run_ended) if provider is not None else ()
+        await provider.pending_cleanup(running_versions, run_ended=run_ended)
+        if provider is not None
+        else ()
     )
     if provider is None or not suspended:
         return []
@@ -106,24 +108,24 @@ async def resume_provider(ctx: Context, *, run_ended: bool = True) -> list[str]:
         if m.name in running_versions
     }
     async with ctx.effect("give-back-machines", " ".join(suspended), on_host=False):
-        await provider.give_back(running_versions, over=run_ended, checksums=checksums)
+        await provider.clean_up(running_versions, run_ended=run_ended, checksums=checksums)
     return [*suspended]
 
 
-async def _seen(ctx: Context) -> ClusterState:
+async def _observe_completely(ctx: Context) -> ClusterState:
     """Observe the cluster, and raise `Unreachable` if the nodes or the load balancer cannot be
     read.
 
     Without the node list, pawl would miss its cordons, and a completed abort cannot be repeated.
     """
-    state = await ctx.look_everywhere()
+    state = await ctx.observe_all()
     for unread in state.unread:
-        if unread.source in HELD:
+        if unread.source in REQUIRED_SOURCES:
             raise Unreachable(f"{unread.source} could not be read: {unread.why}")
     return state
 
 
-def _out_of_balancer(state: ClusterState) -> list[str]:
+def _drained_hosts(state: ClusterState) -> list[str]:
     """Return the hosts whose API server is ready but drained in the load balancer."""
     return [
         b.host
@@ -132,19 +134,19 @@ def _out_of_balancer(state: ClusterState) -> list[str]:
     ]
 
 
-def _hosts_of(plan: Plan) -> set[str]:
+def _api_server_hosts(plan: Plan) -> set[str]:
     """Return the hosts whose API server the plan restarts."""
     return {s.action.host for s in plan.steps if isinstance(s.action, RollApiServer)}
 
 
-async def _finish(ctx: Context, step: Step) -> str:
+async def _complete_step(ctx: Context, step: Step) -> str:
     """Complete or roll back a half-completed step, and return a description of the outcome."""
     ctx.step = replace(ctx.step, id=step.id)
     for is_last_attempt in (False, False, True):
         try:
             await perform(step.action, ctx)
             return f"Completed the interrupted step {step.id}."
-        except component.WentBack as error:
+        except component.RolledBack as error:
             return f"Rolled back the interrupted step {step.id}: {error}"
         except (StepFailed, Unreachable) as error:
             if is_last_attempt or not isinstance(error, Temporary | Unreachable):

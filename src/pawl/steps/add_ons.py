@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from pawl.engine.context import Context
 from pawl.model.actions import InstallAddOn, SetAddOnImages, UpgradeAddOns
-from pawl.model.binaries import Place
+from pawl.model.binaries import HostComponent
 from pawl.model.errors import StepFailed
-from pawl.model.facts.add_ons import OF_KUBEADM, name_of, release_of
+from pawl.model.facts.add_ons import KUBEADM_ADD_ONS, name_of, release_of
 from pawl.model.facts.cluster import AddOn
 from pawl.model.settings.add_ons import AddOnConfig
 from pawl.steps import component, staging
@@ -23,15 +23,15 @@ async def upgrade_add_ons(action: UpgradeAddOns, ctx: Context) -> str:
     kubeadm, host, version = ctx.tools.kubeadm, action.host, action.target
     if kubeadm is None:
         raise StepFailed("`layout.kind` is no longer kubeadm. Create a new plan with `pawl plan`.")
-    await staging.lay_again(ctx, Place(host=host, component="kubelet", version=version))
-    release = component.release(ctx, host, "kubelet", version)
-    found = [await ctx.tools.add_ons.read(w) for w in OF_KUBEADM if w in action.old]
-    managed = {a.workload: OF_KUBEADM[a.workload] for a in found if a and not a.kept_by_others}
+    await staging.ensure_staged(ctx, HostComponent(host=host, component="kubelet", version=version))
+    release = component.approved_release(ctx, host, "kubelet", version)
+    found = [await ctx.tools.add_ons.read(w) for w in KUBEADM_ADD_ONS if w in action.old]
+    managed = {a.workload: KUBEADM_ADD_ONS[a.workload] for a in found if a and not a.kept_by_others}
     for name in managed.values():
         async with ctx.effect("kubeadm-upgrade", f"{host} {name} {version}") as epoch:
             await kubeadm.upgrade(host, name, release, epoch)
     for workload in reversed(managed):
-        await _rolled_out(ctx, workload)
+        await _wait_for_rollout(ctx, workload)
     if not managed:
         return "this cluster no longer has a kube-proxy or CoreDNS that kubeadm manages."
     return f"upgraded {' and '.join(sorted(managed.values()))} with kubeadm {version}."
@@ -43,7 +43,7 @@ async def set_add_on_images(action: SetAddOnImages, ctx: Context) -> str:
     if (await _read(ctx, workload)).images != action.images:
         async with ctx.effect("set-images", workload, on_host=False):
             await ctx.tools.add_ons.set_images(workload, action.images)
-    await _rolled_out(ctx, workload)
+    await _wait_for_rollout(ctx, workload)
     return f"{name_of(workload)} runs {', '.join(image for _, image in action.images)} everywhere."
 
 
@@ -53,15 +53,19 @@ async def install_add_on(action: InstallAddOn, ctx: Context) -> str:
 
     A rollback skips these checks, because the add-on may be broken.
     """
-    workload, name, settings = action.workload, name_of(action.workload), _as_approved(action, ctx)
+    workload, name, settings = (
+        action.workload,
+        name_of(action.workload),
+        _approved_settings(action, ctx),
+    )
     running = release_of(await _read(ctx, workload))
     if running not in (action.old, action.new):
         raise StepFailed(
             f"{name} runs {running or 'an image without a version'}, but the plan changes it from "
             f"{action.old} to {action.new}. It was changed outside pawl. Create a new plan."
         )
-    if running == action.old and not action.goes_back:
-        await _rolled_out(ctx, workload)
+    if running == action.old and not action.is_rollback:
+        await _wait_for_rollout(ctx, workload)
         for version in (action.old, action.new):
             ctx.waiting(f"a dry run of the command that installs {name} {version}.")
             await ctx.tools.add_ons.install(settings, version, dry_run=True)
@@ -74,11 +78,11 @@ async def install_add_on(action: InstallAddOn, ctx: Context) -> str:
             f"the command that installs {name} {action.new} succeeded, but {workload} runs "
             f"{running or 'an image without a version'}. Check the add-on's `install` in pawl.yaml."
         )
-    await _rolled_out(ctx, workload)
+    await _wait_for_rollout(ctx, workload)
     return f"{name} runs {action.new} everywhere."
 
 
-def _as_approved(action: InstallAddOn, ctx: Context) -> AddOnConfig:
+def _approved_settings(action: InstallAddOn, ctx: Context) -> AddOnConfig:
     """Return the add-on's settings. Raises `StepFailed` if its command differs from the plan's."""
     for settings in ctx.tools.config.add_ons:
         if (settings.workload, settings.install) == (action.workload, action.install):
@@ -96,7 +100,7 @@ async def _read(ctx: Context, workload: str) -> AddOn:
     return found
 
 
-async def _rolled_out(ctx: Context, workload: str) -> None:
+async def _wait_for_rollout(ctx: Context, workload: str) -> None:
     """Wait until the workload's rollout is complete.
 
     Raises `StepFailed` if no new pod becomes available for `timeouts.daemonsets_ready` seconds.
@@ -107,12 +111,12 @@ async def _rolled_out(ctx: Context, workload: str) -> None:
         return (await _read(ctx, workload)).rolling
 
     seconds, previous = ctx.timeouts.daemonsets_ready, ""
-    while seconds and (reason := await ctx.asked(blocker, seconds)):
+    while seconds and (reason := await ctx.poll(blocker, seconds)):
         if reason == previous:
             namespace, kind, name = workload.split("/")
-            await ctx.look_everywhere()
+            await ctx.observe_all()
             raise StepFailed(
                 f"{reason}, with no progress for {seconds:.0f} s. Check `kubectl -n {namespace} "
-                f"describe {kind.lower()}/{name}`, then run `pawl resume`. {ctx.way_back()}"
+                f"describe {kind.lower()}/{name}`, then run `pawl resume`. {ctx.rollback_advice()}"
             )
         previous = reason

@@ -14,41 +14,41 @@ from __future__ import annotations
 from contextlib import suppress
 from functools import partial
 
-from pawl.drain.node_marks import once
-from pawl.engine.context import Context, Interrupted, Late, Why
-from pawl.model.actions import FinishEmulation, SwapApiServer
+from pawl.drain.node_marks import pause_if_repeated
+from pawl.engine.context import Condition, Context, Interrupted, WaitTimeout
+from pawl.model.actions import FinalizeApiServer, UpgradeApiServer
 from pawl.model.actions.api_server import RollApiServer
 from pawl.model.errors import StepFailed, Temporary, Unreachable
 from pawl.model.facts import flags
 from pawl.model.facts.cluster import BalancerMember, ClusterState, Host
-from pawl.model.plural import some
-from pawl.model.settings.balancing import Times
+from pawl.model.plural import abbreviate
+from pawl.model.settings.balancing import BalancerTiming
 from pawl.model.version import Minor
 from pawl.ports.balancer import Balancer
-from pawl.ports.observer import Part
+from pawl.ports.observer import StatePart
 from pawl.rules import drift
 from pawl.steps import component
 from pawl.steps.executors import performs
-from pawl.steps.reachability import reachable
+from pawl.steps.reachability import wait_for_host
 
 COMPONENT = "kube-apiserver"
-SERVING: frozenset[Part] = frozenset({"api", "balancer"})
+SERVING: frozenset[StatePart] = frozenset({"api", "balancer"})
 """The parts of the cluster state that show whether the API servers are serving traffic."""
 
 
-@performs(SwapApiServer)
-async def upgrade_api_server(action: SwapApiServer, ctx: Context) -> str:
-    installed = (await reachable(ctx, action.host)).of(COMPONENT)
+@performs(UpgradeApiServer)
+async def upgrade_api_server(action: UpgradeApiServer, ctx: Context) -> str:
+    installed = (await wait_for_host(ctx, action.host)).component(COMPONENT)
     is_old = installed.chosen == action.source
     await _restart(ctx, action, flags.emulated_minor(installed.flags) if is_old else "")
     emulates = f", emulates {action.emulate}" if action.emulate else ""
     return f"API server {action.host} runs {action.target}{emulates} and is ready."
 
 
-@performs(FinishEmulation)
-async def finalize_api_server(action: FinishEmulation, ctx: Context) -> str:
-    host = await reachable(ctx, action.host)
-    await _restart(ctx, action, emulated_before(ctx, host))
+@performs(FinalizeApiServer)
+async def finalize_api_server(action: FinalizeApiServer, ctx: Context) -> str:
+    host = await wait_for_host(ctx, action.host)
+    await _restart(ctx, action, previous_emulation_of(ctx, host))
     return f"API server {action.host} serves {action.target} without emulation."
 
 
@@ -67,17 +67,17 @@ async def _restart(ctx: Context, action: RollApiServer, previous_emulation: str)
         while await server.needs_stop():
             await server.prepare()
             await _drain(ctx, host)
-            await server.stop(partial(must_serve, host))
+            await server.stop(partial(stop_blocker, host))
         await server.install()
         try:
             await server.start()
-            await server.wait_until(partial(ready_as, host, action.target, action.emulate))
-        except Late as cause:
+            await server.wait_until(partial(unready_reason, host, action.target, action.emulate))
+        except WaitTimeout as cause:
             async with server.rollback(cause) as version:
                 await server.restart_previous()
-                await server.wait_until(partial(ready_as, host, version, previous_emulation))
+                await server.wait_until(partial(unready_reason, host, version, previous_emulation))
         await server.verify_checksum()
-    except component.WentBack:
+    except component.RolledBack:
         await enter_balancer(ctx, host)
         raise
     await enter_balancer(ctx, host)
@@ -87,28 +87,31 @@ async def _drain(ctx: Context, host: str) -> None:
     """Drain the API server from the load balancer, and re-enable it if the drain times out."""
     try:
         await leave_balancer(ctx, host)
-    except Late:
+    except WaitTimeout:
         with suppress(StepFailed, Unreachable):
             await enter_balancer(ctx, host)
         raise
 
 
-def emulated_before(ctx: Context, found: Host) -> str:
+def previous_emulation_of(ctx: Context, host: Host) -> str:
     """Return the minor version that the host's API server emulated before this step.
 
     If an earlier attempt has already removed its flag, the other API servers' value is used.
     """
-    if own := flags.emulated_minor(found.of(COMPONENT).flags):
+    if own := flags.emulated_minor(host.component(COMPONENT).flags):
         return own
-    others = {flags.emulated_minor(h.of(COMPONENT).flags) for h in ctx.state.hosts} - {""}
+    others = {flags.emulated_minor(h.component(COMPONENT).flags) for h in ctx.state.hosts} - {""}
     return min(others, default="")
 
 
-def ready_as(host: str, version: str, emulate: str, state: ClusterState) -> str:
+def unready_reason(host: str, version: str, emulate: str, state: ClusterState) -> str:
     """Return why the API server is not ready with this version and emulation, or ""."""
     server = state.api_server(host)
     if server is None or server.version is None:
-        return f"API server {host} does not respond yet{drift.because(COMPONENT, host, state)}."
+        return (
+            f"API server {host} does not respond "
+            f"yet{drift.read_error_suffix(COMPONENT, host, state)}."
+        )
     if server.version != version:
         return f"API server {host} reports version {server.version}, not {version}."
     # Servers before 1.33 do not report their emulated version. Their flags were compared instead.
@@ -116,12 +119,14 @@ def ready_as(host: str, version: str, emulate: str, state: ClusterState) -> str:
     if server.emulation_version and Minor.parse(server.emulation_version) != expected:
         return f"API server {host} emulates {server.emulation_version}, not {expected}."
     if not server.ready:
-        failing = some([c.name for c in server.checks if not c.ok], 1)
+        failing = abbreviate([c.name for c in server.checks if not c.ok], 1)
         return f"API server {host} is not ready yet{f' ({failing})' if failing else ''}."
     return ""
 
 
-async def entry_of(balancer: Balancer, host: str, state: ClusterState) -> BalancerMember | None:
+async def balancer_entry(
+    balancer: Balancer, host: str, state: ClusterState
+) -> BalancerMember | None:
     """Return the server's entry in the load balancer, or None if it has none.
 
     If the cluster state has no entry, the load balancer is queried directly, so that an unreachable
@@ -133,7 +138,7 @@ async def entry_of(balancer: Balancer, host: str, state: ClusterState) -> Balanc
     return next((m for m in await balancer.members() if m.host == host), None)
 
 
-def must_serve(host: str, state: ClusterState) -> str:
+def stop_blocker(host: str, state: ClusterState) -> str:
     """Return why this API server cannot be stopped, or "" if all the others are serving."""
     unavailable = [
         a.host
@@ -154,19 +159,22 @@ async def leave_balancer(ctx: Context, host: str) -> None:
     failed since, it is re-enabled until the other recovers. In a cluster with a single API server,
     nothing is drained.
     """
-    state = await ctx.look(parts=SERVING)
+    state = await ctx.observe(parts=SERVING)
     if [a.host for a in state.api_servers] == [host]:
         return
     member, server = state.balancer_member(host), state.api_server(host)
-    if must_serve(host, state) and member and member.admin != "ready" and server and server.ready:
+    if stop_blocker(host, state) and member and member.admin != "ready" and server and server.ready:
         await enter_balancer(ctx, host)
     state = await ctx.until(
-        partial(must_serve, host), seconds=ctx.policy.recovery_timeout, safe=True, parts=SERVING
+        partial(stop_blocker, host),
+        seconds=ctx.policy.recovery_timeout,
+        interruptible=True,
+        parts=SERVING,
     )
     balancer = ctx.tools.balancer
     if balancer is None:
         return
-    entry = await entry_of(balancer, host, state)
+    entry = await balancer_entry(balancer, host, state)
     if entry is None:
         return
     drained = entry.admin != "ready"
@@ -175,19 +183,19 @@ async def leave_balancer(ctx: Context, host: str) -> None:
     async def check_and_drain() -> None:
         async with ctx.effect("drain-balancer", host) as epoch:
             since = await _balancer_uptime(ctx)
-            if why := must_serve(host, await ctx.look(parts=SERVING)):
+            if why := stop_blocker(host, await ctx.observe(parts=SERVING)):
                 raise Temporary(why, 1.0)
             await balancer.drain(entry.name, epoch, since)
 
     while True:
         if not drained:
-            await ctx.promptly(check_and_drain)
+            await ctx.check_then_act(check_and_drain)
         try:
-            await ctx.until(partial(_out, host), seconds=seconds, parts=SERVING)
-            await _quiet(ctx, balancer, entry)
+            await ctx.until(partial(_confirm_drained, host), seconds=seconds, parts=SERVING)
+            await _wait_for_idle(ctx, balancer, entry)
             return
-        except PutBack:
-            once(
+        except DrainReverted:
+            pause_if_repeated(
                 ctx,
                 (host, "drain"),
                 f"The load balancer sends traffic to {host} again, although pawl has drained it "
@@ -196,18 +204,19 @@ async def leave_balancer(ctx: Context, host: str) -> None:
             drained = False
 
 
-class PutBack(Exception):
+class DrainReverted(Exception):
     """A drained server receives new connections again, for example after a load balancer
     restart."""
 
 
-def _out(host: str, state: ClusterState) -> str:
-    """Return why the drain cannot be confirmed yet, or "". Raises `PutBack` if it was undone."""
+def _confirm_drained(host: str, state: ClusterState) -> str:
+    """Return why the drain cannot be confirmed yet, or "". Raises `DrainReverted` if it was
+    undone."""
     member = state.balancer_member(host)
     if member is None:
         return f"the load balancer does not report whether {host} is drained."
     if member.admin == "ready":
-        raise PutBack
+        raise DrainReverted
     return ""
 
 
@@ -217,7 +226,7 @@ async def _balancer_uptime(ctx: Context) -> float | None:
     return await ctx.tools.hosts.uptime(config.host) if config and config.host else None
 
 
-async def _quiet(ctx: Context, balancer: Balancer, entry: BalancerMember) -> None:
+async def _wait_for_idle(ctx: Context, balancer: Balancer, entry: BalancerMember) -> None:
     """Wait until no new connections arrive and in-flight requests have had time to finish.
 
     Clients such as kubelets and controllers reuse their HTTP/2 connections indefinitely, so a busy
@@ -228,12 +237,12 @@ async def _quiet(ctx: Context, balancer: Balancer, entry: BalancerMember) -> Non
     drained, so pawl counts the connections. If the run is stopped during this wait, the server is
     re-enabled first.
     """
-    host, times = entry.host, _times(ctx)
+    host, times = entry.host, _balancer_times(ctx)
     drained_at = last_connection_at = ctx.now()
     last_count: int | None = None
     while True:
-        _out(host, await ctx.look(parts=SERVING))
-        count = await balancer.given(entry.name)
+        _confirm_drained(host, await ctx.observe(parts=SERVING))
+        count = await balancer.connection_count(entry.name)
         now = ctx.now()
         if count is None or count != last_count:
             last_count, last_connection_at = count, now
@@ -257,19 +266,19 @@ async def _quiet(ctx: Context, balancer: Balancer, entry: BalancerMember) -> Non
         await ctx.sleep(times.apart)
 
 
-def _times(ctx: Context) -> Times:
+def _balancer_times(ctx: Context) -> BalancerTiming:
     """Return the delays of the configured kind of load balancer."""
     config = ctx.tools.config.load_balancer
-    return config.times if config else Times()
+    return config.times if config else BalancerTiming()
 
 
 async def start(ctx: Context, host: str) -> None:
     """Start the API server if it is not running."""
-    if not (await reachable(ctx, host)).of(COMPONENT).up:
+    if not (await wait_for_host(ctx, host)).component(COMPONENT).up:
         await component.start(ctx, host, COMPONENT)
 
 
-async def serve_again(ctx: Context, host: str) -> None:
+async def start_and_rejoin(ctx: Context, host: str) -> None:
     """Start the API server if needed, and return it to the load balancer once it is ready."""
     await start(ctx, host)
     await enter_balancer(ctx, host)
@@ -280,7 +289,7 @@ async def enter_balancer(ctx: Context, host: str) -> None:
 
     A load balancer that pawl does not control is given time to notice through its health check.
     """
-    state = await ctx.look(parts=SERVING)
+    state = await ctx.observe(parts=SERVING)
     balancer, config = ctx.tools.balancer, ctx.tools.config.load_balancer
 
     def ready(current: ClusterState) -> str:
@@ -288,16 +297,16 @@ async def enter_balancer(ctx: Context, host: str) -> None:
         is_ready = server is not None and server.ready
         return "" if is_ready else f"API server {host} is not ready to rejoin the load balancer."
 
-    entry = await entry_of(balancer, host, state) if balancer else None
+    entry = await balancer_entry(balancer, host, state) if balancer else None
     if balancer and entry:
         await _join(ctx, balancer, entry, ready)
-    if config and not config.driven:
+    if config and not config.is_managed:
         seconds = config.detection_time
         timeout = ctx.timeouts.apiserver_ready + seconds
-        await ctx.until_stable(ready, apart=seconds, seconds=timeout, parts=SERVING)
+        await ctx.wait_until_stable(ready, stable_seconds=seconds, seconds=timeout, parts=SERVING)
 
 
-async def _join(ctx: Context, balancer: Balancer, entry: BalancerMember, ready: Why) -> None:
+async def _join(ctx: Context, balancer: Balancer, entry: BalancerMember, ready: Condition) -> None:
     """Enable a server in the load balancer once it is ready, and wait for its health check."""
     host = entry.host
     await ctx.until(ready, seconds=ctx.timeouts.apiserver_ready, parts=SERVING)
@@ -311,7 +320,7 @@ async def _join(ctx: Context, balancer: Balancer, entry: BalancerMember, ready: 
             return f"{host} is not in the load balancer yet."
         return "" if member.check == "up" else f"the load balancer still reports {host} as down."
 
-    times = _times(ctx)
+    times = _balancer_times(ctx)
     await ctx.until(
         up,
         seconds=ctx.timeouts.apiserver_ready + 2 * times.returns,

@@ -7,8 +7,8 @@ from pathlib import Path
 from pawl.engine.context import Context
 from pawl.model import backup
 from pawl.model.actions import BackupEtcd
-from pawl.model.backup import Backup, Kept
-from pawl.model.binaries import Place
+from pawl.model.backup import Backup, BackupRecord
+from pawl.model.binaries import HostComponent
 from pawl.model.errors import StepFailed
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.version import Version
@@ -19,7 +19,7 @@ from pawl.steps import etcd_health, staging
 from pawl.steps.executors import performs
 
 
-def directory_of(ctx: Context) -> Path:
+def backup_directory(ctx: Context) -> Path:
     configured = ctx.tools.config.backup.directory
     if not configured:
         raise StepFailed("pawl.yaml does not configure a backup directory. Set backup.directory.")
@@ -33,16 +33,18 @@ async def backup_etcd(action: BackupEtcd, ctx: Context) -> str:
 
 async def _back_up(action: BackupEtcd, ctx: Context, step: str) -> str:
     """Save a snapshot, verify it with a test restore, and record it as the backup of `step`."""
-    directory = directory_of(ctx)
-    state = await ctx.look(parts=etcd_health.ETCD)
+    directory = backup_directory(ctx)
+    state = await ctx.observe(parts=etcd_health.ETCD)
     host = _source(state, action.host)
     cluster = ctx.tools.config.cluster
     async with ctx.effect("snapshot", host, on_host=False):
         snapshot = await ctx.tools.etcd.snapshot(host, directory, cluster)
     version = version_of("etcd", member, state) if (member := state.member(host)) else None
-    if version and ctx.tools.runtime.comes_as("etcd") in ("image", "file"):
+    if version and ctx.tools.runtime.delivery("etcd") in ("image", "file"):
         for each in state.voters:  # its etcdutl lies elsewhere; each member may need it
-            await staging.lay(ctx, Place(host=each.host, component="etcd", version=str(version)))
+            await staging.stage(
+                ctx, HostComponent(host=each.host, component="etcd", version=str(version))
+            )
     async with ctx.effect("restore-proof", host) as epoch:
         proof = await ctx.tools.hosts.restore_snapshot(
             host, snapshot.path, snapshot.revision, epoch, _tool_checksums(ctx)
@@ -79,14 +81,18 @@ def _source(state: ClusterState, planned: str) -> str:
     return healthy[0].host
 
 
-async def renewed(ctx: Context) -> str:
+async def refresh_snapshot(ctx: Context) -> str:
     """Take a new snapshot if the preceding step's is older than `backup.max_age`.
 
     Returns a note about the new snapshot, or "" if none was needed.
     """
     for step in ctx.plan.steps:
         if isinstance(step.action, BackupEtcd) and step.id in ctx.step.after:
-            own = [k for k in await _there(ctx) if (k.run, k.backup.step) == (ctx.run, step.id)]
+            own = [
+                k
+                for k in await _existing_backups(ctx)
+                if (k.run, k.backup.step) == (ctx.run, step.id)
+            ]
             age = ctx.tools.clock.now() - own[-1].at if own else float("inf")
             if not 0 <= age <= ctx.tools.config.backup.max_age:
                 note = await _back_up(step.action, ctx, step.id)
@@ -94,21 +100,21 @@ async def renewed(ctx: Context) -> str:
     return ""
 
 
-async def _there(ctx: Context) -> list[Kept]:
+async def _existing_backups(ctx: Context) -> list[BackupRecord]:
     """Return the recorded backups of all runs whose files still exist."""
-    records = backup.kept(ctx.tools.journal.evidence(backup.EVIDENCE))
+    records = backup.recorded_backups(ctx.tools.journal.evidence(backup.EVIDENCE))
     etcd = ctx.tools.etcd
-    return [k for k in records if await etcd.saved(Path(k.backup.path), k.backup.size)]
+    return [k for k in records if await etcd.snapshot_exists(Path(k.backup.path), k.backup.size)]
 
 
 async def _prune(ctx: Context, directory: Path) -> None:
     """Delete this cluster's expired backups in `directory`."""
-    existing = [k for k in await _there(ctx) if Path(k.backup.path).parent == directory]
+    existing = [k for k in await _existing_backups(ctx) if Path(k.backup.path).parent == directory]
     journal = ctx.tools.journal
     open_runs = {
         run
         for run in {k.run for k in existing}
         if run_view.fold(journal.events(run)).outcome not in run_view.ENDED
     }
-    for old in backup.outdated(existing, ctx.tools.config.backup.keep, open_runs):
+    for old in backup.expired_backups(existing, ctx.tools.config.backup.keep, open_runs):
         await ctx.tools.etcd.discard(Path(old.backup.path), old.backup.sha256)

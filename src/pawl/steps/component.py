@@ -23,21 +23,21 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from pawl.engine.context import HOSTS, Context, Late, Why
+from pawl.engine.context import HOSTS_ONLY, Condition, Context, WaitTimeout
 from pawl.model.actions.action import Swap
-from pawl.model.binaries import Place
+from pawl.model.binaries import HostComponent
 from pawl.model.errors import ArtifactError, StepFailed, Temporary, Unreachable
 from pawl.model.events import Rollback
 from pawl.model.facts import flags
 from pawl.model.facts.cluster import ClusterState, Host, Installed
 from pawl.model.graceful_stop import GracefulStop
-from pawl.ports.hosts import Release
-from pawl.ports.observer import Part
+from pawl.ports.hosts import HostRelease
+from pawl.ports.observer import StatePart
 from pawl.steps import programs, staging, startup, startup_failure
-from pawl.steps.reachability import reachable, silent
+from pawl.steps.reachability import unreachable_reason, wait_for_host
 from pawl.steps.startup_failure import CRASHES
 
-HOST_EVERY = 1.0
+HOST_POLL_SECONDS = 1.0
 """The interval in seconds for polling a host while a component with its own health endpoint starts.
 Each poll uses about 0.1 s of the host's CPU time (measured), which slows down the start."""
 MAX_OBSERVATIONS = 12
@@ -45,15 +45,15 @@ MAX_OBSERVATIONS = 12
 KUBELET_POLLS = 6
 """The number of polls, one second apart, in which a kubelet must be up after a rollback."""
 
-Flags = Callable[[tuple[str, ...]], tuple[str, ...]]
+FlagEditor = Callable[[tuple[str, ...]], tuple[str, ...]]
 """An idempotent function from a component's current flags to those for its next start."""
 
 
-class WentBack(StepFailed):
+class RolledBack(StepFailed):
     """The step failed, and the component is healthy again at its previous version."""
 
 
-class Untouched(StepFailed):
+class FailedBeforeStop(StepFailed):
     """The step failed before it stopped anything, so a drained node can be uncordoned."""
 
 
@@ -76,10 +76,10 @@ class Upgrade:
         ctx: Context,
         action: Swap,
         *,
-        parts: frozenset[Part],
+        parts: frozenset[StatePart],
         timeout: float,
-        flags: Flags = _unchanged,
-        previous_flags: Flags = _unchanged,
+        flags: FlagEditor = _unchanged,
+        previous_flags: FlagEditor = _unchanged,
     ) -> None:
         self._ctx, self._action = ctx, action
         self._parts, self._timeout = parts, timeout
@@ -91,7 +91,7 @@ class Upgrade:
     @property
     def installed(self) -> Installed:
         """Return the component as it was last observed on the host."""
-        return self._host.of(self._name)
+        return self._host.component(self._name)
 
     async def needs_stop(self) -> bool:
         """Return whether the component is running with the wrong version, flags or binary."""
@@ -101,31 +101,31 @@ class Upgrade:
         target = self._action.target
         if not (self.installed.chosen == self.installed.version == target and self._has_flags()):
             return True
-        state = await self._ctx.look(self._host_name, parts=self._parts)
+        state = await self._ctx.observe(self._host_name, parts=self._parts)
         return self._action.reports_other_version(state) or bool(
-            await programs.other(self._ctx, self._place(target))
+            await programs.checksum_mismatch(self._ctx, self._place(target))
         )
 
     async def prepare(self, *, can_roll_back: bool = True) -> None:
         """Stage the new and the old binaries, and verify that the component can start again.
 
         Raises:
-            Untouched: Stopping the component would leave it down.
+            FailedBeforeStop: Stopping the component would leave it down.
         """
         ctx, action = self._ctx, self._action
         try:
-            await staging.lay_again(ctx, self._place(action.target))
+            await staging.ensure_staged(ctx, self._place(action.target))
             if can_roll_back and self._changes_binary():
-                await staging.lay_again(ctx, self._place(action.source))
+                await staging.ensure_staged(ctx, self._place(action.source))
             await startup.require_restartable(ctx, self._host_name)
-            if ctx.tools.runtime.comes_as(self._name) == "packages":
-                await _nobody_installs(ctx, self._host_name)
+            if ctx.tools.runtime.delivery(self._name) == "packages":
+                await _wait_for_package_manager(ctx, self._host_name)
         except Temporary:
             raise
         except (ArtifactError, StepFailed) as error:
-            raise Untouched(str(error)) from error
+            raise FailedBeforeStop(str(error)) from error
 
-    async def stop(self, blocker: Why | None = None) -> None:
+    async def stop(self, blocker: Condition | None = None) -> None:
         """Stop the component, unless `blocker` returns a reason immediately before the stop."""
         version = self.installed.runs or self._action.source
         await stop(self._ctx, self._host_name, self._name, version, blocker, self._parts)
@@ -135,8 +135,8 @@ class Upgrade:
         ctx, target = self._ctx, self._action.target
         while not self.installed.up:
             is_selected = self.installed.chosen == target
-            if not (is_selected and await programs.lie_there(ctx, self._place(target))):
-                await switch(ctx, self._host_name, self._name, target)
+            if not (is_selected and await programs.is_staged(ctx, self._place(target))):
+                await select_version(ctx, self._host_name, self._name, target)
             elif not self._has_flags():
                 await set_flags(ctx, self._host, self._name, self._flags)
             else:
@@ -145,24 +145,24 @@ class Upgrade:
                 raise Temporary(f"{self._label} was started before it was configured.", delay=1.0)
 
     async def start(self) -> None:
-        """Start the component if it is stopped. Raises `Late` if it does not start."""
+        """Start the component if it is stopped. Raises `WaitTimeout` if it does not start."""
         if not self.installed.up:
             await start(self._ctx, self._host_name, self._name)
 
-    async def wait_until(self, healthy: Why) -> None:
+    async def wait_until(self, healthy: Condition) -> None:
         """Wait until `healthy` holds in three consecutive polls.
 
         Raises:
-            Late: The timeout passed, or the component exited or is in a crash loop.
+            WaitTimeout: The timeout passed, or the component exited or is in a crash loop.
         """
         await self._ctx.until(
             healthy,
             self._host_name,
             seconds=self._timeout,
             times=3,
-            stop=fell(self._host, self._name),
+            abort_if=start_failure_check(self._host, self._name),
             parts=self._parts,
-            hosts_every=HOST_EVERY if self._parts else 0.0,
+            hosts_every=HOST_POLL_SECONDS if self._parts else 0.0,
         )
 
     async def verify_checksum(self) -> None:
@@ -170,7 +170,9 @@ class Upgrade:
         await programs.require_approved(self._ctx, self._place(self._action.target))
 
     @asynccontextmanager
-    async def rollback(self, cause: Late, blocker: Why | None = None) -> AsyncIterator[str]:
+    async def rollback(
+        self, cause: WaitTimeout, blocker: Condition | None = None
+    ) -> AsyncIterator[str]:
         """Diagnose a failed start, and journal the rollback that the block performs.
 
         Args:
@@ -181,15 +183,17 @@ class Upgrade:
             The version to roll back to.
 
         Raises:
-            WentBack: The block succeeded. The step always fails after a rollback.
+            RolledBack: The block succeeded. The step always fails after a rollback.
             StepFailed: A rollback is not possible, or it failed too.
         """
         ctx, host, name = self._ctx, self._host_name, self._name
-        state = await ctx.look(host, parts=self._parts)
+        state = await ctx.observe(host, parts=self._parts)
         summary = f"{name} {self._action.target} on {host} did not become healthy: {cause}"
         failure = await startup_failure.diagnose(ctx, host, name, summary, cause)
         current = state.installed(host, name).flags
-        if not self._changes_binary() and flags.same(current, self._previous_flags(current)):
+        if not self._changes_binary() and flags.are_equivalent(
+            current, self._previous_flags(current)
+        ):
             raise StepFailed(failure.message("There is no older binary to roll back to."))
         if blocker and (reason := blocker(state)):
             raise StepFailed(failure.message(f"A rollback is not possible: {reason}"))
@@ -203,7 +207,7 @@ class Upgrade:
         try:
             yield version
             if name == "kubelet":
-                await _until_kubelet_stays_up(ctx, self._host, self._timeout)
+                await _wait_for_stable_kubelet(ctx, self._host, self._timeout)
         except Temporary:
             raise
         except (StepFailed, Unreachable) as error:
@@ -213,14 +217,14 @@ class Upgrade:
             raise StepFailed(failure.message(outcome)) from error
         ctx.evidence(Rollback.EVIDENCE, record)
         outcome = f"Rolled back: {name} {version} runs there again, healthy, on the same data."
-        raise WentBack(failure.message(outcome))
+        raise RolledBack(failure.message(outcome))
 
     async def restart_previous(self) -> None:
         """Stop the component, and start it with its previous version and flags."""
         ctx, host, name = self._ctx, self._host_name, self._name
         await stop(ctx, host, name, self._previous_version)
-        await switch(ctx, host, name, self._previous_version)
-        self._host = await reachable(ctx, host)
+        await select_version(ctx, host, name, self._previous_version)
+        self._host = await wait_for_host(ctx, host)
         await set_flags(ctx, self._host, name, self._previous_flags)
         await start(ctx, host, name)
 
@@ -228,7 +232,7 @@ class Upgrade:
         """Read the host, first waiting for any stop that is in progress."""
         while self._observations < MAX_OBSERVATIONS:
             self._observations += 1
-            self._host = await reachable(self._ctx, self._host_name)
+            self._host = await wait_for_host(self._ctx, self._host_name)
             if self.installed.state != "stopping":
                 return
             await _wait_until_stopped(self._ctx, self._host_name, self._name)
@@ -249,27 +253,27 @@ class Upgrade:
         return self._previous_version != self._action.target
 
     def _has_flags(self) -> bool:
-        return flags.same(self.installed.flags, self._flags(self.installed.flags))
+        return flags.are_equivalent(self.installed.flags, self._flags(self.installed.flags))
 
-    def _place(self, version: str) -> Place:
-        return Place(host=self._host_name, component=self._name, version=version)
+    def _place(self, version: str) -> HostComponent:
+        return HostComponent(host=self._host_name, component=self._name, version=version)
 
 
-def fell(started: Host, component: str) -> Why:
+def start_failure_check(before_start: Host, component: str) -> Condition:
     """Return a check that detects that the component has exited or is in a crash loop.
 
-    `started` is the host as observed before the start. A reboot invalidates that comparison, so the
-    check then raises `Temporary` and the step is retried.
+    `before_start` is the host as observed before the start. A reboot invalidates that comparison,
+    so the check then raises `Temporary` and the step is retried.
     """
-    host = started.name
+    host = before_start.name
 
     def check(state: ClusterState) -> str:
         found = state.host(host)
         if found is None or not found.reachable:
             return ""
-        if found.boot_id != started.boot_id:
+        if found.boot_id != before_start.boot_id:
             raise Temporary(f"{host} was rebooted while {component} started.", delay=2.0)
-        it = found.of(component)
+        it = found.component(component)
         if it.restarts >= CRASHES:
             return f"{component} on {host} crashed {it.restarts} times after its start."
         if it.state in ("failed", "down", ""):
@@ -279,7 +283,7 @@ def fell(started: Host, component: str) -> Why:
     return check
 
 
-async def _until_kubelet_stays_up(ctx: Context, host: Host, timeout: float) -> None:
+async def _wait_for_stable_kubelet(ctx: Context, host: Host, timeout: float) -> None:
     """Wait until the kubelet has stayed up after a rollback. `host` is from before its start.
 
     The Node object cannot prove this. It keeps the old version and the Ready condition for about 50
@@ -296,12 +300,12 @@ async def _until_kubelet_stays_up(ctx: Context, host: Host, timeout: float) -> N
         seconds=timeout,
         times=KUBELET_POLLS,
         every=1.0,
-        stop=fell(host, "kubelet"),
-        parts=HOSTS,
+        abort_if=start_failure_check(host, "kubelet"),
+        parts=HOSTS_ONLY,
     )
 
 
-async def _nobody_installs(ctx: Context, host: str) -> None:
+async def _wait_for_package_manager(ctx: Context, host: str) -> None:
     """Wait until no other process holds the package manager's lock.
 
     unattended-upgrades can hold it for minutes, during which a stopped component would stay down.
@@ -309,11 +313,11 @@ async def _nobody_installs(ctx: Context, host: str) -> None:
 
     async def blocker() -> str:
         ctx.safe_point()
-        other = await ctx.tools.hosts.installing(host)
+        other = await ctx.tools.hosts.active_package_manager(host)
         return f"{other} is installing packages on {host}." if other else ""
 
     seconds = ctx.policy.recovery_timeout
-    if reason := await ctx.asked(blocker, seconds, every=1.0):
+    if reason := await ctx.poll(blocker, seconds, every=1.0):
         raise StepFailed(
             f"{reason} It did not finish within {seconds:.0f} s. Nothing was stopped on {host}. "
             "Find out why it is stuck, then run `pawl resume`."
@@ -325,11 +329,13 @@ async def _wait_until_stopped(ctx: Context, host: str, component: str) -> None:
 
     def has_stopped(state: ClusterState) -> str:
         stopping = state.installed(host, component).state == "stopping"
-        return silent(host, state) or (f"{component} on {host} is stopping." if stopping else "")
+        return unreachable_reason(host, state) or (
+            f"{component} on {host} is stopping." if stopping else ""
+        )
 
     try:
-        await ctx.until(has_stopped, host, seconds=ctx.timeouts.stop, parts=HOSTS)
-    except Late as timeout:
+        await ctx.until(has_stopped, host, seconds=ctx.timeouts.stop, parts=HOSTS_ONLY)
+    except WaitTimeout as timeout:
         raise Temporary(str(timeout), delay=5.0) from timeout
 
 
@@ -337,85 +343,96 @@ async def stop(
     ctx: Context,
     host: str,
     component: str,
-    runs: str = "",
-    must_run: Why | None = None,
-    parts: frozenset[Part] = HOSTS,
+    restart_version: str = "",
+    blocker: Condition | None = None,
+    parts: frozenset[StatePart] = HOSTS_ONLY,
 ) -> None:
     """Stop a component after a final safety check.
 
     Args:
-        runs: The version that another pawl process should restart if it takes over, or "" if the
-            component is stopped permanently.
-        must_run: Returns why the component must not be stopped. It is checked immediately before
+        restart_version: The version that another pawl process should restart if it takes over, or
+            "" if the component is stopped permanently.
+        blocker: Returns why the component must not be stopped. It is checked immediately before
             the stop, and the host rejects the command if that check is too old.
-        parts: The parts of the cluster state that `must_run` reads.
+        parts: The parts of the cluster state that `blocker` reads.
     """
-    restart_release = release(ctx, host, component, runs) if runs else None
+    restart_release = (
+        approved_release(ctx, host, component, restart_version) if restart_version else None
+    )
 
     async def check_and_stop() -> None:
         since = None
         async with ctx.effect("stop", f"{host}/{component}") as epoch:
-            if must_run is not None:
+            if blocker is not None:
                 since = await ctx.tools.hosts.uptime(host)
-                state = await ctx.look(parts=parts)
-                if why := must_run(state):
+                state = await ctx.observe(parts=parts)
+                if why := blocker(state):
                     raise Temporary(f"{why} {component} on {host} was not stopped.", delay=1.0)
                 if max(len(state.voters), len(state.api_servers)) == 1:
                     since = None  # No other member or server can have failed since the check.
             await ctx.tools.runtime.stop(
-                host, component, ctx.timeouts.stop, epoch, back_to=restart_release, since=since
+                host,
+                component,
+                ctx.timeouts.stop,
+                epoch,
+                restart_release=restart_release,
+                checked_at_uptime=since,
             )
 
-    await ctx.promptly(check_and_stop)
+    await ctx.check_then_act(check_and_stop)
 
 
-def release(ctx: Context, host: str, component: str, version: str) -> Release:
+def approved_release(ctx: Context, host: str, component: str, version: str) -> HostRelease:
     """Return a release with the plan's checksums. Raises `StepFailed` if the plan has none."""
-    place = Place(host=host, component=component, version=version)
-    return Release(component=component, version=version, files=programs.files_of(ctx, place))
+    place = HostComponent(host=host, component=component, version=version)
+    return HostRelease(
+        component=component, version=version, files=programs.require_checksums(ctx, place)
+    )
 
 
-async def switch(ctx: Context, host: str, component: str, version: str) -> None:
+async def select_version(ctx: Context, host: str, component: str, version: str) -> None:
     """Select a version for the next start, staging it first if it is not on the host."""
-    await staging.lay_again(ctx, Place(host=host, component=component, version=version))
-    selected = release(ctx, host, component, version)
+    await staging.ensure_staged(ctx, HostComponent(host=host, component=component, version=version))
+    selected = approved_release(ctx, host, component, version)
     async with ctx.effect("switch", f"{host}/{component} to {version}") as epoch:
         await ctx.tools.runtime.switch(host, selected, epoch)
 
 
-async def set_flags(ctx: Context, host: Host, component: str, wanted: Flags) -> None:
+async def set_flags(ctx: Context, host: Host, component: str, compute_flags: FlagEditor) -> None:
     """Write the flags for the next start, unless they are already set."""
-    in_use = host.of(component).flags
-    after = wanted(in_use)
-    if flags.same(in_use, after):
+    in_use = host.component(component).flags
+    after = compute_flags(in_use)
+    if flags.are_equivalent(in_use, after):
         return
     target = f"{host.name}/{component} {flags.difference(in_use, after)}"
     async with ctx.effect("set-flags", target) as epoch:
         await ctx.tools.runtime.set_flags(host.name, component, after, epoch)
 
 
-async def _complete_manifest(ctx: Context, host: str, component: str, more: GracefulStop) -> None:
+async def _add_graceful_stop(
+    ctx: Context, host: str, component: str, settings: GracefulStop
+) -> None:
     """Add the plan's graceful shutdown settings to the manifest of a stopped API server.
 
     The old binary supports these flags too, so a rollback keeps them.
     """
-    installed = (await reachable(ctx, host)).of(component)
-    new_flags = flags.with_absent(installed.flags, more.flags)
-    grace = more.grace if installed.grace is None else 0
+    installed = (await wait_for_host(ctx, host)).component(component)
+    new_flags = flags.with_defaults(installed.flags, settings.flags)
+    grace = settings.grace if installed.grace is None else 0
     if not installed.up and (new_flags != installed.flags or grace):
-        async with ctx.effect("set-flags", f"{host}/{component} {more}") as epoch:
+        async with ctx.effect("set-flags", f"{host}/{component} {settings}") as epoch:
             await ctx.tools.runtime.set_flags(host, component, new_flags, epoch, grace)
 
 
 async def start(ctx: Context, host: str, component: str) -> None:
-    """Start a component. Raises `Late` if the start fails, so that the caller rolls back."""
+    """Start a component. Raises `WaitTimeout` if the start fails, so that the caller rolls back."""
     if component == "kube-apiserver" and (settings := ctx.plan.graceful_stops.get(host)):
-        await _complete_manifest(ctx, host, component, settings)
+        await _add_graceful_stop(ctx, host, component, settings)
     async with ctx.effect("start", f"{host}/{component}") as epoch:
         try:
             begin = partial(ctx.tools.runtime.start, host, component, epoch)
             await startup_failure.unless_crashing(ctx, host, component, begin)
-        except (Temporary, Late):
+        except (Temporary, WaitTimeout):
             raise
         except StepFailed as error:
             # If a static pod does not start at all, the reason is in the log of the kubelet.

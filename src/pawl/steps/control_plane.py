@@ -12,23 +12,23 @@ from pawl.model.errors import StepFailed
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.facts.flags import EMULATED_VERSION
 from pawl.model.settings.layout import CONTROL_PLANE
-from pawl.ports.machines import Image
+from pawl.ports.machines import MachineImage
 from pawl.steps import api_server, component, programs
-from pawl.steps.controllers import free_lease
-from pawl.steps.etcd_replace import claim, provider
+from pawl.steps.controllers import release_lease
+from pawl.steps.etcd_replace import claim, require_provider
 from pawl.steps.executors import performs
-from pawl.steps.reachability import reachable
+from pawl.steps.reachability import wait_for_host
 
 
 @performs(AddControlPlane)
 async def add_control_plane(action: AddControlPlane, ctx: Context) -> str:
     name = action.machine
-    machines = provider(ctx)
+    machines = require_provider(ctx)
     machine = next((m for m in await machines.list() if m.name == name), None)
     if machine is None or not machine.running:
         emulate = (f"{EMULATED_VERSION}={action.emulate}",) if action.emulate else ()
         async with ctx.effect("add-machine", name, on_host=False) as epoch:
-            image = Image(
+            image = MachineImage(
                 versions={"kubernetes": action.target},
                 flags=dict.fromkeys(CONTROL_PLANE, emulate) if emulate else {},
                 epoch=epoch,
@@ -38,13 +38,13 @@ async def add_control_plane(action: AddControlPlane, ctx: Context) -> str:
             machine = await machines.add(name, "control-plane", action.pool, image)
     await claim(ctx, name)
     await ctx.until(
-        partial(api_server.ready_as, name, action.target, action.emulate),
+        partial(api_server.unready_reason, name, action.target, action.emulate),
         name,
         seconds=ctx.timeouts.apiserver_ready + ctx.timeouts.etcd_converge,
         times=3,
-        safe=True,
+        interruptible=True,
     )
-    await programs.from_image(ctx, action)
+    await programs.verify_new_machine(ctx, action)
     balancer = ctx.tools.balancer
     if balancer is not None:
         if ctx.state.balancer_member(name) is None:
@@ -58,12 +58,14 @@ async def add_control_plane(action: AddControlPlane, ctx: Context) -> str:
 async def retire_control_plane(action: RetireControlPlane, ctx: Context) -> str:
     """Drain, gracefully stop and delete a control plane machine without failing a request."""
     host = action.host
-    machines = provider(ctx)
+    machines = require_provider(ctx)
     exists = any(m.name == host for m in await machines.list())
     if exists:
         await _stop_all(ctx, host)
     balancer = ctx.tools.balancer
-    entry = await api_server.entry_of(balancer, host, ctx.state) if balancer is not None else None
+    entry = (
+        await api_server.balancer_entry(balancer, host, ctx.state) if balancer is not None else None
+    )
     if balancer is not None and entry is not None:
         async with ctx.effect("remove-from-balancer", host) as epoch:
             await balancer.remove(entry.name, epoch)
@@ -75,25 +77,25 @@ async def retire_control_plane(action: RetireControlPlane, ctx: Context) -> str:
         server = state.api_server(host)
         return f"API server {host} still responds." if server and server.version else ""
 
-    await ctx.until(is_gone, seconds=ctx.timeouts.stop, safe=True)
+    await ctx.until(is_gone, seconds=ctx.timeouts.stop, interruptible=True)
     if ctx.state.balancer_member(host) is not None:
         raise StepFailed(f"the load balancer still lists {host} after it was removed.")
     return f"deleted the control plane machine {host}."
 
 
 async def _stop_all(ctx: Context, host: str) -> None:
-    found = await reachable(ctx, host)
-    if found.of(api_server.COMPONENT).up:
+    found = await wait_for_host(ctx, host)
+    if found.component(api_server.COMPONENT).up:
         await api_server.leave_balancer(ctx, host)
         await component.stop(
             ctx,
             host,
             api_server.COMPONENT,
-            found.of(api_server.COMPONENT).runs,
-            partial(api_server.must_serve, host),
+            found.component(api_server.COMPONENT).runs,
+            partial(api_server.stop_blocker, host),
             api_server.SERVING,
         )
     for name in CONTROLLERS:
-        if found.of(name).up:
-            await component.stop(ctx, host, name, found.of(name).runs)
-            await free_lease(ctx, name, host)
+        if found.component(name).up:
+            await component.stop(ctx, host, name, found.component(name).runs)
+            await release_lease(ctx, name, host)

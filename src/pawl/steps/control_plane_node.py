@@ -13,9 +13,9 @@ from functools import partial
 
 from pawl.drain.node_marks import NODES
 from pawl.engine.concurrent import gather
-from pawl.engine.context import Context, Late
-from pawl.model.actions import SwapControlPlaneNode
-from pawl.model.binaries import Place
+from pawl.engine.context import Context, WaitTimeout
+from pawl.model.actions import UpgradeControlPlaneNode
+from pawl.model.binaries import HostComponent
 from pawl.model.facts import etcd_flags, flags
 from pawl.model.facts.cluster import ClusterState, Host
 from pawl.model.plural import counted
@@ -29,7 +29,7 @@ from pawl.steps import (
     startup,
 )
 from pawl.steps.executors import performs
-from pawl.steps.reachability import reachable
+from pawl.steps.reachability import wait_for_host
 
 
 @dataclass(frozen=True)
@@ -37,33 +37,33 @@ class PodConfiguration:
     """The versions and flags of the static pods, by component, for their next start."""
 
     versions: dict[str, str]
-    flags: dict[str, component.Flags]
+    flags: dict[str, component.FlagEditor]
 
 
-@performs(SwapControlPlaneNode)
-async def upgrade_control_plane_node(action: SwapControlPlaneNode, ctx: Context) -> str:
+@performs(UpgradeControlPlaneNode)
+async def upgrade_control_plane_node(action: UpgradeControlPlaneNode, ctx: Context) -> str:
     """Drain, configure, leave the load balancer, stop, install, start, verify and rejoin."""
     host, pods = action.host, action.restarts
-    before = await reachable(ctx, host)
+    before = await wait_for_host(ctx, host)
     new, old = _pod_configurations(ctx, action, before)
     kubelet = component.Upgrade(
         ctx, action, parts=NODES | kubelet_restart.PARTS, timeout=ctx.timeouts.node_ready
     )
 
     # kubeadm needs the API, so it runs before anything is stopped.
-    all_running = all(before.of(name).up for name in ("kubelet", *pods))
-    if all_running and before.of("kubelet").runs != action.target:
+    all_running = all(before.component(name).up for name in ("kubelet", *pods))
+    if all_running and before.component("kubelet").runs != action.target:
         await startup.require_restartable(ctx, host)
-        await nodes.empty(ctx, action.node, leaving=False, needed=True)
-        await nodes.configure(ctx, host, action)
+        await nodes.cordon_and_drain(ctx, action.node, will_delete=False, required=True)
+        await nodes.run_kubeadm(ctx, host, action)
 
     async with nodes.return_to_service_on_failure(ctx, host, action, healthy_polls=1):
         while await kubelet.needs_stop():
             await kubelet.prepare()
             await _stage_images(ctx, action)
-            await kubelet_restart.leave(ctx, host, action)
+            await kubelet_restart.leave_service(ctx, host, action)
             await _install_kubelet_package(ctx, action)
-            await kubelet_restart.end_pods(ctx, host, pods)
+            await kubelet_restart.stop_pods(ctx, host, pods)
             await _write_manifests(ctx, action, new)
             await kubelet.stop()
         await kubelet.install()
@@ -71,10 +71,10 @@ async def upgrade_control_plane_node(action: SwapControlPlaneNode, ctx: Context)
             await kubelet.start()
             await kubelet_restart.start_pods(ctx, host, pods)
             await kubelet.wait_until(partial(_unhealthy_reason, action, action.target))
-        except Late as cause:
+        except WaitTimeout as cause:
             async with kubelet.rollback(cause):
                 await _stage_images(ctx, action)
-                await kubelet_restart.end_pods(ctx, host, pods)
+                await kubelet_restart.stop_pods(ctx, host, pods)
                 await _write_manifests(ctx, action, old)
                 await kubelet.restart_previous()
                 await kubelet_restart.start_pods(ctx, host, pods)
@@ -82,20 +82,20 @@ async def upgrade_control_plane_node(action: SwapControlPlaneNode, ctx: Context)
         await kubelet.verify_checksum()
 
     await gather(partial(programs.require_approved, ctx), action.installs(ctx.state))
-    await kubelet_restart.settled(ctx, host, action, times=1)
-    await nodes.give_back(ctx, action.node)
+    await kubelet_restart.rejoin(ctx, host, action, times=1)
+    await nodes.uncordon(ctx, action.node)
     moved = counted(ctx.pods_moved(), "pod", "were")
     return f"control plane {action.node} and its kubelet run {action.target}; {moved} moved."
 
 
 def _pod_configurations(
-    ctx: Context, action: SwapControlPlaneNode, host: Host
+    ctx: Context, action: UpgradeControlPlaneNode, host: Host
 ) -> tuple[PodConfiguration, PodConfiguration]:
     """Return the configuration of the static pods for the upgrade, and for its rollback."""
-    etcd = host.of("etcd")
+    etcd = host.component("etcd")
     targets = {change.component: change.target for change in action.changes}
     etcd_target = targets.get("etcd", etcd.version)
-    emulated = api_server.emulated_before(ctx, host)
+    emulated = api_server.previous_emulation_of(ctx, host)
     new = PodConfiguration(
         versions=targets,
         flags={
@@ -107,46 +107,46 @@ def _pod_configurations(
         versions={change.component: change.source for change in action.changes},
         flags={
             api_server.COMPONENT: partial(flags.with_emulation, minor=emulated),
-            "etcd": partial(etcd_flags.as_before, etcd.version, etcd.flags),
+            "etcd": partial(etcd_flags.for_rollback, etcd.version, etcd.flags),
         },
     )
     return new, old
 
 
-async def _stage_images(ctx: Context, action: SwapControlPlaneNode) -> None:
+async def _stage_images(ctx: Context, action: UpgradeControlPlaneNode) -> None:
     """Ensure that the old and new images of the static pods are on the host."""
     places = [
-        Place(host=action.host, component=change.component, version=version)
+        HostComponent(host=action.host, component=change.component, version=version)
         for change in action.changes
         for version in sorted({change.source, change.target} - {""})
     ]
-    staged = await gather(partial(programs.lie_there, ctx), places)
+    staged = await gather(partial(programs.is_staged, ctx), places)
     for place, is_staged in zip(places, staged, strict=True):
         if not is_staged:
-            await staging.lay_again(ctx, place)
+            await staging.ensure_staged(ctx, place)
 
 
-async def _install_kubelet_package(ctx: Context, action: SwapControlPlaneNode) -> None:
+async def _install_kubelet_package(ctx: Context, action: UpgradeControlPlaneNode) -> None:
     """Install the new kubelet while the old one still runs, which shortens the pods' downtime."""
-    if (await reachable(ctx, action.host)).of("kubelet").chosen != action.target:
-        await component.switch(ctx, action.host, "kubelet", action.target)
+    if (await wait_for_host(ctx, action.host)).component("kubelet").chosen != action.target:
+        await component.select_version(ctx, action.host, "kubelet", action.target)
 
 
 async def _write_manifests(
-    ctx: Context, action: SwapControlPlaneNode, configuration: PodConfiguration
+    ctx: Context, action: UpgradeControlPlaneNode, configuration: PodConfiguration
 ) -> None:
     """Set the image and flags of each stopped static pod."""
     for name in action.restarts:
-        host = await reachable(ctx, action.host)
+        host = await wait_for_host(ctx, action.host)
         version = configuration.versions.get(name)
-        if version and host.of(name).chosen != version:
-            await component.switch(ctx, action.host, name, version)
+        if version and host.component(name).chosen != version:
+            await component.select_version(ctx, action.host, name, version)
         if name in configuration.flags:
             await component.set_flags(ctx, host, name, configuration.flags[name])
 
 
-def _unhealthy_reason(action: SwapControlPlaneNode, version: str, state: ClusterState) -> str:
+def _unhealthy_reason(action: UpgradeControlPlaneNode, version: str, state: ClusterState) -> str:
     """Return why the node is not Ready at this kubelet version with healthy static pods, or ""."""
-    return nodes.node_at(action.node, version, state) or kubelet_restart.sick(
-        action.host, action.restarts, state
-    )
+    return nodes.node_unready_reason(
+        action.node, version, state
+    ) or kubelet_restart.unhealthy_reason(action.host, action.restarts, state)

@@ -11,31 +11,31 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from pawl.drain.node_marks import nodes_now
-from pawl.engine.context import HOSTS, Context, Late
-from pawl.model.actions import SwapController, SwapKubeProxy
+from pawl.drain.node_marks import observe_nodes
+from pawl.engine.context import HOSTS_ONLY, Context, WaitTimeout
+from pawl.model.actions import UpgradeController, UpgradeKubeProxy
 from pawl.model.errors import StepFailed
 from pawl.model.facts import flags
 from pawl.model.facts.cluster import ClusterState, Node
-from pawl.model.facts.lease_identity import is_of, names_of
+from pawl.model.facts.lease_identity import belongs_to, names_of
 from pawl.steps import component
 from pawl.steps.executors import performs
-from pawl.steps.reachability import reachable
+from pawl.steps.reachability import wait_for_host
 
 CONTROLLER_SECONDS = 60.0
-LEADS_SECONDS = 60.0
+LEADER_ELECTION_SECONDS = 60.0
 """The timeout for a new leader. An unreleased Lease lasts 15 s, and standbys poll every 2 s."""
 
 
-@performs(SwapController)
-async def upgrade_controller(action: SwapController, ctx: Context) -> str:
+@performs(UpgradeController)
+async def upgrade_controller(action: UpgradeController, ctx: Context) -> str:
     name, host = action.component, action.host
-    installed = (await reachable(ctx, host)).of(name)
+    installed = (await wait_for_host(ctx, host)).component(name)
     emulated = flags.emulated_minor(installed.flags) if installed.chosen == action.source else ""
     controller = component.Upgrade(
         ctx,
         action,
-        parts=HOSTS,
+        parts=HOSTS_ONLY,
         timeout=CONTROLLER_SECONDS,
         flags=partial(flags.with_emulation, minor=action.emulate),
         previous_flags=partial(flags.with_emulation, minor=emulated),
@@ -45,7 +45,7 @@ async def upgrade_controller(action: SwapController, ctx: Context) -> str:
         await controller.prepare()
         await controller.stop()
     is_replaced = not controller.installed.up and controller.installed.chosen != action.target
-    former_leader = await free_lease(ctx, name, host) if is_replaced else None
+    former_leader = await release_lease(ctx, name, host) if is_replaced else None
     await controller.install()
     await _start(controller, action, partial(_controller_unhealthy_reason, name, host))
 
@@ -54,12 +54,12 @@ async def upgrade_controller(action: SwapController, ctx: Context) -> str:
     return f"{name} on {host} runs {action.target}."
 
 
-@performs(SwapKubeProxy)
-async def upgrade_kube_proxy(action: SwapKubeProxy, ctx: Context) -> str:
+@performs(UpgradeKubeProxy)
+async def upgrade_kube_proxy(action: UpgradeKubeProxy, ctx: Context) -> str:
     host = action.host
-    if _node_of(host, ctx.state) is None and _node_of(host, await nodes_now(ctx)) is None:
+    if _node_of(host, ctx.state) is None and _node_of(host, await observe_nodes(ctx)) is None:
         raise StepFailed(f"no node runs on {host}, so it has no kube-proxy to upgrade.")
-    proxy = component.Upgrade(ctx, action, parts=HOSTS, timeout=CONTROLLER_SECONDS)
+    proxy = component.Upgrade(ctx, action, parts=HOSTS_ONLY, timeout=CONTROLLER_SECONDS)
 
     while await proxy.needs_stop():
         await proxy.prepare()
@@ -71,21 +71,21 @@ async def upgrade_kube_proxy(action: SwapKubeProxy, ctx: Context) -> str:
 
 async def _start(
     upgrade: component.Upgrade,
-    action: SwapController | SwapKubeProxy,
+    action: UpgradeController | UpgradeKubeProxy,
     unhealthy_reason: Callable[[str, ClusterState], str],
 ) -> None:
     """Start and verify the new version, or roll back. `unhealthy_reason` takes a version."""
     try:
         await upgrade.start()
         await upgrade.wait_until(partial(unhealthy_reason, action.target))
-    except Late as cause:
+    except WaitTimeout as cause:
         async with upgrade.rollback(cause) as version:
             await upgrade.restart_previous()
             await upgrade.wait_until(partial(unhealthy_reason, version))
     await upgrade.verify_checksum()
 
 
-async def free_lease(ctx: Context, name: str, host: str) -> str | None:
+async def release_lease(ctx: Context, name: str, host: str) -> str | None:
     """Release the Lease of a controller that was stopped on this host, so that another can lead.
 
     Returns:
@@ -94,7 +94,7 @@ async def free_lease(ctx: Context, name: str, host: str) -> str | None:
     """
     holder = await ctx.tools.holders.holder(name)
     names = names_of(host, ctx.state.hosts, ctx.state.nodes)
-    if holder is None or (holder and not is_of(holder, *names)):
+    if holder is None or (holder and not belongs_to(holder, *names)):
         return None
     if holder:
         async with ctx.effect("free-lease", f"{name} of {host}", on_host=False):
@@ -111,9 +111,9 @@ async def _wait_for_leader(ctx: Context, name: str, host: str, former_leader: st
             return f"{name} has no leader; its Lease holder is {holder or 'empty'}."
         return ""
 
-    if await ctx.asked(has_leader, LEADS_SECONDS):
-        raise Late(
-            f"{name} has had no leader for {LEADS_SECONDS:.0f} s. Check "
+    if await ctx.poll(has_leader, LEADER_ELECTION_SECONDS):
+        raise WaitTimeout(
+            f"{name} has had no leader for {LEADER_ELECTION_SECONDS:.0f} s. Check "
             f"{ctx.state.installed(host, name).log_hint} on the control plane nodes, then run "
             "`pawl resume`."
         )

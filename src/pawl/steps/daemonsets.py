@@ -13,10 +13,10 @@ from collections.abc import Sequence
 
 from pawl.engine.context import Context, Interrupted
 from pawl.model.actions import AddNode
-from pawl.workloads.daemons import Lack, lacking
+from pawl.workloads.daemons import DaemonSetGap, daemonset_gaps
 
 
-async def daemons_ready(ctx: Context, node: str) -> str:
+async def wait_for_daemonsets(ctx: Context, node: str) -> str:
     """Wait for the node's DaemonSet pods, and return a note about those that are not Ready.
 
     Pauses the run and raises `Interrupted` if a pod that is Ready on all other nodes times out.
@@ -24,9 +24,9 @@ async def daemons_ready(ctx: Context, node: str) -> str:
     seconds = ctx.timeouts.daemonsets_ready
     if not seconds:
         return ""
-    poller = _Asked(ctx, node)
+    poller = _DaemonSetPoller(ctx, node)
     timed_out = await poller.until_ready(seconds)
-    only_here = [x for x in poller.waits if x.only_here] if timed_out else []
+    only_here = [x for x in poller.awaited if x.fails_only_here] if timed_out else []
     if only_here:
         reason = (
             f"{only_here[0]}. This did not change for {seconds:.0f} s, so no pod is moved to "
@@ -34,10 +34,10 @@ async def daemons_ready(ctx: Context, node: str) -> str:
         )
         ctx.pause(reason, by="pawl")
         raise Interrupted(reason)
-    return "".join(f"; {x}" for x in poller.lacks) + poller.unread
+    return "".join(f"; {x}" for x in poller.missing) + poller.unread
 
 
-class _Asked:
+class _DaemonSetPoller:
     """Tracks the DaemonSet pods that a node is missing.
 
     The workloads are read again once the missing pods are Ready. When the node's network comes up,
@@ -46,40 +46,40 @@ class _Asked:
 
     def __init__(self, ctx: Context, node: str) -> None:
         self.ctx, self.node = ctx, node
-        self.lacks: Sequence[Lack] = ()
+        self.missing: Sequence[DaemonSetGap] = ()
         self.unread = ""
 
     @property
-    def waits(self) -> list[Lack]:
+    def awaited(self) -> list[DaemonSetGap]:
         """Return the missing pods of DaemonSets that work on at least one other node."""
-        return [x for x in self.lacks if not x.everywhere]
+        return [x for x in self.missing if not x.fails_everywhere]
 
     async def until_ready(self, seconds: float) -> str:
         # The first new machine starts the phase in which pods are moved.
         await self.ctx.drains.begin()
         await self._read()
-        return await self.ctx.asked(self._why, seconds)
+        return await self.ctx.poll(self._blocker, seconds)
 
-    async def _why(self) -> str:
+    async def _blocker(self) -> str:
         self.ctx.safe_point()
-        if not self.waits:
+        if not self.awaited:
             return ""
         pods = await self.ctx.tools.kube.pods_on(self.node)
         ready = {f"{p.namespace}/{p.owner}" for p in pods if p.ready and not p.terminating}
-        if unready := [x for x in self.waits if _kind(x.daemon) not in ready]:
+        if unready := [x for x in self.awaited if _workload_name(x.daemon) not in ready]:
             return f"{unready[0]}."
         await self._read()
-        return f"{self.waits[0]}." if self.waits else ""
+        return f"{self.awaited[0]}." if self.awaited else ""
 
     async def _read(self) -> None:
         facts = await self.ctx.workloads()
         if not facts.complete:
             self.unread = f"; its DaemonSets could not be determined ({facts.unread[0].source})"
         new_nodes = [s.action.machine for s in self.ctx.plan.steps if isinstance(s.action, AddNode)]
-        self.lacks = lacking(facts, self.node, new_nodes)
+        self.missing = daemonset_gaps(facts, self.node, new_nodes)
 
 
-def _kind(daemon: str) -> str:
+def _workload_name(daemon: str) -> str:
     """Return "kube-system/DaemonSet/cni" for "kube-system/cni"."""
     namespace, _, name = daemon.partition("/")
     return f"{namespace}/DaemonSet/{name}"

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from functools import partial
 
-from pawl.engine.context import Context, Why
+from pawl.engine.context import Condition, Context
 from pawl.model.actions import (
     CancelEtcdDowngrade,
     ConvergeEtcd,
     EnableEtcdDowngrade,
     MoveEtcdLeader,
 )
-from pawl.model.errors import StepFailed, Temporary, Unclassifiable
+from pawl.model.errors import StepFailed, Temporary, UnexpectedState
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.version import Minor, minor_of
 from pawl.steps import etcd_health
@@ -21,7 +21,7 @@ from pawl.steps.executors import performs
 @performs(MoveEtcdLeader)
 async def move_etcd_leader(action: MoveEtcdLeader, ctx: Context) -> str:
     await etcd_health.leave_leadership(ctx, action.away_from, action.prefer)
-    state = await etcd_health.members_now(ctx)
+    state = await etcd_health.observe_members(ctx)
     if state.leader is None:
         raise Temporary("etcd has no leader.", 1.0)
     if state.leader.host == action.away_from:
@@ -29,15 +29,22 @@ async def move_etcd_leader(action: MoveEtcdLeader, ctx: Context) -> str:
     return f"{state.leader.host} is now the etcd leader."
 
 
-async def _converged(ctx: Context, why: Why, stop: Why | None = None) -> ClusterState:
+async def _wait_for_version(
+    ctx: Context, condition: Condition, abort_if: Condition | None = None
+) -> ClusterState:
     """Wait for a version change that etcd makes automatically, and return the resulting state."""
     seconds = ctx.timeouts.etcd_converge
     return await ctx.until(
-        why, seconds=seconds, every=0.5, parts=etcd_health.ETCD, stop=stop, safe=True
+        condition,
+        seconds=seconds,
+        every=0.5,
+        parts=etcd_health.ETCD,
+        abort_if=abort_if,
+        interruptible=True,
     )
 
 
-def _not_swapped(action: ConvergeEtcd, state: ClusterState) -> str:
+def _convergence_blocker(action: ConvergeEtcd, state: ClusterState) -> str:
     """Describe a member whose minor version prevents the cluster version change, or return ""."""
     target = Minor.parse(action.minor)
     for member in state.members:
@@ -55,7 +62,7 @@ async def converge_etcd(action: ConvergeEtcd, ctx: Context) -> str:
     """Wait for the new cluster version on all members, then check their IDs and alarms."""
 
     def converged(state: ClusterState) -> str:
-        if action.reached(state) is True:
+        if action.is_complete(state) is True:
             return ""
         unreachable = [m.name for m in state.members if m.version is None]
         if unreachable:
@@ -65,14 +72,14 @@ async def converge_etcd(action: ConvergeEtcd, ctx: Context) -> str:
         versions = sorted({m.cluster_version or "?" for m in state.members})
         return f"etcd's cluster version is {', '.join(versions)}, not {action.minor} yet."
 
-    state = await _converged(ctx, converged, partial(_not_swapped, action))
-    if blocker := _not_swapped(action, state):
+    state = await _wait_for_version(ctx, converged, partial(_convergence_blocker, action))
+    if blocker := _convergence_blocker(action, state):
         raise StepFailed(blocker)
     for member in state.members:
-        etcd_health.same_member(ctx, member.host, state)
+        etcd_health.require_same_member(ctx, member.host, state)
     alarms = sorted({a for m in state.members for a in m.alarms})
     if alarms:
-        raise Unclassifiable(f"etcd raises {', '.join(alarms)} after the upgrade. Fix the cause.")
+        raise UnexpectedState(f"etcd raises {', '.join(alarms)} after the upgrade. Fix the cause.")
     return f"cluster version {action.minor} on all members."
 
 
@@ -81,23 +88,23 @@ async def enable_etcd_downgrade(action: EnableEtcdDowngrade, ctx: Context) -> st
     """Enable the downgrade if needed, and wait for the lower storage version."""
 
     def downgraded(state: ClusterState) -> str:
-        if action.reached(state) is True:
+        if action.is_complete(state) is True:
             return ""
         versions = sorted({m.storage_version or "?" for m in state.members})
         return f"etcd's storage version is {', '.join(versions)}, not {action.minor} yet."
 
-    state = await etcd_health.members_now(ctx)
+    state = await etcd_health.observe_members(ctx)
     if not any(m.downgrade_target for m in state.members):
         await ctx.tools.etcd.downgrade("validate", action.minor)
         async with ctx.effect("enable-downgrade", action.minor, on_host=False):
             await ctx.tools.etcd.downgrade("enable", action.minor)
-    await _converged(ctx, downgraded)
+    await _wait_for_version(ctx, downgraded)
     return f"every storage version is {action.minor}: the older binary may start."
 
 
 @performs(CancelEtcdDowngrade)
 async def cancel_etcd_downgrade(action: CancelEtcdDowngrade, ctx: Context) -> str:
-    state = await etcd_health.members_now(ctx)
+    state = await etcd_health.observe_members(ctx)
     if any(m.downgrade_target for m in state.members):
         async with ctx.effect("cancel-downgrade", "etcd", on_host=False):
             await ctx.tools.etcd.downgrade("cancel")
@@ -110,7 +117,7 @@ async def cancel_etcd_downgrade(action: CancelEtcdDowngrade, ctx: Context) -> st
             return f"etcd member {', '.join(pinned)} still reports a downgrade."
         return _storage_behind(now)
 
-    await _converged(ctx, canceled)
+    await _wait_for_version(ctx, canceled)
     return "the downgrade is canceled."
 
 

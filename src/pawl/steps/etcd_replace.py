@@ -16,19 +16,19 @@ from __future__ import annotations
 from functools import partial
 
 from pawl.engine import plan_records
-from pawl.engine.context import Context, Late, Why
+from pawl.engine.context import Condition, Context, WaitTimeout
 from pawl.model.actions import ReplaceEtcdMachine
 from pawl.model.binaries import checksums_for
-from pawl.model.errors import Refused, StepFailed, Temporary, Unclassifiable, Unreachable
+from pawl.model.errors import Refused, StepFailed, Temporary, UnexpectedState, Unreachable
 from pawl.model.facts.cluster import ClusterState
-from pawl.ports.machines import Image, Machines
+from pawl.ports.machines import MachineImage, Machines
 from pawl.steps import component, etcd_health, programs, startup_failure
-from pawl.steps.etcd_swap import healthy_at, old_binary_refused, upgraded
+from pawl.steps.etcd_swap import member_unhealthy_reason, old_binary_blocker, upgraded_hosts
 from pawl.steps.executors import performs
-from pawl.steps.reachability import reachable, silent
+from pawl.steps.reachability import unreachable_reason, wait_for_host
 
 
-def provider(ctx: Context) -> Machines:
+def require_provider(ctx: Context) -> Machines:
     machines = ctx.tools.machines
     if machines is None:
         raise StepFailed(
@@ -41,20 +41,20 @@ def provider(ctx: Context) -> Machines:
 @performs(ReplaceEtcdMachine)
 async def replace_etcd_machine(action: ReplaceEtcdMachine, ctx: Context) -> str:
     host = action.host
-    machines = provider(ctx)
-    if not await _built(ctx, machines, host, action.target):
+    machines = require_provider(ctx)
+    if not await _is_replaced(ctx, machines, host, action.target):
         await _stop_member(ctx, action)
-        await _make_anew(ctx, host, action.target)
+        await _recreate_machine(ctx, host, action.target)
     try:
-        await _comes_up(ctx, host, action.target)
-    except Late as late:
-        await _go_back(ctx, action, str(late))
-    await programs.from_image(ctx, action)
-    await etcd_health.caught_up(ctx, host)
+        await _wait_for_member(ctx, host, action.target)
+    except WaitTimeout as late:
+        await _roll_back(ctx, action, str(late))
+    await programs.verify_new_machine(ctx, action)
+    await etcd_health.wait_until_caught_up(ctx, host)
     return f"etcd member {host} runs {action.target} on a new machine, on its own data."
 
 
-async def _built(ctx: Context, machines: Machines, host: str, version: str) -> bool:
+async def _is_replaced(ctx: Context, machines: Machines, host: str, version: str) -> bool:
     """Return whether an earlier attempt has already recreated the machine.
 
     The machine's image is not sufficient proof, because the member may have been rolled back in
@@ -63,64 +63,66 @@ async def _built(ctx: Context, machines: Machines, host: str, version: str) -> b
     machine = next((m for m in await machines.list() if m.name == host), None)
     if machine is None or not machine.running or machine.versions.get("etcd") != version:
         return False
-    observed = (await ctx.look(host)).host(host)
+    observed = (await ctx.observe(host)).host(host)
     return (
         observed is None
-        or not observed.of("etcd").up
-        or observed.of("etcd").version in ("", version)
+        or not observed.component("etcd").up
+        or observed.component("etcd").version in ("", version)
     )
 
 
 async def _stop_member(ctx: Context, action: ReplaceEtcdMachine) -> None:
     """Stop the member gracefully, unless an earlier attempt has already removed its machine."""
-    state = await ctx.look(action.host)
+    state = await ctx.observe(action.host)
     found = state.host(action.host)
-    machine = next((m for m in await provider(ctx).list() if m.name == action.host), None)
+    machine = next((m for m in await require_provider(ctx).list() if m.name == action.host), None)
     is_off = machine is None or not machine.running
     if found is None or not found.reachable:
         if is_off:
             return
-        found = await reachable(ctx, action.host)
-    if not found.of("etcd").up:
+        found = await wait_for_host(ctx, action.host)
+    if not found.component("etcd").up:
         return
-    if is_off and found.of("etcd").version == action.target:
+    if is_off and found.component("etcd").version == action.target:
         return  # An earlier attempt created this machine, and the provider has not finished it yet.
-    if etcd_health.other_disk(ctx, found):
+    if etcd_health.disk_mismatch(ctx, found):
         raise StepFailed(
             f"the data of etcd member {action.host} was recreated after planning. Create a new "
             "plan."
         )
-    await provider(ctx).may_replace(action.host, Image(versions={"etcd": action.target}))
-    await etcd_health.before_stop(ctx, action.host, upgraded(ctx.state, action.target))
+    await require_provider(ctx).check_replaceable(
+        action.host, MachineImage(versions={"etcd": action.target})
+    )
+    await etcd_health.prepare_stop(ctx, action.host, upgraded_hosts(ctx.state, action.target))
     await component.stop(
         ctx,
         action.host,
         "etcd",
-        found.of("etcd").runs or action.source,
-        partial(etcd_health.must_run, action.host, ctx.policy.limits.etcd_lag_entries),
+        found.component("etcd").runs or action.source,
+        partial(etcd_health.stop_blocker, action.host, ctx.policy.limits.etcd_lag_entries),
         etcd_health.ETCD,
     )
 
 
-async def _make_anew(ctx: Context, host: str, version: str, before: str = "") -> None:
+async def _recreate_machine(ctx: Context, host: str, version: str, prefix: str = "") -> None:
     """Recreate the machine from the image of `version`.
 
-    If the provider fails, the member is restarted and an error is raised that starts with `before`.
+    If the provider fails, the member is restarted and an error is raised that starts with `prefix`.
     """
     try:
         async with ctx.effect("replace-machine", f"{host} at {version}", on_host=False) as epoch:
             checksums = checksums_for(ctx.plan.binaries, host, version, ["etcd"])
-            image = Image(versions={"etcd": version}, epoch=epoch, checksums=checksums)
-            await provider(ctx).replace(host, image)
-    except (Temporary, Unclassifiable):
+            image = MachineImage(versions={"etcd": version}, epoch=epoch, checksums=checksums)
+            await require_provider(ctx).replace(host, image)
+    except (Temporary, UnexpectedState):
         raise
     except (Refused, StepFailed) as error:
-        if await _serves_again(ctx, host):
-            raise component.WentBack(f"{before}{error} etcd runs on {host} again.") from error
-        raise StepFailed(f"{before}{error} etcd on {host} is not healthy.") from error
+        if await _restart_member(ctx, host):
+            raise component.RolledBack(f"{prefix}{error} etcd runs on {host} again.") from error
+        raise StepFailed(f"{prefix}{error} etcd on {host} is not healthy.") from error
 
 
-async def _serves_again(ctx: Context, host: str) -> bool:
+async def _restart_member(ctx: Context, host: str) -> bool:
     """Restart the member after the provider has failed, and return whether it is healthy.
 
     The machine is usually unchanged, for example after a rejected Terraform plan or expired
@@ -128,12 +130,12 @@ async def _serves_again(ctx: Context, host: str) -> bool:
     """
     planned = ctx.plan.source.disks.get(host, "")
     try:
-        found = (await ctx.look(host)).host(host)
+        found = (await ctx.observe(host)).host(host)
         if not planned or found is None or not found.reachable or found.etcd_data != planned:
             return False
         await component.start(ctx, host, "etcd")
         await ctx.until(
-            partial(etcd_health.not_healthy, host),
+            partial(etcd_health.unhealthy_reason, host),
             host,
             seconds=ctx.timeouts.member_healthy,
             parts=etcd_health.ETCD,
@@ -143,26 +145,26 @@ async def _serves_again(ctx: Context, host: str) -> bool:
     return True
 
 
-async def _comes_up(ctx: Context, host: str, version: str) -> None:
-    await reachable(ctx, host, seconds=ctx.timeouts.machine_ready)
+async def _wait_for_member(ctx: Context, host: str, version: str) -> None:
+    await wait_for_host(ctx, host, seconds=ctx.timeouts.machine_ready)
     await claim(ctx, host)
-    await _same_disk(ctx, host)
+    await _require_same_disk(ctx, host)
     await ctx.until(
-        partial(healthy_at, host, version),
+        partial(member_unhealthy_reason, host, version),
         host,
         seconds=ctx.timeouts.member_healthy + ctx.timeouts.etcd_converge,
         times=3,
-        stop=_crashes(ctx, host),
+        abort_if=_crash_loop_check(ctx, host),
     )
 
 
-async def _same_disk(ctx: Context, host: str) -> None:
+async def _require_same_disk(ctx: Context, host: str) -> None:
     """Stop etcd and raise if the new machine came back with another data disk."""
-    mismatch = etcd_health.other_disk(ctx, ctx.state.host(host))
+    mismatch = etcd_health.disk_mismatch(ctx, ctx.state.host(host))
     if not mismatch:
         return
-    await _quarantine(ctx, host)
-    raise Unclassifiable(
+    await _stop_if_reachable(ctx, host)
+    raise UnexpectedState(
         f"etcd member {host} came back with {mismatch}. pawl stopped it, because a voting member "
         "without its Raft log can lose acknowledged writes. The other members are serving. Attach "
         "the original disk, start etcd, then run `pawl resume`. If the disk is lost, run `member "
@@ -170,7 +172,7 @@ async def _same_disk(ctx: Context, host: str) -> None:
     )
 
 
-def _crashes(ctx: Context, host: str) -> Why:
+def _crash_loop_check(ctx: Context, host: str) -> Condition:
     """Return a check that detects an etcd crash loop on the host.
 
     A stopped etcd is not a failure here, because the new machine may not have started it yet.
@@ -180,7 +182,7 @@ def _crashes(ctx: Context, host: str) -> Why:
         found = state.host(host)
         if found is None or not found.reachable:
             return ""
-        it = found.of("etcd")
+        it = found.component("etcd")
         if it.restarts >= startup_failure.CRASHES or it.state == "failed":
             return f"etcd on {host} exits at each start ({it.state}, {it.restarts} restarts)."
         return ""
@@ -196,46 +198,46 @@ async def claim(ctx: Context, host: str) -> None:
             await plan_records.write(ctx.tools.hosts, [host], ctx.plan, "running", epoch)
 
 
-async def _go_back(ctx: Context, action: ReplaceEtcdMachine, what: str) -> None:
+async def _roll_back(ctx: Context, action: ReplaceEtcdMachine, cause: str) -> None:
     """Recreate the machine from the old image with the same disk, and fail the step."""
     host = action.host
-    report = f"etcd {action.target} on the new machine {host} did not become healthy: {what}"
-    state = await ctx.look(host)
-    if silent(host, state):
+    report = f"etcd {action.target} on the new machine {host} did not become healthy: {cause}"
+    state = await ctx.observe(host)
+    if unreachable_reason(host, state):
         raise StepFailed(
             f"{report} pawl did not try the old image, because it cannot stop etcd on that host "
             "first. Check the machine's console output."
         )
     failure = await startup_failure.diagnose(ctx, host, "etcd", report)
-    if blocker := old_binary_refused(host, action.source, state):
-        await _quarantine(ctx, host)
+    if blocker := old_binary_blocker(host, action.source, state):
+        await _stop_if_reachable(ctx, host)
         outcome = f"A rollback to the old image is not possible: {blocker} etcd is stopped there."
         raise StepFailed(failure.message(outcome))
     ctx.waiting(f"{failure.report}\nRolling back to the image of etcd {action.source}.")
     report = f"{failure.report}\n"
     try:
         await component.stop(ctx, host, "etcd")
-        await _make_anew(ctx, host, action.source, report)
-        await _comes_up(ctx, host, action.source)
-    except (Late, Unreachable) as error:
-        if silent(host, await ctx.look(host)):
+        await _recreate_machine(ctx, host, action.source, report)
+        await _wait_for_member(ctx, host, action.source)
+    except (WaitTimeout, Unreachable) as error:
+        if unreachable_reason(host, await ctx.observe(host)):
             raise StepFailed(
                 f"{report}The machine with the old image failed too: {error}"
             ) from error
-        await _quarantine(ctx, host)
-        raise Unclassifiable(
+        await _stop_if_reachable(ctx, host)
+        raise UnexpectedState(
             f"{report}The old image failed too ({error}), so the data disk of {host} is probably "
             "empty or damaged. etcd is stopped there, and the disk is kept as evidence. The other "
             "members are serving. To replace this member, run `member remove`, empty the data "
             "directory and run `member add`. Then run `pawl resume`."
         ) from error
-    raise component.WentBack(
+    raise component.RolledBack(
         f"{report}The machine was recreated from the image of {action.source} and is healthy on "
         "the same data. Fix the new image, then run `pawl resume`."
     )
 
 
-async def _quarantine(ctx: Context, host: str) -> None:
-    found = (await ctx.look(host)).host(host)
+async def _stop_if_reachable(ctx: Context, host: str) -> None:
+    found = (await ctx.observe(host)).host(host)
     if found is not None and found.reachable:
         await component.stop(ctx, host, "etcd")

@@ -9,7 +9,7 @@ import anyio
 from pawl.engine.concurrent import gather
 from pawl.engine.context import Context
 from pawl.model.actions import StageBinaries, StageImages, UpdateKubeadmConfig
-from pawl.model.binaries import Place
+from pawl.model.binaries import HostComponent
 from pawl.model.errors import StepFailed
 from pawl.model.facts.images import short_name
 from pawl.model.plural import counted
@@ -30,19 +30,19 @@ async def stage_images(action: StageImages, ctx: Context) -> str:
     kubeadm = ctx.tools.kubeadm
     if kubeadm is None:
         raise StepFailed("`layout.kind` is no longer kubeadm. Create a new plan with `pawl plan`.")
-    await staging.lay_again(
-        ctx, Place(host=action.host, component="kubelet", version=action.target)
+    await staging.ensure_staged(
+        ctx, HostComponent(host=action.host, component="kubelet", version=action.target)
     )
     config = await ctx.tools.kube.kubeadm_config()
     images: dict[str, list[str]] = defaultdict(list)
     for image in await kubeadm.list_images(action.host, action.target, config):
         for host in action.hosts.get(short_name(image), ()):
             images[host].append(image)
-    static_pods: dict[str, list[Place]] = defaultdict(list)
+    static_pods: dict[str, list[HostComponent]] = defaultdict(list)
     for step in (s.action for s in ctx.plan.steps):
         if (
             isinstance(step, StageBinaries)
-            and ctx.tools.runtime.comes_as(step.component) == "image"
+            and ctx.tools.runtime.delivery(step.component) == "image"
         ):
             static_pods[step.host] += step.installs(ctx.state)
     limit = anyio.Semaphore(PARALLEL_HOSTS)
@@ -52,7 +52,7 @@ async def stage_images(action: StageImages, ctx: Context) -> str:
             for image in images[host]:
                 await kubeadm.pull_image(host, image)
             for place in static_pods[host]:
-                await staging.lay(ctx, place)
+                await staging.stage(ctx, place)
 
     hosts = sorted({*images, *static_pods})
     await gather(stage, hosts)
@@ -63,7 +63,7 @@ async def stage_images(action: StageImages, ctx: Context) -> str:
 async def update_kubeadm_config(action: UpdateKubeadmConfig, ctx: Context) -> str:
     """Add those of the planned flags that every API server manifest actually contains."""
     hosts = [server.host for server in ctx.state.api_servers]
-    state = await ctx.look(*hosts)
+    state = await ctx.observe(*hosts)
     in_use = [state.installed(host, "kube-apiserver").flags for host in hosts]
     flags = [flag for flag in action.flags if in_use and all(flag in each for each in in_use)]
     if not flags or not await ctx.tools.kube.kubeadm_config():

@@ -12,47 +12,53 @@ from contextlib import suppress
 from functools import partial
 
 from pawl.engine.concurrent import gather
-from pawl.engine.context import Context, Late, Why
-from pawl.model.actions import SwapNode
+from pawl.engine.context import Condition, Context, WaitTimeout
+from pawl.model.actions import UpgradeNode
 from pawl.model.actions.controllers import CONTROLLERS
 from pawl.model.errors import StepFailed, Temporary, Unreachable
 from pawl.model.facts.cluster import ClusterState
-from pawl.ports.observer import Part
+from pawl.ports.observer import StatePart
 from pawl.steps import api_server, controllers, etcd_health, startup_failure
-from pawl.steps.component import HOST_EVERY, Untouched, fell, start, stop
-from pawl.steps.reachability import reachable
+from pawl.steps.component import (
+    HOST_POLL_SECONDS,
+    FailedBeforeStop,
+    start,
+    start_failure_check,
+    stop,
+)
+from pawl.steps.reachability import wait_for_host
 
-PARTS: frozenset[Part] = api_server.SERVING | etcd_health.ETCD
-SETTLED = 20.0
+PARTS: frozenset[StatePart] = api_server.SERVING | etcd_health.ETCD
+FILE_CHECK_SECONDS = 20.0
 """The kubelet's fileCheckFrequency. A static pod that has not been restarted this long after the
 kubelet started keeps running, as happens in a patch upgrade."""
 
 
-async def leave(ctx: Context, host: str, action: SwapNode) -> None:
+async def leave_service(ctx: Context, host: str, action: UpgradeNode) -> None:
     """Drain the host's API server from the load balancer, and move etcd leadership away.
 
     Raises:
-        Untouched: This was not possible. The API server is returned to the load balancer.
+        FailedBeforeStop: This was not possible. The API server is returned to the load balancer.
     """
     if not action.restarts:
         return
-    found = await reachable(ctx, host)
+    found = await wait_for_host(ctx, host)
     try:
-        if api_server.COMPONENT in action.restarts and found.of(api_server.COMPONENT).up:
+        if api_server.COMPONENT in action.restarts and found.component(api_server.COMPONENT).up:
             await api_server.leave_balancer(ctx, host)
-        if "etcd" in action.restarts and found.of("etcd").up:
+        if "etcd" in action.restarts and found.component("etcd").up:
             upgraded = (n.host or n.name for n in ctx.state.nodes if n.kubelet == action.target)
-            await etcd_health.before_stop(ctx, host, tuple(upgraded))
+            await etcd_health.prepare_stop(ctx, host, tuple(upgraded))
     except StepFailed as error:  # Nothing was stopped, so the API server can serve again.
-        if api_server.COMPONENT in action.restarts and found.of(api_server.COMPONENT).up:
+        if api_server.COMPONENT in action.restarts and found.component(api_server.COMPONENT).up:
             with suppress(StepFailed, Unreachable):
                 await api_server.enter_balancer(ctx, host)
         if isinstance(error, Temporary):
             raise  # The step is retried.
-        raise Untouched(str(error)) from error
+        raise FailedBeforeStop(str(error)) from error
 
 
-async def end_pods(ctx: Context, host: str, pods: Collection[str]) -> None:
+async def stop_pods(ctx: Context, host: str, pods: Collection[str]) -> None:
     """Stop the running static pods in order: controllers, API server, etcd.
 
     The order matters, as seen in the lab. If etcd stops first, writes fail during the API server's
@@ -61,15 +67,15 @@ async def end_pods(ctx: Context, host: str, pods: Collection[str]) -> None:
     """
 
     async def stop_pod(name: str) -> None:
-        it = (await reachable(ctx, host)).of(name)
+        it = (await wait_for_host(ctx, host)).component(name)
         if it.state in ("down", "failed"):
             return
-        why = None if name in CONTROLLERS else must_run(ctx, host, (name,))
+        why = None if name in CONTROLLERS else stop_blocker(ctx, host, (name,))
         await stop(ctx, host, name, it.version, why, PARTS)
         if name in CONTROLLERS:
-            await controllers.free_lease(ctx, name, host)
+            await controllers.release_lease(ctx, name, host)
 
-    for group in reversed(_turns(pods)):
+    for group in reversed(_start_groups(pods)):
         await gather(stop_pod, group)
 
 
@@ -77,45 +83,45 @@ async def start_pods(ctx: Context, host: str, pods: Collection[str]) -> None:
     """Start the static pods in dependency order, waiting until each group is healthy."""
 
     async def start_pod(name: str) -> None:
-        found = await reachable(ctx, host)
-        if not found.of(name).up:
+        found = await wait_for_host(ctx, host)
+        if not found.component(name).up:
             await start(ctx, host, name)
         try:
             await ctx.until(
-                partial(sick, host, (name,)),
+                partial(unhealthy_reason, host, (name,)),
                 host,
                 seconds=max(ctx.timeouts.member_healthy, ctx.timeouts.apiserver_ready),
-                stop=fell(found, name),
+                abort_if=start_failure_check(found, name),
                 parts=PARTS,
-                hosts_every=0.0 if name in CONTROLLERS else HOST_EVERY,
+                hosts_every=0.0 if name in CONTROLLERS else HOST_POLL_SECONDS,
             )
-        except Late as late:
+        except WaitTimeout as late:
             raise startup_failure.StartFailed(str(late), name) from late
 
-    for group in _turns(pods):
+    for group in _start_groups(pods):
         await gather(start_pod, group)
 
 
-def _turns(pods: Collection[str]) -> list[list[str]]:
+def _start_groups(pods: Collection[str]) -> list[list[str]]:
     """Group the static pods in the order in which they must start."""
     groups = (("etcd",), (api_server.COMPONENT,), CONTROLLERS)
     return [[name for name in group if name in pods] for group in groups]
 
 
-def must_run(ctx: Context, host: str, components: Collection[str]) -> Why:
+def stop_blocker(ctx: Context, host: str, components: Collection[str]) -> Condition:
     """Return a check that reports why these components on the host cannot be stopped now."""
     limit = ctx.policy.limits.etcd_lag_entries
 
     def blocker(state: ClusterState) -> str:
-        if "etcd" in components and (told := etcd_health.must_run(host, limit, state)):
+        if "etcd" in components and (told := etcd_health.stop_blocker(host, limit, state)):
             return told
         serves = api_server.COMPONENT in components
-        return api_server.must_serve(host, state) if serves else ""
+        return api_server.stop_blocker(host, state) if serves else ""
 
     return blocker
 
 
-async def settled(ctx: Context, host: str, action: SwapNode, times: int = 3) -> None:
+async def rejoin(ctx: Context, host: str, action: UpgradeNode, times: int = 3) -> None:
     """Wait for the static pods to be healthy, then return the API server to the load balancer.
 
     Each pod must have restarted under the new kubelet or be known to keep running, and all must be
@@ -129,14 +135,14 @@ async def settled(ctx: Context, host: str, action: SwapNode, times: int = 3) -> 
         found = state.host(host)
         if found is None or not found.reachable:
             return f"{host} is unreachable."
-        kubelet = found.of("kubelet").since
+        kubelet = found.component("kubelet").since
         for component in action.restarts:
-            it = found.of(component)
+            it = found.component(component)
             if it.state != "up":
                 return f"{component} on {host} is {it.state or 'gone'}."
-            if it.since < kubelet and ctx.now() - began < SETTLED:
+            if it.since < kubelet and ctx.now() - began < FILE_CHECK_SECONDS:
                 return f"the kubelet on {host} may still restart {component}."
-        return sick(host, [c for c in action.restarts if c not in CONTROLLERS], state)
+        return unhealthy_reason(host, [c for c in action.restarts if c not in CONTROLLERS], state)
 
     before = {name: ctx.state.installed(host, name).restarts for name in action.restarts}
 
@@ -149,23 +155,27 @@ async def settled(ctx: Context, host: str, action: SwapNode, times: int = 3) -> 
 
     seconds = ctx.timeouts.member_healthy + ctx.timeouts.apiserver_ready
     try:
-        await ctx.until(settled, host, seconds=seconds, times=times, stop=crash_loop, parts=PARTS)
-    except Late as late:
-        ordered = (name for group in _turns(action.restarts) for name in group)
-        culprit = next((name for name in ordered if sick(host, (name,), ctx.state)), "kubelet")
+        await ctx.until(
+            settled, host, seconds=seconds, times=times, abort_if=crash_loop, parts=PARTS
+        )
+    except WaitTimeout as late:
+        ordered = (name for group in _start_groups(action.restarts) for name in group)
+        culprit = next(
+            (name for name in ordered if unhealthy_reason(host, (name,), ctx.state)), "kubelet"
+        )
         failure = await startup_failure.diagnose(ctx, host, culprit, str(late), late)
-        raise Late(failure.message()) from late
+        raise WaitTimeout(failure.message()) from late
     if "etcd" in action.restarts:
-        await etcd_health.caught_up(ctx, host)
+        await etcd_health.wait_until_caught_up(ctx, host)
     if api_server.COMPONENT in action.restarts:
         await api_server.enter_balancer(ctx, host)
 
 
-def sick(host: str, pods: Collection[str], state: ClusterState) -> str:
+def unhealthy_reason(host: str, pods: Collection[str], state: ClusterState) -> str:
     """Return why one of these static pods is unhealthy, or "" if all are healthy."""
     for name in pods:
         if name == "etcd":
-            if reason := etcd_health.not_healthy(host, state):
+            if reason := etcd_health.unhealthy_reason(host, state):
                 return reason
         elif name == api_server.COMPONENT:
             server = state.api_server(host)

@@ -10,35 +10,35 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
 
-from pawl.drain.drain import Stalled, accepted_bare, drain
-from pawl.drain.node_marks import NODES, nodes_now
+from pawl.drain.drain import DrainTimeout, drain, is_deletion_waived
+from pawl.drain.node_marks import NODES, observe_nodes
 from pawl.engine import own_marks
-from pawl.engine.context import Context, Interrupted, Late
-from pawl.model.actions import AddNode, CloseNodes, OpenNodes, RetireNode, SwapNode
+from pawl.engine.context import Context, Interrupted, WaitTimeout
+from pawl.model.actions import AddNode, RetireNode, TaintNodes, UntaintNodes, UpgradeNode
 from pawl.model.binaries import checksums_for
 from pawl.model.errors import ArtifactError, StepFailed, Temporary, Unreachable
 from pawl.model.facts import marks
 from pawl.model.facts.cluster import ClusterState, Node
 from pawl.model.plural import counted
 from pawl.model.settings.layout import WORKER
-from pawl.ports.machines import Image
-from pawl.ports.watch import Change, WatchedVolume
+from pawl.ports.machines import MachineImage
+from pawl.ports.watch import WatchedVolume, WatchEvent
 from pawl.rules.kubeadm_migrations import MASTER_TAINT, has_obsolete_master_taint
 from pawl.steps import component, kubelet_restart, programs, startup
-from pawl.steps.daemonsets import daemons_ready
-from pawl.steps.etcd_replace import claim, provider
+from pawl.steps.daemonsets import wait_for_daemonsets
+from pawl.steps.etcd_replace import claim, require_provider
 from pawl.steps.executors import performs
-from pawl.steps.reachability import reachable
+from pawl.steps.reachability import wait_for_host
 
 
-class LeftBehind(Exception):
+class NodeQuarantined(Exception):
     """The node cannot be drained. It stays cordoned, and the run continues without it."""
 
     def note(self, name: str) -> str:
         return f"node {name} is quarantined and stays cordoned: {self}"
 
 
-def node_at(name: str, version: str, state: ClusterState) -> str:
+def node_unready_reason(name: str, version: str, state: ClusterState) -> str:
     """Return why the node is not Ready at this kubelet version, or ""."""
     node = state.node(name)
     if node is None:
@@ -48,24 +48,24 @@ def node_at(name: str, version: str, state: ClusterState) -> str:
     return "" if node.ready else f"node {name} is not Ready yet."
 
 
-@performs(SwapNode)
-async def upgrade_node(action: SwapNode, ctx: Context) -> str:
+@performs(UpgradeNode)
+async def upgrade_node(action: UpgradeNode, ctx: Context) -> str:
     """Drain a node, upgrade its kubelet and uncordon it."""
     name = action.node
-    if (await nodes_now(ctx)).node(name) is None:
+    if (await observe_nodes(ctx)).node(name) is None:
         raise StepFailed(f"node {name} no longer exists. Create a new plan.")
     host = action.on(ctx.state)
-    before = (await reachable(ctx, host)).of("kubelet")
-    pods = action.ends_first(ctx.state)
+    before = (await wait_for_host(ctx, host)).component("kubelet")
+    pods = action.pods_to_stop_first(ctx.state)
     parts = NODES | kubelet_restart.PARTS if action.restarts else NODES
-    blocker = kubelet_restart.must_run(ctx, host, action.restarts) if action.restarts else None
+    blocker = kubelet_restart.stop_blocker(ctx, host, action.restarts) if action.restarts else None
     kubelet = component.Upgrade(ctx, action, parts=parts, timeout=ctx.timeouts.node_ready)
 
     if action.drain and before.up and before.chosen != action.target:
         await startup.require_restartable(ctx, host)
         try:
-            await empty(ctx, name, leaving=False)
-        except LeftBehind as quarantine:
+            await cordon_and_drain(ctx, name, will_delete=False)
+        except NodeQuarantined as quarantine:
             return quarantine.note(name)
 
     async with return_to_service_on_failure(ctx, host, action):
@@ -73,29 +73,29 @@ async def upgrade_node(action: SwapNode, ctx: Context) -> str:
             await kubelet.prepare()
             # If pawl has stopped the API server, an earlier attempt has already run kubeadm.
             if not ctx.state.installed(host, "kube-apiserver").by_pawl:
-                await configure(ctx, host, action)
-            await kubelet_restart.leave(ctx, host, action)
-            await kubelet_restart.end_pods(ctx, host, pods)
+                await run_kubeadm(ctx, host, action)
+            await kubelet_restart.leave_service(ctx, host, action)
+            await kubelet_restart.stop_pods(ctx, host, pods)
             await kubelet.stop(blocker)
         await kubelet.install()
         try:
             await kubelet.start()
             await kubelet_restart.start_pods(ctx, host, pods)
-            await kubelet.wait_until(partial(node_at, name, action.target))
-        except Late as cause:
+            await kubelet.wait_until(partial(node_unready_reason, name, action.target))
+        except WaitTimeout as cause:
             async with kubelet.rollback(cause) as version:
                 await kubelet.restart_previous()
                 await kubelet_restart.start_pods(ctx, host, pods)
-                await kubelet.wait_until(partial(node_at, name, version))
+                await kubelet.wait_until(partial(node_unready_reason, name, version))
         await kubelet.verify_checksum()
 
-    await kubelet_restart.settled(ctx, host, action)
-    await give_back(ctx, name)
+    await kubelet_restart.rejoin(ctx, host, action)
+    await uncordon(ctx, name)
     moved = counted(ctx.pods_moved(), "pod", "were")
     return f"node {name} runs kubelet {action.target}; {moved} moved for it."
 
 
-def is_unchanged(action: SwapNode, state: ClusterState) -> bool:
+def is_unchanged(action: UpgradeNode, state: ClusterState) -> bool:
     """Return whether the node still runs its old kubelet and all of its static pods."""
     host = action.on(state)
     kubelet = state.installed(host, "kubelet")
@@ -106,7 +106,7 @@ def is_unchanged(action: SwapNode, state: ClusterState) -> bool:
 
 @asynccontextmanager
 async def return_to_service_on_failure(
-    ctx: Context, host: str, action: SwapNode, healthy_polls: int = 3
+    ctx: Context, host: str, action: UpgradeNode, healthy_polls: int = 3
 ) -> AsyncIterator[None]:
     """Return the node to service if the block fails and its old kubelet is running.
 
@@ -115,19 +115,19 @@ async def return_to_service_on_failure(
     """
     try:
         yield
-    except component.WentBack:
-        await kubelet_restart.settled(ctx, host, action, healthy_polls)
-        await give_back(ctx, action.node)
+    except component.RolledBack:
+        await kubelet_restart.rejoin(ctx, host, action, healthy_polls)
+        await uncordon(ctx, action.node)
         raise
     except (StepFailed, ArtifactError, Interrupted) as error:
-        before_stop = isinstance(error, component.Untouched | Interrupted)
+        before_stop = isinstance(error, component.FailedBeforeStop | Interrupted)
         failed = is_unchanged(action, ctx.state) and not isinstance(error, Temporary)
         if failed or (before_stop and ctx.state.installed(host, "kubelet").up):
-            await give_back(ctx, action.node)
+            await uncordon(ctx, action.node)
         raise
 
 
-async def configure(ctx: Context, host: str, action: SwapNode) -> None:
+async def run_kubeadm(ctx: Context, host: str, action: UpgradeNode) -> None:
     """Run kubeadm's configuration phases on the host, and uncordon the node if they fail.
 
     No manifest changes, so nothing restarts. kubeadm rejects a `kubernetesVersion` that is more
@@ -137,11 +137,11 @@ async def configure(ctx: Context, host: str, action: SwapNode) -> None:
     kubeadm = ctx.tools.kubeadm
     if kubeadm is None or not action.kubeadm:
         return
-    release = component.release(ctx, host, "kubelet", action.target)
+    release = component.approved_release(ctx, host, "kubelet", action.target)
     try:
         target = f"{host} {action.kubeadm} {action.target}"
         async with ctx.effect("kubeadm-upgrade", target) as epoch:
-            await ctx.tools.kube.tell_kubeadm(action.target)
+            await ctx.tools.kube.set_kubeadm_version(action.target)
             await kubeadm.upgrade(host, action.kubeadm, release, epoch)
         if has_obsolete_master_taint(ctx.state.node(action.node), action.target):
             async with ctx.effect("remove-master-taint", action.node, on_host=False):
@@ -149,78 +149,81 @@ async def configure(ctx: Context, host: str, action: SwapNode) -> None:
     except (Temporary, Unreachable):
         raise  # The step is retried.
     except StepFailed:
-        await give_back(ctx, action.node)
+        await uncordon(ctx, action.node)
         raise
 
 
-async def empty(ctx: Context, name: str, *, leaving: bool, needed: bool = False) -> None:
+async def cordon_and_drain(
+    ctx: Context, name: str, *, will_delete: bool, required: bool = False
+) -> None:
     """Cordon and drain a node, and uncordon it again if the drain fails or is interrupted.
 
     Args:
-        leaving: Whether the machine is deleted afterward. Service load balancers are then notified
-            first, so that they can react during the drain.
-        needed: Whether the run cannot continue without this node.
+        will_delete: Whether the machine is deleted afterward. Service load balancers are then
+            notified first, so that they can react during the drain.
+        required: Whether the run cannot continue without this node.
 
     Raises:
-        LeftBehind: The drain stalled and the node was quarantined, as far as the policy allows.
+        NodeQuarantined: The drain stalled and the node was quarantined, as far as the policy
+            allows.
         Interrupted: The drain stalled and the run was paused.
     """
     await cordon(ctx, name)
     try:
-        if leaving:
-            await _tell_load_balancers(ctx, name)
-        await drain(ctx, name, comes_back=not leaving)
-    except Stalled as stalled:
-        if not needed and ctx.quarantine(name, str(stalled)):
+        if will_delete:
+            await _leave_load_balancers(ctx, name)
+        await drain(ctx, name, node_returns=not will_delete)
+    except DrainTimeout as stalled:
+        if not required and ctx.quarantine(name, str(stalled)):
             await _return_to_load_balancers(ctx, name)
-            raise LeftBehind(str(stalled)) from stalled
+            raise NodeQuarantined(str(stalled)) from stalled
         ctx.pause(str(stalled), by="pawl")
-        await give_back(ctx, name)
+        await uncordon(ctx, name)
         raise Interrupted(str(stalled)) from stalled
     except (Temporary, Unreachable):
         raise  # The retry continues the drain.
     except (StepFailed, Interrupted):
-        await give_back(ctx, name)
+        await uncordon(ctx, name)
         raise
 
 
 async def cordon(ctx: Context, name: str) -> None:
-    node = (await nodes_now(ctx)).node(name)
+    node = (await observe_nodes(ctx)).node(name)
     if node is not None and node.unschedulable:
         return  # Already cordoned, by pawl or by another owner.
     async with ctx.effect("cordon", name, on_host=False):
         await ctx.tools.kube.cordon(name, ctx.owner)
 
 
-async def _tell_load_balancers(ctx: Context, name: str) -> None:
-    node = (await nodes_now(ctx)).node(name)
-    if node is not None and not any(t.key == marks.LEAVING.key for t in node.taints):
+async def _leave_load_balancers(ctx: Context, name: str) -> None:
+    node = (await observe_nodes(ctx)).node(name)
+    if node is not None and not any(t.key == marks.DELETION_TAINT.key for t in node.taints):
         async with ctx.effect("leave-load-balancers", name, on_host=False):
-            await ctx.tools.kube.taint(name, marks.LEAVING)
+            await ctx.tools.kube.taint(name, marks.DELETION_TAINT)
 
 
 async def _return_to_load_balancers(ctx: Context, name: str) -> None:
-    node = (await nodes_now(ctx)).node(name)
-    if node is not None and marks.leaving(node):
+    node = (await observe_nodes(ctx)).node(name)
+    if node is not None and marks.has_deletion_taint(node):
         async with ctx.effect("return-to-load-balancers", name, on_host=False):
-            await ctx.tools.kube.untaint(name, marks.LEAVING)
+            await ctx.tools.kube.untaint(name, marks.DELETION_TAINT)
 
 
-async def give_back(ctx: Context, name: str) -> None:
+async def uncordon(ctx: Context, name: str) -> None:
     """Remove pawl's cordon and its load balancer taint from a node."""
     await _return_to_load_balancers(ctx, name)
-    node = (await nodes_now(ctx)).node(name)
-    if node is not None and marks.ours(node):
+    node = (await observe_nodes(ctx)).node(name)
+    if node is not None and marks.is_cordoned_by_pawl(node):
         async with ctx.effect("uncordon", name, on_host=False):
             await ctx.tools.kube.uncordon(name, node.cordoned_by)
 
 
 @performs(AddNode)
 async def add_node(action: AddNode, ctx: Context) -> str:
-    machines = provider(ctx)
+    machines = require_provider(ctx)
     if not any(m.name == action.machine and m.running for m in await machines.list()):
         async with ctx.effect("add-machine", action.machine, on_host=False) as epoch:
-            image = Image(
+            image = MachineImage(
                 versions={"kubernetes": action.target},
                 checksums=checksums_for(ctx.plan.binaries, action.machine, action.target, WORKER),
                 epoch=epoch,
@@ -228,17 +231,17 @@ async def add_node(action: AddNode, ctx: Context) -> str:
             )
             await machines.add(action.machine, "worker", action.pool, image)
     await claim(ctx, action.machine)
-    ready = partial(node_at, action.machine, action.target)
-    await ctx.until(ready, seconds=ctx.timeouts.node_ready, safe=True, parts=NODES)
-    await programs.from_image(ctx, action)
-    daemonset_note = await daemons_ready(ctx, action.machine)
-    proxy_note = await _proxied(ctx, action.machine)
+    ready = partial(node_unready_reason, action.machine, action.target)
+    await ctx.until(ready, seconds=ctx.timeouts.node_ready, interruptible=True, parts=NODES)
+    await programs.verify_new_machine(ctx, action)
+    daemonset_note = await wait_for_daemonsets(ctx, action.machine)
+    proxy_note = await _wait_for_kube_proxy(ctx, action.machine)
     # It must still be Ready.
-    await ctx.until(ready, seconds=ctx.timeouts.node_ready, safe=True, parts=NODES)
+    await ctx.until(ready, seconds=ctx.timeouts.node_ready, interruptible=True, parts=NODES)
     return f"node {action.machine} is Ready at {action.target}{proxy_note}{daemonset_note}."
 
 
-async def _proxied(ctx: Context, host: str) -> str:
+async def _wait_for_kube_proxy(ctx: Context, host: str) -> str:
     """Wait until kube-proxy on a new machine opens its health port, because pods need Services.
 
     Returns a note if that times out. A kube-proxy that runs as a pod is not checked here.
@@ -251,55 +254,55 @@ async def _proxied(ctx: Context, host: str) -> str:
         silent = await ctx.tools.hosts.listens(host, port) is False
         return f"kube-proxy on {host} has not opened its health port yet." if silent else ""
 
-    if await ctx.asked(blocker, seconds):
+    if await ctx.poll(blocker, seconds):
         return f"; its kube-proxy opened no port {port} within {seconds:.0f} s"
     return ""
 
 
-@performs(CloseNodes)
-async def close_nodes(action: CloseNodes, ctx: Context) -> str:
-    state = await nodes_now(ctx)
+@performs(TaintNodes)
+async def taint_nodes(action: TaintNodes, ctx: Context) -> str:
+    state = await observe_nodes(ctx)
     for name in action.nodes:
         node = state.node(name)
-        if node is not None and not marks.closed(node):
+        if node is not None and not marks.has_upgrade_taint(node):
             async with ctx.effect("taint", name, on_host=False):
-                await ctx.tools.kube.taint(name, marks.CLOSED)
+                await ctx.tools.kube.taint(name, marks.UPGRADE_TAINT)
     return f"{counted(len(action.nodes), 'old node', 'take')} no new pods."
 
 
-async def reopen(ctx: Context, node: Node) -> bool:
+async def remove_upgrade_taint(ctx: Context, node: Node) -> bool:
     """Remove pawl's NoSchedule taint from the node, and return whether it had one."""
-    taints = [t for t in node.taints if t.key == marks.CLOSED.key]
+    taints = [t for t in node.taints if t.key == marks.UPGRADE_TAINT.key]
     for taint in taints:
         async with ctx.effect("untaint", node.name, on_host=False):
             await ctx.tools.kube.untaint(node.name, taint)
     return bool(taints)
 
 
-@performs(OpenNodes)
-async def open_nodes(action: OpenNodes, ctx: Context) -> str:
-    state = await nodes_now(ctx)
+@performs(UntaintNodes)
+async def untaint_nodes(action: UntaintNodes, ctx: Context) -> str:
+    state = await observe_nodes(ctx)
     for name in action.nodes:
         if node := state.node(name):
-            await reopen(ctx, node)
-        await give_back(ctx, name)
+            await remove_upgrade_taint(ctx, node)
+        await uncordon(ctx, name)
     return f"{counted(len(action.nodes), 'node', 'take')} pods again."
 
 
 @performs(RetireNode)
 async def retire_node(action: RetireNode, ctx: Context) -> str:
     name = action.node
-    machines = provider(ctx)
-    node = (await nodes_now(ctx)).node(name)
+    machines = require_provider(ctx)
+    node = (await observe_nodes(ctx)).node(name)
     if node is not None:
         if node.ready:
             try:
-                await empty(ctx, name, leaving=True)
-            except LeftBehind as quarantine:
+                await cordon_and_drain(ctx, name, will_delete=True)
+            except NodeQuarantined as quarantine:
                 return quarantine.note(name)
         else:
-            await _not_lost(ctx, name)
-        await _detached(ctx, name)
+            await _require_no_pods(ctx, name)
+        await _wait_for_detach(ctx, name)
         async with ctx.effect("delete-node", name, on_host=False):
             await ctx.tools.kube.delete_node(name)
     if any(m.name == action.machine for m in await machines.list()):
@@ -309,16 +312,16 @@ async def retire_node(action: RetireNode, ctx: Context) -> str:
     return f"deleted node {name}; {pods} moved from it."
 
 
-async def _not_lost(ctx: Context, name: str) -> None:
+async def _require_no_pods(ctx: Context, name: str) -> None:
     """Fail if a NotReady node still has pods, because they may still be running.
 
     Unmanaged pods are allowed if the plan has a waiver for them.
     """
-    pods = [own_marks.seen(ctx, p) for p in await ctx.tools.kube.pods_on(name)]
+    pods = [own_marks.without_foreign_labels(ctx, p) for p in await ctx.tools.kube.pods_on(name)]
     moving = [
         p
         for p in pods
-        if not (p.stays_on_node or p.released) and (p.owner or not accepted_bare(p, ctx))
+        if not (p.stays_on_node or p.released) and (p.owner or not is_deletion_waived(p, ctx))
     ]
     if moving:
         raise StepFailed(
@@ -327,14 +330,14 @@ async def _not_lost(ctx: Context, name: str) -> None:
         )
 
 
-async def _detached(ctx: Context, name: str) -> None:
+async def _wait_for_detach(ctx: Context, name: str) -> None:
     """Wait until no volume is attached to the node.
 
     If the machine is deleted earlier, other nodes cannot attach its volumes for six minutes or
     more.
     """
 
-    def is_relevant(change: Change) -> bool:
+    def is_relevant(change: WatchEvent) -> bool:
         item = getattr(change, "item", None)
         return item is None or (isinstance(item, WatchedVolume) and item.node == name)
 

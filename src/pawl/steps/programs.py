@@ -8,17 +8,17 @@ from pawl.engine.concurrent import gather
 from pawl.engine.context import Context
 from pawl.model.actions import StageBinaries
 from pawl.model.actions.action import Action
-from pawl.model.binaries import Place, approved, holds
+from pawl.model.binaries import HostComponent, approved_checksums, contains_files
 from pawl.model.errors import StepFailed
-from pawl.model.facts.cluster import Sums
+from pawl.model.facts.cluster import FileChecksums
 
-STARTS = 60.0
+STARTUP_SECONDS = 60.0
 """The timeout for all components on a new machine to start."""
 
 
-def files_of(ctx: Context, place: Place) -> Sums:
+def require_checksums(ctx: Context, place: HostComponent) -> FileChecksums:
     """Return the plan's checksums for a release on a host; raise `StepFailed` if it has none."""
-    files = approved(ctx.plan.binaries, place)
+    files = approved_checksums(ctx.plan.binaries, place)
     if not files:
         raise StepFailed(
             f"the plan has no checksums for {place.component} {place.version} on {place.host}, "
@@ -27,30 +27,30 @@ def files_of(ctx: Context, place: Place) -> Sums:
     return files
 
 
-def on_record(ctx: Context, place: Place) -> bool:
+def is_recorded_as_staged(ctx: Context, place: HostComponent) -> bool:
     """Return whether the host's records show the approved files as staged and unchanged."""
     ready = ctx.state.installed(place.host, place.component).ready
-    return holds(ready.get(place.version, {}), files_of(ctx, place))
+    return contains_files(ready.get(place.version, {}), require_checksums(ctx, place))
 
 
-async def has_image(ctx: Context, place: Place) -> bool:
+async def has_image(ctx: Context, place: HostComponent) -> bool:
     """Return whether the verified image is still on the host. True if there is no image."""
     return await ctx.tools.runtime.has_image(place.host, place.component, place.version)
 
 
-async def lie_there(ctx: Context, place: Place) -> bool:
+async def is_staged(ctx: Context, place: HostComponent) -> bool:
     """Return whether the approved files are on the host, hashing them if they are not recorded."""
-    if not on_record(ctx, place):
-        found = await ctx.tools.runtime.sums(place.host, place.component, place.version)
-        if not holds(found, files_of(ctx, place)):
+    if not is_recorded_as_staged(ctx, place):
+        found = await ctx.tools.runtime.checksums(place.host, place.component, place.version)
+        if not contains_files(found, require_checksums(ctx, place)):
             return False
     return await has_image(ctx, place)
 
 
-async def other(ctx: Context, place: Place) -> str:
+async def checksum_mismatch(ctx: Context, place: HostComponent) -> str:
     """Return why the running binary is not the approved one, or "" if it is."""
-    expected = files_of(ctx, place).get(place.component, "")
-    actual = await ctx.tools.runtime.program(place.host, place.component)
+    expected = require_checksums(ctx, place).get(place.component, "")
+    actual = await ctx.tools.runtime.running_checksum(place.host, place.component)
     if actual == expected:
         return ""
     if not actual:
@@ -61,42 +61,42 @@ async def other(ctx: Context, place: Place) -> str:
     )
 
 
-async def require_approved(ctx: Context, place: Place) -> None:
+async def require_approved(ctx: Context, place: HostComponent) -> None:
     """Raise `StepFailed` unless the running binary is the approved one."""
-    if mismatch := await other(ctx, place):
+    if mismatch := await checksum_mismatch(ctx, place):
         raise StepFailed(f"{mismatch} Find out what changed it, then run `pawl resume`.")
 
 
-async def from_image(ctx: Context, action: Action) -> None:
+async def verify_new_machine(ctx: Context, action: Action) -> None:
     """Raise `StepFailed` unless a new machine runs the approved binaries."""
     for place in action.installs(ctx.state):
 
-        async def mismatch(place: Place = place) -> str:
-            return await other(ctx, place)
+        async def mismatch(place: HostComponent = place) -> str:
+            return await checksum_mismatch(ctx, place)
 
-        if reason := await ctx.asked(mismatch, STARTS):
+        if reason := await ctx.poll(mismatch, STARTUP_SECONDS):
             raise StepFailed(
                 f"{reason} Build the machine image from the same files, or add their location to "
                 "`artifacts`, and create a new plan."
             )
 
 
-async def all_others(ctx: Context, behind: set[str]) -> list[str]:
+async def all_mismatches(ctx: Context, quarantined: set[str]) -> list[str]:
     """Return a message for each running binary that differs from the last one the plan installs.
 
-    The nodes in `behind` are skipped.
+    The nodes in `quarantined` are skipped.
     """
-    last: dict[tuple[str, str], Place] = {}
+    last: dict[tuple[str, str], HostComponent] = {}
     for action in (s.action for s in ctx.plan.steps):
-        if action.node not in behind and not isinstance(action, StageBinaries):
+        if action.node not in quarantined and not isinstance(action, StageBinaries):
             last.update({(p.host, p.component): p for p in action.installs(ctx.state)})
     found = await gather(
-        partial(_others, ctx),
+        partial(_host_mismatches, ctx),
         [[p for p in last.values() if p.host == host.name] for host in ctx.state.hosts],
     )
     return [reason for reasons in found for reason in reasons]
 
 
-async def _others(ctx: Context, places: list[Place]) -> list[str]:
+async def _host_mismatches(ctx: Context, places: list[HostComponent]) -> list[str]:
     """Hash one binary at a time, so that the host's API server is not starved of CPU."""
-    return [reason for place in places if (reason := await other(ctx, place))]
+    return [reason for place in places if (reason := await checksum_mismatch(ctx, place))]

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from pawl.engine.context import HOSTS, Context, Late
+from pawl.engine.context import HOSTS_ONLY, Context, WaitTimeout
 from pawl.model.facts.cluster import ClusterState, Host
-from pawl.ports.observer import Part
+from pawl.ports.observer import StatePart
 
-MOMENT = 5.0
+RECONNECT_SECONDS = 5.0
 """For this long, an unreachable host is assumed to have only dropped a connection."""
 
 
-def silent(host: str, state: ClusterState) -> str:
+def unreachable_reason(host: str, state: ClusterState) -> str:
     """Return why the host's state is unknown, or "" if it was read."""
     found = state.host(host)
     if found is None:
@@ -18,8 +18,8 @@ def silent(host: str, state: ClusterState) -> str:
     return "" if found.reachable else f"host {host} is unreachable over SSH."
 
 
-async def reachable(
-    ctx: Context, host: str, parts: frozenset[Part] = HOSTS, seconds: float | None = None
+async def wait_for_host(
+    ctx: Context, host: str, parts: frozenset[StatePart] = HOSTS_ONLY, seconds: float | None = None
 ) -> Host:
     """Wait until the host is reachable, and return its state.
 
@@ -34,16 +34,16 @@ async def reachable(
     began = ctx.now()
 
     def is_reachable(state: ClusterState) -> str:
-        reason = silent(host, state)
-        if reason and ctx.now() - began >= MOMENT:
+        reason = unreachable_reason(host, state)
+        if reason and ctx.now() - began >= RECONNECT_SECONDS:
             ctx.safe_point()
         return reason
 
     timeout = ctx.policy.recovery_timeout if seconds is None else seconds
     try:
         state = await ctx.until(is_reachable, host, seconds=timeout, every=1.0, parts=parts)
-    except Late as error:
-        raise Late(f"{error} Restore the host, then run `pawl resume`.") from error
+    except WaitTimeout as error:
+        raise WaitTimeout(f"{error} Restore the host, then run `pawl resume`.") from error
     found = state.host(host)
     assert found is not None
     return found

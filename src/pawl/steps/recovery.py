@@ -6,26 +6,26 @@ from collections.abc import Sequence
 from functools import partial
 
 from pawl.engine.context import Context
-from pawl.engine.executor import Out
-from pawl.model.actions import SwapNode
+from pawl.engine.executor import OutOfService
+from pawl.model.actions import UpgradeNode
 from pawl.model.errors import StepFailed, Unreachable
-from pawl.rules.run_view import RunView
+from pawl.rules.run_view import RunState
 from pawl.steps import api_server, etcd_health, nodes, startup_failure
 
 
-async def restore_components(ctx: Context, outages: Sequence[Out]) -> list[str]:
+async def restore_components(ctx: Context, outages: Sequence[OutOfService]) -> list[str]:
     """Restart the stopped components and re-enable the drained ones; return one sentence for each.
 
     A failure for one component does not prevent the others from being restored.
     """
-    notes: dict[Out, str] = {}
-    same_cause: dict[tuple[str, str], list[Out]] = {}
+    notes: dict[OutOfService, str] = {}
+    same_cause: dict[tuple[str, str], list[OutOfService]] = {}
     for outage in outages:
         ctx.waiting(f"Restoring {outage}, which was left out of service by {outage.by}.")
         try:
             if outage.component == "etcd" and outage.version:
-                found = (await ctx.look(outage.host)).host(outage.host)
-                if mismatch := etcd_health.other_disk(ctx, found):
+                found = (await ctx.observe(outage.host)).host(outage.host)
+                if mismatch := etcd_health.disk_mismatch(ctx, found):
                     raise StepFailed(
                         f"the host has {mismatch}, and starting a voting member without its Raft "
                         "log is unsafe."
@@ -60,16 +60,16 @@ async def restore_components(ctx: Context, outages: Sequence[Out]) -> list[str]:
     return [sentence for sentence in notes.values() if sentence]
 
 
-async def _return_to_service(ctx: Context, outage: Out) -> None:
+async def _return_to_service(ctx: Context, outage: OutOfService) -> None:
     if outage.component == "etcd":
         seconds = ctx.timeouts.member_healthy
-        condition = partial(etcd_health.not_healthy, outage.host)
+        condition = partial(etcd_health.unhealthy_reason, outage.host)
         await ctx.until(condition, outage.host, seconds=seconds, parts=etcd_health.ETCD)
     elif outage.component == api_server.COMPONENT:
         await api_server.enter_balancer(ctx, outage.host)
 
 
-async def uncordon_unchanged_nodes(ctx: Context, view: RunView) -> list[str]:
+async def uncordon_unchanged_nodes(ctx: Context, view: RunState) -> list[str]:
     """Uncordon nodes that still run their old kubelet after their step ran out of retries.
 
     Returns a note for each node that could not be uncordoned.
@@ -77,13 +77,13 @@ async def uncordon_unchanged_nodes(ctx: Context, view: RunView) -> list[str]:
     notes = []
     for step in ctx.plan.steps:
         action, progress = step.action, view.step(step.id)
-        if not isinstance(action, SwapNode) or not progress.attempts or progress.done:
+        if not isinstance(action, UpgradeNode) or not progress.attempts or progress.done:
             continue
         try:
             host = action.on(ctx.state)
-            state = await ctx.look(host, parts=frozenset())
+            state = await ctx.observe(host, parts=frozenset())
             if action.node not in view.quarantined and nodes.is_unchanged(action, state):
-                await nodes.give_back(ctx, action.node)
+                await nodes.uncordon(ctx, action.node)
         except (StepFailed, Unreachable) as error:
             notes.append(f"Node {action.node} may still be cordoned: {error}")
     return notes

@@ -5,8 +5,8 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from pawl.engine.context import Context
-from pawl.model.actions import StageBinaries, SwapApiServer, SwapController
-from pawl.model.binaries import Place, approved, holds
+from pawl.model.actions import StageBinaries, UpgradeApiServer, UpgradeController
+from pawl.model.binaries import HostComponent, approved_checksums, contains_files
 from pawl.model.errors import ArtifactError, StepFailed
 from pawl.model.facts import etcd_flags, flags
 from pawl.model.facts.cluster import Host
@@ -14,41 +14,43 @@ from pawl.model.version import Version
 from pawl.ports.hosts import StagedFile
 from pawl.steps import programs
 from pawl.steps.executors import performs
-from pawl.steps.reachability import reachable
+from pawl.steps.reachability import wait_for_host
 
 API_SERVER = "kube-apiserver"
 
 
-async def lay(ctx: Context, place: Place) -> Host:
+async def stage(ctx: Context, place: HostComponent) -> Host:
     """Stage a release on a host unless it is recorded as staged, and return the host's state."""
-    host = await reachable(ctx, place.host)
-    if programs.on_record(ctx, place) and await programs.has_image(ctx, place):
+    host = await wait_for_host(ctx, place.host)
+    if programs.is_recorded_as_staged(ctx, place) and await programs.has_image(ctx, place):
         return host
-    pulled = ctx.tools.runtime.comes_as(place.component) == "image"
-    is_present = pulled or await programs.lie_there(ctx, place)
-    files = _lying(ctx, place) if is_present else await _fetched(ctx, place)
+    pulled = ctx.tools.runtime.delivery(place.component) == "image"
+    is_present = pulled or await programs.is_staged(ctx, place)
+    files = _files_on_host(ctx, place) if is_present else await _fetch_files(ctx, place)
     if pulled and place.component == "etcd":
         files = await _with_etcdutl(ctx, place, files)
     async with ctx.effect("stage", f"{place.host}/{place.component} {place.version}") as epoch:
         await ctx.tools.runtime.stage(place.host, place.component, place.version, files, epoch)
-    return await reachable(ctx, place.host)
+    return await wait_for_host(ctx, place.host)
 
 
 @performs(StageBinaries)
 async def stage_binaries(action: StageBinaries, ctx: Context) -> str:
-    place = Place(host=action.host, component=action.component, version=action.version)
-    host = await lay(ctx, place)
-    in_use = host.of(action.component).flags
+    place = HostComponent(host=action.host, component=action.component, version=action.version)
+    host = await stage(ctx, place)
+    in_use = host.component(action.component).flags
     if action.component == "etcd":
-        in_use = etcd_flags.for_validation(action.version, ctx.state.members, host.of("etcd"))
+        in_use = etcd_flags.for_validation(
+            action.version, ctx.state.members, host.component("etcd")
+        )
     graceful_stop = (
         ctx.plan.graceful_stops.get(action.host) if action.component == API_SERVER else None
     )
-    with_graceful_stop = flags.with_absent(in_use, graceful_stop.flags if graceful_stop else ())
-    flag_sets = {in_use, flags.with_emulation(with_graceful_stop, _emulate(action, ctx))}
+    with_graceful_stop = flags.with_defaults(in_use, graceful_stop.flags if graceful_stop else ())
+    flag_sets = {in_use, flags.with_emulation(with_graceful_stop, _planned_emulation(action, ctx))}
     errors: list[str] = []
     for flag_set in sorted(flag_sets):
-        errors += await ctx.tools.runtime.accepts_flags(
+        errors += await ctx.tools.runtime.flag_errors(
             action.host, action.component, action.version, flag_set
         )
     if errors:
@@ -57,37 +59,43 @@ async def stage_binaries(action: StageBinaries, ctx: Context) -> str:
             f"{action.component} {action.version} does not accept the flags in use on "
             f"{action.host}: {details} Fix them on that host, then run `pawl resume`."
         )
-    await _lay_way_back(ctx, host, place)
+    await _stage_rollback(ctx, host, place)
     return f"{action.component} {action.version} is staged on {action.host} and accepts its flags."
 
 
-async def _lay_way_back(ctx: Context, host: Host, place: Place) -> None:
+async def _stage_rollback(ctx: Context, host: Host, place: HostComponent) -> None:
     """Stage the current release too, if installing `place` replaces its files.
 
     A rollback then does not have to wait for an upload while the host is out of service.
     """
-    current = replace(place, version=host.of(place.component).chosen)
-    replaced = ctx.tools.runtime.comes_as(place.component) == "packages"
-    if replaced and current.version != place.version and approved(ctx.plan.binaries, current):
-        await lay(ctx, current)
+    current = replace(place, version=host.component(place.component).chosen)
+    replaced = ctx.tools.runtime.delivery(place.component) == "packages"
+    if (
+        replaced
+        and current.version != place.version
+        and approved_checksums(ctx.plan.binaries, current)
+    ):
+        await stage(ctx, current)
 
 
-def _lying(ctx: Context, place: Place) -> list[StagedFile]:
-    checksums = programs.files_of(ctx, place)
+def _files_on_host(ctx: Context, place: HostComponent) -> list[StagedFile]:
+    checksums = programs.require_checksums(ctx, place)
     return [StagedFile(name=name, path=None, sha256=sha256) for name, sha256 in checksums.items()]
 
 
-async def _with_etcdutl(ctx: Context, place: Place, files: list[StagedFile]) -> list[StagedFile]:
+async def _with_etcdutl(
+    ctx: Context, place: HostComponent, files: list[StagedFile]
+) -> list[StagedFile]:
     """Add a local copy of etcdutl to the files of an etcd image, unless all are already staged.
 
     Some etcd images do not include etcdutl (see `engine.checksums`).
     """
-    if all(f.name != "etcdutl" for f in files) or await programs.lie_there(ctx, place):
+    if all(f.name != "etcdutl" for f in files) or await programs.is_staged(ctx, place):
         return files
     host = ctx.state.host(place.host)
     try:
         artifact = await ctx.tools.artifacts.fetch(
-            "etcd", place.version, processor=host.processor if host else ""
+            "etcd", place.version, architecture=host.processor if host else ""
         )
     except ArtifactError:
         return files  # The image may include it. If not, staging reports the missing file.
@@ -95,14 +103,14 @@ async def _with_etcdutl(ctx: Context, place: Place, files: list[StagedFile]) -> 
     return [replace(f, path=copies.get(f.sha256)) for f in files]
 
 
-async def _fetched(ctx: Context, place: Place) -> list[StagedFile]:
+async def _fetch_files(ctx: Context, place: HostComponent) -> list[StagedFile]:
     """Fetch the release's files. Raises `StepFailed` if they do not match the plan's checksums."""
-    expected = programs.files_of(ctx, place)
+    expected = programs.require_checksums(ctx, place)
     host = ctx.state.host(place.host)
     artifact = await ctx.tools.artifacts.fetch(
-        place.component, Version.parse(place.version), processor=host.processor if host else ""
+        place.component, Version.parse(place.version), architecture=host.processor if host else ""
     )
-    if not holds({f.name: f.sha256 for f in artifact.files}, expected):
+    if not contains_files({f.name: f.sha256 for f in artifact.files}, expected):
         raise StepFailed(
             f"{place.component} {place.version} on {place.host} does not match the plan, and the "
             f"artifact source ({artifact.source}) has different files for that version. Create a "
@@ -111,11 +119,11 @@ async def _fetched(ctx: Context, place: Place) -> list[StagedFile]:
     return [StagedFile(name=f.name, path=f.path, sha256=f.sha256) for f in artifact.files]
 
 
-async def lay_again(ctx: Context, place: Place) -> None:
+async def ensure_staged(ctx: Context, place: HostComponent) -> None:
     """Stage the binaries again if they are missing or have changed."""
-    if not await programs.lie_there(ctx, place):
+    if not await programs.is_staged(ctx, place):
         # Other delivery methods may not have been staged before.
-        if ctx.tools.runtime.comes_as(place.component) == "files":
+        if ctx.tools.runtime.delivery(place.component) == "files":
             ctx.waiting(
                 f"{place.component} {place.version} on {place.host} is missing or was modified. "
                 "Staging it again."
@@ -124,13 +132,13 @@ async def lay_again(ctx: Context, place: Place) -> None:
         await stage_binaries(action, ctx)
 
 
-def _emulate(action: StageBinaries, ctx: Context) -> str:
+def _planned_emulation(action: StageBinaries, ctx: Context) -> str:
     """Return the minor version that this binary will emulate on this host, or ""."""
     for step in ctx.plan.steps:
         upgrade = step.action
-        if not isinstance(upgrade, SwapApiServer | SwapController):
+        if not isinstance(upgrade, UpgradeApiServer | UpgradeController):
             continue
-        name = API_SERVER if isinstance(upgrade, SwapApiServer) else upgrade.component
+        name = API_SERVER if isinstance(upgrade, UpgradeApiServer) else upgrade.component
         if (upgrade.host, name, upgrade.target) == (action.host, action.component, action.version):
             return upgrade.emulate
     return ""

@@ -7,7 +7,7 @@ from pawl.model.errors import StepFailed
 from pawl.model.findings import Finding
 from pawl.rules.checks.hosts import disk_blockers
 from pawl.rules.checks.startup import restart_blockers
-from pawl.steps.reachability import reachable
+from pawl.steps.reachability import wait_for_host
 
 
 async def require_restartable(ctx: Context, *names: str) -> None:
@@ -18,13 +18,13 @@ async def require_restartable(ctx: Context, *names: str) -> None:
     Raises:
         StepFailed: With every blocker. Nothing has been stopped on these hosts.
     """
-    state = await ctx.look(*names, parts=frozenset({"startup"}))
+    state = await ctx.observe(*names, parts=frozenset({"startup"}))
     plan, config = ctx.plan, ctx.tools.config
     found: list[Finding] = []
     for host in (h for h in state.hosts if h.name in names):
-        current = host if host.reachable else await reachable(ctx, host.name)
+        current = host if host.reachable else await wait_for_host(ctx, host.name)
         found += disk_blockers(current, ctx.state, plan.target, config)
-        if not plan.goes_back:
+        if not plan.is_rollback:
             found += restart_blockers(current, ctx.state, plan.target, config)
     waived = {(f.code, f.subject) for f in plan.findings if f.waived}
     if blockers := [f.sentence() for f in found if (f.code, f.subject) not in waived]:

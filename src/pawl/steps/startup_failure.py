@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 
-from pawl.engine.concurrent import beside
-from pawl.engine.context import HOSTS, Context, Late
+from pawl.engine.concurrent import with_background_task
+from pawl.engine.context import HOSTS_ONLY, Context, WaitTimeout
 from pawl.model.errors import NEXT_ACTION, StepFailed, Unreachable
 from pawl.model.log_excerpt import relevant_lines
 
@@ -17,7 +17,7 @@ FIRST_CHECK_SECONDS = 5.0
 CHECK_SECONDS = 2.0
 
 
-class StartFailed(Late):
+class StartFailed(WaitTimeout):
     """A start failed. `culprit` is the component whose log explains the failure."""
 
     def __init__(self, message: str, culprit: str) -> None:
@@ -38,7 +38,7 @@ class Failure:
 
 
 async def diagnose(
-    ctx: Context, host: str, component: str, summary: str, cause: Late | None = None
+    ctx: Context, host: str, component: str, summary: str, cause: WaitTimeout | None = None
 ) -> Failure:
     """Read the log that explains a failed start. Call this before a rollback adds to that log."""
     culprit = cause.culprit if isinstance(cause, StartFailed) else component
@@ -72,7 +72,7 @@ async def unless_crashing(
         earlier = ctx.state.installed(host, "kubelet").restarts
         await ctx.sleep(FIRST_CHECK_SECONDS)
         while True:
-            state = await ctx.tools.observer.refresh(ctx.state, host, parts=HOSTS)
+            state = await ctx.tools.observer.refresh(ctx.state, host, parts=HOSTS_ONLY)
             kubelet = state.installed(host, "kubelet")
             if kubelet.state == "failed" or kubelet.restarts - earlier >= CRASHES:
                 raise StartFailed(f"the kubelet on {host} is in a crash loop.", "kubelet")
@@ -80,4 +80,4 @@ async def unless_crashing(
                 raise StartFailed(f"{component} on {host} is in a crash loop.", component)
             await ctx.sleep(CHECK_SECONDS)
 
-    return await beside(watch, start)
+    return await with_background_task(watch, start)

@@ -9,13 +9,18 @@ from collections.abc import Iterable, Iterator, Mapping
 
 import msgspec
 
-from pawl.terraform.plan import IMAGE, OUTPUT, Change, Declared, Resource, TerraformPlan
-from pawl.terraform.policy import problems
+from pawl.terraform.plan import IMAGE, OUTPUT, Change, DeclaredMachine, Resource, TerraformPlan
+from pawl.terraform.policy import replacement_blockers
 from pawl.terraform.resource_types import MACHINES
 
-MAPS = ("labels", "metadata", "tags")
+MAP_ATTRIBUTES = ("labels", "metadata", "tags")
 """Map attributes whose individual keys can be listed in `ignore_changes`."""
-NO_IMAGE = (f'variable "{IMAGE}" {{', "  type    = map(map(string))", "  default = {}", "}")
+IMAGE_VARIABLE_SNIPPET = (
+    f'variable "{IMAGE}" {{',
+    "  type    = map(map(string))",
+    "  default = {}",
+    "}",
+)
 
 
 class Advice(msgspec.Struct, frozen=True, kw_only=True):
@@ -30,18 +35,18 @@ class Advice(msgspec.Struct, frozen=True, kw_only=True):
     refuses: bool = True
 
 
-def no_image() -> Advice:
+def missing_image_variable() -> Advice:
     """Return the advice for a module that does not declare the `image` variable."""
     return Advice(
         what=f"the module has no variable `{IMAGE}`, which pawl uses to pass the versions of a "
         "new machine",
         place="the root module; read each machine's version from it, with a fallback: "
         "try(var.image[each.key].etcd, var.etcd)",
-        lines=NO_IMAGE,
+        lines=IMAGE_VARIABLE_SNIPPET,
     )
 
 
-def no_output(plan: TerraformPlan) -> Advice:
+def missing_output(plan: TerraformPlan) -> Advice:
     """Return the advice for a module without the output `pawl`, including a template for it."""
     found = next((r for r in plan.resource_changes if r.type in MACHINES), None)
     kind, name = (found.type, found.name) if found else ("aws_instance", "member")
@@ -63,7 +68,9 @@ def no_output(plan: TerraformPlan) -> Advice:
     )
 
 
-def not_ignored(plan: TerraformPlan, machines: Mapping[str, Declared]) -> Iterator[Advice]:
+def missing_ignore_changes(
+    plan: TerraformPlan, machines: Mapping[str, DeclaredMachine]
+) -> Iterator[Advice]:
     """Yield advice for each machine that lacks the necessary `ignore_changes` entries.
 
     `plan` changes the image without -replace, so it should not change any machine.
@@ -79,17 +86,21 @@ def not_ignored(plan: TerraformPlan, machines: Mapping[str, Declared]) -> Iterat
             )
 
 
-def refused(plan: TerraformPlan, name: str, versions: Mapping[str, str]) -> Iterator[Advice]:
+def policy_violations(
+    plan: TerraformPlan, name: str, versions: Mapping[str, str]
+) -> Iterator[Advice]:
     """Yield advice for each reason why the policy rejects the plan to replace a machine."""
-    for problem in problems(plan, name, versions):
+    for problem in replacement_blockers(plan, name, versions):
         yield Advice(what=f"cannot replace {name}: {problem}")
 
 
-def epoch_lost(one: TerraformPlan, other: TerraformPlan, machine: Declared) -> Iterator[Advice]:
+def unused_epoch(
+    first: TerraformPlan, second: TerraformPlan, machine: DeclaredMachine
+) -> Iterator[Advice]:
     """Yield advice if two plans that differ only in the fencing epoch create the same machine."""
     planned = [
         next((r.change.after for r in plan.resource_changes if r.address == machine.resource), None)
-        for plan in (one, other)
+        for plan in (first, second)
     ]
     if planned[0] == planned[1]:
         yield Advice(
@@ -101,15 +112,19 @@ def epoch_lost(one: TerraformPlan, other: TerraformPlan, machine: Declared) -> I
         )
 
 
-def disk_of(plan: TerraformPlan, machine: Declared) -> Resource | None:
+def disk_of(plan: TerraformPlan, machine: DeclaredMachine) -> Resource | None:
     """Return the resource that is the machine's data disk."""
     return next(
-        (r for r in plan.resource_changes if machine.disk and r.change.was("id") == machine.disk),
+        (
+            r
+            for r in plan.resource_changes
+            if machine.disk and r.change.old_value("id") == machine.disk
+        ),
         None,
     )
 
 
-def unprotected(disk: Resource) -> Advice:
+def unprotected_disk(disk: Resource) -> Advice:
     """Return the advice for a data disk that is not protected by `prevent_destroy`."""
     return Advice(
         what=f"{_block(disk)} is not protected from being destroyed by Terraform",
@@ -119,7 +134,7 @@ def unprotected(disk: Resource) -> Advice:
     )
 
 
-def once(found: Iterable[Advice]) -> tuple[Advice, ...]:
+def deduplicate(found: Iterable[Advice]) -> tuple[Advice, ...]:
     """Remove duplicate advice and sort blocking problems first."""
     return tuple(sorted(dict.fromkeys(found), key=lambda a: not a.refuses))
 
@@ -131,10 +146,10 @@ def _block(resource: Resource) -> str:
 def _changed(change: Change) -> Iterator[str]:
     sides = [side for side in (change.before, change.after) if isinstance(side, Mapping)]
     for name in sorted({n for side in sides for n in side}):
-        old, new = change.was(name), change.becomes(name)
+        old, new = change.old_value(name), change.new_value(name)
         if old is None or old == new:
             continue
-        if name in MAPS and isinstance(old, Mapping) and isinstance(new, Mapping):
+        if name in MAP_ATTRIBUTES and isinstance(old, Mapping) and isinstance(new, Mapping):
             yield from (f'{name}["{k}"]' for k in sorted(old) if old[k] != new.get(k))
         elif new is not None:
             yield name

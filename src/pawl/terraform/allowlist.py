@@ -44,12 +44,12 @@ def owner(plan: TerraformPlan, resource: Resource) -> str | None:
     states = {r.address: r.change.before for r in plan.resource_changes}
     attributes = change.before or change.after or {}
     values = {str(v) for v in attributes.values() if isinstance(v, str | int)} - {""}
-    target = change.was(LINKS[resource.type][0]) if resource.type in LINKS else None
+    target = change.old_value(LINKS[resource.type][0]) if resource.type in LINKS else None
     for name, machine in plan.machines().items():
         if (
             resource.address == machine.resource
             or machine.id in values
-            or (machine.disk and change.was("id") == machine.disk)
+            or (machine.disk and change.old_value("id") == machine.disk)
             or (target and target in texts(states.get(machine.resource)))
             or (resource.type in INTERFACES and machine.address in texts(change.before))
         ):
@@ -70,11 +70,11 @@ def _allows_creation(plan: TerraformPlan, resource: Resource) -> bool:
         return False
     change = resource.change
     configured = plan.configuration.block(resource.address).expressions
-    if resource.type in INGRESS_RULES and change.becomes("type") != "egress":
+    if resource.type in INGRESS_RULES and change.new_value("type") != "egress":
         unknown_source = any("cidr" in name and change.is_unknown(name) for name in configured)
         return not unknown_source and not any(map(_INTERNET.fullmatch, texts(change.after)))
     return not any(
-        change.becomes(name) or (name in configured and change.is_unknown(name))
+        change.new_value(name) or (name in configured and change.is_unknown(name))
         for name in CREATABLE[resource.type]
     )
 
@@ -82,7 +82,7 @@ def _allows_creation(plan: TerraformPlan, resource: Resource) -> bool:
 def _refers_to_cluster(plan: TerraformPlan, new: Resource) -> bool:
     """Return whether a new machine could take the disk or address of an existing machine."""
     cluster = [r for r in plan.resource_changes if owner(plan, r)]
-    if not {r.change.was("id") for r in cluster}.isdisjoint(texts(new.change.after)):
+    if not {r.change.old_value("id") for r in cluster}.isdisjoint(texts(new.change.after)):
         return True
     for name, expression in plan.configuration.block(new.address).expressions.items():
         # The plan does not show what a local value refers to.
@@ -97,7 +97,7 @@ def _allows_update(plan: TerraformPlan, resource: Resource) -> bool:
     if resource.type in ("aws_launch_template", "terraform_data"):
         # Neither affects a running machine, unless the module uses it to represent one.
         return owner(plan, resource) is None
-    if change.becomes("instance_refresh") or change.is_unknown("instance_refresh"):
+    if change.new_value("instance_refresh") or change.is_unknown("instance_refresh"):
         return False  # an update can start the refresh, which replaces machines without a drain
     return all(_is_harmless(plan, resource, difference) for difference in change.differences())
 
@@ -119,7 +119,7 @@ def _is_harmless(plan: TerraformPlan, resource: Resource, difference: Difference
 
 def _only_plain_group_tags_change(plan: TerraformPlan, change: Change) -> bool:
     """Compare the `tag` blocks of an Auto Scaling group, which has no map of tags."""
-    old, new = change.was("tag") or [], change.becomes("tag") or []
+    old, new = change.old_value("tag") or [], change.new_value("tag") or []
     changed = [tag for tag in (*old, *new) if tag not in old or tag not in new]
     return not change.is_unknown("tag") and all(
         _is_plain_label(plan, t.get("key")) for t in changed

@@ -23,7 +23,7 @@ ACKNOWLEDGED = "pawl_acknowledged"
 AttributePath = tuple[str | int, ...]
 
 
-class Declared(msgspec.Struct, frozen=True, kw_only=True):
+class DeclaredMachine(msgspec.Struct, frozen=True, kw_only=True):
     """One machine in the Terraform output `pawl`.
 
     Attributes:
@@ -68,11 +68,11 @@ class Change(msgspec.Struct, frozen=True, kw_only=True):
         """Return whether the change leaves the resource or output unmodified."""
         return self.actions in (("no-op",), ("read",))
 
-    def was(self, name: str) -> Any:
+    def old_value(self, name: str) -> Any:
         """Return an attribute's value before the change, or None if it had none."""
         return _value(self.before, name)
 
-    def becomes(self, name: str) -> Any:
+    def new_value(self, name: str) -> Any:
         """Return an attribute's value after the change, or None if it is not known yet."""
         return _value(self.after, name)
 
@@ -123,16 +123,16 @@ class TerraformPlan(msgspec.Struct, frozen=True, kw_only=True):
         """Return the resources that the plan changes."""
         return tuple(r for r in self.resource_changes if not r.change.nothing or r.deposed)
 
-    def machines(self) -> dict[str, Declared]:
+    def machines(self) -> dict[str, DeclaredMachine]:
         """Return the machines in the output `pawl` before the apply. Raise `ValueError` if
         invalid."""
         output = self.output_changes.get(OUTPUT)
-        return declared(output.before if output else None)
+        return parse_machines(output.before if output else None)
 
     def planned_output(self, name: str) -> Mapping[str, Any]:
         """Return the known fields of a machine's entry in the output `pawl` after the apply."""
         output = self.output_changes.get(OUTPUT)
-        entry = output.becomes(name) if output else None
+        entry = output.new_value(name) if output else None
         return entry if isinstance(entry, Mapping) else {}
 
     def acknowledged(self) -> set[str]:
@@ -141,7 +141,7 @@ class TerraformPlan(msgspec.Struct, frozen=True, kw_only=True):
         return set(texts(output.after)) if output else set()
 
 
-def read(text: str | bytes) -> TerraformPlan:
+def parse_plan(text: str | bytes) -> TerraformPlan:
     """Parse the output of `terraform show -json FILE`. Raise `ValueError` if it is invalid."""
     try:
         plan = msgspec.json.decode(text, type=TerraformPlan)
@@ -155,10 +155,10 @@ def read(text: str | bytes) -> TerraformPlan:
     return plan
 
 
-def declared(value: object) -> dict[str, Declared]:
+def parse_machines(value: object) -> dict[str, DeclaredMachine]:
     """Parse the output `pawl` into machines by name. Raise `ValueError` if it is invalid."""
     try:
-        return msgspec.convert(value or {}, dict[str, Declared])
+        return msgspec.convert(value or {}, dict[str, DeclaredMachine])
     except msgspec.ValidationError as error:
         raise ValueError(f"the output `{OUTPUT}` cannot be read: {error}") from error
 

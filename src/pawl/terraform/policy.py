@@ -1,9 +1,9 @@
 """Decide whether a Terraform plan may be applied (docs/terraform.md, "The policy").
 
-One allow-list covers the apply after a merge (`touched`) and the replacement of a machine
-(`problems`), which additionally allows that machine and its attachments. Every other change needs
-an entry in the module's output `pawl_acknowledged`. An entry contains the address and a digest of
-the change, so a forgotten entry does not approve a different change later.
+One allow-list covers the apply after a merge (`apply_blockers`) and the replacement of a machine
+(`replacement_blockers`), which additionally allows that machine and its attachments. Every other
+change needs an entry in the module's output `pawl_acknowledged`. An entry contains the address and
+a digest of the change, so a forgotten entry does not approve a different change later.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from pawl.terraform.configuration import block_address
 from pawl.terraform.plan import ACKNOWLEDGED, OUTPUT, Change, Resource, TerraformPlan, marked, texts
 from pawl.terraform.resource_types import LINKS, MACHINES
 
-WHICH = "Check the workspace (TF_WORKSPACE) and the backend."
+WRONG_STATE_HINT = "Check the workspace (TF_WORKSPACE) and the backend."
 """The suggested fix when the Terraform state belongs to another cluster."""
 
 _VERBS = {
@@ -48,7 +48,7 @@ _REASONS = {
 """Explanations of Terraform's `action_reason`."""
 
 
-def touched(plan: TerraformPlan) -> tuple[str, ...]:
+def apply_blockers(plan: TerraformPlan) -> tuple[str, ...]:
     """Return the reasons not to apply a plan after a merge, or nothing if it is allowed.
 
     Raises:
@@ -56,11 +56,15 @@ def touched(plan: TerraformPlan) -> tuple[str, ...]:
     """
     machines = [r for r in plan.resource_changes if r.type in MACHINES]
     if not plan.machines() and machines and all(r.change.before is None for r in machines):
-        return (f"the state has no machines, so all of them would be created again. {WHICH}",)
+        return (
+            f"the state has no machines, so all of them would be created again. {WRONG_STATE_HINT}",
+        )
     return tuple(dict.fromkeys([*_incomplete(plan), *_violations(plan)]))
 
 
-def problems(plan: TerraformPlan, name: str, versions: Mapping[str, str]) -> tuple[str, ...]:
+def replacement_blockers(
+    plan: TerraformPlan, name: str, versions: Mapping[str, str]
+) -> tuple[str, ...]:
     """Return the reasons not to apply a plan that replaces a machine, or nothing if it is allowed.
 
     Args:
@@ -94,7 +98,7 @@ def problems(plan: TerraformPlan, name: str, versions: Mapping[str, str]) -> tup
     return tuple(dict.fromkeys(found))
 
 
-def finishes(plan: TerraformPlan, name: str) -> bool:
+def only_completes_replacement(plan: TerraformPlan, name: str) -> bool:
     """Return whether a plan only adds the attachments that an interrupted replacement missed."""
     machine = plan.machines().get(name)
     new = next(
@@ -108,13 +112,13 @@ def finishes(plan: TerraformPlan, name: str) -> bool:
         for r in plan.changes
         if r.type in LINKS
         and r.change.actions == ("create",)
-        and r.change.becomes(LINKS[r.type][0]) in names
+        and r.change.new_value(LINKS[r.type][0]) in names
         and replacement.is_available(plan, r, new, machine)
     ]
     return not any(_violations(plan, name, missing))
 
 
-def elsewhere(plan: TerraformPlan, hosts: Iterable[HostConfig]) -> tuple[str, ...]:
+def address_mismatches(plan: TerraformPlan, hosts: Iterable[HostConfig]) -> tuple[str, ...]:
     """List the machines whose address in the Terraform state differs from pawl.yaml.
 
     A mismatch means that the state belongs to another cluster. A public address is not compared
@@ -122,7 +126,8 @@ def elsewhere(plan: TerraformPlan, hosts: Iterable[HostConfig]) -> tuple[str, ..
     """
     machines = plan.machines()
     return tuple(
-        f"the state has {h.name} at {state_address}, but pawl.yaml has it at {h.address}. {WHICH}"
+        f"the state has {h.name} at {state_address}, but pawl.yaml has it at {h.address}. "
+        f"{WRONG_STATE_HINT}"
         for h in hosts
         for state_address in [machines[h.name].address if h.name in machines else ""]
         if state_address != h.address
@@ -132,7 +137,7 @@ def elsewhere(plan: TerraformPlan, hosts: Iterable[HostConfig]) -> tuple[str, ..
     )
 
 
-def beside(plan: TerraformPlan) -> tuple[str, ...]:
+def change_summary(plan: TerraformPlan) -> tuple[str, ...]:
     """Return one line for each resource that a plan changes, such as "aws_lb.api: created"."""
     return tuple(f"{r.address}: {_verb(r.change)}" for r in plan.changes)
 
@@ -214,7 +219,7 @@ def _provisioners(plan: TerraformPlan, resource: Resource) -> Iterator[str]:
 
 def _destroys_member(plan: TerraformPlan, resource: Resource, owner: str) -> bool:
     machine = plan.machines()[owner]
-    own = resource.change.was("id") in (machine.id, machine.disk or machine.id)
+    own = resource.change.old_value("id") in (machine.id, machine.disk or machine.id)
     return own and "etcd" in machine.roles and "delete" in resource.change.actions
 
 
@@ -233,9 +238,9 @@ def _planned_values(plan: TerraformPlan, resource: Resource, attributes: Sequenc
     """Return the data that identifies a change. Secrets are omitted, because digests are public."""
     change, block = resource.change, plan.configuration.block(resource.address)
     if change.after is None:
-        return change.was("id")
+        return change.old_value("id")
     secret = {path[0] for path in marked(change.after_sensitive) if path}
-    values = {name: None if name in secret else change.becomes(name) for name in attributes}
+    values = {name: None if name in secret else change.new_value(name) for name in attributes}
     sources = {name: block.expressions.get(name) for name in attributes if change.is_unknown(name)}
     return [values, sources, block.provisioners]
 

@@ -11,7 +11,7 @@ from pawl.terraform import allowlist
 from pawl.terraform.plan import (
     IMAGE,
     OUTPUT,
-    Declared,
+    DeclaredMachine,
     Resource,
     TerraformPlan,
     leaves,
@@ -44,12 +44,14 @@ def attaches_to(link: Resource, new: Resource) -> bool:
     if link.type not in LINKS or link.deposed or link.change.actions not in _REPLACED:
         return False
     end = LINKS[link.type][0]
-    old = link.change.was(end)
+    old = link.change.old_value(end)
     belonged = old is None or new.change.before is None or old in texts(new.change.before)
-    return belonged and link.change.becomes(end) is None
+    return belonged and link.change.new_value(end) is None
 
 
-def is_safe_link(plan: TerraformPlan, link: Resource, new: Resource, machine: Declared) -> bool:
+def is_safe_link(
+    plan: TerraformPlan, link: Resource, new: Resource, machine: DeclaredMachine
+) -> bool:
     """Return whether an attachment targets the new machine and is otherwise unchanged."""
     configuration, change = plan.configuration, link.change
     if not configuration.refers_only_to(link.address, LINKS[link.type][0], new.address):
@@ -61,15 +63,17 @@ def is_safe_link(plan: TerraformPlan, link: Resource, new: Resource, machine: De
             return False
     if change.before is None:
         return is_available(plan, link, new, machine)
-    if new.change.before is None and change.was(LINKS[link.type][0]) != machine.id:
+    if new.change.before is None and change.old_value(LINKS[link.type][0]) != machine.id:
         return False
     return all(d.before is None or d.after is None for d in change.differences())
 
 
-def is_available(plan: TerraformPlan, link: Resource, new: Resource, machine: Declared) -> bool:
+def is_available(
+    plan: TerraformPlan, link: Resource, new: Resource, machine: DeclaredMachine
+) -> bool:
     """Return whether a new attachment takes no disk or address from anything else."""
     exclusive = LINKS[link.type][1:]
-    wanted = {link.change.becomes(name) for name in exclusive} - {None, ""}
+    wanted = {link.change.new_value(name) for name in exclusive} - {None, ""}
     if not exclusive or wanted == {machine.disk}:
         return True
     others = [r for r in plan.resource_changes if r.address not in (link.address, new.address)]
@@ -88,7 +92,7 @@ def unverified_arguments(plan: TerraformPlan, new: Resource) -> list[str]:
     firewalls = {
         name
         for name in _FIREWALLS
-        if change.was(name) and change.becomes(name) not in (None, change.was(name))
+        if change.old_value(name) and change.new_value(name) not in (None, change.old_value(name))
     }
     return sorted((unknown - set(LABELS)) | firewalls)
 
@@ -112,7 +116,9 @@ def blockers(
     yield from _disk_blockers(plan, name, [new, *links], attached)
     yield from _address_blockers(plan, name, [new, *links], attached)
     for resource in plan.resource_changes:
-        owner = allowlist.owner(plan, resource) if resource.change.was("id") in attached else None
+        owner = (
+            allowlist.owner(plan, resource) if resource.change.old_value("id") in attached else None
+        )
         if owner not in (None, name):
             yield f"the new {name} would use {resource.address}, which belongs to {owner}"
     planned = plan.planned_output(name).get("versions")
@@ -125,11 +131,11 @@ def blockers(
             )
 
 
-def _lifecycle_blockers(new: Resource, machine: Declared) -> Iterator[str]:
+def _lifecycle_blockers(new: Resource, machine: DeclaredMachine) -> Iterator[str]:
     change = new.change
-    if change.before is not None and change.was("id") != machine.id:
+    if change.before is not None and change.old_value("id") != machine.id:
         yield (
-            f"{new.address} has the ID {change.was('id')}, but the output `{OUTPUT}` has "
+            f"{new.address} has the ID {change.old_value('id')}, but the output `{OUTPUT}` has "
             f"{machine.id}: `resource` and `id` must refer to the same machine"
         )
     if change.actions not in _REPLACED:
@@ -143,11 +149,11 @@ def _lifecycle_blockers(new: Resource, machine: Declared) -> Iterator[str]:
     if protection := [
         name
         for name in _PROTECTION
-        if change.was(name) is True and not (lifted and name.startswith("disable_api"))
+        if change.old_value(name) is True and not (lifted and name.startswith("disable_api"))
     ]:
         yield f"{new.address} cannot be deleted: remove {' and '.join(protection)} and apply first"
     for name in _PLACEMENT:
-        old, planned = change.was(name), change.becomes(name)
+        old, planned = change.old_value(name), change.new_value(name)
         if old is not None and planned is not None and old != planned:
             yield (
                 f"{new.address} would change its {name} from {old} to {planned}, but its disk and "
@@ -168,7 +174,7 @@ def _disk_blockers(
         return
     if not any(
         r.change.actions in (("no-op",), ("update",)) and r.mode == "managed"
-        and r.type not in LINKS and r.change.was("id") == machine.disk
+        and r.type not in LINKS and r.change.old_value("id") == machine.disk
         for r in plan.resource_changes
     ):  # fmt: skip
         yield f"the data disk {machine.disk} of {name} is not a resource that this plan keeps"
@@ -206,7 +212,7 @@ def _address_blockers(
         return
     old = [(path[-1], str(v)) for r in replaced for path, v in leaves(r.change.before) if path]
     interfaces = {
-        r.change.was("id")
+        r.change.old_value("id")
         for r in plan.resource_changes
         if r.type in INTERFACES and address in texts(r.change.before)
     } or {value for key, value in old if key in ("network_interface_id", "port")} - {"None", ""}

@@ -14,10 +14,10 @@ import msgspec
 from starlette.datastructures import Headers
 
 from pawl.model.settings.fleet import Wave
-from pawl.model.settings.page import APPROVE, LOOK, OPERATE, PageConfig
-from pawl.model.text import line
+from pawl.model.settings.page import APPROVE, LOOK, OPERATE, WebUiConfig
+from pawl.model.text import single_line
 
-NOBODY = "root"
+SHARED_ACCOUNT = "root"
 """A shared account name that does not identify the author of a plan."""
 
 
@@ -25,7 +25,7 @@ class Forbidden(Exception):
     """The user is not authorized. The message is shown to the user."""
 
 
-class Visitor(msgspec.Struct, frozen=True, kw_only=True):
+class WebUser(msgspec.Struct, frozen=True, kw_only=True):
     """A user of the web UI. `name` is "" for an anonymous user; `roles` can contain "look",
     "approve" and "operate"."""
 
@@ -33,28 +33,29 @@ class Visitor(msgspec.Struct, frozen=True, kw_only=True):
     roles: frozenset[str] = frozenset({LOOK})
     groups: frozenset[str] = frozenset()
 
-    def may(self, role: str) -> bool:
+    def has_role(self, role: str) -> bool:
         return role in self.roles
 
 
-def visitor(client: str, headers: Headers, page: PageConfig) -> Visitor:
+def authenticate(client: str, headers: Headers, page: WebUiConfig) -> WebUser:
     """Identify the user from the client address and the headers of a trusted proxy.
 
     Raises:
         Forbidden: The user has no read access, or an identity header occurs twice. A duplicate
             means that the proxy appended its header instead of replacing the browser's.
     """
-    is_local = _is_loopback(client) and _is_here(headers.get("host", ""))
-    if not _among(client, page.trusted_proxies):
+    is_local = _is_loopback(client) and _is_local_host_header(headers.get("host", ""))
+    if not _in_networks(client, page.trusted_proxies):
         if is_local and not page.trusted_proxies:
-            return Visitor()
+            return WebUser()
         raise Forbidden(
             "Open this page through the authenticating proxy (page.trusted_proxies)."
             if page.trusted_proxies
             else "Without page.trusted_proxies, this page is available only on localhost."
         )
     if _is_loopback(client) and not is_local and "sec-fetch-site" not in headers:
-        # A DNS rebinding attack through an SSH tunnel (see `_is_here`) can forge any header except
+        # A DNS rebinding attack through an SSH tunnel (see `_is_local_host_header`) can forge any
+        # header except
         # this one, which browsers send only over HTTPS.
         raise Forbidden("Open this page over HTTPS, through the authenticating proxy.")
     for header in (page.user_header, page.groups_header):
@@ -62,24 +63,24 @@ def visitor(client: str, headers: Headers, page: PageConfig) -> Visitor:
             raise Forbidden(
                 f"The request has more than one {header} header. Configure the proxy to replace it."
             )
-    name = line(_text(headers.get(page.user_header, ""))).strip()
+    name = single_line(_decode_header(headers.get(page.user_header, ""))).strip()
     if not name:
         raise Forbidden(f"The proxy sent no user name in {page.user_header}. Sign in first.")
-    group_names = _text(headers.get(page.groups_header, "")).split(",")
+    group_names = _decode_header(headers.get(page.groups_header, "")).split(",")
     groups = frozenset(g.strip() for g in group_names) - {""}
     roles = {role for role in (APPROVE, OPERATE) if groups & set(getattr(page, role))}
     if roles or not page.look or groups & set(page.look):
-        return Visitor(name=name, roles=frozenset({LOOK, *roles}), groups=groups)
+        return WebUser(name=name, roles=frozenset({LOOK, *roles}), groups=groups)
     raise Forbidden(f"{name} is not in any group that has read access.")
 
 
-def _text(header: str) -> str:
+def _decode_header(header: str) -> str:
     """Decode a header value as UTF-8. The proxy sends UTF-8, but the web server decodes it as
     Latin-1."""
     return header.encode("latin-1", "replace").decode("utf-8", "replace")
 
 
-class Rights(msgspec.Struct, frozen=True, kw_only=True):
+class Permissions(msgspec.Struct, frozen=True, kw_only=True):
     """A user's permissions on one cluster. `barred` is the reason why the user cannot approve the
     cluster's plan, or "" if approval is allowed."""
 
@@ -87,34 +88,36 @@ class Rights(msgspec.Struct, frozen=True, kw_only=True):
     barred: str = "You are not signed in."
 
 
-def rights(who: Visitor, wave: Wave | None, makers: Collection[str] | None) -> Rights:
+def permissions_for(
+    user: WebUser, wave: Wave | None, authors: Collection[str] | None
+) -> Permissions:
     """Return a user's permissions on a cluster.
 
     Args:
-        who: The user.
+        user: The user.
         wave: The cluster's wave, which can restrict approval to certain groups.
-        makers: The authors of the plan, who cannot approve it. None allows self-approval.
+        authors: The authors of the plan, who cannot approve it. None allows self-approval.
     """
-    barred, author_names = "", None if makers is None else set(map(_person, makers))
-    if not who.may(APPROVE):
+    barred, author_names = "", None if authors is None else set(map(_normalize_user, authors))
+    if not user.has_role(APPROVE):
         barred = (
-            f"{who.name} does not have permission to approve plans."
-            if who.name
+            f"{user.name} does not have permission to approve plans."
+            if user.name
             else "Sign in to approve this plan."
         )
-    elif wave is not None and wave.approve and not who.groups & set(wave.approve):
+    elif wave is not None and wave.approve and not user.groups & set(wave.approve):
         barred = f"Plans in {wave.name} must be approved by {', '.join(wave.approve)}."
-    elif author_names is not None and (not author_names or NOBODY in author_names):
+    elif author_names is not None and (not author_names or SHARED_ACCOUNT in author_names):
         barred = (
             "The author of this plan is unknown, and authors cannot approve their own plans. "
             "Create the plan again with `pawl plan --by NAME` to record its author."
         )
-    elif author_names is not None and _person(who.name) in author_names:
-        barred = f"{who.name} created this plan, so another user must approve it."
-    return Rights(operate=who.may(OPERATE), barred=barred)
+    elif author_names is not None and _normalize_user(user.name) in author_names:
+        barred = f"{user.name} created this plan, so another user must approve it."
+    return Permissions(operate=user.has_role(OPERATE), barred=barred)
 
 
-def _person(name: str) -> str:
+def _normalize_user(name: str) -> str:
     """Return a user name in lowercase and without its domain, so that lea@laptop matches
     Lea@example.com."""
     return name.partition("@")[0].casefold()
@@ -129,17 +132,19 @@ def check_origin(headers: Mapping[str, str]) -> None:
         )
 
 
-def may_scrape(client: str, headers: Mapping[str, str], page: PageConfig) -> bool:
+def may_scrape(client: str, headers: Mapping[str, str], page: WebUiConfig) -> bool:
     """Return whether a client may read /metrics without signing in.
 
     Loopback is not exempt when there is a proxy: a local proxy forwards remote requests from it.
     """
-    return _among(client, page.scrapers) or (
-        not page.trusted_proxies and _is_loopback(client) and _is_here(headers.get("host", ""))
+    return _in_networks(client, page.scrapers) or (
+        not page.trusted_proxies
+        and _is_loopback(client)
+        and _is_local_host_header(headers.get("host", ""))
     )
 
 
-def _among(client: str, networks: tuple[str, ...]) -> bool:
+def _in_networks(client: str, networks: tuple[str, ...]) -> bool:
     try:
         address = ipaddress.ip_address(client)
     except ValueError:
@@ -148,10 +153,10 @@ def _among(client: str, networks: tuple[str, ...]) -> bool:
 
 
 def _is_loopback(client: str) -> bool:
-    return _among(client, ("127.0.0.0/8", "::1/128"))
+    return _in_networks(client, ("127.0.0.0/8", "::1/128"))
 
 
-def _is_here(host: str) -> bool:
+def _is_local_host_header(host: str) -> bool:
     """Return whether the Host header is localhost or a loopback address.
 
     Any other name that resolves to loopback indicates a DNS rebinding attack.

@@ -12,28 +12,28 @@ from pawl.model.plan import Plan
 from pawl.ports.journal import Journal
 from pawl.rules.windows import zone_of
 
-EVENTS = 400
+MAX_EVENTS = 400
 """Number of recent events in the web UI's run log; `pawl report` covers the entire run. The limit
 exists because formatting each event recomputes the remaining work."""
 
 
-class Lines:
+class RunLog:
     """The most recent log lines of one run, as (time, text)."""
 
     def __init__(self, run: str, plan: Plan, zone: str) -> None:
         self.run = run
-        self.kept: deque[tuple[str, str]] = deque(maxlen=EVENTS)
+        self.entries: deque[tuple[str, str]] = deque(maxlen=MAX_EVENTS)
         self._plan, self._zone = plan, zone_of(zone)
-        self._mark = 0
+        self._cursor = 0
         self._printer: PlainLines | None = None
 
     def read(self, journal: Journal) -> None:
         """Add the journal events that were written since the last call."""
-        events, self._mark = journal.since(self._mark, self.run)
+        events, self._cursor = journal.since(self._cursor, self.run)
         if self._printer is None:
-            done = {e.step for e in events[:-EVENTS] if isinstance(e, StepDone)}
+            done = {e.step for e in events[:-MAX_EVENTS] if isinstance(e, StepDone)}
             self._printer = PlainLines(self._plan, done, sys.stdout)
-        for event in events[-EVENTS:]:
+        for event in events[-MAX_EVENTS:]:
             if text := self._printer.line(event):
                 at = datetime.fromtimestamp(event.at, self._zone)
-                self.kept.appendleft((f"{at:%a %H:%M:%S}", text.strip()))
+                self.entries.appendleft((f"{at:%a %H:%M:%S}", text.strip()))

@@ -10,21 +10,21 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 import pawl
 from pawl.model.exposition import render_metrics
 from pawl.rules.predict import wall_seconds, worked_seconds
-from pawl.rules.run_view import RunView
-from pawl.web.board import Board
-from pawl.web.watched import Watched
+from pawl.rules.run_view import RunState
+from pawl.web.board import Dashboard
+from pawl.web.watched import DashboardCluster
 
 PATH = "/metrics"
-LANES = 50
+MAX_LANES = 50
 """Maximum number of probe lanes that are exported per cluster, to limit label cardinality."""
 
 
-def exposition(board: Board) -> str:
+def exposition(board: Dashboard) -> str:
     """Render the `/metrics` response of `pawl serve` in the Prometheus text format."""
     return render_metrics(_families(board))
 
 
-def _families(board: Board) -> Iterator[Metric]:
+def _families(board: Dashboard) -> Iterator[Metric]:
     clusters = list(board.clusters.values())
     build = GaugeMetricFamily("pawl_build_info", "Version of pawl.", labels=["version"])
     build.add_metric([pawl.__version__], 1)
@@ -33,7 +33,7 @@ def _families(board: Board) -> Iterator[Metric]:
         yield GaugeMetricFamily(
             "pawl_campaign_last_decision_timestamp_seconds",
             "Time of the last pass of the fleet scheduler.",
-            board.decided,
+            board.last_scheduled_at,
         )
 
     states = GaugeMetricFamily(
@@ -55,17 +55,17 @@ def _families(board: Board) -> Iterator[Metric]:
         "pawl_run_requests_failed_total", "Number of probe requests that failed.", labels=labels
     )
     for c in clusters:
-        for lane, totals in sorted(c.noticed.counted.items())[:LANES] if c.alive else ():
+        for lane, totals in sorted(c.noticed.counters.items())[:MAX_LANES] if c.alive else ():
             sent.add_metric([c.name, lane], totals.requests)
             failed.add_metric([c.name, lane], totals.failed)
     yield sent
     yield failed
 
 
-def _run_families(clusters: list[Watched], now: float) -> Iterator[Metric]:
+def _run_families(clusters: list[DashboardCluster], now: float) -> Iterator[Metric]:
     """Yield the metrics of unfinished runs. Prometheus retains the history of finished runs."""
     started = [c for c in clusters if c.standing.steps and c.standing.run]
-    runs = [(c.name, *pending) for c in started if (pending := c.to_do(now))]
+    runs = [(c.name, *pending) for c in started if (pending := c.pending_plan(now))]
     for name, text, value in (
         ("pawl_run_steps", "Number of steps in the plan.", lambda plan, _: len(plan.steps)),
         ("pawl_run_steps_done", "Number of completed steps.", lambda _, view: len(view.done)),
@@ -82,7 +82,7 @@ def _run_families(clusters: list[Watched], now: float) -> Iterator[Metric]:
         (
             "pawl_run_last_progress_timestamp_seconds",
             "Time when a step last started or ended.",
-            lambda _, view: _progress(view),
+            lambda _, view: _last_progress_time(view),
         ),
     ):
         family = GaugeMetricFamily(name, text, labels=["cluster"])
@@ -91,6 +91,6 @@ def _run_families(clusters: list[Watched], now: float) -> Iterator[Metric]:
         yield family
 
 
-def _progress(view: RunView) -> float:
+def _last_progress_time(view: RunState) -> float:
     times = ((s.started_at, s.ended_at) for s in view.steps.values())
     return max((t for pair in times for t in pair if t), default=view.started_at or 0.0)

@@ -9,15 +9,15 @@ import msgspec
 from pawl.model.errors import PawlError
 from pawl.ports.prober import Prober
 from pawl.report.evidence import EtcdWrite, Request, parse
-from pawl.report.measured import INTERNAL
+from pawl.report.measured import INTERNAL_LANES
 
-SECONDS = 10
+POINT_SECONDS = 10
 """Time span of one point in the latency chart."""
-POINTS = 720
+MAX_POINTS = 720
 """Number of chart points that are kept per probe lane, which covers two hours."""
-AT_ONCE = 1_000_000
+CHUNK_BYTES = 1_000_000
 """Bytes of prober output to read per call. Parsing them blocks the web UI for about 50 ms."""
-MOST = 32 * AT_ONCE
+MAX_BACKLOG_BYTES = 32 * CHUNK_BYTES
 """Maximum amount of existing prober output, counted from the end, that the web UI reads
 initially."""
 
@@ -36,12 +36,12 @@ class Point(msgspec.Struct):
         self.worst_ms = max(self.worst_ms, record.ms)
 
 
-class Noticed:
+class UserImpact:
     """Incrementally aggregates the output of a cluster's most recent prober.
 
     Attributes:
         lanes: The totals for each probe lane since the prober started.
-        counted: The totals since the web UI first read the output. Prometheus counters use these,
+        counters: The totals since the web UI first read the output. Prometheus counters use these,
             so that old failures are not counted again after `pawl serve` restarts.
     """
 
@@ -51,24 +51,24 @@ class Noticed:
         self._offset = 0
         self._points: dict[str, deque[Point]] = {}
         self.lanes: dict[str, Point] = {}
-        self.counted: dict[str, Point] = {}
+        self.counters: dict[str, Point] = {}
         self._caught_up = False
 
     def read(self) -> bool:
         """Process the next chunk of prober output, and return whether there was any."""
         try:
-            data, caught_up = self._next()
+            data, caught_up = self._next_chunk()
         except (PawlError, OSError):  # The next poll retries.
             return False
         for record in parse(data.splitlines()):
-            if isinstance(record, Request) and record.lane not in INTERNAL:
+            if isinstance(record, Request) and record.lane not in INTERNAL_LANES:
                 self._count(record.lane, record)
             elif isinstance(record, EtcdWrite):
                 self._count("etcd writes", record)
         self._caught_up = self._caught_up or caught_up
         return bool(data)
 
-    def _next(self) -> tuple[bytes, bool]:
+    def _next_chunk(self) -> tuple[bytes, bool]:
         """Return the next complete lines of prober output, and whether the end of the output was
         reached."""
         newest = self._prober.newest() if self._prober else None
@@ -77,25 +77,25 @@ class Noticed:
         name, size = newest
         if name != self._name:
             self._name, self._points, self.lanes = name, {}, {}
-            self._offset = max(0, size - MOST)
-        data = self._prober.read(name, self._offset, AT_ONCE)
+            self._offset = max(0, size - MAX_BACKLOG_BYTES)
+        data = self._prober.read(name, self._offset, CHUNK_BYTES)
         caught_up = self._offset + len(data) >= size
         data = data[: data.rfind(b"\n") + 1]
         self._offset += len(data)
         return data, caught_up
 
     def _count(self, lane: str, record: Request | EtcdWrite) -> None:
-        at = int(record.at) // SECONDS * SECONDS
-        points = self._points.setdefault(lane, deque(maxlen=POINTS))
+        at = int(record.at) // POINT_SECONDS * POINT_SECONDS
+        points = self._points.setdefault(lane, deque(maxlen=MAX_POINTS))
         if not points or points[-1].at < at:
             points.append(Point(at))
         points[-1].add(record)
         self.lanes.setdefault(lane, Point(at)).add(record)
-        counted = self.counted.setdefault(lane, Point(at))
+        counted = self.counters.setdefault(lane, Point(at))
         if self._caught_up:
             counted.add(record)
 
-    def curve(self) -> dict[str, list[object]]:
+    def chart_data(self) -> dict[str, list[object]]:
         """Return the data series of the latency chart: the timestamps, then the maximum latency of
         each probe lane."""
         times = sorted({p.at for points in self._points.values() for p in points})

@@ -8,25 +8,25 @@ from __future__ import annotations
 
 import msgspec
 
-from pawl.fleet.decide import Answer, Wait
+from pawl.fleet.decide import StartDecision, Wait
 from pawl.model.plan import Plan
 from pawl.rules.forecast import Forecast
-from pawl.rules.run_view import RunView
-from pawl.rules.standing import Standing
-from pawl.rules.windows import DAY, FOREVER, near
+from pawl.rules.run_view import RunState
+from pawl.rules.standing import ClusterStatus
+from pawl.rules.windows import DAY, FOREVER, format_time_short
 
-SOON = 60.0
+IMMEDIATE_SECONDS = 60.0
 """A run that starts within this many seconds is described as starting immediately."""
 
 
-def held(campaign: Answer | None, standing: Standing) -> str:
+def scheduler_delay_reason(decision: StartDecision | None, standing: ClusterStatus) -> str:
     """Return the reason why the scheduler is delaying a cluster that has not started, or "". A
     missing approval does not count as a delay."""
-    is_delayed = isinstance(campaign, Wait) and not standing.run and campaign.why != standing.why
-    return campaign.why if is_delayed and campaign else ""
+    is_delayed = isinstance(decision, Wait) and not standing.run and decision.why != standing.why
+    return decision.why if is_delayed and decision else ""
 
 
-class Situation(msgspec.Struct, frozen=True, kw_only=True):
+class ActionContext(msgspec.Struct, frozen=True, kw_only=True):
     """The state of a cluster that determines which operator actions are available.
 
     Attributes:
@@ -35,20 +35,20 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True):
         when: The predicted start and end of the run, or None if unknown.
         alive: Whether a process is executing the run.
         launched: Whether a process is waiting to start the run.
-        campaign: The scheduler's decision for the cluster.
+        decision: The scheduler's decision for the cluster.
         starts: Whether this server or a fleet worker starts the runs that the scheduler allows.
         workers: Whether the fleet has workers, which resume started runs automatically.
     """
 
     plan: Plan
-    view: RunView
-    standing: Standing
+    view: RunState
+    standing: ClusterStatus
     now: float
     zone: str = "UTC"
     when: Forecast | None = None
     alive: bool = False
     launched: bool = False
-    campaign: Answer | None = None
+    decision: StartDecision | None = None
     starts: bool = False
     workers: bool = False
 
@@ -59,13 +59,13 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True):
         Example: "starts immediately, done by about 22:00 CET; it must stop by 23:00 CET".
         """
         when = self.when
-        if when is None or held(self.campaign, self.standing):
+        if when is None or scheduler_delay_reason(self.decision, self.standing):
             return ""
         begins, ends, closes, resumes = (
-            near(moment, self.now, self.zone) if moment and moment < FOREVER else ""
+            format_time_short(moment, self.now, self.zone) if moment and moment < FOREVER else ""
             for moment in (when.begins, when.ends, when.closes, when.again)
         )
-        begins = "immediately" if when.begins < self.now + SOON else begins
+        begins = "immediately" if when.begins < self.now + IMMEDIATE_SECONDS else begins
         start_text = f"{'resumes' if self.view.run else 'starts'} {begins}"
         if resumes:
             return (
@@ -75,7 +75,7 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True):
         return f"{start_text}, done by about {ends}{stops}"
 
 
-class Offer(msgspec.Struct, frozen=True, kw_only=True):
+class ActionButton(msgspec.Struct, frozen=True, kw_only=True):
     """A button for an operator action in the web UI.
 
     Attributes:
@@ -93,37 +93,41 @@ class Offer(msgspec.Struct, frozen=True, kw_only=True):
     needed: bool = False
 
 
-def offers(s: Situation) -> tuple[Offer, ...]:
+def action_buttons(context: ActionContext) -> tuple[ActionButton, ...]:
     """Return the operator actions that are currently available, most likely action first."""
-    if s.standing.kind in ("done", "idle"):
+    if context.standing.kind in ("done", "idle"):
         return ()
-    buttons = [_pause(s)] if s.alive and not s.view.paused else _starts(s)
-    return (*buttons, _abort(s)) if s.view.run else tuple(buttons)
+    buttons = (
+        [_pause_button(context)]
+        if context.alive and not context.view.paused
+        else _start_buttons(context)
+    )
+    return (*buttons, _abort_button(context)) if context.view.run else tuple(buttons)
 
 
-def after_approval(s: Situation) -> str:
+def describe_approval(context: ActionContext) -> str:
     """Describe whether and when the run will start after the plan is approved."""
-    if s.alive or s.launched:
-        return f"A pawl process is waiting for this approval. {after_start(s)}"
-    if why := held(s.campaign, s.standing):
-        begins = "it starts automatically" if s.starts else "`pawl fleet run` starts it"
+    if context.alive or context.launched:
+        return f"A pawl process is waiting for this approval. {describe_start(context)}"
+    if why := scheduler_delay_reason(context.decision, context.standing):
+        begins = "it starts automatically" if context.starts else "`pawl fleet run` starts it"
         return f"The run will not start yet. {why} After that, {begins}."
-    if s.campaign is not None and s.starts:
-        return f"The upgrade starts automatically. {after_start(s)}"
+    if context.decision is not None and context.starts:
+        return f"The upgrade starts automatically. {describe_start(context)}"
     return "Approving does not start the run. You must start it afterward."
 
 
-def after_start(s: Situation) -> str:
+def describe_start(context: ActionContext) -> str:
     """Describe when a run that is launched now will start and finish."""
-    if s.times:
-        return f"The run {s.times}."
+    if context.times:
+        return f"The run {context.times}."
     return "The run waits for a maintenance window that is long enough."
 
 
-def _pause(s: Situation) -> Offer:
-    running_steps = ", ".join(s.view.running)
+def _pause_button(context: ActionContext) -> ActionButton:
+    running_steps = ", ".join(context.view.running)
     prefix = f"pawl finishes {running_steps} first. After that, no" if running_steps else "No"
-    return Offer(
+    return ActionButton(
         order="pause",
         label="Pause at the next safe point",
         follows=f"{prefix} step starts until you resume the run. Pausing has no user impact.",
@@ -131,40 +135,46 @@ def _pause(s: Situation) -> Offer:
     )
 
 
-def _starts(s: Situation) -> list[Offer]:
+def _start_buttons(context: ActionContext) -> list[ActionButton]:
     """Return the actions that start or resume a run that no process is executing."""
     buttons = []
-    outcomes = ("failed", "interrupted") if s.workers else ("failed",)
-    stopped = bool(s.view.paused) or s.view.outcome in outcomes
-    if s.launched and not s.view.run:
+    outcomes = ("failed", "interrupted") if context.workers else ("failed",)
+    stopped = bool(context.view.paused) or context.view.outcome in outcomes
+    if context.launched and not context.view.run:
         pass  # A process is already waiting for the maintenance window or an approval.
     elif stopped:
-        done = sum(s.view.step(step.id).done for step in s.plan.steps)
-        next_step = next((p.id for p in s.plan.steps if not s.view.step(p.id).done), "")
+        done = sum(context.view.step(step.id).done for step in context.plan.steps)
+        next_step = next((p.id for p in context.plan.steps if not context.view.step(p.id).done), "")
         buttons.append(
-            Offer(
+            ActionButton(
                 order="resume",
                 label="Resume",
                 follows=f"Fix the cause first. The run resumes with {next_step}, after {done} of "
-                f"{len(s.plan.steps)} steps, and retries failed steps.",
+                f"{len(context.plan.steps)} steps, and retries failed steps.",
             )
         )
-    elif s.workers or (s.view.run and s.standing.kind == "waiting"):
+    elif context.workers or (context.view.run and context.standing.kind == "waiting"):
         pass  # A worker, a waiting process or a cron job starts or resumes the run.
-    elif "plan" not in s.standing.asks and not (isinstance(s.campaign, Wait) and not s.view.run):
+    elif "plan" not in context.standing.asks and not (
+        isinstance(context.decision, Wait) and not context.view.run
+    ):
         buttons.append(
-            Offer(
-                order="run", label="Start", follows=f"No process is running yet. {after_start(s)}"
+            ActionButton(
+                order="run",
+                label="Start",
+                follows=f"No process is running yet. {describe_start(context)}",
             )
         )
-    waits_for_scheduler = s.standing.kind == "waiting" and (
-        s.workers or isinstance(s.campaign, Wait)
+    waits_for_scheduler = context.standing.kind == "waiting" and (
+        context.workers or isinstance(context.decision, Wait)
     )
-    outside_window = s.when is None or s.when.begins > s.now + SOON
-    can_start = s.standing.kind in ("waiting", "stopped") and not (stopped or s.view.aborted)
+    outside_window = context.when is None or context.when.begins > context.now + IMMEDIATE_SECONDS
+    can_start = context.standing.kind in ("waiting", "stopped") and not (
+        stopped or context.view.aborted
+    )
     if waits_for_scheduler or (can_start and outside_window):
         buttons.append(
-            Offer(
+            ActionButton(
                 order="run-now",
                 label="Run now",
                 follows="The run starts immediately and ignores maintenance windows, freezes and "
@@ -176,8 +186,8 @@ def _starts(s: Situation) -> list[Offer]:
     return buttons
 
 
-def _abort(s: Situation) -> Offer:
-    return Offer(
+def _abort_button(context: ActionContext) -> ActionButton:
+    return ActionButton(
         order="abort",
         label="Abort and revert temporary changes",
         follows="This ends the run permanently, uncordons nodes and returns API servers to the "

@@ -10,23 +10,23 @@ from collections.abc import Mapping
 
 from pawl.app import orders
 from pawl.app.fleet.launch import Launcher
-from pawl.fleet.decide import Answer, Wait
+from pawl.fleet.decide import StartDecision, Wait
 from pawl.model.errors import PawlError
 from pawl.model.plan import Plan
-from pawl.web.access import Forbidden, Rights
-from pawl.web.watched import Watched
+from pawl.web.access import Forbidden, Permissions
+from pawl.web.watched import DashboardCluster
 
-ORDERS = ("approve", "run", "run-now", "pause", "resume", "abort")
+ACTIONS = ("approve", "run", "run-now", "pause", "resume", "abort")
 
 
-def obey(
-    order: str,
-    seen: Watched,
+def perform_action(
+    action: str,
+    cluster: DashboardCluster,
     form: Mapping[str, str],
     by: str,
-    rights: Rights,
+    rights: Permissions,
     launcher: Launcher,
-    campaign: Answer | None = None,
+    decision: StartDecision | None = None,
 ) -> None:
     """Perform an operator action from a web form on a cluster.
 
@@ -34,65 +34,69 @@ def obey(
     reason.
 
     Args:
-        order: The name of the action, one of `ORDERS`.
-        seen: The cluster.
+        action: The name of the action, one of `ACTIONS`.
+        cluster: The cluster.
         form: The submitted form fields.
         by: The name of the user.
         rights: The user's permissions on the cluster.
         launcher: Starts the run if necessary.
-        campaign: The scheduler's decision for the cluster.
+        decision: The scheduler's decision for the cluster.
 
     Raises:
         Forbidden: The user lacks permission for the action.
         PawlError: The form refers to an outdated plan or run. Nothing is changed.
     """
-    if order == "approve" and rights.barred:
+    if action == "approve" and rights.barred:
         raise Forbidden(rights.barred)
-    if order != "approve" and not rights.operate:
+    if action != "approve" and not rights.operate:
         raise Forbidden(f"{by or 'An anonymous user'} does not have permission to operate runs.")
-    session, why = seen.session, form.get("why", "").strip()
-    current = seen.standing
-    newer = seen.newer if order == "approve" else ""
+    session, why = cluster.session, form.get("why", "").strip()
+    current = cluster.standing
+    newer = cluster.newer_plan if action == "approve" else ""
     digest = newer if form.get("plan") == newer else current.plan
     expected = {"plan": digest, "run": current.run}
-    for field in ("plan",) if order == "approve" else ("plan", "run"):
+    for field in ("plan",) if action == "approve" else ("plan", "run"):
         if not digest or form.get(field, "") != expected[field]:
             raise PawlError(
                 f"The cluster's {field} has changed since this page was loaded. Reload the page."
             )
-    if order == "approve" and (doubt := seen.doubted()) and form.get("name") == doubt.run:
+    if (
+        action == "approve"
+        and (doubt := cluster.acceptable_blocker())
+        and form.get("name") == doubt.run
+    ):
         orders.accept(session, doubt, by=by, why=why)
         return
     run, plan = current.run, session.journal.plan(digest)
-    if order in ("pause", "resume", "abort") and not run:
+    if action in ("pause", "resume", "abort") and not run:
         raise PawlError("This plan has not been started.")
-    match order:
+    match action:
         case "approve":
             orders.approve(session, plan, form.get("name", "plan"), by=by, why=why)
-            if form.get("run") and rights.operate and not isinstance(campaign, Wait):
-                _launch(seen, plan, launcher)
-        case "run" if isinstance(campaign, Wait) and not run:
-            raise PawlError(f'{campaign.why} To start earlier, use "Run now" and give a reason.')
+            if form.get("run") and rights.operate and not isinstance(decision, Wait):
+                _launch(cluster, plan, launcher)
+        case "run" if isinstance(decision, Wait) and not run:
+            raise PawlError(f'{decision.why} To start earlier, use "Run now" and give a reason.')
         case "run":
-            _launch(seen, plan, launcher)
+            _launch(cluster, plan, launcher)
         case "run-now":
             orders.run_now(session, plan, why=why, by=by)
-            _launch(seen, plan, launcher)
+            _launch(cluster, plan, launcher)
         case "pause":
             orders.pause(session, run, why=why, by=by)
-        case "resume" if form.get("resumes") != str(seen.view.resumes):
+        case "resume" if form.get("resumes") != str(cluster.view.resumes):
             raise PawlError("The run has been resumed since this page was loaded. Reload the page.")
         case "resume":
             orders.resume(session, run, by=by)
-            _launch(seen, plan, launcher)
+            _launch(cluster, plan, launcher)
         case "abort":
             orders.abort(session, run, why=why, by=by)
-            _launch(seen, plan, launcher)
+            _launch(cluster, plan, launcher)
 
 
-def _launch(seen: Watched, plan: Plan, launcher: Launcher) -> None:
+def _launch(cluster: DashboardCluster, plan: Plan, launcher: Launcher) -> None:
     """Launch the run unless a live process or the fleet workers will pick up the action from the
     journal."""
-    if not seen.alive and not seen.session.config.store:
-        launcher.run(seen.path, seen.session.state_dir, seen.standing.run or plan.digest)
-        seen.judge()
+    if not cluster.alive and not cluster.session.config.store:
+        launcher.run(cluster.path, cluster.session.state_dir, cluster.standing.run or plan.digest)
+        cluster.invalidate_status()

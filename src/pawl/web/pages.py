@@ -1,8 +1,8 @@
 """Render the three pages of the web UI: the fleet overview, a cluster's run, and a plan to approve.
 
 Each page consists of fragments with an ID. The browser first receives all fragments and later only
-those that changed, which preserves text that the user is typing. Jinja escapes HTML, and `plain`
-escapes control characters that could mislead the reader.
+those that changed, which preserves text that the user is typing. Jinja escapes HTML, and
+`escape_controls` escapes control characters that could mislead the reader.
 """
 
 from __future__ import annotations
@@ -20,31 +20,31 @@ from jinja2.runtime import Context
 from markupsafe import Markup
 from msgspec.structs import replace
 
-from pawl.app.output.suggested import completed
+from pawl.app.output.suggested import with_user_options
 from pawl.fleet.decide import Wait
 from pawl.model.actions import PointOfNoReturn
-from pawl.model.durations import duration
+from pawl.model.durations import format_duration
 from pawl.model.findings import Finding
 from pawl.model.plan import Plan, Step
 from pawl.model.plural import counted
 from pawl.model.similar_findings import merge_similar
-from pawl.model.text import plain
-from pawl.planning.render import what
+from pawl.model.text import escape_controls
+from pawl.planning.render import describe_target
 from pawl.report.likeness import compare
 from pawl.rules import approvals
 from pawl.rules.predict import wall_seconds
-from pawl.rules.run_notifications import news
-from pawl.rules.standing import KINDS, NEEDS_YOU, Kind, Standing
-from pawl.rules.windows import near
-from pawl.web.access import Rights
-from pawl.web.board import Board
-from pawl.web.offers import Situation, after_approval, after_start, offers
-from pawl.web.watched import Watched
+from pawl.rules.run_notifications import alert_for
+from pawl.rules.standing import KINDS, NEEDS_OPERATOR, ClusterStatus, Kind
+from pawl.rules.windows import format_time_short
+from pawl.web.access import Permissions
+from pawl.web.board import Dashboard
+from pawl.web.offers import ActionContext, action_buttons, describe_approval, describe_start
+from pawl.web.watched import DashboardCluster
 
-ROWS = 50
+PAGE_SIZE = 50
 """Number of clusters per page of the overview. A thousand rows would be half a megabyte."""
-NEXT = 4
-WORDS: dict[Kind, tuple[str, str]] = {
+UPCOMING_STEPS = 4
+STATUS_LABELS: dict[Kind, tuple[str, str]] = {
     "failed": ("✗", "failed"),
     "stopped": ("!", "stopped"),
     "paused": ("‖", "paused"),
@@ -67,7 +67,7 @@ class Page(msgspec.Struct, frozen=True, kw_only=True):
     parts: dict[str, str]
 
 
-class Choice(msgspec.Struct, frozen=True, kw_only=True):
+class ClusterFilter(msgspec.Struct, frozen=True, kw_only=True):
     """The filter and pagination settings of the fleet overview.
 
     Attributes:
@@ -84,25 +84,25 @@ class Choice(msgspec.Struct, frozen=True, kw_only=True):
 
 
 @pass_context
-def _shown(context: Context, value: object) -> object:
+def _finalize_value(context: Context, value: object) -> object:
     """Escape the control characters in a template value, and add the cluster's options, such as
     --config, to each pawl command in it."""
     if not isinstance(value, str) or isinstance(value, Markup):
         return value
-    return plain(completed(value, context.get("given", {})))
+    return escape_controls(with_user_options(value, context.get("given", {})))
 
 
 _TEMPLATES = Environment(
     loader=FileSystemLoader(Path(__file__).parent / "templates"),
     autoescape=True,
     undefined=StrictUndefined,
-    finalize=_shown,
+    finalize=_finalize_value,
     trim_blocks=True,
     lstrip_blocks=True,
 )
-_TEMPLATES.filters["duration"] = duration
+_TEMPLATES.filters["duration"] = format_duration
 _TEMPLATES.filters["path"] = lambda text: quote(text, safe="")
-_TEMPLATES.globals.update(words=WORDS, needs_you=NEEDS_YOU)
+_TEMPLATES.globals.update(words=STATUS_LABELS, needs_you=NEEDS_OPERATOR)
 
 
 def render(template: str, /, **values: object) -> str:
@@ -110,15 +110,18 @@ def render(template: str, /, **values: object) -> str:
     return _TEMPLATES.get_template(template).render(values)
 
 
-def fleet(board: Board, choice: Choice) -> Page:
+def fleet_page(board: Dashboard, choice: ClusterFilter) -> Page:
     """Render the fleet overview, listing the clusters that need attention first."""
     rows = board.rows(choice.only, choice.named, choice.wave)
     counts = Counter(c.standing.kind for c in board.clusters.values())
-    needs = sum(counts[k] for k in NEEDS_YOU)
+    needs = sum(counts[k] for k in NEEDS_OPERATOR)
     title = f"{counted(needs, 'cluster', 'need')} attention" if needs else "No action needed"
     now = time.time()
-    visible = rows[choice.first : choice.first + ROWS]
-    lines = [_row(c.name, c.standing, board.why(c.name), _when(board, c, now)) for c in visible]
+    visible = rows[choice.first : choice.first + PAGE_SIZE]
+    lines = [
+        _row(c.name, c.standing, board.why(c.name), _completion_estimate(board, c, now))
+        for c in visible
+    ]
     return Page(
         title=f"{title} - pawl",
         template="fleet.html",
@@ -126,86 +129,90 @@ def fleet(board: Board, choice: Choice) -> Page:
             "totals": render(
                 "totals.html",
                 title=title,
-                totals=[(WORDS[k], counts[k]) for k in KINDS if counts[k]],
+                totals=[(STATUS_LABELS[k], counts[k]) for k in KINDS if counts[k]],
                 waves=board.progress(),
                 choice=choice,
-                mistake=board.mistake,
+                mistake=board.config_error,
             ),
-            **{f"row-{n}": lines[n] if n < len(lines) else "" for n in range(ROWS)},
+            **{f"row-{n}": lines[n] if n < len(lines) else "" for n in range(PAGE_SIZE)},
             "more": render(
                 "pagination.html",
                 choice=choice,
                 found=len(rows),
-                size=ROWS,
-                rest=max(0, len(rows) - choice.first - ROWS),
+                size=PAGE_SIZE,
+                rest=max(0, len(rows) - choice.first - PAGE_SIZE),
             ),
         },
     )
 
 
 @lru_cache(maxsize=4096)
-def _row(name: str, standing: Standing, why: str, when: str) -> str:
+def _row(name: str, standing: ClusterStatus, why: str, when: str) -> str:
     return render("row.html", name=name, s=standing, why=why, when=when)
 
 
-def situation(board: Board, seen: Watched, *, launched: bool) -> Situation | None:
+def action_context(
+    board: Dashboard, tracked: DashboardCluster, *, launched: bool
+) -> ActionContext | None:
     """Return the state that determines a cluster's available actions, or None if it has no pending
     plan."""
-    now, workers = time.time(), bool(seen.session.config.store)
-    pending = seen.to_do(now)
-    if pending is None or seen.mistake:
+    now, workers = time.time(), bool(tracked.session.config.store)
+    pending = tracked.pending_plan(now)
+    if pending is None or tracked.config_error:
         return None
     plan, view = pending
-    return Situation(
+    return ActionContext(
         plan=plan,
         view=view,
-        standing=seen.standing,
+        standing=tracked.standing,
         now=now,
-        zone=seen.zone,
-        when=seen.forecast(now),
-        alive=seen.alive,
+        zone=tracked.zone,
+        when=tracked.forecast(now),
+        alive=tracked.alive,
         launched=launched,
-        campaign=board.answer(seen.name),
-        starts=board.starts or workers,
+        decision=board.decision(tracked.name),
+        starts=board.starts_runs or workers,
         workers=workers,
     )
 
 
-def cluster(board: Board, seen: Watched, rights: Rights, *, launched: bool) -> Page:
+def cluster_page(
+    board: Dashboard, tracked: DashboardCluster, rights: Permissions, *, launched: bool
+) -> Page:
     """Render a cluster's page: the current and upcoming steps, the user impact and the rollback
     path."""
-    view = seen.whole_view()
-    plan = seen.told.plan(view.plan) if view.plan else None
+    view = tracked.full_run_state()
+    plan = tracked.summary.plan(view.plan) if view.plan else None
     steps: tuple[Step, ...] = plan.steps if plan else ()
     done = [s for s in steps if view.step(s.id).done]
     running = [s for s in steps if view.step(s.id).running]
-    context, lanes = situation(board, seen, launched=launched), seen.noticed.lanes
-    update, is_finished = news(seen.standing, view), not seen.standing.steps
+    context, lanes = action_context(board, tracked, launched=launched), tracked.noticed.lanes
+    update, is_finished = alert_for(tracked.standing, view), not tracked.standing.steps
     planned = context.plan if context else plan
     values = {
-        "given": {"--config": str(seen.path)},
-        "name": seen.name,
-        "standing": seen.standing,
+        "given": {"--config": str(tracked.path)},
+        "name": tracked.name,
+        "standing": tracked.standing,
         "resumes": view.resumes,
-        "why": board.why(seen.name),
-        "when": _when(board, seen, time.time()),
-        "goal": what(planned) if planned else "",
+        "why": board.why(tracked.name),
+        "when": _completion_estimate(board, tracked, time.time()),
+        "goal": describe_target(planned) if planned else "",
         "running": running,
-        "coming": [s for s in steps if s not in done and s not in running][:NEXT],
+        "coming": [s for s in steps if s not in done and s not in running][:UPCOMING_STEPS],
         "back": done[-1].exit if done and not is_finished else None,
         "over": is_finished,
-        "newer": seen.newer if context else "",
+        "newer": tracked.newer_plan if context else "",
         "lanes": sorted(lanes.items()),
         "sent": sum(lane.requests for lane in lanes.values()),
         "failed": sum(lane.failed for lane in lanes.values()),
         "slowest": max((lane.worst_ms for lane in lanes.values()), default=0.0),
-        "offers": offers(context) if context and rights.operate else (),
+        "offers": action_buttons(context) if context and rights.operate else (),
         "launched": launched,
-        "alive": seen.alive,
+        "alive": tracked.alive,
         "command": update.command if update else "",
     }
     return Page(
-        title=f"{seen.name}: {WORDS[seen.standing.kind][1]} - pawl",
+        title=f"{tracked.name}: {STATUS_LABELS[tracked.standing.kind][1]} - pawl",
         template="cluster.html",
         parts={
             "now": render("status.html", **values),
@@ -213,56 +220,65 @@ def cluster(board: Board, seen: Watched, rights: Rights, *, launched: bool) -> P
             "steps": render("steps.html", **values),
             "noticed": render("user_impact.html", **values),
             "lines": render(
-                "run_log.html", lines=seen.lines(), zone=seen.zone, given=values["given"]
+                "run_log.html", lines=tracked.log_lines(), zone=tracked.zone, given=values["given"]
             ),
         },
     )
 
 
-def plan(board: Board, seen: Watched, made: Plan, rights: Rights, *, launched: bool) -> Page:
+def plan_page(
+    board: Dashboard,
+    tracked: DashboardCluster,
+    shown_plan: Plan,
+    rights: Permissions,
+    *,
+    launched: bool,
+) -> Page:
     """Render a plan for approval, with its timing, user impact and points of no return."""
-    context = situation(board, seen, launched=launched)
-    if context is not None and context.plan.digest != made.digest:
+    context = action_context(board, tracked, launched=launched)
+    if context is not None and context.plan.digest != shown_plan.digest:
         context = None
-    impacts = Counter(s.disruption for s in made.steps if s.disruption not in ("", "none"))
-    comparison, doubt = compare(made, board.landed(made)), seen.doubted()
+    impacts = Counter(s.disruption for s in shown_plan.steps if s.disruption not in ("", "none"))
+    comparison, doubt = compare(shown_plan, board.landed(shown_plan)), tracked.acceptable_blocker()
     times = context.times if context else ""
     if context and not times:  # The scheduler is delaying the run.
-        scheduled = replace(context, when=board.turn(seen.name), campaign=None).times
+        scheduled = replace(
+            context, when=board.scheduled_forecast(tracked.name), decision=None
+        ).times
         times = scheduled and f"{scheduled}, if the preceding upgrades finish as predicted"
-    approval_effect = after_approval(context) if context else ""
-    if replaces := made.digest == seen.newer:
-        approved = seen.standing.plan[:8]
+    approval_effect = describe_approval(context) if context else ""
+    if replaces := shown_plan.digest == tracked.newer_plan:
+        approved = tracked.standing.plan[:8]
         approval_effect = f"Once approved, this plan replaces the approved plan {approved}."
-    startable = context and not (launched or context.alive or isinstance(context.campaign, Wait))
+    startable = context and not (launched or context.alive or isinstance(context.decision, Wait))
     irreversible = [
         (number, s.action)
-        for number, s in enumerate(made.steps, 1)
+        for number, s in enumerate(shown_plan.steps, 1)
         if isinstance(s.action, PointOfNoReturn)
     ]
     values = {
-        "given": {"--config": str(seen.path)},
-        "name": seen.name,
-        "plan": made,
-        "goal": what(made),
-        "seconds": wall_seconds(made.steps),
+        "given": {"--config": str(tracked.path)},
+        "name": tracked.name,
+        "plan": shown_plan,
+        "goal": describe_target(shown_plan),
+        "seconds": wall_seconds(shown_plan.steps),
         "times": times,
-        "current": replaces or made.digest == seen.standing.plan,
-        "asks": ("plan",) if replaces else seen.standing.asks if context else (),
-        "doubt": doubt if doubt and doubt.plan == made.digest and not context else None,
+        "current": replaces or shown_plan.digest == tracked.standing.plan,
+        "asks": ("plan",) if replaces else tracked.standing.asks if context else (),
+        "doubt": doubt if doubt and doubt.plan == shown_plan.digest and not context else None,
         "disruptions": sorted(impacts.items(), key=lambda d: d[0].startswith("none")),
         "final": irreversible,
-        "stops": approvals.asked(made)[1:],
+        "stops": approvals.approval_names(shown_plan)[1:],
         "loses": {action.approval: action.loses for _, action in irreversible},
-        "findings": _merged(made.findings),
+        "findings": _merge_findings(shown_plan.findings),
         "likeness": comparison,
-        "new": _merged(comparison.findings),
+        "new": _merge_findings(comparison.findings),
         "rights": rights,
         "follows": approval_effect,
-        "starts": after_start(context) if context and startable else "",
+        "starts": describe_start(context) if context and startable else "",
     }
     return Page(
-        title=f"Plan {made.digest[:8]} for {seen.name} - pawl",
+        title=f"Plan {shown_plan.digest[:8]} for {tracked.name} - pawl",
         template="plan.html",
         parts={
             "plan": render("plan_details.html", **values),
@@ -271,7 +287,7 @@ def plan(board: Board, seen: Watched, made: Plan, rights: Rights, *, launched: b
     )
 
 
-def _merged(findings: Sequence[Finding]) -> list[tuple[str, str]]:
+def _merge_findings(findings: Sequence[Finding]) -> list[tuple[str, str]]:
     """Return findings as (subject, text), merging those that have the same message for several
     objects."""
     return merge_similar(
@@ -279,10 +295,10 @@ def _merged(findings: Sequence[Finding]) -> list[tuple[str, str]]:
     )
 
 
-def _when(board: Board, seen: Watched, now: float) -> str:
+def _completion_estimate(board: Dashboard, tracked: DashboardCluster, now: float) -> str:
     """Return a sentence with the predicted end of a cluster's run, or "" if it is unknown."""
-    stopped = seen.standing.kind == "stopped"
-    if stopped or board.held(seen.name) or (times := seen.forecast(now)) is None:
+    stopped = tracked.standing.kind == "stopped"
+    if stopped or board.scheduler_blocker(tracked.name) or (times := tracked.forecast(now)) is None:
         return ""
-    condition = "If approved now, done by" if seen.standing.kind == "approval" else "Done by"
-    return f"{condition} about {near(times.ends, now, seen.zone)}."
+    condition = "If approved now, done by" if tracked.standing.kind == "approval" else "Done by"
+    return f"{condition} about {format_time_short(times.ends, now, tracked.zone)}."

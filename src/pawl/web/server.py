@@ -31,12 +31,20 @@ from pawl.app.fleet.launch import Launcher
 from pawl.model.errors import PawlError
 from pawl.model.settings.fleet import Fleet
 from pawl.web import metrics, orders, pages
-from pawl.web.access import Forbidden, Rights, Visitor, check_origin, may_scrape, rights, visitor
-from pawl.web.board import Board
-from pawl.web.pages import Choice, Page
-from pawl.web.watched import Watched
+from pawl.web.access import (
+    Forbidden,
+    Permissions,
+    WebUser,
+    authenticate,
+    check_origin,
+    may_scrape,
+    permissions_for,
+)
+from pawl.web.board import Dashboard
+from pawl.web.pages import ClusterFilter, Page
+from pawl.web.watched import DashboardCluster
 
-HEADERS = {
+SECURITY_HEADERS = {
     b"content-security-policy": b"default-src 'none'; script-src 'self'; style-src 'self'; "
     b"connect-src 'self'; img-src 'self'; form-action 'self'; frame-ancestors 'none'; "
     b"base-uri 'none'",
@@ -44,24 +52,24 @@ HEADERS = {
     b"referrer-policy": b"same-origin",
     b"cache-control": b"no-store",
 }
-FORM_BYTES = 10_000
-QUIET = 15.0
+MAX_FORM_BYTES = 10_000
+KEEPALIVE_INTERVAL = 15.0
 """Seconds after which an idle event stream sends a keepalive, so that proxies do not close it."""
-LASTS = 30.0
+STREAM_LIFETIME = 30.0
 """Seconds after which an event stream is closed. The browser then reconnects, which makes the proxy
 check the user's session and groups again."""
 MAX_STREAMS_PER_USER = 32
 """Maximum number of concurrent event streams per user. Each browser tab opens one stream, which
 renders on every change."""
-VIEWS = 200
+MAX_CACHED_PAGES = 200
 """Maximum number of rendered pages in the cache."""
 
 
-class Guarded:
+class SecurityMiddleware:
     """ASGI middleware that adds security headers to every response and rejects unauthorized
     users."""
 
-    def __init__(self, app: ASGIApp, board: Board) -> None:
+    def __init__(self, app: ASGIApp, board: Dashboard) -> None:
         self._app, self._board = app, board
         self._streams: Counter[str] = Counter()
 
@@ -72,24 +80,24 @@ class Guarded:
 
         async def with_headers(message: Message) -> None:
             if message["type"] == "http.response.start":
-                message["headers"] = [*message["headers"], *HEADERS.items()]
+                message["headers"] = [*message["headers"], *SECURITY_HEADERS.items()]
             await send(message)
 
         request, page = Request(scope), self._board.fleet.page
         client = request.client.host if request.client else ""
         try:
             if scope["path"] == metrics.PATH and may_scrape(client, request.headers, page):
-                user = Visitor()
+                user = WebUser()
             else:
-                user = visitor(client, request.headers, page)
+                user = authenticate(client, request.headers, page)
         except Forbidden as error:
-            await _told(str(error), 403)(scope, receive, with_headers)
+            await _error_response(str(error), 403)(scope, receive, with_headers)
             return
         scope["state"] = {**scope.get("state", {}), "who": user}
         if not scope["path"].startswith("/live/"):
             await self._app(scope, receive, with_headers)
         elif self._streams[user.name] >= MAX_STREAMS_PER_USER:
-            refusal = _told("You have too many pages open. Close some browser tabs.", 429)
+            refusal = _error_response("You have too many pages open. Close some browser tabs.", 429)
             await refusal(scope, receive, with_headers)
         else:
             self._streams[user.name] += 1
@@ -99,61 +107,64 @@ class Guarded:
                 self._streams -= Counter([user.name])
 
 
-class Views:
+class PageCache:
     """Renders the page for a URL, and caches it for all users until its data changes."""
 
-    def __init__(self, board: Board, launcher: Launcher) -> None:
+    def __init__(self, board: Dashboard, launcher: Launcher) -> None:
         self._board, self._launcher = board, launcher
-        self._made: dict[object, tuple[object, Page]] = {}
+        self._pages: dict[object, tuple[object, Page]] = {}
 
-    def of(self, who: Visitor, path: Mapping[str, str], query: Mapping[str, str]) -> Page:
+    def get_page(self, user: WebUser, path: Mapping[str, str], query: Mapping[str, str]) -> Page:
         """Return the page for a request. Raises HTTPException 404 for an unknown cluster or
         plan."""
         board = self._board
         if "name" not in path:
-            choice = _choice(query)
-            return self._kept(choice, board.version, lambda: pages.fleet(board, choice))
+            choice = _parse_filter(query)
+            return self._cached(choice, board.version, lambda: pages.fleet_page(board, choice))
         tracked = self.cluster(path["name"])
         digest = path.get("digest", "")
-        allowed = self.rights(who, tracked, digest)
-        tracked.opened = time.time()
-        launched = self._launcher.lives(tracked.session.state_dir)
+        allowed = self.rights(user, tracked, digest)
+        tracked.last_viewed_at = time.time()
+        launched = self._launcher.is_alive(tracked.session.state_dir)
 
         def render_page() -> Page:
             if not digest:
-                return pages.cluster(board, tracked, allowed, launched=launched)
+                return pages.cluster_page(board, tracked, allowed, launched=launched)
             try:
                 made = tracked.session.journal.plan(digest)
             except KeyError:
                 raise HTTPException(404, f"Plan {digest} was not found.") from None
-            return pages.plan(board, tracked, made, allowed, launched=launched)
+            return pages.plan_page(board, tracked, made, allowed, launched=launched)
 
-        version = tracked.version, board.answer(tracked.name), launched
-        return self._kept((tracked.name, digest, allowed), version, render_page)
+        version = tracked.version, board.decision(tracked.name), launched
+        return self._cached((tracked.name, digest, allowed), version, render_page)
 
-    def cluster(self, name: str) -> Watched:
+    def cluster(self, name: str) -> DashboardCluster:
         """Return the cluster with this name. Raises HTTPException 404 if there is none."""
         if name not in self._board.clusters:
             raise HTTPException(404, f"Cluster {name} was not found.")
         return self._board.clusters[name]
 
-    def rights(self, who: Visitor, seen: Watched, plan: str = "") -> Rights:
+    def rights(self, user: WebUser, tracked: DashboardCluster, plan: str = "") -> Permissions:
         """Return a user's current permissions on a cluster and on one of its plans."""
-        authors = seen.makers(plan) if self._board.fleet.page.two_people else None
-        return rights(who, self._board.waves[seen.name], authors)
+        authors = tracked.authors(plan) if self._board.fleet.page.two_people else None
+        return permissions_for(user, self._board.waves[tracked.name], authors)
 
-    def _kept(self, key: object, version: object, make: Callable[[], Page]) -> Page:
-        cached_version, page = self._made.get(key, (None, None))
+    def _cached(self, key: object, version: object, make: Callable[[], Page]) -> Page:
+        cached_version, page = self._pages.get(key, (None, None))
         if page is None or cached_version != version:
-            if len(self._made) >= VIEWS:
-                self._made.clear()
+            if len(self._pages) >= MAX_CACHED_PAGES:
+                self._pages.clear()
             page = make()
-            self._made[key] = version, page
+            self._pages[key] = version, page
         return page
 
 
 def application(
-    board: Board, launcher: Launcher, read: Callable[[], Fleet] | None = None, lasts: float = LASTS
+    board: Dashboard,
+    launcher: Launcher,
+    read: Callable[[], Fleet] | None = None,
+    stream_lifetime: float = STREAM_LIFETIME,
 ) -> Starlette:
     """Create the ASGI application of the web UI.
 
@@ -161,21 +172,21 @@ def application(
         board: The fleet status to display.
         launcher: Starts runs.
         read: Returns the current contents of fleet.yaml, or None to disable reloading.
-        lasts: Seconds after which an event stream is closed.
+        stream_lifetime: Seconds after which an event stream is closed.
     """
-    views = Views(board, launcher)
+    views = PageCache(board, launcher)
 
     async def full_page(request: Request) -> Response:
-        shown = views.of(_who(request), request.path_params, request.query_params)
+        shown = views.get_page(_current_user(request), request.path_params, request.query_params)
         live = f"/live{quote(request.url.path)}?{request.url.query}&seen={_digest(shown)}"
         return HTMLResponse(
             pages.render(
                 shown.template,
                 page=shown,
                 live=live,
-                who=_who(request),
+                who=_current_user(request),
                 name=request.path_params.get("name", ""),
-                choice=_choice(request.query_params),
+                choice=_parse_filter(request.query_params),
             )
         )
 
@@ -183,22 +194,26 @@ def application(
         """Stream each page fragment to the browser whenever it changes."""
         client_digest = request.headers.get("last-event-id") or request.query_params.get("seen")
         # Raises 404 for an unknown cluster or plan, which is too late once the stream has started.
-        views.of(_who(request), request.path_params, request.query_params)
+        views.get_page(_current_user(request), request.path_params, request.query_params)
 
         async def changes() -> AsyncIterator[str]:
             before: dict[str, str] | None = None
             page = board.fleet.page  # Close the stream if the access settings change.
-            deadline = time.monotonic() + lasts
+            deadline = time.monotonic() + stream_lifetime
             yield "event: live\ndata:\n\n"  # Tells stale.js that the stream is connected.
             while not board.closing and board.fleet.page == page and time.monotonic() < deadline:
-                update = board.news
-                rendered = views.of(_who(request), request.path_params, request.query_params)
+                update = board.updated
+                rendered = views.get_page(
+                    _current_user(request), request.path_params, request.query_params
+                )
                 if before is None:  # Resend everything if the page changed after it was loaded.
                     before = rendered.parts if client_digest == _digest(rendered) else {}
                 if changed := {k: v for k, v in rendered.parts.items() if before.get(k) != v}:
-                    yield _message(changed, _digest(rendered))
+                    yield _server_sent_event(changed, _digest(rendered))
                 before = rendered.parts
-                with anyio.move_on_after(min(QUIET, deadline - time.monotonic())) as timeout:
+                with anyio.move_on_after(
+                    min(KEEPALIVE_INTERVAL, deadline - time.monotonic())
+                ) as timeout:
                     await update.wait()
                 if timeout.cancelled_caught:
                     yield ": here\n\n"
@@ -209,44 +224,44 @@ def application(
 
     async def chart_data(request: Request) -> Response:
         seen = views.cluster(request.path_params["name"])
-        return JSONResponse({"zone": seen.zone, **seen.noticed.curve()})
+        return JSONResponse({"zone": seen.zone, **seen.noticed.chart_data()})
 
     async def serve_metrics(_: Request) -> Response:
         return Response(metrics.exposition(board), media_type=CONTENT_TYPE_PLAIN_0_0_4)
 
     async def submit_action(request: Request) -> Response:
         name, what = request.path_params["name"], request.path_params["order"]
-        seen, who = views.cluster(name), _who(request)
-        if what not in orders.ORDERS:
+        seen, who = views.cluster(name), _current_user(request)
+        if what not in orders.ACTIONS:
             raise HTTPException(404, "Unknown action.")
         check_origin(request.headers)
         body = b""
         async for piece in request.stream():
             body += piece
-            if len(body) > FORM_BYTES:
+            if len(body) > MAX_FORM_BYTES:
                 raise HTTPException(413, "The form is too long.")
         form = dict(parse_qsl(body.decode("utf-8", "replace")))
         allowed = views.rights(who, seen, form.get("plan", ""))
-        orders.obey(what, seen, form, who.name, allowed, launcher, board.answer(name))
-        await board.look()
+        orders.perform_action(what, seen, form, who.name, allowed, launcher, board.decision(name))
+        await board.poll()
         return RedirectResponse(f"/cluster/{quote(name)}", 303)
 
     async def handle_error(request: Request, error: Exception) -> Response:
         """Return an error page with the HTTP status that matches the exception."""
         if isinstance(error, HTTPException):
-            return _told(error.detail, error.status_code)
+            return _error_response(error.detail, error.status_code)
         seen = board.clusters.get(request.path_params.get("name", ""))
-        why = seen.completed(str(error)) if seen else str(error)
-        return _told(why, 403 if isinstance(error, Forbidden) else 409)
+        why = seen.with_config_option(str(error)) if seen else str(error)
+        return _error_response(why, 403 if isinstance(error, Forbidden) else 409)
 
     @asynccontextmanager
     async def background_tasks(_: Starlette) -> AsyncIterator[None]:
         async with anyio.create_task_group() as group:
-            group.start_soon(board.keep_looking)
-            group.start_soon(board.keep_deciding, launcher if board.starts else None)
-            group.start_soon(board.keep_telling, launcher)
+            group.start_soon(board.poll_forever)
+            group.start_soon(board.schedule_forever, launcher if board.starts_runs else None)
+            group.start_soon(board.notify_forever, launcher)
             if read is not None:
-                group.start_soon(board.keep_reading, read)
+                group.start_soon(board.reload_forever, read)
             yield
             group.cancel_scope.cancel()
 
@@ -263,15 +278,15 @@ def application(
             Route(metrics.PATH, serve_metrics),
             Mount("/static", StaticFiles(directory=Path(__file__).parent / "static")),
         ],
-        middleware=[Middleware(Guarded, board=board)],
+        middleware=[Middleware(SecurityMiddleware, board=board)],
         exception_handlers=dict.fromkeys((HTTPException, Forbidden, PawlError), handle_error),
         lifespan=background_tasks,
     )
 
 
-def _choice(query: Mapping[str, str]) -> Choice:
+def _parse_filter(query: Mapping[str, str]) -> ClusterFilter:
     first = query.get("first", "0")
-    return Choice(
+    return ClusterFilter(
         only=query.get("only", ""),
         wave=query.get("wave", ""),
         named=query.get("named", ""),
@@ -285,12 +300,12 @@ def _digest(page: Page) -> str:
     return blake2s(text.encode("utf-8", "replace"), digest_size=6).hexdigest()
 
 
-def _who(request: Request) -> Visitor:
-    user: Visitor = request.state.who
+def _current_user(request: Request) -> WebUser:
+    user: WebUser = request.state.who
     return user
 
 
-def _message(parts: dict[str, str], page: str) -> str:
+def _server_sent_event(parts: dict[str, str], page: str) -> str:
     """Format page fragments as one server-sent event, with one `data:` field per line.
 
     The event ID is the page's content hash, which the browser sends back when it reconnects.
@@ -302,5 +317,5 @@ def _message(parts: dict[str, str], page: str) -> str:
     return f"id: {page}\n" + "".join(f"data: {line}\n" for line in html.splitlines()) + "\n"
 
 
-def _told(why: str, status: int) -> Response:
-    return HTMLResponse(pages.render("error.html", why=why), status)
+def _error_response(message: str, status: int) -> Response:
+    return HTMLResponse(pages.render("error.html", why=message), status)

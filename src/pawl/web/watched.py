@@ -5,67 +5,69 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from pawl.app.fleet.followed import Followed
-from pawl.engine.run_journal import view_of
+from pawl.app.fleet.followed import TrackedCluster
+from pawl.engine.run_journal import read_run_state
 from pawl.model.settings.fleet import Fleet
 from pawl.rules.forecast import Forecast, forecast
-from pawl.rules.run_view import ENDED, RunView
-from pawl.web.lines import Lines
-from pawl.web.noticed import Noticed
+from pawl.rules.run_view import ENDED, RunState
+from pawl.web.lines import RunLog
+from pawl.web.noticed import UserImpact
 
-GOES_ON = ("approval", "running", "waiting", "stopped")
+FORECASTABLE_KINDS = ("approval", "running", "waiting", "stopped")
 """The cluster statuses for which an end time can be predicted, assuming that a stopped run is
 resumed."""
-OPENED = 60.0
+RECENTLY_VIEWED_SECONDS = 60.0
 """Seconds for which the prober's output is read after a user views the cluster's page, even if no
 run is active."""
 
 
-class Watched(Followed):
+class DashboardCluster(TrackedCluster):
     """A tracked cluster with the details that its page shows. `version` increases whenever that
     page changes."""
 
     def __init__(self, path: Path, name: str, fleet: Fleet | None = None) -> None:
         super().__init__(path, name, fleet)
         self.version = 0
-        self.opened = 0.0
+        self.last_viewed_at = 0.0
         """Unix time when a user last requested this cluster's page."""
-        self.noticed = Noticed()
-        self._lines: Lines | None = None
-        self._whole = RunView()
+        self.noticed = UserImpact()
+        self._log: RunLog | None = None
+        self._full_run_state = RunState()
         self._forecast: Forecast | None = None
-        self._timed = False
+        self._forecast_is_current = False
 
     async def open(self) -> None:
-        self._lines = None
+        self._log = None
         await super().open()
-        self.noticed = Noticed(self.session.prober)
+        self.noticed = UserImpact(self.session.prober)
 
-    async def look(self, now: float) -> bool:
+    async def poll(self, now: float) -> bool:
         """Read new journal entries and prober output, and return whether the cluster's row in the
         overview may have changed."""
-        changed = not self.quiet(now) and await super().look(now)
-        self._timed = self._timed and not changed
+        changed = not self.is_unchanged(now) and await super().poll(now)
+        self._forecast_is_current = self._forecast_is_current and not changed
         self.version += changed
-        if (self.alive or now - self.opened < OPENED) and self.noticed.read():
+        if (
+            self.alive or now - self.last_viewed_at < RECENTLY_VIEWED_SECONDS
+        ) and self.noticed.read():
             self.version += 1
         return changed
 
-    def makers(self, plan: str = "") -> frozenset[str]:
+    def authors(self, plan: str = "") -> frozenset[str]:
         """Return the recorded authors of a plan, by default of the cluster's current plan."""
-        return frozenset(self.told.makers.get(plan or self.standing.plan, ()))
+        return frozenset(self.summary.authors.get(plan or self.standing.plan, ()))
 
     def forecast(self, now: float) -> Forecast | None:
         """Return the predicted start or resume time and the end time of the cluster's run, or
         None."""
-        if not self._timed:
-            self._forecast, self._timed = None, True
-            pending = self.to_do(now) if self.standing.kind in GOES_ON else None
+        if not self._forecast_is_current:
+            self._forecast, self._forecast_is_current = None, True
+            pending = self.pending_plan(now) if self.standing.kind in FORECASTABLE_KINDS else None
             if pending is not None:
                 self._forecast = forecast(*pending, now, self.policy)
         return self._forecast
 
-    def whole_view(self) -> RunView:
+    def full_run_state(self) -> RunState:
         """Return the state of the latest run, including all its steps.
 
         The state of a finished run is cached, because every plan page compares its plan with a
@@ -73,15 +75,15 @@ class Watched(Followed):
         """
         if self.view.outcome not in ENDED:
             return self.view
-        if self._whole.run != self.view.run:
-            self._whole = view_of(self.session.journal, self.view.run)
-        return self._whole
+        if self._full_run_state.run != self.view.run:
+            self._full_run_state = read_run_state(self.session.journal, self.view.run)
+        return self._full_run_state
 
-    def lines(self) -> list[tuple[str, str]]:
+    def log_lines(self) -> list[tuple[str, str]]:
         """Return the most recent log lines of the latest run, as (time, text)."""
         if not self.view.run:
             return []
-        if self._lines is None or self._lines.run != self.view.run:
-            self._lines = Lines(self.view.run, self.told.plan(self.view.plan), self.zone)
-        self._lines.read(self.session.journal)
-        return list(self._lines.kept)
+        if self._log is None or self._log.run != self.view.run:
+            self._log = RunLog(self.view.run, self.summary.plan(self.view.plan), self.zone)
+        self._log.read(self.session.journal)
+        return list(self._log.entries)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from pawl.workloads.facts import Node, Shape, Toleration
+from pawl.workloads.facts import Node, PodShape, Toleration
 
 DAEMON_TOLERATIONS = tuple(
     Toleration(key=f"node.kubernetes.io/{k}", operator="Exists", effect=e)
@@ -21,8 +21,12 @@ DAEMON_TOLERATIONS = tuple(
 """The tolerations that the DaemonSet controller adds to its pods."""
 
 
-def admits(
-    node: Node, shape: Shape, more: Sequence[Toleration] = (), *, taints: bool = True
+def node_mismatch(
+    node: Node,
+    shape: PodShape,
+    extra_tolerations: Sequence[Toleration] = (),
+    *,
+    taints: bool = True,
 ) -> str:
     """Return why a node's labels or taints exclude a pod, or "" if the pod may run there.
 
@@ -31,7 +35,7 @@ def admits(
     Args:
         node: The node to check.
         shape: The pod's scheduling properties.
-        more: Additional tolerations, such as those of DaemonSet pods.
+        extra_tolerations: Additional tolerations, such as those of DaemonSet pods.
         taints: Whether to check taints.
     """
     for key, value in shape.node_selector:
@@ -43,6 +47,6 @@ def admits(
         for taint in node.taints:
             if taint.effect == "PreferNoSchedule":
                 continue
-            if not any(t.tolerates(taint) for t in (*shape.tolerations, *more)):
+            if not any(t.tolerates(taint) for t in (*shape.tolerations, *extra_tolerations)):
                 return f"have the taint {taint.key}"
     return ""

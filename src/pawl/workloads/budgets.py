@@ -17,29 +17,29 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from typing import Literal
 
-from pawl.workloads.facts import Budget, Controller, Part, Pod
+from pawl.workloads.facts import Budget, Controller, FrozenStruct, Pod
 from pawl.workloads.gather import BARE, STATIC
-from pawl.workloads.quantity import share
+from pawl.workloads.quantity import resolve_int_or_percent
 
-NO_SCALE = ("Job", "CronJob", "DaemonSet", STATIC)
+UNSCALABLE_KINDS = ("Job", "CronJob", "DaemonSet", STATIC)
 Cause = Literal["", "all", "no controller", "no scale", "says nothing"]
 
 
-class Reach(Part, frozen=True, kw_only=True):
+class PdbAnalysis(FrozenStruct, frozen=True, kw_only=True):
     """The number of disruptions that a PDB allows, now and when all its pods are healthy.
 
     Attributes:
-        best: The disruptions allowed when all pods are healthy. 0 means that the PDB never allows
-            one.
+        max_allowed: The disruptions allowed when all pods are healthy. 0 means that the PDB never
+            allows one.
         now: The disruptions allowed with the pods in their current state.
         workloads: The owners of the selected pods.
         why: Why the PDB never allows a disruption, or "" if it can allow one.
     """
 
     budget: str
-    best: int
+    max_allowed: int
     now: int
-    possible: int
+    max_healthy: int
     """The number of healthy pods when the workloads are fully available."""
     desired: int
     healthy: int
@@ -54,10 +54,10 @@ class Reach(Part, frozen=True, kw_only=True):
     @property
     def surplus_helps(self) -> bool:
         """Whether one extra healthy pod would make the PDB allow a disruption."""
-        return self.cause == "all" and self.desired <= self.possible
+        return self.cause == "all" and self.desired <= self.max_healthy
 
 
-def asked(budget: Budget) -> str:
+def format_requirement(budget: Budget) -> str:
     """Format the PDB's requirement for a message, such as "maxUnavailable: 0"."""
     if budget.max_unavailable:
         return f"maxUnavailable: {budget.max_unavailable}"
@@ -66,7 +66,9 @@ def asked(budget: Budget) -> str:
     return "neither minAvailable nor maxUnavailable"
 
 
-def reach(budget: Budget, pods: Iterable[Pod], controllers: Mapping[str, Controller]) -> Reach:
+def analyze_pdb(
+    budget: Budget, pods: Iterable[Pod], controllers: Mapping[str, Controller]
+) -> PdbAnalysis:
     """Compute the disruptions that a PDB allows, given the pods that it selects."""
     live = [p for p in pods if not p.finished and not p.terminating]
     owners = sorted({p.owner for p in live})
@@ -83,23 +85,28 @@ def reach(budget: Budget, pods: Iterable[Pod], controllers: Mapping[str, Control
     if counts_pods:
         expected, desired = len(live), int(budget.min_available)
     elif budget.max_unavailable or budget.min_available:
-        scaleless = [c for c in scaled if c.kind in NO_SCALE]
+        scaleless = [c for c in scaled if c.kind in UNSCALABLE_KINDS]
         if scaleless:
             cause = "no scale"
             why = (
-                f"it selects pods of {scaleless[0].key}, but {asked(budget)} needs a scale, which "
+                f"it selects pods of {scaleless[0].key}, but {format_requirement(budget)} needs a "
+                "scale, which "
                 f"a {scaleless[0].kind} does not have. The disruption controller therefore fails."
             )
         expected = sum(c.replicas for c in scaled)
         possible = expected + bare
         if budget.max_unavailable:
-            desired = max(0, expected - share(budget.max_unavailable, expected, up=True))
+            desired = max(
+                0,
+                expected - resolve_int_or_percent(budget.max_unavailable, expected, round_up=True),
+            )
         else:
-            desired = share(budget.min_available, expected, up=True)
+            desired = resolve_int_or_percent(budget.min_available, expected, round_up=True)
         if not cause and live and expected == 0:
             cause = "no controller"
             why = (
-                f"its {len(live)} pods have no controller, so {asked(budget)} is applied to a "
+                f"its {len(live)} pods have no controller, so {format_requirement(budget)} is "
+                "applied to a "
                 "scale of 0. Only an integer minAvailable works for pods without a controller."
             )
     elif live:
@@ -108,15 +115,18 @@ def reach(budget: Budget, pods: Iterable[Pod], controllers: Mapping[str, Control
     best = 0 if cause or expected <= 0 else max(0, possible - desired)
     if live and best == 0 and not cause:
         cause = "all"
-        why = f"it requires {desired} of {possible} pods to be healthy ({asked(budget)})."
+        why = (
+            f"it requires {desired} of {possible} pods to be healthy "
+            f"({format_requirement(budget)})."
+        )
     if live and budget.sync_failed and not cause:
         best, cause = 0, "no scale"
         why = f"the disruption controller cannot compute its status: {budget.sync_failed}."
-    return Reach(
+    return PdbAnalysis(
         budget=budget.key,
-        best=best,
+        max_allowed=best,
         now=0 if cause else max(0, healthy - desired),
-        possible=possible,
+        max_healthy=possible,
         desired=desired,
         healthy=healthy,
         pods=len(live),
@@ -128,27 +138,27 @@ def reach(budget: Budget, pods: Iterable[Pod], controllers: Mapping[str, Control
     )
 
 
-class Budgets(Part, frozen=True, kw_only=True):
+class PdbIndex(FrozenStruct, frozen=True, kw_only=True):
     """The analysis of every PDB, and the PDBs that select each pod."""
 
-    reach: dict[str, Reach]
-    of_pod: dict[str, tuple[str, ...]]
+    analyses: dict[str, PdbAnalysis]
+    by_pod: dict[str, tuple[str, ...]]
     """Pod key -> the keys of its PDBs. Pods without a PDB are omitted."""
 
-    def of(self, pods: Iterable[Pod]) -> tuple[Reach, ...]:
+    def selecting(self, pods: Iterable[Pod]) -> tuple[PdbAnalysis, ...]:
         """Return the analyses of the PDBs that select any of these pods."""
-        keys = {b for p in pods for b in self.of_pod.get(p.key, ())}
-        return tuple(self.reach[k] for k in sorted(keys))
+        keys = {b for p in pods for b in self.by_pod.get(p.key, ())}
+        return tuple(self.analyses[k] for k in sorted(keys))
 
 
-def study(
+def analyze_pdbs(
     budgets: Iterable[Budget], pods: Iterable[Pod], controllers: Mapping[str, Controller]
-) -> Budgets:
+) -> PdbIndex:
     """Match all PDBs to their pods and analyze each PDB."""
     by_namespace: dict[str, list[Pod]] = defaultdict(list)
     for p in pods:
         by_namespace[p.namespace].append(p)
-    found: dict[str, Reach] = {}
+    found: dict[str, PdbAnalysis] = {}
     of_pod: dict[str, list[str]] = defaultdict(list)
     for b in budgets:
         selected: list[Pod] = []
@@ -160,7 +170,7 @@ def study(
                     verdicts[label] = b.selector.matches(p.labels)
                 if verdicts[label]:
                     selected.append(p)
-        found[b.key] = reach(b, selected, controllers)
+        found[b.key] = analyze_pdb(b, selected, controllers)
         for p in selected:
             of_pod[p.key].append(b.key)
-    return Budgets(reach=found, of_pod={k: tuple(v) for k, v in of_pod.items()})
+    return PdbIndex(analyses=found, by_pod={k: tuple(v) for k, v in of_pod.items()})

@@ -13,17 +13,17 @@ import re
 from collections.abc import Iterable
 from typing import Literal
 
-from pawl.workloads.facts import Controller, Hook
+from pawl.workloads.facts import AdmissionWebhook, Controller
 from pawl.workloads.gather import BARE, STATIC
 from pawl.workloads.owners import BUILT_IN
 
-Class = Literal[
+WorkloadClass = Literal[
     "Deployment", "StatefulSet", "DaemonSet", "Job", "CronJob", "Rollout", "ReplicaSet",
     "ReplicationController", "bare", "static", "operator",
 ]  # fmt: skip
 
 
-class Tier(enum.IntEnum):
+class Category(enum.IntEnum):
     """The role of a workload in the cluster. Lower values move first."""
 
     NETWORK = 0
@@ -43,9 +43,9 @@ class Tier(enum.IntEnum):
         }[self.value]
 
 
-IMAGES: tuple[tuple[Tier, tuple[str, ...]], ...] = (
+IMAGE_KEYWORDS: tuple[tuple[Category, tuple[str, ...]], ...] = (
     (
-        Tier.NETWORK,
+        Category.NETWORK,
         (
             "coredns", "kube-dns", "node-cache", "calico", "cilium", "flannel", "weave-kube",
             "antrea", "kube-ovn", "multus", "kube-proxy", "csi", "kube-vip", "metallb",
@@ -53,7 +53,7 @@ IMAGES: tuple[tuple[Tier, tuple[str, ...]], ...] = (
         ),
     ),
     (
-        Tier.ADMISSION,
+        Category.ADMISSION,
         (
             "ingress-nginx", "nginx-ingress", "ingress-controller", "traefik", "haproxy-ingress",
             "contour", "gatekeeper", "kyverno", "istio", "pilot", "linkerd", "kong",
@@ -61,14 +61,14 @@ IMAGES: tuple[tuple[Tier, tuple[str, ...]], ...] = (
         ),
     ),
     (
-        Tier.SECRETS,
+        Category.SECRETS,
         (
             "cert-manager", "external-secrets", "vault", "sealed-secrets", "trust-manager",
             "spire",
         ),
     ),
     (
-        Tier.MONITORING,
+        Category.MONITORING,
         (
             "prometheus", "alertmanager", "grafana", "kube-state-metrics", "node-exporter",
             "loki", "promtail", "tempo", "jaeger", "thanos", "mimir", "victoria-metrics",
@@ -81,7 +81,7 @@ IMAGES: tuple[tuple[Tier, tuple[str, ...]], ...] = (
 
 DNS_LABEL = ("k8s-app", "kube-dns")
 
-STORES = (
+DATA_STORES = (
     "redis", "valkey", "memcached", "postgres", "postgresql", "mysql", "mariadb", "mongodb",
     "mongo", "cassandra", "elasticsearch", "opensearch", "kafka", "rabbitmq", "nats", "etcd",
     "zookeeper", "clickhouse", "minio", "cockroachdb", "database", "db", "cache", "queue",
@@ -90,7 +90,7 @@ STORES = (
 with the same `part-of` label are assumed to depend on it."""
 
 
-def class_of(controller: Controller) -> Class:
+def class_of(controller: Controller) -> WorkloadClass:
     """Return the class of a workload: its built-in kind, "bare", "static" or "operator"."""
     if controller.kind == BARE:
         return "bare"
@@ -112,18 +112,20 @@ def operator_of(controller: Controller) -> str:
     return controller.owner if kind and kind not in (*BUILT_IN, "Node") else ""
 
 
-def tier_of(controller: Controller, hooks: Iterable[Hook], services: Iterable[str]) -> Tier:
+def category_of(
+    controller: Controller, hooks: Iterable[AdmissionWebhook], services: Iterable[str]
+) -> Category:
     """Return the category of a workload. `services` are the keys of the Services that select it."""
     if controller.pod_labels.get(DNS_LABEL[0]) == DNS_LABEL[1]:
-        return Tier.NETWORK
+        return Category.NETWORK
     basenames = (image.rpartition("/")[2] for image in controller.shape.images)
     names = [f"-{re.split('[:@]', name)[0].replace('_', '-')}-" for name in basenames]
     repositories = [image.partition(":")[0].lower() for image in controller.shape.images]
-    for tier, words in IMAGES:
+    for tier, words in IMAGE_KEYWORDS:
         for word in words:
             if any(f"-{word}-" in n for n in names) or any(f"/{word}/" in w for w in repositories):
                 return tier
     service_keys = set(services)
     if any(h.fails_closed and h.service in service_keys for h in hooks):
-        return Tier.ADMISSION
-    return Tier.APPLICATIONS
+        return Category.ADMISSION
+    return Category.APPLICATIONS

@@ -9,11 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from pawl.workloads.admission import DAEMON_TOLERATIONS, admits
-from pawl.workloads.facts import Controller, Part, Workloads
+from pawl.workloads.admission import DAEMON_TOLERATIONS, node_mismatch
+from pawl.workloads.facts import Controller, FrozenStruct, Workloads
 
 
-class Lack(Part, frozen=True, kw_only=True):
+class DaemonSetGap(FrozenStruct, frozen=True, kw_only=True):
     """A DaemonSet that has no Ready pod on a node.
 
     Attributes:
@@ -32,13 +32,13 @@ class Lack(Part, frozen=True, kw_only=True):
     ready: int = 0
 
     @property
-    def everywhere(self) -> bool:
+    def fails_everywhere(self) -> bool:
         """Whether the DaemonSet is also not Ready on any other node, so that waiting is
         pointless."""
         return self.others > 0 and not self.ready
 
     @property
-    def only_here(self) -> bool:
+    def fails_only_here(self) -> bool:
         """Whether the DaemonSet is Ready on all other nodes, which points to this node."""
         return self.others > 0 and self.ready == self.others
 
@@ -50,30 +50,34 @@ class Lack(Part, frozen=True, kw_only=True):
         return f"DaemonSet {self.daemon}: {problem}; {elsewhere}"
 
 
-def lacking(facts: Workloads, node: str, apart: Collection[str] = ()) -> tuple[Lack, ...]:
+def daemonset_gaps(
+    facts: Workloads, node: str, ignored_nodes: Collection[str] = ()
+) -> tuple[DaemonSetGap, ...]:
     """Return the DaemonSets that should run on `node` but have no Ready pod there.
 
-    The nodes in `apart` are not used for comparison, because they are also new.
+    The nodes in `ignored_nodes` are not used for comparison, because they are also new.
     """
     here = next((n for n in facts.nodes if n.name == node), None)
     if here is None:
         return ()
-    others = {n.name for n in facts.nodes if n.ready} - {node, *apart}
+    others = {n.name for n in facts.nodes if n.ready} - {node, *ignored_nodes}
     daemons = [
         c
         for c in facts.controllers
-        if c.kind == "DaemonSet" and not admits(here, c.shape, DAEMON_TOLERATIONS)
+        if c.kind == "DaemonSet" and not node_mismatch(here, c.shape, DAEMON_TOLERATIONS)
     ]
-    return tuple(gap for c in daemons if (gap := _lack(facts, c, node, others)))
+    return tuple(gap for c in daemons if (gap := _gap(facts, c, node, others)))
 
 
-def _lack(facts: Workloads, c: Controller, node: str, others: Collection[str]) -> Lack | None:
+def _gap(
+    facts: Workloads, c: Controller, node: str, others: Collection[str]
+) -> DaemonSetGap | None:
     pods = [p for p in facts.pods if p.owner == c.key and not p.finished]
     on_node = [p for p in pods if p.node == node]
     if any(p.ready and not p.terminating for p in on_node):
         return None
     elsewhere = [p for p in pods if p.node in others]
-    return Lack(
+    return DaemonSetGap(
         daemon=f"{c.namespace}/{c.name}",
         node=node,
         pod=on_node[0].key if on_node else "",

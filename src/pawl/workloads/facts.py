@@ -1,9 +1,9 @@
 """Small immutable structs that describe the workloads of a cluster.
 
 A cluster can have tens of thousands of pods but only a few hundred templates, so the pods of one
-template share a single `Shape`. CPU is in millicores, memory and disk are in bytes, and durations
-are in seconds. The key of a workload is "namespace/Kind/name". The key of a pod, Service or claim
-is "namespace/name".
+template share a single `PodShape`. CPU is in millicores, memory and disk are in bytes, and
+durations are in seconds. The key of a workload is "namespace/Kind/name". The key of a pod, Service
+or claim is "namespace/name".
 """
 
 from __future__ import annotations
@@ -30,17 +30,17 @@ PRIMARY_LABELS = (
 """The labels with which database operators mark the primary (as primary, master or leader)."""
 
 
-def names_primary(labels: Mapping[str, str]) -> bool:
+def has_primary_label(labels: Mapping[str, str]) -> bool:
     """Return whether the labels mark a pod as a database primary."""
     return any(labels.get(k, "").lower() in ("primary", "master", "leader") for k in PRIMARY_LABELS)
 
 
-class Part(msgspec.Struct, frozen=True, kw_only=True, gc=False):
+class FrozenStruct(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """An immutable struct that is compared by value. It is never in a reference cycle, so GC is
     off."""
 
 
-class Named(Part, frozen=True, kw_only=True):
+class Namespaced(FrozenStruct, frozen=True, kw_only=True):
     """A namespaced Kubernetes object."""
 
     namespace: str
@@ -51,14 +51,14 @@ class Named(Part, frozen=True, kw_only=True):
         return f"{self.namespace}/{self.name}"
 
 
-class Requirement(Part, frozen=True, kw_only=True):
+class Requirement(FrozenStruct, frozen=True, kw_only=True):
     """One expression of a label or node selector: In, NotIn, Exists, DoesNotExist, Gt or Lt."""
 
     key: str
     operator: str
     values: tuple[str, ...] = ()
 
-    def holds(self, labels: Mapping[str, str]) -> bool:
+    def matches(self, labels: Mapping[str, str]) -> bool:
         value = labels.get(self.key)
         match self.operator:
             case "In":
@@ -81,7 +81,7 @@ class Requirement(Part, frozen=True, kw_only=True):
                 return False
 
 
-class Selector(Part, frozen=True, kw_only=True):
+class Selector(FrozenStruct, frozen=True, kw_only=True):
     """A label selector; an empty one selects everything."""
 
     labels: tuple[tuple[str, str], ...] = ()
@@ -96,13 +96,13 @@ class Selector(Part, frozen=True, kw_only=True):
         for key, value in self.labels:
             if get(key) != value:
                 return False
-        return all(e.holds(labels) for e in self.expressions)
+        return all(e.matches(labels) for e in self.expressions)
 
-    def names(self, key: str) -> bool:
+    def uses_label(self, key: str) -> bool:
         return any(k == key for k, _ in self.labels) or any(e.key == key for e in self.expressions)
 
 
-class NodeTerm(Part, frozen=True, kw_only=True):
+class NodeTerm(FrozenStruct, frozen=True, kw_only=True):
     """One term of a required node affinity. `fields` can only match `metadata.name`."""
 
     expressions: tuple[Requirement, ...] = ()
@@ -114,25 +114,25 @@ class NodeTerm(Part, frozen=True, kw_only=True):
         if not self.expressions and not self.fields:
             return False
         node_fields = {"metadata.name": node.name}
-        return all(e.holds(node.labels) for e in self.expressions) and all(
-            f.holds(node_fields) for f in self.fields
+        return all(e.matches(node.labels) for e in self.expressions) and all(
+            f.matches(node_fields) for f in self.fields
         )
 
 
-class PodTerm(Part, frozen=True, kw_only=True, cache_hash=True):
+class PodTerm(FrozenStruct, frozen=True, kw_only=True, cache_hash=True):
     """A required pod affinity or anti-affinity term with the topology key `key`.
 
-    `namespaces` is the resolved list, which defaults to the pod's own namespace. `everywhere` is
-    set if an empty namespace selector selects all namespaces.
+    `namespaces` is the resolved list, which defaults to the pod's own namespace. `all_namespaces`
+    is set if an empty namespace selector selects all namespaces.
     """
 
     selector: Selector
     key: str
     namespaces: tuple[str, ...]
-    everywhere: bool = False
+    all_namespaces: bool = False
 
 
-class Spread(Part, frozen=True, kw_only=True, cache_hash=True):
+class SpreadConstraint(FrozenStruct, frozen=True, kw_only=True, cache_hash=True):
     """A topology spread constraint with DoNotSchedule.
 
     `honors_taints` is `nodeTaintsPolicy: Honor`. The default, Ignore, counts cordoned nodes as
@@ -148,7 +148,7 @@ class Spread(Part, frozen=True, kw_only=True, cache_hash=True):
     label_keys: tuple[str, ...] = ()
 
 
-class Toleration(Part, frozen=True, kw_only=True):
+class Toleration(FrozenStruct, frozen=True, kw_only=True):
     key: str = ""
     operator: str = "Equal"
     value: str = ""
@@ -162,7 +162,7 @@ class Toleration(Part, frozen=True, kw_only=True):
         return self.key == taint.key and (self.operator == "Exists" or self.value == taint.value)
 
 
-class Shape(Part, frozen=True, kw_only=True, cache_hash=True):
+class PodShape(FrozenStruct, frozen=True, kw_only=True, cache_hash=True):
     """The scheduling and termination properties that the pods of one template share."""
 
     cpu: int = 0
@@ -173,30 +173,30 @@ class Shape(Part, frozen=True, kw_only=True, cache_hash=True):
     node_terms: tuple[NodeTerm, ...] = ()
     affinity: tuple[PodTerm, ...] = ()
     anti_affinity: tuple[PodTerm, ...] = ()
-    spread: tuple[Spread, ...] = ()
+    spread: tuple[SpreadConstraint, ...] = ()
     tolerations: tuple[Toleration, ...] = ()
     host_ports: tuple[tuple[str, int], ...] = ()
     scheduler: str = "default-scheduler"
     grace: float = 30.0
     pre_stop: float = 0.0
     """Seconds that a preStop hook sleeps before the container receives its stop signal."""
-    readiness: bool = False
-    first_probe: float = 0.0
+    has_readiness_probe: bool = False
+    probe_delay_seconds: float = 0.0
     gates: tuple[str, ...] = ()
-    scratch: bool = False
+    has_empty_dir: bool = False
     """Whether the pod has a disk-backed emptyDir, whose data is lost on eviction."""
-    scratch_limit: int = 0
+    empty_dir_limit: int = 0
     host_paths: tuple[str, ...] = ()
     images: tuple[str, ...] = ()
 
 
-class Pod(Named, frozen=True, kw_only=True):
+class Pod(Namespaced, frozen=True, kw_only=True):
     """A pod, reduced to the fields that the move planner needs.
 
     Attributes:
         owner: The key of the pod's workload.
         waiting: The reason why a container is not running, such as "CrashLoopBackOff".
-        ready_after: The seconds from the pod's start until it was Ready, or None if it is not
+        startup_seconds: The seconds from the pod's start until it was Ready, or None if it is not
             Ready.
         kept: The annotation with which the pod opts out of eviction, or "".
     """
@@ -205,7 +205,7 @@ class Pod(Named, frozen=True, kw_only=True):
     node: str = ""
     labels: dict[str, str] = {}
     owner: str = ""
-    shape: Shape = Shape()
+    shape: PodShape = PodShape()
     claims: tuple[str, ...] = ()
     mirror: bool = False
     ready: bool = True
@@ -213,7 +213,7 @@ class Pod(Named, frozen=True, kw_only=True):
     terminating: bool = False
     finalizers: tuple[str, ...] = ()
     waiting: str = ""
-    ready_after: float | None = None
+    startup_seconds: float | None = None
     kept: str = ""
 
     @property
@@ -228,20 +228,20 @@ class Pod(Named, frozen=True, kw_only=True):
 
     @property
     def primary(self) -> bool:
-        return names_primary(self.labels)
+        return has_primary_label(self.labels)
 
 
-class Text(Part, frozen=True, kw_only=True):
+class TemplateValue(FrozenStruct, frozen=True, kw_only=True):
     """A value in a pod template that may refer to a Service, and its location ("env REDIS of
     app")."""
 
     where: str
     value: str
-    waits: bool = False
+    in_init_container: bool = False
     """Whether the value belongs to an init container, which must finish before the pod starts."""
 
 
-class Controller(Part, frozen=True, kw_only=True):
+class Controller(FrozenStruct, frozen=True, kw_only=True):
     """A workload controller, with its pod template and update strategy.
 
     Attributes:
@@ -259,8 +259,8 @@ class Controller(Part, frozen=True, kw_only=True):
     labels: dict[str, str] = {}
     annotations: dict[str, str] = {}
     pod_labels: dict[str, str] = {}
-    shape: Shape = Shape()
-    texts: tuple[Text, ...] = ()
+    shape: PodShape = PodShape()
+    template_values: tuple[TemplateValue, ...] = ()
     configs: tuple[tuple[str, str], ...] = ()
     claims: tuple[str, ...] = ()
     claim_templates: tuple[str, ...] = ()
@@ -283,7 +283,7 @@ class Controller(Part, frozen=True, kw_only=True):
         return f"{self.namespace}/{self.kind}/{self.name}"
 
 
-class Budget(Named, frozen=True, kw_only=True):
+class Budget(Namespaced, frozen=True, kw_only=True):
     """A PodDisruptionBudget. `min_available` and `max_unavailable` are "2", "50%" or "".
 
     `operator` is "Kind/name" of the custom resource that owns the PDB, or "".
@@ -297,7 +297,7 @@ class Budget(Named, frozen=True, kw_only=True):
     sync_failed: str = ""
 
 
-class Autoscaler(Named, frozen=True, kw_only=True):
+class Autoscaler(Namespaced, frozen=True, kw_only=True):
     """A HorizontalPodAutoscaler, with the key of its target workload and its replica range."""
 
     target: str
@@ -305,7 +305,7 @@ class Autoscaler(Named, frozen=True, kw_only=True):
     maximum: int = 1
 
 
-class Claim(Named, frozen=True, kw_only=True):
+class Claim(Namespaced, frozen=True, kw_only=True):
     """A PersistentVolumeClaim. `volume` is "" while it is not bound."""
 
     volume: str = ""
@@ -313,7 +313,7 @@ class Claim(Named, frozen=True, kw_only=True):
     storage_class: str = ""
 
 
-class Volume(Part, frozen=True, kw_only=True):
+class Volume(FrozenStruct, frozen=True, kw_only=True):
     """A PersistentVolume, with its node affinity and CSI driver.
 
     `local` is set for a `local` or `hostPath` volume, whose data stays on its node. `driver` is ""
@@ -326,12 +326,12 @@ class Volume(Part, frozen=True, kw_only=True):
     local: bool = False
 
 
-class StorageClass(Part, frozen=True, kw_only=True):
+class StorageClass(FrozenStruct, frozen=True, kw_only=True):
     name: str
     topologies: tuple[NodeTerm, ...] = ()
 
 
-class Service(Named, frozen=True, kw_only=True):
+class Service(Namespaced, frozen=True, kw_only=True):
     """A Service. `selector` is empty if its endpoints are external or managed manually."""
 
     selector: tuple[tuple[str, str], ...] = ()
@@ -341,7 +341,7 @@ class Service(Named, frozen=True, kw_only=True):
     external_name: str = ""
 
 
-class Peer(Part, frozen=True, kw_only=True):
+class Peer(FrozenStruct, frozen=True, kw_only=True):
     """The pods that a NetworkPolicy rule allows. If `namespaces` is None, the policy's namespace
     applies."""
 
@@ -349,7 +349,7 @@ class Peer(Part, frozen=True, kw_only=True):
     namespaces: Selector | None = None
 
 
-class Policy(Named, frozen=True, kw_only=True):
+class NetworkPolicy(Namespaced, frozen=True, kw_only=True):
     """A NetworkPolicy that lets the `subject` pods connect to `egress` and accept `ingress`
     peers."""
 
@@ -358,7 +358,7 @@ class Policy(Named, frozen=True, kw_only=True):
     ingress: tuple[Peer, ...] = ()
 
 
-class Mention(Part, frozen=True, kw_only=True):
+class ServiceReference(FrozenStruct, frozen=True, kw_only=True):
     """A reference to a Service in a text value. `how` is, from strong to weak: address, host or
     word."""
 
@@ -367,14 +367,14 @@ class Mention(Part, frozen=True, kw_only=True):
     text: str
 
 
-class ConfigText(Named, frozen=True, kw_only=True):
+class ConfigMapReferences(Namespaced, frozen=True, kw_only=True):
     """The Services that a ConfigMap refers to. The ConfigMap's values are not stored."""
 
-    mentions: tuple[tuple[str, Mention], ...] = ()
+    mentions: tuple[tuple[str, ServiceReference], ...] = ()
     """Pairs of a ConfigMap key and a Service that its value refers to."""
 
 
-class FluxUnit(Part, frozen=True, kw_only=True):
+class FluxUnit(FrozenStruct, frozen=True, kw_only=True):
     """A Flux Kustomization or HelmRelease, with its `dependsOn` entries as "namespace/name"."""
 
     kind: str
@@ -383,7 +383,7 @@ class FluxUnit(Part, frozen=True, kw_only=True):
     depends_on: tuple[str, ...] = ()
 
 
-class Hook(Part, frozen=True, kw_only=True):
+class AdmissionWebhook(FrozenStruct, frozen=True, kw_only=True):
     """An admission webhook and the Service that backs it.
 
     Attributes:
@@ -404,7 +404,7 @@ class Hook(Part, frozen=True, kw_only=True):
     conditional: bool = False
 
 
-class Quota(Named, frozen=True, kw_only=True):
+class Quota(Namespaced, frozen=True, kw_only=True):
     """The pods, CPU and memory that remain available under a ResourceQuota. None means
     unlimited."""
 
@@ -413,7 +413,7 @@ class Quota(Named, frozen=True, kw_only=True):
     memory: int | None = None
 
 
-class Node(Part, frozen=True, kw_only=True):
+class Node(FrozenStruct, frozen=True, kw_only=True):
     """A node as the scheduler sees it. `attachable` is the limit of volumes by CSI driver."""
 
     name: str
@@ -442,11 +442,11 @@ class Workloads(msgspec.Struct, frozen=True, kw_only=True):
     volumes: tuple[Volume, ...] = ()
     classes: tuple[StorageClass, ...] = ()
     services: tuple[Service, ...] = ()
-    policies: tuple[Policy, ...] = ()
+    policies: tuple[NetworkPolicy, ...] = ()
     namespaces: dict[str, dict[str, str]] = {}
-    configs: tuple[ConfigText, ...] = ()
+    configs: tuple[ConfigMapReferences, ...] = ()
     flux: tuple[FluxUnit, ...] = ()
-    hooks: tuple[Hook, ...] = ()
+    hooks: tuple[AdmissionWebhook, ...] = ()
     quotas: tuple[Quota, ...] = ()
     unattached: tuple[str, ...] = ()
     """The CSI drivers that do not attach volumes (`attachRequired: false`)."""

@@ -1,9 +1,9 @@
 """Builds the workload snapshot from pages of API objects, without retaining the objects.
 
-Kinds must be added in the order of `PARTS`, so that referenced objects come first: namespaces
-before their selectors, Services before the values that refer to them, and controllers before their
-pods. This module handles the data that spans several objects: owners, shared pod shapes and replica
-counts.
+Kinds must be added in the order of `KIND_SCHEMAS`, so that referenced objects come first:
+namespaces before their selectors, Services before the values that refer to them, and controllers
+before their pods. This module handles the data that spans several objects: owners, shared pod
+shapes and replica counts.
 """
 
 from __future__ import annotations
@@ -19,31 +19,31 @@ from pawl.model.facts.cluster import Unread
 from pawl.workloads import objects as o
 from pawl.workloads import reading
 from pawl.workloads.facts import (
+    AdmissionWebhook,
     Autoscaler,
     Budget,
     Claim,
-    ConfigText,
+    ConfigMapReferences,
     Controller,
     FluxUnit,
-    Hook,
+    NetworkPolicy,
     Node,
     Pod,
-    Policy,
+    PodShape,
     Quota,
     Service,
-    Shape,
     StorageClass,
     Volume,
     Workloads,
 )
-from pawl.workloads.mentions import Services
+from pawl.workloads.mentions import ServiceIndex
 from pawl.workloads.object_parts import ConditionPart, MetaPart
-from pawl.workloads.owners import above
+from pawl.workloads.owners import top_level_owner
 from pawl.workloads.pod_objects import PodPart, PodSpecPart, PodStatusPart
-from pawl.workloads.quantity import amount
-from pawl.workloads.shapes import configs, shape, texts
+from pawl.workloads.quantity import int_or_percent
+from pawl.workloads.shapes import config_map_keys, pod_shape_of, template_values
 
-PARTS: dict[str, type[Any]] = {
+KIND_SCHEMAS: dict[str, type[Any]] = {
     "Namespace": o.NamespacePart,
     "Node": o.NodePart,
     "CSINode": o.CsiNodePart,
@@ -76,7 +76,7 @@ PARTS: dict[str, type[Any]] = {
 STATIC = "Static"
 """The placeholder kind for the workload of a static pod, which has no controller in the API."""
 BARE = "Pod"
-KEPT = (
+DO_NOT_EVICT_ANNOTATIONS = (
     ("cluster-autoscaler.kubernetes.io/safe-to-evict", "false"),
     ("karpenter.sh/do-not-disrupt", "true"),
     ("karpenter.sh/do-not-evict", "true"),
@@ -89,9 +89,9 @@ _MIRROR = "kubernetes.io/config.mirror"
 _KEPT_ANNOTATIONS = ("pawl.dev/", "argocd.argoproj.io/", "meta.helm.sh/release-name")
 
 
-class Gatherer:
-    """Collects API objects into a workload snapshot. Add kinds in the order of `PARTS`, then call
-    `facts`."""
+class WorkloadCollector:
+    """Collects API objects into a workload snapshot. Add kinds in the order of `KIND_SCHEMAS`, then
+    call `facts`."""
 
     def __init__(self) -> None:
         self._namespaces: dict[str, dict[str, str]] = {}
@@ -103,51 +103,51 @@ class Gatherer:
         self._volumes: list[Volume] = []
         self._claims: list[Claim] = []
         self._services: list[Service] = []
-        self._index: Services | None = None
+        self._index: ServiceIndex | None = None
         self._controllers: dict[str, Controller] = {}
-        self._counted: dict[str, int] = {}
+        self._pod_counts: dict[str, int] = {}
         self._pods: list[Pod] = []
         self._budgets: list[Budget] = []
         self._autoscalers: list[Autoscaler] = []
-        self._policies: list[Policy] = []
+        self._policies: list[NetworkPolicy] = []
         self._quotas: list[Quota] = []
-        self._hooks: list[Hook] = []
+        self._hooks: list[AdmissionWebhook] = []
         self._flux: list[FluxUnit] = []
-        self._configs: list[ConfigText] = []
-        self._read: set[str] = set()
+        self._configs: list[ConfigMapReferences] = []
+        self._used_config_maps: set[str] = set()
         self._unread: list[Unread] = []
         self._unread_in: dict[str, str] = {}
-        self._shapes: dict[Shape, Shape] = {}
+        self._shapes: dict[PodShape, PodShape] = {}
         self._labels: dict[tuple[tuple[str, str], ...], dict[str, str]] = {}
 
     # -- adding objects ----------------------------------------------------------------------
 
     def add(self, kind: str, items: Iterable[Any]) -> None:
-        """Add objects of one kind, decoded as `PARTS[kind]`.
+        """Add objects of one kind, decoded as `KIND_SCHEMAS[kind]`.
 
         An object with an invalid value, which the schema of a custom resource may allow, is
         recorded as unread.
         """
         for item in items:
             try:
-                self._one(kind, item)
+                self._add_object(kind, item)
             except ValueError as error:
                 meta = item.metadata
                 name = f"{meta.namespace}/{meta.name}" if meta.namespace else meta.name
                 self.unread(f"{kind} {name}", str(error), meta.namespace)
 
-    def _one(self, kind: str, item: Any) -> None:
+    def _add_object(self, kind: str, item: Any) -> None:
         match kind:
             case "Pod":
-                self._pod(item)
+                self._add_pod(item)
             case "ConfigMap":
-                self._config(item)
+                self._add_config_map(item)
             case "Namespace":
-                self._namespace(item)
+                self._add_namespace(item)
             case "Node":
                 self._nodes[item.metadata.name] = reading.node(item)
                 for c in item.status.conditions or ():
-                    if c.type == "Ready" and (since := _moment(c.changed)):
+                    if c.type == "Ready" and (since := _parse_time(c.changed)):
                         self._ready_since[item.metadata.name] = since
             case "CSINode":
                 self._limits[item.metadata.name] = reading.attach_limits(item)
@@ -178,10 +178,10 @@ class Gatherer:
                 self._flux.append(reading.flux_unit(kind, item))
             case "CronJob":
                 spec, none = item.spec.job_template.spec, o.ControllerStatusPart()
-                self._controller(kind, item.metadata, spec, none, suspended=item.spec.suspend)
+                self._add_controller(kind, item.metadata, spec, none, suspended=item.spec.suspend)
             case _:
                 if kind != "ReplicaSet" or item.metadata.controller is None:
-                    self._controller(kind, item.metadata, item.spec, item.status)
+                    self._add_controller(kind, item.metadata, item.spec, item.status)
 
     def unread(self, source: str, why: str, namespace: str = "") -> None:
         """Record a source that could not be read. Set `namespace` if it is one namespaced
@@ -199,7 +199,7 @@ class Gatherer:
             ),
             pods=tuple(self._pods),
             controllers=tuple(
-                self._counted_of(self._controllers[k]) for k in sorted(self._controllers)
+                self._with_counted_replicas(self._controllers[k]) for k in sorted(self._controllers)
             ),
             budgets=tuple(sorted(self._budgets, key=lambda b: b.key)),
             autoscalers=tuple(self._autoscalers),
@@ -218,35 +218,35 @@ class Gatherer:
             unread_in=self._unread_in,
         )
 
-    def _counted_of(self, controller: Controller) -> Controller:
+    def _with_counted_replicas(self, controller: Controller) -> Controller:
         """Set the replica count of a workload that has no controller object to its number of
         pods."""
-        count = self._counted.get(controller.key)
+        count = self._pod_counts.get(controller.key)
         return controller if count is None else msgspec.structs.replace(controller, replicas=count)
 
     @property
-    def services(self) -> Services:
+    def services(self) -> ServiceIndex:
         if self._index is None:
-            self._index = Services(self._services)
+            self._index = ServiceIndex(self._services)
         return self._index
 
     # -- data that depends on other objects --------------------------------------------------
 
-    def _shape(self, spec: PodSpecPart, namespace: str) -> Shape:
-        pod_shape = shape(spec, namespace, self._namespaces)
+    def _shape(self, spec: PodSpecPart, namespace: str) -> PodShape:
+        pod_shape = pod_shape_of(spec, namespace, self._namespaces)
         return self._shapes.setdefault(pod_shape, pod_shape)
 
-    def _shared(self, labels: dict[str, str] | None) -> dict[str, str]:
+    def _intern_labels(self, labels: dict[str, str] | None) -> dict[str, str]:
         own = labels or {}
         return self._labels.setdefault(tuple(own.items()), own)
 
-    def _namespace(self, item: o.NamespacePart) -> None:
+    def _add_namespace(self, item: o.NamespacePart) -> None:
         self._namespaces[item.metadata.name] = {
             "kubernetes.io/metadata.name": item.metadata.name,
             **(item.metadata.labels or {}),
         }
 
-    def _controller(
+    def _add_controller(
         self,
         kind: str,
         meta: MetaPart,
@@ -274,21 +274,21 @@ class Gatherer:
             replicas=replicas,
             labels=meta.labels or {},
             annotations=_annotations(meta, pod.metadata),
-            pod_labels=self._shared(pod.metadata.labels),
+            pod_labels=self._intern_labels(pod.metadata.labels),
             shape=self._shape(pod.spec, meta.namespace),
-            texts=tuple(texts(pod.spec)),
-            configs=configs(pod.spec),
+            template_values=tuple(template_values(pod.spec)),
+            configs=config_map_keys(pod.spec),
             claims=_claims(pod.spec, ""),
             claim_templates=tuple(t.metadata.name for t in spec.claim_templates or ()),
             pinned=pod.spec.node_name,
             strategy=strategy.type or ("Canary" if strategy.canary else ""),
-            max_surge=amount(rolling.max_surge),
-            max_unavailable=amount(rolling.max_unavailable),
+            max_surge=int_or_percent(rolling.max_surge),
+            max_unavailable=int_or_percent(rolling.max_unavailable),
             partition=rolling.partition or 0,
             ordered=spec.pod_management_policy != "Parallel",
             min_ready=spec.min_ready_seconds,
             paused=spec.paused,
-            suspended=suspended or spec.suspend or (kind == "Job" and status.over),
+            suspended=suspended or spec.suspend or (kind == "Job" and status.is_finished),
             owner=f"{owner.kind}/{owner.name}" if owner else "",
             backoff_limit=6 if spec.backoff_limit is None else spec.backoff_limit,
             ignores_disruption=any(
@@ -299,9 +299,9 @@ class Gatherer:
             deadline=spec.active_deadline_seconds,
         )  # fmt: skip
         self._controllers[controller.key] = controller
-        self._read.update(f"{meta.namespace}/{name}" for name, _ in controller.configs)
+        self._used_config_maps.update(f"{meta.namespace}/{name}" for name, _ in controller.configs)
 
-    def _pod(self, item: PodPart) -> None:
+    def _add_pod(self, item: PodPart) -> None:
         meta, spec, status = item.metadata, item.spec, item.status
         conditions = {c.type: c for c in status.conditions or ()}
         ready = conditions.get("Ready")
@@ -313,7 +313,7 @@ class Gatherer:
                 name=meta.name,
                 uid=meta.uid,
                 node=sys.intern(spec.node_name),
-                labels=self._shared(meta.labels),
+                labels=self._intern_labels(meta.labels),
                 owner=owner,
                 shape=self._shape(spec, meta.namespace),
                 claims=_claims(spec, meta.name),
@@ -322,11 +322,11 @@ class Gatherer:
                 phase=sys.intern(status.phase or "Pending"),
                 terminating=meta.deleted is not None,
                 finalizers=meta.finalizers or (),
-                waiting=_waiting(status),
-                ready_after=_between(
-                    _moment(status.start_time), ready, self._ready_since.get(spec.node_name)
+                waiting=_waiting_reason(status),
+                startup_seconds=_startup_seconds(
+                    _parse_time(status.start_time), ready, self._ready_since.get(spec.node_name)
                 ),
-                kept=next((k for k, v in KEPT if annotations.get(k) == v), ""),
+                kept=next((k for k, v in DO_NOT_EVICT_ANNOTATIONS if annotations.get(k) == v), ""),
             )
         )
 
@@ -340,7 +340,7 @@ class Gatherer:
         elif owner.kind == "Node":
             kind, name = STATIC, meta.name
         else:
-            kind, name = above(owner.kind, owner.name, meta.labels)
+            kind, name = top_level_owner(owner.kind, owner.name, meta.labels)
         key = sys.intern(f"{meta.namespace}/{kind}/{name}")
         if key not in self._controllers:
             self._controllers[key] = Controller(
@@ -349,21 +349,23 @@ class Gatherer:
                 name=name,
                 labels=meta.labels or {},
                 annotations=_annotations(meta),
-                pod_labels=self._shared(meta.labels),
+                pod_labels=self._intern_labels(meta.labels),
                 shape=self._shape(item.spec, meta.namespace),
-                texts=tuple(texts(item.spec)),
-                configs=configs(item.spec),
+                template_values=tuple(template_values(item.spec)),
+                configs=config_map_keys(item.spec),
                 claims=_claims(item.spec, meta.name),
             )
-            self._counted[key] = 0
-            self._read.update(f"{meta.namespace}/{n}" for n, _ in self._controllers[key].configs)
-        if key in self._counted:
-            self._counted[key] += 1
+            self._pod_counts[key] = 0
+            self._used_config_maps.update(
+                f"{meta.namespace}/{n}" for n, _ in self._controllers[key].configs
+            )
+        if key in self._pod_counts:
+            self._pod_counts[key] += 1
         return key
 
-    def _config(self, item: o.ConfigMapPart) -> None:
+    def _add_config_map(self, item: o.ConfigMapPart) -> None:
         ns = item.metadata.namespace
-        if not item.data or f"{ns}/{item.metadata.name}" not in self._read:
+        if not item.data or f"{ns}/{item.metadata.name}" not in self._used_config_maps:
             return
         found = tuple(
             (key, mention)
@@ -371,7 +373,9 @@ class Gatherer:
             for mention in self.services.named(value, ns, key)
         )
         if found:
-            self._configs.append(ConfigText(namespace=ns, name=item.metadata.name, mentions=found))
+            self._configs.append(
+                ConfigMapReferences(namespace=ns, name=item.metadata.name, mentions=found)
+            )
 
 
 def _annotations(*metas: MetaPart) -> dict[str, str]:
@@ -392,7 +396,7 @@ def _claims(spec: PodSpecPart, pod: str) -> tuple[str, ...]:
     )
 
 
-def _waiting(status: PodStatusPart) -> str:
+def _waiting_reason(status: PodStatusPart) -> str:
     for c in (*(status.inits or ()), *(status.containers or ())):
         if c.state and c.state.waiting and c.state.waiting.reason not in (
             "", "ContainerCreating", "PodInitializing",
@@ -401,7 +405,7 @@ def _waiting(status: PodStatusPart) -> str:
     return ""
 
 
-def _moment(text: str | None) -> datetime | None:
+def _parse_time(text: str | None) -> datetime | None:
     """Parse an API timestamp. Return None if it is missing or invalid."""
     try:
         return datetime.fromisoformat(text) if text else None
@@ -409,11 +413,11 @@ def _moment(text: str | None) -> datetime | None:
         return None
 
 
-def _between(
+def _startup_seconds(
     start: datetime | None, ready: ConditionPart | None, node_since: datetime | None
 ) -> float | None:
     """Return the seconds from a pod's start until it became Ready, or None if that is unknown."""
-    end = _moment(ready.changed) if ready and ready.status == "True" else None
+    end = _parse_time(ready.changed) if ready and ready.status == "True" else None
     if start is None or end is None:
         return None
     took = max(0.0, (end - start).total_seconds())

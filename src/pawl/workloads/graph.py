@@ -23,9 +23,16 @@ from collections.abc import Iterable, Iterator, Sequence
 import msgspec
 
 from pawl.model.integers import parse_int
-from pawl.workloads.classify import STORES
-from pawl.workloads.facts import Controller, Mention, Part, Peer, Service, Workloads
-from pawl.workloads.mentions import Services
+from pawl.workloads.classify import DATA_STORES
+from pawl.workloads.facts import (
+    Controller,
+    FrozenStruct,
+    Peer,
+    Service,
+    ServiceReference,
+    Workloads,
+)
+from pawl.workloads.mentions import ServiceIndex
 
 STRENGTH = {
     "annotation": 100,
@@ -38,7 +45,7 @@ STRENGTH = {
     "word": 20,
     "label": 10,
 }
-CLAIMED = ("sync wave", "policy")
+SELF_DECLARED_SOURCES = ("sync wave", "policy")
 """Self-declared evidence, with which a workload can make others appear to depend on it."""
 DEPENDS_ON = "pawl.dev/depends-on"
 SYNC_WAVE = "argocd.argoproj.io/sync-wave"
@@ -46,7 +53,7 @@ TRACKING = "argocd.argoproj.io/tracking-id"
 PART_OF = "app.kubernetes.io/part-of"
 
 
-class Evidence(Part, frozen=True, kw_only=True):
+class Evidence(FrozenStruct, frozen=True, kw_only=True):
     """One piece of evidence for a dependency. `source` is a key of `STRENGTH`; `text` has
     details."""
 
@@ -55,7 +62,7 @@ class Evidence(Part, frozen=True, kw_only=True):
     text: str
 
 
-class Edge(Part, frozen=True, kw_only=True):
+class Edge(FrozenStruct, frozen=True, kw_only=True):
     """A dependency of the workload `consumer` on the workload `provider`, strongest evidence
     first."""
 
@@ -68,7 +75,7 @@ class Edge(Part, frozen=True, kw_only=True):
         return self.evidence[0].strength
 
     @property
-    def binds(self) -> bool:
+    def requires_health(self) -> bool:
         """Whether the client waits for the dependency to be healthy, in addition to moving after
         it.
 
@@ -76,27 +83,27 @@ class Edge(Part, frozen=True, kw_only=True):
         block every drain with a pod that never becomes Ready.
         """
         same_namespace = self.consumer.partition("/")[0] == self.provider.partition("/")[0]
-        return same_namespace or any(e.source not in CLAIMED for e in self.evidence)
+        return same_namespace or any(e.source not in SELF_DECLARED_SOURCES for e in self.evidence)
 
 
-class Graph(Part, frozen=True, kw_only=True):
+class DependencyGraph(FrozenStruct, frozen=True, kw_only=True):
     """The dependencies between workloads.
 
     Attributes:
         edges: The dependencies, sorted by client and then by dependency.
-        behind: Service key -> the workloads that the Service selects.
-        misnamed: One message per annotation that refers to an unknown workload.
+        backends: Service key -> the workloads that the Service selects.
+        annotation_errors: One message per annotation that refers to an unknown workload.
     """
 
     edges: tuple[Edge, ...] = ()
-    behind: dict[str, tuple[str, ...]] = msgspec.field(default_factory=dict)
-    misnamed: tuple[str, ...] = ()
+    backends: dict[str, tuple[str, ...]] = msgspec.field(default_factory=dict)
+    annotation_errors: tuple[str, ...] = ()
 
-    def providers(self) -> dict[str, list[str]]:
+    def dependencies(self) -> dict[str, list[str]]:
         """Return, for each workload, the dependencies that must be healthy before it moves."""
         found: dict[str, list[str]] = defaultdict(list)
         for e in self.edges:
-            if e.binds:
+            if e.requires_health:
                 found[e.consumer].append(e.provider)
         return found
 
@@ -104,17 +111,17 @@ class Graph(Part, frozen=True, kw_only=True):
 class _Builder:
     def __init__(self, facts: Workloads) -> None:
         self.facts = facts
-        self.services = Services(facts.services)
+        self.services = ServiceIndex(facts.services)
         self.controllers = {c.key: c for c in facts.controllers}
         self.in_namespace: dict[str, list[Controller]] = defaultdict(list)
-        self.called: dict[tuple[str, str], list[Controller]] = defaultdict(list)
+        self.by_name: dict[tuple[str, str], list[Controller]] = defaultdict(list)
         for c in facts.controllers:
             self.in_namespace[c.namespace].append(c)
-            self.called[c.namespace, c.name].append(c)
+            self.by_name[c.namespace, c.name].append(c)
         self.kinds = {"service", *(c.kind.lower() for c in facts.controllers)}
-        self.behind = {s.key: self._selected(s) for s in facts.services}
-        self.found: dict[tuple[str, str], dict[tuple[str, str], Evidence]] = defaultdict(dict)
-        self.misnamed: list[str] = []
+        self.backends = {s.key: self._selected(s) for s in facts.services}
+        self.evidence: dict[tuple[str, str], dict[tuple[str, str], Evidence]] = defaultdict(dict)
+        self.annotation_errors: list[str] = []
 
     def _selected(self, service: Service) -> tuple[str, ...]:
         if not service.selector:
@@ -125,16 +132,16 @@ class _Builder:
             if all(c.pod_labels.get(k) == v for k, v in service.selector)
         )
 
-    def edge(self, consumer: str, provider: str, source: str, text: str) -> None:
+    def add_edge(self, consumer: str, provider: str, source: str, text: str) -> None:
         if consumer != provider:
             evidence = Evidence(source=source, strength=STRENGTH[source], text=text)
-            self.found[consumer, provider].setdefault((source, text), evidence)
+            self.evidence[consumer, provider].setdefault((source, text), evidence)
 
-    def to_service(self, consumer: str, service: str, source: str, text: str) -> None:
-        for provider in self._through(service):
-            self.edge(consumer, provider, source, text)
+    def add_service_edges(self, consumer: str, service: str, source: str, text: str) -> None:
+        for provider in self._resolve_service(service):
+            self.add_edge(consumer, provider, source, text)
 
-    def _through(self, key: str, depth: int = 0) -> tuple[str, ...]:
+    def _resolve_service(self, key: str, depth: int = 0) -> tuple[str, ...]:
         """Return the workloads behind a Service, following ExternalName aliases within the
         cluster."""
         namespace, _, name = key.partition("/")
@@ -146,18 +153,18 @@ class _Builder:
                 w
                 for m in self.services.named(service.external_name, namespace)
                 if m.how == "address"
-                for w in self._through(m.service, depth + 1)
+                for w in self._resolve_service(m.service, depth + 1)
             )
-        return self.behind.get(key, ())
+        return self.backends.get(key, ())
 
-    def build(self) -> Graph:
+    def build(self) -> DependencyGraph:
         for c in self.facts.controllers:
-            self.annotated(c)
-            self.templated(c)
+            self.add_annotation_edges(c)
+            self.add_template_edges(c)
         self.waves()
-        self.flux()
-        self.policies()
-        self.labels()
+        self.add_flux_edges()
+        self.add_policy_edges()
+        self.add_label_edges()
         edges = tuple(
             Edge(
                 consumer=consumer,
@@ -166,26 +173,28 @@ class _Builder:
                     sorted(evidence.values(), key=lambda e: (-e.strength, e.source, e.text))
                 ),
             )
-            for (consumer, provider), evidence in sorted(self.found.items())
+            for (consumer, provider), evidence in sorted(self.evidence.items())
         )
-        return Graph(edges=edges, behind=self.behind, misnamed=tuple(self.misnamed))
+        return DependencyGraph(
+            edges=edges, backends=self.backends, annotation_errors=tuple(self.annotation_errors)
+        )
 
     # -- explicit dependencies ---------------------------------------------------------------
 
-    def annotated(self, c: Controller) -> None:
+    def add_annotation_edges(self, c: Controller) -> None:
         for text in c.annotations.get(DEPENDS_ON, "").replace("\n", ",").split(","):
             if not (name := text.strip()):
                 continue
-            providers = self._named(name, c.namespace)
+            providers = self._resolve_name(name, c.namespace)
             if not providers:
-                self.misnamed.append(
+                self.annotation_errors.append(
                     f"{c.key} has the annotation {DEPENDS_ON}: {name}, but no such workload or "
                     "Service exists."
                 )
             for provider in providers:
-                self.edge(c.key, provider, "annotation", f"{DEPENDS_ON}: {name}")
+                self.add_edge(c.key, provider, "annotation", f"{DEPENDS_ON}: {name}")
 
-    def _named(self, name: str, namespace: str) -> list[str]:
+    def _resolve_name(self, name: str, namespace: str) -> list[str]:
         """Resolve "[namespace/][Kind/]name" to workload keys. The kind may be Service."""
         parts = name.split("/")
         object_name, kind = parts[-1], ""
@@ -196,10 +205,10 @@ class _Builder:
         elif len(parts) == 2:
             namespace = parts[0]
         if kind.lower() == "service":
-            return list(self._through(f"{namespace}/{object_name}"))
+            return list(self._resolve_service(f"{namespace}/{object_name}"))
         return [
             c.key
-            for c in self.called.get((namespace, object_name), ())
+            for c in self.by_name.get((namespace, object_name), ())
             if not kind or c.kind.lower() == kind.lower()
         ]
 
@@ -221,9 +230,9 @@ class _Builder:
                 for consumer in by_wave[after]:
                     for provider in by_wave[before]:
                         text = f"Argo CD application {app}, sync waves {before} and {after}"
-                        self.edge(consumer, provider, "sync wave", text)
+                        self.add_edge(consumer, provider, "sync wave", text)
 
-    def flux(self) -> None:
+    def add_flux_edges(self) -> None:
         labels = {
             "Kustomization": "kustomize.toolkit.fluxcd.io",
             "HelmRelease": "helm.toolkit.fluxcd.io",
@@ -239,23 +248,27 @@ class _Builder:
                 for consumer in managed[unit.kind, f"{unit.namespace}/{unit.name}"]:
                     for provider in managed[unit.kind, other]:
                         text = f"Flux {unit.kind} {unit.namespace}/{unit.name} dependsOn {other}"
-                        self.edge(consumer, provider, "sync wave", text)
+                        self.add_edge(consumer, provider, "sync wave", text)
 
     # -- references in pod templates ---------------------------------------------------------
 
-    def templated(self, c: Controller) -> None:
-        for text in c.texts:
+    def add_template_edges(self, c: Controller) -> None:
+        for text in c.template_values:
             key = text.where.split(" ")[1] if text.where.startswith("env ") else ""
-            for m in self.services.named(text.value, c.namespace, key, loose=text.waits):
-                source = "init" if text.waits and m.how != "word" else m.how
-                self.to_service(c.key, m.service, source, f"{text.where}: {m.text}")
+            for m in self.services.named(
+                text.value, c.namespace, key, loose=text.in_init_container
+            ):
+                source = "init" if text.in_init_container and m.how != "word" else m.how
+                self.add_service_edges(c.key, m.service, source, f"{text.where}: {m.text}")
 
-    def configured(self, mentions: Iterable[tuple[str, Mention]]) -> Iterator[tuple[str, Mention]]:
+    def strong_references(
+        self, mentions: Iterable[tuple[str, ServiceReference]]
+    ) -> Iterator[tuple[str, ServiceReference]]:
         return ((key, m) for key, m in mentions if m.how != "word")
 
     # -- network policies and labels ---------------------------------------------------------
 
-    def policies(self) -> None:
+    def add_policy_edges(self) -> None:
         for p in self.facts.policies:
             subjects = self._matching(p.namespace, Peer(pods=p.subject))
             if p.subject.empty or not subjects:
@@ -264,11 +277,11 @@ class _Builder:
             for peer in p.egress:
                 for provider in self._matching(p.namespace, peer):
                     for consumer in subjects:
-                        self.edge(consumer, provider, "policy", f"{text} (egress)")
+                        self.add_edge(consumer, provider, "policy", f"{text} (egress)")
             for peer in p.ingress:
                 for consumer in self._matching(p.namespace, peer):
                     for provider in subjects:
-                        self.edge(consumer, provider, "policy", f"{text} (ingress)")
+                        self.add_edge(consumer, provider, "policy", f"{text} (ingress)")
 
     def _matching(self, namespace: str, peer: Peer) -> list[str]:
         if peer.namespaces is None:
@@ -283,7 +296,7 @@ class _Builder:
             if peer.pods.matches(c.pod_labels)
         ]
 
-    def labels(self) -> None:
+    def add_label_edges(self) -> None:
         """Add edges to the data stores of the same application, unless the pair already has an
         edge."""
         groups: dict[tuple[str, str], list[Controller]] = defaultdict(list)
@@ -291,29 +304,34 @@ class _Builder:
             if part := c.labels.get(PART_OF):
                 groups[c.namespace, part].append(c)
         for (_, part), members in groups.items():
-            stores = [c for c in members if _store(c)]
+            stores = [c for c in members if _is_data_store(c)]
             for c in members:
                 for store in stores:
-                    known = (c.key, store.key) in self.found or (store.key, c.key) in self.found
-                    if not known and not _store(c):
+                    known = (c.key, store.key) in self.evidence or (
+                        store.key,
+                        c.key,
+                    ) in self.evidence
+                    if not known and not _is_data_store(c):
                         text = f"{PART_OF} {part}, {store.name} is a data store"
-                        self.edge(c.key, store.key, "label", text)
+                        self.add_edge(c.key, store.key, "label", text)
 
 
-def build(facts: Workloads) -> Graph:
+def build_graph(facts: Workloads) -> DependencyGraph:
     """Infer the dependency graph of a cluster's workloads."""
     builder = _Builder(facts)
     configs = {f"{c.namespace}/{c.name}": c for c in facts.configs}
     for c in facts.controllers:
         for name, used_key in c.configs:
             config = configs.get(f"{c.namespace}/{name}")
-            for key, m in builder.configured(config.mentions) if config else ():
+            for key, m in builder.strong_references(config.mentions) if config else ():
                 if used_key and key != used_key:
                     continue
-                builder.to_service(c.key, m.service, "config", f"ConfigMap {name}, {key}: {m.text}")
+                builder.add_service_edges(
+                    c.key, m.service, "config", f"ConfigMap {name}, {key}: {m.text}"
+                )
     return builder.build()
 
 
-def _store(c: Controller) -> bool:
+def _is_data_store(c: Controller) -> bool:
     names = (c.labels.get("app.kubernetes.io/component"), c.labels.get("app.kubernetes.io/name"))
-    return any(n in STORES for n in names)
+    return any(n in DATA_STORES for n in names)

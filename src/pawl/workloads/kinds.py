@@ -48,7 +48,7 @@ PATHS = {
 }
 OPTIONAL = ("Rollout", "Kustomization", "HelmRelease")
 """Kinds that are only served if their CRD is installed."""
-_MOVED = ("Deployment", "DaemonSet", "ReplicaSet", "NetworkPolicy")
+_FORMER_EXTENSIONS = ("Deployment", "DaemonSet", "ReplicaSet", "NetworkPolicy")
 """Kinds that were in the `extensions` group before Kubernetes 1.16
 (https://kubernetes.io/docs/reference/using-api/deprecation-guide/#v1-16)."""
 
@@ -60,10 +60,12 @@ def is_known(kind: str, api_version: str) -> bool:
     group, slash, _ = api_version.partition("/")
     if not slash:
         return path.startswith(f"{_V1}/")
-    return path.startswith(f"/apis/{group}/") or (group == "extensions" and kind in _MOVED)
+    return path.startswith(f"/apis/{group}/") or (
+        group == "extensions" and kind in _FORMER_EXTENSIONS
+    )
 
 
-def qualified(kind: str, api_version: str) -> str:
+def qualified_kind(kind: str, api_version: str) -> str:
     """Return the kind, followed by its API group if it shares its name with a built-in kind.
 
     An example is "Job.batch.volcano.sh". Without an apiVersion, the kind is returned unchanged.

@@ -12,15 +12,15 @@ import msgspec
 from msgspec import field
 
 from pawl.workloads.facts import Requirement, Selector
-from pawl.workloads.kinds import qualified
+from pawl.workloads.kinds import qualified_kind
 from pawl.workloads.owners import PARENT_POD, is_custom
 
 
-class Api(msgspec.Struct, frozen=True, kw_only=True, rename="camel", gc=False):
+class ApiStruct(msgspec.Struct, frozen=True, kw_only=True, rename="camel", gc=False):
     """The base of structs that decode a subset of the fields of a Kubernetes API object."""
 
 
-class OwnerPart(Api, frozen=True, kw_only=True):
+class OwnerPart(ApiStruct, frozen=True, kw_only=True):
     api_version: str = ""
     named: str = field(name="kind", default="")
     name: str = ""
@@ -28,11 +28,11 @@ class OwnerPart(Api, frozen=True, kw_only=True):
 
     @property
     def kind(self) -> str:
-        kind = qualified(self.named, self.api_version)
+        kind = qualified_kind(self.named, self.api_version)
         return PARENT_POD if kind == "Pod" else kind
 
 
-class BriefMeta(Api, frozen=True, kw_only=True):
+class BriefMeta(ApiStruct, frozen=True, kw_only=True):
     """Minimal metadata for large lists, where every skipped field saves time and memory."""
 
     name: str = ""
@@ -61,52 +61,52 @@ class MetaPart(BriefMeta, frozen=True, kw_only=True):
     finalizers: tuple[str, ...] | None = None
 
 
-class RequirementPart(Api, frozen=True, kw_only=True):
+class RequirementPart(ApiStruct, frozen=True, kw_only=True):
     key: str = ""
     operator: str = ""
     values: tuple[str, ...] | None = None
 
-    def fact(self) -> Requirement:
+    def to_requirement(self) -> Requirement:
         return Requirement(key=self.key, operator=self.operator, values=self.values or ())
 
 
-class SelectorPart(Api, frozen=True, kw_only=True):
+class SelectorPart(ApiStruct, frozen=True, kw_only=True):
     match_labels: dict[str, str] | None = None
     match_expressions: tuple[RequirementPart, ...] | None = None
 
-    def fact(self) -> Selector:
+    def to_selector(self) -> Selector:
         return Selector(
             labels=tuple((self.match_labels or {}).items()),
-            expressions=tuple(e.fact() for e in self.match_expressions or ()),
+            expressions=tuple(e.to_requirement() for e in self.match_expressions or ()),
         )
 
     def matches(self, labels: Mapping[str, str]) -> bool:
         """Return whether the selector matches these labels. An empty selector matches
         everything."""
-        return self.fact().matches(labels)
+        return self.to_selector().matches(labels)
 
 
-class NodeTermPart(Api, frozen=True, kw_only=True):
+class NodeTermPart(ApiStruct, frozen=True, kw_only=True):
     match_expressions: tuple[RequirementPart, ...] | None = None
     match_fields: tuple[RequirementPart, ...] | None = None
 
 
-class NodeTermsPart(Api, frozen=True, kw_only=True):
+class NodeTermsPart(ApiStruct, frozen=True, kw_only=True):
     terms: tuple[NodeTermPart, ...] | None = field(name="nodeSelectorTerms", default=None)
 
 
-class NameRef(Api, frozen=True, kw_only=True):
+class NameRef(ApiStruct, frozen=True, kw_only=True):
     name: str = ""
 
 
-class Condition(Api, frozen=True, kw_only=True):
+class Condition(ApiStruct, frozen=True, kw_only=True):
     type: str = ""
     status: str = ""
     reason: str = ""
     message: str = ""
 
 
-def ready(conditions: Iterable[Condition] | None) -> bool:
+def has_ready_condition(conditions: Iterable[Condition] | None) -> bool:
     """Return whether the conditions of a node or pod include Ready=True."""
     return any(c.type == "Ready" and c.status == "True" for c in conditions or ())
 

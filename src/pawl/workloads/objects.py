@@ -7,48 +7,48 @@ from typing import Any
 
 from msgspec import field
 
-from pawl.model.facts.cluster import Apart, Taint
+from pawl.model.facts.cluster import Taint, UnmanagedNodeKind
 from pawl.workloads.facts import CONTROL_PLANE
 from pawl.workloads.object_parts import (
-    Api,
+    ApiStruct,
     ConditionPart,
     MetaPart,
     NameRef,
     NodeTermsPart,
     RequirementPart,
     SelectorPart,
-    ready,
+    has_ready_condition,
 )
 from pawl.workloads.pod_objects import HostPathPart, TemplatePart
 from pawl.workloads.quantity import Quantity
 
 
-class RollingPart(Api, frozen=True, kw_only=True):
+class RollingPart(ApiStruct, frozen=True, kw_only=True):
     max_surge: int | str | None = None
     max_unavailable: int | str | None = None
     partition: int | None = None
 
 
-class StrategyPart(Api, frozen=True, kw_only=True):
+class StrategyPart(ApiStruct, frozen=True, kw_only=True):
     type: str = ""
     rolling_update: RollingPart | None = None
     canary: RollingPart | None = None
 
 
-class FailureRulePart(Api, frozen=True, kw_only=True):
+class FailureRulePart(ApiStruct, frozen=True, kw_only=True):
     action: str = ""
     on_pod_conditions: tuple[ConditionPart, ...] | None = None
 
 
-class FailurePolicyPart(Api, frozen=True, kw_only=True):
+class FailurePolicyPart(ApiStruct, frozen=True, kw_only=True):
     rules: tuple[FailureRulePart, ...] | None = None
 
 
-class ClaimTemplatePart(Api, frozen=True, kw_only=True):
+class ClaimTemplatePart(ApiStruct, frozen=True, kw_only=True):
     metadata: MetaPart = MetaPart()
 
 
-class ControllerSpecPart(Api, frozen=True, kw_only=True):
+class ControllerSpecPart(ApiStruct, frozen=True, kw_only=True):
     """The combined spec fields of Deployment, StatefulSet, DaemonSet, Job, Rollout and
     ReplicaSet."""
 
@@ -69,46 +69,46 @@ class ControllerSpecPart(Api, frozen=True, kw_only=True):
     pod_failure_policy: FailurePolicyPart | None = None
 
 
-class ControllerStatusPart(Api, frozen=True, kw_only=True):
+class ControllerStatusPart(ApiStruct, frozen=True, kw_only=True):
     desired_scheduled: int = field(name="desiredNumberScheduled", default=0)
     active: int = 0
     conditions: tuple[ConditionPart, ...] | None = None
 
     @property
-    def over(self) -> bool:
+    def is_finished(self) -> bool:
         """Whether a Job has completed or failed, and so creates no more pods."""
         ends = ("Complete", "Failed")
         return any(c.type in ends and c.status == "True" for c in self.conditions or ())
 
 
-class ControllerPart(Api, frozen=True, kw_only=True):
+class ControllerPart(ApiStruct, frozen=True, kw_only=True):
     metadata: MetaPart = MetaPart()
     spec: ControllerSpecPart = ControllerSpecPart()
     status: ControllerStatusPart = ControllerStatusPart()
 
 
-class JobTemplatePart(Api, frozen=True, kw_only=True):
+class JobTemplatePart(ApiStruct, frozen=True, kw_only=True):
     spec: ControllerSpecPart = ControllerSpecPart()
 
 
-class CronSpecPart(Api, frozen=True, kw_only=True):
+class CronSpecPart(ApiStruct, frozen=True, kw_only=True):
     suspend: bool = False
     job_template: JobTemplatePart = JobTemplatePart()
 
 
-class CronJobPart(Api, frozen=True, kw_only=True):
+class CronJobPart(ApiStruct, frozen=True, kw_only=True):
     metadata: MetaPart = MetaPart()
     spec: CronSpecPart = CronSpecPart()
 
 
-class BudgetSpecPart(Api, frozen=True, kw_only=True):
+class BudgetSpecPart(ApiStruct, frozen=True, kw_only=True):
     selector: SelectorPart | None = None
     min_available: int | str | None = None
     max_unavailable: int | str | None = None
     unhealthy: str = field(name="unhealthyPodEvictionPolicy", default="")
 
 
-class BudgetStatusPart(Api, frozen=True, kw_only=True):
+class BudgetStatusPart(ApiStruct, frozen=True, kw_only=True):
     disruptions_allowed: int = 0
     current_healthy: int = 0
     desired_healthy: int = 0
@@ -117,7 +117,7 @@ class BudgetStatusPart(Api, frozen=True, kw_only=True):
     conditions: tuple[ConditionPart, ...] | None = None
 
 
-class BudgetPart(Api, frozen=True, kw_only=True):
+class BudgetPart(ApiStruct, frozen=True, kw_only=True):
     metadata: MetaPart = MetaPart()
     spec: BudgetSpecPart = BudgetSpecPart()
     status: BudgetStatusPart | None = None
@@ -139,97 +139,97 @@ class BudgetPart(Api, frozen=True, kw_only=True):
         return ""
 
 
-class ScaleRef(Api, frozen=True, kw_only=True):
+class ScaleRef(ApiStruct, frozen=True, kw_only=True):
     api_version: str = ""
     kind: str = ""
     name: str = ""
 
 
-class AutoscalerSpecPart(Api, frozen=True, kw_only=True):
+class AutoscalerSpecPart(ApiStruct, frozen=True, kw_only=True):
     target: ScaleRef = field(name="scaleTargetRef", default=ScaleRef())
     min_replicas: int | None = None
     max_replicas: int = 1
 
 
-class AutoscalerPart(Api, frozen=True, kw_only=True):
+class AutoscalerPart(ApiStruct, frozen=True, kw_only=True):
     metadata: MetaPart = MetaPart()
     spec: AutoscalerSpecPart = AutoscalerSpecPart()
 
 
-class ClaimSpecPart(Api, frozen=True, kw_only=True):
+class ClaimSpecPart(ApiStruct, frozen=True, kw_only=True):
     access_modes: tuple[str, ...] | None = None
     volume_name: str = ""
     storage_class_name: str | None = None
 
 
-class ClaimPart(Api, frozen=True, kw_only=True):
+class ClaimPart(ApiStruct, frozen=True, kw_only=True):
     metadata: MetaPart = MetaPart()
     spec: ClaimSpecPart = ClaimSpecPart()
 
 
-class VolumeAffinityPart(Api, frozen=True, kw_only=True):
+class VolumeAffinityPart(ApiStruct, frozen=True, kw_only=True):
     required: NodeTermsPart | None = None
 
 
-class CsiSource(Api, frozen=True, kw_only=True):
+class CsiSource(ApiStruct, frozen=True, kw_only=True):
     driver: str = ""
 
 
-class PersistentSpecPart(Api, frozen=True, kw_only=True):
+class PersistentSpecPart(ApiStruct, frozen=True, kw_only=True):
     node_affinity: VolumeAffinityPart | None = None
     csi: CsiSource | None = None
     local: dict[str, Any] | None = None
     host_path: HostPathPart | None = None
 
 
-class PersistentVolumePart(Api, frozen=True, kw_only=True):
+class PersistentVolumePart(ApiStruct, frozen=True, kw_only=True):
     metadata: MetaPart = MetaPart()
     spec: PersistentSpecPart = PersistentSpecPart()
 
 
-class TopologyPart(Api, frozen=True, kw_only=True):
+class TopologyPart(ApiStruct, frozen=True, kw_only=True):
     expressions: tuple[RequirementPart, ...] | None = field(
         name="matchLabelExpressions", default=None
     )
 
 
-class StorageClassPart(Api, frozen=True, kw_only=True):
+class StorageClassPart(ApiStruct, frozen=True, kw_only=True):
     metadata: MetaPart = MetaPart()
     allowed_topologies: tuple[TopologyPart, ...] | None = None
 
 
-class AllocatablePart(Api, frozen=True, kw_only=True):
+class AllocatablePart(ApiStruct, frozen=True, kw_only=True):
     count: int | None = None
 
 
-class CsiNodeDriverPart(Api, frozen=True, kw_only=True):
+class CsiNodeDriverPart(ApiStruct, frozen=True, kw_only=True):
     name: str = ""
     allocatable: AllocatablePart | None = None
 
 
-class CsiNodeSpecPart(Api, frozen=True, kw_only=True):
+class CsiNodeSpecPart(ApiStruct, frozen=True, kw_only=True):
     drivers: tuple[CsiNodeDriverPart, ...] | None = None
 
 
-class CsiNodePart(Api, frozen=True, kw_only=True):
+class CsiNodePart(ApiStruct, frozen=True, kw_only=True):
     metadata: MetaPart = MetaPart()
     spec: CsiNodeSpecPart = CsiNodeSpecPart()
 
 
-class CsiDriverSpecPart(Api, frozen=True, kw_only=True):
+class CsiDriverSpecPart(ApiStruct, frozen=True, kw_only=True):
     attach_required: bool = True
 
 
-class CsiDriverPart(Api, frozen=True, kw_only=True):
+class CsiDriverPart(ApiStruct, frozen=True, kw_only=True):
     metadata: MetaPart = MetaPart()
     spec: CsiDriverSpecPart = CsiDriverSpecPart()
 
 
-class ServicePortPart(Api, frozen=True, kw_only=True):
+class ServicePortPart(ApiStruct, frozen=True, kw_only=True):
     port: int = 0
 
 
-class ServiceSpecPart(Api, frozen=True, kw_only=True):
+class ServiceSpecPart(ApiStruct, frozen=True, kw_only=True):
     selector: dict[str, str] | None = None
     ports: tuple[ServicePortPart, ...] | None = None
     cluster_ips: tuple[str, ...] | None = field(name="clusterIPs", default=None)
@@ -237,74 +237,74 @@ class ServiceSpecPart(Api, frozen=True, kw_only=True):
     external_name: str = ""
 
 
-class ServicePart(Api, frozen=True, kw_only=True):
+class ServicePart(ApiStruct, frozen=True, kw_only=True):
     metadata: MetaPart = MetaPart()
     spec: ServiceSpecPart = ServiceSpecPart()
 
 
-class PeerPart(Api, frozen=True, kw_only=True):
+class PeerPart(ApiStruct, frozen=True, kw_only=True):
     pod_selector: SelectorPart | None = None
     namespace_selector: SelectorPart | None = None
 
 
-class EgressPart(Api, frozen=True, kw_only=True):
+class EgressPart(ApiStruct, frozen=True, kw_only=True):
     to: tuple[PeerPart, ...] | None = None
 
 
-class IngressPart(Api, frozen=True, kw_only=True):
+class IngressPart(ApiStruct, frozen=True, kw_only=True):
     peers: tuple[PeerPart, ...] | None = field(name="from", default=None)
 
 
-class PolicySpecPart(Api, frozen=True, kw_only=True):
+class PolicySpecPart(ApiStruct, frozen=True, kw_only=True):
     pod_selector: SelectorPart | None = None
     egress: tuple[EgressPart, ...] | None = None
     ingress: tuple[IngressPart, ...] | None = None
 
 
-class PolicyPart(Api, frozen=True, kw_only=True):
+class PolicyPart(ApiStruct, frozen=True, kw_only=True):
     metadata: MetaPart = MetaPart()
     spec: PolicySpecPart = PolicySpecPart()
 
 
-class ConfigMapPart(Api, frozen=True, kw_only=True):
+class ConfigMapPart(ApiStruct, frozen=True, kw_only=True):
     metadata: MetaPart = MetaPart()
     data: dict[str, str] | None = None
 
 
-class NamespacePart(Api, frozen=True, kw_only=True):
+class NamespacePart(ApiStruct, frozen=True, kw_only=True):
     metadata: MetaPart = MetaPart()
 
 
-class DependencyPart(Api, frozen=True, kw_only=True):
+class DependencyPart(ApiStruct, frozen=True, kw_only=True):
     name: str = ""
     namespace: str = ""
 
 
-class FluxSpecPart(Api, frozen=True, kw_only=True):
+class FluxSpecPart(ApiStruct, frozen=True, kw_only=True):
     depends_on: tuple[DependencyPart, ...] | None = None
 
 
-class FluxPart(Api, frozen=True, kw_only=True):
+class FluxPart(ApiStruct, frozen=True, kw_only=True):
     metadata: MetaPart = MetaPart()
     spec: FluxSpecPart = FluxSpecPart()
 
 
-class HookServicePart(Api, frozen=True, kw_only=True):
+class HookServicePart(ApiStruct, frozen=True, kw_only=True):
     name: str = ""
     namespace: str = ""
 
     @property
-    def full(self) -> str:
+    def key(self) -> str:
         return f"{self.namespace}/{self.name}"
 
 
-class HookClientPart(Api, frozen=True, kw_only=True):
+class HookClientPart(ApiStruct, frozen=True, kw_only=True):
     service: HookServicePart | None = None
     url: str | None = None
     ca: str = field(name="caBundle", default="")
 
 
-class HookRulePart(Api, frozen=True, kw_only=True):
+class HookRulePart(ApiStruct, frozen=True, kw_only=True):
     operations: tuple[str, ...] = ()
     groups: tuple[str, ...] = field(name="apiGroups", default=())
     versions: tuple[str, ...] = field(name="apiVersions", default=())
@@ -324,7 +324,7 @@ class HookRulePart(Api, frozen=True, kw_only=True):
         return bool({group, "*"} & set(self.groups)) and bool(patterns & set(self.resources))
 
 
-class HookEntryPart(Api, frozen=True, kw_only=True):
+class HookEntryPart(ApiStruct, frozen=True, kw_only=True):
     name: str = ""
     client_config: HookClientPart = HookClientPart()
     failure_policy: str = "Fail"
@@ -334,33 +334,33 @@ class HookEntryPart(Api, frozen=True, kw_only=True):
     match_conditions: tuple[NameRef, ...] | None = None
 
 
-class HooksPart(Api, frozen=True, kw_only=True):
+class HooksPart(ApiStruct, frozen=True, kw_only=True):
     metadata: MetaPart = MetaPart()
     webhooks: tuple[HookEntryPart, ...] | None = None
 
 
-class QuotaSpecPart(Api, frozen=True, kw_only=True):
+class QuotaSpecPart(ApiStruct, frozen=True, kw_only=True):
     hard: dict[str, Quantity] | None = None
     scopes: tuple[str, ...] | None = None
     scope_selector: dict[str, Any] | None = None
 
 
-class QuotaStatusPart(Api, frozen=True, kw_only=True):
+class QuotaStatusPart(ApiStruct, frozen=True, kw_only=True):
     used: dict[str, Quantity] | None = None
 
 
-class QuotaPart(Api, frozen=True, kw_only=True):
+class QuotaPart(ApiStruct, frozen=True, kw_only=True):
     metadata: MetaPart = MetaPart()
     spec: QuotaSpecPart = QuotaSpecPart()
     status: QuotaStatusPart = QuotaStatusPart()
 
 
-class NodeSpecPart(Api, frozen=True, kw_only=True):
+class NodeSpecPart(ApiStruct, frozen=True, kw_only=True):
     unschedulable: bool = False
     taints: tuple[Taint, ...] | None = None
 
 
-class NodeInfoPart(Api, frozen=True, kw_only=True):
+class NodeInfoPart(ApiStruct, frozen=True, kw_only=True):
     kubelet: str = field(name="kubeletVersion", default="")
     runtime: str = field(name="containerRuntimeVersion", default="")
     kernel: str = field(name="kernelVersion", default="")
@@ -369,12 +369,12 @@ class NodeInfoPart(Api, frozen=True, kw_only=True):
     system: str = field(name="operatingSystem", default="")
 
 
-class AddressPart(Api, frozen=True, kw_only=True):
+class AddressPart(ApiStruct, frozen=True, kw_only=True):
     type: str = ""
     address: str = ""
 
 
-class NodeStatusPart(Api, frozen=True, kw_only=True):
+class NodeStatusPart(ApiStruct, frozen=True, kw_only=True):
     allocatable: dict[str, Quantity] | None = None
     conditions: tuple[ConditionPart, ...] | None = None
     node_info: NodeInfoPart = NodeInfoPart()
@@ -383,10 +383,10 @@ class NodeStatusPart(Api, frozen=True, kw_only=True):
 
     @property
     def ready(self) -> bool:
-        return ready(self.conditions)
+        return has_ready_condition(self.conditions)
 
 
-class NodePart(Api, frozen=True, kw_only=True):
+class NodePart(ApiStruct, frozen=True, kw_only=True):
     metadata: MetaPart = MetaPart()
     spec: NodeSpecPart = NodeSpecPart()
     status: NodeStatusPart = NodeStatusPart()
@@ -397,7 +397,7 @@ class NodePart(Api, frozen=True, kw_only=True):
         return any(label in (self.metadata.labels or {}) for label in CONTROL_PLANE)
 
     @property
-    def apart(self) -> Apart:
+    def special_type(self) -> UnmanagedNodeKind:
         """The node's type if it is "Windows" or "virtual", or "" for a Linux host with a kubelet.
 
         Virtual nodes are recognized by their kubelet version or by the labels of virtual-kubelet

@@ -26,7 +26,7 @@ def is_custom(kind: str) -> bool:
     return kind not in ("", *core, *BUILT_IN)
 
 
-def above(kind: str, name: str, labels: Mapping[str, str] | None) -> tuple[str, str]:
+def top_level_owner(kind: str, name: str, labels: Mapping[str, str] | None) -> tuple[str, str]:
     """Return the (kind, name) of the Deployment or Rollout behind a pod's ReplicaSet.
 
     Any other owner, including a standalone ReplicaSet, is returned unchanged. `labels` are the

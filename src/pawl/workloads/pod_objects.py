@@ -17,7 +17,7 @@ from msgspec import field
 
 from pawl.workloads.facts import Toleration
 from pawl.workloads.object_parts import (
-    Api,
+    ApiStruct,
     BriefMeta,
     Condition,
     ConditionPart,
@@ -25,39 +25,39 @@ from pawl.workloads.object_parts import (
     NameRef,
     NodeTermsPart,
     SelectorPart,
-    ready,
+    has_ready_condition,
 )
 from pawl.workloads.quantity import Quantity
 
 _SLEEP = re.compile(r"\s*(?:/usr)?(?:/bin/)?sleep\s+(\d+(?:\.\d+)?)s?\s*(?:$|;|&&)")
 
 
-class NodeAffinityPart(Api, frozen=True, kw_only=True):
+class NodeAffinityPart(ApiStruct, frozen=True, kw_only=True):
     required: NodeTermsPart | None = field(
         name="requiredDuringSchedulingIgnoredDuringExecution", default=None
     )
 
 
-class PodTermPart(Api, frozen=True, kw_only=True):
+class PodTermPart(ApiStruct, frozen=True, kw_only=True):
     label_selector: SelectorPart | None = None
     topology_key: str = ""
     namespaces: tuple[str, ...] | None = None
     namespace_selector: SelectorPart | None = None
 
 
-class PodAffinityPart(Api, frozen=True, kw_only=True):
+class PodAffinityPart(ApiStruct, frozen=True, kw_only=True):
     required: tuple[PodTermPart, ...] | None = field(
         name="requiredDuringSchedulingIgnoredDuringExecution", default=None
     )
 
 
-class AffinityPart(Api, frozen=True, kw_only=True):
+class AffinityPart(ApiStruct, frozen=True, kw_only=True):
     node: NodeAffinityPart | None = field(name="nodeAffinity", default=None)
     pod: PodAffinityPart | None = field(name="podAffinity", default=None)
     anti: PodAffinityPart | None = field(name="podAntiAffinity", default=None)
 
 
-class SpreadPart(Api, frozen=True, kw_only=True):
+class SpreadPart(ApiStruct, frozen=True, kw_only=True):
     topology_key: str = ""
     max_skew: int = 1
     when_unsatisfiable: str = "DoNotSchedule"
@@ -68,65 +68,65 @@ class SpreadPart(Api, frozen=True, kw_only=True):
     match_label_keys: tuple[str, ...] | None = None
 
 
-class KeyRef(Api, frozen=True, kw_only=True):
+class KeyRef(ApiStruct, frozen=True, kw_only=True):
     name: str = ""
     key: str = ""
 
 
-class EnvSource(Api, frozen=True, kw_only=True):
+class EnvSource(ApiStruct, frozen=True, kw_only=True):
     config_map: KeyRef | None = field(name="configMapKeyRef", default=None)
 
 
-class EnvPart(Api, frozen=True, kw_only=True):
+class EnvPart(ApiStruct, frozen=True, kw_only=True):
     name: str = ""
     value: str | None = None
     value_from: EnvSource | None = None
 
 
-class EnvFromPart(Api, frozen=True, kw_only=True):
+class EnvFromPart(ApiStruct, frozen=True, kw_only=True):
     config_map: NameRef | None = field(name="configMapRef", default=None)
 
 
-class PortPart(Api, frozen=True, kw_only=True):
+class PortPart(ApiStruct, frozen=True, kw_only=True):
     container_port: int = 0
     host_port: int = 0
     protocol: str = "TCP"
 
 
-class ResourcesPart(Api, frozen=True, kw_only=True):
+class ResourcesPart(ApiStruct, frozen=True, kw_only=True):
     requests: dict[str, Quantity] | None = None
     limits: dict[str, Quantity] | None = None
 
 
-class AskingPart(Api, frozen=True, kw_only=True):
+class ContainerResourcesPart(ApiStruct, frozen=True, kw_only=True):
     """A container, reduced to the fields that determine its resource requests."""
 
     resources: ResourcesPart | None = None
     restart_policy: str | None = None
 
 
-class ProbePart(Api, frozen=True, kw_only=True):
+class ProbePart(ApiStruct, frozen=True, kw_only=True):
     initial_delay_seconds: float = 0.0
 
 
-class SleepPart(Api, frozen=True, kw_only=True):
+class SleepPart(ApiStruct, frozen=True, kw_only=True):
     seconds: float = 0.0
 
 
-class ExecPart(Api, frozen=True, kw_only=True):
+class ExecPart(ApiStruct, frozen=True, kw_only=True):
     command: tuple[str, ...] | None = None
 
 
-class HookPart(Api, frozen=True, kw_only=True):
+class HookPart(ApiStruct, frozen=True, kw_only=True):
     sleep: SleepPart | None = None
     exec: ExecPart | None = None
 
 
-class LifecyclePart(Api, frozen=True, kw_only=True):
+class LifecyclePart(ApiStruct, frozen=True, kw_only=True):
     pre_stop: HookPart | None = None
 
     @property
-    def sleeps(self) -> float:
+    def sleep_seconds(self) -> float:
         """The minimum duration of the preStop hook: its sleep action, or a leading `sleep`
         command."""
         if self.pre_stop is None:
@@ -139,7 +139,7 @@ class LifecyclePart(Api, frozen=True, kw_only=True):
         return float(found[1]) if found else 0.0
 
 
-class ContainerPart(AskingPart, frozen=True, kw_only=True):
+class ContainerPart(ContainerResourcesPart, frozen=True, kw_only=True):
     name: str = ""
     image: str = ""
     command: tuple[str, ...] | None = None
@@ -151,57 +151,57 @@ class ContainerPart(AskingPart, frozen=True, kw_only=True):
     lifecycle: LifecyclePart | None = None
 
 
-class EmptyDirPart(Api, frozen=True, kw_only=True):
+class EmptyDirPart(ApiStruct, frozen=True, kw_only=True):
     medium: str = ""
     size_limit: Quantity | None = None
 
 
-class HostPathPart(Api, frozen=True, kw_only=True):
+class HostPathPart(ApiStruct, frozen=True, kw_only=True):
     path: str = ""
 
 
-class ClaimRef(Api, frozen=True, kw_only=True):
+class ClaimRef(ApiStruct, frozen=True, kw_only=True):
     claim_name: str = ""
 
 
-class KeysPart(Api, frozen=True, kw_only=True):
+class ConfigMapVolumePart(ApiStruct, frozen=True, kw_only=True):
     """A mounted ConfigMap. All keys are mounted if `items` is empty."""
 
     name: str = ""
     items: tuple[KeyRef, ...] | None = None
 
 
-class ProjectedSource(Api, frozen=True, kw_only=True):
-    config_map: KeysPart | None = None
+class ProjectedSource(ApiStruct, frozen=True, kw_only=True):
+    config_map: ConfigMapVolumePart | None = None
 
 
-class ProjectedPart(Api, frozen=True, kw_only=True):
+class ProjectedPart(ApiStruct, frozen=True, kw_only=True):
     sources: tuple[ProjectedSource, ...] | None = None
 
 
-class VolumePart(Api, frozen=True, kw_only=True):
+class VolumePart(ApiStruct, frozen=True, kw_only=True):
     name: str = ""
     empty_dir: EmptyDirPart | None = None
     host_path: HostPathPart | None = None
     claim: ClaimRef | None = field(name="persistentVolumeClaim", default=None)
     ephemeral: dict[str, Any] | None = None
-    config_map: KeysPart | None = None
+    config_map: ConfigMapVolumePart | None = None
     projected: ProjectedPart | None = None
 
 
-class GatePart(Api, frozen=True, kw_only=True):
+class GatePart(ApiStruct, frozen=True, kw_only=True):
     condition_type: str = ""
 
 
-class PlacePart(Api, frozen=True, kw_only=True):
+class NodeNamePart(ApiStruct, frozen=True, kw_only=True):
     node_name: str = ""
 
 
-class NeedsPart(PlacePart, frozen=True, kw_only=True):
+class PodResourcesPart(NodeNamePart, frozen=True, kw_only=True):
     """A pod spec, reduced to resource requests, priority, tolerations and the grace period."""
 
-    containers: tuple[AskingPart, ...] | None = None
-    init_containers: tuple[AskingPart, ...] | None = None
+    containers: tuple[ContainerResourcesPart, ...] | None = None
+    init_containers: tuple[ContainerResourcesPart, ...] | None = None
     overhead: dict[str, Quantity] | None = None
     resources: ResourcesPart | None = None
     priority: int | None = None
@@ -209,7 +209,7 @@ class NeedsPart(PlacePart, frozen=True, kw_only=True):
     tolerations: tuple[Toleration, ...] | None = None
 
 
-class PodSpecPart(NeedsPart, frozen=True, kw_only=True):
+class PodSpecPart(PodResourcesPart, frozen=True, kw_only=True):
     containers: tuple[ContainerPart, ...] | None = None
     init_containers: tuple[ContainerPart, ...] | None = None
     node_selector: dict[str, str] | None = None
@@ -221,19 +221,19 @@ class PodSpecPart(NeedsPart, frozen=True, kw_only=True):
     gates: tuple[GatePart, ...] | None = field(name="readinessGates", default=None)
 
 
-class WaitingPart(Api, frozen=True, kw_only=True):
+class WaitingPart(ApiStruct, frozen=True, kw_only=True):
     reason: str = ""
 
 
-class StatePart(Api, frozen=True, kw_only=True):
+class StatePart(ApiStruct, frozen=True, kw_only=True):
     waiting: WaitingPart | None = None
 
 
-class ContainerStatusPart(Api, frozen=True, kw_only=True):
+class ContainerStatusPart(ApiStruct, frozen=True, kw_only=True):
     state: StatePart | None = None
 
 
-class PhasePart(Api, frozen=True, kw_only=True):
+class PhasePart(ApiStruct, frozen=True, kw_only=True):
     phase: str = ""
 
     @property
@@ -246,7 +246,7 @@ class ReadyPart(PhasePart, frozen=True, kw_only=True):
 
     @property
     def ready(self) -> bool:
-        return ready(self.conditions)
+        return has_ready_condition(self.conditions)
 
 
 class PodStatusPart(ReadyPart, frozen=True, kw_only=True):
@@ -260,24 +260,24 @@ class PodStatusPart(ReadyPart, frozen=True, kw_only=True):
     )
 
 
-class PlacedPod(Api, frozen=True, kw_only=True):
+class PlacedPod(ApiStruct, frozen=True, kw_only=True):
     metadata: BriefMeta = BriefMeta()
-    spec: PlacePart = PlacePart()
+    spec: NodeNamePart = NodeNamePart()
     status: PhasePart = PhasePart()
 
 
-class MovingPod(Api, frozen=True, kw_only=True):
+class MovingPod(ApiStruct, frozen=True, kw_only=True):
     metadata: MetaPart = MetaPart()
-    spec: NeedsPart = NeedsPart()
+    spec: PodResourcesPart = PodResourcesPart()
     status: ReadyPart = ReadyPart()
 
 
-class PodPart(Api, frozen=True, kw_only=True):
+class PodPart(ApiStruct, frozen=True, kw_only=True):
     metadata: MetaPart = MetaPart()
     spec: PodSpecPart = PodSpecPart()
     status: PodStatusPart = PodStatusPart()
 
 
-class TemplatePart(Api, frozen=True, kw_only=True):
+class TemplatePart(ApiStruct, frozen=True, kw_only=True):
     metadata: MetaPart = MetaPart()
     spec: PodSpecPart = PodSpecPart()

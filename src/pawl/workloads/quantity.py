@@ -18,7 +18,7 @@ _FORM = re.compile(
 MILLI = 1e-3
 """The unit of CPU amounts: one millicore."""
 _AMOUNT = re.compile(r"[0-9]{1,10}%?")
-LARGEST = 2**63 - 1
+MAX_QUANTITY = 2**63 - 1
 """The value at which the API caps a quantity
 (https://pkg.go.dev/k8s.io/apimachinery/pkg/api/resource#Quantity)."""
 
@@ -34,29 +34,29 @@ def parse(text: Quantity, unit: float = 1.0) -> int:
     """
     found = _FORM.fullmatch(str(text).strip())
     if found is None:
-        raise ValueError(f"{shortened(text)} is not a Kubernetes quantity")
+        raise ValueError(f"{_quote_value(text)} is not a Kubernetes quantity")
     suffix = found[2] or ""
     exponent = suffix[:1] in ("e", "E") and len(suffix) > 1
     exact = float(found[0]) if exponent else float(found[1]) * _SUFFIX[suffix]
     exact /= unit
-    if not abs(exact) < LARGEST:
-        return LARGEST if exact > 0 else -LARGEST
+    if not abs(exact) < MAX_QUANTITY:
+        return MAX_QUANTITY if exact > 0 else -MAX_QUANTITY
     nearest = round(exact)
     return nearest if abs(exact - nearest) < 1e-6 * max(1.0, abs(exact)) else math.ceil(exact)
 
 
-def resource(name: str, held: Quantity) -> int:
+def parse_resource(name: str, quantity: Quantity) -> int:
     """Parse the quantity of a resource, in millicores for CPU and in base units otherwise.
 
     Raise ValueError if the quantity is invalid or negative, as the API server does.
     """
-    parsed = parse(held, MILLI if name == "cpu" else 1.0)
+    parsed = parse(quantity, MILLI if name == "cpu" else 1.0)
     if parsed < 0:
-        raise ValueError(f"{shortened(held)} is a negative amount of {name}")
+        raise ValueError(f"{_quote_value(quantity)} is a negative amount of {name}")
     return parsed
 
 
-def amount(value: int | str | None) -> str:
+def int_or_percent(value: int | str | None) -> str:
     """Validate a pod count or percentage and return it as text, or "" for None.
 
     Raise ValueError for a value that the API server would reject.
@@ -64,29 +64,29 @@ def amount(value: int | str | None) -> str:
     if value is None:
         return ""
     if not _AMOUNT.fullmatch(str(value)):
-        raise ValueError(f"{shortened(value)} is neither a number of pods nor a percentage")
+        raise ValueError(f"{_quote_value(value)} is neither a number of pods nor a percentage")
     return str(value)
 
 
-def shortened(value: Quantity) -> str:
+def _quote_value(value: Quantity) -> str:
     """Quote a value for an error message, truncated to 40 characters."""
     text = str(value)
     return repr(text if len(text) <= 40 else f"{text[:40]}…")
 
 
-def share(text: str, of: int, *, up: bool) -> int:
-    """Convert "2" or "25%" to a number of pods out of `of`, rounding a percentage up or down."""
+def resolve_int_or_percent(text: str, total: int, *, round_up: bool) -> int:
+    """Convert "2" or "25%" to a number of pods out of `total`, rounding a percentage up or down."""
     if text.endswith("%"):
-        exact = int(text[:-1]) * of / 100
-        return math.ceil(exact) if up else math.floor(exact)
+        exact = int(text[:-1]) * total / 100
+        return math.ceil(exact) if round_up else math.floor(exact)
     return int(text)
 
 
-def cpu(milli: int) -> str:
+def format_cpu(milli: int) -> str:
     return f"{milli / 1000:g} cores" if milli >= 1000 else f"{milli}m CPU"
 
 
-def size(amount: int) -> str:
+def format_bytes(amount: int) -> str:
     """Format a number of bytes for display, such as "1.5 GiB"."""
     value = float(amount)
     for unit in ("B", "KiB", "MiB", "GiB"):

@@ -8,24 +8,24 @@ from msgspec.structs import replace
 
 from pawl.workloads import objects as o
 from pawl.workloads.facts import (
+    AdmissionWebhook,
     Autoscaler,
     Budget,
     Claim,
     FluxUnit,
-    Hook,
+    NetworkPolicy,
     Node,
     NodeTerm,
     Peer,
-    Policy,
     Quota,
     Service,
     StorageClass,
     Volume,
 )
-from pawl.workloads.kinds import qualified
+from pawl.workloads.kinds import qualified_kind
 from pawl.workloads.object_parts import SelectorPart
-from pawl.workloads.quantity import amount, parse, resource
-from pawl.workloads.shapes import NOTHING, node_terms
+from pawl.workloads.quantity import int_or_percent, parse, parse_resource
+from pawl.workloads.shapes import MATCH_NOTHING, node_terms
 
 _BASIC = ("cpu", "memory", "ephemeral-storage", "pods")
 
@@ -35,7 +35,8 @@ _BASIC = ("cpu", "memory", "ephemeral-storage", "pods")
 
 def node(item: o.NodePart) -> Node:
     allocatable = {
-        name: resource(name, quantity) for name, quantity in (item.status.allocatable or {}).items()
+        name: parse_resource(name, quantity)
+        for name, quantity in (item.status.allocatable or {}).items()
     }
     return Node(
         name=item.metadata.name,
@@ -55,7 +56,7 @@ def node(item: o.NodePart) -> Node:
 def attach_limits(item: o.CsiNodePart) -> tuple[tuple[str, int], ...]:
     """Return the maximum number of volumes that the node can attach, by CSI driver."""
     return tuple(
-        (d.name, resource(f"volumes of {d.name}", d.allocatable.count))
+        (d.name, parse_resource(f"volumes of {d.name}", d.allocatable.count))
         for d in item.spec.drivers or ()
         if d.allocatable is not None and d.allocatable.count is not None
     )
@@ -66,7 +67,9 @@ def storage_class(item: o.StorageClassPart) -> StorageClass:
         name=item.metadata.name,
         topologies=tuple(
             NodeTerm(
-                expressions=tuple(replace(e.fact(), operator="In") for e in t.expressions or ())
+                expressions=tuple(
+                    replace(e.to_requirement(), operator="In") for e in t.expressions or ()
+                )
             )
             for t in item.allowed_topologies or ()
         ),
@@ -114,10 +117,10 @@ def budget(item: o.BudgetPart) -> Budget:
     return Budget(
         namespace=item.metadata.namespace,
         name=item.metadata.name,
-        selector=item.spec.selector.fact() if item.spec.selector else None,
+        selector=item.spec.selector.to_selector() if item.spec.selector else None,
         operator=item.metadata.custom_owner,
-        min_available=amount(item.spec.min_available),
-        max_unavailable=amount(item.spec.max_unavailable),
+        min_available=int_or_percent(item.spec.min_available),
+        max_unavailable=int_or_percent(item.spec.max_unavailable),
         always_allow=item.spec.unhealthy == "AlwaysAllow",
         sync_failed=item.sync_failed,
     )
@@ -128,18 +131,18 @@ def autoscaler(item: o.AutoscalerPart) -> Autoscaler:
     return Autoscaler(
         namespace=ns,
         name=item.metadata.name,
-        target=f"{ns}/{qualified(to.kind, to.api_version)}/{to.name}",
+        target=f"{ns}/{qualified_kind(to.kind, to.api_version)}/{to.name}",
         minimum=1 if item.spec.min_replicas is None else item.spec.min_replicas,
         maximum=item.spec.max_replicas,
     )
 
 
-def policy(item: o.PolicyPart) -> Policy:
+def policy(item: o.PolicyPart) -> NetworkPolicy:
     spec = item.spec
-    return Policy(
+    return NetworkPolicy(
         namespace=item.metadata.namespace,
         name=item.metadata.name,
-        subject=spec.pod_selector.fact() if spec.pod_selector else NOTHING,
+        subject=spec.pod_selector.to_selector() if spec.pod_selector else MATCH_NOTHING,
         egress=_peers(p for rule in spec.egress or () for p in rule.to or ()),
         ingress=_peers(p for rule in spec.ingress or () for p in rule.peers or ()),
     )
@@ -150,11 +153,11 @@ def _peers(parts: Iterable[o.PeerPart]) -> tuple[Peer, ...]:
     dependency."""
     return tuple(
         Peer(
-            pods=p.pod_selector.fact(),
-            namespaces=p.namespace_selector.fact() if p.namespace_selector else None,
+            pods=p.pod_selector.to_selector(),
+            namespaces=p.namespace_selector.to_selector() if p.namespace_selector else None,
         )
         for p in parts
-        if p.pod_selector is not None and not p.pod_selector.fact().empty
+        if p.pod_selector is not None and not p.pod_selector.to_selector().empty
     )
 
 
@@ -180,18 +183,18 @@ def quota(item: o.QuotaPart) -> Quota | None:
     )
 
 
-def hooks(item: o.HooksPart) -> Iterator[Hook]:
+def hooks(item: o.HooksPart) -> Iterator[AdmissionWebhook]:
     for hook in item.webhooks or ():
         backend = hook.client_config.service
         rules = [r for r in hook.rules or () if {"CREATE", "*"} & set(r.operations)]
-        yield Hook(
+        yield AdmissionWebhook(
             name=f"{item.metadata.name}/{hook.name}",
-            service=backend.full if backend else "",
+            service=backend.key if backend else "",
             fails_closed=hook.failure_policy == "Fail",
             pods=any(r.matches("", "pods") for r in rules),
             evictions=any(r.matches("", "pods/eviction") for r in rules),
-            namespaces=(hook.namespaces or SelectorPart()).fact(),
-            objects=(hook.objects or SelectorPart()).fact(),
+            namespaces=(hook.namespaces or SelectorPart()).to_selector(),
+            objects=(hook.objects or SelectorPart()).to_selector(),
             conditional=bool(hook.match_conditions),
         )
 

@@ -6,22 +6,22 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from pawl.workloads.facts import (
     NodeTerm,
+    PodShape,
     PodTerm,
     Requirement,
     Selector,
-    Shape,
-    Spread,
-    Text,
+    SpreadConstraint,
+    TemplateValue,
 )
 from pawl.workloads.object_parts import NodeTermPart
 from pawl.workloads.pod_objects import (
-    NeedsPart,
+    PodResourcesPart,
     PodSpecPart,
     PodTermPart,
     ResourcesPart,
     SpreadPart,
 )
-from pawl.workloads.quantity import Quantity, parse, resource
+from pawl.workloads.quantity import Quantity, parse, parse_resource
 
 _BASIC = ("cpu", "memory", "ephemeral-storage")
 
@@ -29,26 +29,28 @@ _BASIC = ("cpu", "memory", "ephemeral-storage")
 def node_terms(parts: Iterable[NodeTermPart]) -> tuple[NodeTerm, ...]:
     return tuple(
         NodeTerm(
-            expressions=tuple(e.fact() for e in t.match_expressions or ()),
-            fields=tuple(e.fact() for e in t.match_fields or ()),
+            expressions=tuple(e.to_requirement() for e in t.match_expressions or ()),
+            fields=tuple(e.to_requirement() for e in t.match_fields or ()),
         )
         for t in parts
     )
 
 
-def shape(spec: PodSpecPart, namespace: str, namespaces: Mapping[str, Mapping[str, str]]) -> Shape:
+def pod_shape_of(
+    spec: PodSpecPart, namespace: str, namespaces: Mapping[str, Mapping[str, str]]
+) -> PodShape:
     """Return the scheduling and termination properties of a pod spec.
 
     `namespaces` maps each namespace to its labels, for resolving namespace selectors.
     """
     containers = spec.containers or ()
-    cpu, memory, disk, extended = requests(spec)
+    cpu, memory, disk, extended = pod_requests(spec)
     node = spec.affinity.node.required if spec.affinity and spec.affinity.node else None
     affinity = spec.affinity.pod.required if spec.affinity and spec.affinity.pod else None
     anti_affinity = spec.affinity.anti.required if spec.affinity and spec.affinity.anti else None
     empty_dirs = [e for v in spec.volumes or () if (e := v.empty_dir) is not None and not e.medium]
     probes = [c.readiness_probe for c in containers if c.readiness_probe is not None]
-    return Shape(
+    return PodShape(
         cpu=cpu,
         memory=memory,
         disk=disk,
@@ -64,12 +66,12 @@ def shape(spec: PodSpecPart, namespace: str, namespaces: Mapping[str, Mapping[st
         host_ports=tuple(sorted(_host_ports(spec))),
         scheduler=spec.scheduler_name,
         grace=30.0 if spec.grace is None else spec.grace,
-        pre_stop=max((c.lifecycle.sleeps for c in containers if c.lifecycle), default=0.0),
-        readiness=bool(probes),
-        first_probe=max((p.initial_delay_seconds for p in probes), default=0.0),
+        pre_stop=max((c.lifecycle.sleep_seconds for c in containers if c.lifecycle), default=0.0),
+        has_readiness_probe=bool(probes),
+        probe_delay_seconds=max((p.initial_delay_seconds for p in probes), default=0.0),
         gates=tuple(g.condition_type for g in spec.gates or ()),
-        scratch=bool(empty_dirs),
-        scratch_limit=max((parse(e.size_limit) for e in empty_dirs if e.size_limit), default=0),
+        has_empty_dir=bool(empty_dirs),
+        empty_dir_limit=max((parse(e.size_limit) for e in empty_dirs if e.size_limit), default=0),
         host_paths=tuple(sorted(v.host_path.path for v in spec.volumes or () if v.host_path)),
         images=tuple(dict.fromkeys(c.image for c in containers if c.image)),
     )
@@ -83,11 +85,11 @@ def _host_ports(spec: PodSpecPart) -> Iterator[tuple[str, int]]:
                 yield p.protocol, port
 
 
-def _spread(s: SpreadPart) -> Spread:
-    return Spread(
+def _spread(s: SpreadPart) -> SpreadConstraint:
+    return SpreadConstraint(
         key=s.topology_key,
         max_skew=s.max_skew,
-        selector=s.label_selector.fact() if s.label_selector else NOTHING,
+        selector=s.label_selector.to_selector() if s.label_selector else MATCH_NOTHING,
         min_domains=s.min_domains or 1,
         honors_affinity=s.node_affinity_policy == "Honor",
         honors_taints=s.node_taints_policy == "Honor",
@@ -95,7 +97,7 @@ def _spread(s: SpreadPart) -> Spread:
     )
 
 
-NOTHING = Selector(expressions=(Requirement(key="", operator="In"),))
+MATCH_NOTHING = Selector(expressions=(Requirement(key="", operator="In"),))
 """Represents a missing selector, which matches no objects. An empty selector matches all
 objects."""
 
@@ -108,23 +110,25 @@ def _terms(
         named = set(part.namespaces or ())
         all_namespaces = False
         if part.namespace_selector is not None:
-            selector = part.namespace_selector.fact()
+            selector = part.namespace_selector.to_selector()
             all_namespaces = selector.empty
             named |= {name for name, labels in namespaces.items() if selector.matches(labels)}
         elif not named:
             named = {namespace}
         found.append(
             PodTerm(
-                selector=part.label_selector.fact() if part.label_selector else NOTHING,
+                selector=part.label_selector.to_selector()
+                if part.label_selector
+                else MATCH_NOTHING,
                 key=part.topology_key,
                 namespaces=() if all_namespaces else tuple(sorted(named)),
-                everywhere=all_namespaces,
+                all_namespaces=all_namespaces,
             )
         )
     return tuple(found)
 
 
-def _asked(resources: ResourcesPart | None) -> dict[str, Quantity]:
+def _effective_requests(resources: ResourcesPart | None) -> dict[str, Quantity]:
     """Return the resource requests. As in Kubernetes, a missing request defaults to the limit."""
     if resources is None:
         return {}
@@ -133,10 +137,10 @@ def _asked(resources: ResourcesPart | None) -> dict[str, Quantity]:
 
 def _add(into: dict[str, int], amounts: Mapping[str, Quantity]) -> None:
     for name, quantity in amounts.items():
-        into[name] = into.get(name, 0) + resource(name, quantity)
+        into[name] = into.get(name, 0) + parse_resource(name, quantity)
 
 
-def requests(spec: NeedsPart) -> tuple[int, int, int, tuple[tuple[str, int], ...]]:
+def pod_requests(spec: PodResourcesPart) -> tuple[int, int, int, tuple[tuple[str, int], ...]]:
     """Return a pod's (CPU, memory, disk, extended resources) as the scheduler counts them.
 
     The total is the sum of the containers and sidecars, or the peak during initialization if that
@@ -147,18 +151,18 @@ def requests(spec: NeedsPart) -> tuple[int, int, int, tuple[tuple[str, int], ...
     peak: dict[str, int] = {}
     for c in spec.init_containers or ():
         if c.restart_policy == "Always":
-            _add(running, _asked(c.resources))
+            _add(running, _effective_requests(c.resources))
             continue
         during_init = dict(running)
-        _add(during_init, _asked(c.resources))
+        _add(during_init, _effective_requests(c.resources))
         for name, amount in during_init.items():
             peak[name] = max(peak.get(name, 0), amount)
     for c in spec.containers or ():
-        _add(running, _asked(c.resources))
+        _add(running, _effective_requests(c.resources))
     total = {n: max(running.get(n, 0), peak.get(n, 0)) for n in {**running, **peak}}
     if spec.resources is not None:
         pod_level: dict[str, int] = {}
-        _add(pod_level, _asked(spec.resources))
+        _add(pod_level, _effective_requests(spec.resources))
         total.update(pod_level)
     _add(total, spec.overhead or {})
     extended = tuple(sorted((n, a) for n, a in total.items() if n not in _BASIC and a))
@@ -166,7 +170,7 @@ def requests(spec: NeedsPart) -> tuple[int, int, int, tuple[tuple[str, int], ...
     return cpu, memory, disk, extended
 
 
-def texts(spec: PodSpecPart) -> Iterator[Text]:
+def template_values(spec: PodSpecPart) -> Iterator[TemplateValue]:
     """Yield the environment values, commands and arguments, any of which may refer to a Service."""
     for is_init, containers in ((True, spec.init_containers), (False, spec.containers)):
         for c in containers or ():
@@ -174,15 +178,15 @@ def texts(spec: PodSpecPart) -> Iterator[Text]:
             kind = "init container" if blocks_startup else "container"
             for e in c.env or ():
                 if e.value:
-                    yield Text(where=f"env {e.name} of {kind} {c.name}", value=e.value,
-                               waits=blocks_startup)  # fmt: skip
+                    yield TemplateValue(where=f"env {e.name} of {kind} {c.name}", value=e.value,
+                               in_init_container=blocks_startup)  # fmt: skip
             for field, values in (("command", c.command), ("args", c.args)):
                 if values:
-                    yield Text(where=f"{field} of {kind} {c.name}", value=" ".join(values),
-                               waits=blocks_startup)  # fmt: skip
+                    yield TemplateValue(where=f"{field} of {kind} {c.name}", value=" ".join(values),
+                               in_init_container=blocks_startup)  # fmt: skip
 
 
-def configs(spec: PodSpecPart) -> tuple[tuple[str, str], ...]:
+def config_map_keys(spec: PodSpecPart) -> tuple[tuple[str, str], ...]:
     """Return the (ConfigMap, key) pairs that a pod spec reads through its environment or volumes.
 
     The key "" means all keys.

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from pawl.workloads.facts import Hook
+from pawl.workloads.facts import AdmissionWebhook
 
 Labels = Mapping[str, str]
 DEADLOCK = (
@@ -21,12 +21,14 @@ DEADLOCK_REMEDY = (
 )
 
 
-def selects(hook: Hook, namespace: Labels, pod: Labels) -> bool:
+def selects(hook: AdmissionWebhook, namespace: Labels, pod: Labels) -> bool:
     """Return whether both selectors of the webhook match a pod, given the labels of each."""
     return hook.namespaces.matches(namespace) and hook.objects.matches(pod)
 
 
-def blocks_own_backend(hook: Hook, namespace: Labels, backend_pods: Sequence[Labels]) -> bool:
+def blocks_own_backend(
+    hook: AdmissionWebhook, namespace: Labels, backend_pods: Sequence[Labels]
+) -> bool:
     """Return whether the API server rejects every new backend pod while the backend is down.
 
     pawl does not evaluate CEL. A webhook with matchConditions may exempt its own pods, so it never

@@ -34,7 +34,7 @@ from pawl.model.errors import ArtifactError
 from pawl.model.version import Version
 from pawl.ports.artifacts import Artifact, ArtifactFile
 
-IN_USE = 3600.0
+PRUNE_GRACE_SECONDS = 3600.0
 """Seconds after its last use during which an artifact is never pruned from the cache."""
 _OBJECT = re.compile(r"[0-9a-f]{64}")
 _TEMPORARY = re.compile(r"object-[0-9a-f]{16}|stage-\d+-[0-9a-f]{8}")
@@ -42,7 +42,7 @@ _TEMPORARY = re.compile(r"object-[0-9a-f]{16}|stage-\d+-[0-9a-f]{8}")
 files with other names are never deleted."""
 
 
-class Held(msgspec.Struct, frozen=True):
+class CachedFile(msgspec.Struct, frozen=True):
     """The checksum and size in bytes of one binary in a cache index entry."""
 
     sha256: Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{64}$")]
@@ -57,21 +57,21 @@ class Entry(
     component: str
     version: str
     platform: str
-    files: dict[str, Held]
+    files: dict[str, CachedFile]
     source: str
     stored: float
     verified_by: str = ""
 
 
 @dataclass(frozen=True, slots=True)
-class Miss:
+class CacheMiss:
     """A cache miss. `damage` describes the corrupt entry or file that was discarded, if any."""
 
     damage: str = ""
 
 
 @dataclass(frozen=True, slots=True)
-class Listed:
+class EntryUsage:
     """A cache index entry with the Unix time of its last use and its total size in bytes."""
 
     path: Path
@@ -90,7 +90,7 @@ class Cache:
         self._index = root / "index"
         self._tmp = root / "tmp"
         self._verified: dict[Path, tuple[int, int, int]] = {}
-        self._guard = threading.Lock()
+        self._verified_lock = threading.Lock()
 
     def prepare(self) -> None:
         """Create the cache directories with owner-only permissions, or raise ArtifactError."""
@@ -103,23 +103,25 @@ class Cache:
                 "Set PAWL_CACHE to a directory with a few gigabytes free."
             ) from error
 
-    def lookup(self, component: str, version: Version, platform: Platform) -> Artifact | Miss:
-        """Return a cached artifact after verifying all its binaries, or a `Miss`."""
+    def lookup(self, component: str, version: Version, platform: Platform) -> Artifact | CacheMiss:
+        """Return a cached artifact after verifying all its binaries, or a `CacheMiss`."""
         path = self._entry_path(component, str(version), str(platform))
         try:
             entry = msgspec.json.decode(path.read_bytes(), type=Entry)
         except FileNotFoundError:
-            return Miss()
+            return CacheMiss()
         except (OSError, msgspec.MsgspecError) as error:
             path.unlink(missing_ok=True)
-            return Miss(f"cache entry {component} {version} cannot be read ({error}); discarded")
+            return CacheMiss(
+                f"cache entry {component} {version} cannot be read ({error}); discarded"
+            )
         files = []
         for name, cached in sorted(entry.files.items()):
             target = self._object_path(cached.sha256)
-            if problem := self._problem(target, cached):
+            if problem := self._verification_error(target, cached):
                 target.unlink(missing_ok=True)
                 path.unlink(missing_ok=True)
-                return Miss(f"cached {name} {version} {problem}; discarded")
+                return CacheMiss(f"cached {name} {version} {problem}; discarded")
             files.append(
                 ArtifactFile(name=name, path=target, sha256=cached.sha256, size=cached.size)
             )
@@ -151,7 +153,7 @@ class Cache:
             ArtifactError: A file could not be written, or failed verification afterward.
         """
         self.prepare()
-        cached: dict[str, Held] = {}
+        cached: dict[str, CachedFile] = {}
         for name, path in files.items():
             temporary = self._tmp / f"object-{secrets.token_hex(8)}"
             try:
@@ -166,8 +168,8 @@ class Cache:
                 ) from error
             finally:
                 temporary.unlink(missing_ok=True)
-            self._remember(target)
-            cached[name] = Held(sha256, size)
+            self._mark_verified(target)
+            cached[name] = CachedFile(sha256, size)
         entry = Entry(
             component=component,
             version=str(version),
@@ -181,14 +183,14 @@ class Cache:
         with self._lock():
             write_atomic(path, msgspec.json.format(msgspec.json.encode(entry), indent=1))
         found = self.lookup(component, version, platform)
-        if isinstance(found, Miss):
+        if isinstance(found, CacheMiss):
             raise ArtifactError(
                 f"{component} {version} failed verification after it was stored in {self.root}: "
                 f"{found.damage or 'it was removed immediately'}. Check the disk."
             )
         return found
 
-    def entries(self) -> tuple[Listed, ...]:
+    def entries(self) -> tuple[EntryUsage, ...]:
         """Return the readable cache index entries, least recently used first."""
         listed = []
         for path in self._index.glob("*/*/*.json"):
@@ -197,21 +199,23 @@ class Cache:
                 used = path.stat().st_mtime
             except (OSError, msgspec.MsgspecError):
                 continue
-            listed.append(Listed(path, entry, used, sum(f.size for f in entry.files.values())))
+            listed.append(EntryUsage(path, entry, used, sum(f.size for f in entry.files.values())))
         return tuple(sorted(listed, key=lambda item: (item.used, item.entry.component)))
 
-    def prune(self, max_bytes: int, *, grace: float = IN_USE) -> tuple[Listed, ...]:
+    def prune(
+        self, max_bytes: int, *, grace: float = PRUNE_GRACE_SECONDS
+    ) -> tuple[EntryUsage, ...]:
         """Remove the least recently used artifacts until the cache fits within `max_bytes`.
 
         Artifacts that were used within the last `grace` seconds are kept. Returns the removed
         entries.
         """
-        removed: list[Listed] = []
+        removed: list[EntryUsage] = []
         now = self._clock()
         with self._lock():
             kept = list(self.entries())
             for candidate in tuple(kept):
-                if _bytes(kept) <= max_bytes:
+                if _total_bytes(kept) <= max_bytes:
                     break
                 if now - candidate.used < grace:
                     continue
@@ -225,20 +229,23 @@ class Cache:
             for path in self._objects.glob("*/*"):
                 if not _OBJECT.fullmatch(path.name) or path.parent.name != path.name[:2]:
                     continue  # not created by the cache
-                orphan = path.name not in referenced and now - path.stat().st_mtime >= IN_USE
+                orphan = (
+                    path.name not in referenced
+                    and now - path.stat().st_mtime >= PRUNE_GRACE_SECONDS
+                )
                 if path.name in unreferenced or orphan:
                     path.unlink(missing_ok=True)
-        self._sweep(now)
+        self._remove_stale_temporaries(now)
         return tuple(removed)
 
-    def staging(self) -> Path:
+    def create_staging_directory(self) -> Path:
         """Create a private directory for a source's files. The caller must remove it."""
         self.prepare()
         path = self._tmp / f"stage-{os.getpid()}-{secrets.token_hex(4)}"
         path.mkdir(mode=0o700)
         return path
 
-    def _sweep(self, now: float) -> None:
+    def _remove_stale_temporaries(self, now: float) -> None:
         """Delete the temporary files that exited processes left in the cache's tmp directory."""
         for path in self._tmp.glob("*"):
             if not _TEMPORARY.fullmatch(path.name):
@@ -247,7 +254,7 @@ class Cache:
             owner = int(parts[1]) if parts[0] == "stage" and parts[1].isdigit() else 0
             alive = owner > 0 and Path(f"/proc/{owner}").exists()
             try:
-                old = now - path.stat().st_mtime >= IN_USE
+                old = now - path.stat().st_mtime >= PRUNE_GRACE_SECONDS
             except FileNotFoundError:
                 continue
             if alive or (not owner and not old):
@@ -257,27 +264,27 @@ class Cache:
             else:
                 path.unlink(missing_ok=True)
 
-    def _problem(self, path: Path, held: Held) -> str:
+    def _verification_error(self, path: Path, cached: CachedFile) -> str:
         try:
             status = path.stat()
         except OSError:
             return f"is missing its file {path.name[:12]}…"
         stamp = (status.st_ino, status.st_size, status.st_mtime_ns)
-        with self._guard:
+        with self._verified_lock:
             if self._verified.get(path) == stamp:
                 return ""
-        if status.st_size != held.size:
-            return f"is damaged: {status.st_size} bytes instead of {held.size}"
-        if (actual := sha256_of(path)) != held.sha256:
-            return f"is damaged: SHA-256 {actual[:12]}… instead of {held.sha256[:12]}…"
-        self._remember(path, stamp)
+        if status.st_size != cached.size:
+            return f"is damaged: {status.st_size} bytes instead of {cached.size}"
+        if (actual := sha256_of(path)) != cached.sha256:
+            return f"is damaged: SHA-256 {actual[:12]}… instead of {cached.sha256[:12]}…"
+        self._mark_verified(path, stamp)
         return ""
 
-    def _remember(self, path: Path, stamp: tuple[int, int, int] | None = None) -> None:
+    def _mark_verified(self, path: Path, stamp: tuple[int, int, int] | None = None) -> None:
         if stamp is None:
             status = path.stat()
             stamp = (status.st_ino, status.st_size, status.st_mtime_ns)
-        with self._guard:
+        with self._verified_lock:
             self._verified[path] = stamp
 
     def _lock(self) -> AbstractContextManager[bool]:
@@ -290,6 +297,6 @@ class Cache:
         return self._index / component / version / f"{platform}.json"
 
 
-def _bytes(items: list[Listed]) -> int:
+def _total_bytes(items: list[EntryUsage]) -> int:
     """Return the total size of the cache entries in bytes, counting shared objects once."""
     return sum({f.sha256: f.size for i in items for f in i.entry.files.values()}.values())

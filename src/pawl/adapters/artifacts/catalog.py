@@ -12,13 +12,13 @@ from dataclasses import dataclass, replace
 from typing import Literal, get_args
 
 from pawl.model.errors import ArtifactError
-from pawl.model.processors import in_go
+from pawl.model.processors import to_goarch
 from pawl.model.settings.artifacts import PackageFormat
 from pawl.model.settings.layout import CONTROL_PLANE, WORKER
 from pawl.model.version import Version
 from pawl.rules.etcd import WITHOUT_ETCDUTL
 
-PACKAGES = tuple(f".{known}" for known in get_args(PackageFormat))
+PACKAGE_SUFFIXES = tuple(f".{known}" for known in get_args(PackageFormat))
 """The file name suffixes of operating system packages, such as ".deb"."""
 
 
@@ -128,7 +128,7 @@ class Platform:
 
     @classmethod
     def here(cls) -> Platform:
-        return cls(platform.system().lower(), in_go(platform.machine()))
+        return cls(platform.system().lower(), to_goarch(platform.machine()))
 
     def __str__(self) -> str:
         return "-".join(part for part in (self.os, self.arch, self.packages) if part)

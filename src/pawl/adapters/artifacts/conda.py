@@ -19,12 +19,12 @@ import anyio
 import msgspec
 
 from pawl.adapters.artifacts.catalog import Platform
-from pawl.adapters.artifacts.source import Files, GivesWay, Provided, Request
+from pawl.adapters.artifacts.source import Files, Provided, Request, SourceUnavailable
 from pawl.adapters.call_log import log_exit
 from pawl.model.errors import ArtifactError
-from pawl.model.text import line
+from pawl.model.text import single_line
 from pawl.model.version import Version
-from pawl.ports.artifacts import ArtifactProgress, Report
+from pawl.ports.artifacts import ArtifactProgress, ProgressCallback
 from pawl.rules.etcd import WITHOUT_ETCDUTL
 
 PACKAGES = {
@@ -78,28 +78,30 @@ class CondaForge:
     def is_installed(self) -> bool:
         return shutil.which(self._micromamba) is not None
 
-    async def provide(self, request: Request, into: Path, report: Report) -> Provided:
+    async def provide(self, request: Request, into: Path, report: ProgressCallback) -> Provided:
         old_etcd = request.project == "etcd" and request.version.minor_line == WITHOUT_ETCDUTL
         if request.project != "kubernetes" and not old_etcd:
-            raise GivesWay("pawl installs only Kubernetes and etcd 3.4 from conda-forge")
+            raise SourceUnavailable("pawl installs only Kubernetes and etcd 3.4 from conda-forge")
         if request.platform != Platform.here():
-            raise GivesWay(f"micromamba installs for this machine only, not for {request.platform}")
+            raise SourceUnavailable(
+                f"micromamba installs for this machine only, not for {request.platform}"
+            )
         packages = sorted({f"{PACKAGES[c.name]}=={request.version}" for c in request.components})
-        report(ArtifactProgress(text=f"installing {request} from conda-forge", passing=True))
+        report(ArtifactProgress(text=f"installing {request} from conda-forge", transient=True))
         prefix = into / "environment"
         options = ("--yes", "--no-deps", "--skip-run-link-scripts", "--prefix", str(prefix))
         try:
             await self._run(into / "root", "create", *options, *packages)
-        except GivesWay as error:
+        except SourceUnavailable as error:
             if _CHECKSUM_MISMATCH.search(str(error)):
                 raise ArtifactError(
                     f"The package for {request} does not match the checksum in conda-forge's "
                     f"index: {error}. Check your proxy or conda mirror, then try again."
                 ) from error
-            raise GivesWay(f"cannot install {request}: {error}") from error
+            raise SourceUnavailable(f"cannot install {request}: {error}") from error
         paths = {name: prefix / "bin" / name for c in request.components for name in c.binaries}
         if missing := [name for name, path in paths.items() if not path.is_file()]:
-            raise GivesWay(f"the packages of {request.version} lack {', '.join(missing)}")
+            raise SourceUnavailable(f"the packages of {request.version} lack {', '.join(missing)}")
         return {
             c.name: Files({name: paths[name] for name in c.binaries}, VERIFIED_BY)
             for c in request.components
@@ -114,7 +116,7 @@ class CondaForge:
         try:
             with tempfile.TemporaryDirectory(prefix="pawl-micromamba-") as root:
                 per_package = [await self._search(Path(root), name) for name in packages]
-        except (GivesWay, msgspec.MsgspecError):
+        except (SourceUnavailable, msgspec.MsgspecError):
             return set()
         return set.intersection(*per_package)
 
@@ -127,9 +129,10 @@ class CondaForge:
         return versions
 
     async def _run(self, root: Path, *arguments: str) -> bytes:
-        """Run micromamba with `root` as its cache, and return its output or raise GivesWay."""
+        """Run micromamba with `root` as its cache, and return its output or raise
+        SourceUnavailable."""
         if not self.is_installed:
-            raise GivesWay("micromamba is not installed")
+            raise SourceUnavailable("micromamba is not installed")
         link = root / "pkgs" / "cache"
         if self._index_cache and not link.is_symlink():
             self._index_cache.mkdir(parents=True, exist_ok=True)
@@ -143,6 +146,6 @@ class CondaForge:
             log_exit(command, done.returncode, started)
             if done.returncode:
                 message = " ".join(done.stderr.decode(errors="replace").split())[-400:]
-                raise GivesWay(line(f"micromamba failed: {message}"))
+                raise SourceUnavailable(single_line(f"micromamba failed: {message}"))
             return done.stdout
-        raise GivesWay(f"micromamba did not finish within {TIMEOUT:g} s")
+        raise SourceUnavailable(f"micromamba did not finish within {TIMEOUT:g} s")

@@ -19,22 +19,27 @@ from cryptography import x509
 from pawl.adapters.artifacts import signature
 from pawl.adapters.artifacts.catalog import BUNDLES, Component, Platform, expand
 from pawl.adapters.artifacts.identity import check_identity
-from pawl.adapters.artifacts.local import Known, parse_sums
+from pawl.adapters.artifacts.local import ChecksumLookup, parse_checksums
 from pawl.adapters.artifacts.source import (
     RELEASE_DATA,
-    WAYS_OUT,
+    UNVERIFIED_REMEDY,
     Files,
-    GivesWay,
     Provided,
     Request,
+    SourceUnavailable,
 )
-from pawl.adapters.artifacts.transfer import REACH_WITHIN, Absent, Transfer, connected
-from pawl.adapters.artifacts.unreachable import Reach
-from pawl.adapters.pages import on_tls
-from pawl.compat.knowledge.checksums import published, published_releases
+from pawl.adapters.artifacts.transfer import (
+    RESPONSE_TIMEOUT_SECONDS,
+    FileMissing,
+    Transfer,
+    download_client,
+)
+from pawl.adapters.artifacts.unreachable import ReachabilityCache
+from pawl.adapters.pages import is_secure_url
+from pawl.compat.knowledge.checksums import published_checksums, published_releases
 from pawl.model.errors import ArtifactError, ConfigError
 from pawl.model.version import Version
-from pawl.ports.artifacts import ArtifactProgress, Report, silent
+from pawl.ports.artifacts import ArtifactProgress, ProgressCallback, ignore_progress
 
 KUBERNETES_RELEASES = "https://dl.k8s.io"
 ETCD_RELEASES = "https://github.com/etcd-io/etcd/releases/download"
@@ -55,22 +60,22 @@ class OfficialRelease:
 
     def __init__(
         self,
-        reach: Reach,
+        reachability: ReachabilityCache,
         *,
         kubernetes: str = KUBERNETES_RELEASES,
         etcd: str = ETCD_RELEASES,
-        known: Known = published,
+        checksums: ChecksumLookup = published_checksums,
         trusted: tuple[x509.Certificate, ...] | None = None,
-        within: float = REACH_WITHIN,
+        response_timeout: float = RESPONSE_TIMEOUT_SECONDS,
         origins: Mapping[str, str] = ORIGINS,
     ) -> None:
         self._origins = origins
-        self._reach = reach
-        self._within = within
-        self._known = known
+        self._reachability = reachability
+        self._response_timeout = response_timeout
+        self._checksums = checksums
         self._trusted = trusted
         self._bases = {"kubernetes": kubernetes.rstrip("/"), "etcd": etcd.rstrip("/")}
-        if bad := [b for b in self._bases.values() if not on_tls(b)]:
+        if bad := [b for b in self._bases.values() if not is_secure_url(b)]:
             raise ConfigError("release mirrors", [f"{base}: must be https" for base in bad])
 
     @property
@@ -81,62 +86,77 @@ class OfficialRelease:
         """Return the Kubernetes releases with known checksums, or none if the site is down."""
         base = self._bases["kubernetes"]
         known = published_releases("kubernetes", str(Platform(arch=Platform.here().arch)))
-        if not known or self._reach.down_since(base) is not None:
+        if not known or self._reachability.down_since(base) is not None:
             return set()
         path = f"v{max(known)}/bin/linux/{Platform.here().arch}/kubectl.sha256"
         try:
-            async with connected() as client:
-                await Transfer(client, self._reach, base, Path(), silent, self._within).small(path)
-        except GivesWay:
+            async with download_client() as client:
+                await Transfer(
+                    client,
+                    self._reachability,
+                    base,
+                    Path(),
+                    ignore_progress,
+                    self._response_timeout,
+                ).read(path)
+        except SourceUnavailable:
             return set()
         return known
 
-    async def provide(self, request: Request, into: Path, report: Report) -> Provided:
+    async def provide(self, request: Request, into: Path, report: ProgressCallback) -> Provided:
         base = self._bases.get(request.project, "")
         if not base:
-            raise GivesWay(f"{request.project} publishes only images, not standalone binaries")
-        if self._reach.down_since(base) is not None:
-            raise GivesWay(f"{base} was skipped because it was recently unreachable")
-        checksums = self._known(request.project, str(request.version), str(request.platform))
-        async with connected() as client:
-            fetch = Transfer(client, self._reach, base, into, report, self._within)
+            raise SourceUnavailable(
+                f"{request.project} publishes only images, not standalone binaries"
+            )
+        if self._reachability.down_since(base) is not None:
+            raise SourceUnavailable(f"{base} was skipped because it was recently unreachable")
+        checksums = self._checksums(request.project, str(request.version), str(request.platform))
+        async with download_client() as client:
+            fetch = Transfer(client, self._reachability, base, into, report, self._response_timeout)
             if checksums is not None and checksums.archive:
-                return await _archive(fetch, request, checksums.archive, RELEASE_DATA)
+                return await _download_archive(fetch, request, checksums.archive, RELEASE_DATA)
             site = self._origins[request.project]
-            origin = Transfer(client, self._reach, site, into, report, self._within)
+            origin = Transfer(
+                client, self._reachability, site, into, report, self._response_timeout
+            )
             if request.project == "etcd":  # etcd does not sign its archives
                 name = f"etcd-v{request.version}-{request.platform}.tar.gz"
                 digest = await _upstream_checksum(
                     origin, f"v{request.version}/SHA256SUMS", name, request
                 )
-                return await _archive(fetch, request, f"sha256:{digest}", _checksum_file(origin))
+                return await _download_archive(
+                    fetch, request, f"sha256:{digest}", _checksum_file(origin)
+                )
             known = checksums.binaries if checksums is not None else {}
             return {  # each Kubernetes component has one binary, of the same name
-                c.name: await self._binary(fetch, origin, request, c.name, known.get(c.name, ""))
+                c.name: await self._download_binary(
+                    fetch, origin, request, c.name, known.get(c.name, "")
+                )
                 for c in request.components
             }
 
-    async def _binary(
-        self, fetch: Transfer, origin: Transfer, request: Request, name: str, known: str
+    async def _download_binary(
+        self, fetch: Transfer, origin: Transfer, request: Request, name: str, known_sha256: str
     ) -> Files:
         url_path = f"v{request.version}/bin/{request.platform.os}/{request.platform.arch}/{name}"
-        if known:
-            target, _ = await fetch.file(url_path, f"sha256:{known}")
+        if known_sha256:
+            target, _ = await fetch.fetch_file(url_path, f"sha256:{known_sha256}")
             return Files({name: target}, RELEASE_DATA)
         try:
-            proof = [await fetch.small(f"{url_path}.{kind}") for kind in ("sig", "cert")]
-        except Absent as absent:
+            proof = [await fetch.read(f"{url_path}.{kind}") for kind in ("sig", "cert")]
+        except FileMissing as absent:
             try:
                 digest = await _upstream_checksum(origin, f"{url_path}.sha256", name, request)
-            except GivesWay as error:
-                raise GivesWay(f"{absent}, and {error}") from error
-            target, _ = await fetch.file(url_path, f"sha256:{digest}")
+            except SourceUnavailable as error:
+                raise SourceUnavailable(f"{absent}, and {error}") from error
+            target, _ = await fetch.fetch_file(url_path, f"sha256:{digest}")
             return Files({name: target}, _checksum_file(origin))
-        target, sha256 = await fetch.file(url_path)
+        target, sha256 = await fetch.fetch_file(url_path)
         try:
             trusted = self._trusted if self._trusted is not None else signature.authorities()
             signature.check(sha256, proof[0], proof[1], trusted)
-            check_identity(name, target, request.version, must_tell=True)
+            check_identity(name, target, request.version, require_version=True)
         except signature.NotSigned as error:
             target.unlink()
             raise ArtifactError(
@@ -144,31 +164,38 @@ class OfficialRelease:
                 "file "
                 "was discarded and no other source was tried, because a proxy or mirror may have "
                 "modified it. Kubernetes has also published an invalid signature once (1.35.0, "
-                f"kubernetes#135858). If you know that the file is authentic, {WAYS_OUT}."
+                f"kubernetes#135858). If you know that the file is authentic, {UNVERIFIED_REMEDY}."
             ) from error
         text = f"{name} {request.version}: signed by Kubernetes"
-        fetch.report(ArtifactProgress(text=text, passing=True))
+        fetch.report(ArtifactProgress(text=text, transient=True))
         return Files({name: target}, "the signature of the Kubernetes release process")
 
 
 async def _upstream_checksum(origin: Transfer, path: str, name: str, request: Request) -> str:
-    """Return the SHA-256 of the file `name` from an upstream checksum file, or raise GivesWay."""
+    """Return the SHA-256 of the file `name` from an upstream checksum file, or raise
+    SourceUnavailable."""
     try:
-        text = (await origin.small(path)).decode(errors="replace").strip()
+        text = (await origin.read(path)).decode(errors="replace").strip()
         # A NAME.sha256 file contains only the checksum.
-        if digest := parse_sums(f"{text}  {name}" if path.endswith(".sha256") else text).get(name):
+        if digest := parse_checksums(f"{text}  {name}" if path.endswith(".sha256") else text).get(
+            name
+        ):
             return digest
         problem = f"{origin.base}/{path} does not list {name}"
-    except GivesWay as error:
+    except SourceUnavailable as error:
         problem = str(error)
-    raise GivesWay(f"pawl has no checksum for {request}, and {problem}: {WAYS_OUT}")
+    raise SourceUnavailable(
+        f"pawl has no checksum for {request}, and {problem}: {UNVERIFIED_REMEDY}"
+    )
 
 
 def _checksum_file(origin: Transfer) -> str:
     return f"the upstream checksum file at {origin.base}"
 
 
-async def _archive(fetch: Transfer, request: Request, expected: str, verified_by: str) -> Provided:
+async def _download_archive(
+    fetch: Transfer, request: Request, expected: str, verified_by: str
+) -> Provided:
     """Download and verify a release archive, and extract its binaries."""
     version, platform = request.version, request.platform
     if request.project == "etcd":
@@ -177,7 +204,7 @@ async def _archive(fetch: Transfer, request: Request, expected: str, verified_by
     else:
         folder = "kubernetes/server/bin"
         url_path = f"v{version}/kubernetes-server-{platform}.tar.gz"
-    target, _ = await fetch.file(url_path, expected)
+    target, _ = await fetch.fetch_file(url_path, expected)
     # Extract all components now, to avoid downloading the 400 MB archive once for each.
     bundle = expand(request.project) if request.project in BUNDLES else ()
     components = tuple(dict.fromkeys((*request.components, *bundle)))
@@ -207,7 +234,7 @@ def _unpack(
                     out.write(chunk)
             found[name] = target
     if missing := [path for path, name in names_by_path.items() if name not in found]:
-        raise GivesWay(f"{archive.name} does not contain {', '.join(missing)}")
+        raise SourceUnavailable(f"{archive.name} does not contain {', '.join(missing)}")
     for component in components:
         files_by_component[component.name] = {name: found[name] for name in component.binaries}
     return files_by_component

@@ -18,17 +18,17 @@ from pawl.adapters.artifacts.catalog import Platform
 from pawl.adapters.artifacts.conda import CondaForge
 from pawl.adapters.artifacts.download import ETCD_RELEASES, KUBERNETES_RELEASES, OfficialRelease
 from pawl.adapters.artifacts.gobuild import GoModules
-from pawl.adapters.artifacts.local import Known, LocalDirectory
+from pawl.adapters.artifacts.local import ChecksumLookup, LocalDirectory
 from pawl.adapters.artifacts.packages.packaged import Packaged, WithKubeadm
 from pawl.adapters.artifacts.packages.repository import KubeletPackages
 from pawl.adapters.artifacts.resolver import CACHE, UNOFFICIAL, Resolver
 from pawl.adapters.artifacts.source import Source
-from pawl.adapters.artifacts.unreachable import Reach
+from pawl.adapters.artifacts.unreachable import ReachabilityCache
 from pawl.adapters.files import cache_home
-from pawl.compat.knowledge.checksums import published
+from pawl.compat.knowledge.checksums import published_checksums
 from pawl.model.errors import ConfigError
 from pawl.model.settings.artifacts import ArtifactsConfig
-from pawl.model.settings.layout import KubeletAs
+from pawl.model.settings.layout import KubeletInstallMethod
 from pawl.model.version import Version
 from pawl.ports.artifacts import Artifacts
 
@@ -56,7 +56,9 @@ class ArtifactStore:
         the network and can take some seconds.
         """
         self.cache.prepare()  # with its permissions, before a source stores an index there
-        found = {*await self.resolver.held("kubernetes")} & {*await self.resolver.held("kubeadm")}
+        found = {*await self.resolver.local_versions("kubernetes")} & {
+            *await self.resolver.local_versions("kubeadm")
+        }
         for source in self.prebuilt_sources:
             found |= await source.releases()
         return tuple(sorted(found))
@@ -65,10 +67,10 @@ class ArtifactStore:
 def artifact_store(
     config: ArtifactsConfig | None = None,
     *,
-    kubelet: KubeletAs = "program",
+    kubelet: KubeletInstallMethod = "program",
     environment: Mapping[str, str] = os.environ,
     keep_go_cache: bool = False,
-    checksums: Known = published,
+    checksums: ChecksumLookup = published_checksums,
 ) -> ArtifactStore:
     """Create the artifact store that `config` describes.
 
@@ -87,7 +89,7 @@ def artifact_store(
     builder = GoModules(
         root, go_cache=config.go_cache or environment.get("PAWL_GO_CACHE", ""), keep=keep_go_cache
     )
-    reachability = Reach(root / "reach.json")
+    reachability = ReachabilityCache(root / "reach.json")
     sources_by_name: dict[str, Source | str] = {
         CACHE: CACHE,
         "build": builder,
@@ -115,7 +117,7 @@ def artifact_store(
             key=config.packages_key,
             online=online,
             builds=not UNOFFICIAL.keys().isdisjoint(config.sources),
-            known=checksums,
+            checksums=checksums,
         )
         packages = Resolver(
             cache,

@@ -30,13 +30,13 @@ from pawl.adapters.artifacts.gomodule import (
     upstream_modules,
 )
 from pawl.adapters.artifacts.gorun import Go, GoFailed, PackageCounter
-from pawl.adapters.artifacts.source import Files, GivesWay, Provided, Request
-from pawl.adapters.files import flock, remove_tree, size_of_tree, turn
+from pawl.adapters.artifacts.source import Files, Provided, Request, SourceUnavailable
+from pawl.adapters.files import flock, lock_with_progress, remove_tree, size_of_tree
 from pawl.model.errors import ArtifactError
-from pawl.ports.artifacts import ArtifactProgress, Report
+from pawl.ports.artifacts import ArtifactProgress, ProgressCallback
 
-NEEDED = {"kubernetes": 9 << 30, "coredns": 5 << 30}
-NEEDED_OTHERS = 2 << 30
+REQUIRED_FREE_BYTES = {"kubernetes": 9 << 30, "coredns": 5 << 30}
+DEFAULT_REQUIRED_FREE_BYTES = 2 << 30
 """Free disk space in bytes that a build requires for its private Go caches and binaries.
 
 Measured use was 6.5 GB for Kubernetes 1.36, 1.2 GB for etcd 3.6 and 1.3 GB for kube-state-metrics
@@ -46,7 +46,7 @@ Measured use was 6.5 GB for Kubernetes 1.36, 1.2 GB for etcd 3.6 and 1.3 GB for 
 MAX_CACHE = 12 << 30
 """The size in bytes above which the private Go caches are emptied before the next build."""
 
-GARBAGE = "400"
+GOGC = "400"
 """GOGC for the Go compilers. They are short-lived, so frequent garbage collection is wasted."""
 
 _UNVERIFIED = ("SECURITY ERROR", "checksum mismatch", "has been modified")
@@ -90,12 +90,14 @@ class GoModules:
     def place(self) -> str:
         return "Go modules"
 
-    async def provide(self, request: Request, into: Path, report: Report) -> Provided:
+    async def provide(self, request: Request, into: Path, report: ProgressCallback) -> Provided:
         if shutil.which(self._go) is None:
-            raise GivesWay("`go` was not found in PATH")
+            raise SourceUnavailable("`go` was not found in PATH")
         if request.platform != Platform.here():
-            raise GivesWay(f"pawl builds for this machine only, not for {request.platform}")
-        async with turn(self._lock, "is building", report):
+            raise SourceUnavailable(
+                f"pawl builds for this machine only, not for {request.platform}"
+            )
+        async with lock_with_progress(self._lock, "is building", report):
             provided = await self._build(request, into, report)
             if not self._go_cache and not self._keep:
                 await anyio.to_thread.run_sync(remove_tree, self._root)
@@ -110,21 +112,23 @@ class GoModules:
             remove_tree(self._root)
             return freed
 
-    async def _build(self, request: Request, into: Path, report: Report) -> Provided:
-        await anyio.to_thread.run_sync(self._make_room, request)
+    async def _build(self, request: Request, into: Path, report: ProgressCallback) -> Provided:
+        await anyio.to_thread.run_sync(self._ensure_disk_space, request)
         work = self._root / "work"
         remove_tree(work)
         work.mkdir(parents=True)
         go = Go(self._go, work, self._environment())
         try:
-            await self._must_verify(go)
-            upstream, go_sum_text, module_dirs = await self._upstream(go, request, report)
-            await self._must_be_new_enough(go, request, upstream)
+            await self._require_checksum_database(go)
+            upstream, go_sum_text, module_dirs = await self._download_upstream(go, request, report)
+            await self._require_go_version(go, request, upstream)
             changed = {}
             if request.project == "coredns":
                 changed[MODULES["coredns"]] = "./coredns"
                 source = module_dirs[MODULES["coredns"]]
-                await anyio.to_thread.run_sync(plugins.with_fewer, source, work / "coredns")
+                await anyio.to_thread.run_sync(
+                    plugins.copy_with_minimal_plugins, source, work / "coredns"
+                )
             (work / "go.mod").write_text(
                 throwaway_go_mod(request.project, request.version, upstream, changed)
             )
@@ -132,7 +136,7 @@ class GoModules:
             # pinned.
             (work / "go.sum").write_text(go_sum_text)
             packages = main_packages(request.components)
-            report(ArtifactProgress(text=f"building {request} from Go modules", passing=True))
+            report(ArtifactProgress(text=f"building {request} from Go modules", transient=True))
             counter = PackageCounter(f"building {request.project} {request.version}", report)
             listed = await go.run(
                 *("list", "-mod=mod", "-trimpath", "-deps", "-f", "{{.Stale}}"),
@@ -144,7 +148,7 @@ class GoModules:
                 # Other processes can write to a shared cache, so verify the extracted modules.
                 await go.run("mod", "verify")
             counter.total = listed.split().count("true")
-            outputs = {name: into / _program_name(package) for name, package in packages.items()}
+            outputs = {name: into / _binary_name(package) for name, package in packages.items()}
             async with counter.watching(outputs):
                 await go.run(
                     *("build", "-mod=mod", "-v", "-trimpath", "-buildvcs=false"),
@@ -161,7 +165,7 @@ class GoModules:
                     f"Go could not verify the modules for {request}: {error}. No other source was "
                     "tried. Check the module proxy and any shared module cache for tampering."
                 ) from error
-            raise GivesWay(f"the build failed: {error}") from error
+            raise SourceUnavailable(f"the build failed: {error}") from error
         finally:
             remove_tree(work)
         method = "Go's checksum database, for the source of a local build"
@@ -169,8 +173,8 @@ class GoModules:
             c.name: Files({n: outputs[n] for n in c.binaries}, method) for c in request.components
         }
 
-    async def _upstream(
-        self, go: Go, request: Request, report: Report
+    async def _download_upstream(
+        self, go: Go, request: Request, report: ProgressCallback
     ) -> tuple[dict[str, str], str, dict[str, Path]]:
         """Download the upstream Go modules.
 
@@ -179,7 +183,7 @@ class GoModules:
         """
         modules = upstream_modules(request.project, request.components)
         module_versions = [f"{module}@v{request.version}" for module in modules]
-        report(ArtifactProgress(text=f"downloading {', '.join(module_versions)}", passing=True))
+        report(ArtifactProgress(text=f"downloading {', '.join(module_versions)}", transient=True))
         out = await go.run("mod", "download", "-json", *module_versions, may_fail=True)
         texts: dict[str, str] = {}
         go_sum_text: list[str] = []
@@ -193,22 +197,22 @@ class GoModules:
             if await sum_file.is_file():
                 go_sum_text += (await sum_file.read_text()).splitlines()
         if missing := set(modules) - set(texts):
-            raise GivesWay(f"Go could not download {', '.join(sorted(missing))}")
+            raise SourceUnavailable(f"Go could not download {', '.join(sorted(missing))}")
         return texts, "".join(f"{line}\n" for line in dict.fromkeys(go_sum_text)), module_dirs
 
-    async def _must_be_new_enough(
+    async def _require_go_version(
         self, go: Go, request: Request, upstream: Mapping[str, str]
     ) -> None:
         installed = (await go.run("env", "GOVERSION")).strip()
         for text in upstream.values():
             required = go_directive(text)
             if not go_at_least(installed, required):
-                raise GivesWay(
+                raise SourceUnavailable(
                     f"{request.project} {request.version} needs Go {required} or newer, and "
                     f"{shutil.which(self._go)} is {installed or 'unknown'}: install Go {required}"
                 )
 
-    async def _must_verify(self, go: Go) -> None:
+    async def _require_checksum_database(self, go: Go) -> None:
         """Raise ArtifactError if Go's checksum database is disabled (GOSUMDB=off)."""
         if (await go.run("env", "GOSUMDB")).strip() == "off":
             raise ArtifactError(
@@ -217,16 +221,16 @@ class GoModules:
                 "to a reachable checksum database."
             )
 
-    def _make_room(self, request: Request) -> None:
+    def _ensure_disk_space(self, request: Request) -> None:
         if not self._go_cache and size_of_tree(self._root) > MAX_CACHE:
             remove_tree(self._root)
         self._root.mkdir(parents=True, exist_ok=True, mode=0o700)
         free, required = (
             shutil.disk_usage(self._root).free,
-            NEEDED.get(request.project, NEEDED_OTHERS),
+            REQUIRED_FREE_BYTES.get(request.project, DEFAULT_REQUIRED_FREE_BYTES),
         )
         if free < required and not self._go_cache:
-            raise GivesWay(
+            raise SourceUnavailable(
                 f"a build of {request.project} needs {required >> 30} GiB free in {self._root}, "
                 "but "
                 f"only {free / (1 << 30):.1f} GiB is available; free up space or set PAWL_CACHE"
@@ -239,7 +243,7 @@ class GoModules:
             "GOTOOLCHAIN": "local",
             "GOWORK": "off",
             "GOFLAGS": "-modcacherw",
-            "GOGC": GARBAGE,
+            "GOGC": GOGC,
             # These variables exempt modules from verification. No upstream module may be exempt.
             "GOPRIVATE": "none",
             "GONOSUMDB": "none",
@@ -251,7 +255,7 @@ class GoModules:
         return environment
 
 
-def _program_name(package: str) -> str:
+def _binary_name(package: str) -> str:
     """Return the name that `go build` gives a package's binary, ignoring a /vN path suffix."""
     elements = package.split("/")
     return elements[-2] if re.fullmatch(r"v\d+", elements[-1]) else elements[-1]

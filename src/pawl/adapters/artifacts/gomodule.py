@@ -40,9 +40,9 @@ def go_directive(go_mod: str) -> str:
     return match[1] if match else "1.16"
 
 
-def go_at_least(have: str, need: str) -> bool:
-    """Return whether a Go version ("1.26.8", "go1.24.1", "1.27rc1") is at least `need`."""
-    return _go_key(have) >= _go_key(need)
+def go_at_least(installed: str, required: str) -> bool:
+    """Return whether a Go version ("1.26.8", "go1.24.1", "1.27rc1") is at least `required`."""
+    return _go_key(installed) >= _go_key(required)
 
 
 def _go_key(version: str) -> tuple[int, ...]:

@@ -15,16 +15,16 @@ from anyio.abc import ByteReceiveStream
 from anyio.streams.buffered import BufferedByteReceiveStream
 
 from pawl.adapters.call_log import log_exit
-from pawl.adapters.process_groups import end_group
-from pawl.ports.artifacts import ArtifactProgress, Report
+from pawl.adapters.process_groups import terminate_group
+from pawl.ports.artifacts import ArtifactProgress, ProgressCallback
 
-STOP_WITHIN = 5.0
+STOP_GRACE_SECONDS = 5.0
 """Seconds between SIGTERM and SIGKILL when a build is interrupted."""
 HEARTBEAT = 3.0
 """Seconds between progress updates while the go command prints nothing."""
 ETA_FROM = 20
 """Show a build ETA only after 1/20 of the packages are compiled; earlier estimates are poor."""
-_LAST = 12
+_ERROR_LINES = 12
 """The number of trailing lines of go's stderr to include in an error message."""
 
 
@@ -41,12 +41,12 @@ class Go:
 
     def __init__(
         self,
-        program: str,
+        binary: str,
         directory: Path,
         environment: Mapping[str, str],
-        grace: float = STOP_WITHIN,
+        grace: float = STOP_GRACE_SECONDS,
     ) -> None:
-        self._program = program
+        self._binary = binary
         self._directory = directory
         self._environment = dict(environment)
         self._grace = grace
@@ -67,14 +67,14 @@ class Go:
         """
         started = time.monotonic()
         process = await anyio.open_process(
-            [self._program, *arguments],
+            [self._binary, *arguments],
             cwd=self._directory,
             env=self._environment,
             stdin=subprocess.DEVNULL,
             start_new_session=True,
         )
         out: list[bytes] = []
-        last: deque[str] = deque(maxlen=_LAST)
+        last: deque[str] = deque(maxlen=_ERROR_LINES)
         try:
             assert process.stdout is not None
             assert process.stderr is not None
@@ -83,10 +83,10 @@ class Go:
                 group.start_soon(_lines, process.stderr, line, last)
             code = await process.wait()
         except BaseException:
-            await end_group(process, signal.SIGTERM, self._grace)
+            await terminate_group(process, signal.SIGTERM, self._grace)
             raise
         finally:
-            log_exit([self._program, *arguments], process.returncode, started)
+            log_exit([self._binary, *arguments], process.returncode, started)
         text = b"".join(out).decode(errors="replace")
         if code != 0 and not (may_fail and text):
             quoted = "; ".join(last) or f"exit status {code}"
@@ -122,10 +122,10 @@ class PackageCounter:
     """
 
     def __init__(
-        self, what: str, report: Report, *, clock: Callable[[], float] = time.monotonic
+        self, label: str, report: ProgressCallback, *, clock: Callable[[], float] = time.monotonic
     ) -> None:
         self.total = 0
-        self._what = what
+        self._label = label
         self._report = report
         self._clock = clock
         self._modules = 0
@@ -136,7 +136,7 @@ class PackageCounter:
     def downloading(self, line: str) -> None:
         if line.startswith("go: downloading "):
             self._modules += 1
-            self._say(f"{self._what}: {self._modules} modules downloaded")
+            self._report_progress(f"{self._label}: {self._modules} modules downloaded")
 
     def compiled(self, line: str) -> None:
         if line.startswith("go: downloading "):
@@ -149,36 +149,38 @@ class PackageCounter:
         elapsed = self._clock() - self._started
         known = self._compiled * ETA_FROM >= self.total > 0
         eta = elapsed * (self.total - self._compiled) / self._compiled if known else None
-        self._say(f"{self._what}: {self._compiled:,} of {self.total:,} packages", eta)
+        self._report_progress(f"{self._label}: {self._compiled:,} of {self.total:,} packages", eta)
         return None
 
     @asynccontextmanager
-    async def watching(self, programs: Mapping[str, Path]) -> AsyncIterator[None]:
+    async def watching(self, binaries: Mapping[str, Path]) -> AsyncIterator[None]:
         """Report linking progress and each finished binary while the context is active.
 
         The go command prints nothing while it links, which can take more than a minute.
         """
         async with anyio.create_task_group() as group:
-            group.start_soon(self._watch, programs)
+            group.start_soon(self._watch, binaries)
             try:
                 yield
             finally:
                 group.cancel_scope.cancel()
-        self._appeared(programs)
+        self._report_new_binaries(binaries)
 
-    async def _watch(self, programs: Mapping[str, Path]) -> None:
+    async def _watch(self, binaries: Mapping[str, Path]) -> None:
         while True:
             await anyio.sleep(HEARTBEAT)
-            self._appeared(programs)
+            self._report_new_binaries(binaries)
             if self._compiled >= self.total:
-                self._say(f"{self._what}: linking, {len(self._linked)} of {len(programs)} done")
+                self._report_progress(
+                    f"{self._label}: linking, {len(self._linked)} of {len(binaries)} done"
+                )
 
-    def _appeared(self, programs: Mapping[str, Path]) -> None:
-        for name, path in programs.items():
+    def _report_new_binaries(self, binaries: Mapping[str, Path]) -> None:
+        for name, path in binaries.items():
             if name not in self._linked and path.is_file():
                 self._linked.add(name)
-                done = f"{len(self._linked)} of {len(programs)} binaries"
-                self._say(f"built {name} ({done})")
+                done = f"{len(self._linked)} of {len(binaries)} binaries"
+                self._report_progress(f"built {name} ({done})")
 
-    def _say(self, text: str, eta: float | None = None) -> None:
-        self._report(ArtifactProgress(text=text, eta=eta, passing=True))
+    def _report_progress(self, text: str, eta: float | None = None) -> None:
+        self._report(ArtifactProgress(text=text, eta=eta, transient=True))

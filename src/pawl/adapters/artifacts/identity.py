@@ -11,35 +11,38 @@ import re
 from pathlib import Path
 
 from pawl.adapters.artifacts.catalog import ETCD_MODULES, GO_PACKAGES
-from pawl.compat.adapters.inventory.gofile import pull
+from pawl.compat.adapters.inventory.gofile import read_build_info
 from pawl.compat.inventory.gobuild import BuildInfo, NotGo
 from pawl.model.errors import ArtifactError
 from pawl.model.version import Version
 from pawl.rules.etcd import WITHOUT_ETCDUTL
 
-_OF_A_COMMIT = re.compile(r"\d{14}-[0-9a-f]{12}")
+_PSEUDO_VERSION = re.compile(r"\d{14}-[0-9a-f]{12}")
 """Matches a Go pseudo-version, such as "v0.0.0-20260819101112-0123456789ab"."""
 
 
-def check_identity(name: str, path: Path, version: Version, *, must_tell: bool = False) -> None:
+def check_identity(
+    name: str, path: Path, version: Version, *, require_version: bool = False
+) -> None:
     """Raise ArtifactError unless the file at `path` is the binary `name` at the given version.
 
     Args:
-        must_tell: Also reject a binary that records no version or was built from modified source.
+        require_version: Also reject a binary that records no version or was built from modified
+            source.
     """
-    if name in ETCD_MODULES and version.minor_line == WITHOUT_ETCDUTL and not must_tell:
+    if name in ETCD_MODULES and version.minor_line == WITHOUT_ETCDUTL and not require_version:
         return  # etcd 3.4 predates these modules, and its builds do not record their release
     package = GO_PACKAGES[name]
     try:
         with path.open("rb") as file:
-            info = pull(file)
+            info = read_build_info(file)
     except NotGo as error:
         raise ArtifactError(
             f"{path} is not {name} {version}: {error}. The file was rejected."
         ) from error
     release = _release(info, package)
-    plain = release if must_tell else release.partition("+")[0]
-    if info.path != package or (plain != str(version) and (plain or must_tell)):
+    plain = release if require_version else release.partition("+")[0]
+    if info.path != package or (plain != str(version) and (plain or require_version)):
         actual = f"{info.path or 'a Go binary'} {release or 'with an unknown version'}"
         raise ArtifactError(
             f"{path} is not {name} {version}: its build information identifies it as {actual}. "
@@ -51,7 +54,7 @@ def _release(info: BuildInfo, package: str) -> str:
     """Return the version ("1.37.0") of the Go module that contains `package`; "" if unknown."""
     module = next((m for m in (info.main, *info.deps) if _within(package, m)), "")
     recorded = info.main_version if module == info.main else info.deps.get(module, "")
-    if recorded in ("", "(devel)") or _OF_A_COMMIT.search(recorded):
+    if recorded in ("", "(devel)") or _PSEUDO_VERSION.search(recorded):
         return ""
     return recorded.removeprefix("v")
 

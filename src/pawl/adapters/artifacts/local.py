@@ -15,19 +15,19 @@ from pathlib import Path
 import anyio
 
 from pawl.adapters.artifacts.catalog import Component
-from pawl.adapters.artifacts.source import RELEASE_DATA, Files, GivesWay, Provided, Request
+from pawl.adapters.artifacts.source import RELEASE_DATA, Files, Provided, Request, SourceUnavailable
 from pawl.adapters.files import copy_hashed
-from pawl.compat.knowledge.checksums import Sums, published
+from pawl.compat.knowledge.checksums import ReleaseChecksums, published_checksums
 from pawl.model.errors import ArtifactError
-from pawl.ports.artifacts import Report
+from pawl.ports.artifacts import ProgressCallback
 
-Known = Callable[[str, str, str], Sums | None]
+ChecksumLookup = Callable[[str, str, str], ReleaseChecksums | None]
 """A function that returns the checksums of a release, given its project, version and platform."""
 
 _SUM = re.compile(r"^([0-9a-fA-F]{64})[ \t]+\*?(\S.*)$")
 
 
-def parse_sums(text: str) -> dict[str, str]:
+def parse_checksums(text: str) -> dict[str, str]:
     """Parse sha256sum output into lowercase SHA-256 digests by file name."""
     found = {}
     for line in text.splitlines():
@@ -41,26 +41,26 @@ class LocalDirectory:
 
     name = "local"
 
-    def __init__(self, directory: Path, *, known: Known = published) -> None:
+    def __init__(self, directory: Path, *, checksums: ChecksumLookup = published_checksums) -> None:
         self._directory = directory
-        self._known = known
+        self._checksums = checksums
 
     @property
     def place(self) -> str:
         return str(self._directory)
 
-    async def provide(self, request: Request, into: Path, report: Report) -> Provided:
+    async def provide(self, request: Request, into: Path, report: ProgressCallback) -> Provided:
         return await anyio.to_thread.run_sync(self._find, request, into)
 
     def _find(self, request: Request, into: Path) -> Provided:
         if not self._directory.is_dir():
-            raise GivesWay(f"{self._directory} is not a directory")
+            raise SourceUnavailable(f"{self._directory} is not a directory")
         served: Provided = {}
         for component in request.components:
             if files := self._component(component, request, into):
                 served[component.name] = files
         if not served:
-            raise GivesWay(f"{self._directory} does not contain {request}")
+            raise SourceUnavailable(f"{self._directory} does not contain {request}")
         return served
 
     def _component(self, component: Component, request: Request, into: Path) -> Files | None:
@@ -68,10 +68,10 @@ class LocalDirectory:
         for directory in (versioned, self._directory, self._directory / "bin"):
             files = {name: directory / name for name in component.binaries}
             if all(path.is_file() for path in files.values()):
-                return self._taken(directory, files, request, into)
+                return self._copy_and_verify(directory, files, request, into)
         return None
 
-    def _taken(
+    def _copy_and_verify(
         self, directory: Path, files: dict[str, Path], request: Request, into: Path
     ) -> Files:
         """Copy binaries to a private directory and verify the copies, which others cannot modify.
@@ -82,9 +82,11 @@ class LocalDirectory:
         """
         checksum_file = directory / "SHA256SUMS"
         local_checksums = (
-            parse_sums(checksum_file.read_text(errors="replace")) if checksum_file.is_file() else {}
+            parse_checksums(checksum_file.read_text(errors="replace"))
+            if checksum_file.is_file()
+            else {}
         )
-        release = self._known(request.project, str(request.version), str(request.platform))
+        release = self._checksums(request.project, str(request.version), str(request.platform))
         released = release.binaries if release else {}
         copies = {name: into / name for name in files}
         problems = []

@@ -22,7 +22,7 @@ Source: cmd/kubeadm/app/phases/addons/dns/manifests.go, where `metrics` is calle
 """
 
 
-def with_fewer(source: Path, copy: Path) -> None:
+def copy_with_minimal_plugins(source: Path, copy: Path) -> None:
     """Copy the CoreDNS module from `source` to a new directory, and enable only `PLUGINS`."""
     shutil.copytree(source, copy, copy_function=shutil.copyfile)
     imports = "".join(f'\t_ "{MODULES["coredns"]}/plugin/{name}"\n' for name in PLUGINS)

@@ -15,21 +15,21 @@ from dataclasses import replace
 
 import anyio
 
-from pawl.adapters.artifacts.cache import Cache, Miss
+from pawl.adapters.artifacts.cache import Cache, CacheMiss
 from pawl.adapters.artifacts.catalog import (
     BUNDLES,
-    PACKAGES,
+    PACKAGE_SUFFIXES,
     Platform,
     as_released,
     expand,
     parse_version,
 )
 from pawl.adapters.artifacts.identity import check_identity
-from pawl.adapters.artifacts.source import GivesWay, Provided, Request, Source
-from pawl.adapters.files import remove_tree, turn
+from pawl.adapters.artifacts.source import Provided, Request, Source, SourceUnavailable
+from pawl.adapters.files import lock_with_progress, remove_tree
 from pawl.model.errors import ArtifactError
 from pawl.model.version import Version
-from pawl.ports.artifacts import Artifact, ArtifactProgress, Report, silent
+from pawl.ports.artifacts import Artifact, ArtifactProgress, ProgressCallback, ignore_progress
 
 log = logging.getLogger(__name__)
 
@@ -67,10 +67,10 @@ class Resolver:
         component: str,
         version: Version | str,
         *,
-        processor: str = "",
-        progress: Report = silent,
+        architecture: str = "",
+        progress: ProgressCallback = ignore_progress,
     ) -> Artifact:
-        platform = replace(self._platform, arch=processor or self._platform.arch)
+        platform = replace(self._platform, arch=architecture or self._platform.arch)
         components, target_version = expand(component), parse_version(component, version)
         parts = tuple(as_released(part, target_version) for part in components)
         await anyio.to_thread.run_sync(self._cache.prepare)
@@ -91,7 +91,7 @@ class Resolver:
                     f"{error.strerror or error}. Fix that, or set PAWL_CACHE to a directory "
                     "with a few gigabytes free."
                 ) from error
-            except GivesWay as reason:
+            except SourceUnavailable as reason:
                 name = source if isinstance(source, str) else source.name
                 reasons.append(f"{name}: {reason}")
                 log.debug("%s %s: not from %s: %s", component, target_version, name, reason)
@@ -113,7 +113,7 @@ class Resolver:
             verified_by="; ".join(dict.fromkeys(a.verified_by for a in fetched.values())),
         )
 
-    async def held(self, component: str) -> tuple[Version, ...]:
+    async def local_versions(self, component: str) -> tuple[Version, ...]:
         names = {c.name for c in expand(component)}
         have: dict[str, set[str]] = {}
         for item in await anyio.to_thread.run_sync(self._cache.entries):
@@ -125,21 +125,28 @@ class Resolver:
         """Return whether a cache entry with this `Artifact.source` may be served."""
         return source.partition(" ")[0] not in self._excluded
 
-    async def take(
-        self, component: str, version: str, source: Source, *, progress: Report = silent
+    async def fetch_from(
+        self,
+        component: str,
+        version: str,
+        source: Source,
+        *,
+        progress: ProgressCallback = ignore_progress,
     ) -> Artifact:
         """Fetch an artifact from one source, ignoring cached copies, for `artifact import`."""
         only = Resolver(self._cache, (source,), max_bytes=self._max_bytes, platform=self._platform)
         return await only.fetch(component, version, progress=progress)
 
-    async def _from_cache(self, request: Request, progress: Report) -> dict[str, Artifact]:
+    async def _from_cache(
+        self, request: Request, progress: ProgressCallback
+    ) -> dict[str, Artifact]:
         served: dict[str, Artifact] = {}
         damage: list[str] = []
         for part in request.components:
             found = await anyio.to_thread.run_sync(
                 self._cache.lookup, part.name, request.version, request.platform
             )
-            if isinstance(found, Miss):
+            if isinstance(found, CacheMiss):
                 if found.damage:
                     damage.append(found.damage)
                     progress(ArtifactProgress(text=found.damage))
@@ -153,40 +160,40 @@ class Resolver:
             else:
                 served[part.name] = found
         if not served:
-            raise GivesWay("; ".join(damage) or "not cached")
+            raise SourceUnavailable("; ".join(damage) or "not cached")
         return served
 
     async def _from_source(
-        self, source: Source, request: Request, progress: Report
+        self, source: Source, request: Request, progress: ProgressCallback
     ) -> dict[str, Artifact]:
         release = f"{request.project} {request.version}"
         lock = self._cache.root / "locks" / release.replace(" ", "-")
-        async with turn(lock, f"is fetching {release}", progress) as waited:
+        async with lock_with_progress(lock, f"is fetching {release}", progress) as waited:
             if waited and CACHE in self._order:
                 # The process that held the lock has probably just fetched the same artifact.
                 try:
                     return await self._from_cache(request, progress)
-                except GivesWay:
+                except SourceUnavailable:
                     pass
-            into = self._cache.staging()
+            into = self._cache.create_staging_directory()
             try:
                 provided = await source.provide(request, into, progress)
-                served = await self._admit(source, request, provided)
+                served = await self._verify_and_store(source, request, provided)
             finally:
                 with anyio.CancelScope(shield=True):
                     await anyio.to_thread.run_sync(remove_tree, into)
-        text = f"{_short(tuple(served))} {request.version}: served by {source.name}"
+        text = f"{_display_name(tuple(served))} {request.version}: served by {source.name}"
         progress(ArtifactProgress(text=f"{text} ({source.place})"))
         await anyio.to_thread.run_sync(self._cache.prune, self._max_bytes)
         return served
 
-    async def _admit(
+    async def _verify_and_store(
         self, source: Source, request: Request, provided: Provided
     ) -> dict[str, Artifact]:
         served = {}
         for name, files in provided.items():
             for binary, path in files.items():
-                if not binary.endswith(PACKAGES):  # the source verified the binary inside
+                if not binary.endswith(PACKAGE_SUFFIXES):  # the source verified the binary inside
                     check_identity(binary, path, request.version)
             served[name] = await anyio.to_thread.run_sync(
                 self._cache.store,
@@ -200,7 +207,7 @@ class Resolver:
         return served
 
 
-def _short(parts: tuple[str, ...]) -> str:
+def _display_name(parts: tuple[str, ...]) -> str:
     for bundle, members in BUNDLES.items():
         if set(parts) == set(members):
             return bundle

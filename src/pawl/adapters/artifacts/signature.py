@@ -64,7 +64,7 @@ def check(
         allows_code_signing = ExtendedKeyUsageOID.CODE_SIGNING in _usages(leaf)
     except (ValueError, binascii.Error, x509.DuplicateExtension) as error:
         raise NotSigned(f"its certificate or signature cannot be read ({error})") from error
-    if not any(_gave(authority, leaf) for authority in trusted):
+    if not any(_has_issued(authority, leaf) for authority in trusted):
         raise NotSigned("its certificate is not from Sigstore")
     if not allows_code_signing or names != [IDENTITY] or issuers != {ISSUER}:
         signer = ", ".join(names) or "an unknown identity"
@@ -78,7 +78,7 @@ def check(
         raise NotSigned("the signature does not match the file") from error
 
 
-def _gave(authority: x509.Certificate, leaf: x509.Certificate) -> bool:
+def _has_issued(authority: x509.Certificate, leaf: x509.Certificate) -> bool:
     """Return whether the CA issued the certificate during the CA's own validity period."""
     try:
         leaf.verify_directly_issued_by(authority)

@@ -6,7 +6,8 @@ tests/conformance/test_artifact_sources.py checks this contract for `provide`:
 - It writes complete binaries to the given directory. Partial files are never used.
 - It returns requested components, each with all of its binaries. It may also return other
   components of the same release, which are cached too.
-- It raises `GivesWay` if it cannot provide the artifact, so that the next source is tried. An
+- It raises `SourceUnavailable` if it cannot provide the artifact, so that the next source is tried.
+An
   unreachable source must do so within 5 s.
 - It raises ArtifactError if a file does not match its checksum or signature. This aborts the fetch,
   because silently trying another source would hide possible tampering.
@@ -21,9 +22,9 @@ from typing import Protocol
 
 from pawl.adapters.artifacts.catalog import Component, Platform
 from pawl.model.version import Version
-from pawl.ports.artifacts import Report
+from pawl.ports.artifacts import ProgressCallback
 
-WAYS_OUT = (
+UNVERIFIED_REMEDY = (
     "run `pawl data update`, or put the binaries in a directory with a SHA256SUMS file that lists "
     "their checksums, and specify that directory (artifacts.local, or --from)"
 )
@@ -31,7 +32,7 @@ WAYS_OUT = (
 RELEASE_DATA = "the checksum in pawl's release data"
 
 
-class GivesWay(Exception):
+class SourceUnavailable(Exception):
     """A source cannot provide an artifact. The message is the reason, without a final period."""
 
 
@@ -77,4 +78,4 @@ class Source(Protocol):
         """The path or URL of the source, shown in progress messages."""
         ...
 
-    async def provide(self, request: Request, into: Path, report: Report) -> Provided: ...
+    async def provide(self, request: Request, into: Path, report: ProgressCallback) -> Provided: ...

@@ -11,16 +11,16 @@ from pathlib import Path
 import anyio
 import httpx2
 
-from pawl.adapters.artifacts.source import GivesWay
-from pawl.adapters.artifacts.unreachable import Reach
-from pawl.adapters.deadlines import cause
-from pawl.adapters.pages import on_tls
+from pawl.adapters.artifacts.source import SourceUnavailable
+from pawl.adapters.artifacts.unreachable import ReachabilityCache
+from pawl.adapters.deadlines import root_cause
+from pawl.adapters.pages import is_secure_url
 from pawl.model.errors import ArtifactError
-from pawl.ports.artifacts import ArtifactProgress, Report
+from pawl.ports.artifacts import ArtifactProgress, ProgressCallback
 
-REACH_WITHIN = 5.0
+RESPONSE_TIMEOUT_SECONDS = 5.0
 """Seconds to wait for the start of an HTTP response, including DNS lookups and redirects."""
-STALL = 20.0
+STALL_TIMEOUT_SECONDS = 20.0
 """Seconds without any data after which a download is aborted."""
 MAX_FILE = 1 << 30
 """The maximum download size in bytes. The largest upstream archive is about 400 MB."""
@@ -28,7 +28,7 @@ MAX_SMALL = 1 << 16
 """The maximum size in bytes of a signature or certificate. Real ones are under 4 KB."""
 
 
-class Absent(GivesWay):
+class FileMissing(SourceUnavailable):
     """The requested file does not exist on the server or in the repository."""
 
 
@@ -38,26 +38,35 @@ class Transfer:
     def __init__(
         self,
         client: httpx2.AsyncClient,
-        reach: Reach,
+        reachability: ReachabilityCache,
         base: str,
         into: Path,
-        report: Report,
-        within: float = REACH_WITHIN,
+        report: ProgressCallback,
+        response_timeout: float = RESPONSE_TIMEOUT_SECONDS,
     ) -> None:
-        self._client, self._reach, self._within = client, reach, within
+        self._client, self._reachability, self._response_timeout = (
+            client,
+            reachability,
+            response_timeout,
+        )
         self.base, self.into, self.report = base, into, report
 
-    async def small(self, where: str, most: int = MAX_SMALL) -> bytes:
-        """Download a file of up to `most` bytes into memory; raise Absent if it does not exist."""
-        async with self._answer(where) as response:
+    async def read(self, relative_path: str, max_bytes: int = MAX_SMALL) -> bytes:
+        """Download a file of up to `max_bytes` bytes into memory; raise Absent if it does not
+        exist."""
+        async with self._get(relative_path) as response:
             data = bytearray()
             async for chunk in response.aiter_bytes():
                 data += chunk
-                if len(data) > most:
-                    raise GivesWay(f"{self.base}/{where} is larger than {most} bytes")
+                if len(data) > max_bytes:
+                    raise SourceUnavailable(
+                        f"{self.base}/{relative_path} is larger than {max_bytes} bytes"
+                    )
             return bytes(data)
 
-    async def file(self, where: str, expected: str = "", name: str = "") -> tuple[Path, str]:
+    async def fetch_file(
+        self, relative_path: str, expected: str = "", name: str = ""
+    ) -> tuple[Path, str]:
         """Download a file to disk, and return its path and checksum (SHA-256 by default).
 
         Args:
@@ -69,16 +78,18 @@ class Transfer:
         """
         kind, _, expected_digest = (expected or "sha256:").partition(":")
         digest, done, started = hashlib.new(kind), 0, time.monotonic()
-        name = name or where.rsplit("/", 1)[-1]
+        name = name or relative_path.rsplit("/", 1)[-1]
         target = self.into / name
-        async with self._answer(where) as response:
+        async with self._get(relative_path) as response:
             length = response.headers.get("content-length", "")
             total = int(length) if length.isdecimal() else 0
             async with await anyio.open_file(target, "wb") as out:
                 async for chunk in response.aiter_bytes():
                     done += len(chunk)
                     if done > MAX_FILE:
-                        raise GivesWay(f"{self.base}/{where} is larger than {MAX_FILE >> 20} MiB")
+                        raise SourceUnavailable(
+                            f"{self.base}/{relative_path} is larger than {MAX_FILE >> 20} MiB"
+                        )
                     digest.update(chunk)
                     await out.write(chunk)
                     elapsed = time.monotonic() - started
@@ -86,42 +97,43 @@ class Transfer:
                         ArtifactProgress(
                             text=f"downloading {name}: {done >> 20} of {total >> 20} MiB",
                             eta=elapsed * (total - done) / done if 0 < done <= total else None,
-                            passing=True,
+                            transient=True,
                         )
                     )
         actual, algorithm = digest.hexdigest(), kind.replace("sha", "SHA-")
         if expected_digest and actual != expected_digest:
             target.unlink()
-            raise changed(
-                f"{self.base}/{where}",
+            raise checksum_mismatch(
+                f"{self.base}/{relative_path}",
                 f"its {algorithm} is {actual}, but the published checksum is {expected_digest}",
             )
         return target, actual
 
     @asynccontextmanager
-    async def _answer(self, where: str) -> AsyncIterator[httpx2.Response]:
-        """Send a GET request and yield the streaming response; raise GivesWay on any failure."""
-        url = f"{self.base}/{where}"
+    async def _get(self, relative_path: str) -> AsyncIterator[httpx2.Response]:
+        """Send a GET request and yield the streaming response; raise SourceUnavailable on any
+        failure."""
+        url = f"{self.base}/{relative_path}"
         try:
-            with anyio.fail_after(self._within):
+            with anyio.fail_after(self._response_timeout):
                 response = await self._client.send(
                     self._client.build_request("GET", url), stream=True
                 )
         except (TimeoutError, httpx2.TransportError) as error:
-            self._reach.mark_down(self.base)
-            reason = cause(error, f"no response within {self._within:g} s")
-            raise GivesWay(f"{self.base} cannot be reached ({reason})") from error
+            self._reachability.mark_down(self.base)
+            reason = root_cause(error, f"no response within {self._response_timeout:g} s")
+            raise SourceUnavailable(f"{self.base} cannot be reached ({reason})") from error
         except httpx2.RequestError as error:  # too many redirects
-            raise GivesWay(f"the request for {url} failed ({error})") from error
+            raise SourceUnavailable(f"the request for {url} failed ({error})") from error
         try:
-            self._reach.mark_up(self.base)
+            self._reachability.mark_up(self.base)
             if response.status_code == httpx2.codes.NOT_FOUND:
-                raise Absent(f"{url} does not exist")
+                raise FileMissing(f"{url} does not exist")
             if response.is_error:
-                raise GivesWay(f"{url} returned HTTP {response.status_code}")
+                raise SourceUnavailable(f"{url} returned HTTP {response.status_code}")
             yield response
         except httpx2.RequestError as error:
-            raise GivesWay(
+            raise SourceUnavailable(
                 f"the download of {url} was interrupted ({str(error) or 'no more data arrived'})"
             ) from error
         finally:
@@ -129,19 +141,19 @@ class Transfer:
 
 
 @asynccontextmanager
-async def connected(
-    trusted: Callable[[httpx2.URL], bool] = on_tls,
+async def download_client(
+    trusted: Callable[[httpx2.URL], bool] = is_secure_url,
 ) -> AsyncIterator[httpx2.AsyncClient]:
     """Yield an HTTP client that rejects any URL or redirect for which `trusted` returns false."""
 
     async def refuse(request: httpx2.Request) -> None:
         if not trusted(request.url):
-            raise GivesWay(
+            raise SourceUnavailable(
                 f"refusing to download from {request.url.host} without TLS, because the response "
                 "could be modified in transit"
             )
 
-    timeout = httpx2.Timeout(STALL, connect=REACH_WITHIN)
+    timeout = httpx2.Timeout(STALL_TIMEOUT_SECONDS, connect=RESPONSE_TIMEOUT_SECONDS)
     async with httpx2.AsyncClient(
         timeout=timeout,
         follow_redirects=True,
@@ -151,9 +163,10 @@ async def connected(
         yield client
 
 
-def changed(url: str, why: str) -> ArtifactError:
+def checksum_mismatch(url: str, reason: str) -> ArtifactError:
     return ArtifactError(
-        f"{url} does not match the published release: {why}. The file was discarded and no other "
+        f"{url} does not match the published release: {reason}. The file was discarded and no "
+        "other "
         "source was tried. Check whether a proxy or mirror modified it, then fetch again or select "
         "another source with --source."
     )

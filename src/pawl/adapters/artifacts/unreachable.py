@@ -14,32 +14,32 @@ import msgspec
 
 from pawl.adapters.files import write_atomic
 
-REMEMBERED = 300.0
+RETRY_AFTER_SECONDS = 300.0
 """Seconds to wait before contacting an unreachable artifact source again."""
 
 
-class Reach:
+class ReachabilityCache:
     """Records in a file when each download URL was last found to be unreachable."""
 
     def __init__(self, path: Path, *, clock: Callable[[], float] = time.time) -> None:
         self._path = path
         self._clock = clock
 
-    def down_since(self, place: str) -> float | None:
+    def down_since(self, url: str) -> float | None:
         """Return the Unix time at which a URL was last unreachable, or None if not recently."""
-        at = self._read().get(place)
-        if at is None or not 0 <= self._clock() - at < REMEMBERED:
+        at = self._read().get(url)
+        if at is None or not 0 <= self._clock() - at < RETRY_AFTER_SECONDS:
             return None
         return at
 
-    def mark_down(self, place: str) -> None:
+    def mark_down(self, url: str) -> None:
         now = self._clock()
-        recent = {p: at for p, at in self._read().items() if 0 <= now - at < REMEMBERED}
-        self._write(recent | {place: now})
+        recent = {p: at for p, at in self._read().items() if 0 <= now - at < RETRY_AFTER_SECONDS}
+        self._write(recent | {url: now})
 
-    def mark_up(self, place: str) -> None:
+    def mark_up(self, url: str) -> None:
         failures = self._read()
-        if failures.pop(place, None) is not None:
+        if failures.pop(url, None) is not None:
             self._write(failures)
 
     def _read(self) -> dict[str, float]:
@@ -48,5 +48,5 @@ class Reach:
         except (OSError, msgspec.MsgspecError):
             return {}
 
-    def _write(self, known: dict[str, float]) -> None:
-        write_atomic(self._path, msgspec.json.encode(known))
+    def _write(self, failures: dict[str, float]) -> None:
+        write_atomic(self._path, msgspec.json.encode(failures))

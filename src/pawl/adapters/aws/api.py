@@ -16,7 +16,7 @@ from pawl.model.errors import ConfigError, PawlError, StepFailed, Temporary, Unr
 
 CONNECT_SECONDS, READ_SECONDS, ATTEMPTS = 3.0, 10.0, 4
 """Timeouts and maximum attempts for one API call. botocore retries transient errors."""
-BUSY = frozenset(
+TRANSIENT_CODES = frozenset(
     {
         "InternalError",
         "InternalFailure",
@@ -32,8 +32,8 @@ BUSY = frozenset(
         "Unavailable",
     }
 )
-DENIED = frozenset({"AccessDenied", "AccessDeniedException", "UnauthorizedOperation"})
-NOBODY = frozenset(
+ACCESS_DENIED_CODES = frozenset({"AccessDenied", "AccessDeniedException", "UnauthorizedOperation"})
+AUTH_FAILURE_CODES = frozenset(
     {
         "AuthFailure",
         "ExpiredToken",
@@ -47,7 +47,7 @@ NOBODY = frozenset(
 (docs.aws.amazon.com/AWSEC2/latest/APIReference/errors-overview.html)."""
 
 
-class AwsRefused(StepFailed):
+class AwsError(StepFailed):
     """AWS rejected a call with a permanent error. `code` is the AWS error code."""
 
     def __init__(self, message: str, code: str) -> None:
@@ -61,35 +61,37 @@ class Aws(Protocol):
 
         Raises:
             Unreachable: AWS cannot be reached.
-            PawlError: AWS returned an error. `failure` selects the subclass.
+            PawlError: AWS returned an error. `classify_error` selects the subclass.
         """
         ...
 
 
-def failure(service: str, operation: str, code: str, message: str, status: int = 400) -> PawlError:
+def classify_error(
+    service: str, operation: str, code: str, message: str, status: int = 400
+) -> PawlError:
     """Convert an AWS error response to the matching pawl exception.
 
     Throttling and any HTTP 5xx `status` become `Temporary`, regardless of the error code. Rejected
-    credentials become `Unreachable`. All other errors become `AwsRefused`.
+    credentials become `Unreachable`. All other errors become `AwsError`.
     """
     call = f"{service} {operation}"
-    if code in BUSY or status >= 500:
+    if code in TRANSIENT_CODES or status >= 500:
         return Temporary(f"AWS is temporarily unable to process {call} ({code}).", delay=5.0)
-    if code in NOBODY:
+    if code in AUTH_FAILURE_CODES:
         return Unreachable(
             f"AWS rejected the credentials for {call} ({code}); renew them, then test them with "
             "`aws sts get-caller-identity` as the same user"
         )
-    if code in DENIED:
-        return AwsRefused(
+    if code in ACCESS_DENIED_CODES:
+        return AwsError(
             f"AWS denied access to {call}: {message} Attach the policies in deploy/aws/iam/ to "
             "the IAM user or role that runs pawl.",
             code,
         )
-    return AwsRefused(f"AWS rejected {call}: {message} ({code})", code)
+    return AwsError(f"AWS rejected {call}: {message} ({code})", code)
 
 
-class Boto:
+class BotoClient:
     """Implements `Aws` by calling boto3 in worker threads. An empty `region` uses the default.
 
     A boto3 client keeps the credentials it was created with. When AWS rejects them, the client is
@@ -100,7 +102,7 @@ class Boto:
         self._region = region
         self._endpoint = endpoint
         self._clients: dict[str, Any] = {}
-        self._making = threading.Lock()
+        self._client_lock = threading.Lock()
 
     async def __call__(self, service: str, operation: str, /, **arguments: Any) -> dict[str, Any]:
         def call_api() -> dict[str, Any]:
@@ -112,9 +114,9 @@ class Boto:
                 details = error.response.get("Error", {})
                 code, message = str(details.get("Code", "")), str(details.get("Message", error))
                 status = error.response.get("ResponseMetadata", {}).get("HTTPStatusCode", 400)
-                if code in NOBODY:
+                if code in AUTH_FAILURE_CODES:
                     self._clients.pop(service, None)
-                raise failure(service, operation, code, message, status) from error
+                raise classify_error(service, operation, code, message, status) from error
             except BotoCoreError as error:
                 self._clients.pop(service, None)
                 raise Unreachable(f"cannot call AWS {service} {operation}: {error}") from error
@@ -129,7 +131,7 @@ class Boto:
 
         Creating a client takes about half a second and must be done by one thread at a time.
         """
-        with self._making:
+        with self._client_lock:
             if service not in self._clients:
                 try:
                     import boto3

@@ -19,20 +19,20 @@ from typing import Protocol
 
 import anyio
 
-from pawl.adapters.aws.targets import OUT, Targets
+from pawl.adapters.aws.targets import NOT_REGISTERED, Targets
 from pawl.model.errors import StepFailed
 from pawl.model.facts.cluster import BalancerMember
 from pawl.model.settings.machines import HostConfig
 
-SERVES = 2.0
+CACHE_SECONDS = 2.0
 """Seconds to cache target health from AWS. A run polls several times per second, but the load
 balancer's health checks are at least 5 s apart."""
 
 
-class Records(Protocol):
+class DrainRecords(Protocol):
     """Operations that the AWS load balancer adapter performs on an API server's host."""
 
-    async def put_on_record(
+    async def record_drain_state(
         self, host: str, epoch: int, state: str, server: str, since: float | None = None
     ) -> None:
         """Record on the host that an API server is drained ("drain") or back in use ("ready").
@@ -44,7 +44,7 @@ class Records(Protocol):
         """
         ...
 
-    async def connected(self, host: str, port: int) -> frozenset[str]:
+    async def connected_peers(self, host: str, port: int) -> frozenset[str]:
         """List the peers (ADDRESS:PORT) connected to a port, excluding the host itself and pawl."""
         ...
 
@@ -58,7 +58,7 @@ class AwsBalancer:
     def __init__(
         self,
         targets: Targets,
-        records: Records,
+        records: DrainRecords,
         hosts: Callable[[], Sequence[HostConfig]],
         port: int,
     ) -> None:
@@ -66,21 +66,21 @@ class AwsBalancer:
         self._records = records
         self._hosts = hosts
         self._port = port
-        self._asking = asyncio.Lock()
-        self._read: tuple[float, tuple[HostConfig, ...], tuple[BalancerMember, ...]] | None = None
-        self._seen: dict[str, set[str]] = {}
+        self._lock = asyncio.Lock()
+        self._cache: tuple[float, tuple[HostConfig, ...], tuple[BalancerMember, ...]] | None = None
+        self._seen_peers: dict[str, set[str]] = {}
         self._sources: frozenset[str] | None = None
 
     async def members(self) -> tuple[BalancerMember, ...]:
         """List all control plane hosts. A host that is not registered has the state `maint`."""
-        async with self._asking:
+        async with self._lock:
             hosts = tuple(self._hosts())
-            if self._read is not None:
-                cached_at, cached_hosts, members = self._read
-                if cached_hosts == hosts and anyio.current_time() - cached_at < SERVES:
+            if self._cache is not None:
+                cached_at, cached_hosts, members = self._cache
+                if cached_hosts == hosts and anyio.current_time() - cached_at < CACHE_SECONDS:
                     return members
             names = await self._targets.named(hosts)
-            statuses = await self._targets.standing()
+            statuses = await self._targets.statuses()
             members = tuple(
                 BalancerMember(
                     name=host.name,
@@ -90,33 +90,33 @@ class AwsBalancer:
                     check=status.check,
                 )
                 for host in hosts
-                for status in [statuses.get(names.get(host.name, ""), OUT)]
+                for status in [statuses.get(names.get(host.name, ""), NOT_REGISTERED)]
             )
-            self._read = anyio.current_time(), hosts, members
+            self._cache = anyio.current_time(), hosts, members
             return members
 
-    async def given(self, name: str) -> int | None:
-        seen = self._seen.setdefault(name, set())
+    async def connection_count(self, name: str) -> int | None:
+        seen = self._seen_peers.setdefault(name, set())
         if self._sources is None:
             self._sources = await self._targets.sources()
-        peers = await self._records.connected(name, self._port)
+        peers = await self._records.connected_peers(name, self._port)
         seen |= {p for p in peers if not self._sources or p.rpartition(":")[0] in self._sources}
         return len(seen)
 
     async def drain(self, name: str, epoch: int, since: float | None = None) -> None:
         target = await self._target(name)
-        await self._targets.may_leave(target)
+        await self._targets.check_can_deregister(target)
         self._sources = await self._targets.sources()  # they may change, and AWS may refuse
-        await self._records.put_on_record(name, epoch, "drain", name, since)
+        await self._records.record_drain_state(name, epoch, "drain", name, since)
         await self._targets.deregister(target)
-        self._read = None
+        self._cache = None
 
     async def enable(self, name: str, epoch: int) -> None:
         target = await self._target(name)
-        await self._records.put_on_record(name, epoch, "returns", name)
+        await self._records.record_drain_state(name, epoch, "returns", name)
         await self._targets.register(target)
-        self._read = None
-        await self._records.put_on_record(name, epoch, "ready", name)
+        self._cache = None
+        await self._records.record_drain_state(name, epoch, "ready", name)
 
     async def add(self, name: str, address: str, epoch: int) -> None:
         """Do nothing: every control plane host is already a member, and `enable` registers it."""
@@ -127,7 +127,7 @@ class AwsBalancer:
         target = (await self._targets.named([host])).get(name) if host else None
         if target is not None:
             await self._targets.deregister(target)
-        self._read = None
+        self._cache = None
 
     async def _target(self, name: str) -> str:
         hosts = [h for h in self._hosts() if h.name == name]

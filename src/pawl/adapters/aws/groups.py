@@ -20,40 +20,40 @@ from pawl.model.errors import StepFailed
 from pawl.model.version import Version
 from pawl.ports.machines import Checksums
 
-NAME, VERSION, EPOCH = "pawl:name", "pawl:kubernetes", "pawl:epoch"
-FLAGS = "pawl:flags:"
+NAME_TAG, VERSION_TAG, EPOCH_TAG = "pawl:name", "pawl:kubernetes", "pawl:epoch"
+FLAGS_TAG_PREFIX = "pawl:flags:"
 """Tags that an instance gets at launch: its name, the Kubernetes version, the fencing epoch, and
-the extra flags of each component (`FLAGS` followed by the component name)."""
-REPLACES = "pawl:replaces"
+the extra flags of each component (`FLAGS_TAG_PREFIX` followed by the component name)."""
+REPLACES_TAG = "pawl:replaces"
 """The tag that records which instance pawl created this one to replace."""
-SHA256 = "pawl:sha256:"
+SHA256_TAG_PREFIX = "pawl:sha256:"
 """The prefix of the tags `pawl:sha256:VERSION:COMPONENT:FILE`, which the first boot verifies its
 downloads against. The version is in the key because a group has two releases during an upgrade."""
-WANTS, HOLDS = "pawl:wants", "pawl:holds"
+TARGET_SIZE_TAG, SUSPENDED_TAG = "pawl:wants", "pawl:holds"
 """Group-only tags that record the target size including the new instance, and the Auto Scaling
 processes that pawl suspended."""
-SCALES = ("AlarmNotification", "ScheduledActions")
+SCALING_PROCESSES = ("AlarmNotification", "ScheduledActions")
 """Auto Scaling processes that resize a group based on load or on a schedule."""
-INTERFERE = ("AZRebalance", "InstanceRefresh", *SCALES)
+INTERFERING_PROCESSES = ("AZRebalance", "InstanceRefresh", *SCALING_PROCESSES)
 """Auto Scaling processes that could launch instances, or terminate them without a drain, while pawl
 replaces instances."""
-REGISTERS = "AddToLoadBalancer"
+REGISTRATION_PROCESS = "AddToLoadBalancer"
 """The Auto Scaling process that registers a new instance with the group's load balancers, even if
 the instance is not ready."""
-JUDGES = "HealthCheck"
+HEALTH_CHECK_PROCESS = "HealthCheck"
 """The Auto Scaling process that marks instances unhealthy. With ELB health checks, this includes
 instances that pawl has deregistered or not registered yet."""
-SPARE = {JUDGES, "ReplaceUnhealthy"}
+HEALTH_REPLACEMENT_PROCESSES = {HEALTH_CHECK_PROCESS, "ReplaceUnhealthy"}
 """While either of these processes is suspended, a group does not terminate unhealthy instances."""
-REFRESHED = ("Successful", "Failed", "Cancelled", "RollbackFailed", "RollbackSuccessful")
+FINAL_REFRESH_STATES = ("Successful", "Failed", "Cancelled", "RollbackFailed", "RollbackSuccessful")
 """States of an instance refresh that has ended."""
-GOES = ("Terminat", "Detach", "Warmed")
+INACTIVE_STATE_PREFIXES = ("Terminat", "Detach", "Warmed")
 """Lifecycle state prefixes of instances that are leaving the group or are in its warm pool."""
 
 
-_A_NAME = re.compile(r"[a-z0-9][a-z0-9.-]{0,62}")
-_A_VERSION = re.compile(r"\d{1,4}\.\d{1,4}\.\d{1,4}")
-AT_ONCE = 200
+_NAME_PATTERN = re.compile(r"[a-z0-9][a-z0-9.-]{0,62}")
+_VERSION_PATTERN = re.compile(r"\d{1,4}\.\d{1,4}\.\d{1,4}")
+MAX_FILTER_VALUES = 200
 """Maximum number of values that EC2 accepts in one filter."""
 
 
@@ -69,14 +69,14 @@ class Instance(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def name(self) -> str:
         """Return the name from the instance's tag, or the instance ID if pawl did not name it."""
-        tag = self.tags.get(NAME, "")
-        return tag if _A_NAME.fullmatch(tag) else self.id
+        tag = self.tags.get(NAME_TAG, "")
+        return tag if _NAME_PATTERN.fullmatch(tag) else self.id
 
     @property
     def version(self) -> str:
         """Return the Kubernetes version that the instance was launched with, or "" if untagged."""
-        tag = self.tags.get(VERSION, "")
-        return tag if _A_VERSION.fullmatch(tag) else ""
+        tag = self.tags.get(VERSION_TAG, "")
+        return tag if _VERSION_PATTERN.fullmatch(tag) else ""
 
 
 class Group(msgspec.Struct, frozen=True, kw_only=True):
@@ -84,7 +84,7 @@ class Group(msgspec.Struct, frozen=True, kw_only=True):
 
     name: str
     desired: int
-    most: int
+    max_size: int
     template: str
     suspended: tuple[str, ...]
     balancers: frozenset[str]
@@ -95,12 +95,12 @@ class Group(msgspec.Struct, frozen=True, kw_only=True):
     instances: tuple[Instance, ...]
 
     @property
-    def holds(self) -> tuple[str, ...]:
+    def suspended_by_pawl(self) -> tuple[str, ...]:
         """Return the Auto Scaling processes that pawl suspended."""
-        allowed = (*INTERFERE, REGISTERS, JUDGES)
-        return tuple(p for p in self.tags.get(HOLDS, "").split() if p in allowed)
+        allowed = (*INTERFERING_PROCESSES, REGISTRATION_PROCESS, HEALTH_CHECK_PROCESS)
+        return tuple(p for p in self.tags.get(SUSPENDED_TAG, "").split() if p in allowed)
 
-    def goes_on(self, *, over: bool) -> tuple[str, ...]:
+    def processes_to_resume(self, *, over: bool) -> tuple[str, ...]:
         """Return the suspended Auto Scaling processes to resume when a run stops.
 
         If the run has ended (`over`), these are all processes that pawl suspended. If it is only
@@ -108,18 +108,22 @@ class Group(msgspec.Struct, frozen=True, kw_only=True):
         change the group size, which a resumed run uses to detect the pending instance.
         """
         if over:
-            return self.holds
-        return () if NAME in self.tags else tuple(p for p in self.holds if p in SCALES)
+            return self.suspended_by_pawl
+        return (
+            ()
+            if NAME_TAG in self.tags
+            else tuple(p for p in self.suspended_by_pawl if p in SCALING_PROCESSES)
+        )
 
-    def interfering(self, balancer: str) -> tuple[str, ...]:
+    def processes_to_suspend(self, balancer: str) -> tuple[str, ...]:
         """Return the Auto Scaling processes to suspend while pawl replaces instances.
 
         `balancer` is the load balancer that pawl registers API servers with. If the group also uses
         other load balancers, automatic registration stays on, because pawl does not manage those.
         """
-        health_checks = (JUDGES,) if "ELB" in self.checked else ()
-        registration = (REGISTERS,) if self.balancers == {balancer} else ()
-        return (*INTERFERE, *health_checks, *registration)
+        health_checks = (HEALTH_CHECK_PROCESS,) if "ELB" in self.checked else ()
+        registration = (REGISTRATION_PROCESS,) if self.balancers == {balancer} else ()
+        return (*INTERFERING_PROCESSES, *health_checks, *registration)
 
     def named(self, name: str) -> Instance | None:
         """Return the instance with this name, if any. Raise `StepFailed` if the name is
@@ -129,11 +133,11 @@ class Group(msgspec.Struct, frozen=True, kw_only=True):
             raise StepFailed(
                 f"{len(found)} instances in the group {self.name} are named {name}: "
                 f"{', '.join(i.id for i in found)}. Terminate the unused instance with "
-                f"`{ending('INSTANCE')}`, then: pawl resume."
+                f"`{terminate_command('INSTANCE')}`, then: pawl resume."
             )
         return found[0] if found else None
 
-    def makes(self, runs: Mapping[str, str]) -> str:
+    def version_tag_update(self, runs: Mapping[str, str]) -> str:
         """Return the new value of the group's version tag, or "" if it is current or absent.
 
         The tag applies to instances that the group launches on its own, so it must name the oldest
@@ -141,13 +145,13 @@ class Group(msgspec.Struct, frozen=True, kw_only=True):
         covers no instance, the launch versions are used, although an in-place upgrade does not
         update them.
         """
-        tagged = self.tags.get(VERSION, "")
+        tagged = self.tags.get(VERSION_TAG, "")
         running = [runs[i.name] for i in self.instances if i.name in runs]
         known = running or [i.version for i in self.instances if i.version]
         oldest = min(known, key=Version.parse, default=tagged)
         return oldest if tagged and oldest != tagged else ""
 
-    def usual(self) -> dict[str, str]:
+    def default_tags(self) -> dict[str, str]:
         """Return the tags for instances that the group launches on its own to replace failed ones.
 
         The tags come from the instance with the oldest version, which is compatible with all
@@ -163,20 +167,20 @@ class Group(msgspec.Struct, frozen=True, kw_only=True):
         return {
             k: v
             for k, v in oldest.tags.items()
-            if k == VERSION or (same_version and k.startswith(FLAGS))
+            if k == VERSION_TAG or (same_version and k.startswith(FLAGS_TAG_PREFIX))
         }
 
 
 def checksum_tags(version: str, checksums: Checksums) -> dict[str, str]:
     """Return the tags that pass the checksums of a release to new machines."""
     return {
-        f"{SHA256}{version}:{component}:{file}": sha256
+        f"{SHA256_TAG_PREFIX}{version}:{component}:{file}": sha256
         for component, files in checksums.items()
         for file, sha256 in files.items()
     }
 
 
-def ending(instance: str) -> str:
+def terminate_command(instance: str) -> str:
     """Return the AWS CLI command that terminates an instance and shrinks its group.
 
     Without the decrement, AWS would launch a replacement that pawl did not request.
@@ -187,7 +191,7 @@ def ending(instance: str) -> str:
     )
 
 
-async def read(aws: Aws, name: str) -> Group:
+async def describe(aws: Aws, name: str) -> Group:
     """Fetch an Auto Scaling group and its instances. Raise `StepFailed` if it does not exist."""
     response = await aws(
         "autoscaling", "describe_auto_scaling_groups", AutoScalingGroupNames=[name]
@@ -198,12 +202,12 @@ async def read(aws: Aws, name: str) -> Group:
     lifecycles = {
         str(i["InstanceId"]): str(i["LifecycleState"])
         for i in group.get("Instances", ())
-        if not str(i["LifecycleState"]).startswith(GOES)
+        if not str(i["LifecycleState"]).startswith(INACTIVE_STATE_PREFIXES)
     }
     return Group(
         name=name,
         desired=int(group["DesiredCapacity"]),
-        most=int(group["MaxSize"]),
+        max_size=int(group["MaxSize"]),
         template=_template(group),
         suspended=tuple(str(p["ProcessName"]) for p in group.get("SuspendedProcesses", ())),
         balancers=_balancers(group),
@@ -213,10 +217,10 @@ async def read(aws: Aws, name: str) -> Group:
     )
 
 
-async def refreshed(aws: Aws, name: str) -> str:
+async def active_refresh(aws: Aws, name: str) -> str:
     """Describe the group's active instance refresh and how to cancel it; "" if there is none."""
     response = await aws("autoscaling", "describe_instance_refreshes", AutoScalingGroupName=name)
-    if all(r["Status"] in REFRESHED for r in response.get("InstanceRefreshes", ())):
+    if all(r["Status"] in FINAL_REFRESH_STATES for r in response.get("InstanceRefreshes", ())):
         return ""
     cancel = f"aws autoscaling cancel-instance-refresh --auto-scaling-group-name {quote(name)}"
     return f"an instance refresh of the group {name} (to cancel it: {cancel})"
@@ -231,10 +235,10 @@ async def _instances(aws: Aws, lifecycles: Mapping[str, str]) -> tuple[Instance,
     found: list[Mapping[str, Any]] = []
     remaining: Sequence[str] = sorted(lifecycles)
     while remaining:
-        filters = [{"Name": "instance-id", "Values": [*remaining[:AT_ONCE]]}]
+        filters = [{"Name": "instance-id", "Values": [*remaining[:MAX_FILTER_VALUES]]}]
         response = await aws("ec2", "describe_instances", Filters=filters)
         found += [i for r in response.get("Reservations", ()) for i in r["Instances"]]
-        remaining = remaining[AT_ONCE:]
+        remaining = remaining[MAX_FILTER_VALUES:]
     return tuple(
         Instance(
             id=str(instance["InstanceId"]),
@@ -248,8 +252,8 @@ async def _instances(aws: Aws, lifecycles: Mapping[str, str]) -> tuple[Instance,
     )
 
 
-def _tags(thing: Mapping[str, Any]) -> dict[str, str]:
-    return {str(t["Key"]): str(t.get("Value", "")) for t in thing.get("Tags", ())}
+def _tags(resource: Mapping[str, Any]) -> dict[str, str]:
+    return {str(t["Key"]): str(t.get("Value", "")) for t in resource.get("Tags", ())}
 
 
 def _balancers(group: Mapping[str, Any]) -> frozenset[str]:
@@ -265,27 +269,33 @@ def _template(group: Mapping[str, Any]) -> str:
     return str(template.get("Version", ""))
 
 
-async def write(aws: Aws, group: str, tags: Mapping[str, str], *, born: bool) -> None:
-    """Set tags on the group. With `born`, they also propagate to new instances."""
+async def write_tags(aws: Aws, group: str, tags: Mapping[str, str], *, propagate: bool) -> None:
+    """Set tags on the group. With `propagate`, they also propagate to new instances."""
     if tags:
-        await aws("autoscaling", "create_or_update_tags", Tags=_of(group, tags, born=born))
+        await aws(
+            "autoscaling",
+            "create_or_update_tags",
+            Tags=_tag_arguments(group, tags, propagate=propagate),
+        )
 
 
-async def wipe(aws: Aws, group: Group, *keys: str) -> None:
+async def delete_tags(aws: Aws, group: Group, *keys: str) -> None:
     """Delete these tags from the group, skipping any that are not set."""
     present = {k: group.tags[k] for k in keys if k in group.tags}
     if present:
-        await aws("autoscaling", "delete_tags", Tags=_of(group.name, present, born=False))
+        await aws(
+            "autoscaling", "delete_tags", Tags=_tag_arguments(group.name, present, propagate=False)
+        )
 
 
-def _of(group: str, tags: Mapping[str, str], *, born: bool) -> list[dict[str, Any]]:
+def _tag_arguments(group: str, tags: Mapping[str, str], *, propagate: bool) -> list[dict[str, Any]]:
     return [
         {
             "ResourceId": group,
             "ResourceType": "auto-scaling-group",
             "Key": key,
             "Value": value,
-            "PropagateAtLaunch": born,
+            "PropagateAtLaunch": propagate,
         }
         for key, value in tags.items()
     ]

@@ -10,9 +10,9 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-from pawl.adapters.files import alone, write_atomic
+from pawl.adapters.files import lock_for_update, write_atomic
 
-_PRINTED = re.compile(
+_KEY_BLOCK = re.compile(
     r"-----BEGIN SSH HOST KEY KEYS-----(.*?)-----END SSH HOST KEY KEYS-----", re.DOTALL
 )
 _KEY = re.compile(
@@ -20,9 +20,9 @@ _KEY = re.compile(
 )
 
 
-def printed(console: str) -> tuple[str, ...]:
+def parse_host_keys(console: str) -> tuple[str, ...]:
     """Extract the public host keys ("TYPE KEY") from the latest key block in console output."""
-    blocks = _PRINTED.findall(console)
+    blocks = _KEY_BLOCK.findall(console)
     return tuple(dict.fromkeys(" ".join(k) for k in _KEY.findall(blocks[-1]))) if blocks else ()
 
 
@@ -33,9 +33,9 @@ class KnownHosts:
         self._file = file.resolve()  # often a symlink into a dotfiles directory
         self._port = port
 
-    def knows(self, address: str, machine: str) -> bool:
+    def has_key(self, address: str, machine: str) -> bool:
         """Return whether `put` has stored a key for this machine at exactly this address."""
-        lines = (line for line in self._lines() if self._is_of(address, line))
+        lines = (line for line in self._lines() if self._matches_address(address, line))
         return any(line.endswith(f" {machine}") for line in lines)
 
     def put(self, address: str, keys: tuple[str, ...], machine: str) -> None:
@@ -44,8 +44,8 @@ class KnownHosts:
         Clouds reuse the addresses of terminated machines. Each line's comment names the machine.
         """
         new = [f"{self._pattern(address)} {key} {machine}" for key in keys]
-        with alone(self._file):  # the clusters of a fleet may share one file
-            kept = [line for line in self._lines() if not self._is_of(address, line)]
+        with lock_for_update(self._file):  # the clusters of a fleet may share one file
+            kept = [line for line in self._lines() if not self._matches_address(address, line)]
             text = "".join(f"{line}\n" for line in [*kept, *new])
             mode = self._file.stat().st_mode & 0o777 if self._file.exists() else 0o644
             write_atomic(self._file, text.encode(), mode)
@@ -53,7 +53,7 @@ class KnownHosts:
     def _pattern(self, address: str) -> str:
         return address if self._port == 22 else f"[{address}]:{self._port}"
 
-    def _is_of(self, address: str, line: str) -> bool:
+    def _matches_address(self, address: str, line: str) -> bool:
         return line.split(" ", 1)[0] == self._pattern(address)
 
     def _lines(self) -> list[str]:

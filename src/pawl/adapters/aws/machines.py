@@ -23,28 +23,28 @@ import anyio
 from msgspec.structs import replace
 
 from pawl.adapters.aws import groups
-from pawl.adapters.aws.api import Aws, AwsRefused
-from pawl.adapters.aws.groups import Group, Instance, ending
+from pawl.adapters.aws.api import Aws, AwsError
+from pawl.adapters.aws.groups import Group, Instance, terminate_command
 from pawl.model.errors import Refused, StepFailed, Temporary, Unreachable
 from pawl.model.facts.cluster import Machine
 from pawl.model.settings.aws import AwsGroupConfig
-from pawl.model.settings.layout import OF_ROLE
-from pawl.ports.machines import Checksums, Image
+from pawl.model.settings.layout import COMPONENTS_BY_ROLE
+from pawl.ports.machines import Checksums, MachineImage
 
-LOOK_EVERY = 5.0
+POLL_SECONDS = 5.0
 """Seconds between polls of a new instance, which takes about a minute to boot."""
-SHOWS = 30
+CONSISTENCY_SECONDS = 30
 """Maximum seconds to wait for a change to become visible in the AWS API."""
 
 
-class Arrivals(Protocol):
+class HostAccess(Protocol):
     """Establishes trusted SSH access to a new machine."""
 
-    def knows(self, instance: str, address: str) -> bool:
+    def has_host_key(self, instance: str, address: str) -> bool:
         """Return whether the host key of the instance at this address is already trusted."""
         ...
 
-    async def greet(self, instance: str, name: str, address: str) -> None:
+    async def verify_login(self, instance: str, name: str, address: str) -> None:
         """Obtain the instance's host key out of band, then log in over SSH to verify the key.
 
         Raises:
@@ -66,43 +66,45 @@ class AwsMachines:
         self,
         aws: Aws,
         config: Sequence[AwsGroupConfig],
-        arrivals: Arrivals,
-        seconds: float,
+        host_access: HostAccess,
+        timeout_seconds: float,
         balancer: str = "",
     ) -> None:
         self._aws = aws
         self._config = config
-        self._arrivals = arrivals
-        self._seconds = seconds
+        self._host_access = host_access
+        self._timeout_seconds = timeout_seconds
         self._balancer = balancer
-        self._growing: Mapping[str, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._scale_up_locks: Mapping[str, asyncio.Lock] = defaultdict(asyncio.Lock)
         """One lock per group. Adding one instance at a time makes the new instance identifiable."""
 
     async def list(self) -> tuple[Machine, ...]:
         found: list[Machine] = []
         for config in self._config:
-            group = await groups.read(self._aws, config.name)
-            refresh = await groups.refreshed(self._aws, config.name)
-            found += [replace(self._fact(config, i), replaced_by=refresh) for i in group.instances]
+            group = await groups.describe(self._aws, config.name)
+            refresh = await groups.active_refresh(self._aws, config.name)
+            found += [
+                replace(self._to_machine(config, i), replaced_by=refresh) for i in group.instances
+            ]
         return tuple(found)
 
-    async def add(self, name: str, role: str, pool: str, image: Image) -> Machine:
+    async def add(self, name: str, role: str, pool: str, image: MachineImage) -> Machine:
         config = self._group_for(role, pool)
-        async with self._growing[config.name]:
-            deadline = anyio.current_time() + self._seconds
-            group = await groups.read(self._aws, config.name)
+        async with self._scale_up_locks[config.name]:
+            deadline = anyio.current_time() + self._timeout_seconds
+            group = await groups.describe(self._aws, config.name)
             if group.named(name) is None:
-                await self._grow(group, name, image)
-            instance = await self._in_service(config.name, name, deadline)
-            await self._settle(config.name)
-        _verify(instance, name, image)
-        await self._answers(instance, deadline)
-        return self._fact(config, instance)
+                await self._scale_up(group, name, image)
+            instance = await self._wait_in_service(config.name, name, deadline)
+            await self._reset_launch_tags(config.name)
+        _verify_launch_tags(instance, name, image)
+        await self._wait_for_ssh(instance, deadline)
+        return self._to_machine(config, instance)
 
-    async def may_replace(self, name: str, image: Image) -> None:
+    async def check_replaceable(self, name: str, image: MachineImage) -> None:
         await self.replace(name, image)  # always raises Refused
 
-    async def replace(self, name: str, image: Image) -> Machine:
+    async def replace(self, name: str, image: MachineImage) -> Machine:
         raise Refused(
             [
                 f"an Auto Scaling group cannot recreate {name} with the same disk and address. "
@@ -113,34 +115,36 @@ class AwsMachines:
 
     async def remove(self, name: str) -> None:
         for config in self._config:
-            group = await groups.read(self._aws, config.name)
+            group = await groups.describe(self._aws, config.name)
             if (found := group.named(name)) is None:
                 continue
-            await self._hold(group)
-            await self._end(group, found)
-            deadline = anyio.current_time() + self._seconds
-            while (await groups.read(self._aws, config.name)).named(name) is not None:
+            await self._suspend_processes(group)
+            await self._terminate(group, found)
+            deadline = anyio.current_time() + self._timeout_seconds
+            while (await groups.describe(self._aws, config.name)).named(name) is not None:
                 if anyio.current_time() >= deadline:
                     raise Temporary(
-                        f"AWS has not started to terminate {name} ({found.id}).", LOOK_EVERY
+                        f"AWS has not started to terminate {name} ({found.id}).", POLL_SECONDS
                     )
-                await anyio.sleep(LOOK_EVERY)
-            await self._settle(config.name)
+                await anyio.sleep(POLL_SECONDS)
+            await self._reset_launch_tags(config.name)
 
-    async def held(self, runs: Mapping[str, str], *, over: bool = True) -> tuple[str, ...]:
+    async def pending_cleanup(
+        self, versions: Mapping[str, str], *, run_ended: bool = True
+    ) -> tuple[str, ...]:
         messages: list[str] = []
         for config in self._config:
-            group = await groups.read(self._aws, config.name)
-            if processes := group.goes_on(over=over):
+            group = await groups.describe(self._aws, config.name)
+            if processes := group.processes_to_resume(over=run_ended):
                 messages.append(f"The group {group.name} resumes {', '.join(processes)}.")
-            if not over:
+            if not run_ended:
                 continue
-            if refresh := await groups.refreshed(self._aws, config.name):
+            if refresh := await groups.active_refresh(self._aws, config.name):
                 messages.append(f"Machines are being terminated without a drain by {refresh}.")
-            if release := group.makes(runs):
+            if release := group.version_tag_update(versions):
                 messages.append(f"The group {group.name} now launches machines with {release}.")
-            pending = group.named(group.tags.get(groups.NAME, ""))
-            if group.tags.get(groups.WANTS) == str(group.desired) and pending is None:
+            pending = group.named(group.tags.get(groups.NAME_TAG, ""))
+            if group.tags.get(groups.TARGET_SIZE_TAG) == str(group.desired) and pending is None:
                 messages.append(
                     f"The desired capacity of the group {group.name} was raised by one to "
                     f"{group.desired}, but AWS has not launched the instance yet: restore the "
@@ -148,18 +152,18 @@ class AwsMachines:
                 )
         return tuple(messages)
 
-    async def give_back(
+    async def clean_up(
         self,
-        runs: Mapping[str, str],
+        versions: Mapping[str, str],
         *,
-        over: bool = True,
+        run_ended: bool = True,
         checksums: Mapping[str, Checksums] | None = None,
     ) -> None:
         for config in self._config:
-            group = await groups.read(self._aws, config.name)
-            if over:
-                await self._set_release(group, runs, checksums or {})
-            if not (processes := group.goes_on(over=over)):
+            group = await groups.describe(self._aws, config.name)
+            if run_ended:
+                await self._set_release(group, versions, checksums or {})
+            if not (processes := group.processes_to_resume(over=run_ended)):
                 continue
             await self._aws(
                 "autoscaling",
@@ -167,17 +171,24 @@ class AwsMachines:
                 AutoScalingGroupName=group.name,
                 ScalingProcesses=[*processes],
             )
-            if over:
-                flags = [k for k in group.tags if k.startswith(groups.FLAGS)]
-                progress_tags = (groups.NAME, groups.REPLACES, groups.WANTS, groups.HOLDS)
-                await groups.wipe(self._aws, group, *progress_tags, *flags)
-            else:
-                still_suspended = " ".join(p for p in group.holds if p not in processes)
-                await groups.write(
-                    self._aws, group.name, {groups.HOLDS: still_suspended}, born=False
+            if run_ended:
+                flags = [k for k in group.tags if k.startswith(groups.FLAGS_TAG_PREFIX)]
+                progress_tags = (
+                    groups.NAME_TAG,
+                    groups.REPLACES_TAG,
+                    groups.TARGET_SIZE_TAG,
+                    groups.SUSPENDED_TAG,
                 )
-            for _ in range(SHOWS):
-                if not (await groups.read(self._aws, config.name)).goes_on(over=over):
+                await groups.delete_tags(self._aws, group, *progress_tags, *flags)
+            else:
+                still_suspended = " ".join(p for p in group.suspended_by_pawl if p not in processes)
+                await groups.write_tags(
+                    self._aws, group.name, {groups.SUSPENDED_TAG: still_suspended}, propagate=False
+                )
+            for _ in range(CONSISTENCY_SECONDS):
+                if not (await groups.describe(self._aws, config.name)).processes_to_resume(
+                    over=run_ended
+                ):
                     break
                 await anyio.sleep(1.0)
 
@@ -185,18 +196,22 @@ class AwsMachines:
         self, group: Group, runs: Mapping[str, str], checksums: Mapping[str, Checksums]
     ) -> None:
         """Set the version and checksums for machines that the group launches on its own."""
-        release = group.makes(runs) or group.tags.get(groups.VERSION)
+        release = group.version_tag_update(runs) or group.tags.get(groups.VERSION_TAG)
         if not release:
             return
-        pinned = [key for key in group.tags if key.startswith(groups.SHA256)]
-        stale = [key for key in pinned if not key.startswith(f"{groups.SHA256}{release}:")]
-        tags = {} if release == group.tags.get(groups.VERSION) else {groups.VERSION: release}
+        pinned = [key for key in group.tags if key.startswith(groups.SHA256_TAG_PREFIX)]
+        stale = [
+            key for key in pinned if not key.startswith(f"{groups.SHA256_TAG_PREFIX}{release}:")
+        ]
+        tags = (
+            {} if release == group.tags.get(groups.VERSION_TAG) else {groups.VERSION_TAG: release}
+        )
         if pinned == stale:  # no checksums for this release yet, as after an in-place upgrade
             for instance in group.instances:
                 if runs.get(instance.name) == release:
                     tags |= groups.checksum_tags(release, checksums.get(instance.name, {}))
-        await groups.write(self._aws, group.name, tags, born=True)
-        await groups.wipe(self._aws, group, *stale)
+        await groups.write_tags(self._aws, group.name, tags, propagate=True)
+        await groups.delete_tags(self._aws, group, *stale)
 
     # -- scaling up ------------------------------------------------------------------------------
 
@@ -206,7 +221,7 @@ class AwsMachines:
                 return config
         raise Refused([f"no group in aws.groups has the role {role} and the pool {pool}; add one"])
 
-    async def _grow(self, group: Group, name: str, image: Image) -> None:
+    async def _scale_up(self, group: Group, name: str, image: MachineImage) -> None:
         """Increase the group's desired capacity by one.
 
         The absolute target size is stored in a tag first, so a retry after a crash requests the
@@ -220,27 +235,35 @@ class AwsMachines:
                     "version number"
                 ]
             )
-        await self._hold(group)
+        await self._suspend_processes(group)
         target_size = group.desired + 1
-        if group.tags.get(groups.NAME) == name and group.tags.get(groups.WANTS, "").isdecimal():
-            target_size = int(group.tags[groups.WANTS])
-        if target_size > group.most:
+        if (
+            group.tags.get(groups.NAME_TAG) == name
+            and group.tags.get(groups.TARGET_SIZE_TAG, "").isdecimal()
+        ):
+            target_size = int(group.tags[groups.TARGET_SIZE_TAG])
+        if target_size > group.max_size:
             raise Refused(
                 [
-                    f"the group {group.name} is limited to {group.most} instances and needs one "
+                    f"the group {group.name} is limited to {group.max_size} instances and needs "
+                    "one "
                     "more during a replacement: raise its max_size by one"
                 ]
             )
         launch_tags = {
-            groups.NAME: name,
-            groups.VERSION: image.versions["kubernetes"],
-            groups.EPOCH: str(image.epoch),
-            groups.REPLACES: image.replaces,
-            **{f"{groups.FLAGS}{c}": " ".join(flags) for c, flags in image.flags.items()},
+            groups.NAME_TAG: name,
+            groups.VERSION_TAG: image.versions["kubernetes"],
+            groups.EPOCH_TAG: str(image.epoch),
+            groups.REPLACES_TAG: image.replaces,
+            **{
+                f"{groups.FLAGS_TAG_PREFIX}{c}": " ".join(flags) for c, flags in image.flags.items()
+            },
             **groups.checksum_tags(image.versions["kubernetes"], image.checksums),
         }
-        await groups.write(self._aws, group.name, {groups.WANTS: str(target_size)}, born=False)
-        await groups.write(self._aws, group.name, launch_tags, born=True)
+        await groups.write_tags(
+            self._aws, group.name, {groups.TARGET_SIZE_TAG: str(target_size)}, propagate=False
+        )
+        await groups.write_tags(self._aws, group.name, launch_tags, propagate=True)
         if group.desired < target_size:
             await self._aws(
                 "autoscaling",
@@ -250,19 +273,20 @@ class AwsMachines:
                 HonorCooldown=False,
             )
 
-    async def _in_service(self, group: str, name: str, deadline: float) -> Instance:
+    async def _wait_in_service(self, group: str, name: str, deadline: float) -> Instance:
         """Wait until the instance is running and InService, with all lifecycle hooks completed."""
         while True:
-            found = (await groups.read(self._aws, group)).named(name)
+            found = (await groups.describe(self._aws, group)).named(name)
             if found and found.lifecycle == "InService" and found.state == "running":
                 return found
             if anyio.current_time() >= deadline:
                 status = f"is still {found.lifecycle}" if found else "has not been launched"
                 raise StepFailed(
-                    f"{name} {status} {self._seconds:.0f} s after the group {group} was scaled up. "
+                    f"{name} {status} {self._timeout_seconds:.0f} s after the group {group} was "
+                    "scaled up. "
                     f"{await self._last_activity(group)}Then: pawl resume."
                 )
-            await anyio.sleep(LOOK_EVERY)
+            await anyio.sleep(POLL_SECONDS)
 
     async def _last_activity(self, group: str) -> str:
         """Return the status of the group's latest scaling activity as a sentence, or ""."""
@@ -275,20 +299,22 @@ class AwsMachines:
                 return f"AWS reports: {status.rstrip('.')}. "
         return ""
 
-    async def _answers(self, made: Instance, deadline: float) -> None:
+    async def _wait_for_ssh(self, instance: Instance, deadline: float) -> None:
         while True:
             try:
-                return await self._arrivals.greet(made.id, made.name, made.address)
+                return await self._host_access.verify_login(
+                    instance.id, instance.name, instance.address
+                )
             except Unreachable as error:
                 if anyio.current_time() >= deadline:
                     raise StepFailed(
-                        f"{made.name} ({made.id}) is running, but SSH login fails: {error}"
+                        f"{instance.name} ({instance.id}) is running, but SSH login fails: {error}"
                     ) from error
-            await anyio.sleep(LOOK_EVERY)
+            await anyio.sleep(POLL_SECONDS)
 
     # -- scaling down ----------------------------------------------------------------------------
 
-    async def _end(self, group: Group, instance: Instance) -> None:
+    async def _terminate(self, group: Group, instance: Instance) -> None:
         try:
             await self._aws(
                 "autoscaling",
@@ -296,30 +322,32 @@ class AwsMachines:
                 InstanceId=instance.id,
                 ShouldDecrementDesiredCapacity=True,
             )
-        except AwsRefused as error:
+        except AwsError as error:
             if error.code == "ValidationError" and "min size" in str(error).lower():
                 raise StepFailed(
                     f"the group {group.name} is at its minimum size, so {instance.name} cannot be "
                     "removed without a replacement: lower its min_size by one, then: pawl resume."
                 ) from error
-            if (await groups.read(self._aws, group.name)).named(instance.name) is not None:
+            if (await groups.describe(self._aws, group.name)).named(instance.name) is not None:
                 raise
 
     # -- suspending Auto Scaling processes -------------------------------------------------------
 
-    async def _hold(self, group: Group) -> None:
+    async def _suspend_processes(self, group: Group) -> None:
         """Suspend the Auto Scaling processes that would interfere with a replacement.
 
         The processes are recorded in a tag first. A stale tag is cleaned up later, whereas an
         unrecorded process would stay suspended forever. Processes that someone else suspended are
         not recorded, so pawl never resumes them.
         """
-        interfering = group.interfering(self._balancer)
-        new = [p for p in interfering if p not in (*group.suspended, *group.holds)]
+        interfering = group.processes_to_suspend(self._balancer)
+        new = [p for p in interfering if p not in (*group.suspended, *group.suspended_by_pawl)]
         if new:
-            recorded = " ".join([*group.holds, *new])
-            await groups.write(self._aws, group.name, {groups.HOLDS: recorded}, born=False)
-        if to_suspend := [p for p in (*group.holds, *new) if p not in group.suspended]:
+            recorded = " ".join([*group.suspended_by_pawl, *new])
+            await groups.write_tags(
+                self._aws, group.name, {groups.SUSPENDED_TAG: recorded}, propagate=False
+            )
+        if to_suspend := [p for p in (*group.suspended_by_pawl, *new) if p not in group.suspended]:
             await self._aws(
                 "autoscaling",
                 "suspend_processes",
@@ -327,20 +355,26 @@ class AwsMachines:
                 ScalingProcesses=to_suspend,
             )
 
-    async def _settle(self, name: str) -> None:
+    async def _reset_launch_tags(self, name: str) -> None:
         """Reset the group's launch tags to match its oldest instance, and remove the name tag."""
-        group = await groups.read(self._aws, name)
-        defaults = {k: v for k, v in group.usual().items() if group.tags.get(k) != v}
-        await groups.write(self._aws, name, defaults, born=True)
-        flags = [k for k in group.tags if k.startswith(groups.FLAGS) and k not in group.usual()]
-        await groups.wipe(self._aws, group, groups.NAME, groups.REPLACES, groups.WANTS, *flags)
+        group = await groups.describe(self._aws, name)
+        defaults = {k: v for k, v in group.default_tags().items() if group.tags.get(k) != v}
+        await groups.write_tags(self._aws, name, defaults, propagate=True)
+        flags = [
+            k
+            for k in group.tags
+            if k.startswith(groups.FLAGS_TAG_PREFIX) and k not in group.default_tags()
+        ]
+        await groups.delete_tags(
+            self._aws, group, groups.NAME_TAG, groups.REPLACES_TAG, groups.TARGET_SIZE_TAG, *flags
+        )
 
-    def _fact(self, config: AwsGroupConfig, instance: Instance) -> Machine:
+    def _to_machine(self, config: AwsGroupConfig, instance: Instance) -> Machine:
         """Convert an instance to a `Machine`.
 
         An instance that pawl launched counts as running only after its SSH host key is trusted.
         """
-        launched_by_pawl = groups.NAME in instance.tags
+        launched_by_pawl = groups.NAME_TAG in instance.tags
         in_service = instance.lifecycle == "InService" and instance.state == "running"
         return Machine(
             name=instance.name,
@@ -348,30 +382,33 @@ class AwsMachines:
             roles=(config.role,),
             pool=config.pool,
             identity=instance.id,
-            replaces=instance.tags.get(groups.REPLACES, ""),
+            replaces=instance.tags.get(groups.REPLACES_TAG, ""),
             running=in_service
-            and (not launched_by_pawl or self._arrivals.knows(instance.id, instance.address)),
-            versions=dict.fromkeys(OF_ROLE[config.role], instance.version)
+            and (
+                not launched_by_pawl
+                or self._host_access.has_host_key(instance.id, instance.address)
+            ),
+            versions=dict.fromkeys(COMPONENTS_BY_ROLE[config.role], instance.version)
             if instance.version
             else {},
         )
 
 
-def _verify(made: Instance, name: str, image: Image) -> None:
+def _verify_launch_tags(instance: Instance, name: str, image: MachineImage) -> None:
     """Raise `StepFailed` unless the instance was launched with the requested tags."""
     expected = {
-        groups.NAME: name,
-        groups.VERSION: image.versions["kubernetes"],
-        **{f"{groups.FLAGS}{c}": " ".join(flags) for c, flags in image.flags.items()},
+        groups.NAME_TAG: name,
+        groups.VERSION_TAG: image.versions["kubernetes"],
+        **{f"{groups.FLAGS_TAG_PREFIX}{c}": " ".join(flags) for c, flags in image.flags.items()},
         **groups.checksum_tags(image.versions["kubernetes"], image.checksums),
     }
     mismatches = [
-        f"{k} is {made.tags.get(k) or 'not set'}"
+        f"{k} is {instance.tags.get(k) or 'not set'}"
         for k, v in expected.items()
-        if made.tags.get(k) != v
+        if instance.tags.get(k) != v
     ]
     if mismatches:
         raise StepFailed(
             f"{name} was launched with the wrong tags ({', '.join(mismatches)}): terminate it with "
-            f"`{ending(made.id)}`, then: pawl resume."
+            f"`{terminate_command(instance.id)}`, then: pawl resume."
         )

@@ -18,23 +18,23 @@ from pawl.model.errors import StepFailed, Unreachable
 from pawl.model.settings.machines import HostConfig
 
 
-class Standing(NamedTuple):
+class TargetStatus(NamedTuple):
     """The administrative state and health of a load balancer target, as in `BalancerMember`."""
 
     admin: Literal["ready", "drain", "maint"]
     check: Literal["up", "down", "unknown"]
 
 
-OUT = Standing("maint", "unknown")
+NOT_REGISTERED = TargetStatus("maint", "unknown")
 """The status of a server that is not registered with the load balancer."""
-HEALTH: dict[str, Standing] = {
-    "healthy": Standing("ready", "up"),
-    "initial": Standing("ready", "down"),  # gets no traffic yet, so no other may be drained
-    "unhealthy": Standing("ready", "down"),
-    "unhealthy.draining": Standing("ready", "down"),
-    "unused": Standing("ready", "down"),  # registered, but the instance or listener is missing
-    "unavailable": Standing("ready", "unknown"),  # health checks are disabled
-    "draining": Standing("drain", "unknown"),
+HEALTH: dict[str, TargetStatus] = {
+    "healthy": TargetStatus("ready", "up"),
+    "initial": TargetStatus("ready", "down"),  # gets no traffic yet, so no other may be drained
+    "unhealthy": TargetStatus("ready", "down"),
+    "unhealthy.draining": TargetStatus("ready", "down"),
+    "unused": TargetStatus("ready", "down"),  # registered, but the instance or listener is missing
+    "unavailable": TargetStatus("ready", "unknown"),  # health checks are disabled
+    "draining": TargetStatus("drain", "unknown"),
 }
 """Maps TargetHealth.State (elbv2 DescribeTargetHealth) to a target status."""
 
@@ -46,7 +46,7 @@ class Targets(Protocol):
         """Map host names to AWS target IDs, omitting hosts that AWS cannot find."""
         ...
 
-    async def standing(self) -> dict[str, Standing]:
+    async def statuses(self) -> dict[str, TargetStatus]:
         """Return the status of each target, keyed by AWS target ID."""
         ...
 
@@ -61,7 +61,7 @@ class Targets(Protocol):
 
     async def deregister(self, target: str) -> None: ...
 
-    async def may_leave(self, target: str) -> None:
+    async def check_can_deregister(self, target: str) -> None:
         """Raise `StepFailed` if deregistering the target would make Auto Scaling terminate it."""
         ...
 
@@ -78,21 +78,21 @@ class TargetGroup:
         port, in which case AWS silently ignores a deregistration that omits it."""
 
     async def named(self, hosts: Sequence[HostConfig]) -> dict[str, str]:
-        group = await self._described()
+        group = await self._describe()
         if group.get("TargetType") == "ip":
-            return {name: address for address, name in (await _located(hosts)).items()}
-        return await instances(self._aws, str(group.get("VpcId", "")), hosts)
+            return {name: address for address, name in (await _names_by_ip(hosts)).items()}
+        return await instance_ids(self._aws, str(group.get("VpcId", "")), hosts)
 
-    async def standing(self) -> dict[str, Standing]:
+    async def statuses(self) -> dict[str, TargetStatus]:
         response = await self._aws("elbv2", "describe_target_health", TargetGroupArn=self._arn)
-        found: dict[str, Standing] = {}
+        found: dict[str, TargetStatus] = {}
         for description in response.get("TargetHealthDescriptions", ()):
             health = description["TargetHealth"]
             unregistered = health.get("Reason") == "Target.NotRegistered"
             status = (
-                OUT
+                NOT_REGISTERED
                 if unregistered
-                else HEALTH.get(health.get("State", ""), Standing("ready", "down"))
+                else HEALTH.get(health.get("State", ""), TargetStatus("ready", "down"))
             )
             found[str(description["Target"]["Id"])] = status
             self._port = {k: v for k, v in description["Target"].items() if k == "Port"}
@@ -107,7 +107,7 @@ class TargetGroup:
             return frozenset()
         response = await self._aws("elbv2", "describe_target_groups", TargetGroupArns=[self._arn])
         arns = [str(a) for g in response["TargetGroups"] for a in g.get("LoadBalancerArns", ())]
-        return await addresses(self._aws, [a.partition(":loadbalancer/")[2] for a in arns])
+        return await balancer_addresses(self._aws, [a.partition(":loadbalancer/")[2] for a in arns])
 
     async def register(self, target: str) -> None:
         arguments = {"TargetGroupArn": self._arn, "Targets": [{"Id": target, **self._port}]}
@@ -117,12 +117,12 @@ class TargetGroup:
         arguments = {"TargetGroupArn": self._arn, "Targets": [{"Id": target, **self._port}]}
         await self._aws("elbv2", "deregister_targets", **arguments)
 
-    async def may_leave(self, target: str) -> None:
+    async def check_can_deregister(self, target: str) -> None:
         # Auto Scaling groups do not use the health checks of target groups of type `ip`.
-        if (await self._described()).get("TargetType") != "ip":
-            await not_ended(self._aws, target)
+        if (await self._describe()).get("TargetType") != "ip":
+            await check_not_auto_terminated(self._aws, target)
 
-    async def _described(self) -> dict[str, Any]:
+    async def _describe(self) -> dict[str, Any]:
         """Return the target group's description, cached because its type and VPC are immutable."""
         if not self._group:
             response = await self._aws(
@@ -150,14 +150,16 @@ class ClassicBalancer:
                 "elb", "describe_load_balancers", LoadBalancerNames=[self._name]
             )
             self._vpc = str(response["LoadBalancerDescriptions"][0].get("VPCId", ""))
-        return await instances(self._aws, self._vpc, hosts)
+        return await instance_ids(self._aws, self._vpc, hosts)
 
-    async def standing(self) -> dict[str, Standing]:
+    async def statuses(self) -> dict[str, TargetStatus]:
         response = await self._aws("elb", "describe_instance_health", LoadBalancerName=self._name)
-        return {str(s["InstanceId"]): _classic(s) for s in response.get("InstanceStates", ())}
+        return {
+            str(s["InstanceId"]): _classic_status(s) for s in response.get("InstanceStates", ())
+        }
 
     async def sources(self) -> frozenset[str]:
-        return await addresses(self._aws, [self._name])
+        return await balancer_addresses(self._aws, [self._name])
 
     async def register(self, target: str) -> None:
         arguments = {"LoadBalancerName": self._name, "Instances": [{"InstanceId": target}]}
@@ -167,36 +169,38 @@ class ClassicBalancer:
         arguments = {"LoadBalancerName": self._name, "Instances": [{"InstanceId": target}]}
         await self._aws("elb", "deregister_instances_from_load_balancer", **arguments)
 
-    async def may_leave(self, target: str) -> None:
-        await not_ended(self._aws, target)
+    async def check_can_deregister(self, target: str) -> None:
+        await check_not_auto_terminated(self._aws, target)
 
 
-def _classic(state: Mapping[str, str]) -> Standing:
+def _classic_status(state: Mapping[str, str]) -> TargetStatus:
     """Convert a Classic Load Balancer instance state to a target status.
 
     A draining instance is still `InService`; only its description shows that it is draining.
     """
     description = state.get("Description", "")
     if "deregistration" in description.lower():
-        return Standing("drain", "unknown")
+        return TargetStatus("drain", "unknown")
     if "not currently registered" in description:
-        return OUT
-    return Standing("ready", "up" if state.get("State") == "InService" else "down")
+        return NOT_REGISTERED
+    return TargetStatus("ready", "up" if state.get("State") == "InService" else "down")
 
 
-async def not_ended(aws: Aws, instance: str) -> None:
+async def check_not_auto_terminated(aws: Aws, instance: str) -> None:
     """Raise `StepFailed` if Auto Scaling would terminate the instance once it is deregistered."""
     response = await aws("autoscaling", "describe_auto_scaling_instances", InstanceIds=[instance])
     for membership in response.get("AutoScalingInstances", ()):
-        group = await groups.read(aws, str(membership["AutoScalingGroupName"]))
-        if "ELB" in group.checked and not groups.SPARE & set(group.suspended):
+        group = await groups.describe(aws, str(membership["AutoScalingGroupName"]))
+        if "ELB" in group.checked and not groups.HEALTH_REPLACEMENT_PROCESSES & set(
+            group.suspended
+        ):
             raise StepFailed(
                 f"the group {group.name} would terminate {instance} once it is out of the load "
                 'balancer: set its health_check_type to "EC2", then: pawl resume.'
             )
 
 
-async def addresses(aws: Aws, balancers: Sequence[str]) -> frozenset[str]:
+async def balancer_addresses(aws: Aws, balancers: Sequence[str]) -> frozenset[str]:
     """Return the private addresses of load balancers.
 
     Their network interfaces are found by description: "ELB NAME" or "ELB net/NAME/ID".
@@ -212,7 +216,7 @@ async def addresses(aws: Aws, balancers: Sequence[str]) -> frozenset[str]:
     return frozenset(found)
 
 
-async def _located(hosts: Sequence[HostConfig]) -> dict[str, str]:
+async def _names_by_ip(hosts: Sequence[HostConfig]) -> dict[str, str]:
     """Map IP addresses to host names, skipping machines that have no address yet."""
     return {await _ip(h): h.name for h in hosts if h.address}
 
@@ -228,9 +232,9 @@ async def _ip(host: HostConfig) -> str:
     return str(response[0][4][0])
 
 
-async def instances(aws: Aws, vpc: str, hosts: Sequence[HostConfig]) -> dict[str, str]:
+async def instance_ids(aws: Aws, vpc: str, hosts: Sequence[HostConfig]) -> dict[str, str]:
     """Map host names to EC2 instance IDs by private IP, which is unique only within a VPC."""
-    by_address = await _located(hosts)
+    by_address = await _names_by_ip(hosts)
     if not by_address:
         return {}
     filters = [{"Name": "private-ip-address", "Values": [*by_address]}]

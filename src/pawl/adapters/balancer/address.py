@@ -22,14 +22,14 @@ from pawl.model.facts.cluster import BalancerMember
 from pawl.model.settings.load_balancer import LoadBalancerConfig
 from pawl.model.settings.machines import HostConfig
 
-MOVES_SECONDS = 20.0
+FAILOVER_SECONDS = 20.0
 """Timeout for another control plane host to take over the virtual IP address.
 
 keepalived needs about a second. kube-vip needs several seconds, until its pod has terminated and
 another pod has acquired the Lease.
 """
 POLL_SECONDS = 0.2
-LOOK = """\
+STATUS_SCRIPT = """\
 case $3 in
 /*) [ ! -e "$3" ] || echo part ;;
 *) ! systemctl is-active --quiet -- "$3" || echo part ;;
@@ -40,7 +40,7 @@ ss -Htn state established src "$1" sport = ":$2" | sed 's/^.*$/session/'
 """
 
 
-class MovingAddress:
+class VirtualIpBalancer:
     """Implements `Balancer` for a virtual IP address, using the guard script on each host."""
 
     def __init__(
@@ -49,7 +49,7 @@ class MovingAddress:
         guard: SshHosts,
         hosts: Callable[[], Sequence[HostConfig]],
         port: int,
-        seconds: float = MOVES_SECONDS,
+        seconds: float = FAILOVER_SECONDS,
     ) -> None:
         """Initialize with a getter for the control plane hosts, and the API server port."""
         self._config = config
@@ -63,8 +63,8 @@ class MovingAddress:
 
     async def _member(self, host: str) -> BalancerMember:
         address = self._config.address
-        argv = ["/bin/sh", "-c", LOOK, "sh", address, str(self._port), self._config.mover]
-        tokens = (await self._guard.ask(host, argv)).split()
+        argv = ["/bin/sh", "-c", STATUS_SCRIPT, "sh", address, str(self._port), self._config.mover]
+        tokens = (await self._guard.query(host, argv)).split()
         return BalancerMember(
             name=host,
             address=with_port(address, self._port),
@@ -75,17 +75,17 @@ class MovingAddress:
             holds="holds" in tokens,
         )
 
-    async def given(self, name: str) -> int | None:
+    async def connection_count(self, name: str) -> int | None:
         """Return a constant session count: a host gets no new sessions after the address moves."""
         return 0
 
     async def drain(self, name: str, epoch: int, since: float | None = None) -> None:
         """Move the virtual IP address off a host, and wait until another host holds it."""
-        await self._order("leave", name, epoch)
+        await self._run_guarded("leave", name, epoch)
         end = time.monotonic() + self._seconds
         while not any(m.holds for m in await self.members() if m.name != name):
             if time.monotonic() >= end:
-                await self._order("join", name, epoch)
+                await self._run_guarded("join", name, epoch)
                 raise StepFailed(
                     f"no other control plane host took over {self._config.address} within "
                     f"{self._seconds:g} s, so {name} was re-enabled; check the logs of "
@@ -94,7 +94,7 @@ class MovingAddress:
             await asyncio.sleep(POLL_SECONDS)
 
     async def enable(self, name: str, epoch: int) -> None:
-        await self._order("join", name, epoch)
+        await self._run_guarded("join", name, epoch)
 
     async def add(self, name: str, address: str, epoch: int) -> None:
         """Do nothing: a host joins through its own keepalived or kube-vip configuration."""
@@ -102,5 +102,5 @@ class MovingAddress:
     async def remove(self, name: str, epoch: int) -> None:
         """Do nothing: a host stops competing for the address when its machine is deleted."""
 
-    async def _order(self, verb: str, name: str, epoch: int) -> None:
+    async def _run_guarded(self, verb: str, name: str, epoch: int) -> None:
         await self._guard.guarded(name, epoch, "address", verb, name, self._config.mover)

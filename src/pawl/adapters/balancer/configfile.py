@@ -77,7 +77,7 @@ class HealthCheck:
     seconds: float
 
 
-def checked(name: str) -> str:
+def validated_name(name: str) -> str:
     """Return a server name that is safe to use in an HAProxy command, or raise StepFailed."""
     if not _NAME.fullmatch(name):
         raise StepFailed(f"{name!r} is not a valid HAProxy server name")
@@ -100,7 +100,7 @@ def servers(text: str, backend: str) -> list[Server]:
     """Return the servers of a backend, in the order of the file."""
     found: list[Server] = []
     inherited: tuple[Option, ...] = ()
-    for statement in _applying(text, backend):
+    for statement in _backend_statements(text, backend):
         match statement.words:
             case ["default-server", *words]:
                 inherited += _options(words)
@@ -112,11 +112,13 @@ def servers(text: str, backend: str) -> list[Server]:
 def keywords(text: str, backend: str) -> list[str]:
     """Return the options for HAProxy's `add server` command, which ignores `default-server`."""
     siblings = servers(text, backend)
-    defaults = [s.words[1:] for s in _applying(text, backend) if s.words[0] == "default-server"]
+    defaults = [
+        s.words[1:] for s in _backend_statements(text, backend) if s.words[0] == "default-server"
+    ]
     options = [option for words in defaults for option in _options(words)]
     if siblings:
         anchor = _anchor(siblings)
-        options = [*anchor.inherited, *_shared(anchor, siblings)]
+        options = [*anchor.inherited, *_shared_options(anchor, siblings)]
     # "add server" rejects these two, and they do not apply to an IP address.
     return [word for o in options if o[0] not in ("init-addr", "resolvers") for word in o]
 
@@ -130,9 +132,9 @@ def with_server(text: str, backend: str, name: str, address: str) -> str:
     if existing:
         after, own = existing.statement, list(existing.own)
     elif siblings:
-        after, own = _anchor(siblings).statement, _shared(_anchor(siblings), siblings)
+        after, own = _anchor(siblings).statement, _shared_options(_anchor(siblings), siblings)
     else:
-        lines = [s for s in _applying(text, backend) if _is_backend(s.section, backend)]
+        lines = [s for s in _backend_statements(text, backend) if _is_backend(s.section, backend)]
         if not any(s.words[0] == "default-server" for s in lines):
             raise StepFailed(
                 f"Backend {backend} in haproxy.cfg has no server and no default-server line, so "
@@ -152,7 +154,7 @@ def without_server(text: str, backend: str, name: str) -> str:
 def rewrite_blocker(text: str, backend: str) -> str | None:
     """Return why the backend's server lines cannot be edited safely, or None if they can."""
     siblings = servers(text, backend)
-    for statement in _applying(text, backend):
+    for statement in _backend_statements(text, backend):
         line = f"line {statement.index + 1}"
         if statement.words[0] == "server" and len(statement.words) < 3:
             return f"the server on {line} has no address"
@@ -180,7 +182,7 @@ def rewrite_blocker(text: str, backend: str) -> str | None:
 def health_check(text: str, backend: str) -> HealthCheck:
     """Return the backend's health check. If servers have different timings, use the slowest."""
     protocol, path, sent = "tcp", "/", None
-    for statement in _applying(text, backend):
+    for statement in _backend_statements(text, backend):
         match statement.words:
             case ["option", "httpchk", *arguments]:  # [[METHOD] URI [VERSION]]
                 protocol, path = "http", arguments[:2][-1] if arguments else "/"
@@ -228,7 +230,7 @@ def _is_per_server(option: Option, server: Server) -> bool:
     return option[0] in _PER_SERVER or bool(identity & parts)
 
 
-def _shared(anchor: Server, siblings: Sequence[Server]) -> list[Option]:
+def _shared_options(anchor: Server, siblings: Sequence[Server]) -> list[Option]:
     """Return the options on the `anchor` server's line that all servers of the backend share."""
     return [
         option
@@ -257,7 +259,7 @@ def _is_backend(section: Sequence[str], backend: str) -> bool:
     return tuple(section[:2]) in (("backend", backend), ("listen", backend))
 
 
-def _applying(text: str, backend: str) -> list[Statement]:
+def _backend_statements(text: str, backend: str) -> list[Statement]:
     """Return the backend's statements, preceded by those of the `defaults` that it inherits."""
     named: dict[str, list[Statement]] = {}
     last: list[Statement] = []

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from pawl.adapters.balancer import configfile, runtime
 from pawl.adapters.call_log import READ, logged
-from pawl.adapters.hosts.ssh import SocketSilent, SshHosts
+from pawl.adapters.hosts.ssh import SocketUnavailable, SshHosts
 from pawl.model.endpoints import with_port
 from pawl.model.errors import StepFailed, Temporary, Unreachable
 from pawl.model.facts.cluster import BalancerMember
@@ -56,10 +56,12 @@ class HaproxyBalancer:
 
     async def members(self) -> tuple[BalancerMember, ...]:
         backend = self._config.backend
-        text = await self._ask(runtime.read_commands(backend))
+        text = await self._query(runtime.read_commands(backend))
         members = runtime.parse(text, backend, self._hosts())
         if self._static is None and runtime.algorithm(text) in runtime.HASHES:
-            self._static = runtime.STATIC in await self._ask(runtime.refused_command(backend))
+            self._static = runtime.STATIC_ALGORITHM_ERROR in await self._query(
+                runtime.algorithm_probe_command(backend)
+            )
         if time.monotonic() >= self._blocker_expires:
             try:
                 self._blocker = configfile.rewrite_blocker(await self._config_text(), backend)
@@ -71,17 +73,17 @@ class HaproxyBalancer:
             for m in members
         )
 
-    async def given(self, name: str) -> int | None:
-        text = await self._ask(runtime.read_commands(self._config.backend))
-        return runtime.given(text, name)
+    async def connection_count(self, name: str) -> int | None:
+        text = await self._query(runtime.read_commands(self._config.backend))
+        return runtime.total_sessions(text, name)
 
     async def drain(self, name: str, epoch: int, since: float | None = None) -> None:
-        await self._set(name, "drain", epoch, since)
+        await self._set_state(name, "drain", epoch, since)
 
     async def enable(self, name: str, epoch: int) -> None:
         # A server added at run time has no health checks until they are enabled.
-        await self._order(f"enable health {self._server(name)}", epoch)
-        await self._set(name, "ready", epoch)
+        await self._execute(f"enable health {self._server(name)}", epoch)
+        await self._set_state(name, "ready", epoch)
 
     async def add(self, name: str, address: str, epoch: int) -> None:
         address = with_port(address, self._port)
@@ -97,15 +99,15 @@ class HaproxyBalancer:
         ):
             raise StepFailed(f"Cannot add server {name} to {self._config.config}: {problem}.")
         after = configfile.with_server(
-            text, self._config.backend, configfile.checked(name), address
+            text, self._config.backend, configfile.validated_name(name), address
         )
         await self._validate(text, after)
         if name not in known:
             words = " ".join(configfile.keywords(text, self._config.backend))
-            response = await self._order(
+            response = await self._execute(
                 f"add server {self._server(name)} {address} {words}", epoch
             )
-            if not await self._has(name):
+            if not await self._has_server(name):
                 raise StepFailed(f"HAProxy failed to add server {name}: {response}")
         await self._write(text, after, epoch)
 
@@ -113,35 +115,41 @@ class HaproxyBalancer:
         text = await self._config_text()
         after = configfile.without_server(text, self._config.backend, name)
         await self._validate(text, after)
-        if await self._has(name):
+        if await self._has_server(name):
             for _ in range(DELETE_ATTEMPTS):
                 # Repeat on each attempt: an agent check or an operator may have set it to ready.
-                await self._set(name, "maint", epoch)
-                await self._order(f"shutdown sessions server {self._server(name)}", epoch)
-                response = await self._order(f"del server {self._server(name)}", epoch)
-                if not await self._has(name):
+                await self._set_state(name, "maint", epoch)
+                await self._execute(f"shutdown sessions server {self._server(name)}", epoch)
+                response = await self._execute(f"del server {self._server(name)}", epoch)
+                if not await self._has_server(name):
                     break
                 await asyncio.sleep(DELETE_WAIT_SECONDS)
             else:
                 raise Temporary(f"HAProxy cannot delete server {name} yet: {response}", delay=2.0)
         await self._write(text, after, epoch)
 
-    async def _has(self, name: str) -> bool:
+    async def _has_server(self, name: str) -> bool:
         """Return whether HAProxy currently lists a server with this name."""
         return name in {m.name for m in await self.members()}
 
     # -- the socket --------------------------------------------------------------------------
 
     def _server(self, name: str) -> str:
-        return f"{configfile.checked(self._config.backend)}/{configfile.checked(name)}"
+        return (
+            f"{configfile.validated_name(self._config.backend)}/{configfile.validated_name(name)}"
+        )
 
-    async def _set(self, name: str, state: str, epoch: int, since: float | None = None) -> None:
+    async def _set_state(
+        self, name: str, state: str, epoch: int, since: float | None = None
+    ) -> None:
         command = f"set server {self._server(name)} state {state}"
-        response = await self._order(command, epoch, state, name, since=since)
+        response = await self._execute(command, epoch, state, name, since=since)
         if response:
             raise StepFailed(f"HAProxy failed to set server {name} to {state}: {response}")
 
-    async def _order(self, command: str, epoch: int, *note: str, since: float | None = None) -> str:
+    async def _execute(
+        self, command: str, epoch: int, *note: str, since: float | None = None
+    ) -> str:
         """Send a command that changes HAProxy's state, and return the response ("" on success).
 
         `note` is the server's new state and its name. The guard script uses them to record which
@@ -155,24 +163,24 @@ class HaproxyBalancer:
                     host, epoch, "socket", socket, *note, stdin=command + "\n", since=since
                 )
                 call.result = repr(response.strip()) if response.strip() else "done"
-        except SocketSilent as error:
-            raise self._silent(str(error)) from error
+        except SocketUnavailable as error:
+            raise self._socket_unreachable(str(error)) from error
         return response.strip()
 
-    def _silent(self, why: str) -> Unreachable:
+    def _socket_unreachable(self, why: str) -> Unreachable:
         return Unreachable(
             f"the load balancer's runtime socket {self._config.socket} on {self._config.host} does "
             f"not respond ({why}); check that HAProxy is running on that host"
         )
 
-    async def _ask(self, command: str) -> str:
+    async def _query(self, command: str) -> str:
         config = self._config
         try:
             with logged("haproxy", f"{config.host}: {command}", READ):
                 host, socket = config.host, config.socket
-                return await self._guard.ask_socket(host, socket, command, self._timeout)
-        except SocketSilent as error:
-            raise self._silent(str(error)) from error
+                return await self._guard.query_socket(host, socket, command, self._timeout)
+        except SocketUnavailable as error:
+            raise self._socket_unreachable(str(error)) from error
 
     # -- the file ----------------------------------------------------------------------------
 
@@ -196,7 +204,7 @@ class HaproxyBalancer:
         if ran.code != 0:
             raise StepFailed(
                 f"`haproxy -c` rejects the edit of {path} on {host}, so nothing was changed: "
-                f"{ran.said}"
+                f"{ran.error_line}"
             )
 
     async def _write(self, before: str, after: str, epoch: int) -> None:

@@ -17,13 +17,13 @@ from pawl.model.settings.machines import HostConfig
 # forced or inherited.
 MAINTENANCE = 0x01 | 0x02 | 0x04 | 0x20
 DRAIN = 0x08 | 0x10
-TAKES_SERVERS = (2, 6)
+DYNAMIC_SERVERS_SINCE = (2, 6)
 """The first HAProxy version whose "add server" is stable and supports health checks (see the
 management guide)."""
 HASHES = ("source", "uri", "url_param", "hdr", "rdp-cookie", "hash")
 """Balancing algorithms that are static with `hash-type map-based` (the default), and dynamic with
 other hash types."""
-STATIC = "dynamic load balancing"
+STATIC_ALGORITHM_ERROR = "dynamic load balancing"
 """Text in the error that every HAProxy version returns when a server is added to a backend with a
 static algorithm."""
 _VERSION = re.compile(r"^Version: (\d+)\.(\d+)", re.MULTILINE)
@@ -38,7 +38,7 @@ def read_commands(backend: str) -> str:
     return f"show servers state {backend}; show stat {backend} 6 -1; show info"
 
 
-def refused_command(backend: str) -> str:
+def algorithm_probe_command(backend: str) -> str:
     """Return an invalid `add server` command whose error shows whether the algorithm is static."""
     return f"add server {backend}/pawl-asks 127.0.0.1:1 pawl-only-asks"
 
@@ -61,7 +61,7 @@ def parse(text: str, backend: str, hosts: Sequence[HostConfig]) -> tuple[Balance
         raise Unreachable(f"cannot parse HAProxy's response: {text.strip()[:200]}") from error
 
 
-def given(text: str, name: str) -> int | None:
+def total_sessions(text: str, name: str) -> int | None:
     """Return a server's cumulative session count, or None if HAProxy does not report it."""
     row = next((r for r in _table(text, "# pxname,", ",") if r["svname"] == name), {})
     total = row.get("stot") or ""
@@ -74,7 +74,7 @@ def _members(text: str, backend: str, hosts: Sequence[HostConfig]) -> tuple[Bala
     by_name = {h.name: h.name for h in hosts}
     by_address = {h.address: h.name for h in hosts}
     version = _VERSION.search(text)
-    old = version is not None and (int(version[1]), int(version[2])) < TAKES_SERVERS
+    old = version is not None and (int(version[1]), int(version[2])) < DYNAMIC_SERVERS_SINCE
     fixed = old or algorithm(text) == "static-rr"
     return tuple(
         BalancerMember(

@@ -20,7 +20,7 @@ from pawl.adapters import yaml_file
 from pawl.model.encrypted import encryption_notice
 from pawl.model.errors import ConfigError
 
-MOST = 20_000
+MAX_ENTRIES = 20_000
 """The limit on groups and hosts. YAML aliases and host ranges can make a small file huge."""
 MAX_DEPTH = 100
 """The maximum nesting depth of inventory groups, which also stops cycles."""
@@ -44,7 +44,7 @@ _EXPORT = "`ansible-inventory --list --yaml -i` exports a static inventory"
 Variables = dict[str, str]
 
 
-class Listed(msgspec.Struct, frozen=True, kw_only=True):
+class InventoryHost(msgspec.Struct, frozen=True, kw_only=True):
     """A host with its effective scalar variables.
 
     `encrypted` lists the variable files that apply to the host but could not be read.
@@ -56,7 +56,7 @@ class Listed(msgspec.Struct, frozen=True, kw_only=True):
     encrypted: tuple[str, ...] = ()
 
 
-def read(path: Path) -> tuple[Listed, ...]:
+def read(path: Path) -> tuple[InventoryHost, ...]:
     """Return the hosts of an inventory file or directory.
 
     Raises:
@@ -192,10 +192,10 @@ class _Inventory:
 
     def _count(self) -> None:
         self._size += 1
-        if self._size > MOST:
-            raise ConfigError("the inventory", [f"has more than {MOST} groups and hosts"])
+        if self._size > MAX_ENTRIES:
+            raise ConfigError("the inventory", [f"has more than {MAX_ENTRIES} groups and hosts"])
 
-    def resolve(self) -> tuple[Listed, ...]:
+    def resolve(self) -> tuple[InventoryHost, ...]:
         """Return each host with its effective variables."""
         depths: dict[str, int] = {}
         level = {*self._parents, *(p for parents in self._parents.values() for p in parents)}
@@ -221,7 +221,7 @@ class _Inventory:
             level = {p for group in level for p in self._parents.get(group, ())} - groups
         return groups - {"all"}
 
-    def _resolve_host(self, name: str, groups: list[str]) -> Listed:
+    def _resolve_host(self, name: str, groups: list[str]) -> InventoryHost:
         layers: list[tuple[Variables, list[str]]] = [  # from the lowest precedence to the highest
             *((self._variables[group], []) for group in ("all", *groups)),
             *map(self._group_vars.get, ("all", *groups)),
@@ -233,7 +233,7 @@ class _Inventory:
             "inventory_hostname": name,
             "inventory_dir": str(self._directory.absolute()),
         }
-        return Listed(
+        return InventoryHost(
             name=name,
             variables={
                 key: _substitute(value, scope) if key.startswith("ansible_") else value

@@ -12,51 +12,51 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from pawl.adapters.config.semantics import resolved
+from pawl.adapters.config.semantics import resolve_path
 from pawl.model.errors import ConfigError
-from pawl.probes.kubeconfig import current, expired
+from pawl.probes.kubeconfig import current_context, expiry_problem
 
 
 def problems_of(data: Mapping[str, Any], base: Path) -> Iterator[str]:
     """Yield an error message for each unusable credential file. Missing files are skipped."""
-    ssh = _there(data, "ssh", base)
+    ssh = _existing_files(data, "ssh", base)
     if key := ssh.get("key"):
-        yield from _ssh_key(key)
+        yield from _ssh_key_problems(key)
     if known := ssh.get("known_hosts"):
-        yield from _known_hosts(known)
-    if kubeconfig := _there(data, "api", base).get("kubeconfig"):
-        yield from _kubeconfig(kubeconfig)
+        yield from _known_hosts_problems(known)
+    if kubeconfig := _existing_files(data, "api", base).get("kubeconfig"):
+        yield from _kubeconfig_problems(kubeconfig)
     for section in ("etcd", "metrics"):
-        files = _there(data, section, base)
+        files = _existing_files(data, section, base)
         if ca := files.get("ca"):
-            yield from _authority(f"{section}.ca", ca)
+            yield from _ca_problems(f"{section}.ca", ca)
         if "cert" in files and "key" in files:
-            yield from _pair(section, files["cert"], files["key"])
+            yield from _key_pair_problems(section, files["cert"], files["key"])
 
 
-def _there(data: Mapping[str, Any], name: str, base: Path) -> dict[str, Path]:
+def _existing_files(data: Mapping[str, Any], name: str, base: Path) -> dict[str, Path]:
     """Return the existing credential files of a pawl.yaml section, by setting name."""
     section = data.get(name)
     if not isinstance(section, Mapping):
         return {}
     paths = {
-        key: resolved(base, given)
+        key: resolve_path(base, given)
         for key in ("key", "known_hosts", "ca", "cert", "kubeconfig")
         if isinstance(given := section.get(key), str) and given
     }
     return {key: path for key, path in paths.items() if path.is_file()}
 
 
-def _ssh_key(path: Path) -> Iterator[str]:
+def _ssh_key_problems(path: Path) -> Iterator[str]:
     import asyncssh  # imported lazily: it would take a third of other commands' startup time
 
     try:
         asyncssh.read_private_key(path)
     except asyncssh.KeyEncryptionError:
-        yield _locked(path)
+        yield _passphrase_problem(path)
     except asyncssh.KeyImportError as error:
         if "assphrase" in str(error):
-            yield _locked(path)
+            yield _passphrase_problem(path)
         else:
             yield (
                 f"ssh.key: {path} is not an SSH private key ({error}); specify the private key, "
@@ -66,14 +66,14 @@ def _ssh_key(path: Path) -> Iterator[str]:
         yield f"ssh.key: {path} cannot be read: {error.strerror}"
 
 
-def _locked(path: Path) -> str:
+def _passphrase_problem(path: Path) -> str:
     return (
         f"ssh.key: {path} is protected by a passphrase, which pawl cannot prompt for when a run "
         "resumes; use a dedicated key without a passphrase (`ssh-keygen -t ed25519 -N ''`)"
     )
 
 
-def _known_hosts(path: Path) -> Iterator[str]:
+def _known_hosts_problems(path: Path) -> Iterator[str]:
     import asyncssh
 
     try:
@@ -85,21 +85,21 @@ def _known_hosts(path: Path) -> Iterator[str]:
         )
 
 
-def _kubeconfig(path: Path) -> Iterator[str]:
+def _kubeconfig_problems(path: Path) -> Iterator[str]:
     try:
-        current(path).tls()
+        current_context(path).tls()
     except ConfigError as error:
         yield from (f"api.kubeconfig: {path} {problem}" for problem in error.problems)
 
 
-def _authority(where: str, path: Path) -> Iterator[str]:
+def _ca_problems(where: str, path: Path) -> Iterator[str]:
     try:
         ssl.create_default_context(cafile=str(path))
     except (ssl.SSLError, OSError) as error:
-        yield f"{where}: {path} contains no certificate ({_plainly(error)}); specify a PEM file"
+        yield f"{where}: {path} contains no certificate ({_openssl_reason(error)}); use a PEM file"
 
 
-def _pair(section: str, cert: Path, key: Path) -> Iterator[str]:
+def _key_pair_problems(section: str, cert: Path, key: Path) -> Iterator[str]:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # the default context loads all CAs: 50 ms
     try:
         context.load_cert_chain(cert, key, password=_no_passphrase)
@@ -112,12 +112,12 @@ def _pair(section: str, cert: Path, key: Path) -> Iterator[str]:
         else:
             yield (
                 f"{section}.cert: {cert} and {key} are not a certificate and an unencrypted "
-                f"private key ({_plainly(error)}); specify PEM files"
+                f"private key ({_openssl_reason(error)}); specify PEM files"
             )
     except OSError as error:
         yield f"{section}.cert: {cert} or {key} cannot be read: {error.strerror}"
     else:
-        if why := expired(cert.read_text()):
+        if why := expiry_problem(cert.read_text()):
             yield f"{section}.cert: {cert} {why}"
 
 
@@ -126,7 +126,7 @@ def _no_passphrase() -> str:
     return ""
 
 
-def _plainly(error: OSError) -> str:
+def _openssl_reason(error: OSError) -> str:
     """Return OpenSSL's error reason in plain words. It gives none for a file that is not PEM."""
     reason = getattr(error, "reason", None) or "not PEM"
     return str(reason).replace("_", " ").lower()

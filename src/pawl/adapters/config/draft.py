@@ -11,16 +11,16 @@ from typing import Any, cast, get_args
 
 import yaml
 
-from pawl.adapters.config.structure import nearest
+from pawl.adapters.config.structure import spelling_hint
 from pawl.compat.adapters.manifests.trees import Unparsable, utf8
 from pawl.model.errors import ConfigError
-from pawl.model.settings.config import named
+from pawl.model.settings.config import sanitize_cluster_name
 from pawl.model.settings.machines import HostConfig, Role
 
 ROLES = get_args(Role)
 
 
-def hosts_from(data: bytes, where: str) -> tuple[HostConfig, ...]:
+def parse_hosts_csv(data: bytes, where: str) -> tuple[HostConfig, ...]:
     """Parse a host list with lines of the form "name,address,role+role[,pool]".
 
     Lines that start with `#` are comments. `where` names the file in error messages.
@@ -43,7 +43,7 @@ def hosts_from(data: bytes, where: str) -> tuple[HostConfig, ...]:
             continue
         roles = tuple(cells[2].split("+"))
         problems += [
-            f"line {number}: unknown role `{r}`; {nearest(r, ROLES)}"
+            f"line {number}: unknown role `{r}`; {spelling_hint(r, ROLES)}"
             for r in roles
             if r not in ROLES
         ]
@@ -64,7 +64,7 @@ def hosts_from(data: bytes, where: str) -> tuple[HostConfig, ...]:
     return tuple(hosts)
 
 
-def text_of(data: Mapping[str, Any], notes: Sequence[str]) -> str:
+def render_config(data: Mapping[str, Any], notes: Sequence[str]) -> str:
     """Return the text of a pawl.yaml with the given sections, preceded by `notes` as comments."""
     comments = "".join(
         textwrap.fill(note, 98, initial_indent="# - ", subsequent_indent="#   ") + "\n"
@@ -96,7 +96,7 @@ def draft(kubeconfig: Path, hosts: Sequence[HostConfig], cluster: str, endpoint:
     balancers = [h.name for h in hosts if "load-balancer" in h.roles]
     pki = {"ca": "pki/etcd-ca.crt", "cert": "pki/etcd-client.crt", "key": "pki/etcd-client.key"}
     data = {
-        "cluster": named(cluster),
+        "cluster": sanitize_cluster_name(cluster),
         "hosts": [
             {"name": h.name, "address": h.address, "roles": list(h.roles)}
             | ({"pool": h.pool} if h.pool != "default" else {})
@@ -108,4 +108,4 @@ def draft(kubeconfig: Path, hosts: Sequence[HostConfig], cluster: str, endpoint:
         **({"load_balancer": {"host": balancers[0]}} if balancers else {}),
         "backup": {"directory": "backups"},
     }
-    return text_of(data, TODO if balancers else (*TODO, BALANCER))
+    return render_config(data, TODO if balancers else (*TODO, BALANCER))

@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 
 from pawl.adapters.config import semantics, structure
-from pawl.adapters.config.known import load_known
+from pawl.adapters.config.known import load_config_leniently
 from pawl.adapters.config.load import load_config
 from pawl.adapters.yaml_file import invalid_values_as_errors, read
 from pawl.model.errors import ConfigError
@@ -37,24 +37,24 @@ def _parse_fleet(data: object, path: Path) -> Fleet:
     if isinstance(data, dict):
         problems += semantics.page_problems(semantics.section(data, "page"))
         problems += semantics.schedule_problems(data, "")
-        problems += _waves(semantics.listed(data.get("waves")))
-        problems += _approvers(data)
-        problems += _bind_nothing(data)
+        problems += _wave_problems(semantics.as_list(data.get("waves")))
+        problems += _approver_problems(data)
+        problems += _unused_schedule_problems(data)
         problems += (
             f"skip[{index}].reason: is empty; explain why the cluster is skipped"
-            for index, each in enumerate(semantics.listed(data.get("skip")))
+            for index, each in enumerate(semantics.as_list(data.get("skip")))
             if isinstance(each, Mapping) and each.get("reason") == ""
         )
     if problems:
         raise ConfigError(str(path), problems)
     fleet = msgspec.convert(data, Fleet)
-    files, unknown = _files(fleet.clusters, path.parent.resolve())
+    files, unknown = _expand_patterns(fleet.clusters, path.parent.resolve())
     if unknown:
         raise ConfigError(str(path), unknown)
     return msgspec.structs.replace(fleet, clusters=files)
 
 
-def together(files: Sequence[Path]) -> Fleet:
+def load_merged_fleet(files: Sequence[Path]) -> Fleet:
     """Load several fleet.yaml or pawl.yaml files and merge them into one fleet.
 
     Raises:
@@ -85,7 +85,7 @@ def clusters_of(fleet: Fleet) -> dict[str, Path]:
     found: dict[str, Path] = {}
     load_errors: dict[str, str] = {}
     for file in map(Path, fleet.clusters):
-        name, load_error = _name(file)
+        name, load_error = _cluster_name(file)
         if name in found:
             duplicate = f"cluster: `{name}` is also the name in {found[name]}"
             raise ConfigError(
@@ -107,25 +107,25 @@ def stores_of(fleet: Fleet) -> set[str]:
     return found
 
 
-def _name(file: Path) -> tuple[str, str]:
+def _cluster_name(file: Path) -> tuple[str, str]:
     """Return a cluster's name and the error in its pawl.yaml, if any.
 
     If the name cannot be read from the file, the directory name is used. The error may explain why
     the name differs from the one in the file.
     """
     try:
-        config, load_error = load_known(file)
+        config, load_error = load_config_leniently(file)
         return config.cluster, load_error
     except ConfigError as error:
         return file.resolve().parent.name, str(error)
 
 
-def _files(patterns: tuple[str, ...], base: Path) -> tuple[tuple[str, ...], list[str]]:
+def _expand_patterns(patterns: tuple[str, ...], base: Path) -> tuple[tuple[str, ...], list[str]]:
     """Return the distinct files that match the patterns, and an error per unmatched pattern."""
     found: dict[str, None] = {}
     unknown = []
     for index, pattern in enumerate(patterns):
-        place = semantics.resolved(base, pattern)
+        place = semantics.resolve_path(base, pattern)
         root = Path(place.anchor)
         files = sorted(root.glob(str(place.relative_to(root))))
         if not files:
@@ -134,23 +134,23 @@ def _files(patterns: tuple[str, ...], base: Path) -> tuple[tuple[str, ...], list
     return tuple(found), unknown
 
 
-def _waves(waves: list[Any]) -> Iterator[str]:
+def _wave_problems(waves: list[Any]) -> Iterator[str]:
     known: list[str] = []
     for index, wave in enumerate(w for w in waves if isinstance(w, Mapping)):
         name, after = str(wave.get("name")), str(wave.get("after") or "")
         if name in known:
             yield f"waves[{index}].name: `{name}` is already used; give each wave a unique name"
         if after and after not in known:
-            suggestion = structure.nearest(after, known)
+            suggestion = structure.spelling_hint(after, known)
             yield f"waves[{index}].after: no earlier wave is named `{after}`; {suggestion}"
         known.append(name)
 
 
-def _approvers(data: Mapping[str, Any]) -> Iterator[str]:
+def _approver_problems(data: Mapping[str, Any]) -> Iterator[str]:
     """Yield an error for each wave with an approver that is not listed in `page.approve`."""
-    known = semantics.listed(semantics.section(data, "page").get("approve"))
-    for index, wave in enumerate(semantics.listed(data.get("waves"))):
-        named = semantics.listed(wave.get("approve")) if isinstance(wave, Mapping) else []
+    known = semantics.as_list(semantics.section(data, "page").get("approve"))
+    for index, wave in enumerate(semantics.as_list(data.get("waves"))):
+        named = semantics.as_list(wave.get("approve")) if isinstance(wave, Mapping) else []
         if unknown_groups := [str(g) for g in named if g not in known]:
             yield (
                 f"waves[{index}].approve: `{unknown_groups[0]}` is not listed in page.approve, "
@@ -159,7 +159,7 @@ def _approvers(data: Mapping[str, Any]) -> Iterator[str]:
             )
 
 
-def _bind_nothing(data: Mapping[str, Any]) -> Iterator[str]:
+def _unused_schedule_problems(data: Mapping[str, Any]) -> Iterator[str]:
     """Yield an error if a fleet has windows or freezes but no waves: only campaigns apply them."""
     for key in ("window", "freeze"):
         if data.get(key) and not data.get("waves"):

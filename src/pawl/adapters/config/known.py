@@ -11,8 +11,8 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from pawl.adapters.config.load import load_config
-from pawl.adapters.config.renamed import Renamed
-from pawl.adapters.config.semantics import resolved
+from pawl.adapters.config.renamed import ClusterRenamed
+from pawl.adapters.config.semantics import resolve_path
 from pawl.model.errors import ConfigError
 from pawl.model.settings.access import ApiConfig, EtcdConfig, SshConfig
 from pawl.model.settings.config import CLUSTER_NAME, Config
@@ -22,7 +22,7 @@ _LINE = re.compile(
 )
 
 
-def load_known(path: Path) -> tuple[Config, str]:
+def load_config_leniently(path: Path) -> tuple[Config, str]:
     """Load a pawl.yaml that may be invalid.
 
     Returns:
@@ -35,13 +35,17 @@ def load_known(path: Path) -> tuple[Config, str]:
     try:
         return load_config(path, offline=True), ""
     except ConfigError as error:
-        if (config := _journal(path, error.was if isinstance(error, Renamed) else "")) is None:
+        if (
+            config := _journal_only_config(
+                path, error.previous_name if isinstance(error, ClusterRenamed) else ""
+            )
+        ) is None:
             raise
         more = f" (and {len(error.problems) - 1} more)" if error.problems[1:] else ""
         return config, f"{path} is invalid: {error.problems[0]}{more}."
 
 
-def _journal(path: Path, was: str) -> Config | None:
+def _journal_only_config(path: Path, previous_name: str) -> Config | None:
     """Return a configuration with only the cluster name and journal location, or None.
 
     The file is scanned line by line, because it may not be valid YAML, for example after a bad
@@ -52,7 +56,7 @@ def _journal(path: Path, was: str) -> Config | None:
     except OSError:
         return None
     settings = {key: value for key, _, value in lines}
-    settings["cluster"] = name = was or settings.get("cluster", "")
+    settings["cluster"] = name = previous_name or settings.get("cluster", "")
     if not CLUSTER_NAME.fullmatch(name):
         return None
     empty = Config(
@@ -63,5 +67,5 @@ def _journal(path: Path, was: str) -> Config | None:
         api=ApiConfig(endpoint="", kubeconfig=""),
     )
     config = replace(empty, **settings)
-    state = resolved(path.parent.resolve(), config.state.replace("{cluster}", name))
+    state = resolve_path(path.parent.resolve(), config.state.replace("{cluster}", name))
     return replace(config, state=str(state))

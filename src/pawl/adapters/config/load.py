@@ -11,7 +11,7 @@ from pawl.adapters.config import local_checks, semantics, structure
 from pawl.adapters.config.renamed import check_name
 from pawl.adapters.yaml_file import invalid_values_as_errors, read
 from pawl.measure.catalog import CATALOG
-from pawl.measure.gates import effective
+from pawl.measure.gates import effective_checks
 from pawl.model.errors import ConfigError
 from pawl.model.settings.config import Config
 from pawl.model.settings.metrics import GateConfig
@@ -46,7 +46,7 @@ def parse_config(data: Any, path: Path, *, offline: bool = False) -> Config:
         config = msgspec.convert(data, Config)
     except msgspec.ValidationError as error:
         raise ConfigError(str(path), [str(error)]) from error
-    return _with_gates(_absolute(config, base), path)
+    return _with_gates(_with_absolute_paths(config, base), path)
 
 
 def _with_gates(config: Config, path: Path) -> Config:
@@ -57,12 +57,12 @@ def _with_gates(config: Config, path: Path) -> Config:
     if metrics.gates_file:
         from_file = _gates_of(Path(metrics.gates_file))
         merged = {
-            name: _over(from_file.get(name), metrics.gates.get(name))
+            name: _merge_gate(from_file.get(name), metrics.gates.get(name))
             for name in {**from_file, **metrics.gates}
         }
         metrics = msgspec.structs.replace(metrics, gates=merged)
     try:
-        effective(CATALOG, metrics.gates)
+        effective_checks(CATALOG, metrics.gates)
     except ValueError as error:
         raise ConfigError(str(path), str(error).splitlines()) from error
     return msgspec.structs.replace(config, metrics=metrics)
@@ -83,27 +83,27 @@ def _gates_of(path: Path) -> dict[str, GateConfig]:
     return msgspec.convert(data, dict[str, GateConfig])
 
 
-def _over(below: GateConfig | None, above: GateConfig | None) -> GateConfig:
-    if below is None or above is None:
-        return above or below or GateConfig()
+def _merge_gate(base: GateConfig | None, override: GateConfig | None) -> GateConfig:
+    if base is None or override is None:
+        return override or base or GateConfig()
     overrides = {
         f.name: value
-        for f in msgspec.structs.fields(above)
-        if (value := getattr(above, f.name)) is not None and (f.name != "enabled" or not value)
+        for f in msgspec.structs.fields(override)
+        if (value := getattr(override, f.name)) is not None and (f.name != "enabled" or not value)
     }
-    return msgspec.structs.replace(below, **overrides)
+    return msgspec.structs.replace(base, **overrides)
 
 
-def _absolute(config: Config, base: Path) -> Config:
+def _with_absolute_paths(config: Config, base: Path) -> Config:
     def place(given: str) -> str:
-        return str(semantics.resolved(base, given))
+        return str(semantics.resolve_path(base, given))
 
     packages, go_cache = config.artifacts.packages, config.artifacts.go_cache
-    if not semantics.is_address(packages):
+    if not semantics.is_url(packages):
         packages = place(packages)
     if go_cache not in ("", "default"):
         go_cache = place(go_cache)
-    config = structure.with_places(config, Config, place)
+    config = structure.map_local_paths(config, Config, place)
     return msgspec.structs.replace(
         config,
         state=place(config.state.replace("{cluster}", config.cluster)),

@@ -15,8 +15,8 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from pawl.adapters.config import credentials
-from pawl.adapters.config.semantics import listed, resolved, section
-from pawl.adapters.config.structure import local_places
+from pawl.adapters.config.semantics import as_list, resolve_path, section
+from pawl.adapters.config.structure import local_paths
 from pawl.model.settings.config import Config
 
 _OTHERS = stat.S_IRWXG | stat.S_IRWXO
@@ -24,14 +24,14 @@ _OTHERS = stat.S_IRWXG | stat.S_IRWXO
 
 def problems_of(data: Mapping[str, Any], base: Path) -> list[str]:
     """Return an error for each missing or unusable credential file and unresolvable host name."""
-    return [*_files(data, base), *_names(data), *credentials.problems_of(data, base)]
+    return [*_file_problems(data, base), *_dns_problems(data), *credentials.problems_of(data, base)]
 
 
-def _files(data: Mapping[str, Any], base: Path) -> Iterator[str]:
-    for where, given, kind in local_places(data, Config):
+def _file_problems(data: Mapping[str, Any], base: Path) -> Iterator[str]:
+    for where, given, kind in local_paths(data, Config):
         if kind not in ("access", "secret"):
             continue
-        path = resolved(base, given)
+        path = resolve_path(base, given)
         try:
             mode = path.stat().st_mode
         except OSError:
@@ -46,10 +46,10 @@ def _files(data: Mapping[str, Any], base: Path) -> Iterator[str]:
             )
 
 
-def _names(data: Mapping[str, Any]) -> Iterator[str]:
-    for index, host in enumerate(listed(data.get("hosts"))):
+def _dns_problems(data: Mapping[str, Any]) -> Iterator[str]:
+    for index, host in enumerate(as_list(data.get("hosts"))):
         address = host.get("address") if isinstance(host, Mapping) else None
-        if isinstance(address, str) and not _resolvable(address):
+        if isinstance(address, str) and not _is_resolvable(address):
             yield (
                 f"hosts[{index}].address: `{address}` is not an IP address and does not resolve "
                 "on this machine; use the host's IP address"
@@ -59,14 +59,14 @@ def _names(data: Mapping[str, Any]) -> Iterator[str]:
         name = urlsplit(endpoint).hostname if isinstance(endpoint, str) else None
     except ValueError:
         return
-    if name and not _resolvable(name):
+    if name and not _is_resolvable(name):
         yield (
             f"api.endpoint: `{name}` does not resolve on this machine; correct it or use an IP "
             "address"
         )
 
 
-def _resolvable(name: str) -> bool:
+def _is_resolvable(name: str) -> bool:
     try:
         ipaddress.ip_address(name)
         return True

@@ -11,11 +11,11 @@ from pathlib import Path, PurePath
 
 import msgspec
 
-from pawl.adapters.config.ansible import BASTION, Listed, read
+from pawl.adapters.config.ansible import BASTION, InventoryHost, read
 from pawl.adapters.yaml_file import VAULTED
 from pawl.model.errors import ConfigError
 
-CLUSTER = frozenset(("kube_control_plane", "kube_node", "etcd", "kube-master", "kube-node"))
+CLUSTER_GROUPS = frozenset(("kube_control_plane", "kube_node", "etcd", "kube-master", "kube-node"))
 """The kubespray inventory groups that contain cluster hosts; the last two are legacy names.
 
 Hosts in other groups, such as file servers, are not part of the cluster.
@@ -50,7 +50,7 @@ class Login(msgspec.Struct, frozen=True, kw_only=True):
     encrypted: tuple[str, ...] = ()
 
 
-def of(path: Path, given: Login, *, config: bool = False, agent: bool = False) -> Login:
+def from_inventory(path: Path, given: Login, *, config: bool = False, agent: bool = False) -> Login:
     """Return the SSH settings for the hosts of an Ansible inventory.
 
     Args:
@@ -69,10 +69,10 @@ def of(path: Path, given: Login, *, config: bool = False, agent: bool = False) -
         for h in inventory
         if BASTION not in h.groups and h.variables.get("ansible_connection") not in _NOT_BY_SSH
     ]
-    hosts = [h for h in hosts if h.groups & CLUSTER] or hosts
-    bastion = next((_named(h) for h in inventory if BASTION in h.groups), "")
+    hosts = [h for h in hosts if h.groups & CLUSTER_GROUPS] or hosts
+    bastion = next((_ssh_destination(h) for h in inventory if BASTION in h.groups), "")
     values = {"user": given.user, "port": str(given.port or ""), "jump host": given.jump}
-    settings: tuple[tuple[str, str, str, Callable[[Listed], str]], ...] = (
+    settings: tuple[tuple[str, str, str, Callable[[InventoryHost], str]], ...] = (
         ("user", "--ssh-user", _USER, lambda h: _first(h, _USERS)),
         ("port", "--ssh-port", r"[0-9]{1,5}", lambda h: _first(h, _PORTS) or "22"),
         (
@@ -80,7 +80,7 @@ def of(path: Path, given: Login, *, config: bool = False, agent: bool = False) -
             "--jump, or --ssh-config",
             _JUMP,
             lambda h: (
-                ("" if config else _through(h))
+                ("" if config else _jump_host(h))
                 or bastion
                 or ("" if config else _opaque_arguments(h))
             ),
@@ -119,7 +119,9 @@ def of(path: Path, given: Login, *, config: bool = False, agent: bool = False) -
         raise ConfigError(str(path), problems)
     key = keys.pop() if len(keys) == 1 else ""
     key_exists = os.path.isfile(os.path.expanduser(key))  # an unknown ~user is left unexpanded
-    external = (_named(h) for h in hosts if h.variables.get("ip", "") not in ("", _address(h)))
+    external = (
+        _ssh_destination(h) for h in hosts if h.variables.get("ip", "") not in ("", _address(h))
+    )
     return Login(
         user=values["user"],
         port=int(values["port"] or 0),
@@ -130,17 +132,17 @@ def of(path: Path, given: Login, *, config: bool = False, agent: bool = False) -
     )
 
 
-def _named(host: Listed) -> str:
+def _ssh_destination(host: InventoryHost) -> str:
     """Return a host in the format of `ssh -J`: [user@]address[:port]."""
     user, port = _first(host, _USERS), _first(host, _PORTS)
     return f"{user}@" * bool(user) + _address(host) + f":{port}" * bool(port)
 
 
-def _address(host: Listed) -> str:
+def _address(host: InventoryHost) -> str:
     return _first(host, _ADDRESSES) or host.name
 
 
-def _through(host: Listed) -> str:
+def _jump_host(host: InventoryHost) -> str:
     """Return the jump host in a host's SSH arguments, in the format of `ssh -J`, or "" if none.
 
     If a ProxyCommand is anything other than `ssh -W`, return the entire command.
@@ -164,7 +166,7 @@ def _through(host: Listed) -> str:
     return ""
 
 
-def _opaque_arguments(host: Listed) -> str:
+def _opaque_arguments(host: InventoryHost) -> str:
     """Return SSH arguments that are templated or encrypted, and so may hide a jump host."""
     arguments = (host.variables.get(name, "").strip() for name in _ARGUMENTS)
     return next(filter(_UNRESOLVED.match, arguments), "")
@@ -178,5 +180,5 @@ def _options(arguments: str) -> tuple[list[tuple[str, str]], list[str]]:
         return [], []
 
 
-def _first(host: Listed, names: Sequence[str]) -> str:
+def _first(host: InventoryHost, names: Sequence[str]) -> str:
     return next((host.variables[name] for name in names if host.variables.get(name)), "")

@@ -122,7 +122,7 @@ def _section(
     parts.append(f"## `{path}`\n" if path else "## The file\n")
     parts.append(textwrap.dedent(inspect.getdoc(struct) or "").strip() + "\n")
     hints = get_type_hints(struct, include_extras=True)
-    meanings = _meanings(struct)
+    meanings = _field_docstrings(struct)
     parts.append("| setting | value | default | meaning |\n| --- | --- | --- | --- |")
     inner: list[tuple[str, type[msgspec.Struct]]] = []
     for info in msgspec.structs.fields(struct):
@@ -172,7 +172,7 @@ def _default(info: msgspec.structs.FieldInfo) -> str:
     return f"`{encoded}`"
 
 
-def _meanings(struct: type[msgspec.Struct]) -> dict[str, str]:
+def _field_docstrings(struct: type[msgspec.Struct]) -> dict[str, str]:
     """Return the docstring of each field of a struct, parsed from its source code."""
     (body,) = ast.parse(textwrap.dedent(inspect.getsource(struct))).body
     assert isinstance(body, ast.ClassDef)

@@ -17,23 +17,27 @@ from pawl.rules import run_view
 _CLUSTER = re.compile("^cluster:", re.MULTILINE)
 
 
-class Renamed(ConfigError):
-    """The cluster was renamed during an unfinished run. `was` is the cluster's old name."""
+class ClusterRenamed(ConfigError):
+    """The cluster was renamed during an unfinished run. `previous_name` is the cluster's old
+    name."""
 
     def __init__(self, path: Path, name: str, journal: Path, run: str) -> None:
-        self.was = journal.parent.name
+        self.previous_name = journal.parent.name
         super().__init__(
             str(path),
             [
-                f"cluster: `{name}` was previously named {self.was}, and its run {run} is "
-                f"unfinished; change the name back to {self.was} until the run ends. If that was a "
+                f"cluster: `{name}` was previously named {self.previous_name}, and its run {run} "
+                "is "
+                f"unfinished; change the name back to {self.previous_name} until the run ends. If "
+                "that was a "
                 f"different cluster, move {journal.parent} elsewhere"
             ],
         )
 
 
 def check_name(config: Config, path: Path) -> None:
-    """Raise `Renamed` if this cluster has no runs but a sibling journal has an unfinished run.
+    """Raise `ClusterRenamed` if this cluster has no runs but a sibling journal has an unfinished
+    run.
 
     The check is skipped if the directory contains the configuration of several clusters, because
     pawl cannot determine which of them was renamed.
@@ -42,15 +46,15 @@ def check_name(config: Config, path: Path) -> None:
     if config.store or own.name != config.cluster or folder not in own.parents:
         return
     others = [j for j in own.parent.glob("*/journal.db") if j.parent != own]
-    if not others or _last(own / "journal.db")[0] or _several(folder):
+    if not others or _latest_run(own / "journal.db")[0] or _has_multiple_clusters(folder):
         return
     for journal in others:
-        run, has_ended = _last(journal)
+        run, has_ended = _latest_run(journal)
         if run and not has_ended:
-            raise Renamed(path, config.cluster, journal, run)
+            raise ClusterRenamed(path, config.cluster, journal, run)
 
 
-def _several(folder: Path) -> bool:
+def _has_multiple_clusters(folder: Path) -> bool:
     """Return whether more than one file in a folder describes a cluster."""
     found = 0
     for file in folder.glob("*.y*ml"):
@@ -61,7 +65,7 @@ def _several(folder: Path) -> bool:
     return False
 
 
-def _last(journal: Path) -> tuple[str, bool]:
+def _latest_run(journal: Path) -> tuple[str, bool]:
     """Return the ID of a journal's latest run ("" if there is none) and whether it has ended."""
     from pawl.adapters.store import SqliteJournal  # lazy: most commands do not need it
 

@@ -11,7 +11,7 @@ from pawl.model.settings.config import Config
 from pawl.model.settings.fleet import FleetPolicy
 
 
-def load_under(path: Path, fleet: Path | None, *, offline: bool) -> Config:
+def load_with_fleet(path: Path, fleet: Path | None, *, offline: bool) -> Config:
     """Load a pawl.yaml and apply the windows, freezes and web UI settings of a fleet.yaml.
 
     Raises:
@@ -24,7 +24,7 @@ def load_under(path: Path, fleet: Path | None, *, offline: bool) -> Config:
 
     fleet_config = load_fleet(fleet)
     page = fleet_config.page if fleet_config.page.url else config.page
-    return replace(config, policy=fleet_config.over(config.policy), page=page)
+    return replace(config, policy=fleet_config.effective_policy(config.policy), page=page)
 
 
 class ScheduleFiles:
@@ -39,7 +39,7 @@ class ScheduleFiles:
         self._schedule = config.policy.schedule
         self._texts: list[bytes] = []
 
-    def anew(self, config: Config) -> Config:
+    def reload(self, config: Config) -> Config:
         """Return `config` with the current windows and freezes, leaving other settings unchanged.
 
         Raises:
@@ -48,7 +48,7 @@ class ScheduleFiles:
         texts = [_text(file) for file in (self._path, self._fleet) if file]
         if texts == self._texts:
             return config
-        found = load_under(self._path, self._fleet, offline=True).policy.schedule
+        found = load_with_fleet(self._path, self._fleet, offline=True).policy.schedule
         known, self._schedule, self._texts = self._schedule, found, texts
         if found == known:
             return config

@@ -18,7 +18,7 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from pawl.adapters.config.structure import local_places, nearest
+from pawl.adapters.config.structure import local_paths, spelling_hint
 from pawl.model.actions import KINDS
 from pawl.model.dates import is_iso_date
 from pawl.model.endpoints import is_ip
@@ -27,7 +27,7 @@ from pawl.model.settings.add_ons import VERSION, AddOnConfig
 from pawl.model.settings.config import CLUSTER_NAME, Config
 from pawl.model.settings.layout import COMPONENTS
 from pawl.model.settings.schedule import Freeze, Window
-from pawl.model.version import reported
+from pawl.model.version import parse_reported_version
 from pawl.rules import windows
 
 _PRIVATE = tuple(
@@ -38,7 +38,7 @@ _PRIVATE = tuple(
 _WORKLOAD = re.compile(r"[a-z0-9-]+/(DaemonSet|Deployment|StatefulSet)/[a-z0-9][a-z0-9.-]*")
 
 
-def resolved(base: Path, given: str) -> Path:
+def resolve_path(base: Path, given: str) -> Path:
     """Return a configured path as an absolute path, expanding "~" and resolving against `base`."""
     try:
         return Path(base, Path(given).expanduser())
@@ -50,24 +50,24 @@ def resolved(base: Path, given: str) -> Path:
 
 def problems_of(data: Mapping[str, Any], base: Path) -> list[str]:
     """Return an error message for each invalid value in a pawl.yaml document."""
-    hosts = [h for h in listed(data.get("hosts")) if isinstance(h, Mapping)]
+    hosts = [h for h in as_list(data.get("hosts")) if isinstance(h, Mapping)]
     return [
-        *_cluster(data.get("cluster")),
-        *_store(data.get("store")),
-        *_hosts(hosts),
-        *_plain_files(data, base),
-        *_ssh(section(data, "ssh")),
-        *_api(section(data, "api")),
-        *_balancer(data, hosts),
-        *_layout(section(data, "layout")),
-        *_add_ons(listed(data.get("add_ons"))),
-        *_packages(section(data, "artifacts")),
-        *_machines(section(data, "machines"), section(data, "aws")),
-        *_durations(section(section(data, "policy"), "durations")),
+        *_cluster_problems(data.get("cluster")),
+        *_store_problems(data.get("store")),
+        *_host_problems(hosts),
+        *_missing_file_problems(data, base),
+        *_ssh_problems(section(data, "ssh")),
+        *_api_problems(section(data, "api")),
+        *_load_balancer_problems(data, hosts),
+        *_layout_problems(section(data, "layout")),
+        *_add_on_problems(as_list(data.get("add_ons"))),
+        *_package_source_problems(section(data, "artifacts")),
+        *_machine_problems(section(data, "machines"), section(data, "aws")),
+        *_duration_problems(section(section(data, "policy"), "durations")),
         *schedule_problems(section(data, "policy"), "policy."),
-        *_watch(section(data, "watch")),
+        *_watch_problems(section(data, "watch")),
         *page_problems(section(data, "page")),
-        *_metrics(section(data, "metrics")),
+        *_metrics_problems(section(data, "metrics")),
     ]
 
 
@@ -76,11 +76,11 @@ def section(data: Mapping[str, Any], name: str) -> Mapping[str, Any]:
     return value if isinstance(value, Mapping) else {}
 
 
-def listed(value: object) -> list[Any]:
+def as_list(value: object) -> list[Any]:
     return list(value) if isinstance(value, list | tuple) else []
 
 
-def _store(url: object) -> Iterator[str]:
+def _store_problems(url: object) -> Iterator[str]:
     if not isinstance(url, str) or not url:
         return
     parts = urlsplit(url)
@@ -93,7 +93,7 @@ def _store(url: object) -> Iterator[str]:
         )
 
 
-def _cluster(name: object) -> Iterator[str]:
+def _cluster_problems(name: object) -> Iterator[str]:
     if isinstance(name, str) and not CLUSTER_NAME.fullmatch(name):
         yield (
             f"cluster: `{name}` cannot be used in file names; use up to 63 letters, digits, "
@@ -101,7 +101,7 @@ def _cluster(name: object) -> Iterator[str]:
         )
 
 
-def _hosts(hosts: list[Mapping[str, Any]]) -> Iterator[str]:
+def _host_problems(hosts: list[Mapping[str, Any]]) -> Iterator[str]:
     if not hosts:
         yield "hosts: contains no hosts; list at least one, with `name`, `address` and `roles`"
         return
@@ -119,7 +119,7 @@ def _hosts(hosts: list[Mapping[str, Any]]) -> Iterator[str]:
     for value, count in nodes.items():
         if count > 1 and any(h.get("node") == value for h in hosts):
             yield f"hosts: {count} hosts have the node name `{value}`; each needs its own `node`"
-    roles = {role for h in hosts for role in listed(h.get("roles")) if isinstance(role, str)}
+    roles = {role for h in hosts for role in as_list(h.get("roles")) if isinstance(role, str)}
     for role in ("etcd", "control-plane"):
         if role not in roles:
             yield f"hosts: no host has the role `{role}`; add it to the `roles` of its hosts"
@@ -128,13 +128,13 @@ def _hosts(hosts: list[Mapping[str, Any]]) -> Iterator[str]:
             yield f"hosts[{index}].roles: is empty; pawl never changes a host that has no role"
 
 
-def _plain_files(data: Mapping[str, Any], base: Path) -> Iterator[str]:
-    for place, given, kind in local_places(data, Config):
-        if kind == "file" and not (path := resolved(base, given)).is_file():
+def _missing_file_problems(data: Mapping[str, Any], base: Path) -> Iterator[str]:
+    for place, given, kind in local_paths(data, Config):
+        if kind == "file" and not (path := resolve_path(base, given)).is_file():
             yield f"{place}: no file at {path}; correct the path"
 
 
-def _ssh(ssh: Mapping[str, Any]) -> Iterator[str]:
+def _ssh_problems(ssh: Mapping[str, Any]) -> Iterator[str]:
     if ssh and not (ssh.get("key") or ssh.get("agent") or ssh.get("config")):
         yield "ssh.key: is missing; specify a private key, or set `agent: true`"
     jump = ssh.get("jump")
@@ -142,7 +142,7 @@ def _ssh(ssh: Mapping[str, Any]) -> Iterator[str]:
         yield f"ssh.jump: `{jump}` is not a valid host; expected USER@HOST:PORT"
 
 
-def _api(api: Mapping[str, Any]) -> Iterator[str]:
+def _api_problems(api: Mapping[str, Any]) -> Iterator[str]:
     endpoint = api.get("endpoint")
     if not isinstance(endpoint, str):
         return
@@ -161,7 +161,9 @@ def _api(api: Mapping[str, Any]) -> Iterator[str]:
         yield f"api.endpoint: `{endpoint}` has no host; expected https://HOST:6443"
 
 
-def _balancer(data: Mapping[str, Any], hosts: list[Mapping[str, Any]]) -> Iterator[str]:
+def _load_balancer_problems(
+    data: Mapping[str, Any], hosts: list[Mapping[str, Any]]
+) -> Iterator[str]:
     balancer = section(data, "load_balancer")
     name = balancer.get("host", "")
     if not isinstance(name, str) or (not name and not balancer):
@@ -182,10 +184,10 @@ def _balancer(data: Mapping[str, Any], hosts: list[Mapping[str, Any]]) -> Iterat
         return
     names = [str(h.get("name")) for h in hosts]
     if name not in names:
-        yield f"load_balancer.host: no host is named `{name}`; {nearest(name, names)}"
+        yield f"load_balancer.host: no host is named `{name}`; {spelling_hint(name, names)}"
 
 
-def _layout(layout: Mapping[str, Any]) -> Iterator[str]:
+def _layout_problems(layout: Mapping[str, Any]) -> Iterator[str]:
     for key in ("flags", "unit"):
         given = layout.get(key)
         if isinstance(given, str) and "{component}" not in given:
@@ -204,12 +206,12 @@ def _layout(layout: Mapping[str, Any]) -> Iterator[str]:
         if isinstance(given, str) and not given.startswith("/"):
             yield f"layout.{key}: `{given}` is a path on the hosts and must start with /"
     for name, program in section(layout, "programs").items():
-        yield from _program(f"layout.programs.{name}", str(name), program)
+        yield from _binary_problems(f"layout.programs.{name}", str(name), program)
 
 
-def _program(where: str, name: str, program: object) -> Iterator[str]:
+def _binary_problems(where: str, name: str, program: object) -> Iterator[str]:
     if name not in COMPONENTS:
-        yield f"{where}: unknown component; {nearest(name, COMPONENTS)}"
+        yield f"{where}: unknown component; {spelling_hint(name, COMPONENTS)}"
     if not isinstance(program, Mapping):
         return
     for key in ("file", "flags"):
@@ -223,7 +225,7 @@ def _program(where: str, name: str, program: object) -> Iterator[str]:
         yield f"{where}.file: `{file}` is a different binary; the path must end in /{name}"
 
 
-def _packages(artifacts: Mapping[str, Any]) -> Iterator[str]:
+def _package_source_problems(artifacts: Mapping[str, Any]) -> Iterator[str]:
     place = artifacts.get("packages")
     if not isinstance(place, str):
         return
@@ -235,7 +237,7 @@ def _packages(artifacts: Mapping[str, Any]) -> Iterator[str]:
         return
     if not place:
         yield "artifacts.packages: is empty; specify a repository or a directory, or remove it"
-    elif is_address(place) and (url.scheme not in ("http", "https") or not host):
+    elif is_url(place) and (url.scheme not in ("http", "https") or not host):
         yield f"artifacts.packages: `{place}` is not a URL; expected https://HOST/PATH"
     elif url.username or url.password:
         yield "artifacts.packages: contains a password; use a repository without authentication"
@@ -246,14 +248,14 @@ def _packages(artifacts: Mapping[str, Any]) -> Iterator[str]:
         )
 
 
-def _watch(watch: Mapping[str, Any]) -> Iterator[str]:
+def _watch_problems(watch: Mapping[str, Any]) -> Iterator[str]:
     deadline = watch.get("deadline")
     if isinstance(deadline, str) and deadline and not is_iso_date(deadline):
         yield f"watch.deadline: `{deadline}` is not a date; expected 2027-01-31, in quotes"
     listen = watch.get("listen")
     if isinstance(listen, str) and listen and not is_endpoint(listen):
         yield f"watch.listen: `{listen}` is not an address and port, such as 127.0.0.1:9464"
-    named = [n for n in listed(watch.get("notifiers")) if isinstance(n, Mapping)]
+    named = [n for n in as_list(watch.get("notifiers")) if isinstance(n, Mapping)]
     counts = Counter(str(n.get("name")) for n in named if n.get("name"))
     for name, count in counts.items():
         if count > 1:
@@ -261,10 +263,10 @@ def _watch(watch: Mapping[str, Any]) -> Iterator[str]:
         if " " in name:
             yield f"watch.notifiers: the name `{name}` contains a space; remove it"
     kinds = {str(n.get("name")): n.get("kind") for n in named}
-    for index, reader in enumerate(listed(watch.get("runs"))):
+    for index, reader in enumerate(as_list(watch.get("runs"))):
         name = str(reader.get("notifier")) if isinstance(reader, Mapping) else ""
         if name and name not in kinds:
-            known = nearest(name, kinds)
+            known = spelling_hint(name, kinds)
             yield f"watch.runs[{index}].notifier: no notifier is named `{name}`; {known}"
         elif name and kinds[name] == "email" and not reader.get("to"):
             yield f"watch.runs[{index}].to: is missing; an email notifier needs a recipient"
@@ -278,7 +280,7 @@ def is_endpoint(text: str) -> bool:
         return False
 
 
-def _machines(machines: Mapping[str, Any], aws: Mapping[str, Any]) -> Iterator[str]:
+def _machine_problems(machines: Mapping[str, Any], aws: Mapping[str, Any]) -> Iterator[str]:
     if machines.get("provider") == "lab" and not machines.get("lab"):
         yield "machines.lab: is missing; `provider: lab` requires a lab name (`pawl lab list`)"
     if machines.get("provider") == "terraform" and not machines.get("terraform"):
@@ -291,7 +293,7 @@ def _machines(machines: Mapping[str, Any], aws: Mapping[str, Any]) -> Iterator[s
         yield "machines.terraform.command: is empty; use [terraform] or [tofu]"
     if terraform.get("directory") == "":
         yield "machines.terraform.directory: is empty; set it to the root module's directory"
-    groups = [g for g in listed(aws.get("groups")) if isinstance(g, Mapping)]
+    groups = [g for g in as_list(aws.get("groups")) if isinstance(g, Mapping)]
     if machines.get("provider") == "aws" and not groups:
         yield "aws.groups: is missing; `provider: aws` requires a list of Auto Scaling groups"
     for (role, pool), count in Counter(
@@ -304,7 +306,7 @@ def _machines(machines: Mapping[str, Any], aws: Mapping[str, Any]) -> Iterator[s
             )
 
 
-def _add_ons(add_ons: list[Any]) -> Iterator[str]:
+def _add_on_problems(add_ons: list[Any]) -> Iterator[str]:
     names: set[str] = set()
     for index, each in enumerate(add_ons):
         with contextlib.suppress(msgspec.ValidationError):
@@ -318,7 +320,7 @@ def _add_ons(add_ons: list[Any]) -> Iterator[str]:
             if (name := name_of(add_on.workload)) in names:
                 yield f"{at}.workload: `{name}` is listed twice; remove one entry"
             names.add(name)
-            if reported(add_on.version) != add_on.release:
+            if parse_reported_version(add_on.version) != add_on.release:
                 yield f"{at}.version: `{add_on.version}` is not a release version, such as 1.18.3"
             if not any(VERSION in word for word in add_on.install):
                 yield (
@@ -329,25 +331,25 @@ def _add_ons(add_ons: list[Any]) -> Iterator[str]:
                 yield f"{at}.dry_run: is empty; list the arguments that make the command a dry run"
 
 
-def _durations(durations: Mapping[str, Any]) -> Iterator[str]:
+def _duration_problems(durations: Mapping[str, Any]) -> Iterator[str]:
     for kind in durations:
         if kind not in KINDS:
-            yield f"policy.durations.{kind}: unknown step kind; {nearest(kind, KINDS)}"
+            yield f"policy.durations.{kind}: unknown step kind; {spelling_hint(kind, KINDS)}"
 
 
 def schedule_problems(data: Mapping[str, Any], place: str) -> Iterator[str]:
     """Yield the errors in a section's `window` and `freeze` lists, prefixed with `place`."""
-    for index, each in enumerate(listed(data.get("window"))):
+    for index, each in enumerate(as_list(data.get("window"))):
         with contextlib.suppress(msgspec.ValidationError):
             window = msgspec.convert(each, Window)
-            yield from (f"{place}window[{index}].{m}" for m in windows.mistakes(window))
-    for index, each in enumerate(listed(data.get("freeze"))):
+            yield from (f"{place}window[{index}].{m}" for m in windows.window_errors(window))
+    for index, each in enumerate(as_list(data.get("freeze"))):
         with contextlib.suppress(msgspec.ValidationError):
             freeze = msgspec.convert(each, Freeze)
-            yield from (f"{place}freeze[{index}].{m}" for m in windows.freeze_mistakes(freeze))
+            yield from (f"{place}freeze[{index}].{m}" for m in windows.freeze_errors(freeze))
 
 
-def _metrics(metrics: Mapping[str, Any]) -> Iterator[str]:
+def _metrics_problems(metrics: Mapping[str, Any]) -> Iterator[str]:
     secret = next((key for key in ("token_file", "password_file") if metrics.get(key)), "")
     for key in ("url", "alertmanager"):
         given = metrics.get(key)
@@ -376,7 +378,7 @@ def _metrics(metrics: Mapping[str, Any]) -> Iterator[str]:
         yield "metrics.user: use either a password or a token (`token_file`), not both"
 
 
-def is_address(place: str) -> bool:
+def is_url(place: str) -> bool:
     """Return whether a location is a URL rather than a local directory."""
     return "://" in place
 
@@ -407,7 +409,7 @@ def page_problems(page: Mapping[str, Any]) -> Iterator[str]:
     elif isinstance(url, str) and "/" in url.partition("://")[2].strip("/"):
         yield f"page.url: `{url}` has a path; the web UI needs its own host name"
     for key in ("trusted_proxies", "scrapers"):
-        for index, each in enumerate(listed(page.get(key))):
+        for index, each in enumerate(as_list(page.get(key))):
             try:
                 ipaddress.ip_network(str(each))
             except ValueError:
@@ -415,7 +417,7 @@ def page_problems(page: Mapping[str, Any]) -> Iterator[str]:
                     f"page.{key}[{index}]: `{each}` is not an IP address or network, such as "
                     "10.0.0.5 or 10.0.0.0/28"
                 )
-    if not listed(page.get("trusted_proxies")) and (page.get("approve") or page.get("operate")):
+    if not as_list(page.get("trusted_proxies")) and (page.get("approve") or page.get("operate")):
         yield (
             "page.trusted_proxies: is missing; without it, users cannot sign in to approve plans "
             "or operate runs"

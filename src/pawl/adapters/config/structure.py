@@ -24,11 +24,11 @@ _AT = re.compile(r" - at `\$[^`]*`$")
 def problems_of(data: object, struct: type[msgspec.Struct]) -> list[str]:
     """Return a message for each unknown key, missing key and invalid value in `data`."""
     found: list[str] = []
-    _struct(data, struct, "", found)
+    _check_section(data, struct, "", found)
     return found
 
 
-def nearest(word: str, known: Iterable[str]) -> str:
+def spelling_hint(word: str, known: Iterable[str]) -> str:
     """Return "did you mean `x`?" if a valid value resembles `word`, or else list all values."""
     known = sorted(known)
     close = difflib.get_close_matches(word, known, n=1, cutoff=0.6)
@@ -41,23 +41,23 @@ def _join(path: str, key: str) -> str:
     return f"{path}.{key}" if path else key
 
 
-def _struct(data: object, struct: type[msgspec.Struct], path: str, found: list[str]) -> None:
+def _check_section(data: object, struct: type[msgspec.Struct], path: str, found: list[str]) -> None:
     here = path or "the file"
     if not isinstance(data, Mapping):
         found.append(
-            f"{here}: is {_kind(data)}, but must be a section of `key: value` lines "
+            f"{here}: is {_describe_type(data)}, but must be a section of `key: value` lines "
             f"({', '.join(f.name for f in msgspec.structs.fields(struct))})"
         )
         return
     fields, hints = _keys(struct)
     for key in data:
         if key not in fields:
-            found.append(f"{_join(path, str(key))}: unknown key; {nearest(str(key), fields)}")
+            found.append(f"{_join(path, str(key))}: unknown key; {spelling_hint(str(key), fields)}")
     for name, info in fields.items():
         if name in data:
-            _value(data[name], hints[info.name], _join(path, name), found, info)
+            _check_value(data[name], hints[info.name], _join(path, name), found, info)
         elif info.required:
-            found.append(f"{_join(path, name)}: is missing; {example_of(hints[info.name])}")
+            found.append(f"{_join(path, name)}: is missing; {describe_expected(hints[info.name])}")
 
 
 @cache
@@ -71,24 +71,24 @@ def _keys(struct: type[msgspec.Struct]) -> tuple[dict[str, FieldInfo], dict[str,
     return fields, get_type_hints(struct, include_extras=True)
 
 
-def _value(
+def _check_value(
     value: object, hint: Any, path: str, found: list[str], info: FieldInfo | None = None
 ) -> None:
     section = section_of(hint)
     if section is not None:
         if value is None and is_optional(hint):
             return
-        _struct(value, section, path, found)
+        _check_section(value, section, path, found)
         return
     item = item_of(hint)
     if item is not None and isinstance(value, list | tuple):
         for index, entry in enumerate(value):
-            _value(entry, item, f"{path}[{index}]", found)
+            _check_value(entry, item, f"{path}[{index}]", found)
         return
     named = named_of(hint)
     if named is not None and isinstance(value, Mapping):
         for name, entry in value.items():
-            _value(entry, named, _join(path, str(name)), found)
+            _check_value(entry, named, _join(path, str(name)), found)
         return
     try:
         if isinstance(value, float) and not math.isfinite(value):
@@ -96,16 +96,16 @@ def _value(
         msgspec.convert(value, hint)
     except msgspec.ValidationError as error:
         what = _AT.sub("", str(error)).replace("`", "").rstrip(".")
-        fix = example_of(hint)
+        fix = describe_expected(hint)
         # A string setting may contain a secret, so its value is not repeated in the message.
         if isinstance(value, str | int | float) and "expected a string" not in fix:
             what = f"invalid value `{value}`"
         if info is not None and not info.required and info.default is not msgspec.NODEFAULT:
-            fix += f" (default: {_shown(info.default)})"
+            fix += f" (default: {_format_default(info.default)})"
         found.append(f"{path}: {what[:1].lower()}{what[1:]}; {fix}")
 
 
-def local_of(hint: Any) -> str:
+def local_path_kind(hint: Any) -> str:
     """Return the kind of local path that a setting holds, such as "file", or "" if it is none.
 
     The kinds are defined in `pawl.model.settings.section`.
@@ -114,29 +114,31 @@ def local_of(hint: Any) -> str:
     return next((str(extra["local"]) for extra in found if extra), "")
 
 
-def local_places(value: object, hint: Any, path: str = "") -> Iterator[tuple[str, str, str]]:
+def local_paths(value: object, hint: Any, path: str = "") -> Iterator[tuple[str, str, str]]:
     """Yield the setting name, value and kind of each local path in a raw YAML value."""
     item = item_of(hint)
     if (section := section_of(hint)) and isinstance(value, Mapping):
         fields, hints = _keys(section)
         for name, info in fields.items():
-            yield from local_places(value.get(name), hints[info.name], _join(path, name))
+            yield from local_paths(value.get(name), hints[info.name], _join(path, name))
     elif item is not None and isinstance(value, list | tuple):
         for index, each in enumerate(value):
-            yield from local_places(each, item, f"{path}[{index}]")
-    elif value and isinstance(value, str) and (kind := local_of(hint)):
+            yield from local_paths(each, item, f"{path}[{index}]")
+    elif value and isinstance(value, str) and (kind := local_path_kind(hint)):
         yield path, value, kind
 
 
-def with_places(value: Any, hint: Any, made: Callable[[str], str]) -> Any:
-    """Return a decoded configuration value with `made` applied to each local path in it."""
+def map_local_paths(value: Any, hint: Any, transform: Callable[[str], str]) -> Any:
+    """Return a decoded configuration value with `transform` applied to each local path in it."""
     if isinstance(value, msgspec.Struct):
         _, hints = _keys(type(value))
-        inner = {name: with_places(getattr(value, name), h, made) for name, h in hints.items()}
+        inner = {
+            name: map_local_paths(getattr(value, name), h, transform) for name, h in hints.items()
+        }
         return msgspec.structs.replace(value, **inner)
     if isinstance(value, tuple) and (item := item_of(hint)) is not None:
-        return tuple(with_places(each, item, made) for each in value)
-    return made(value) if value and isinstance(value, str) and local_of(hint) else value
+        return tuple(map_local_paths(each, item, transform) for each in value)
+    return transform(value) if value and isinstance(value, str) and local_path_kind(hint) else value
 
 
 def section_of(hint: Any) -> type[msgspec.Struct] | None:
@@ -165,16 +167,16 @@ def is_optional(hint: Any) -> bool:
     return is_union(hint) and type(None) in get_args(hint)
 
 
-def example_of(hint: Any) -> str:
+def describe_expected(hint: Any) -> str:
     """Return a description of the values that a setting accepts, for use in error messages."""
     if is_optional(hint):
-        return example_of(next(a for a in get_args(hint) if a is not type(None)))
+        return describe_expected(next(a for a in get_args(hint) if a is not type(None)))
     bare = get_args(hint)[0] if hasattr(hint, "__metadata__") else hint
     origin = get_origin(bare)
     if section_of(bare) is not None:
         return "expected a section of `key: value` lines"
     if origin is tuple:
-        return f"expected a list; for each item, {example_of(get_args(bare)[0])}"
+        return f"expected a list; for each item, {describe_expected(get_args(bare)[0])}"
     if choices := choices_of(bare):
         return "expected one of " + ", ".join(choices)
     limits = limits_of(hint)
@@ -200,13 +202,13 @@ def limits_of(hint: Any) -> str:
     return " and ".join(parts)
 
 
-def _kind(value: object) -> str:
+def _describe_type(value: object) -> str:
     if value is None:
         return "empty"
     return {list: "a list", str: "a string", bool: "a boolean"}.get(type(value), "a number")
 
 
-def _shown(value: object) -> str:
+def _format_default(value: object) -> str:
     if isinstance(value, tuple):
         return "[" + ", ".join(map(str, value)) + "]"
     return '""' if value == "" else str(value)

@@ -14,10 +14,16 @@ from typing import Any, TypeVar
 import httpx2
 import msgspec
 
-from pawl.adapters.bounded import Lines, begin, paced, read, whole
-from pawl.adapters.deadlines import unanswered, within
+from pawl.adapters.bounded import (
+    LineSplitter,
+    read_body,
+    request_bounded,
+    stream_body,
+    stream_request,
+)
+from pawl.adapters.deadlines import describe_request_failure, http_timeout
 from pawl.adapters.etcd import grpc_hash
-from pawl.adapters.ways import Way, directly
+from pawl.adapters.ways import TransportFactory, default_transport
 from pawl.model.errors import StepFailed, Unreachable
 from pawl.model.facts import compaction
 from pawl.model.settings.access import EtcdConfig
@@ -56,7 +62,7 @@ class Status(_Message, frozen=True, kw_only=True):
     downgrade: Downgrade = msgspec.field(name="downgradeInfo", default=Downgrade())
 
 
-class Listed(_Message, frozen=True, kw_only=True):
+class MemberEntry(_Message, frozen=True, kw_only=True):
     """One entry of the member list. A member that never started has no name and no client URL."""
 
     id: int = msgspec.field(name="ID", default=0)
@@ -67,7 +73,7 @@ class Listed(_Message, frozen=True, kw_only=True):
 
 
 class MemberList(_Message, frozen=True, kw_only=True):
-    members: tuple[Listed, ...] = ()
+    members: tuple[MemberEntry, ...] = ()
 
 
 class Alarm(_Message, frozen=True, kw_only=True):
@@ -83,15 +89,15 @@ class Range(_Message, frozen=True, kw_only=True):
     header: Header = Header()
 
 
-class Pair(_Message, frozen=True, kw_only=True):
+class KeyValue(_Message, frozen=True, kw_only=True):
     key: bytes
     value: bytes = b""
 
 
-class Values(_Message, frozen=True, kw_only=True):
+class RangePage(_Message, frozen=True, kw_only=True):
     """One page of an etcd range query. `more` is true if more keys follow."""
 
-    kvs: tuple[Pair, ...] = ()
+    kvs: tuple[KeyValue, ...] = ()
     more: bool = False
 
 
@@ -107,7 +113,7 @@ class Versions(_Message, frozen=True, kw_only=True):
     storage: str = ""
 
 
-class DowngradeAnswer(_Message, frozen=True, kw_only=True):
+class DowngradeResponse(_Message, frozen=True, kw_only=True):
     version: str = ""
 
 
@@ -142,15 +148,23 @@ class Gateway:
     `timeout` is the default timeout of a call, in seconds. `way` creates the HTTP transport.
     """
 
-    def __init__(self, config: EtcdConfig, timeout: float, way: Way = directly) -> None:
+    def __init__(
+        self,
+        config: EtcdConfig,
+        timeout: float,
+        transport_factory: TransportFactory = default_transport,
+    ) -> None:
         self._new_context = partial(
             etcd_context, Path(config.ca), Path(config.cert), Path(config.key)
         )
         context = self._new_context()
-        self._way = way
+        self._transport_factory = transport_factory
         self._timeout = timeout
         self._client = httpx2.AsyncClient(
-            verify=context, trust_env=False, timeout=within(timeout), transport=way(context)
+            verify=context,
+            trust_env=False,
+            timeout=http_timeout(timeout),
+            transport=transport_factory(context),
         )
 
     async def members(self, url: str) -> MemberList:
@@ -171,10 +185,10 @@ class Gateway:
         request = {"key": "cGF3bA==", "count_only": True}  # "pawl"
         return await self.call(url, "kv/range", request, Range)
 
-    async def page(self, url: str, start: bytes, end: bytes, limit: int) -> Values:
+    async def page(self, url: str, start: bytes, end: bytes, limit: int) -> RangePage:
         """Return the keys and values in [start, end) from one member, using a serializable read."""
         request = {"key": start, "range_end": end, "limit": limit, "serializable": True}
-        return await self.call(url, "kv/range", request, Values)
+        return await self.call(url, "kv/range", request, RangePage)
 
     async def hash_kv(self, url: str, revision: int, timeout: float) -> HashKV:
         """Return the hash of the member's keys up to a revision.
@@ -197,10 +211,10 @@ class Gateway:
                 verify=context,
                 http2=True,
                 trust_env=False,
-                timeout=within(timeout),
-                transport=self._way(context, http2=True),
+                timeout=http_timeout(timeout),
+                transport=self._transport_factory(context, http2=True),
             ) as client:
-                response = await whole(
+                response = await request_bounded(
                     client,
                     "POST",
                     url + grpc_hash.PATH,
@@ -236,7 +250,7 @@ class Gateway:
         url: str,
         method: str,
         request: dict[str, Any],
-        answer: type[S],
+        response_type: type[S],
         timeout: float | None = None,
     ) -> S:
         """POST a request to a gateway method and decode the response.
@@ -247,30 +261,30 @@ class Gateway:
         """
         body = msgspec.json.encode(request)
         response = await self._request("POST", f"{url}/v3/{method}", body, timeout or self._timeout)
-        return self._decode(url, response, answer)
+        return self._decode(url, response, response_type)
 
     async def snapshot(self, url: str, timeout: float) -> AsyncGenerator[bytes, None]:
-        """Stream a snapshot from an etcd member. `timeout` is passed to `bounded.paced`.
+        """Stream a snapshot from an etcd member. `timeout` is passed to `bounded.stream_body`.
 
         The caller must close the generator (see `contextlib.aclosing`). Errors that occur while the
         caller stores the data are not reported as etcd errors.
         """
         path = f"{url}/v3/maintenance/snapshot"
         try:
-            async with begin(
-                self._client, "POST", path, timeout, content=b"{}", timeout=within(timeout)
+            async with stream_request(
+                self._client, "POST", path, timeout, content=b"{}", timeout=http_timeout(timeout)
             ) as response:
                 if response.status_code != 200:
-                    self._refuse(url, await read(response, timeout))
-                async for chunk in self._chunks(url, paced(response, timeout)):
+                    self._raise_error(url, await read_body(response, timeout))
+                async for chunk in self._chunks(url, stream_body(response, timeout)):
                     yield chunk
         except (httpx2.HTTPError, OSError) as error:  # ssl.SSLError is an OSError
             raise self._unreachable(url, error, timeout) from error
 
-    async def _chunks(self, url: str, pieces: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-        lines = Lines(f"etcd at {url}")
-        async for data in pieces:
-            for line in lines.of(data):
+    async def _chunks(self, url: str, stream: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+        lines = LineSplitter(f"etcd at {url}")
+        async for data in stream:
+            for line in lines.feed(data):
                 if line.strip():
                     yield self._chunk(url, line)
         if lines.rest.strip():
@@ -288,8 +302,8 @@ class Gateway:
     ) -> httpx2.Response:
         for is_last_attempt in (False, True):
             try:
-                response = await whole(
-                    self._client, method, url, timeout, content=body, timeout=within(timeout)
+                response = await request_bounded(
+                    self._client, method, url, timeout, content=body, timeout=http_timeout(timeout)
                 )
             except (httpx2.RemoteProtocolError, httpx2.ReadError, httpx2.WriteError) as error:
                 # The member closed a pooled connection when it last stopped, so retry once. All
@@ -300,16 +314,16 @@ class Gateway:
                 raise self._unreachable(url, error, timeout) from error
             else:
                 if response.status_code != 200:
-                    self._refuse(url, response)
+                    self._raise_error(url, response)
                 return response
         raise AssertionError("unreachable")
 
     @staticmethod
     def _unreachable(url: str, error: Exception, timeout: float) -> Unreachable:
-        return Unreachable(f"etcd at {unanswered(url, error, timeout)}")
+        return Unreachable(f"etcd at {describe_request_failure(url, error, timeout)}")
 
     @staticmethod
-    def _refuse(url: str, response: httpx2.Response) -> None:
+    def _raise_error(url: str, response: httpx2.Response) -> None:
         try:
             body = msgspec.json.decode(response.content, type=_Error)
             text = body.message or str(body.error)
@@ -321,10 +335,10 @@ class Gateway:
         raise kind(f"etcd at {url} returned an error: {text}", text, response.status_code)
 
     @staticmethod
-    def _decode(url: str, response: httpx2.Response, answer: type[S]) -> S:
+    def _decode(url: str, response: httpx2.Response, response_type: type[S]) -> S:
         try:
             # strict=False: the gateway's numbers are strings.
-            return msgspec.json.decode(response.content, type=answer, strict=False)
+            return msgspec.json.decode(response.content, type=response_type, strict=False)
         except msgspec.DecodeError as error:
             raise Unreachable(f"etcd at {url} returned an invalid response: {error}") from error
 

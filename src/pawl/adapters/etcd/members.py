@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from pawl.adapters.etcd.gateway import Listed
+from pawl.adapters.etcd.gateway import MemberEntry
 from pawl.model.endpoints import host_and_port, with_port
 from pawl.model.settings.machines import HostConfig
 
@@ -13,7 +13,7 @@ def client_url(host: HostConfig, port: int) -> str:
     return f"https://{with_port(host.address, port)}"
 
 
-def hosts_of(members: Sequence[Listed], hosts: Sequence[HostConfig]) -> dict[int, HostConfig]:
+def hosts_of(members: Sequence[MemberEntry], hosts: Sequence[HostConfig]) -> dict[int, HostConfig]:
     """Return the host of each etcd member by member ID, omitting members without a known host.
 
     Members are matched by their URLs. A member is matched by name only if no other member runs on

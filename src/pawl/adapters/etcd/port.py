@@ -10,9 +10,9 @@ from pathlib import Path
 
 import anyio.to_thread
 
-from pawl.adapters.etcd.gateway import DowngradeAnswer, EtcdBusy, EtcdRefused, Gateway, Range
+from pawl.adapters.etcd.gateway import DowngradeResponse, EtcdBusy, EtcdRefused, Gateway, Range
 from pawl.adapters.etcd.members import client_url, hosts_of
-from pawl.adapters.etcd.snapshot import SnapshotWriter, discard, lies_there
+from pawl.adapters.etcd.snapshot import SnapshotWriter, discard, exists_with_size
 from pawl.model.errors import StepFailed, Temporary, Unreachable
 from pawl.model.facts import compaction
 from pawl.model.settings.machines import HostConfig
@@ -83,7 +83,7 @@ class GatewayEtcd:
         """
         url = self._url(host)
         before = await self._gateway.read(url)
-        writer = SnapshotWriter(directory, "-".join(map(_in_a_name, (cluster, host))))
+        writer = SnapshotWriter(directory, "-".join(map(_safe_file_name, (cluster, host))))
         try:
             async with aclosing(self._gateway.snapshot(url, SNAPSHOT_CHUNK_SECONDS)) as chunks:
                 async for chunk in chunks:
@@ -92,8 +92,8 @@ class GatewayEtcd:
         finally:
             writer.close()
 
-    async def saved(self, path: Path, size: int) -> bool:
-        return await anyio.to_thread.run_sync(lies_there, path, size)
+    async def snapshot_exists(self, path: Path, size: int) -> bool:
+        return await anyio.to_thread.run_sync(exists_with_size, path, size)
 
     async def discard(self, path: Path, sha256: str) -> None:
         await anyio.to_thread.run_sync(discard, path, sha256)
@@ -102,11 +102,11 @@ class GatewayEtcd:
         self, of: Collection[str] = (), *, only_ready: bool = False
     ) -> tuple[Hash, ...]:
         hosts = [h for h in self._hosts() if not of or h.name in of]
-        reachability = await asyncio.gather(*(self._answers(h) for h in hosts))
+        reachability = await asyncio.gather(*(self._is_healthy(h) for h in hosts))
         reachable = [h for h, answer in zip(hosts, reachability, strict=True) if answer]
         urls = [client_url(h, self._port) for h in reachable]
         hashed = await asyncio.gather(*(self._gateway.hashed_revision(u) for u in urls))
-        if revision := compaction.ready_on_all(hashed):
+        if revision := compaction.common_hashed_revision(hashed):
             # Members older than 3.5.5 keep no hashes, and reject a compacted revision.
             with suppress(EtcdRefused):
                 found = await self._hashes(reachable, revision)
@@ -122,7 +122,7 @@ class GatewayEtcd:
         """Hash the members one at a time, because a member does not write while it hashes."""
         return tuple([await self._hash(h, revision) for h in hosts])
 
-    async def _answers(self, host: HostConfig) -> bool:
+    async def _is_healthy(self, host: HostConfig) -> bool:
         try:
             await self._gateway.read(client_url(host, self._port))
         except (Unreachable, EtcdRefused):
@@ -141,11 +141,11 @@ class GatewayEtcd:
     async def downgrade(self, verb: str, minor: str = "") -> str:
         if verb not in ("validate", "enable", "cancel"):
             raise ValueError(verb)
-        url = await self._newest()
+        url = await self._newest_member_url()
         request = {"action": verb.upper(), "version": f"{minor}.0" if minor else ""}
         try:
             answer = await self._gateway.call(
-                url, "maintenance/downgrade", request, DowngradeAnswer
+                url, "maintenance/downgrade", request, DowngradeResponse
             )
         except EtcdRefused as error:
             if "inflight" in error.text and verb == "cancel":
@@ -160,7 +160,7 @@ class GatewayEtcd:
             f"downgrade {verb} {minor} accepted, cluster version {answer.version}".split()
         )
 
-    async def _newest(self) -> str:
+    async def _newest_member_url(self) -> str:
         """Return the client URL of the member that runs the newest etcd version.
 
         During a downgrade, a 3.5 member applies a downgrade request but never responds to it. The
@@ -179,6 +179,6 @@ class GatewayEtcd:
         return max(found)[1]
 
 
-def _in_a_name(name: str) -> str:
+def _safe_file_name(name: str) -> str:
     """Return a name that is safe to use in a file name, with special characters replaced."""
     return re.sub(r"[^\w.-]", "_", name, flags=re.ASCII).lstrip(".")

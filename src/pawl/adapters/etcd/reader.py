@@ -6,12 +6,20 @@ import asyncio
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
-from pawl.adapters.etcd.gateway import Gateway, Listed, MemberList, Range, Status, Versions, hex_id
+from pawl.adapters.etcd.gateway import (
+    Gateway,
+    MemberEntry,
+    MemberList,
+    Range,
+    Status,
+    Versions,
+    hex_id,
+)
 from pawl.adapters.etcd.members import client_url, hosts_of
 from pawl.model.errors import PawlError
 from pawl.model.facts.cluster import EtcdMember, Unread
 from pawl.model.settings.machines import HostConfig
-from pawl.model.version import reported
+from pawl.model.version import parse_reported_version
 
 
 class EtcdReader:
@@ -32,7 +40,7 @@ class EtcdReader:
         endpoints = [(h, client_url(h, self._port)) for h in hosts]
         if not endpoints:
             return (), ()
-        results = await asyncio.gather(*(self._endpoint(h, u) for h, u in endpoints))
+        results = await asyncio.gather(*(self._read_endpoint(h, u) for h, u in endpoints))
         unread = [u for a in results for u in a.unread]
         listing = next((a.listing for a in results if a.listing is not None), None)
         if listing is None:
@@ -54,7 +62,9 @@ class EtcdReader:
                 unread.append(
                     Unread(
                         source=f"etcd member {label}",
-                        why=_nowhere(entry, {h.name for h in host_by_member.values()}),
+                        why=_unmatched_member_reason(
+                            entry, {h.name for h in host_by_member.values()}
+                        ),
                     )
                 )
             if host:
@@ -71,7 +81,7 @@ class EtcdReader:
                 )
         return tuple(sorted(members, key=lambda m: (m.name, m.member_id))), tuple(unread)
 
-    async def _endpoint(self, host: HostConfig, url: str) -> _Answer:
+    async def _read_endpoint(self, host: HostConfig, url: str) -> _EndpointResult:
         status, versions, read, listing, alarms = await asyncio.gather(
             self._gateway.status(url),
             self._gateway.versions(url),
@@ -96,7 +106,7 @@ class EtcdReader:
         unread = tuple(
             Unread(source=f"etcd {what} at {host.name}", why=why) for why, what in failures.items()
         )
-        return _Answer(
+        return _EndpointResult(
             host=host,
             url=url,
             status=status if isinstance(status, Status) else None,
@@ -111,7 +121,7 @@ class EtcdReader:
 
 
 @dataclass(frozen=True)
-class _Answer:
+class _EndpointResult:
     """The responses of one etcd endpoint. A field is None if its request failed."""
 
     host: HostConfig
@@ -124,40 +134,43 @@ class _Answer:
     unread: tuple[Unread, ...]
 
 
-def _nowhere(listed: Listed, running: Collection[str]) -> str:
-    urls = ", ".join(listed.peer_urls)
-    if listed.name in running:
+def _unmatched_member_reason(entry: MemberEntry, running: Collection[str]) -> str:
+    urls = ", ".join(entry.peer_urls)
+    if entry.name in running:
         return (
             f"another member with this name is running, and no host has this member's URLs "
             f"({urls}); if the member is stale, remove it: etcdctl member remove "
-            f"{hex_id(listed.id)}"
+            f"{hex_id(entry.id)}"
         )
     return f"its URLs ({urls}) do not match any host with the role etcd; add the host to pawl.yaml"
 
 
 def _member(
-    listed: Listed, host: HostConfig | None, answer: _Answer | None, alarms: Sequence[str]
+    entry: MemberEntry,
+    host: HostConfig | None,
+    endpoint_result: _EndpointResult | None,
+    alarms: Sequence[str],
 ) -> EtcdMember:
-    status = (answer and answer.status) or Status()
-    versions = (answer and answer.versions) or Versions()
+    status = (endpoint_result and endpoint_result.status) or Status()
+    versions = (endpoint_result and endpoint_result.versions) or Versions()
     # Ignore the response if a member with a different ID serves this address.
-    id_matches = status.header.member_id == listed.id
+    id_matches = status.header.member_id == entry.id
     if not id_matches:
         status = Status()
     return EtcdMember(
-        name=listed.name,
+        name=entry.name,
         host=host.name if host else "",
-        member_id=hex_id(listed.id),
-        client_url=answer.url if answer else next(iter(listed.client_urls), ""),
+        member_id=hex_id(entry.id),
+        client_url=endpoint_result.url if endpoint_result else next(iter(entry.client_urls), ""),
         cluster_id=hex_id(status.header.cluster_id) if id_matches else "",
-        peer_urls=listed.peer_urls,
-        version=reported(status.version) if id_matches else None,
+        peer_urls=entry.peer_urls,
+        version=parse_reported_version(status.version) if id_matches else None,
         cluster_version=(versions.cluster or None) if id_matches else None,
         storage_version=(versions.storage or status.storage_version or "") if id_matches else None,
         downgrade_target=status.downgrade.target if status.downgrade.enabled else "",
-        learner=listed.learner,
-        leader=id_matches and status.leader == listed.id,
-        healthy=bool(answer and answer.healthy and id_matches),
+        learner=entry.learner,
+        leader=id_matches and status.leader == entry.id,
+        healthy=bool(endpoint_result and endpoint_result.healthy and id_matches),
         term=status.term,
         raft_index=status.raft_index,
         applied_index=status.applied,

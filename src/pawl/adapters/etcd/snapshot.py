@@ -12,7 +12,7 @@ from pathlib import Path
 from pawl.model.errors import StepFailed, Unreachable
 from pawl.ports.etcd import Snapshot
 
-DIGEST = hashlib.sha256().digest_size
+DIGEST_BYTES = hashlib.sha256().digest_size
 
 
 class SnapshotWriter:
@@ -31,16 +31,16 @@ class SnapshotWriter:
         self._prefix = prefix
         # The name is fixed per member, so a partial file from a killed process is overwritten.
         self._partial = directory / f".{prefix}.partial"
-        with self._kept():
+        with self._disk_errors():
             directory.mkdir(parents=True, exist_ok=True, mode=0o700)
             self._file = os.open(self._partial, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
         self._open = True
-        self._whole, self._content = hashlib.sha256(), hashlib.sha256()
+        self._file_hash, self._content_hash = hashlib.sha256(), hashlib.sha256()
         self._tail = b""
         self._size = 0
 
     @contextlib.contextmanager
-    def _kept(self) -> Iterator[None]:
+    def _disk_errors(self) -> Iterator[None]:
         """Convert local disk errors to `StepFailed`."""
         try:
             yield
@@ -53,14 +53,14 @@ class SnapshotWriter:
 
     def write(self, chunk: bytes) -> None:
         view = memoryview(chunk)
-        with self._kept():
+        with self._disk_errors():
             while view:
                 view = view[os.write(self._file, view) :]
-        self._whole.update(chunk)
+        self._file_hash.update(chunk)
         self._size += len(chunk)
         held = self._tail + chunk
-        self._content.update(held[:-DIGEST])
-        self._tail = held[-DIGEST:]
+        self._content_hash.update(held[:-DIGEST_BYTES])
+        self._tail = held[-DIGEST_BYTES:]
 
     def finish(self, host: str, revision: int) -> Snapshot:
         """Verify the snapshot's checksum, sync the file to disk and give it its final name.
@@ -68,24 +68,24 @@ class SnapshotWriter:
         Raises:
             Unreachable: The snapshot is incomplete or corrupt.
         """
-        if self._size <= DIGEST or self._content.digest() != self._tail:
+        if self._size <= DIGEST_BYTES or self._content_hash.digest() != self._tail:
             raise Unreachable(
                 f"the snapshot from {host} is incomplete: its SHA-256 checksum does not match"
             )
-        with self._kept():
+        with self._disk_errors():
             os.fsync(self._file)
-            path = self._free_name(revision)
+            path = self._reserve_path(revision)
             try:
                 self._partial.replace(path)
-                _flush_entries(self._directory)
+                _sync_directory(self._directory)
             except OSError:
                 path.unlink(missing_ok=True)
                 raise
         return Snapshot(
-            path=path, sha256=self._whole.hexdigest(), size=self._size, revision=revision
+            path=path, sha256=self._file_hash.hexdigest(), size=self._size, revision=revision
         )
 
-    def _free_name(self, revision: int) -> Path:
+    def _reserve_path(self, revision: int) -> Path:
         """Create an empty file with an unused snapshot name, and return its path."""
         for number in itertools.count(1):
             suffix = f"-{number}" if number > 1 else ""
@@ -103,7 +103,7 @@ class SnapshotWriter:
             self._partial.unlink(missing_ok=True)
 
 
-def lies_there(path: Path, size: int) -> bool:
+def exists_with_size(path: Path, size: int) -> bool:
     """Return whether the file exists and has the given size in bytes."""
     return path.is_file() and path.stat().st_size == size
 
@@ -117,7 +117,7 @@ def discard(path: Path, sha256: str) -> None:
             path.unlink()
 
 
-def _flush_entries(directory: Path) -> None:
+def _sync_directory(directory: Path) -> None:
     """Sync a directory and its parent, so that a power failure cannot lose a new file's name."""
     for each in (directory, directory.parent):
         descriptor = os.open(each, os.O_RDONLY | os.O_DIRECTORY)

@@ -3,11 +3,19 @@
 Changes to a host go through the guard script (guard.sh), which enforces locking and fencing.
 """
 
-from pawl.adapters.hosts.connection import Connections, Ran
+from pawl.adapters.hosts.connection import Connections, RemoteResult
 from pawl.adapters.hosts.inventory import Inventory
 from pawl.adapters.hosts.reader import HostReader
 from pawl.adapters.hosts.runtimes.static_pods import StaticPods
 from pawl.adapters.hosts.runtimes.units import Units
 from pawl.adapters.hosts.ssh import SshHosts
 
-__all__ = ["Connections", "HostReader", "Inventory", "Ran", "SshHosts", "StaticPods", "Units"]
+__all__ = [
+    "Connections",
+    "HostReader",
+    "Inventory",
+    "RemoteResult",
+    "SshHosts",
+    "StaticPods",
+    "Units",
+]

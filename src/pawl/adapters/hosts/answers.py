@@ -6,11 +6,11 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from pawl.model.errors import PawlError, Unreachable
-from pawl.model.text import line
+from pawl.model.text import single_line
 
 
 @contextmanager
-def answer_of(host: str) -> Iterator[None]:
+def parsing_output_of(host: str) -> Iterator[None]:
     """Convert any exception raised while parsing a host's output into `Unreachable`.
 
     The base64, JSON and certificate libraries each raise their own exception types.
@@ -20,4 +20,6 @@ def answer_of(host: str) -> Iterator[None]:
     except PawlError:
         raise
     except Exception as error:
-        raise Unreachable(f"{host} returned malformed output: {line(repr(error)[:300])}") from error
+        raise Unreachable(
+            f"{host} returned malformed output: {single_line(repr(error)[:300])}"
+        ) from error

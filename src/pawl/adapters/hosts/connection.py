@@ -4,7 +4,7 @@ An SSH user other than root needs passwordless `sudo`. pawl checks this once whe
 that individual commands do not have to.
 
 Each command that changes a host gets its own SSH session and `sudo` call, so that the host logs it.
-Frequent read-only commands share one persistent shell (`ask`).
+Frequent read-only commands share one persistent shell (`query`).
 
 After a timeout, a connection is not used for new commands, because a silent peer cannot be
 distinguished from a dead one. Commands that are already running keep the connection, so that a slow
@@ -28,32 +28,32 @@ import msgspec
 from msgspec.structs import force_setattr
 
 from pawl.adapters.call_log import READ, describe_command, logged
-from pawl.adapters.deadlines import cause
+from pawl.adapters.deadlines import root_cause
 from pawl.adapters.hosts.inventory import Inventory
-from pawl.adapters.hosts.kept_shell import Ended, KeptShell, TooLong
+from pawl.adapters.hosts.kept_shell import OutputTooLong, PersistentShell, ShellExited
 from pawl.adapters.hosts.login import LOGIN_SECONDS, jump_host, log_in
 from pawl.model.errors import Unreachable
 from pawl.model.facts.cluster import NOT_ROOT
 from pawl.model.settings.access import SshConfig
-from pawl.model.text import line, plain
+from pawl.model.text import escape_controls, single_line
 
-PIECE = 1 << 20
+CHUNK_BYTES = 1 << 20
 """The chunk size in bytes for uploading files and reading command output."""
-TURN_SECONDS = 0.05
+SESSION_RETRY_SECONDS = 0.05
 """Seconds between attempts to open an SSH session on a host that is at its session limit."""
-ALONE = 40
+MAX_SESSION_RETRIES = 40
 """The maximum number of retries to open an SSH session while no other command is running.
 
 sshd keeps counting a session for a moment after it ends. With `MaxSessions 1`, it rejected every
 third consecutive command.
 """
-CROWDED = 60.0
+SESSION_LIMIT_BACKOFF_SECONDS = 60.0
 """Seconds for which pawl keeps no persistent shell on a host that hit sshd's MaxSessions limit."""
-ODD = "\\'\n!$x"
+QUOTING_PROBE = "\\'\n!$x"
 """Characters that non-POSIX shells misinterpret inside quotes, used to test the login shell."""
-MOST = 256 << 20
+MAX_OUTPUT_BYTES = 256 << 20
 """The output limit of one command. The largest, a busy node's connection list, is tens of MB."""
-COMPLAINTS = 1 << 16
+MAX_STDERR_CHARS = 1 << 16
 """The number of stderr characters to keep. Longer output is truncated in the middle."""
 
 
@@ -61,7 +61,7 @@ Forwards = dict[tuple[str, int], int]
 """The local port of each SSH port forward, by remote address and port."""
 
 
-class Ran(msgspec.Struct, frozen=True, kw_only=True):
+class RemoteResult(msgspec.Struct, frozen=True, kw_only=True):
     """The result of a remote command. `code` is its exit status, or -1 if a signal killed it."""
 
     code: int
@@ -70,14 +70,14 @@ class Ran(msgspec.Struct, frozen=True, kw_only=True):
 
     def __post_init__(self) -> None:
         """Truncate and sanitize stderr, which appears in messages. stdout is left unchanged."""
-        err, half = self.err, COMPLAINTS // 2
-        cut = err if len(err) <= COMPLAINTS else f"{err[:half]}\n...\n{err[-half:]}"
-        force_setattr(self, "err", plain(cut))
+        err, half = self.err, MAX_STDERR_CHARS // 2
+        cut = err if len(err) <= MAX_STDERR_CHARS else f"{err[:half]}\n...\n{err[-half:]}"
+        force_setattr(self, "err", escape_controls(cut))
 
     @property
-    def said(self) -> str:
+    def error_line(self) -> str:
         """The command's stderr as a single line, for use in error messages."""
-        return line(self.err)
+        return single_line(self.err)
 
 
 class NotRoot(Unreachable):
@@ -96,16 +96,16 @@ class Connections:
         self,
         ssh: SshConfig,
         inventory: Inventory,
-        most: int = MOST,
-        login: float = LOGIN_SECONDS,
+        max_bytes: int = MAX_OUTPUT_BYTES,
+        login_timeout: float = LOGIN_SECONDS,
     ) -> None:
         self._ssh = ssh
-        self._most = most
-        self._login = login
+        self._max_bytes = max_bytes
+        self._login_timeout = login_timeout
         self.inventory = inventory
         self._open: dict[str, asyncssh.SSHClientConnection] = {}
-        self._idle: dict[str, KeptShell] = {}
-        self._crowded: dict[str, float] = {}
+        self._idle_shells: dict[str, PersistentShell] = {}
+        self._session_limited_until: dict[str, float] = {}
         """By host, the monotonic time until which no persistent shell is kept (see MaxSessions)."""
         self._jump: asyncssh.SSHClientConnection | None = None
         self._users: Counter[asyncssh.SSHClientConnection] = Counter()
@@ -127,8 +127,8 @@ class Connections:
         connection: asyncssh.SSHClientConnection | None = None
         try:
             async with asyncio.timeout(timeout):
-                connection = await self._reached(name)
-                with self._used(name, connection):
+                connection = await self._connect_or_raise(name)
+                with self._track_use(name, connection):
                     yield connection
         except TimeoutError:
             self._drop(name, connection)
@@ -139,12 +139,12 @@ class Connections:
         except (asyncssh.Error, ConnectionError) as error:
             self._drop(name, connection)
             reason = (
-                f"the SSH connection to {name} was lost ({cause(error)}); the outcome of the "
+                f"the SSH connection to {name} was lost ({root_cause(error)}); the outcome of the "
                 "command is unknown"
             )
             raise Unreachable(reason) from error
 
-    async def _reached(self, name: str) -> asyncssh.SSHClientConnection:
+    async def _connect_or_raise(self, name: str) -> asyncssh.SSHClientConnection:
         """Return the host's SSH connection, or raise `Unreachable` with troubleshooting advice."""
         try:
             return await self._connection(name)
@@ -155,8 +155,10 @@ class Connections:
                 "this user's authorized_keys"
             ) from error
         except (OSError, asyncssh.Error) as error:
-            timeout_message = f"login timed out after {self._login:g} s (`policy.timeouts.read`)"
-            reason = cause(error, timeout_message)
+            timeout_message = (
+                f"login timed out after {self._login_timeout:g} s (`policy.timeouts.read`)"
+            )
+            reason = root_cause(error, timeout_message)
             raise Unreachable(f"host {name} cannot be reached over SSH: {reason}") from error
 
     async def run(
@@ -166,7 +168,7 @@ class Connections:
         *,
         timeout: float,
         stdin: str | bytes | BinaryIO = "",
-    ) -> Ran:
+    ) -> RemoteResult:
         """Run a command as root in a new SSH session, and return its exit status and output.
 
         Args:
@@ -184,19 +186,19 @@ class Connections:
 
     async def _run(
         self, name: str, argv: Sequence[str], timeout: float, stdin: str | bytes | BinaryIO
-    ) -> Ran:
+    ) -> RemoteResult:
         async with self._use(name, timeout) as connection:
-            process = await self._begun(name, connection, argv)
+            process = await self._start_process(name, connection, argv)
             # the command may exit before reading all input
             with contextlib.suppress(BrokenPipeError):
                 if isinstance(stdin, str | bytes):
                     process.stdin.write(stdin.encode() if isinstance(stdin, str) else stdin)
                 else:
-                    while chunk := await asyncio.to_thread(stdin.read, PIECE):
+                    while chunk := await asyncio.to_thread(stdin.read, CHUNK_BYTES):
                         process.stdin.write(chunk)
                         await process.stdin.drain()
                 process.stdin.write_eof()
-            out, err = await _whole(name, process, self._most)
+            out, err = await _read_output(name, process, self._max_bytes)
             if process.exit_status is None:
                 # There is no exit status or signal, so the channel closed while the command was
                 # running.
@@ -205,7 +207,7 @@ class Connections:
                     f"the SSH connection to {name} was lost before the command finished; the "
                     "outcome of the command is unknown"
                 )
-            return Ran(code=process.exit_status, out=out, err=err)
+            return RemoteResult(code=process.exit_status, out=out, err=err)
 
     async def forward(self, address: str, port: int, timeout: float) -> int:
         """Forward a local port to a remote address and port over SSH, and return the local port.
@@ -217,7 +219,7 @@ class Connections:
         if name:
             async with self._use(name, timeout) as connection:
                 return await self._forwarded(connection, address, port)
-        jump = await self._through()
+        jump = await self._jump_connection()
         return await self._forwarded(jump, address, port) if jump else 0
 
     async def _forwarded(
@@ -229,21 +231,23 @@ class Connections:
             ports[address, port] = listener.get_port()
         return ports[address, port]
 
-    async def own_address(self, name: str, timeout: float) -> str:
+    async def local_address(self, name: str, timeout: float) -> str:
         """Return the local IP address of the SSH connection to a host."""
         async with self._use(name, timeout) as connection:
             return str((connection.get_extra_info("sockname") or ("",))[0])
 
-    async def ask(self, name: str, argv: Sequence[str], *, timeout: float, stdin: str = "") -> Ran:
+    async def query(
+        self, name: str, argv: Sequence[str], *, timeout: float, stdin: str = ""
+    ) -> RemoteResult:
         """Run a read-only command in the host's persistent shell, and return its result.
 
         The command may be run twice and must not leave background processes. `sudo` does not log
-        it. `Ran.code` is above 128 if a signal killed the command.
+        it. `RemoteResult.code` is above 128 if a signal killed the command.
         """
-        result, _, _ = await self.ask_timed(name, argv, timeout=timeout, stdin=stdin)
+        result, _, _ = await self.query_timed(name, argv, timeout=timeout, stdin=stdin)
         return result
 
-    async def ask_timed(
+    async def query_timed(
         self,
         name: str,
         argv: Sequence[str],
@@ -251,52 +255,56 @@ class Connections:
         timeout: float,
         stdin: str,
         clock: Callable[[], float] = time.time,
-        most: int = MOST,
-    ) -> tuple[Ran, float, float]:
-        """Run a read-only command like `ask`, and also return its timing.
+        max_bytes: int = MAX_OUTPUT_BYTES,
+    ) -> tuple[RemoteResult, float, float]:
+        """Run a read-only command like `query`, and also return its timing.
 
         Returns:
             The result, the local time before the command was sent, and the local time at which its
-                first output arrived. The output is limited to `most` bytes.
+                first output arrived. The output is limited to `max_bytes` bytes.
         """
         with logged("ssh", f"{name}: {describe_command(argv, stdin, READ)}", READ) as call:
-            response = await self._ask(name, argv, timeout, stdin, clock, min(most, self._most))
+            response = await self._query(
+                name, argv, timeout, stdin, clock, min(max_bytes, self._max_bytes)
+            )
             call.exited(response[0].code, response[0].err)
         return response
 
-    async def _ask(
+    async def _query(
         self,
         name: str,
         argv: Sequence[str],
         timeout: float,
         stdin: str,
         clock: Callable[[], float],
-        most: int,
-    ) -> tuple[Ran, float, float]:
+        max_bytes: int,
+    ) -> tuple[RemoteResult, float, float]:
         async with self._use(name, timeout) as connection:
-            if idle := self._idle.pop(name, None):
-                with contextlib.suppress(Ended):  # the idle shell may have been killed
-                    response = await _answered(name, idle, argv, stdin, most, clock)
-                    self._keep(name, connection, idle)
+            if idle := self._idle_shells.pop(name, None):
+                with contextlib.suppress(ShellExited):  # the idle shell may have been killed
+                    response = await _run_in_shell(name, idle, argv, stdin, max_bytes, clock)
+                    self._release_shell(name, connection, idle)
                     return response
-            shell = KeptShell(await self._begun(name, connection, ["/bin/sh"]))
+            shell = PersistentShell(await self._start_process(name, connection, ["/bin/sh"]))
             try:
-                response = await _answered(name, shell, argv, stdin, most, clock)
-            except Ended as ended:
+                response = await _run_in_shell(name, shell, argv, stdin, max_bytes, clock)
+            except ShellExited as ended:
                 self._drop(name, connection)
-                reason = line(_text(ended.args[0])[-300:]) or "the SSH connection was lost"
+                reason = single_line(_text(ended.args[0])[-300:]) or "the SSH connection was lost"
                 raise Unreachable(f"{name} returned incomplete output: {reason}") from None
-            self._keep(name, connection, shell)
+            self._release_shell(name, connection, shell)
             return response
 
-    def _keep(self, name: str, connection: asyncssh.SSHClientConnection, shell: KeptShell) -> None:
+    def _release_shell(
+        self, name: str, connection: asyncssh.SSHClientConnection, shell: PersistentShell
+    ) -> None:
         """Keep a shell for the next query, or close it if it is redundant or sessions are
         scarce."""
-        crowded = time.monotonic() < self._crowded.get(name, 0.0)
-        if crowded or name in self._idle or self._open.get(name) is not connection:
+        crowded = time.monotonic() < self._session_limited_until.get(name, 0.0)
+        if crowded or name in self._idle_shells or self._open.get(name) is not connection:
             shell.close()
         else:
-            self._idle[name] = shell
+            self._idle_shells[name] = shell
 
     @asynccontextmanager
     async def process(
@@ -305,12 +313,12 @@ class Connections:
         """Yield a running remote process, for interactive use or for streaming long output."""
         with logged("ssh", f"{name}: {describe_command(argv, level=READ)}", READ) as call:
             async with self._use(name, timeout) as connection:
-                process = await self._begun(name, connection, argv)
+                process = await self._start_process(name, connection, argv)
                 yield process
                 if process.exit_status is not None:
                     call.exited(process.exit_status)
 
-    async def _begun(
+    async def _start_process(
         self, name: str, connection: asyncssh.SSHClientConnection, argv: Sequence[str]
     ) -> asyncssh.SSHClientProcess[bytes]:
         """Start a remote command, retrying while sshd's MaxSessions limit rejects new sessions."""
@@ -322,14 +330,16 @@ class Connections:
                 self._drop(name, connection)  # the half-open session could not be closed otherwise
                 raise
             except asyncssh.ChannelOpenError:
-                if idle := self._idle.pop(name, None):
+                if idle := self._idle_shells.pop(name, None):
                     idle.close()
                 if not connection.is_closed():
-                    self._crowded[name] = time.monotonic() + CROWDED
+                    self._session_limited_until[name] = (
+                        time.monotonic() + SESSION_LIMIT_BACKOFF_SECONDS
+                    )
                 retries = retries + 1 if self._users[connection] <= 1 else 0
-                if connection.is_closed() or retries > ALONE:
+                if connection.is_closed() or retries > MAX_SESSION_RETRIES:
                     raise
-            await asyncio.sleep(TURN_SECONDS)
+            await asyncio.sleep(SESSION_RETRY_SECONDS)
 
     async def _connection(self, name: str) -> asyncssh.SSHClientConnection:
         async with self._locks.setdefault(name, asyncio.Lock()):
@@ -339,54 +349,60 @@ class Connections:
             host = await self.inventory.find(name)
             with logged("ssh", f"{name}: log in as {self._ssh.user} at {host.address}", READ):
                 connection = await log_in(
-                    self._ssh, name, host.address, await self._through(), self._login
+                    self._ssh,
+                    name,
+                    host.address,
+                    await self._jump_connection(),
+                    self._login_timeout,
                 )
             try:
-                await self._ask_shell(name, connection)
-                await self._ask_sudo(name, connection)
+                await self._check_login_shell(name, connection)
+                await self._check_sudo(name, connection)
             except BaseException:
                 connection.abort()
                 raise
             self._open[name] = connection
             return connection
 
-    async def _through(self) -> asyncssh.SSHClientConnection | None:
+    async def _jump_connection(self) -> asyncssh.SSHClientConnection | None:
         """Return the persistent connection to the jump host, or None if none is configured."""
         if not self._ssh.jump:
             return None
         async with self._locks.setdefault("", asyncio.Lock()):
             if self._jump is None or self._jump.is_closed():
-                self._jump = await jump_host(self._ssh, self._login)
+                self._jump = await jump_host(self._ssh, self._login_timeout)
             return self._jump
 
-    async def _ask_shell(self, name: str, connection: asyncssh.SSHClientConnection) -> None:
+    async def _check_login_shell(self, name: str, connection: asyncssh.SSHClientConnection) -> None:
         """Raise `Unreachable` if the login shell alters commands or adds text to their output.
 
         Either would corrupt the files that pawl reads from the host. csh and fish have different
         quoting rules from sh, and bash reads .bashrc for each command.
         """
-        argv = ["exec", "/bin/sh", "-c", 'printf %s "$1"', "sh", ODD]
+        argv = ["exec", "/bin/sh", "-c", 'printf %s "$1"', "sh", QUOTING_PROBE]
         process = await connection.create_process(shlex.join(argv), encoding=None)
-        out, err = await _whole(name, process, PIECE)
-        if out == ODD:
+        out, err = await _read_output(name, process, CHUNK_BYTES)
+        if out == QUOTING_PROBE:
             return
-        reason = line(err or out)
+        reason = single_line(err or out)
         remedy = "change the user's login shell (`chsh -s /bin/bash`)"
-        if out.endswith(ODD):
-            reason = f"it prints {line(out.removesuffix(ODD))!r} before each command"
+        if out.endswith(QUOTING_PROBE):
+            reason = (
+                f"it prints {single_line(out.removesuffix(QUOTING_PROBE))!r} before each command"
+            )
             remedy = "change its startup files, such as .bashrc, to print only on a terminal"
         raise Unreachable(
             f"the login shell of {self._ssh.user} on {name} alters commands or their "
             f"output: {reason[:300] or f'exit code {process.exit_status}'}; {remedy}"
         )
 
-    async def _ask_sudo(self, name: str, connection: asyncssh.SSHClientConnection) -> None:
+    async def _check_sudo(self, name: str, connection: asyncssh.SSHClientConnection) -> None:
         """Raise `NotRoot` with sudo's error message if the SSH user cannot become root."""
         user = self._ssh.user
         if user == "root":
             return
-        process = await self._begun(name, connection, ["/bin/sh", "-c", ":"])
-        _, err = await _whole(name, process, PIECE)
+        process = await self._start_process(name, connection, ["/bin/sh", "-c", ":"])
+        _, err = await _read_output(name, process, CHUNK_BYTES)
         if process.exit_status == 0:
             return
         stderr = " ".join(err.split()) or f"exit code {process.exit_status}"
@@ -397,7 +413,7 @@ class Connections:
         )
 
     @contextmanager
-    def _used(self, name: str, connection: asyncssh.SSHClientConnection) -> Iterator[None]:
+    def _track_use(self, name: str, connection: asyncssh.SSHClientConnection) -> Iterator[None]:
         self._users[connection] += 1
         try:
             yield
@@ -417,11 +433,11 @@ class Connections:
             return
         if self._open.get(name) is connection:
             del self._open[name]
-            self._idle.pop(name, None)
+            self._idle_shells.pop(name, None)
         if connection not in self._users:
             connection.abort()
 
-    async def closed(self, names: Sequence[str], timeout: float) -> tuple[str, ...]:
+    async def access_errors(self, names: Sequence[str], timeout: float) -> tuple[str, ...]:
         """Return an error message for each host on which pawl cannot run commands as root."""
 
         async def reason(name: str) -> str:
@@ -440,53 +456,55 @@ class Connections:
             *(c.wait_closed() for c in self._open.values()), return_exceptions=True
         )
         self._open.clear()
-        self._idle.clear()
+        self._idle_shells.clear()
         if self._jump is not None:
             self._jump.close()
 
 
-async def _answered(
+async def _run_in_shell(
     name: str,
-    shell: KeptShell,
+    shell: PersistentShell,
     argv: Sequence[str],
     stdin: str,
-    most: int,
+    max_bytes: int,
     clock: Callable[[], float],
-) -> tuple[Ran, float, float]:
-    """Run a command in a persistent shell, with the result of `ask_timed`; close it on failure."""
+) -> tuple[RemoteResult, float, float]:
+    """Run a command in a persistent shell, with the result of `query_timed`; close it on
+    failure."""
     times = [clock()]
     try:
-        code, out, err = await shell.run(argv, stdin, most, lambda: times.append(clock()))
+        code, out, err = await shell.run(argv, stdin, max_bytes, lambda: times.append(clock()))
     except BaseException as error:
         shell.close()
-        if isinstance(error, TooLong):
-            raise _too_long(name, most) from None
+        if isinstance(error, OutputTooLong):
+            raise _too_long(name, max_bytes) from None
         raise
-    return Ran(code=code, out=_text(out), err=_text(err)), times[0], times[1]
+    return RemoteResult(code=code, out=_text(out), err=_text(err)), times[0], times[1]
 
 
-def _too_long(name: str, most: int) -> Unreachable:
-    return Unreachable(f"the command output from {name} exceeded the limit of {most >> 20} MB")
+def _too_long(name: str, max_bytes: int) -> Unreachable:
+    return Unreachable(f"the command output from {name} exceeded the limit of {max_bytes >> 20} MB")
 
 
-async def _whole(
-    name: str, process: asyncssh.SSHClientProcess[bytes], most: int
+async def _read_output(
+    name: str, process: asyncssh.SSHClientProcess[bytes], max_bytes: int
 ) -> tuple[str, str]:
     """Read a remote command's stdout and stderr until it exits or the connection is lost.
 
-    Raises Unreachable if either exceeds `most` bytes, so that a host cannot exhaust local memory.
+    Raises Unreachable if either exceeds `max_bytes` bytes, so that a host cannot exhaust local
+    memory.
     """
 
     async def read(stream: asyncssh.SSHReader[bytes]) -> str:
         """Read a stream and decode it once at the end, because a character can span two chunks."""
         kept, size = list[bytes](), 0
         with contextlib.suppress(asyncssh.DisconnectError):
-            while chunk := await stream.read(PIECE):
+            while chunk := await stream.read(CHUNK_BYTES):
                 kept.append(chunk)
                 size += len(chunk)
-                if size > most:
+                if size > max_bytes:
                     process.close()
-                    raise _too_long(name, most)
+                    raise _too_long(name, max_bytes)
         return _text(b"".join(kept))
 
     out, err = await asyncio.gather(read(process.stdout), read(process.stderr))

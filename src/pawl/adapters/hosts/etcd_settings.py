@@ -8,17 +8,17 @@ from importlib import resources
 
 from msgspec.structs import replace
 
-from pawl.adapters.hosts.answers import answer_of
+from pawl.adapters.hosts.answers import parsing_output_of
 from pawl.adapters.hosts.connection import Connections
 from pawl.adapters.hosts.runtimes import flagsfile
 from pawl.compat.adapters.manifests.trees import Unparsable, from_yaml
 from pawl.compat.inuse import etcd
-from pawl.compat.lint.node import Node, too_large
+from pawl.compat.lint.node import Node, size_limit_error
 from pawl.model.errors import Unreachable
 from pawl.model.facts.etcd_settings import CONFIG_FILE, EtcdSettings
 from pawl.model.facts.flags import split
 from pawl.model.settings.layout import RESTORE_MANIFESTS, LayoutConfig
-from pawl.model.text import line
+from pawl.model.text import single_line
 
 SCRIPT = resources.files("pawl.adapters.hosts").joinpath("etcd_settings.sh").read_text()
 _COMMAND = re.compile(r"argv\[\]=(.*?) ; ")
@@ -59,7 +59,7 @@ class EtcdSettingsReader:
     ) -> EtcdSettings | None:
         """Return the settings of a unit. If systemd does not know the unit, use `file`."""
         records = await self._run(host, "unit", unit, file)
-        with answer_of(host):
+        with parsing_output_of(host):
             launch = _unit_launch(unit, records, variable)
         return await self._resolve(host, launch) if launch else None
 
@@ -73,21 +73,21 @@ class EtcdSettingsReader:
                 return etcd.resolve(launch, etcd.file_settings(document, path))
         problem = "is missing or is not valid YAML" if path else "is not in a hostPath volume"
         unknown = EtcdSettings(given=settings.given, files=settings.files)
-        return replace(unknown, error=line(f"{path or name} {problem}"))
+        return replace(unknown, error=single_line(f"{path or name} {problem}"))
 
     async def _run(self, host: str, *arguments: str) -> list[_Record]:
         argv = ["/bin/sh", "-s", "--", *arguments]
-        result = await self._connections.ask(host, argv, timeout=self._timeout, stdin=SCRIPT)
+        result = await self._connections.query(host, argv, timeout=self._timeout, stdin=SCRIPT)
         *lines, last = result.out.rstrip().split("\n")
         if last != "end":
             raise Unreachable(
                 f"Reading etcd's settings on {host} failed with exit code {result.code}: "
-                f"{result.said[-300:]}"
+                f"{result.error_line[-300:]}"
             )
         rows = [fields for each in lines if len(fields := each.split("\t")) == 3]
-        with answer_of(host):
+        with parsing_output_of(host):
             return [
-                (key, line(name), base64.b64decode(data).decode("utf-8", "replace"))
+                (key, single_line(name), base64.b64decode(data).decode("utf-8", "replace"))
                 for key, name, data in rows
             ]
 
@@ -118,4 +118,4 @@ def _document(text: str) -> Node | None:
         document = next(from_yaml(text.encode()), None)
     except Unparsable:
         return None
-    return document if document and not too_large(document) else None
+    return document if document and not size_limit_error(document) else None

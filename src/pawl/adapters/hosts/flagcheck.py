@@ -29,7 +29,7 @@ _SECURE_PORT = re.compile(
 _KLOG = re.compile(r'E\d{4} .*\berr="((?:[^"\\]|\\.)*)"')
 _ZAP = re.compile(r'\{.*"msg":"failed to verify flags","error":"((?:[^"\\]|\\.)*)"')
 
-_OF_THE_PLACE = re.compile(
+_ENVIRONMENT_ERROR = re.compile(
     r"(?:invalid configuration: )?kubelet is configured to not run on a host using cgroup v1"
     r"(?:\. cgroup v1 support is unsupported and will be removed in a future release)?"
     r"|(?<![^,\[\]])[^,\[\]]*\b(?:no such file or directory|could not find file|permission denied)"
@@ -41,36 +41,38 @@ class Probe(msgspec.Struct, frozen=True, kw_only=True):
     """Extra flags that make a binary exit during validation instead of starting.
 
     Attributes:
-        poison: The flags that prevent startup.
-        echo: Matches the error message that these flags cause.
+        stop_flags: The flags that prevent startup.
+        expected_error: Matches the error message that these flags cause.
     """
 
-    poison: tuple[str, ...]
-    echo: re.Pattern[str]
+    stop_flags: tuple[str, ...]
+    expected_error: re.Pattern[str]
 
 
 PROBES: dict[str, Probe] = {
     "etcd": Probe(
-        poison=("--auto-compaction-mode=pawl-probe",),
+        stop_flags=("--auto-compaction-mode=pawl-probe",),
         # etcd logs JSON by default, so the quotes may come escaped.
-        echo=re.compile(r'unknown auto-compaction-mode \\*"pawl-probe\\*"'),
+        expected_error=re.compile(r'unknown auto-compaction-mode \\*"pawl-probe\\*"'),
     ),
     "kubelet": Probe(
-        poison=("--max-open-files=-1",),
-        echo=re.compile(
+        stop_flags=("--max-open-files=-1",),
+        expected_error=re.compile(
             r"invalid configuration: maxOpenFiles \(--max-open-files\) -1 "
             r"must not be a negative number"
         ),
     ),
     # Writes the defaulted configuration and exits, instead of starting.
-    "kube-proxy": Probe(poison=("--write-config-to=/dev/null",), echo=re.compile(r"(?!)")),
+    "kube-proxy": Probe(
+        stop_flags=("--write-config-to=/dev/null",), expected_error=re.compile(r"(?!)")
+    ),
 }
 SCHEDULER_CONFIG = Probe(
-    poison=("--secure-port=0", "--write-config-to=/dev/null"),
-    echo=re.compile(r"stat \S*pawl-no-kubeconfig: no such file or directory"),
+    stop_flags=("--secure-port=0", "--write-config-to=/dev/null"),
+    expected_error=re.compile(r"stat \S*pawl-no-kubeconfig: no such file or directory"),
 )
-_SECURE = Probe(poison=("--secure-port=-1",), echo=_SECURE_PORT)
-_PARSE_ONLY = Probe(poison=("--version",), echo=re.compile(r"(?!)"))
+_SECURE = Probe(stop_flags=("--secure-port=-1",), expected_error=_SECURE_PORT)
+_PARSE_ONLY = Probe(stop_flags=("--version",), expected_error=re.compile(r"(?!)"))
 
 
 def probe_of(component: str, flags: Sequence[str]) -> Probe:
@@ -84,7 +86,7 @@ def probe_of(component: str, flags: Sequence[str]) -> Probe:
     return PROBES.get(component, _SECURE)
 
 
-def complaints(
+def validation_errors(
     component: str, flags: Sequence[str], code: int, output: str, probe: Probe | None = None
 ) -> tuple[str, ...]:
     """Return the flag validation errors in a binary's output, or () if it accepts all flags."""
@@ -93,7 +95,7 @@ def complaints(
     found = tuple(dict.fromkeys(s for s in messages if s))
     if found:
         return found
-    if probe.echo.search(output.replace('\\"', '"')) or code == 0:
+    if probe.expected_error.search(output.replace('\\"', '"')) or code == 0:
         return ()
     tail = output.strip().splitlines()[-1:] or ["no output"]
     return (f"{component} exited with code {code} when its flags were checked: {tail[0]}",)
@@ -103,7 +105,7 @@ def _clean(line: str, probe: Probe) -> str:
     message = _message(line)
     if not message:
         return ""
-    message = probe.echo.sub("\0", message)
+    message = probe.expected_error.sub("\0", message)
     if "\0" in message:
         # Remove the expected error, and the separators and wrapper text of the aggregated message.
         message = re.sub(r"(, )?\0(, )?", lambda m: ", " if m[1] and m[2] else "", message)
@@ -126,11 +128,11 @@ def _message(line: str) -> str:
     return ""
 
 
-def wherever_asked(complaint: str) -> str:
+def strip_environment_errors(complaint: str) -> str:
     """Remove errors about cgroups and inaccessible files from a flag validation message.
 
     These errors depend on the machine that ran the check. Returns "" if nothing else remains.
     """
-    parts = _OF_THE_PLACE.sub("", complaint)
+    parts = _ENVIRONMENT_ERROR.sub("", complaint)
     rest = re.sub(r"(?<!\s)\s*,[\s,]*", ", ", parts).strip(" ,[]")
     return rest if re.search(r"\w", rest) else ""

@@ -13,17 +13,17 @@ import httpx2
 
 from pawl.adapters.deadlines import CONNECT_SECONDS
 from pawl.adapters.hosts.connection import Connections
-from pawl.adapters.ways import kept_alive
+from pawl.adapters.ways import keepalive_transport
 
 
-class Forwarded(httpx2.AsyncBaseTransport):
+class SshTunnelTransport(httpx2.AsyncBaseTransport):
     """An `httpx2.AsyncClient` transport that tunnels over SSH. `context` verifies the server."""
 
     def __init__(
         self, connections: Connections, context: ssl.SSLContext, *, http2: bool = False
     ) -> None:
         self._connections = connections
-        self._direct = kept_alive(context, http2=http2)
+        self._direct = keepalive_transport(context, http2=http2)
         # asyncio logs a warning whenever more data arrives over SSH for a response that was closed
         # early.
         logging.getLogger("asyncio").setLevel(logging.ERROR)

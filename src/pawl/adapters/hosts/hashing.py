@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import re
 
-from pawl.model.facts.cluster import Sums
+from pawl.model.facts.cluster import FileChecksums
 
-SECONDS = 30.0
+TIMEOUT_SECONDS = 30.0
 """The timeout for hashing one component's files, which total up to 250 MB, on a slow disk."""
 DIGEST = """\
 digest() { { openssl dgst -sha256 -r 2>/dev/null || sha256sum; } | cut -d' ' -f1; }
@@ -30,7 +30,7 @@ for file in *; do
 	printf '%s  %s\\n' "$(digest <"$file")" "$file"
 done
 """
-PROGRAM = f"""\
+HASH_RUNNING_BINARY = f"""\
 {DIGEST}set -e
 pid=$(systemctl show -p MainPID -- "$1")
 pid=${{pid#*=}}
@@ -41,11 +41,11 @@ digest <"/proc/$pid/exe"
 _LINE = re.compile(r"([0-9a-f]{64}) [ *]([\w.+-]+)")
 
 
-def listed(files: Sums) -> str:
+def format_checksums(files: FileChecksums) -> str:
     """Format checksums as input for `sha256sum -c`."""
     return "".join(f"{sha256}  {name}\n" for name, sha256 in sorted(files.items()))
 
 
-def parsed(text: str) -> Sums:
+def parse_checksums(text: str) -> FileChecksums:
     """Parse sha256sum output, skipping lines in other formats and unexpected file names."""
     return {m[2]: m[1] for line in text.splitlines() if (m := _LINE.fullmatch(line))}

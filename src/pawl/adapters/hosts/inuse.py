@@ -16,7 +16,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from importlib import resources
 
-from pawl.adapters.hosts.answers import answer_of
+from pawl.adapters.hosts.answers import parsing_output_of
 from pawl.adapters.hosts.connection import Connections
 from pawl.adapters.hosts.reader import components_of
 from pawl.compat.adapters.manifests.trees import Unparsable, from_yaml
@@ -24,17 +24,17 @@ from pawl.compat.inuse import documents as docs
 from pawl.compat.inuse import static_pod
 from pawl.compat.inuse.facts import ApiReference, Document, FlagUse, HostUse, SELinux, Variable
 from pawl.compat.inuse.units import Unit, flags_of, merged
-from pawl.compat.lint.node import Node, too_large
-from pawl.compat.ports.inuse import Reading
+from pawl.compat.lint.node import Node, size_limit_error
+from pawl.compat.ports.inuse import HostConfigSnapshot
 from pawl.model.errors import Unreachable
 from pawl.model.facts.cluster import Unread
 from pawl.model.settings.layout import COMPONENTS, LayoutConfig
 from pawl.model.settings.machines import HostConfig
 
 SCRIPT = resources.files("pawl.adapters.hosts").joinpath("inuse.sh").read_text()
-AT_ONCE = 16
+MAX_CONCURRENT_HOSTS = 16
 """The number of hosts to read concurrently. Each needs two SSH channels and some parsing."""
-ROUNDS = 4
+MAX_ROUNDS = 4
 """The maximum depth of file references to follow on a host.
 
 The longest chain is the kubelet's configuration, the static pod directory, the API server's
@@ -46,7 +46,7 @@ STATIC_PODS = "/etc/kubernetes/manifests"
 """The default static pod directory, which is read on every host in addition to a custom one."""
 _DIRECTORIES = {"config-dir": "directory", "pod-manifest-path": "manifests"}
 _PLUGIN = re.compile(r"plugins\[\d+\]\.path")
-_NOT_READ_HERE = ("etcd", "kubectl")
+_SKIPPED_COMPONENTS = ("etcd", "kubectl")
 """Components whose flags are not read: etcd has its own check (PAWL-E012), kubectl has none."""
 
 
@@ -58,53 +58,53 @@ class UseReader:
         self._layout = layout
         self._timeout = timeout
 
-    async def read(self, hosts: Sequence[HostConfig]) -> tuple[Reading, ...]:
-        slots = asyncio.Semaphore(AT_ONCE)
+    async def read(self, hosts: Sequence[HostConfig]) -> tuple[HostConfigSnapshot, ...]:
+        slots = asyncio.Semaphore(MAX_CONCURRENT_HOSTS)
 
-        async def read_host(host: HostConfig) -> Reading:
+        async def read_host(host: HostConfig) -> HostConfigSnapshot:
             async with slots:
                 try:
-                    with answer_of(host.name):
+                    with parsing_output_of(host.name):
                         return await self._host(host)
                 except Unreachable as error:
                     unread = Unread(source="configuration", why=str(error))
-                    return Reading(use=HostUse(host=host.name, unread=(unread,)))
+                    return HostConfigSnapshot(use=HostUse(host=host.name, unread=(unread,)))
 
         nodes = [h for h in hosts if any(r in _ROLES for r in h.roles)]
         return tuple(await asyncio.gather(*(read_host(h) for h in nodes)))
 
-    async def _host(self, host: HostConfig) -> Reading:
+    async def _host(self, host: HostConfig) -> HostConfigSnapshot:
         arguments: list[str] = []
         for component in components_of(host.roles):
-            if component not in _NOT_READ_HERE:
+            if component not in _SKIPPED_COMPONENTS:
                 arguments += [
                     component,
                     self._layout.unit_of(component),
                     self._layout.flags_file(component),
                 ]
-        collector = Gathered(host.name, self._layout.flags_variable)
-        collector.told(await self._run(host.name, "first", arguments))
-        collector.settle()
-        for _ in range(ROUNDS):
-            if not (requests := collector.wanted()):
+        collector = UsageCollector(host.name, self._layout.flags_variable)
+        collector.add_output(await self._run(host.name, "first", arguments))
+        collector.merge_units()
+        for _ in range(MAX_ROUNDS):
+            if not (requests := collector.pending_files()):
                 break
             request_arguments = [word for w in requests for word in (w.mode, w.source)]
-            collector.told(await self._run(host.name, "files", request_arguments), requests)
+            collector.add_output(await self._run(host.name, "files", request_arguments), requests)
         return collector.reading()
 
-    async def _run(self, host: str, what: str, arguments: Sequence[str]) -> str:
-        argv = ["/bin/sh", "-s", "--", what, *arguments]
+    async def _run(self, host: str, mode: str, arguments: Sequence[str]) -> str:
+        argv = ["/bin/sh", "-s", "--", mode, *arguments]
         result = await self._connections.run(host, argv, timeout=self._timeout, stdin=SCRIPT)
         if not f"\n{result.out}".rstrip().endswith("\nend"):
             raise Unreachable(
                 f"reading the component configuration on {host} failed (exit code {result.code}): "
-                f"{result.said[-300:]}"
+                f"{result.error_line[-300:]}"
             )
         return result.out
 
 
 @dataclass(frozen=True, slots=True)
-class Wanted:
+class FileRequest:
     """A configuration file to read, which a flag or another file refers to.
 
     `path` is the path that the component sees, and `source` is the corresponding path on the host.
@@ -118,7 +118,7 @@ class Wanted:
     named_by: str = ""
 
 
-class Gathered:
+class UsageCollector:
     """Builds a host's configuration facts from the output lines of inuse.sh, in any order."""
 
     def __init__(self, host: str, variable: str) -> None:
@@ -135,20 +135,20 @@ class Gathered:
         self._selinux: SELinux = ""
         self._last_id = 0
         self._mounts: dict[str, dict[str, str]] = {}
-        self._asked: set[tuple[str, str]] = {("kubelet", STATIC_PODS)}
+        self._requested: set[tuple[str, str]] = {("kubelet", STATIC_PODS)}
         self._environments: set[str] = set()
 
-    def told(self, out: str, wanted: Sequence[Wanted] = ()) -> None:
+    def add_output(self, out: str, requests: Sequence[FileRequest] = ()) -> None:
         """Parse the output of inuse.sh, and raise Unreachable if it is malformed.
 
-        File numbers in the output are indexes into `wanted`.
+        File numbers in the output are indexes into `requests`.
         """
-        with answer_of(self._host):
+        with parsing_output_of(self._host):
             for row in out.split("\n"):
                 key, *values = row.split("\t")
-                self._line(key, values, wanted)
+                self._line(key, values, requests)
 
-    def _line(self, key: str, values: list[str], wanted: Sequence[Wanted]) -> None:
+    def _line(self, key: str, values: list[str], requests: Sequence[FileRequest]) -> None:
         match key, values:
             case "file", [kind, component, path, data]:
                 self._file(kind, component, path, base64.b64decode(data))
@@ -172,23 +172,23 @@ class Gathered:
             case "unread", [path, reason]:
                 self._unread.append(Unread(source=path, why=reason))
             case "got", [number, data]:
-                request = wanted[int(number)]
+                request = requests[int(number)]
                 self._document(request, request.path, base64.b64decode(data))
             case "member", [number, path, data]:
-                self._document(wanted[int(number)], path, base64.b64decode(data))
+                self._document(requests[int(number)], path, base64.b64decode(data))
             case "hits", [number, data]:
-                request = wanted[int(number)]
+                request = requests[int(number)]
                 text = base64.b64decode(data).decode("utf-8", "replace")
                 self._documents.append(
                     docs.secret_document(text, request.component, request.role, request.path)
                 )
             case "missing", [number, reason]:
-                request = wanted[int(number)]
+                request = requests[int(number)]
                 if request.named_by not in _MAY_BE_ABSENT:
                     source = f"{request.source} ({request.role} of {request.component})"
                     self._unread.append(Unread(source=source, why=reason))
 
-    def settle(self) -> None:
+    def merge_units(self) -> None:
         """Merge the flags and variables from the unit files with those of the running processes.
 
         The unit files take precedence. A process contributes only values that the files do not
@@ -231,23 +231,23 @@ class Gathered:
                 unit.fragment(f"[Service]\nExecStart={component} ${self._variable}\n", path)
             unit.environment(text, path)
 
-    def wanted(self) -> list[Wanted]:
+    def pending_files(self) -> list[FileRequest]:
         """Return the unread files that the collected flags and configuration files refer to."""
-        out: list[Wanted] = []
+        out: list[FileRequest] = []
 
         def want(component: str, role: str, path: str, mode: str, named_by: str = "") -> None:
-            if (component, path) in self._asked or not path.startswith("/"):
+            if (component, path) in self._requested or not path.startswith("/"):
                 return
-            self._asked.add((component, path))
+            self._requested.add((component, path))
             mounts = self._mounts.get(component)
-            source = path if mounts is None else static_pod.on_the_host(path, mounts)
+            source = path if mounts is None else static_pod.to_host_path(path, mounts)
             if source:
-                out.append(Wanted(component, role, path, mode, source, named_by))
+                out.append(FileRequest(component, role, path, mode, source, named_by))
             else:
                 why = "it is inside the container of a static pod, not on the host"
                 self._unread.append(Unread(source=f"{path} ({role} of {component})", why=why))
 
-        for component, role, path, secret, name in docs.files_named(self._flags):
+        for component, role, path, secret, name in docs.referenced_files(self._flags):
             want(component, role, path, "secret" if secret else "plain", name)
         for flag in self._flags:
             if flag.component == "kubelet" and flag.name in _DIRECTORIES:
@@ -261,12 +261,12 @@ class Gathered:
                     want("kubelet", "static pods", setting.value.rstrip("/"), "manifests")
         return out
 
-    def _document(self, ask: Wanted, path: str, data: bytes) -> None:
+    def _document(self, request: FileRequest, path: str, data: bytes) -> None:
         trees = self._trees(path, data)
         if trees:
             self._contents[path] = data
         for node in trees:
-            self._documents.append(docs.document(node, ask.component, ask.role, path))
+            self._documents.append(docs.document(node, request.component, request.role, path))
 
     def _trees(self, path: str, data: bytes) -> list[Node]:
         """Return the documents of a file; [] if it cannot be read completely."""
@@ -275,12 +275,12 @@ class Gathered:
         except Unparsable as error:
             self._unread.append(Unread(source=path, why=f"line {error.line}: {error}"))
             return []
-        if why := next((w for tree in trees if (w := too_large(tree))), ""):
+        if why := next((w for tree in trees if (w := size_limit_error(tree))), ""):
             self._unread.append(Unread(source=path, why=why))
             return []
         return trees
 
-    def reading(self) -> Reading:
+    def reading(self) -> HostConfigSnapshot:
         use = HostUse(
             host=self._host,
             flags=tuple(self._flags),
@@ -292,4 +292,4 @@ class Gathered:
             last_subordinate_id=self._last_id,
             unread=tuple(dict.fromkeys(self._unread)),
         )
-        return Reading(use=use, contents=self._contents)
+        return HostConfigSnapshot(use=use, contents=self._contents)

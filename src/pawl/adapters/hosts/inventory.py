@@ -19,10 +19,10 @@ class Inventory:
     """Maps host names to addresses and roles. All adapters of a session share one instance."""
 
     def __init__(self, hosts: Sequence[HostConfig], machines: Machines | None = None) -> None:
-        self._file = {h.name: h for h in hosts}
+        self._configured = {h.name: h for h in hosts}
         self._machines = machines
-        self._made: dict[str, HostConfig] = {}
-        self._gone: frozenset[str] = frozenset()
+        self._provisioned: dict[str, HostConfig] = {}
+        self._deleted: frozenset[str] = frozenset()
 
     async def refresh(self) -> tuple[Machine, ...]:
         """Query the provider to add new machines to the inventory and remove deleted ones.
@@ -35,16 +35,18 @@ class Inventory:
             return ()
         listed = await self._machines.list()
         names = {m.name for m in listed}
-        self._made = {m.name: _host(m) for m in listed if m.name not in self._file}
+        self._provisioned = {m.name: _host(m) for m in listed if m.name not in self._configured}
         managed = {(tuple(m.roles), m.pool) for m in listed}
-        self._gone = frozenset(
-            n for n, h in self._file.items() if n not in names and (h.roles, h.pool) in managed
+        self._deleted = frozenset(
+            n
+            for n, h in self._configured.items()
+            if n not in names and (h.roles, h.pool) in managed
         )
         return listed
 
     def all(self) -> tuple[HostConfig, ...]:
-        kept = [h for n, h in self._file.items() if n not in self._gone]
-        return (*kept, *self._made.values())
+        kept = [h for n, h in self._configured.items() if n not in self._deleted]
+        return (*kept, *self._provisioned.values())
 
     def with_role(self, role: Role) -> tuple[HostConfig, ...]:
         return tuple(h for h in self.all() if role in h.roles)
@@ -52,10 +54,10 @@ class Inventory:
     async def find(self, name: str) -> HostConfig:
         """Return the named host; raise Unreachable if neither pawl.yaml nor the provider lists
         it."""
-        known = self._file.get(name) or self._made.get(name)
+        known = self._configured.get(name) or self._provisioned.get(name)
         if known is None:
             await self.refresh()
-            known = self._made.get(name)
+            known = self._provisioned.get(name)
         if known is None:
             raise Unreachable(
                 f"host {name} is neither in pawl.yaml nor among the provider's machines; "

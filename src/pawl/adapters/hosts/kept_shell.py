@@ -14,19 +14,19 @@ from collections.abc import Callable, Sequence
 
 import asyncssh
 
-PIECE = 1 << 20
+CHUNK_BYTES = 1 << 20
 """The chunk size in bytes for reading command output."""
 
 
-class Ended(Exception):
+class ShellExited(Exception):
     """The shell exited before the command finished. The exception's argument is its stderr."""
 
 
-class TooLong(Exception):
+class OutputTooLong(Exception):
     """A command's output exceeded the size limit."""
 
 
-class KeptShell:
+class PersistentShell:
     """Runs commands in a remote `/bin/sh` process by writing them to its standard input.
 
     Close the shell after any exception or cancellation. Otherwise, the remaining output of one
@@ -37,15 +37,15 @@ class KeptShell:
         self._process = process
 
     async def run(
-        self, argv: Sequence[str], stdin: str, most: int, answers: Callable[[], object]
+        self, argv: Sequence[str], stdin: str, max_bytes: int, on_output: Callable[[], object]
     ) -> tuple[int, bytes, bytes]:
         """Run a command and return its exit status, stdout and stderr.
 
         If a signal kills the command, its status is 128 plus the signal number.
 
         Args:
-            most: The size limit in bytes for each of stdout and stderr.
-            answers: Called whenever a chunk of stdout arrives.
+            max_bytes: The size limit in bytes for each of stdout and stderr.
+            on_output: Called whenever a chunk of stdout arrives.
         """
         # The markers are new each time, so that no file can contain them. The start marker
         # separates this output from late output of a process that an earlier command left behind.
@@ -67,15 +67,15 @@ class KeptShell:
         try:
             self._process.stdin.write(command.encode())
         except BrokenPipeError:
-            raise Ended(b"") from None
+            raise ShellExited(b"") from None
         markers = start.encode(), end.encode()
         (out, out_complete), (err, err_complete) = await asyncio.gather(
-            _read_between(self._process.stdout, *markers, most, answers),
-            _read_between(self._process.stderr, *markers, most, lambda: None),
+            _read_between(self._process.stdout, *markers, max_bytes, on_output),
+            _read_between(self._process.stderr, *markers, max_bytes, lambda: None),
         )
         output, status = out[:-3], out[-3:]
         if not (out_complete and err_complete and status.isdigit()):
-            raise Ended(err)
+            raise ShellExited(err)
         return int(status), output, err
 
     def close(self) -> None:
@@ -87,7 +87,7 @@ async def _read_between(
     stream: asyncssh.SSHReader[bytes],
     start: bytes,
     end: bytes,
-    most: int,
+    max_bytes: int,
     on_output: Callable[[], object],
 ) -> tuple[bytes, bool]:
     """Return the bytes between two markers, and whether the end marker arrived.
@@ -98,7 +98,7 @@ async def _read_between(
     """
     buffer, started = bytearray(), False
     with contextlib.suppress(asyncssh.DisconnectError):
-        while chunk := await stream.read(PIECE):
+        while chunk := await stream.read(CHUNK_BYTES):
             searched = max(0, len(buffer) - len(end))
             buffer += chunk
             if not started and (index := buffer.find(start, searched)) >= 0:
@@ -106,8 +106,8 @@ async def _read_between(
                 started, searched = True, 0
             if started and buffer:
                 on_output()
-            if len(buffer) > most:
-                raise TooLong
+            if len(buffer) > max_bytes:
+                raise OutputTooLong
             if started and (index := buffer.find(end, searched)) >= 0:
                 return bytes(buffer[:index]), True
     return bytes(buffer), False

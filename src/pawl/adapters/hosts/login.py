@@ -14,11 +14,11 @@ from urllib.parse import urlsplit
 import asyncssh
 from msgspec.structs import replace
 
-from pawl.adapters.deadlines import cause
+from pawl.adapters.deadlines import root_cause
 from pawl.model.endpoints import is_host
 from pawl.model.errors import Unreachable
 from pawl.model.settings.access import SshConfig
-from pawl.model.settings.openssh import next_keys
+from pawl.model.settings.openssh import fallback_keys
 
 LOGIN_SECONDS = 5.0
 KEEPALIVE_SECONDS = 3.0
@@ -34,7 +34,7 @@ CIPHERS = (
 
 HOST_KEYS = "ssh-ed25519,ecdsa-sha2-*,rsa-sha2-*"
 """Fallback host key algorithms, so that a host missing from known_hosts still presents a key."""
-TYPES = ("ecdsa", "ed25519", "rsa")
+KEY_TYPES = ("ecdsa", "ed25519", "rsa")
 """SSH key types, as named by `ssh-keygen -t`."""
 
 
@@ -67,7 +67,7 @@ class _Client(asyncssh.SSHClient):
 
     def __init__(self, key: str) -> None:
         self.shown = "a certificate"
-        self._next = iter(next_keys(key))
+        self._next = iter(fallback_keys(key))
         self._connection: asyncssh.SSHClientConnection | None = None
 
     def connection_made(self, conn: asyncssh.SSHClientConnection) -> None:
@@ -83,7 +83,7 @@ class _Client(asyncssh.SSHClient):
     def types(self) -> list[str]:
         """Return the SSH key types that the server advertises for authentication."""
         algorithms = b",".join(getattr(self._connection, "_server_sig_algs", ())).decode()
-        return [kind for kind in TYPES if kind in algorithms]
+        return [kind for kind in KEY_TYPES if kind in algorithms]
 
     def validate_host_public_key(
         self, host: str, addr: str, port: int, key: asyncssh.SSHKey
@@ -141,7 +141,7 @@ async def log_in(
         raise NotTrusted(name, address, client.shown, ssh.known_hosts, other) from error
     except asyncssh.PermissionDenied as error:
         raise asyncssh.PermissionDenied(
-            f"{error.reason}{_other_types(ssh.key, client.types)}"
+            f"{error.reason}{_key_type_hint(ssh.key, client.types)}"
         ) from error
     except ValueError as error:  # the file became invalid after pawl.yaml was loaded
         raise Unreachable(
@@ -149,18 +149,18 @@ async def log_in(
         ) from error
 
 
-def _other_types(key: str, taken: Sequence[str]) -> str:
+def _key_type_hint(key: str, accepted: Sequence[str]) -> str:
     """Return advice on which SSH key type to use if the type of `key` may have been rejected.
 
     Before version 9.6, sshd advertises all algorithms that it supports instead of those that it
     accepts. A host in FIPS mode may therefore advertise ed25519 and still reject it.
     """
     algorithm = asyncssh.read_private_key(key).get_algorithm() if key else "ed25519"
-    key_type = next((kind for kind in TYPES if kind in algorithm), "")
-    if key_type and taken and key_type not in taken:
+    key_type = next((kind for kind in KEY_TYPES if kind in algorithm), "")
+    if key_type and accepted and key_type not in accepted:
         return (
-            f"; the host does not accept {key_type} keys, only {' and '.join(taken)}: "
-            f"ssh-keygen -t {taken[0]}"
+            f"; the host does not accept {key_type} keys, only {' and '.join(accepted)}: "
+            f"ssh-keygen -t {accepted[0]}"
         )
     if key_type != "ed25519":
         return ""
@@ -187,5 +187,5 @@ async def jump_host(ssh: SshConfig, seconds: float) -> asyncssh.SSHClientConnect
             through, f"the jump host {ssh.jump}", url.hostname or "", seconds=seconds
         )
     except (OSError, asyncssh.Error) as error:
-        reason = cause(error, f"login timed out after {seconds:g} s")
+        reason = root_cause(error, f"login timed out after {seconds:g} s")
         raise Unreachable(f"cannot connect to the jump host {ssh.jump}: {reason}") from error

@@ -35,27 +35,27 @@ from pawl.adapters.call_log import log_exit
 from pawl.adapters.hosts import flagcheck
 from pawl.compat.adapters.manifests.trees import Unparsable
 from pawl.compat.adapters.manifests.values import documents
-from pawl.compat.inuse.complaint_source import blame
+from pawl.compat.inuse.complaint_source import locate_error
 from pawl.compat.inuse.documents import FILES
 from pawl.compat.inuse.facts import FlagUse
-from pawl.compat.ports.inuse import Reading
+from pawl.compat.ports.inuse import HostConfigSnapshot
 from pawl.model.errors import ArtifactError, Unreachable
 from pawl.model.facts import kubeadm_flags
 from pawl.model.settings.layout import CONTROL_PLANE
 from pawl.model.settings.machines import HostConfig
 from pawl.model.version import Version
 from pawl.ports.artifacts import Artifacts
-from pawl.rules.checks import FlagComplaint
+from pawl.rules.checks import FlagRejection
 
-SECONDS = 60.0
+PROBE_TIMEOUT_SECONDS = 60.0
 """The timeout for one flag validation, which takes 0.2 s on an idle core."""
-LONGEST = 1 << 20
+MAX_OUTPUT_BYTES = 1 << 20
 """The number of bytes to keep of a probe's output. Its errors need only a few hundred."""
 SIGNING_KEY = "service-account-signing-key-file"
-_NOWHERE = "pawl-no-kubeconfig"
+_MISSING_KUBECONFIG = "pawl-no-kubeconfig"
 
 
-class Question(msgspec.Struct, frozen=True, kw_only=True):
+class ProbeInput(msgspec.Struct, frozen=True, kw_only=True):
     """A component's flags, and the contents of the files that they refer to by path."""
 
     component: str
@@ -68,8 +68,8 @@ class CachedOracle:
 
     Args:
         directory: The parent of the temporary directories. Defaults to the system's.
-        why_not: Returns the reason why this machine cannot sandbox a binary, or "" if it can. No
-            binary is run without a sandbox.
+        sandbox_blocker: Returns the reason why this machine cannot sandbox a binary, or "" if it
+            can. No binary is run without a sandbox.
     """
 
     def __init__(
@@ -77,74 +77,76 @@ class CachedOracle:
         artifacts: Artifacts,
         hosts: Sequence[HostConfig],
         directory: Path | None = None,
-        why_not: Callable[[], str] = confine.why_not,
+        sandbox_blocker: Callable[[], str] = confine.sandbox_blocker,
     ) -> None:
         self._artifacts = artifacts
-        self._why_not = why_not
+        self._sandbox_blocker = sandbox_blocker
         self._directory = directory
         self._address = {h.name: h.address for h in hosts}
         self._slots = asyncio.Semaphore(os.cpu_count() or 1)
 
-    async def ask(
-        self, readings: Sequence[Reading], component: str, version: str
-    ) -> tuple[FlagComplaint, ...] | None:
+    async def validate(
+        self, readings: Sequence[HostConfigSnapshot], component: str, version: str
+    ) -> tuple[FlagRejection, ...] | None:
         target_version = Version.parse(version)
-        if target_version not in await self._artifacts.held(component):
+        if target_version not in await self._artifacts.local_versions(component):
             return None
-        if reason := self._why_not():
+        if reason := self._sandbox_blocker():
             raise Unreachable(reason)
         try:
             artifact = await self._artifacts.fetch(component, target_version)
         except ArtifactError:
             return None
         binary = artifact.file(component).path
-        readings = [upgraded(reading, version) for reading in readings]
-        groups: dict[str, list[Reading]] = {}
+        readings = [without_removed_flags(reading, version) for reading in readings]
+        groups: dict[str, list[HostConfigSnapshot]] = {}
         for reading in readings:
-            probe_input = question_of(reading, component)
+            probe_input = probe_input_for(reading, component)
             if probe_input.flags:
                 host = reading.use.host
-                key = likeness(probe_input, host, self._address.get(host, ""))
+                key = grouping_key(probe_input, host, self._address.get(host, ""))
                 groups.setdefault(key, []).append(reading)
         results = await asyncio.gather(
-            *(self._answer(binary, group[0], component) for group in groups.values())
+            *(self._validate_host(binary, group[0], component) for group in groups.values())
         )
         return tuple(
-            FlagComplaint(
+            FlagRejection(
                 reading.use.host,
                 component,
                 version,
                 complaint,
-                blame(reading.use, component, complaint),
+                locate_error(reading.use, component, complaint),
             )
             for group, errors in zip(groups.values(), results, strict=True)
             for reading in group
             for complaint in errors
         )
 
-    async def _answer(self, binary: Path, reading: Reading, component: str) -> tuple[str, ...]:
+    async def _validate_host(
+        self, binary: Path, reading: HostConfigSnapshot, component: str
+    ) -> tuple[str, ...]:
         try:
-            return await self._said(binary, question_of(reading, component))
+            return await self._validate(binary, probe_input_for(reading, component))
         except Unreachable as error:
             raise Unreachable(f"with the flags of {reading.use.host}: {error}") from error
 
-    async def _said(self, binary: Path, question: Question) -> tuple[str, ...]:
+    async def _validate(self, binary: Path, probe_input: ProbeInput) -> tuple[str, ...]:
         async with self._slots:
             with tempfile.TemporaryDirectory(prefix="pawl-ask-", dir=self._directory) as directory:
-                staged = await asyncio.to_thread(laid_out, question, Path(directory))
-                errors = await _probe(binary, question.component, staged.flags, None, directory)
-                if not errors and question.component == "kube-scheduler" and question.files:
+                staged = await asyncio.to_thread(stage_probe_input, probe_input, Path(directory))
+                errors = await _probe(binary, probe_input.component, staged.flags, None, directory)
+                if not errors and probe_input.component == "kube-scheduler" and probe_input.files:
                     errors = await _probe(
                         binary,
-                        question.component,
+                        probe_input.component,
                         staged.flags,
                         flagcheck.SCHEDULER_CONFIG,
                         directory,
                     )
-                return tuple(staged.as_the_host_says(s) for s in errors)
+                return tuple(staged.restore_host_paths(s) for s in errors)
 
 
-def upgraded(reading: Reading, version: str) -> Reading:
+def without_removed_flags(reading: HostConfigSnapshot, version: str) -> HostConfigSnapshot:
     """Return a host's configuration without the flags that an upgrade to `version` removes."""
 
     def stays(flag: FlagUse) -> bool:
@@ -155,16 +157,16 @@ def upgraded(reading: Reading, version: str) -> Reading:
     return replace(reading, use=replace(reading.use, flags=flags))
 
 
-def likeness(question: Question, name: str, address: str) -> str:
+def grouping_key(probe_input: ProbeInput, name: str, address: str) -> str:
     """Return a key that is equal for hosts whose flags and files differ only in name and
     address."""
-    text = msgspec.json.encode(question).decode()
+    text = msgspec.json.encode(probe_input).decode()
     for own, word in ((address, "\0"), (name, "\1")):  # JSON never contains these bytes unescaped
         text = re.sub(rf"(?<![\w.-]){re.escape(own)}(?![\w.-])", word, text) if own else text
     return text
 
 
-def question_of(reading: Reading, component: str) -> Question:
+def probe_input_for(reading: HostConfigSnapshot, component: str) -> ProbeInput:
     """Return a component's flags on one host, with the configuration files that they refer to."""
     flags = tuple(f.flag for f in reading.use.of(component))
     roots = [
@@ -178,44 +180,49 @@ def question_of(reading: Reading, component: str) -> Question:
         for path, data in reading.contents.items()
         if any(path == root or path.startswith(f"{root.rstrip('/')}/") for root in roots)
     }
-    return Question(component=component, flags=flags, files=files)
+    return ProbeInput(component=component, flags=flags, files=files)
 
 
-class Laid(msgspec.Struct, frozen=True):
+class StagedInput(msgspec.Struct, frozen=True):
     """Flags rewritten to use local copies of files, and the original host path of each copy."""
 
     flags: list[str]
     copies: dict[str, str]
 
-    def as_the_host_says(self, complaint: str) -> str:
+    def restore_host_paths(self, complaint: str) -> str:
         for copy in sorted(self.copies, key=len, reverse=True):
             complaint = complaint.replace(copy, self.copies[copy])
         return complaint
 
 
-def laid_out(question: Question, place: Path) -> Laid:
-    """Copy the configuration files into `place`, and rewrite the flags to use the copies.
+def stage_probe_input(probe_input: ProbeInput, directory: Path) -> StagedInput:
+    """Copy the configuration files into `directory`, and rewrite the flags to use the copies.
 
     The copies have numeric names, so that no name from a host becomes part of a path. Files in a
     drop-in directory keep their order, because the kubelet applies them in that order.
     """
-    place.chmod(0o700)
-    staged = Laid([], {str(place / "made"): "its certificates"})
-    for number, flag in enumerate(question.flags):
+    directory.chmod(0o700)
+    staged = StagedInput([], {str(directory / "made"): "its certificates"})
+    for number, flag in enumerate(probe_input.flags):
         name, _, value = flag.partition("=")
         bare = name.lstrip("-").replace("_", "-")
         value = value.strip("\"'")
-        copy = place / f"{number:04}"
+        copy = directory / f"{number:04}"
         if bare == SIGNING_KEY:
-            _write(copy, _throw_away_key())
-        elif bare == "config-dir" and (inside := _below(question.files, value)):
+            _write(copy, _temporary_key())
+        elif bare == "config-dir" and (inside := _below(probe_input.files, value)):
             copy.mkdir(mode=0o700)
             for index, path in enumerate(inside):
-                _write(copy / f"{index:04}.conf", question.files[path])
+                _write(copy / f"{index:04}.conf", probe_input.files[path])
                 staged.copies[str(copy / f"{index:04}.conf")] = path
-        elif bare in FILES and value in question.files:
-            data = question.files[value]
-            _write(copy, _blind(data, place) if question.component == "kube-scheduler" else data)
+        elif bare in FILES and value in probe_input.files:
+            data = probe_input.files[value]
+            _write(
+                copy,
+                _with_missing_kubeconfig(data, directory)
+                if probe_input.component == "kube-scheduler"
+                else data,
+            )
         elif bare == "cert-dir":
             continue
         else:
@@ -223,14 +230,14 @@ def laid_out(question: Question, place: Path) -> Laid:
             continue
         staged.copies[str(copy)] = value
         staged.flags.append(f"{name}={copy}")
-    if question.component in CONTROL_PLANE:
-        staged.flags.append(f"--cert-dir={place}/made")
-    if question.component == "kube-apiserver" and not any(
+    if probe_input.component in CONTROL_PLANE:
+        staged.flags.append(f"--cert-dir={directory}/made")
+    if probe_input.component == "kube-apiserver" and not any(
         f.startswith("--advertise-address=") for f in staged.flags
     ):
         # The API server would otherwise look for a local address, and this machine may have none.
         staged.flags.append("--advertise-address=198.18.0.1")
-    confine.give(str(place))
+    confine.chown_to_sandbox_user(str(directory))
     return staged
 
 
@@ -244,7 +251,7 @@ def _write(path: Path, data: bytes) -> None:
         file.write(data)
 
 
-def _blind(data: bytes, place: Path) -> bytes:
+def _with_missing_kubeconfig(data: bytes, directory: Path) -> bytes:
     """Point a scheduler configuration at a nonexistent kubeconfig, so that it cannot connect."""
     try:
         read = [document for _, document in documents(data)]
@@ -254,55 +261,59 @@ def _blind(data: bytes, place: Path) -> bytes:
         return data
     connection = read[0].get("clientConnection")
     connection = connection if isinstance(connection, dict) else {}
-    connection = {**connection, "kubeconfig": str(place / _NOWHERE)}
+    connection = {**connection, "kubeconfig": str(directory / _MISSING_KUBECONFIG)}
     return msgspec.json.encode({**read[0], "clientConnection": connection})
 
 
-def _throw_away_key() -> bytes:
+def _temporary_key() -> bytes:
     return ec.generate_private_key(ec.SECP256R1()).private_bytes(
         Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()
     )
 
 
 async def _probe(
-    binary: Path, component: str, flags: Sequence[str], probe: flagcheck.Probe | None, place: str
+    binary: Path,
+    component: str,
+    flags: Sequence[str],
+    probe: flagcheck.Probe | None,
+    directory: str,
 ) -> tuple[str, ...]:
-    poison = (probe or flagcheck.probe_of(component, flags)).poison
+    poison = (probe or flagcheck.probe_of(component, flags)).stop_flags
     started = time.monotonic()
     try:
         process = await asyncio.create_subprocess_exec(
-            *confine.command(place, str(binary), [*flags, *poison]),
+            *confine.command(directory, str(binary), [*flags, *poison]),
             stdin=asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.STDOUT,
             env={"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/nonexistent"},
-            cwd=place,
+            cwd=directory,
             start_new_session=True,
         )
     except (OSError, ValueError) as error:  # too many flags, or a flag that contains NUL
         raise Unreachable(f"the binary cannot be started with these flags: {error}") from error
     try:
-        async with asyncio.timeout(SECONDS):
+        async with asyncio.timeout(PROBE_TIMEOUT_SECONDS):
             out = await _output(process)
     except TimeoutError:
-        raise Unreachable(f"the binary did not exit within {SECONDS:g} s") from None
+        raise Unreachable(f"the binary did not exit within {PROBE_TIMEOUT_SECONDS:g} s") from None
     finally:
         if process.returncode is None:
             process.kill()
             await process.wait()
         log_exit([binary, *flags, *poison], process.returncode, started)
     text = out.decode("utf-8", "replace")
-    if process.returncode == confine.REFUSED and confine.SAYS in text:
+    if process.returncode == confine.NOT_STARTED_STATUS and confine.ERROR_PREFIX in text:
         raise Unreachable(text.strip())
-    errors = flagcheck.complaints(component, flags, process.returncode or 0, text, probe)
-    return tuple(rest for s in errors if (rest := flagcheck.wherever_asked(s)))
+    errors = flagcheck.validation_errors(component, flags, process.returncode or 0, text, probe)
+    return tuple(rest for s in errors if (rest := flagcheck.strip_environment_errors(s)))
 
 
 async def _output(process: asyncio.subprocess.Process) -> bytes:
-    """Wait for a process to exit and return its output, truncated to `LONGEST` bytes."""
+    """Wait for a process to exit and return its output, truncated to `MAX_OUTPUT_BYTES` bytes."""
     assert process.stdout is not None
     kept = bytearray()
     while chunk := await process.stdout.read(1 << 16):
-        kept += chunk[: LONGEST - len(kept)]
+        kept += chunk[: MAX_OUTPUT_BYTES - len(kept)]
     await process.wait()
     return bytes(kept)

@@ -15,21 +15,23 @@ from typing import Any
 import msgspec
 
 from pawl.adapters.hosts import hashing
-from pawl.adapters.hosts.answers import answer_of
+from pawl.adapters.hosts.answers import parsing_output_of
 from pawl.adapters.hosts.connection import Connections
 from pawl.adapters.hosts.etcd_settings import EtcdSettingsReader
 from pawl.adapters.hosts.runtimes import flagsfile, pods
 from pawl.adapters.hosts.startup import inspection
 from pawl.model.errors import Unreachable
-from pawl.model.facts.cluster import INSPECTION_FAILED, Host, Installed, ProcessState, Sums
+from pawl.model.facts.cluster import INSPECTION_FAILED, FileChecksums, Host, Installed, ProcessState
 from pawl.model.facts.etcd_settings import EtcdSettings
-from pawl.model.processors import in_go
+from pawl.model.processors import to_goarch
 from pawl.model.settings.layout import COMPONENTS, CONTROL_PLANE, WORKER, LayoutConfig
 from pawl.model.settings.machines import HostConfig, Role
-from pawl.model.text import line as one_line
-from pawl.model.version import reported
+from pawl.model.text import single_line as one_line
+from pawl.model.version import parse_reported_version
 
-SCRIPT = pods.ENDPOINT + resources.files("pawl.adapters.hosts").joinpath("facts.sh").read_text()
+SCRIPT = (
+    pods.CRICTL_PRELUDE + resources.files("pawl.adapters.hosts").joinpath("facts.sh").read_text()
+)
 _NODE = (*WORKER, "kubectl")
 _BY_ROLE: dict[Role, tuple[str, ...]] = {
     "etcd": ("etcd",),
@@ -46,9 +48,9 @@ _STATES: dict[str, ProcessState] = {
     "failed": "failed",
 }
 """The process state for each systemd ActiveState. Any other value means "down"."""
-_OF_PODS = ("tasks", "containers", "in-use", "images")
+_POD_KEYS = ("tasks", "containers", "in-use", "images")
 """The keys of the static pod lines from facts.sh. All but the first are omitted if unchanged."""
-MOST = 4 << 20
+MAX_FACTS_BYTES = 4 << 20
 """The size limit of a host's facts. The image list of a control plane node is the largest part."""
 DISKS = ("/", "/var/lib/kubelet", "/var/lib/containerd", "/var/lib/containers")
 
@@ -79,7 +81,7 @@ class HostReader:
         self._timeout = timeout
         self._clock = clock
         self._pods: dict[str, dict[str, str]] = {}
-        """The most recent value of each `_OF_PODS` line, by host."""
+        """The most recent value of each `_POD_KEYS` line, by host."""
 
     async def read(self, host: HostConfig, known: Host | None = None) -> Host:
         """Read a host's facts.
@@ -95,23 +97,26 @@ class HostReader:
         """
         complete = known is not None and not known.missing and all(known.asks.values())
         brief = known is not None and known.reachable and complete
-        settings = known.of("etcd").settings if known and brief else None
+        settings = known.component("etcd").settings if known and brief else None
         if "etcd" in host.roles and not brief:
             settings = await self._etcd.read(host.name, self._layout)
-        result, before, responded_at = await self._connections.ask_timed(
+        result, before, responded_at = await self._connections.query_timed(
             host.name,
             ["/bin/sh", "-s", "--", *self._arguments(host, brief, settings)],
             timeout=self._timeout,
             stdin=SCRIPT,
             clock=self._clock,
-            most=MOST,
+            max_bytes=MAX_FACTS_BYTES,
         )
         if not result.out.rstrip().endswith("\nend"):
             raise Unreachable(
-                f"{host.name} {INSPECTION_FAILED} (exit status {result.code}): {result.said[-300:]}"
+                f"{host.name} {INSPECTION_FAILED} (exit status {result.code}): "
+                f"{result.error_line[-300:]}"
             )
         out = self._with_pods(host.name, result.out)
-        with answer_of(host.name):  # parse in a thread, so that Lease renewal is never blocked
+        with parsing_output_of(
+            host.name
+        ):  # parse in a thread, so that Lease renewal is never blocked
             current = await asyncio.to_thread(parse, host, out, self._layout, before, responded_at)
         current = _with_etcd_settings(current, settings)
         if known is None or not brief:
@@ -137,7 +142,7 @@ class HostReader:
         single = dict(line.split("\t", 1) for line in out.splitlines() if line.count("\t") == 1)
         if "tasks" not in single:
             return out
-        known = self._pods.get(host, {}) | {k: single[k] for k in _OF_PODS if k in single}
+        known = self._pods.get(host, {}) | {k: single[k] for k in _POD_KEYS if k in single}
         self._pods[host] = known
         return "".join(f"{k}\t{v}\n" for k, v in known.items() if k not in single) + out
 
@@ -154,7 +159,7 @@ class HostReader:
                 component,
                 self._layout.unit_of(component),
                 self._layout.flags_file(component),
-                self._layout.program_of(component),
+                self._layout.binary_path(component),
             ]
         return arguments
 
@@ -169,7 +174,7 @@ def _with_etcd_settings(host: Host, settings: EtcdSettings | None) -> Host:
 
 def _etcd_changed(before: Host, after: Host) -> bool:
     """Return whether etcd's settings must be read again because its flags were edited."""
-    return before.of("etcd").flags != after.of("etcd").flags
+    return before.component("etcd").flags != after.component("etcd").flags
 
 
 def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after: float) -> Host:
@@ -202,12 +207,15 @@ def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after
                 stamps[path] = stamp
             case "flags", [component, *text]:
                 files.setdefault(component, []).append("\t".join(text))
-            case "disk", [path, free] if (size := _whole(free)) is not None:
+            case "disk", [path, free] if (size := _parse_int(free)) is not None:
                 disk_free[path] = size
             case "placed", [component, changed]:
-                placed[component] = float(_whole(changed) or 0)
-            case "program", [component, path, version_output] if layout.program_of(component):
-                binaries[component] = path, reported(version_output.rpartition(" ")[2]) or ""
+                placed[component] = float(_parse_int(changed) or 0)
+            case "program", [component, path, version_output] if layout.binary_path(component):
+                binaries[component] = (
+                    path,
+                    parse_reported_version(version_output.rpartition(" ")[2]) or "",
+                )
             case "missing-tool", [tool]:
                 missing_tools.append(one_line(tool))
             case "stopped", [component]:
@@ -218,8 +226,8 @@ def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after
                 fields[component] |= {
                     "runs": running_version(layout, component, executable),
                     "state": _STATES.get(active, "down"),
-                    "restarts": _whole(restarts) or 0,
-                    "since": _moment(since),
+                    "restarts": _parse_int(restarts) or 0,
+                    "since": _parse_timestamp(since),
                     "by_pawl": component in stopped and active != "active",
                     "logs": f"journalctl -u {unit}",
                 }
@@ -228,8 +236,8 @@ def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after
     for (component, version), record in sorted(recorded.items()):
         directory = posixpath.join(layout.root, component, version)
         ready = fields[component].setdefault("ready", {})
-        ready[version] = still_as_compared(directory, record, stamps)
-    seen = pods.Seen(
+        ready[version] = checksums_if_unchanged(directory, record, stamps)
+    seen = pods.RuntimeState(
         single.get("containers", ""),
         single.get("images", ""),
         queried="crictl" not in missing_tools,
@@ -242,13 +250,13 @@ def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after
         else:
             variable = layout.variable_of(component)
             fields[component]["flags"] = flagsfile.parse(content, variable)
-            if flagsfile.apart(variable):
+            if flagsfile.is_prefix(variable):
                 fields[component]["by_environment"] = True
     for component, (path, version) in binaries.items():
         runs = version if executables.get(component) == path else ""
         fields[component] |= {"chosen": version, "runs": runs}
     if "kubelet-package" in single and "kubelet" in fields and "kubelet" not in binaries:
-        version = reported(single["kubelet-package"].partition("-")[0]) or ""
+        version = parse_reported_version(single["kubelet-package"].partition("-")[0]) or ""
         running_binary = executables.get("kubelet", "")
         same = running_binary != "" and not running_binary.endswith(" (deleted)")
         fields["kubelet"] |= {"chosen": version, "runs": version if same else ""}
@@ -262,7 +270,7 @@ def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after
         machine_id=single.get("machine-id", ""),
         boot_id=single.get("boot-id", ""),
         hostname=one_line(single.get("hostname", "")),
-        epoch=_whole(single.get("epoch", "")) or 0,
+        epoch=_parse_int(single.get("epoch", "")) or 0,
         installed=tuple(
             Installed(component=c, **fields[c]) for c in (*COMPONENTS, "kubectl") if c in fields
         ),
@@ -270,37 +278,39 @@ def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after
         etcd_data=single.get("etcd-data"),
         missing_tools=tuple(missing_tools),
         clock_offset=_offset(clock, before, after),
-        cgroup_version=_whole(single.get("cgroup", "")),
+        cgroup_version=_parse_int(single.get("cgroup", "")),
         kernel=single.get("kernel", ""),
         awaits_reboot="awaits-reboot" in single,
-        processor=in_go(one_line(single.get("processor", ""))),
+        processor=to_goarch(one_line(single.get("processor", ""))),
     )
 
 
-def _whole(text: str) -> int | None:
+def _parse_int(text: str) -> int | None:
     """Parse a non-negative integer from a host; return None if it is invalid or exceeds 64 bits."""
     return int(text) if text.isascii() and text.isdigit() and len(text) < 20 else None
 
 
-def _moment(told: str) -> float:
+def _parse_timestamp(text: str) -> float:
     """Convert a systemd timestamp ("Thu 1970-01-01 00:00:07 UTC") to Unix time; 0 if invalid.
 
     systemd before version 251 (Ubuntu 22.04, RHEL 8) cannot print timestamps as numbers.
     """
     try:
-        return datetime.fromisoformat(told[4:].replace(" UTC", "+00:00")).timestamp()
+        return datetime.fromisoformat(text[4:].replace(" UTC", "+00:00")).timestamp()
     except ValueError:
         return 0.0
 
 
-def still_as_compared(directory: str, record: Sequence[str], stamps: Mapping[str, str]) -> Sums:
+def checksums_if_unchanged(
+    directory: str, record: Sequence[str], stamps: Mapping[str, str]
+) -> FileChecksums:
     """Return the checksums recorded on a host, or {} if any file changed after verification.
 
     Args:
         record: The lines of the directory's .sums file, which guard.sh writes.
         stamps: The current size and ctime of each file, by path.
     """
-    checksums = hashing.parsed("\n".join(record))
+    checksums = hashing.parse_checksums("\n".join(record))
     recorded_stamps = dict(line.split("\t", 1) for line in record if "\t" in line)
     same = all(
         name in recorded_stamps and stamps.get(f"{directory}/{name}") == recorded_stamps[name]
@@ -319,7 +329,7 @@ def running_version(layout: LayoutConfig, component: str, executable: str) -> st
     prefix = posixpath.join(layout.root, component) + "/"
     if not component or not executable.startswith(prefix):
         return ""
-    return reported(executable[len(prefix) :].split("/")[0]) or ""
+    return parse_reported_version(executable[len(prefix) :].split("/")[0]) or ""
 
 
 def _offset(clock: str, before: float, after: float) -> float | None:

@@ -20,12 +20,12 @@ from pathlib import Path
 import anyio
 
 from pawl.adapters.hosts import hashing
-from pawl.adapters.hosts.connection import Connections, Ran
-from pawl.model.errors import Fenced, Outdated, StepFailed, Temporary, Unreachable
+from pawl.adapters.hosts.connection import Connections, RemoteResult
+from pawl.model.errors import CheckExpired, Fenced, StepFailed, Temporary, Unreachable
 from pawl.model.settings.layout import LayoutConfig
 from pawl.model.settings.policy import TimeoutConfig
-from pawl.model.text import line
-from pawl.ports.hosts import Left, PlanStatus
+from pawl.model.text import single_line
+from pawl.ports.hosts import OutOfServiceRecord, PlanStatus
 
 GUARD = resources.files("pawl.adapters.hosts").joinpath("guard.sh").read_text()
 COMPONENT_LOG = resources.files("pawl.adapters.hosts").joinpath("component_log.sh").read_text()
@@ -97,24 +97,26 @@ dpkg, rpm, apt and dnf hold these locks while they install packages. Processes i
 ignored, because they have a different root directory. Processes of other users are ignored, because
 any user can lock their own file with the same name.
 """
-LISTINGS = 20
+SOCKET_SAMPLES = 20
 """The number of times to list a host's TCP connections, at intervals of 0.1 s."""
 _PEER = re.compile(r"^[0-9a-fA-F.:%\w]{3,64}:\d{1,5}$", re.MULTILINE)
-_ASK = """\
+_QUERY_SOCKET = """\
 command -v socat >/dev/null || { echo "socat is not installed on the host" >&2; exit 78; }
 socat -t 5 - "UNIX-CONNECT:$1" 2>/dev/null || { echo "nothing is listening" >&2; exit 69; }
 """
 _READ = '[ ! -e "$1" ] || cat -- "$1"'
-_LEFT = re.compile(r"^(stopped|drained) ([\w.:@-]+) (\d{1,10}) ?([\w.+-]*)$", re.MULTILINE)
+_PENDING_CHANGE = re.compile(
+    r"^(stopped|drained) ([\w.:@-]+) (\d{1,10}) ?([\w.+-]*)$", re.MULTILINE
+)
 _UPTIME = re.compile(r"(\d{1,12}\.\d\d) ")
 _EPOCH = re.compile(r"\d{1,10}\n")
 """Strict patterns for the output of guard.sh, because output from a host is not trusted."""
 EXIT_SILENT, EXIT_AGAIN, EXIT_LATE, EXIT_FENCED = 69, 75, 76, 77
-SLOWEST = 4.0
+MAX_TTL_FACTOR = 4.0
 """The maximum factor by which `timeouts.check_ttl` is extended for a host with high latency."""
 
 
-class SocketSilent(Unreachable):
+class SocketUnavailable(Unreachable):
     """The host is reachable, but nothing is listening on the requested Unix socket."""
 
 
@@ -147,7 +149,7 @@ class SshHosts:
         self._guard = posixpath.join(posixpath.dirname(layout.epoch), name)
         self._installed: set[str] = set()
         """The hosts on which this process has verified the guard script."""
-        self._fresh: dict[str, float] = {}
+        self._extended_ttl: dict[str, float] = {}
         """The extended `check_ttl` in seconds for each host where a command arrived too late."""
         self.call_seconds = max(call_seconds, 2 * timeouts.read)
         self._restores = restores
@@ -177,7 +179,7 @@ class SshHosts:
         deadline = timeout or self.call_seconds
         if host not in self._installed:
             await self._install(host)
-        ttl = self._fresh.get(host, self._timeouts.check_ttl)
+        ttl = self._extended_ttl.get(host, self._timeouts.check_ttl)
         window = None if since is None else (since, since + ttl)
         argv = self._argv(epoch, deadline, verb, *args, window=window)
         result = await self.connections.run(host, argv, timeout=deadline, stdin=stdin)
@@ -185,8 +187,8 @@ class SshHosts:
             await self._install(host)
             result = await self.connections.run(host, argv, timeout=deadline, stdin=stdin)
         if result.code == EXIT_LATE:
-            self._fresh[host] = min(2 * ttl, SLOWEST * self._timeouts.check_ttl)
-        return self._judge(host, verb, result)
+            self._extended_ttl[host] = min(2 * ttl, MAX_TTL_FACTOR * self._timeouts.check_ttl)
+        return self._output_or_raise(host, verb, result)
 
     def _argv(
         self,
@@ -204,23 +206,23 @@ class SshHosts:
         script = ["/bin/sh", self._guard, self._layout.epoch, str(epoch), str(lock_seconds), when]
         return [*script, verb, *args]
 
-    def _judge(self, host: str, verb: str, ran: Ran) -> str:
-        reason = ran.said or f"exit code {ran.code}"
-        if ran.code == 0:
-            return ran.out
-        if ran.code == EXIT_FENCED:
+    def _output_or_raise(self, host: str, verb: str, result: RemoteResult) -> str:
+        reason = result.error_line or f"exit code {result.code}"
+        if result.code == 0:
+            return result.out
+        if result.code == EXIT_FENCED:
             raise Fenced(
                 f"{host} refused {verb}: {reason}; a newer pawl process has taken over this "
                 "cluster, so this process must stop",
                 host=host,
-                epoch=int(ran.out) if _EPOCH.fullmatch(ran.out) else 0,
+                epoch=int(result.out) if _EPOCH.fullmatch(result.out) else 0,
                 file=self._layout.epoch,
             )
-        if ran.code in (EXIT_AGAIN, EXIT_LATE):
-            kind = Outdated if ran.code == EXIT_LATE else Temporary
+        if result.code in (EXIT_AGAIN, EXIT_LATE):
+            kind = CheckExpired if result.code == EXIT_LATE else Temporary
             raise kind(f"{host} has not run `{verb}` yet: {reason}.", delay=1.0)
-        if ran.code == EXIT_SILENT:
-            raise SocketSilent(reason)
+        if result.code == EXIT_SILENT:
+            raise SocketUnavailable(reason)
         raise StepFailed(f"`{verb}` failed on {host}: {reason}")
 
     async def _install(self, host: str) -> None:
@@ -229,16 +231,16 @@ class SshHosts:
         if result.code != 0:
             raise StepFailed(
                 f"cannot install pawl's guard script as {self._guard} on {host}: "
-                f"{result.said}; check that root can write to that directory (`layout.epoch`)"
+                f"{result.error_line}; check that root can write to that directory (`layout.epoch`)"
             )
         self._installed.add(host)
 
     # -- verbs -------------------------------------------------------------------------------
 
-    async def claim(self, host: str, epoch: int) -> tuple[Left, ...]:
-        rows = _LEFT.findall(await self.guarded(host, epoch, "claim"))
+    async def claim(self, host: str, epoch: int) -> tuple[OutOfServiceRecord, ...]:
+        rows = _PENDING_CHANGE.findall(await self.guarded(host, epoch, "claim"))
         return tuple(
-            Left(what=kind, name=name, epoch=int(owner), version=version)
+            OutOfServiceRecord(what=kind, name=name, epoch=int(owner), version=version)
             for kind, name, owner, version in rows
         )
 
@@ -247,21 +249,21 @@ class SshHosts:
 
     async def plan_status(self, host: str, digest: str) -> PlanStatus | None:
         path = f"{self._layout.epoch}.plans/{digest}"
-        text = (await self.ask(host, ["/bin/sh", "-c", _READ, "sh", path])).strip()
+        text = (await self.query(host, ["/bin/sh", "-c", _READ, "sh", path])).strip()
         return "running" if text == "running" else "ended" if text == "ended" else None
 
     async def listens(self, host: str, port: int) -> bool | None:
         argv = ["ss", "-Hltn", "sport", "=", f":{port}"]
-        result = await self.connections.ask(host, argv, timeout=self.call_seconds)
+        result = await self.connections.query(host, argv, timeout=self.call_seconds)
         return bool(result.out.strip()) if result.code == 0 else None
 
     async def uptime(self, host: str) -> float:
-        result = await self.connections.ask(
+        result = await self.connections.query(
             host, ["cat", "/proc/uptime"], timeout=self.call_seconds
         )
         match = _UPTIME.match(result.out)
         if match is None:
-            raise Unreachable(f"cannot read the uptime of {host}: {result.said}")
+            raise Unreachable(f"cannot read the uptime of {host}: {result.error_line}")
         return float(match[1])
 
     async def component_log(self, host: str, component: str) -> str:
@@ -271,11 +273,11 @@ class SshHosts:
         else:
             source = ["unit", self._layout.unit_of(component)]
         argv = ["/bin/sh", "-c", COMPONENT_LOG, "sh", *source]
-        return (await self.connections.ask(host, argv, timeout=self.call_seconds)).out
+        return (await self.connections.query(host, argv, timeout=self.call_seconds)).out
 
-    async def installing(self, host: str) -> str:
-        output = await self.ask(host, ["/bin/sh", "-c", INSTALLING])
-        return line(output.partition("\n")[0])
+    async def active_package_manager(self, host: str) -> str:
+        output = await self.query(host, ["/bin/sh", "-c", INSTALLING])
+        return single_line(output.partition("\n")[0])
 
     async def restore_snapshot(
         self,
@@ -283,10 +285,10 @@ class SshHosts:
         snapshot: Path,
         expected_revision: int,
         epoch: int,
-        tools: Collection[str],
+        etcdutl_checksums: Collection[str],
     ) -> str:
         await self.guarded(host, epoch, "sweep", self._restores)
-        tool = ["env", "ETCDCTL_API=3", await self._snapshot_tool(host, tools)]
+        tool = ["env", "ETCDCTL_API=3", await self._snapshot_tool(host, etcdutl_checksums)]
         created = await self.run(host, ["mktemp", "-d", f"{self._restores}XXXXXXXX"])
         directory = created.strip()
         file = posixpath.join(directory, "snapshot.db")
@@ -320,7 +322,7 @@ class SshHosts:
         """Return the path of an etcdutl, or else an etcdctl, whose SHA-256 is in `tools`."""
         directory = posixpath.join(self._layout.root, "etcd")
         argv = ["/bin/sh", "-c", _FIND_ETCDUTL, "sh", directory, " ".join(tools)]
-        found = (await self.run(host, argv, seconds=hashing.SECONDS)).strip()
+        found = (await self.run(host, argv, seconds=hashing.TIMEOUT_SECONDS)).strip()
         if not found:
             raise StepFailed(
                 f"Cannot verify the snapshot: {directory}/*/ on {host} has no etcdutl (or etcdctl "
@@ -330,7 +332,7 @@ class SshHosts:
 
     # -- for load balancers that are not on a host -------------------------------------------
 
-    async def put_on_record(
+    async def record_drain_state(
         self, host: str, epoch: int, state: str, server: str, since: float | None = None
     ) -> None:
         """Record on a host whether its backend is drained in a cloud load balancer.
@@ -339,15 +341,15 @@ class SshHosts:
         """
         await self.guarded(host, epoch, "balancer", state, server, since=since)
 
-    async def connected(self, host: str, port: int) -> frozenset[str]:
+    async def connected_peers(self, host: str, port: int) -> frozenset[str]:
         """Return the clients that are connected to a TCP port on a host, as ADDRESS:PORT.
 
         Connections from the host itself and from pawl are excluded. The sockets are sampled
         repeatedly for a few seconds, which also detects most short-lived connections.
         """
-        local_address = await self.connections.own_address(host, self.call_seconds)
-        argv = ["/bin/sh", "-c", CONNECTED, "sh", str(port), str(LISTINGS), local_address]
-        out = await self.run(host, argv, seconds=self.call_seconds + LISTINGS)
+        local_address = await self.connections.local_address(host, self.call_seconds)
+        argv = ["/bin/sh", "-c", CONNECTED, "sh", str(port), str(SOCKET_SAMPLES), local_address]
+        out = await self.run(host, argv, seconds=self.call_seconds + SOCKET_SAMPLES)
         return frozenset(_PEER.findall(out))
 
     # -- commands, sockets and files, for other adapters -------------------------------------
@@ -355,12 +357,12 @@ class SshHosts:
     async def run(self, host: str, argv: Sequence[str], *, seconds: float = 0.0) -> str:
         """Run a command on a host without the guard; return its stdout or raise `StepFailed`."""
         result = await self.connections.run(host, argv, timeout=seconds or self.call_seconds)
-        return _printed(host, argv, result)
+        return _stdout_or_raise(host, argv, result)
 
-    async def ask(self, host: str, argv: Sequence[str], *, seconds: float = 0.0) -> str:
+    async def query(self, host: str, argv: Sequence[str], *, seconds: float = 0.0) -> str:
         """Run a read-only command in the persistent shell; return stdout or raise `StepFailed`."""
-        result = await self.connections.ask(host, argv, timeout=seconds or self.call_seconds)
-        return _printed(host, argv, result)
+        result = await self.connections.query(host, argv, timeout=seconds or self.call_seconds)
+        return _stdout_or_raise(host, argv, result)
 
     async def send(self, host: str, local: Path, remote: str) -> None:
         """Upload a local file to a new path on a host, readable only by root."""
@@ -374,15 +376,16 @@ class SshHosts:
             raise StepFailed(f"{local} on this machine cannot be read: {error.strerror}") from error
         if result.code != 0:
             raise StepFailed(
-                f"the upload of {local.name} to {remote} on {host} failed: {result.said}; check "
+                f"the upload of {local.name} to {remote} on {host} failed: {result.error_line}; "
+                "check "
                 "the free disk space"
             )
 
-    async def ask_socket(self, host: str, socket: str, question: str, timeout: float) -> str:
+    async def query_socket(self, host: str, socket: str, query: str, timeout: float) -> str:
         """Send a read-only query to a Unix socket on a host, and return the response."""
-        argv = ["/bin/sh", "-c", _ASK, "sh", socket]
-        result = await self.connections.ask(host, argv, timeout=timeout, stdin=f"{question}\n")
-        return self._judge(host, f"query {socket}", result)
+        argv = ["/bin/sh", "-c", _QUERY_SOCKET, "sh", socket]
+        result = await self.connections.query(host, argv, timeout=timeout, stdin=f"{query}\n")
+        return self._output_or_raise(host, f"query {socket}", result)
 
     async def read_file(self, host: str, path: str) -> str | None:
         """Return the text of a file on a host, or None if the file does not exist.
@@ -392,11 +395,11 @@ class SshHosts:
                 intact.
         """
         argv = ["/bin/sh", "-c", _READ, "sh", path]
-        result = await self.connections.ask(host, argv, timeout=self.call_seconds)
+        result = await self.connections.query(host, argv, timeout=self.call_seconds)
         if result.code != 0:
-            raise StepFailed(f"{path} on {host} cannot be read: {result.said}")
+            raise StepFailed(f"{path} on {host} cannot be read: {result.error_line}")
         if not result.out:
-            exists = await self.connections.ask(
+            exists = await self.connections.query(
                 host, ["test", "-e", path], timeout=self.call_seconds
             )
             return "" if exists.code == 0 else None
@@ -416,8 +419,10 @@ class SshHosts:
         await self.guarded(host, epoch, "write", path, old, new, stdin=after)
 
 
-def _printed(host: str, argv: Sequence[str], ran: Ran) -> str:
+def _stdout_or_raise(host: str, argv: Sequence[str], result: RemoteResult) -> str:
     """Return a command's standard output; raise `StepFailed` if it failed."""
-    if ran.code != 0:
-        raise StepFailed(f"{argv[0]} failed on {host}: {ran.said or line(ran.out[-2000:])}")
-    return ran.out
+    if result.code != 0:
+        raise StepFailed(
+            f"{argv[0]} failed on {host}: {result.error_line or single_line(result.out[-2000:])}"
+        )
+    return result.out

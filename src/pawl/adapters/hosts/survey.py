@@ -9,13 +9,13 @@ from importlib import resources
 
 import msgspec
 
-from pawl.adapters.hosts.answers import answer_of
+from pawl.adapters.hosts.answers import parsing_output_of
 from pawl.adapters.hosts.connection import Connections
 from pawl.adapters.hosts.etcd_settings import EtcdSettingsReader
 from pawl.adapters.hosts.runtimes.manifest import Manifest
 from pawl.model.errors import StepFailed, Unreachable
-from pawl.model.facts.flags import normal
-from pawl.model.facts.survey import HostSeen, ProgramSeen
+from pawl.model.facts.flags import normalize
+from pawl.model.facts.survey import SurveyedComponent, SurveyedHost
 
 SCRIPT = resources.files("pawl.adapters.hosts").joinpath("survey.sh").read_text()
 _START = re.compile(r"^ExecStart=\{[^;\n]*; argv\[\]=(.*?) ; ", re.MULTILINE)
@@ -25,15 +25,17 @@ _FILE = re.compile(r"^EnvironmentFiles?=(.*?) \(ignore_errors=\w+\)$", re.MULTIL
 
 async def survey(
     connections: Connections, host: str, seconds: float, proc: str = "/proc"
-) -> HostSeen:
+) -> SurveyedHost:
     """Return the components that run on a host. Raises `Unreachable`."""
     argv = ["/bin/sh", "-s", "--", proc]
     result = await connections.run(host, argv, timeout=seconds, stdin=SCRIPT)
     if not result.out.rstrip().endswith("\nend"):
-        raise Unreachable(f"discovering the components on {host} failed: {result.said[-300:]}")
+        raise Unreachable(
+            f"discovering the components on {host} failed: {result.error_line[-300:]}"
+        )
     seen, reader = parse(host, result.out), EtcdSettingsReader(connections, seconds)
 
-    async def with_settings(program: ProgramSeen) -> ProgramSeen:
+    async def with_settings(program: SurveyedComponent) -> SurveyedComponent:
         if program.component != "etcd":
             return program
         if program.unit:
@@ -46,16 +48,16 @@ async def survey(
     return msgspec.structs.replace(seen, programs=programs)
 
 
-def parse(host: str, out: str) -> HostSeen:
+def parse(host: str, out: str) -> SurveyedHost:
     """Parse the output of survey.sh into facts; raise `Unreachable` if it is malformed."""
-    with answer_of(host):
-        return _seen(out)
+    with parsing_output_of(host):
+        return _parse_lines(out)
 
 
-def _seen(out: str) -> HostSeen:
+def _parse_lines(out: str) -> SurveyedHost:
     single: dict[str, str] = {}
     addresses: list[str] = []
-    programs: dict[str, dict[str, ProgramSeen]] = defaultdict(dict)  # by component and unit
+    programs: dict[str, dict[str, SurveyedComponent]] = defaultdict(dict)  # by component and unit
     balancer, file = "", ""
     read_only: set[str] = set()
     for line in out.split("\n"):
@@ -67,24 +69,24 @@ def _seen(out: str) -> HostSeen:
                 start = _START.search(properties)
                 programs[component].setdefault(
                     unit,
-                    ProgramSeen(
+                    SurveyedComponent(
                         component=component,
                         unit=unit,
                         start=tuple(start[1].split()) if start else (),
                         files=tuple(_FILE.findall(properties)),
-                        flags=normal(_text(words).splitlines()[1:]),
+                        flags=normalize(_text(words).splitlines()[1:]),
                     ),
                 )
             case ["pod", component, manifest]:
                 flags = _flags(_text(manifest), component)
-                programs[component] = {"": ProgramSeen(component=component, flags=flags)}
+                programs[component] = {"": SurveyedComponent(component=component, flags=flags)}
             case ["read-only", component]:
                 read_only.add(component)
             case ["haproxy", path, text]:
                 file, balancer = path, _text(text)
             case [key, value]:
                 single[key] = value
-    return HostSeen(
+    return SurveyedHost(
         name=single.get("hostname", ""),
         addresses=tuple(addresses),
         manifests=single.get("manifests", "").rstrip("/"),
@@ -99,7 +101,7 @@ def _seen(out: str) -> HostSeen:
         balancer_file=file,
         socat="socat" in single,
         rpm="rpm" in single,
-        loose="loose" in single,
+        unpackaged="loose" in single,
     )
 
 

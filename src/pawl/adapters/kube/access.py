@@ -30,11 +30,11 @@ class _Group(msgspec.Struct):
     preferredVersion: _Version
 
 
-class _Some(msgspec.Struct):
+class _ObjectList(msgspec.Struct):
     items: list[dict[str, Any]] = []
 
 
-def _of_a_controller(binding: BindingObject) -> bool:
+def _is_controller_binding(binding: BindingObject) -> bool:
     """Return whether a role binding is a built-in default for a kube-controller-manager
     controller."""
     label = (binding.metadata.labels or {}).get("kubernetes.io/bootstrapping", "")
@@ -44,7 +44,7 @@ def _of_a_controller(binding: BindingObject) -> bool:
 async def api_facts(client: KubeClient) -> ApiFacts:
     """Read the kubelet log permissions, Dynamic Resource Allocation use and kube-proxy settings."""
     readers, devices, daemons = await asyncio.gather(
-        _log_readers(client), _devices(client), proxies(client)
+        _log_readers(client), _uses_dynamic_resources(client), proxies(client)
     )
     return ApiFacts(log_readers=readers, dynamic_resources=devices, proxies=daemons)
 
@@ -52,8 +52,8 @@ async def api_facts(client: KubeClient) -> ApiFacts:
 async def _log_readers(client: KubeClient) -> tuple[str, ...] | None:
     try:
         roles, bindings = await asyncio.gather(
-            client.every(PATHS["ClusterRole"], RoleObject),
-            client.every(PATHS["ClusterRoleBinding"], BindingObject),
+            client.list_all(PATHS["ClusterRole"], RoleObject),
+            client.list_all(PATHS["ClusterRoleBinding"], BindingObject),
         )
     except PawlError:
         return None
@@ -68,18 +68,18 @@ async def _log_readers(client: KubeClient) -> tuple[str, ...] | None:
     found = {
         f"{s.kind} {s.namespace}/{s.name}" if s.namespace else f"{s.kind} {s.name}"
         for binding in bindings
-        if binding.role_ref.name in granting_roles and not _of_a_controller(binding)
+        if binding.role_ref.name in granting_roles and not _is_controller_binding(binding)
         for s in binding.subjects or ()
     }
     return tuple(sorted(found))
 
 
-async def _devices(client: KubeClient) -> bool | None:
+async def _uses_dynamic_resources(client: KubeClient) -> bool | None:
     try:
         group = await client.get(_DEVICES, _Group)
         for resource in ("deviceclasses", "resourceslices"):
             path = f"/apis/{group.preferredVersion.groupVersion}/{resource}"
-            if (await client.get(path, _Some, {"limit": "1"})).items:
+            if (await client.get(path, _ObjectList, {"limit": "1"})).items:
                 return True
         return False
     except KubeRefused as refused:

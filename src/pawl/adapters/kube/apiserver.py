@@ -8,18 +8,18 @@ import re
 import msgspec
 
 from pawl.adapters.kube.client import KubeBusy, KubeClient, KubeRefused
-from pawl.adapters.kube.objects import Slice, VersionInfo
+from pawl.adapters.kube.objects import EndpointSlice, VersionInfo
 from pawl.model.endpoints import with_port
 from pawl.model.errors import PawlError, Unreachable
 from pawl.model.facts.cluster import ApiServer, HealthCheck, Unread
 from pawl.model.plural import counted
 from pawl.model.settings.machines import HostConfig
-from pawl.model.version import reported
+from pawl.model.version import parse_reported_version
 
 _CHECK = re.compile(r"^\[([+-])\](\S+)")
 _GAUGE = "apiserver_current_inflight_requests"
-OWN_SLICES = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices"
-OF_SERVERS = "kubernetes.io/service-name=kubernetes"
+DEFAULT_ENDPOINT_SLICES = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices"
+API_SERVICE_SELECTOR = "kubernetes.io/service-name=kubernetes"
 METRICS_SECONDS = 2.0
 """Timeout for an API server's /metrics endpoint. A healthy server responds in about 10 ms.
 
@@ -28,28 +28,30 @@ of every member before it sends the first byte (etcd3/metrics, Monitor).
 """
 
 
-def own_url(host: HostConfig, port: int) -> str:
+def api_server_url(host: HostConfig, port: int) -> str:
     return f"https://{with_port(host.address, port)}"
 
 
-async def announced(client: KubeClient) -> tuple[tuple[str, int], ...]:
+async def advertised_api_servers(client: KubeClient) -> tuple[tuple[str, int], ...]:
     """Return the address and port of each API server in the `kubernetes` Service's endpoints."""
     found: dict[str, int] = {}
-    for part in await client.every(OWN_SLICES, Slice, {"labelSelector": OF_SERVERS}):
+    for part in await client.list_all(
+        DEFAULT_ENDPOINT_SLICES, EndpointSlice, {"labelSelector": API_SERVICE_SELECTOR}
+    ):
         port = next((p.port for p in part.ports or () if p.port), 6443)
         for endpoint in part.endpoints or ():
             found |= dict.fromkeys(endpoint.addresses, port)
     return tuple(sorted(found.items()))
 
 
-async def strangers(client: KubeClient, known: int) -> tuple[Unread, ...]:
+async def unlisted_api_servers(client: KubeClient, known: int) -> tuple[Unread, ...]:
     """Report incomplete state if more than `known` API servers are advertised.
 
     An API server that is missing from pawl.yaml would remain on the old minor version while the
     stored data and the kubelets are upgraded.
     """
     try:
-        advertised = await announced(client)
+        advertised = await advertised_api_servers(client)
     except KubeBusy:
         raise  # a temporary error does not show how many API servers exist
     except KubeRefused:  # the list does not exist, or access is denied
@@ -73,7 +75,7 @@ async def read_api_server(
     observation: the server has to render all its metrics, and a starting server returns none for
     several seconds.
     """
-    url = own_url(host, port)
+    url = api_server_url(host, port)
     source = f"kube-apiserver on {host.name}"
     version, readiness, inflight = await asyncio.gather(
         client.get("/version", VersionInfo, base=url),
@@ -95,7 +97,7 @@ async def read_api_server(
     facts: dict[str, object] = {}
     if isinstance(version, VersionInfo):
         facts |= {
-            "version": reported(version.git_version),
+            "version": parse_reported_version(version.git_version),
             "emulation_version": _minor(version.emulation_major, version.emulation_minor),
             "min_compatibility_version": _minor(
                 version.min_compatibility_major, version.min_compatibility_minor
@@ -103,13 +105,13 @@ async def read_api_server(
         }
     if isinstance(readiness, tuple):
         status, body = readiness
-        facts |= {"ready": status == 200, "checks": checks_in(body)}
+        facts |= {"ready": status == 200, "checks": parse_health_checks(body)}
     if isinstance(inflight, int):
         facts["inflight"] = inflight
     return msgspec.structs.replace(server, **facts), tuple(unread.values())
 
 
-def checks_in(body: str) -> tuple[HealthCheck, ...]:
+def parse_health_checks(body: str) -> tuple[HealthCheck, ...]:
     """Parse /readyz output lines such as "[+]etcd ok" and "[-]etcd failed: reason withheld"."""
     found = (_CHECK.match(line) for line in body.splitlines())
     return tuple(HealthCheck(name=m[2], ok=m[1] == "+") for m in found if m)

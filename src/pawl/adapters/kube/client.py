@@ -18,20 +18,26 @@ import httpx2
 import msgspec
 
 from pawl import __version__
-from pawl.adapters.bounded import Lines, begin, paced, read, whole
-from pawl.adapters.deadlines import unanswered, within
-from pawl.adapters.kube.credentials import auth_of, impersonation
-from pawl.adapters.kube.followed import Followed
+from pawl.adapters.bounded import (
+    LineSplitter,
+    read_body,
+    request_bounded,
+    stream_body,
+    stream_request,
+)
+from pawl.adapters.deadlines import describe_request_failure, http_timeout
+from pawl.adapters.kube.credentials import auth_of, impersonation_headers
+from pawl.adapters.kube.followed import WatchCache
 from pawl.adapters.kube.list_cache import ListCache
-from pawl.adapters.kube.objects import Anything, Failure, Page
-from pawl.adapters.ways import Way, directly, kept_alive
+from pawl.adapters.kube.objects import Failure, IgnoredResponse, Page
+from pawl.adapters.ways import TransportFactory, default_transport, keepalive_transport
 from pawl.model.errors import StepFailed, Unreachable
-from pawl.probes.kubeconfig import current, unusable
+from pawl.probes.kubeconfig import current_context, kubeconfig_error
 
 T = TypeVar("T")
 JSON = "application/json"
-PAGE = 500
-UNREADABLE = (msgspec.DecodeError, RecursionError)
+PAGE_SIZE = 500
+DECODE_ERRORS = (msgspec.DecodeError, RecursionError)
 """The exceptions raised for a response that is not the expected JSON or is nested too deeply."""
 BUSY_SECONDS = 1.0
 BUSY = (408, 429, 500, 502, 503, 504)
@@ -41,7 +47,7 @@ GONE = 410
 """The HTTP status for a resource version that etcd has compacted. A watch or paginated list cannot
 continue from that version."""
 AGENT = f"pawl/{__version__}"
-DENIAL = 'admission webhook "'
+WEBHOOK_DENIAL_PREFIX = 'admission webhook "'
 """The prefix of the API's error message for a webhook denial (apiserver, webhook/errors)."""
 
 
@@ -80,7 +86,7 @@ class KubeClient:
         kubeconfig: The kubeconfig file with the credentials.
         endpoint: The cluster endpoint, or "" to use the server in the kubeconfig.
         timeout: The timeout of one request, in seconds. A large response may take longer (see
-            `bounded.paced`).
+            `bounded.stream_body`).
         servers: Returns the URLs of the API servers, which are tried in order if the endpoint does
             not respond.
         gathered: The cache for list responses.
@@ -94,32 +100,32 @@ class KubeClient:
         timeout: float,
         servers: Callable[[], Sequence[str]] = tuple,
         gathered: ListCache | None = None,
-        way: Way = directly,
+        transport_factory: TransportFactory = default_transport,
     ) -> None:
-        context = current(kubeconfig)
+        context = current_context(kubeconfig)
         self.timeout = timeout
         self._endpoint = (endpoint or context.cluster.server).rstrip("/")
         if not self._endpoint.startswith("https://"):
-            raise unusable(kubeconfig, f"its server {self._endpoint} is not https")
+            raise kubeconfig_error(kubeconfig, f"its server {self._endpoint} is not https")
         self._servers = servers
         self.gathered = gathered or ListCache()
-        self.followed = Followed()
+        self.followed = WatchCache()
         name = context.cluster.tls_server_name
-        self._verified = {"sni_hostname": name} if name else {}
+        self._tls_extensions = {"sni_hostname": name} if name else {}
         """Request extensions that set the TLS server name, if the kubeconfig overrides it."""
         tls = context.tls()
-        headers = [("User-Agent", AGENT), ("Accept", JSON), *impersonation(context)]
+        headers = [("User-Agent", AGENT), ("Accept", JSON), *impersonation_headers(context)]
         try:
             httpx2.URL(self._endpoint)
             self._client = httpx2.AsyncClient(
                 auth=auth_of(context),
                 trust_env=False,
-                timeout=within(timeout),
+                timeout=http_timeout(timeout),
                 headers=httpx2.Headers(headers, encoding="utf-8"),
-                transport=way(tls) or kept_alive(tls, context.proxy()),
+                transport=transport_factory(tls) or keepalive_transport(tls, context.proxy()),
             )
         except httpx2.InvalidURL as error:
-            raise unusable(
+            raise kubeconfig_error(
                 kubeconfig, f"its `server` or `proxy-url` is not a valid URL: {error}"
             ) from error
 
@@ -166,34 +172,36 @@ class KubeClient:
         path: str,
         base: str,
         params: Mapping[str, str] | None = None,
-        silence: float | None = None,
+        idle_timeout: float | None = None,
     ) -> AsyncGenerator[str, None]:
         r"""Yield a response body line by line, and close the connection when the caller stops.
 
         Lines are split only at "\\n", because objects may contain other characters that Python
         treats as line breaks.
 
-        For watches, set `silence`: the minimum transfer rate is then not enforced, and the request
-        fails after that many seconds without data.
+        For watches, set `idle_timeout`: the minimum transfer rate is then not enforced, and the
+        request fails after that many seconds without data.
         """
         url = f"{base}{path}"
-        seconds = silence or self.timeout
+        seconds = idle_timeout or self.timeout
         timeout = httpx2.Timeout(self.timeout, read=seconds)
         options: dict[str, Any] = {
             "params": params,
             "timeout": timeout,
-            "extensions": self._verified,
+            "extensions": self._tls_extensions,
         }
         try:
-            async with begin(self._client, "GET", url, seconds, **options) as response:
+            async with stream_request(self._client, "GET", url, seconds, **options) as response:
                 if response.status_code != 200:
-                    self._refuse(path, await read(response, self.timeout))
-                lines = Lines(url)
-                async for data in response.aiter_bytes() if silence else paced(response, seconds):
-                    for line in lines.of(data):
+                    self._raise_error(path, await read_body(response, self.timeout))
+                lines = LineSplitter(url)
+                async for data in (
+                    response.aiter_bytes() if idle_timeout else stream_body(response, seconds)
+                ):
+                    for line in lines.feed(data):
                         yield line.decode("utf-8", "replace")
         except httpx2.ReadTimeout as error:
-            raise Unreachable(unanswered(url, error, seconds)) from error
+            raise Unreachable(describe_request_failure(url, error, seconds)) from error
         except (httpx2.HTTPError, OSError) as error:
             raise self._unreachable(url, error) from error
 
@@ -202,7 +210,7 @@ class KubeClient:
         """Return the API base URLs in the order in which they are tried."""
         return (self._endpoint, *self._servers())
 
-    async def every(
+    async def list_all(
         self,
         path: str,
         item: type[T],
@@ -227,13 +235,13 @@ class KubeClient:
         followed: bool = False,
         accept: str = JSON,
     ) -> AsyncIterator[tuple[T, ...]]:
-        """Yield a list in decoded pages of `PAGE` objects, without buffering the raw list.
+        """Yield a list in decoded pages of `PAGE_SIZE` objects, without buffering the raw list.
 
         If `followed` is set and a watch keeps the list current, read from the watch cache instead
         of the API.
         """
         if followed and not params and (cached := await self.followed.objects(path)) is not None:
-            while batch := tuple(self._decode(path, o, item) for o in islice(cached, PAGE)):
+            while batch := tuple(self._decode(path, o, item) for o in islice(cached, PAGE_SIZE)):
                 yield batch
                 await anyio.lowlevel.checkpoint()
             return
@@ -244,12 +252,12 @@ class KubeClient:
         self, path: str, item: type[T], params: Mapping[str, str] | None, accept: str = JSON
     ) -> AsyncIterator[Page[T]]:
         decoder = msgspec.json.Decoder(Page[item])  # type: ignore[valid-type]
-        query = {"limit": str(PAGE), **(params or {})}
+        query = {"limit": str(PAGE_SIZE), **(params or {})}
         while True:
             body = await self.raw(path, query, accept=accept)
             try:
                 page = decoder.decode(body)
-            except UNREADABLE as error:
+            except DECODE_ERRORS as error:
                 raise Unreachable(f"cannot parse the API's response to {path}: {error}") from error
             yield page
             if not page.metadata.more:
@@ -270,12 +278,15 @@ class KubeClient:
         )
         return self._decode(path, response.content, kind)
 
-    async def done(self, method: str, path: str, body: Any, *but: int, patch: bool = False) -> bool:
-        """Send a write request, and return False if the API rejects it with a status in `but`."""
+    async def done(
+        self, method: str, path: str, body: Any, *tolerated_codes: int, patch: bool = False
+    ) -> bool:
+        """Send a write request, and return False if the API rejects it with a status in
+        `tolerated_codes`."""
         try:
-            await self.send(method, path, body, Anything, patch=patch)
+            await self.send(method, path, body, IgnoredResponse, patch=patch)
         except KubeRefused as error:
-            if error.code in but:
+            if error.code in tolerated_codes:
                 return False
             raise
         return True
@@ -301,7 +312,7 @@ class KubeClient:
                 reasons.append(str(error))
                 continue
             if response.status_code >= 300:
-                self._refuse(path, response)
+                self._raise_error(path, response)
             return response
         raise Unreachable("; ".join(reasons))
 
@@ -315,7 +326,7 @@ class KubeClient:
     ) -> httpx2.Response:
         for is_last_attempt in (False, True):
             try:
-                response = await whole(
+                response = await request_bounded(
                     self._client,
                     method,
                     url,
@@ -323,7 +334,7 @@ class KubeClient:
                     params=params,
                     content=body,
                     headers=headers,
-                    extensions=self._verified,
+                    extensions=self._tls_extensions,
                 )
             except (httpx2.RemoteProtocolError, httpx2.ReadError, httpx2.WriteError) as error:
                 # A stopping API server closed a pooled connection. Every write is safe to retry,
@@ -342,17 +353,17 @@ class KubeClient:
         return response
 
     def _unreachable(self, url: str, error: Exception) -> Unreachable:
-        return Unreachable(unanswered(url, error, self.timeout))
+        return Unreachable(describe_request_failure(url, error, self.timeout))
 
     @staticmethod
-    def _refuse(path: str, response: httpx2.Response) -> None:
+    def _raise_error(path: str, response: httpx2.Response) -> None:
         try:
             failure = msgspec.json.decode(response.content, type=Failure)
         except msgspec.DecodeError:
             failure = Failure(message=response.text.strip()[:300])
         message = failure.message or f"HTTP {response.status_code}"
         why = f"the API refused {path}: {message}"
-        if message.startswith(DENIAL):
+        if message.startswith(WEBHOOK_DENIAL_PREFIX):
             raise KubeDenied(why, 403, Failure(message=message, code=403))
         kind = KubeBusy if response.status_code in BUSY else KubeRefused
         raise kind(why, response.status_code, failure)
@@ -361,7 +372,7 @@ class KubeClient:
     def _decode(path: str, body: bytes, kind: type[T]) -> T:
         try:
             return msgspec.json.decode(body, type=kind)
-        except UNREADABLE as error:
+        except DECODE_ERRORS as error:
             raise Unreachable(f"cannot parse the API's response to {path}: {error}") from error
 
     async def aclose(self) -> None:

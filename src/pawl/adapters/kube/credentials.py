@@ -21,10 +21,10 @@ import msgspec
 
 from pawl.adapters.call_log import log_exit
 from pawl.model.errors import Unreachable
-from pawl.probes.kubeconfig import Context, Plugin, unusable
+from pawl.probes.kubeconfig import Context, Plugin, kubeconfig_error
 
 EXEC_SECONDS = 30.0
-FOR_PLUGINS = "client.authentication.k8s.io/exec"
+EXEC_EXTENSION = "client.authentication.k8s.io/exec"
 """The kubeconfig cluster extension that is passed to a credential plugin as `config`."""
 
 
@@ -51,13 +51,13 @@ def auth_of(context: Context) -> httpx2.Auth | None:
     if user.username and user.password:
         return httpx2.BasicAuth(user.username, user.password)
     if user.auth_provider:
-        raise unusable(
+        raise kubeconfig_error(
             context.path, "its user has an `auth-provider`; Kubernetes dropped these in 1.26"
         )
     return None
 
 
-def impersonation(context: Context) -> list[tuple[str, str]]:
+def impersonation_headers(context: Context) -> list[tuple[str, str]]:
     """Return the impersonation headers for a kubeconfig's user, or [] if none are configured.
 
     Raises:
@@ -72,7 +72,9 @@ def impersonation(context: Context) -> list[tuple[str, str]]:
         for value in values
     ]
     if headers and not user.acts_as:
-        raise unusable(context.path, "its user has `as-…` settings without a user name in `as`")
+        raise kubeconfig_error(
+            context.path, "its user has `as-…` settings without a user name in `as`"
+        )
     return [("Impersonate-User", user.acts_as), *headers] if user.acts_as else []
 
 
@@ -88,7 +90,7 @@ class TokenAuth(httpx2.Auth):
         try:
             token = self._context.token()
         except OSError as error:
-            raise unusable(self._context.path, error) from error
+            raise kubeconfig_error(self._context.path, error) from error
         request.headers["Authorization"] = f"Bearer {token}"
         yield request
 
@@ -98,7 +100,7 @@ class ExecAuth(httpx2.Auth):
 
     def __init__(self, context: Context, plugin: Plugin) -> None:
         if plugin.interactive_mode == "Always":
-            raise unusable(
+            raise kubeconfig_error(
                 context.path,
                 f"its plugin {plugin.command} requires a terminal (`interactiveMode: Always`), but "
                 "pawl runs unattended; use a client certificate or a token",
@@ -110,7 +112,7 @@ class ExecAuth(httpx2.Auth):
     async def async_auth_flow(
         self, request: httpx2.Request
     ) -> AsyncGenerator[httpx2.Request, httpx2.Response]:
-        if self._status is None or self._expired(self._status):
+        if self._status is None or self._is_expired(self._status):
             self._status = await self._run()
         request.headers["Authorization"] = f"Bearer {self._status.token}"
         response = yield request
@@ -120,7 +122,7 @@ class ExecAuth(httpx2.Auth):
             yield request
 
     @staticmethod
-    def _expired(status: _Status) -> bool:
+    def _is_expired(status: _Status) -> bool:
         return status.expires is not None and status.expires <= datetime.now(UTC)
 
     async def _run(self) -> _Status:
@@ -136,7 +138,7 @@ class ExecAuth(httpx2.Auth):
         try:
             with anyio.fail_after(EXEC_SECONDS):
                 result = await anyio.run_process(
-                    [self._program(), *(plugin.args or ())],
+                    [self._executable(), *(plugin.args or ())],
                     stdin=subprocess.DEVNULL,
                     env=environment,
                     check=False,
@@ -168,7 +170,7 @@ class ExecAuth(httpx2.Auth):
             )
         return status
 
-    def _program(self) -> str:
+    def _executable(self) -> str:
         """Return the plugin executable: a path relative to the kubeconfig, or a name in $PATH."""
         command = self._plugin.command
         return str(self._context.path.absolute().parent / command) if os.sep in command else command
@@ -184,7 +186,7 @@ class ExecAuth(httpx2.Auth):
             ).decode(),
             "proxy-url": cluster.proxy_url,
             "config": next(
-                (e.extension for e in cluster.extensions or () if e.name == FOR_PLUGINS), None
+                (e.extension for e in cluster.extensions or () if e.name == EXEC_EXTENSION), None
             ),
         }
         return {key: value for key, value in known.items() if value}

@@ -1,8 +1,8 @@
 """A cache of Kubernetes API lists that watches keep current.
 
-A list is reset (`expect`), filled (`put`) and marked as current (`serve`). Watch events then update
-it (`put`, `drop`). When its watch disconnects, the list is stale (`lose`) until the watch resumes.
-After a 410 Gone response, the list is reset and read again.
+A list is reset (`reset`), filled (`put`) and marked as current (`mark_current`). Watch events then
+update it (`put`, `drop`). When its watch disconnects, the list is stale (`mark_stale`) until the
+watch resumes. After a 410 Gone response, the list is reset and read again.
 
 A run that drains a thousand nodes needs all workloads a thousand times. It already watches them, so
 each list is requested only once. Readers query the API directly while a list is stale, and always
@@ -20,7 +20,7 @@ from collections.abc import Iterator
 import anyio
 import msgspec
 
-_FASTEST = 1
+_COMPRESSION_LEVEL = 1
 
 
 class Meta(msgspec.Struct, frozen=True, kw_only=True, rename="camel", gc=False):
@@ -29,7 +29,7 @@ class Meta(msgspec.Struct, frozen=True, kw_only=True, rename="camel", gc=False):
     resource_version: str = ""
 
 
-class Named(msgspec.Struct, frozen=True, kw_only=True, gc=False):
+class ObjectIdentity(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """The identifying metadata of any Kubernetes object."""
 
     metadata: Meta = Meta()
@@ -40,59 +40,59 @@ class Named(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         return f"{self.metadata.namespace}/{self.metadata.name}"
 
 
-class _List:
-    """One cached list. `heard` is set once the initial list request has succeeded or failed."""
+class _CachedList:
+    """One cached list. `settled` is set once the initial list request has succeeded or failed."""
 
     def __init__(self) -> None:
-        self.heard = anyio.Event()
+        self.settled = anyio.Event()
         self.current = False
         self.refused: Exception | None = None
         self.objects: dict[str, bytes] = {}
 
 
-class Followed:
+class WatchCache:
     """Caches watched Kubernetes lists by API path. The cache is empty if no watch is running."""
 
     def __init__(self) -> None:
-        self._lists: dict[str, _List] = {}
+        self._lists: dict[str, _CachedList] = {}
 
-    def expect(self, path: str) -> None:
+    def reset(self, path: str) -> None:
         """Clear a list before it is read again. Readers wait until the list is complete."""
         known = self._lists.get(path)
-        if known is None or known.heard.is_set():
-            self._lists[path] = _List()
+        if known is None or known.settled.is_set():
+            self._lists[path] = _CachedList()
         else:
             known.objects.clear()
 
-    def serve(self, path: str) -> bool:
+    def mark_current(self, path: str) -> bool:
         """Mark a list as current, and return whether it was not current before."""
         found = self._lists[path]
         was_current, found.current, found.refused = found.current, True, None
-        found.heard.set()
+        found.settled.set()
         return not was_current
 
     def put(self, path: str, item: bytes) -> None:
-        self._lists[path].objects[_key(item)] = zlib.compress(item, _FASTEST)
+        self._lists[path].objects[_key(item)] = zlib.compress(item, _COMPRESSION_LEVEL)
 
     def drop(self, path: str, item: bytes) -> None:
         self._lists[path].objects.pop(_key(item), None)
 
-    def lose(self, path: str, refused: Exception | None = None) -> None:
+    def mark_stale(self, path: str, refused: Exception | None = None) -> None:
         """Mark a list as stale because its watch has failed.
 
         If `refused` is given, readers receive that error instead of repeating the request.
         """
         found = self._lists[path]
         found.current, found.refused = False, refused
-        found.heard.set()
+        found.settled.set()
 
-    def forget(self) -> None:
+    def clear(self) -> None:
         """Discard all lists and wake up waiting readers, after the watches have stopped."""
         for found in self._lists.values():
-            found.heard.set()
+            found.settled.set()
         self._lists.clear()
 
-    def now(self, path: str) -> Iterator[bytes]:
+    def snapshot(self, path: str) -> Iterator[bytes]:
         """Return the cached objects of a list in API order, unaffected by later watch events."""
         objects = sorted(self._lists[path].objects.items())
         return (zlib.decompress(item) for _, item in objects)
@@ -105,11 +105,11 @@ class Followed:
         found = self._lists.get(path)
         if found is None:
             return None
-        await found.heard.wait()
+        await found.settled.wait()
         if found.refused is not None:
             raise found.refused
-        return self.now(path) if found.current and self._lists.get(path) is found else None
+        return self.snapshot(path) if found.current and self._lists.get(path) is found else None
 
 
 def _key(item: bytes) -> str:
-    return msgspec.json.decode(item, type=Named).key
+    return msgspec.json.decode(item, type=ObjectIdentity).key

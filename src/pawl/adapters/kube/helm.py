@@ -18,7 +18,7 @@ from typing import Literal
 import msgspec
 from msgspec.structs import replace
 
-from pawl.adapters.kube.client import UNREADABLE, KubeClient
+from pawl.adapters.kube.client import DECODE_ERRORS, KubeClient
 from pawl.adapters.kube.objects import METADATA_LIST, Chart
 from pawl.adapters.kube.paths import segment
 from pawl.model.errors import PawlError
@@ -27,9 +27,9 @@ from pawl.workloads.object_parts import BriefMeta
 Storage = Literal["Secret", "ConfigMap"]
 STORAGES: tuple[Storage, ...] = ("Secret", "ConfigMap")
 PATHS = {"Secret": "secrets", "ConfigMap": "configmaps"}
-LARGEST = 64_000_000
+MAX_RELEASE_BYTES = 64_000_000
 """Maximum size of a decompressed Helm release. etcd limits the compressed size to 1.5 MB."""
-HISTORY = ("superseded", "uninstalled", "uninstalling")
+INACTIVE_STATUSES = ("superseded", "uninstalled", "uninstalling")
 """Statuses of Helm revisions that `helm upgrade` never starts from."""
 _CRD_NAME = re.compile(rb"^  name:[ \t]*[\"']?([a-z0-9.-]+)", re.MULTILINE)
 _CRD_KIND = re.compile(rb"^kind:[ \t]*[\"']?CustomResourceDefinition", re.MULTILINE)
@@ -43,7 +43,7 @@ class _Data(msgspec.Struct):
     release: str = ""
 
 
-class _Holder(msgspec.Struct):
+class _StorageObject(msgspec.Struct):
     data: _Data | None = None
 
 
@@ -141,13 +141,13 @@ def in_use(found: Iterable[Revision]) -> list[Revision]:
     for _, history in sorted(by_release.items()):
         history.sort(key=lambda r: r.number)
         deployed = [r for r in history[:-1] if r.status == "deployed"][-1:]
-        chosen += [r for r in (*deployed, history[-1]) if r.status not in HISTORY]
+        chosen += [r for r in (*deployed, history[-1]) if r.status not in INACTIVE_STATUSES]
     return chosen
 
 
 async def fetch(client: KubeClient, revision: Revision) -> Release:
     """Fetch and decode a Helm release revision. Raises PawlError."""
-    holder = await client.get(revision.path, _Holder)
+    holder = await client.get(revision.path, _StorageObject)
     payload = holder.data.release if holder.data else ""
     try:
         release = unpack(payload, encoded=revision.storage == "Secret")
@@ -176,11 +176,11 @@ def unpack(payload: str, *, encoded: bool) -> Release:
             data = base64.b64decode(data, validate=True)
         if data[:2] == b"\x1f\x8b":
             unzip = zlib.decompressobj(wbits=31)
-            data = unzip.decompress(data, LARGEST)
+            data = unzip.decompress(data, MAX_RELEASE_BYTES)
             if not unzip.eof:
-                raise ValueError(f"it is truncated, or larger than {LARGEST:,} bytes")
+                raise ValueError(f"it is truncated, or larger than {MAX_RELEASE_BYTES:,} bytes")
         return msgspec.json.decode(data, type=Release)
-    except (binascii.Error, zlib.error, *UNREADABLE) as error:
+    except (binascii.Error, zlib.error, *DECODE_ERRORS) as error:
         raise ValueError(str(error)) from None
 
 

@@ -9,10 +9,10 @@ from collections.abc import Iterable
 
 import yaml
 
-from pawl.adapters.yaml_file import demand_shallow
+from pawl.adapters.yaml_file import check_nesting_depth
 from pawl.model.errors import StepFailed
 from pawl.model.facts.images import FROZEN_REGISTRY, REGISTRY
-from pawl.model.version import Minor, Version, reported
+from pawl.model.version import Minor, Version, parse_reported_version
 from pawl.model.version_table import KUBEADM_CONFIG_APIS_REMOVED, KUBEADM_NEW_REGISTRY_SINCE
 
 _TAG = "tag:yaml.org,2002:"
@@ -48,7 +48,7 @@ def for_version(text: str, version: str) -> str:
     root, target = _parse(text), Version.parse(version)
     before = _serialize(root)
     named = _child(root, "kubernetesVersion", _string(""))
-    if (current := reported(named.value)) is None or Version.parse(current) < target:
+    if (current := parse_reported_version(named.value)) is None or Version.parse(current) < target:
         named.value = f"v{version}"
     if target >= KUBEADM_NEW_REGISTRY_SINCE:
         for key, value in root.value:
@@ -94,7 +94,7 @@ def for_listing_images(text: str, version: str) -> str:
 
 def _parse(text: str) -> yaml.Node:
     try:
-        demand_shallow(text)
+        check_nesting_depth(text)
         root = yaml.compose(text, yaml.SafeLoader)
     except yaml.YAMLError as error:
         raise _invalid("it is not valid YAML") from error

@@ -11,7 +11,7 @@ from pawl.ports.lease import LEASES, NAME, NAMESPACE, LeaseRecord
 
 CONFLICT = (404, 409)
 """HTTP statuses for a write to a Lease that was deleted or modified concurrently."""
-NOT_OURS = (403, 404, 409)
+RELEASE_REJECTED = (403, 404, 409)
 """HTTP statuses for a Lease that pawl cannot release (forbidden, deleted, or modified
 concurrently). The Lease then expires on its own."""
 
@@ -57,13 +57,13 @@ class ApiLease:
         return _record(written)
 
 
-def _record(read: LeaseObject) -> LeaseRecord:
-    spec = read.spec
+def _record(lease: LeaseObject) -> LeaseRecord:
+    spec = lease.spec
     return LeaseRecord(
         holder=spec.holder or "",
         epoch=spec.transitions or 0,
         duration=spec.duration or 0,
-        version=read.metadata.resource_version,
+        version=lease.metadata.resource_version,
     )
 
 
@@ -93,5 +93,5 @@ class ApiHolders:
             },
         }
         return await self._client.done(
-            "PATCH", f"{LEASES}/{component}", body, *NOT_OURS, patch=True
+            "PATCH", f"{LEASES}/{component}", body, *RELEASE_REJECTED, patch=True
         )

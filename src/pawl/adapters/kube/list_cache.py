@@ -23,20 +23,20 @@ import msgspec
 from pawl.adapters.kube.objects import METADATA_LIST, Chart, ListMeta
 from pawl.workloads.kinds import PATHS
 
-_VALUES = PATHS["ConfigMap"]
-_WHOLE = frozenset(PATHS.values()) - {_VALUES}
-_FASTEST = 1
+_CONFIG_MAPS_PATH = PATHS["ConfigMap"]
+_FULL_OBJECT_PATHS = frozenset(PATHS.values()) - {_CONFIG_MAPS_PATH}
+_COMPRESSION_LEVEL = 1
 
 Key = tuple[str, str, str, str]
 """The cache key of a page: API path, label selector, field selector and continue token."""
 
 
-class _Bare(msgspec.Struct, frozen=True):
+class _MetadataOnly(msgspec.Struct, frozen=True):
     metadata: msgspec.Raw
 
 
 class _Page(msgspec.Struct, frozen=True):
-    items: tuple[_Bare, ...] | None = None
+    items: tuple[_MetadataOnly, ...] | None = None
     metadata: ListMeta = ListMeta()
 
 
@@ -45,11 +45,11 @@ class ListCache:
 
     def __init__(self) -> None:
         self.open = False
-        self._whole: dict[Key, bytes] = {}
-        self._metadata: dict[Key, bytes] = {}
+        self._full_pages: dict[Key, bytes] = {}
+        self._metadata_pages: dict[Key, bytes] = {}
         self.charts: dict[str, Chart] = {}
         """Cached Helm charts, by the API path of their release revision."""
-        self._asking: defaultdict[Key, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._locks: defaultdict[Key, asyncio.Lock] = defaultdict(asyncio.Lock)
 
     @contextmanager
     def gathering(self) -> Iterator[None]:
@@ -63,8 +63,8 @@ class ListCache:
 
     def forget(self) -> None:
         """Clear the cache, so that the next requests go to the API."""
-        self._whole.clear()
-        self._metadata.clear()
+        self._full_pages.clear()
+        self._metadata_pages.clear()
         self.charts.clear()
 
     async def page(
@@ -72,30 +72,30 @@ class ListCache:
         path: str,
         query: Mapping[str, str],
         accept: str,
-        ask: Callable[[str], Awaitable[bytes]],
+        fetch: Callable[[str], Awaitable[bytes]],
     ) -> bytes:
         """Return one page of a list, from the cache if possible. Errors are not cached.
 
-        On a cache miss, call `ask` with the Accept header to request the page from the API.
+        On a cache miss, call `fetch` with the Accept header to request the page from the API.
         """
         labels, fields = query.get("labelSelector", ""), query.get("fieldSelector", "")
         key = path, labels, fields, query.get("continue", "")
-        async with self._asking[key]:
+        async with self._locks[key]:
             metadata_only = accept == METADATA_LIST
-            compressed = self._whole.get(key) or (
-                self._metadata.get(key) if metadata_only else None
+            compressed = self._full_pages.get(key) or (
+                self._metadata_pages.get(key) if metadata_only else None
             )
             if compressed is not None:
                 return zlib.decompress(compressed)
-            if metadata_only and path not in _WHOLE:
-                body = await ask(accept)
-                self._metadata[key] = zlib.compress(body, _FASTEST)
+            if metadata_only and path not in _FULL_OBJECT_PATHS:
+                body = await fetch(accept)
+                self._metadata_pages[key] = zlib.compress(body, _COMPRESSION_LEVEL)
                 return body
-            body = await ask("application/json")
-            if path == _VALUES:
+            body = await fetch("application/json")
+            if path == _CONFIG_MAPS_PATH:
                 with suppress(msgspec.DecodeError):  # the caller reports the decoding error
                     metadata_page = msgspec.json.encode(msgspec.json.decode(body, type=_Page))
-                    self._metadata[key] = zlib.compress(metadata_page, _FASTEST)
+                    self._metadata_pages[key] = zlib.compress(metadata_page, _COMPRESSION_LEVEL)
             else:
-                self._whole[key] = zlib.compress(body, _FASTEST)
+                self._full_pages[key] = zlib.compress(body, _COMPRESSION_LEVEL)
             return body

@@ -13,23 +13,23 @@ import msgspec
 from msgspec import field
 from msgspec.structs import force_setattr
 
-from pawl.model.text import line
-from pawl.workloads.object_parts import Api, BriefMeta, MetaPart, SelectorPart
+from pawl.model.text import single_line
+from pawl.workloads.object_parts import ApiStruct, BriefMeta, MetaPart, SelectorPart
 from pawl.workloads.objects import StrategyPart
 from pawl.workloads.quantity import parse
 
 T = TypeVar("T")
 
 
-class Cause(Api, frozen=True, kw_only=True):
+class Cause(ApiStruct, frozen=True, kw_only=True):
     reason: str = ""
     message: str = ""
 
     def __post_init__(self) -> None:
-        force_setattr(self, "message", line(self.message))
+        force_setattr(self, "message", single_line(self.message))
 
 
-class Details(Api, frozen=True, kw_only=True):
+class Details(ApiStruct, frozen=True, kw_only=True):
     causes: tuple[Cause, ...] | None = None
 
 
@@ -42,12 +42,12 @@ An aggregated API may return full objects instead, which decode to the same resu
 """
 
 
-class ListMeta(Api, frozen=True, kw_only=True):
+class ListMeta(ApiStruct, frozen=True, kw_only=True):
     more: str = field(name="continue", default="")
     resource_version: str = ""
 
 
-class Chart(Api, frozen=True, kw_only=True):
+class Chart(ApiStruct, frozen=True, kw_only=True):
     """The metadata of a Helm chart. `crds` lists the CRD names in the chart's `crds/` directory."""
 
     name: str = ""
@@ -57,7 +57,7 @@ class Chart(Api, frozen=True, kw_only=True):
     crds: tuple[str, ...] = ()
 
 
-class Failure(Api, frozen=True, kw_only=True):
+class Failure(ApiStruct, frozen=True, kw_only=True):
     """A Kubernetes Status object that describes a failed request.
 
     If a list's continue token has expired, `metadata` contains a token to continue with.
@@ -71,7 +71,7 @@ class Failure(Api, frozen=True, kw_only=True):
 
     def __post_init__(self) -> None:
         """Escape the message, because it may contain untrusted text from a webhook."""
-        force_setattr(self, "message", line(self.message))
+        force_setattr(self, "message", single_line(self.message))
 
 
 class Page(msgspec.Struct, Generic[T], frozen=True, kw_only=True):
@@ -81,11 +81,11 @@ class Page(msgspec.Struct, Generic[T], frozen=True, kw_only=True):
     metadata: ListMeta = ListMeta()
 
 
-class Usage(Api, frozen=True, kw_only=True):
+class Usage(ApiStruct, frozen=True, kw_only=True):
     usage: dict[str, str] | None = None
 
 
-class MeasuredPod(Api, frozen=True, kw_only=True):
+class PodMetrics(ApiStruct, frozen=True, kw_only=True):
     """The resource usage of a pod, from the metrics.k8s.io API."""
 
     metadata: BriefMeta
@@ -97,32 +97,32 @@ class MeasuredPod(Api, frozen=True, kw_only=True):
         return sum(parse((c.usage or {}).get("cpu", "0"), 1e-3) for c in self.containers or ())
 
 
-class ContainerImage(Api, frozen=True, kw_only=True):
+class ContainerImage(ApiStruct, frozen=True, kw_only=True):
     name: str = ""
     image: str = ""
 
 
-class PodImages(Api, frozen=True, kw_only=True):
+class PodImages(ApiStruct, frozen=True, kw_only=True):
     containers: tuple[ContainerImage, ...] | None = None
 
 
-class TemplateImages(Api, frozen=True, kw_only=True):
+class TemplateImages(ApiStruct, frozen=True, kw_only=True):
     spec: PodImages = PodImages()
 
 
-class WorkloadSpec(Api, frozen=True, kw_only=True):
+class WorkloadSpec(ApiStruct, frozen=True, kw_only=True):
     replicas: int | None = None
     selector: SelectorPart | None = None
     template: TemplateImages = TemplateImages()
     strategy: StrategyPart = StrategyPart()
 
     @property
-    def wanted(self) -> int:
+    def desired_replicas(self) -> int:
         """Return the desired number of replicas, which defaults to 1."""
         return 1 if self.replicas is None else self.replicas
 
 
-class WorkloadStatus(Api, frozen=True, kw_only=True):
+class WorkloadStatus(ApiStruct, frozen=True, kw_only=True):
     observed_generation: int = 0
     replicas: int = 0
     updated_replicas: int = 0
@@ -133,7 +133,7 @@ class WorkloadStatus(Api, frozen=True, kw_only=True):
     number_ready: int = 0
 
 
-class WorkloadObject(Api, frozen=True, kw_only=True):
+class WorkloadObject(ApiStruct, frozen=True, kw_only=True):
     """The replica counts and container images of a workload, such as a Deployment."""
 
     metadata: MetaPart
@@ -141,26 +141,26 @@ class WorkloadObject(Api, frozen=True, kw_only=True):
     status: WorkloadStatus = WorkloadStatus()
 
 
-class EndpointConditions(Api, frozen=True, kw_only=True):
+class EndpointConditions(ApiStruct, frozen=True, kw_only=True):
     ready: bool | None = None
 
 
-class Endpoint(Api, frozen=True, kw_only=True):
+class Endpoint(ApiStruct, frozen=True, kw_only=True):
     addresses: tuple[str, ...] = ()
     conditions: EndpointConditions = EndpointConditions()
     node_name: str | None = None
 
 
-class EndpointPort(Api, frozen=True, kw_only=True):
+class EndpointPort(ApiStruct, frozen=True, kw_only=True):
     port: int | None = None
 
 
-class Slice(Api, frozen=True, kw_only=True):
+class EndpointSlice(ApiStruct, frozen=True, kw_only=True):
     endpoints: tuple[Endpoint, ...] | None = None
     ports: tuple[EndpointPort, ...] | None = None
 
 
-class LeaseSpec(Api, frozen=True, kw_only=True, omit_defaults=True):
+class LeaseSpec(ApiStruct, frozen=True, kw_only=True, omit_defaults=True):
     holder: str | None = field(name="holderIdentity", default=None)
     duration: int | None = field(name="leaseDurationSeconds", default=None)
     transitions: int | None = field(name="leaseTransitions", default=None)
@@ -171,21 +171,21 @@ def micro_time(at: float) -> str:
     return datetime.fromtimestamp(at, UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
 
 
-class LeaseObject(Api, frozen=True, kw_only=True):
+class LeaseObject(ApiStruct, frozen=True, kw_only=True):
     metadata: MetaPart
     spec: LeaseSpec = LeaseSpec()
 
 
-class AttachmentSpec(Api, frozen=True, kw_only=True):
+class AttachmentSpec(ApiStruct, frozen=True, kw_only=True):
     node_name: str = ""
 
 
-class Attachment(Api, frozen=True, kw_only=True):
+class Attachment(ApiStruct, frozen=True, kw_only=True):
     metadata: MetaPart = MetaPart()
     spec: AttachmentSpec = AttachmentSpec()
 
 
-class VersionInfo(Api, frozen=True, kw_only=True):
+class VersionInfo(ApiStruct, frozen=True, kw_only=True):
     """The API server's /version response, with the emulated version since 1.33 (KEP-4330)."""
 
     git_version: str = ""
@@ -195,5 +195,5 @@ class VersionInfo(Api, frozen=True, kw_only=True):
     min_compatibility_minor: str = ""
 
 
-class Anything(msgspec.Struct, frozen=True, kw_only=True):
+class IgnoredResponse(msgspec.Struct, frozen=True, kw_only=True):
     """An API response whose content is ignored."""

@@ -14,7 +14,7 @@ from pawl.adapters.kube.client import KubeRefused
 from pawl.adapters.kube.objects import Failure
 from pawl.workloads.kinds import PATHS
 
-LONGEST = 253
+MAX_NAME_LENGTH = 253
 
 
 def segment(name: str) -> str:
@@ -22,17 +22,17 @@ def segment(name: str) -> str:
 
     The rules are from apimachinery `pkg/api/validation/path`. Names have at most 253 characters.
     """
-    if name in ("", ".", "..") or "/" in name or "%" in name or len(name) > LONGEST:
-        message = f"there is no object called {name[:LONGEST]!r}"
+    if name in ("", ".", "..") or "/" in name or "%" in name or len(name) > MAX_NAME_LENGTH:
+        message = f"there is no object called {name[:MAX_NAME_LENGTH]!r}"
         raise KubeRefused(message, 404, Failure(message=message, code=404))
     return quote(name, safe="")
 
 
-def within(namespace: str, kind: str) -> str:
+def namespaced_path(namespace: str, kind: str) -> str:
     """Return the API path that lists the objects of a kind in a namespace."""
     group, _, kinds = PATHS[kind].rpartition("/")
     return f"{group}/namespaces/{segment(namespace)}/{kinds}"
 
 
 def object_path(namespace: str, kind: str, name: str) -> str:
-    return f"{within(namespace, kind)}/{segment(name)}"
+    return f"{namespaced_path(namespace, kind)}/{segment(name)}"

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from pawl.model.facts.marks import (
-    CLOSED,
     CORDON,
     OWNER_PREFIX,
     RELEASED,
@@ -11,6 +10,7 @@ from pawl.model.facts.marks import (
     RELEASED_FROM,
     TEMPORARY_CHANGE,
     TEMPORARY_CHANGE_BY,
+    UPGRADE_TAINT,
     VICTIM,
 )
 from pawl.ports.kube import Pod
@@ -19,7 +19,7 @@ from pawl.workloads.objects import NodePart
 from pawl.workloads.owners import HASH
 from pawl.workloads.pod_objects import MovingPod
 from pawl.workloads.quantity import MILLI, parse
-from pawl.workloads.shapes import requests
+from pawl.workloads.shapes import pod_requests
 
 CORDONED_BY = "pawl.dev/cordoned-by"
 MIRROR = "kubernetes.io/config.mirror"
@@ -28,7 +28,7 @@ MIRROR = "kubernetes.io/config.mirror"
 def pod_of(pod: MovingPod) -> Pod:
     owner = pod.metadata.controller
     labels, annotations = pod.metadata.labels or {}, pod.metadata.annotations or {}
-    cpu, memory, _, _ = requests(pod.spec)
+    cpu, memory, _, _ = pod_requests(pod.spec)
     return Pod(
         namespace=pod.metadata.namespace,
         name=pod.metadata.name,
@@ -48,7 +48,7 @@ def pod_of(pod: MovingPod) -> Pod:
         marked_by=annotations.get(RELEASED_BY)
         or f"{OWNER_PREFIX}{labels.get(TEMPORARY_CHANGE_BY, '')}",
         finalizers=pod.metadata.finalizers or (),
-        tolerant=any(t.tolerates(CORDON) for t in pod.spec.tolerations or ()),
+        tolerates_cordon=any(t.tolerates(CORDON) for t in pod.spec.tolerations or ()),
         cpu=cpu,
         memory=memory,
     )
@@ -60,7 +60,7 @@ def node_of(node: NodePart) -> WatchedNode:
         name=node.metadata.name,
         ready=node.status.ready,
         unschedulable=node.spec.unschedulable,
-        closed=any(t.key == CLOSED.key for t in node.spec.taints or ()),
+        closed=any(t.key == UPGRADE_TAINT.key for t in node.spec.taints or ()),
         cpu=parse(allocatable.get("cpu", "0"), MILLI),
         memory=parse(allocatable.get("memory", "0")),
         pods=parse(allocatable.get("pods", "0")),

@@ -9,29 +9,29 @@ from typing import Any
 from pawl.adapters.kube.client import KubeClient, KubeDenied, KubeRefused
 from pawl.adapters.kube.kubeadm_config import for_version, with_api_server_flags
 from pawl.adapters.kube.objects import (
-    Anything,
     Attachment,
-    MeasuredPod,
+    IgnoredResponse,
+    PodMetrics,
     WorkloadObject,
 )
-from pawl.adapters.kube.paths import object_path, segment, within
+from pawl.adapters.kube.paths import namespaced_path, object_path, segment
 from pawl.adapters.kube.pods import CORDONED_BY, pod_of
-from pawl.adapters.kube.watch import LAST_WAIT, Tell, watch
+from pawl.adapters.kube.watch import LAST_WAIT, OnChange, watch
 from pawl.model.errors import Temporary, Unreachable
 from pawl.model.facts.cluster import Taint
 from pawl.model.facts.marks import RELEASED, RELEASED_BY, RELEASED_FROM
-from pawl.ports.kube import Evicted, Pod, ReplicaStatus
+from pawl.ports.kube import EvictionResult, Pod, ReplicaStatus
 from pawl.workloads.kinds import PATHS
 from pawl.workloads.objects import BudgetPart, ConfigMapPart, NodePart
-from pawl.workloads.owners import HASH, above
+from pawl.workloads.owners import HASH, top_level_owner
 from pawl.workloads.pod_objects import MovingPod
 from pawl.workloads.quantity import MILLI, parse
 
 _SCALED = ("Deployment", "ReplicaSet", "StatefulSet")
 _CONFIG = object_path("kube-system", "ConfigMap", "kubeadm-config")
-KUBEADM = "ClusterConfiguration"
+CLUSTER_CONFIGURATION_KEY = "ClusterConfiguration"
 """The key in the kubeadm-config ConfigMap that holds the ClusterConfiguration as YAML."""
-CONFLICTS = 5
+CONFLICT_ATTEMPTS = 5
 OVERLAPPING = "This pod has more than one PodDisruptionBudget"
 _BUDGET = re.compile(r"disruption budget (\S+) ")
 
@@ -50,7 +50,9 @@ class ApiKube:
 
     async def pods_on(self, node: str) -> tuple[Pod, ...]:
         selector = {"fieldSelector": f"spec.nodeName={node}"}
-        return tuple(pod_of(p) for p in await self._client.every(PATHS["Pod"], MovingPod, selector))
+        return tuple(
+            pod_of(p) for p in await self._client.list_all(PATHS["Pod"], MovingPod, selector)
+        )
 
     async def cordon(self, node: str, owner: str) -> bool:
         """Cordon a node and annotate it with `owner`. Return False if someone else cordoned it.
@@ -58,7 +60,7 @@ class ApiKube:
         The cordon and the annotation are one patch with a resource version precondition, so pawl
         never mistakes a concurrent cordon for its own.
         """
-        for _ in range(CONFLICTS):
+        for _ in range(CONFLICT_ATTEMPTS):
             current = await self._node(node)
             if current.spec.unschedulable:
                 return (current.metadata.annotations or {}).get(CORDONED_BY) == owner
@@ -67,7 +69,7 @@ class ApiKube:
         raise Temporary(f"cannot cordon node {node}: repeated update conflicts", delay=2.0)
 
     async def uncordon(self, node: str, owner: str) -> None:
-        for _ in range(CONFLICTS):
+        for _ in range(CONFLICT_ATTEMPTS):
             current = await self._client.find(node_path(node), NodePart)
             if current is None or (current.metadata.annotations or {}).get(CORDONED_BY) != owner:
                 return
@@ -76,32 +78,32 @@ class ApiKube:
         raise Temporary(f"cannot uncordon node {node}: repeated update conflicts", delay=2.0)
 
     async def taint(self, node: str, taint: Taint) -> None:
-        await self._taints(node, taint, there=True)
+        await self._set_taint(node, taint, present=True)
 
     async def untaint(self, node: str, taint: Taint) -> None:
-        await self._taints(node, taint, there=False)
+        await self._set_taint(node, taint, present=False)
 
-    async def _taints(self, node: str, taint: Taint, *, there: bool) -> None:
+    async def _set_taint(self, node: str, taint: Taint, *, present: bool) -> None:
         """Add or remove a taint on a node.
 
         A taint with the same key and effect but a different value belongs to someone else, such as
         the cluster autoscaler. It is never removed, and pawl does not add its own taint next to it.
         """
-        for _ in range(CONFLICTS):
+        for _ in range(CONFLICT_ATTEMPTS):
             try:
                 current = await self._node(node)
             except KubeRefused as error:
-                if error.code == 404 and not there:
+                if error.code == 404 and not present:
                     return
                 raise
             raw = await self._client.get(node_path(node), dict[str, Any])
             taints: list[dict[str, str]] = raw["spec"].get("taints") or []
             same = [t for t in taints if (t["key"], t["effect"]) == (taint.key, taint.effect)]
             exact_matches = [t for t in same if t.get("value", "") == taint.value]
-            if (there and same) or (not there and not exact_matches):
+            if (present and same) or (not present and not exact_matches):
                 return
             new = {"key": taint.key, "value": taint.value, "effect": taint.effect}
-            after = [*taints, new] if there else [t for t in taints if t not in exact_matches]
+            after = [*taints, new] if present else [t for t in taints if t not in exact_matches]
             if raw["metadata"]["resourceVersion"] == current.metadata.resource_version and (
                 await self._patch(current, {}, {"taints": after or None})
             ):
@@ -114,26 +116,26 @@ class ApiKube:
         return await self._client.get(node_path(node), NodePart)
 
     async def _patch(
-        self, read: NodePart, annotations: dict[str, str | None], spec: dict[str, Any]
+        self, current: NodePart, annotations: dict[str, str | None], spec: dict[str, Any]
     ) -> bool:
         """Patch the node; return False if it has changed since it was read."""
-        metadata: dict[str, Any] = {"resourceVersion": read.metadata.resource_version}
+        metadata: dict[str, Any] = {"resourceVersion": current.metadata.resource_version}
         if annotations:
             metadata["annotations"] = annotations
         body = {"metadata": metadata, "spec": spec}
         return await self._client.done(
-            "PATCH", node_path(read.metadata.name), body, 409, patch=True
+            "PATCH", node_path(current.metadata.name), body, 409, patch=True
         )
 
-    async def evict(self, pod: Pod) -> Evicted:
+    async def evict(self, pod: Pod) -> EvictionResult:
         path = object_path(pod.namespace, "Pod", pod.name)
         # The eviction also has a UID precondition, but the API server retries a mismatch for 10 s.
         try:
             live_pod = await self._client.get(path, MovingPod)
         except KubeRefused as error:
-            return _refused(error)
+            return _eviction_result(error)
         if live_pod.metadata.uid != pod.uid:
-            return Evicted(ok=True, why="already gone: another pod has its name")
+            return EvictionResult(ok=True, why="already gone: another pod has its name")
         body = {
             "apiVersion": "policy/v1",
             "kind": "Eviction",
@@ -141,17 +143,17 @@ class ApiKube:
             "deleteOptions": {"preconditions": {"uid": pod.uid}},
         }
         try:
-            await self._client.send("POST", f"{path}/eviction", body, Anything)
+            await self._client.send("POST", f"{path}/eviction", body, IgnoredResponse)
         except KubeRefused as error:
-            return _refused(error)
-        return Evicted(ok=True)
+            return _eviction_result(error)
+        return EvictionResult(ok=True)
 
     async def delete(self, pod: Pod) -> None:
         path = object_path(pod.namespace, "Pod", pod.name)
         body = {"preconditions": {"uid": pod.uid}}
         await self._client.done("DELETE", path, body, 404, 409)
 
-    async def allowances(self, pod: Pod) -> dict[str, int]:
+    async def allowed_disruptions(self, pod: Pod) -> dict[str, int]:
         """Return the number of allowed disruptions for each PDB that selects the pod.
 
         A PDB with an outdated status allows none. The result is empty if the pod no longer exists.
@@ -160,10 +162,10 @@ class ApiKube:
         if live_pod is None:
             return {}
         labels = live_pod.metadata.labels or {}
-        budgets = within(pod.namespace, "PodDisruptionBudget")
+        budgets = namespaced_path(pod.namespace, "PodDisruptionBudget")
         return {
             b.metadata.name: b.allowed
-            for b in await self._client.every(budgets, BudgetPart)
+            for b in await self._client.list_all(budgets, BudgetPart)
             if b.spec.selector is not None and b.spec.selector.matches(labels)
         }
 
@@ -172,7 +174,7 @@ class ApiKube:
         annotations = {RELEASED_BY: owner, RELEASED_FROM: pod.owner}
         return await self._relabel(pod, {HASH: None, RELEASED: pod.template}, annotations)
 
-    async def take_back(self, pod: Pod) -> None:
+    async def reattach(self, pod: Pod) -> None:
         cleared = {RELEASED_BY: None, RELEASED_FROM: None}
         await self._relabel(pod, {HASH: pod.template, RELEASED: None}, cleared)
 
@@ -182,76 +184,77 @@ class ApiKube:
         body = {"metadata": {"uid": pod.uid, "labels": labels, "annotations": annotations}}
         path = object_path(pod.namespace, "Pod", pod.name)
         try:
-            await self._client.send("PATCH", path, body, Anything, patch=True)
+            await self._client.send("PATCH", path, body, IgnoredResponse, patch=True)
         except KubeRefused as error:
-            if error.code == 404 or _replaced(error):
+            if error.code == 404 or _is_uid_mismatch(error):
                 return False
             raise
         return True
 
     async def released(self) -> tuple[Pod, ...]:
-        found = await self._client.every(PATHS["Pod"], MovingPod, {"labelSelector": RELEASED})
+        found = await self._client.list_all(PATHS["Pod"], MovingPod, {"labelSelector": RELEASED})
         return tuple(pod_of(p) for p in found)
 
     async def replica_status(self, namespace: str, owner: str) -> ReplicaStatus:
         """Count the Ready pods in a fresh list, because a controller's own status lags behind."""
         kind, _, name = owner.partition("/")
         if kind not in _SCALED:  # the annotation of a detached pod was overwritten
-            return ReplicaStatus(ready=0, wanted=0)
+            return ReplicaStatus(ready=0, desired=0)
         found = await self._client.find(object_path(namespace, kind, name), WorkloadObject)
         if found is None:
-            return ReplicaStatus(ready=0, wanted=0)
+            return ReplicaStatus(ready=0, desired=0)
         labels = (found.spec.selector.match_labels if found.spec.selector else None) or {}
         selector = {"labelSelector": ",".join(f"{k}={v}" for k, v in labels.items())}
-        pods = await self._client.every(within(namespace, "Pod"), MovingPod, selector)
+        pods = await self._client.list_all(namespaced_path(namespace, "Pod"), MovingPod, selector)
         owned_pods = [
             p
             for p in pods
             if p.metadata.deleted is None
             and (by := p.metadata.controller) is not None
-            and (kind, name) in ((by.kind, by.name), above(by.kind, by.name, p.metadata.labels))
+            and (kind, name)
+            in ((by.kind, by.name), top_level_owner(by.kind, by.name, p.metadata.labels))
         ]
         return ReplicaStatus(
             ready=sum(p.status.ready for p in owned_pods),
-            wanted=found.spec.wanted,
-            pending=next((_pending(p) for p in owned_pods if not p.spec.node_name), ""),
+            desired=found.spec.desired_replicas,
+            pending=next((_pending_reason(p) for p in owned_pods if not p.spec.node_name), ""),
         )
 
     async def kubeadm_config(self) -> str:
         current = await self._client.find(_CONFIG, ConfigMapPart) or ConfigMapPart()
-        return (current.data or {}).get(KUBEADM, "")
+        return (current.data or {}).get(CLUSTER_CONFIGURATION_KEY, "")
 
-    async def tell_kubeadm(self, version: str) -> None:
+    async def set_kubeadm_version(self, version: str) -> None:
         current = await self._client.find(_CONFIG, ConfigMapPart) or ConfigMapPart()
-        text = (current.data or {}).get(KUBEADM, "")
+        text = (current.data or {}).get(CLUSTER_CONFIGURATION_KEY, "")
         if text and (changed := for_version(text, version)) != text:
             await self._write_kubeadm_config(current, changed)
 
     async def add_kubeadm_flags(self, flags: Sequence[str]) -> None:
         current = await self._client.find(_CONFIG, ConfigMapPart) or ConfigMapPart()
-        text = (current.data or {}).get(KUBEADM, "")
+        text = (current.data or {}).get(CLUSTER_CONFIGURATION_KEY, "")
         if (changed := with_api_server_flags(text, flags)) != text:
             await self._write_kubeadm_config(current, changed)
 
-    async def _write_kubeadm_config(self, read: ConfigMapPart, text: str) -> None:
+    async def _write_kubeadm_config(self, current: ConfigMapPart, text: str) -> None:
         """Replace the ClusterConfiguration, unless the ConfigMap has changed since it was read."""
-        metadata = {"resourceVersion": read.metadata.resource_version}
-        body = {"metadata": metadata, "data": {KUBEADM: text}}
+        metadata = {"resourceVersion": current.metadata.resource_version}
+        body = {"metadata": metadata, "data": {CLUSTER_CONFIGURATION_KEY: text}}
         if not await self._client.done("PATCH", _CONFIG, body, 409, patch=True):
             raise Temporary("the kubeadm-config ConfigMap was modified concurrently", delay=1.0)
 
-    async def watch(self, tell: Tell) -> None:
-        await watch(self._client, tell, self._longest_wait)
+    async def watch(self, on_change: OnChange) -> None:
+        await watch(self._client, on_change, self._longest_wait)
 
-    async def loads(self, namespace: str) -> dict[str, float]:
+    async def cpu_utilization(self, namespace: str) -> dict[str, float]:
         try:
-            used = await self._client.every(
-                f"/apis/metrics.k8s.io/v1beta1/namespaces/{namespace}/pods", MeasuredPod
+            used = await self._client.list_all(
+                f"/apis/metrics.k8s.io/v1beta1/namespaces/{namespace}/pods", PodMetrics
             )
         except (KubeRefused, Unreachable):  # the metrics server is missing or being moved
             return {}
-        pods = await self._client.every(within(namespace, "Pod"), MovingPod)
-        limits = {p.metadata.name: cpu for p in pods if (cpu := _most_cpu(p))}
+        pods = await self._client.list_all(namespaced_path(namespace, "Pod"), MovingPod)
+        limits = {p.metadata.name: cpu for p in pods if (cpu := _cpu_limit_millicores(p))}
         return {
             m.metadata.name: m.cpu / limits[m.metadata.name]
             for m in used
@@ -262,11 +265,11 @@ class ApiKube:
         await self._client.done("DELETE", node_path(node), None, 404)
 
     async def volumes_attached(self, node: str) -> int:
-        attached = await self._client.every(PATHS["VolumeAttachment"], Attachment)
+        attached = await self._client.list_all(PATHS["VolumeAttachment"], Attachment)
         return sum(a.spec.node_name == node for a in attached)
 
 
-def _most_cpu(pod: MovingPod) -> int:
+def _cpu_limit_millicores(pod: MovingPod) -> int:
     """Return a pod's total CPU limit in millicores, or 0 if any container has no limit."""
     limits = [
         (c.resources.limits or {}).get("cpu") if c.resources else None
@@ -275,12 +278,12 @@ def _most_cpu(pod: MovingPod) -> int:
     return sum(parse(x, MILLI) for x in limits if x) if all(limits) else 0
 
 
-def _replaced(error: KubeRefused) -> bool:
+def _is_uid_mismatch(error: KubeRefused) -> bool:
     """Return whether a request failed because the object was recreated with a different UID."""
     return error.code == 409 and "UID" in error.failure.message
 
 
-def _refused(error: KubeRefused) -> Evicted:
+def _eviction_result(error: KubeRefused) -> EvictionResult:
     """Convert the API error of an eviction request to an eviction result.
 
     404 and a UID mismatch (409) mean that the pod is already gone. 429 means that a PDB currently
@@ -290,22 +293,22 @@ def _refused(error: KubeRefused) -> Evicted:
     message = error.failure.message or str(error)
     causes = (error.failure.details.causes if error.failure.details else None) or ()
     if isinstance(error, KubeDenied):
-        return Evicted(ok=False, why=message)
-    if error.code == 404 or _replaced(error):
-        return Evicted(ok=True, why="already gone")
+        return EvictionResult(ok=False, why=message)
+    if error.code == 404 or _is_uid_mismatch(error):
+        return EvictionResult(ok=True, why="already gone")
     if error.code == 429:
         for cause in causes:
             if cause.reason == "DisruptionBudget":
                 named = _BUDGET.search(cause.message)
-                return Evicted(ok=False, why=cause.message, budget=named[1] if named else "")
-        return Evicted(ok=False, why=message, busy=True)
+                return EvictionResult(ok=False, why=cause.message, budget=named[1] if named else "")
+        return EvictionResult(ok=False, why=message, busy=True)
     if error.code == 500 and message.startswith(OVERLAPPING):
-        return Evicted(ok=False, why=message, retry=False, overlapping=True)
+        return EvictionResult(ok=False, why=message, retry=False, overlapping=True)
     is_terminating = any(cause.reason == "NamespaceTerminating" for cause in causes)
     retryable = is_terminating or error.code in (408, 409) or error.code >= 500
-    return Evicted(ok=False, why=message, retry=retryable)
+    return EvictionResult(ok=False, why=message, retry=retryable)
 
 
-def _pending(pod: MovingPod) -> str:
+def _pending_reason(pod: MovingPod) -> str:
     messages = (c.message for c in pod.status.conditions or () if c.type == "PodScheduled")
     return f"{pod.metadata.name} is Pending: {next(messages, '') or 'not scheduled yet'}"

@@ -19,7 +19,7 @@ from pawl.compat.adapters.manifests.streams import documents_in
 from pawl.compat.inuse.documents import document
 from pawl.compat.inuse.facts import Document, HostUse
 from pawl.compat.inuse.static_pod import components
-from pawl.compat.lint.node import Node, plain, reach, too_large
+from pawl.compat.lint.node import Node, from_python, nodes_at, size_limit_error
 from pawl.model.errors import PawlError
 from pawl.model.facts.cluster import Unread
 from pawl.workloads.kinds import PATHS
@@ -44,8 +44,8 @@ async def proxies(client: KubeClient) -> tuple[HostUse, ...] | None:
     """Return the flags and configuration of each kube-proxy DaemonSet, or None on an API error."""
     try:
         pods = {
-            each.metadata.name: plain(each.spec.template, 0)
-            for each in await client.every(PATHS["DaemonSet"], _DaemonSet)
+            each.metadata.name: from_python(each.spec.template, 0)
+            for each in await client.list_all(PATHS["DaemonSet"], _DaemonSet)
             if each.metadata.namespace == NAMESPACE
         }
         pods = {
@@ -78,7 +78,7 @@ def _use(name: str, pod: Node, texts: Mapping[str, Mapping[str, str]]) -> HostUs
 
 
 def _config_maps(pod: Node) -> list[str]:
-    names = (node.text() for node in reach(pod, "spec.volumes[].configMap.name"))
+    names = (node.text() for node in nodes_at(pod, "spec.volumes[].configMap.name"))
     return [name for name in names if _NAME.fullmatch(name)]
 
 
@@ -86,5 +86,5 @@ def _configurations(pod: Node, texts: Mapping[str, Mapping[str, str]]) -> Iterat
     for name in _config_maps(pod):
         for key, text in texts[name].items():
             for node in documents_in(Node(text, 1)):
-                if node.text("kind") == "KubeProxyConfiguration" and not too_large(node):
+                if node.text("kind") == "KubeProxyConfiguration" and not size_limit_error(node):
                     yield document(node, PROXY, "config", f"{name}/{key}")

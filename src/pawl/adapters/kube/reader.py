@@ -27,9 +27,9 @@ from pawl.model.facts.cluster import (
     Workload,
 )
 from pawl.model.settings.machines import HostConfig
-from pawl.model.version import reported
+from pawl.model.version import parse_reported_version
 from pawl.ports.lease import LEASES
-from pawl.workloads.facts import names_primary
+from pawl.workloads.facts import has_primary_label
 from pawl.workloads.kinds import PATHS
 from pawl.workloads.objects import (
     BudgetPart,
@@ -37,12 +37,12 @@ from pawl.workloads.objects import (
     HooksPart,
     NodePart,
 )
-from pawl.workloads.owners import above, is_custom
+from pawl.workloads.owners import is_custom, top_level_owner
 from pawl.workloads.pod_objects import PlacedPod
 
 T = TypeVar("T")
-HOOKS = ("ValidatingWebhookConfiguration", "MutatingWebhookConfiguration")
-SETS = ("Deployment", "StatefulSet", "DaemonSet")
+WEBHOOK_KINDS = ("ValidatingWebhookConfiguration", "MutatingWebhookConfiguration")
+WORKLOAD_KINDS = ("Deployment", "StatefulSet", "DaemonSet")
 
 
 class PodFact(msgspec.Struct, frozen=True, gc=False):
@@ -72,11 +72,11 @@ class KubeFacts(msgspec.Struct, frozen=True, kw_only=True):
     unread: tuple[Unread, ...] = ()
 
 
-class Part(Protocol):
+class SourceReader(Protocol):
     async def __call__(self, source: str, work: Awaitable[T], empty: T) -> T: ...
 
 
-def parts(unread: list[Unread]) -> Part:
+def source_reader(unread: list[Unread]) -> SourceReader:
     """Return a function that reads one data source and records any failure in `unread`."""
 
     async def read_source(source: str, work: Awaitable[T], empty: T) -> T:
@@ -108,8 +108,8 @@ class KubeReader:
         """
         self._client.gathered.forget()
         unread: list[Unread] = []
-        read_source = parts(unread)
-        every = self._client.every
+        read_source = source_reader(unread)
+        every = self._client.list_all
         list_cached = partial(every, followed=True)
         none: list[WorkloadObject] = []
         sets: list[list[WorkloadObject]]
@@ -124,13 +124,19 @@ class KubeReader:
             read_source("leases in kube-system", every(LEASES, LeaseObject), []),
         )
         sets = await asyncio.gather(
-            *(read_source(kind, list_cached(PATHS[kind], WorkloadObject), none) for kind in SETS)
+            *(
+                read_source(kind, list_cached(PATHS[kind], WorkloadObject), none)
+                for kind in WORKLOAD_KINDS
+            )
         )
         configured = await asyncio.gather(
-            *(read_source(kind, list_cached(PATHS[kind], HooksPart), hooks) for kind in HOOKS)
+            *(
+                read_source(kind, list_cached(PATHS[kind], HooksPart), hooks)
+                for kind in WEBHOOK_KINDS
+            )
         )
         pod_counts = Counter(p.node for p in pods if not p.finished)
-        by_kind = dict(zip(SETS, sets, strict=True))
+        by_kind = dict(zip(WORKLOAD_KINDS, sets, strict=True))
         webhook_configs = [c for cs in configured for c in cs]
         return KubeFacts(
             nodes=_nodes(nodes, pod_counts, hosts),
@@ -155,8 +161,8 @@ class KubeReader:
         The pod count of each node is copied from `before`.
         """
         unread: list[Unread] = []
-        read_source = parts(unread)
-        every = self._client.every
+        read_source = source_reader(unread)
+        every = self._client.list_all
         nodes, leaders = await asyncio.gather(
             read_source("nodes", every(PATHS["Node"], NodePart), []),
             read_source("leases in kube-system", every(LEASES, LeaseObject), []),
@@ -192,7 +198,7 @@ def _owner(pod: PlacedPod) -> tuple[str, str]:
     owner = pod.metadata.controller
     if owner is None:
         return ("", "")
-    kind, name = above(owner.kind, owner.name, pod.metadata.labels)
+    kind, name = top_level_owner(owner.kind, owner.name, pod.metadata.labels)
     return (sys.intern(kind), sys.intern(name))
 
 
@@ -223,14 +229,14 @@ def hosts_of(nodes: Sequence[NodePart], hosts: Sequence[HostConfig]) -> dict[str
 
 
 def _nodes(
-    nodes: Sequence[NodePart], held: Mapping[str, int], hosts: Sequence[HostConfig]
+    nodes: Sequence[NodePart], pod_counts: Mapping[str, int], hosts: Sequence[HostConfig]
 ) -> tuple[Node, ...]:
     host = hosts_of(nodes, hosts)
     return tuple(
         Node(
             name=n.metadata.name,
             host=host[n.metadata.name],
-            kubelet=reported(n.status.node_info.kubelet),
+            kubelet=parse_reported_version(n.status.node_info.kubelet),
             runtime=n.status.node_info.runtime,
             kernel=n.status.node_info.kernel,
             os_image=n.status.node_info.os_image,
@@ -244,9 +250,9 @@ def _nodes(
             taints=n.spec.taints or (),
             unschedulable=n.spec.unschedulable,
             cordoned_by=(n.metadata.annotations or {}).get(CORDONED_BY, ""),
-            pods=held.get(n.metadata.name, 0),
+            pods=pod_counts.get(n.metadata.name, 0),
             volumes_attached=len(n.status.volumes_attached or ()),
-            apart=n.apart,
+            apart=n.special_type,
         )
         for n in nodes
     )
@@ -273,10 +279,10 @@ def _budgets(
 
     def replicas_of_primary(selected: Sequence[PodFact]) -> int | None:
         """Return the number of replicas if the PDB selects only a primary, else None."""
-        if len(selected) != 1 or not names_primary(selected[0].labels):
+        if len(selected) != 1 or not has_primary_label(selected[0].labels):
             return None
         peers = [p for p in by_namespace[selected[0].namespace] if p.owner == selected[0].owner]
-        return sum(not names_primary(p.labels) for p in peers)
+        return sum(not has_primary_label(p.labels) for p in peers)
 
     def operator(b: BudgetPart, selected: Sequence[PodFact]) -> str:
         """Apply the rule of `pawl.moves.find_obstacles.budget_operator` to the cluster state."""
@@ -290,7 +296,7 @@ def _budgets(
 
     def fact(b: BudgetPart) -> DisruptionBudget:
         status = b.status or BudgetStatusPart()
-        selector = b.spec.selector.fact() if b.spec.selector else None
+        selector = b.spec.selector.to_selector() if b.spec.selector else None
         peers = by_namespace[b.metadata.namespace]
         selected = [p for p in peers if selector is not None and selector.matches(p.labels)]
         surges = all((p.namespace, *p.owner) in rolling for p in selected)
@@ -329,7 +335,7 @@ def _workloads(
     for kind, objects in found.items():
         for o in objects:
             daemon = kind == "DaemonSet"
-            replicas = o.spec.wanted
+            replicas = o.spec.desired_replicas
             result.append(
                 Workload(
                     kind=kind,

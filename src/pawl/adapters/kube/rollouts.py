@@ -6,19 +6,19 @@ from pawl.adapters.kube.objects import WorkloadObject, WorkloadSpec
 from pawl.model.facts.cluster import AddOn, Images
 from pawl.model.plural import counted
 
-KEPT_BY_OTHERS = "addonmanager.kubernetes.io/mode"
+ADDON_MANAGER_LABEL = "addonmanager.kubernetes.io/mode"
 """The label of objects that another tool manages. kubespray sets it on its CoreDNS."""
 
 
-def rolling(kind: str, read: WorkloadObject) -> str:
+def rollout_blocker(kind: str, workload: WorkloadObject) -> str:
     """Return why a workload's rollout is incomplete, or "" if it is complete."""
-    status, desired = read.status, read.spec.wanted
+    status, desired = workload.status, workload.spec.desired_replicas
     available = min(status.updated_replicas, status.available_replicas)
     if kind == "DaemonSet":
         desired = status.desired_scheduled
         available = min(status.updated_scheduled, status.number_ready)
-    name = f"{read.metadata.namespace}/{kind}/{read.metadata.name}"
-    if status.observed_generation < read.metadata.generation:
+    name = f"{workload.metadata.namespace}/{kind}/{workload.metadata.name}"
+    if status.observed_generation < workload.metadata.generation:
         return f"{name}: its controller has not observed the change yet"
     if available < desired:
         return f"{name}: {available} of {desired} new pods are available"
@@ -32,11 +32,11 @@ def images_of(spec: WorkloadSpec) -> Images:
     return tuple((c.name, c.image) for c in spec.template.spec.containers or ())
 
 
-def as_add_on(kind: str, read: WorkloadObject) -> AddOn:
+def as_add_on(kind: str, workload: WorkloadObject) -> AddOn:
     """Convert a workload object to an `AddOn`."""
     return AddOn(
-        workload=f"{read.metadata.namespace}/{kind}/{read.metadata.name}",
-        images=images_of(read.spec),
-        rolling=rolling(kind, read),
-        kept_by_others=KEPT_BY_OTHERS in (read.metadata.labels or {}),
+        workload=f"{workload.metadata.namespace}/{kind}/{workload.metadata.name}",
+        images=images_of(workload.spec),
+        rolling=rollout_blocker(kind, workload),
+        kept_by_others=ADDON_MANAGER_LABEL in (workload.metadata.labels or {}),
     )

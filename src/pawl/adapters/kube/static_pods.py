@@ -39,7 +39,7 @@ async def with_static_pods(client: KubeClient, state: ClusterState) -> ClusterSt
     members: list[EtcdMember] = []
     servers: list[ApiServer] = []
     controllers: list[Controller] = []
-    for pod in await client.every(PODS, _Mirror, {"labelSelector": LABEL}):
+    for pod in await client.list_all(PODS, _Mirror, {"labelSelector": LABEL}):
         node, ready = pod.spec.node_name, pod.status.ready
         version = version_of(pod.spec.containers[0].image) if pod.spec.containers else ""
         match (pod.metadata.labels or {}).get("component", ""):

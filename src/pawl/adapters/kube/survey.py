@@ -4,29 +4,29 @@ from __future__ import annotations
 
 import yaml
 
-from pawl.adapters.kube.apiserver import announced
+from pawl.adapters.kube.apiserver import advertised_api_servers
 from pawl.adapters.kube.client import KubeClient
 from pawl.adapters.kube.port import ApiKube
 from pawl.model.endpoints import is_host, with_port
-from pawl.model.facts.survey import ApiSeen, NodeSeen
+from pawl.model.facts.survey import ApiSurvey, SurveyedNode
 from pawl.workloads.objects import NodePart
 
 
-async def survey(client: KubeClient) -> ApiSeen:
+async def survey(client: KubeClient) -> ApiSurvey:
     """Return the cluster's nodes, API servers and control plane endpoint.
 
     Raises `Unreachable` or `KubeRefused`.
     """
-    nodes = await client.every("/api/v1/nodes", NodePart)
-    servers = await announced(client)
-    return ApiSeen(
-        nodes=tuple(_node(n) for n in nodes if not n.apart),
+    nodes = await client.list_all("/api/v1/nodes", NodePart)
+    servers = await advertised_api_servers(client)
+    return ApiSurvey(
+        nodes=tuple(_node(n) for n in nodes if not n.special_type),
         servers=tuple(with_port(*server) for server in servers),
-        common=common_endpoint(await ApiKube(client).kubeadm_config()),
+        control_plane_endpoint=control_plane_endpoint(await ApiKube(client).kubeadm_config()),
     )
 
 
-def common_endpoint(kubeadm: str) -> str:
+def control_plane_endpoint(kubeadm: str) -> str:
     """Return the controlPlaneEndpoint of a kubeadm ClusterConfiguration, or "" if it is not set."""
     try:
         document = yaml.safe_load(kubeadm)
@@ -35,11 +35,11 @@ def common_endpoint(kubeadm: str) -> str:
     return str(document.get("controlPlaneEndpoint") or "") if isinstance(document, dict) else ""
 
 
-def _node(node: NodePart) -> NodeSeen:
+def _node(node: NodePart) -> SurveyedNode:
     addresses = reversed(node.status.addresses or ())  # set by the kubelet and not validated
     by_type = {a.type: a.address for a in addresses if is_host(a.address)}
     labels, annotations = node.metadata.labels or {}, node.metadata.annotations or {}
-    return NodeSeen(
+    return SurveyedNode(
         name=node.metadata.name,
         address=by_type.get("InternalIP") or by_type.get("ExternalIP") or node.metadata.name,
         control_plane=node.control_plane,

@@ -13,7 +13,7 @@ from typing import Any
 from pawl.adapters.kube.client import KubeClient
 from pawl.adapters.kube.objects import WorkloadObject
 from pawl.adapters.kube.paths import object_path
-from pawl.adapters.kube.rollouts import rolling
+from pawl.adapters.kube.rollouts import rollout_blocker
 from pawl.model.errors import Temporary
 from pawl.model.facts.marks import (
     OWNER_PREFIX,
@@ -24,15 +24,15 @@ from pawl.model.facts.marks import (
 )
 from pawl.ports.clock import Clock
 from pawl.ports.kube import Pod
-from pawl.ports.temporary_changes import Kind, TemporaryChange
+from pawl.ports.temporary_changes import ChangeKind, TemporaryChange
 from pawl.workloads.kinds import PATHS
 from pawl.workloads.objects import BudgetPart
 from pawl.workloads.pod_objects import MovingPod
 
-CONFLICTS = 5
+CONFLICT_ATTEMPTS = 5
 DELETION_COST = "controller.kubernetes.io/pod-deletion-cost"
-LEAST = str(-(2**31))
-RESTARTED = "kubectl.kubernetes.io/restartedAt"
+MIN_DELETION_COST = str(-(2**31))
+RESTARTED_AT = "kubectl.kubernetes.io/restartedAt"
 """The annotation that `kubectl rollout restart` sets, so other tools recognize pawl's restarts."""
 POLICIES = ("IfHealthyBudget", "AlwaysAllow")
 """The valid values of `unhealthyPodEvictionPolicy`.
@@ -42,7 +42,7 @@ default policy, which is the stricter one.
 """
 
 _SCALED = ("Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController")
-_CHANGED: dict[str, Any] = {
+_STRUCT_BY_KIND: dict[str, Any] = {
     **dict.fromkeys(_SCALED, WorkloadObject),
     "PodDisruptionBudget": BudgetPart,
     "Pod": MovingPod,
@@ -58,31 +58,31 @@ class ApiTemporaryChanges:
 
     async def scale(self, namespace: str, workload: str, owner: str) -> None:
         def add_replica(current: WorkloadObject) -> tuple[str, dict[str, Any]]:
-            replicas = current.spec.wanted
+            replicas = current.spec.desired_replicas
             return str(replicas), {"replicas": replicas + 1}
 
-        await self._lend("scale", namespace, workload, owner, add_replica)
+        await self._apply("scale", namespace, workload, owner, add_replica)
 
     async def allow_unhealthy(self, namespace: str, budget: str, owner: str) -> None:
         def allow(current: BudgetPart) -> tuple[str, dict[str, Any]]:
             return current.spec.unhealthy, {"unhealthyPodEvictionPolicy": "AlwaysAllow"}
 
-        await self._lend("always-allow", namespace, f"PodDisruptionBudget/{budget}", owner, allow)
+        await self._apply("always-allow", namespace, f"PodDisruptionBudget/{budget}", owner, allow)
 
     async def restart(self, namespace: str, workload: str, owner: str) -> None:
         at = datetime.fromtimestamp(self._clock.now(), UTC).isoformat(timespec="seconds")
 
         def begin(_: WorkloadObject) -> tuple[str, dict[str, Any]]:
-            return "", {"template": {"metadata": {"annotations": {RESTARTED: at}}}}
+            return "", {"template": {"metadata": {"annotations": {RESTARTED_AT: at}}}}
 
-        await self._lend("restart", namespace, workload, owner, begin)
+        await self._apply("restart", namespace, workload, owner, begin)
 
-    async def rolled_out(self, namespace: str, workload: str) -> str:
-        path, _ = _place(namespace, workload)
+    async def rollout_blocker(self, namespace: str, workload: str) -> str:
+        path, _ = _path_and_struct(namespace, workload)
         current = await self._client.find(path, WorkloadObject)
-        return rolling(workload.partition("/")[0], current) if current else ""
+        return rollout_blocker(workload.partition("/")[0], current) if current else ""
 
-    async def choose(self, pod: Pod, owner: str) -> None:
+    async def mark_for_scale_down(self, pod: Pod, owner: str) -> None:
         body = {
             "metadata": {
                 "uid": pod.uid,
@@ -90,16 +90,16 @@ class ApiTemporaryChanges:
                     TEMPORARY_CHANGE: VICTIM,
                     TEMPORARY_CHANGE_BY: owner.removeprefix(OWNER_PREFIX),
                 },
-                "annotations": {DELETION_COST: LEAST},
+                "annotations": {DELETION_COST: MIN_DELETION_COST},
             }
         }
-        await self._patch(_place(pod.namespace, f"Pod/{pod.name}")[0], body)
+        await self._patch(_path_and_struct(pod.namespace, f"Pod/{pod.name}")[0], body)
 
     async def active(self) -> tuple[TemporaryChange, ...]:
         found = []
         selector = {"labelSelector": TEMPORARY_CHANGE}
-        for kind, item in _CHANGED.items():
-            for o in await self._client.every(PATHS[kind], item, selector):
+        for kind, item in _STRUCT_BY_KIND.items():
+            for o in await self._client.list_all(PATHS[kind], item, selector):
                 labels = o.metadata.labels or {}
                 found.append(
                     TemporaryChange(
@@ -112,9 +112,9 @@ class ApiTemporaryChanges:
                 )
         return tuple(sorted(found))
 
-    async def revert(self, lent: TemporaryChange) -> None:
-        path, kind = _place(lent.namespace, lent.object)
-        for _ in range(CONFLICTS):
+    async def revert(self, change: TemporaryChange) -> None:
+        path, kind = _path_and_struct(change.namespace, change.object)
+        for _ in range(CONFLICT_ATTEMPTS):
             current = await self._client.find(path, kind)
             if current is None or TEMPORARY_CHANGE not in (current.metadata.labels or {}):
                 return
@@ -124,17 +124,19 @@ class ApiTemporaryChanges:
                     (TEMPORARY_CHANGE, TEMPORARY_CHANGE_BY, TEMPORARY_CHANGE_WAS)
                 ),
             }
-            if lent.what == "victim":
+            if change.what == "victim":
                 metadata["annotations"] = {DELETION_COST: None}
-            body = {"metadata": metadata, **_before(lent, current)}
+            body = {"metadata": metadata, **_revert_patch(change, current)}
             if await self._patch(path, body):
                 return
-        raise Temporary(f"cannot revert {lent.name}: repeated update conflicts", delay=2.0)
+        raise Temporary(f"cannot revert {change.name}: repeated update conflicts", delay=2.0)
 
-    async def _lend(self, what: Kind, namespace: str, name: str, owner: str, change: Any) -> None:
-        path, kind = _place(namespace, name)
+    async def _apply(
+        self, what: ChangeKind, namespace: str, name: str, owner: str, change: Any
+    ) -> None:
+        path, kind = _path_and_struct(namespace, name)
         run = owner.removeprefix(OWNER_PREFIX)
-        for _ in range(CONFLICTS):
+        for _ in range(CONFLICT_ATTEMPTS):
             current = await self._client.get(path, kind)
             labels = current.metadata.labels or {}
             if (labels.get(TEMPORARY_CHANGE), labels.get(TEMPORARY_CHANGE_BY)) == (what, run):
@@ -160,17 +162,19 @@ class ApiTemporaryChanges:
         return await self._client.done("PATCH", path, body, 404, 409, patch=True)
 
 
-def _place(namespace: str, name: str) -> tuple[str, Any]:
+def _path_and_struct(namespace: str, name: str) -> tuple[str, Any]:
     kind, _, object_name = name.partition("/")
-    return object_path(namespace, kind, object_name), _CHANGED[kind]
+    return object_path(namespace, kind, object_name), _STRUCT_BY_KIND[kind]
 
 
-def _before(lent: TemporaryChange, read: Any) -> dict[str, Any]:
+def _revert_patch(change: TemporaryChange, current: Any) -> dict[str, Any]:
     """Return the patch that restores the original value, or {} if someone else has changed it."""
-    match lent.what:
-        case "scale" if lent.previous.isdigit() and read.spec.replicas == int(lent.previous) + 1:
-            return {"spec": {"replicas": int(lent.previous)}}
-        case "always-allow" if read.spec.unhealthy == "AlwaysAllow":
-            previous = lent.previous if lent.previous in POLICIES else None
+    match change.what:
+        case "scale" if (
+            change.previous.isdigit() and current.spec.replicas == int(change.previous) + 1
+        ):
+            return {"spec": {"replicas": int(change.previous)}}
+        case "always-allow" if current.spec.unhealthy == "AlwaysAllow":
+            previous = change.previous if change.previous in POLICIES else None
             return {"spec": {"unhealthyPodEvictionPolicy": previous}}
     return {}

@@ -7,11 +7,11 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 from pawl.adapters.kube.client import KubeClient, KubeRefused
-from pawl.adapters.kube.objects import Slice
+from pawl.adapters.kube.objects import EndpointSlice
 from pawl.adapters.kube.paths import object_path, segment
 from pawl.model.facts.cluster import Webhook
 from pawl.workloads import reading
-from pawl.workloads.facts import Hook
+from pawl.workloads.facts import AdmissionWebhook
 from pawl.workloads.kinds import PATHS
 from pawl.workloads.objects import (
     HookEntryPart,
@@ -62,7 +62,7 @@ async def read_webhooks(
     backends = dict(zip(services, found, strict=True))
     namespaces: dict[str, Labels] = {}
     if any(not hook.namespaces.empty for hook, _, _ in selected):
-        listed = await client.every(PATHS["Namespace"], NamespacePart, followed=True)
+        listed = await client.list_all(PATHS["Namespace"], NamespacePart, followed=True)
         namespaces = {n.metadata.name: n.metadata.labels or {} for n in listed}
     running = [p for p in pods if not p.finished]
     return tuple(
@@ -73,7 +73,7 @@ async def read_webhooks(
 
 
 def _webhook(
-    hook: Hook,
+    hook: AdmissionWebhook,
     entry: HookEntryPart,
     backend: _Backend,
     namespaces: Mapping[str, Labels],
@@ -107,9 +107,9 @@ def _webhook(
 
 async def _read_backend(client: KubeClient, service: HookServicePart) -> _Backend:
     try:
-        slices = await client.every(
+        slices = await client.list_all(
             f"/apis/discovery.k8s.io/v1/namespaces/{segment(service.namespace)}/endpointslices",
-            Slice,
+            EndpointSlice,
             {"labelSelector": f"kubernetes.io/service-name={service.name}"},
         )
         ready = (e for s in slices for e in s.endpoints or () if e.conditions.ready is not False)

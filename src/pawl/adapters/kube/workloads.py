@@ -13,15 +13,15 @@ from typing import Any
 import msgspec
 
 from pawl.adapters.kube.client import KubeClient, KubeRefused
-from pawl.adapters.kube.followed import Named
+from pawl.adapters.kube.followed import ObjectIdentity
 from pawl.model.errors import PawlError
 from pawl.workloads.facts import Workloads
-from pawl.workloads.gather import PARTS, Gatherer
+from pawl.workloads.gather import KIND_SCHEMAS, WorkloadCollector
 from pawl.workloads.kinds import OPTIONAL, PATHS
 
-LARGE = ("ReplicaSet", "Pod", "ConfigMap")
+LARGE_KINDS = ("ReplicaSet", "Pod", "ConfigMap")
 """Kinds that are processed page by page, so that their full list is never in memory."""
-TOGETHER = 6
+MAX_CONCURRENT_LISTS = 6
 """Limits concurrent list requests, to avoid overloading an API server during an upgrade."""
 
 
@@ -35,54 +35,58 @@ class ApiWorkloads:
         return (await gather_workloads(self._client)).facts()
 
 
-async def gather_workloads(client: KubeClient) -> Gatherer:
-    """Read every kind in `PARTS` into a `Gatherer`, in the order that it expects.
+async def gather_workloads(client: KubeClient) -> WorkloadCollector:
+    """Read every kind in `KIND_SCHEMAS` into a `WorkloadCollector`, in the order that it expects.
 
     Small kinds are listed concurrently, and large kinds page by page.
     """
-    gatherer = Gatherer()
-    small = [k for k in PARTS if k not in LARGE]
-    limit = asyncio.Semaphore(TOGETHER)
+    gatherer = WorkloadCollector()
+    small = [k for k in KIND_SCHEMAS if k not in LARGE_KINDS]
+    limit = asyncio.Semaphore(MAX_CONCURRENT_LISTS)
 
     async def list_kind(kind: str) -> list[Any] | PawlError:
-        part = msgspec.Raw if kind in OPTIONAL else PARTS[kind]
+        part = msgspec.Raw if kind in OPTIONAL else KIND_SCHEMAS[kind]
         async with limit:
             try:
-                return await client.every(PATHS[kind], part, followed=True)
+                return await client.list_all(PATHS[kind], part, followed=True)
             except PawlError as error:
                 return error
 
     lists = dict(zip(small, await asyncio.gather(*(list_kind(k) for k in small)), strict=True))
-    for kind in PARTS:
-        if kind in LARGE:
+    for kind in KIND_SCHEMAS:
+        if kind in LARGE_KINDS:
             try:
-                async for page in client.pages(PATHS[kind], PARTS[kind], followed=True):
+                async for page in client.pages(PATHS[kind], KIND_SCHEMAS[kind], followed=True):
                     gatherer.add(kind, page)
             except PawlError as error:
-                _unread(gatherer, kind, error)
+                _record_failure(gatherer, kind, error)
             continue
         found = lists.pop(kind)
         if isinstance(found, PawlError):
-            _unread(gatherer, kind, found)
+            _record_failure(gatherer, kind, found)
         else:
-            gatherer.add(kind, _decoded(gatherer, kind, found) if kind in OPTIONAL else found)
+            gatherer.add(
+                kind, _decode_custom_resources(gatherer, kind, found) if kind in OPTIONAL else found
+            )
     return gatherer
 
 
-def _decoded(gatherer: Gatherer, kind: str, items: Iterable[msgspec.Raw]) -> Iterator[Any]:
+def _decode_custom_resources(
+    gatherer: WorkloadCollector, kind: str, items: Iterable[msgspec.Raw]
+) -> Iterator[Any]:
     """Yield decoded custom resources, and record those that cannot be decoded.
 
     A field that the CRD schema does not constrain can contain any value that a tenant sets.
     """
     for item in items:
         try:
-            yield msgspec.json.decode(item, type=PARTS[kind])
+            yield msgspec.json.decode(item, type=KIND_SCHEMAS[kind])
         except msgspec.ValidationError as error:
-            named = msgspec.json.decode(item, type=Named)
+            named = msgspec.json.decode(item, type=ObjectIdentity)
             gatherer.unread(f"{kind} {named.key}", str(error), named.metadata.namespace)
 
 
-def _unread(gatherer: Gatherer, kind: str, error: PawlError) -> None:
+def _record_failure(gatherer: WorkloadCollector, kind: str, error: PawlError) -> None:
     if kind in OPTIONAL and isinstance(error, KubeRefused) and error.code == 404:
         return
     gatherer.unread(kind, str(error))

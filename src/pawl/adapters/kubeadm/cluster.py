@@ -8,12 +8,12 @@ import msgspec
 
 from pawl.adapters.kube import kubeadm_config
 from pawl.adapters.kube.client import KubeClient
-from pawl.adapters.kube.objects import Anything
-from pawl.adapters.kube.paths import object_path, within
+from pawl.adapters.kube.objects import IgnoredResponse
+from pawl.adapters.kube.paths import namespaced_path, object_path
 from pawl.adapters.kube.port import node_path
 from pawl.adapters.kubeadm.commands import PATCHES, takes_patches
 from pawl.model.errors import StepFailed
-from pawl.model.facts.add_ons import KUBE_PROXY, OF_KUBEADM, KubeadmName
+from pawl.model.facts.add_ons import KUBE_PROXY, KUBEADM_ADD_ONS, KubeadmName
 from pawl.model.version import Minor
 from pawl.ports.hosts import KubeadmPart
 from pawl.workloads.kinds import PATHS
@@ -27,7 +27,7 @@ load balancer that checks port 10256 has found the previous node healthy again."
 _POD_FIELDS = ("affinity", "nodeSelector", "tolerations", "topologySpreadConstraints")
 _RESOURCES = "containers/0/resources"
 _KUBECONFIG = "kubeconfig.conf"
-_PATHS = {name: object_path(*workload.split("/")) for workload, name in OF_KUBEADM.items()}
+_PATHS = {name: object_path(*workload.split("/")) for workload, name in KUBEADM_ADD_ONS.items()}
 _UNBALANCED_NODES = (
     "node-role.kubernetes.io/control-plane,node.kubernetes.io/exclude-from-external-load-balancers"
 )
@@ -64,16 +64,16 @@ async def restore_settings(client: KubeClient, add_on: KubeadmName, saved: AddOn
     """Write the saved settings back, and slow down kube-proxy's rolling update."""
     if saved.kubeconfig:
         path, body = object_path(NAMESPACE, "ConfigMap", add_on), {_KUBECONFIG: saved.kubeconfig}
-        await client.send("PATCH", path, {"data": body}, Anything, patch=True)
+        await client.send("PATCH", path, {"data": body}, IgnoredResponse, patch=True)
     workload = await client.get(_PATHS[add_on], Json)
     pod = workload["spec"]["template"]["spec"]
     pod.update({name: saved.pod[name] for name in _POD_FIELDS})
     pod["containers"][0]["resources"] = saved.pod[_RESOURCES]
-    minimum = MIN_READY_SECONDS if add_on == OF_KUBEADM[KUBE_PROXY] else 0
+    minimum = MIN_READY_SECONDS if add_on == KUBEADM_ADD_ONS[KUBE_PROXY] else 0
     workload["spec"]["minReadySeconds"] = max(saved.min_ready_seconds, minimum)
     # Update unconditionally, as kubeadm does: the rollout changes the status all the time.
     del workload["metadata"]["resourceVersion"]
-    await client.send("PUT", _PATHS[add_on], workload, Anything)
+    await client.send("PUT", _PATHS[add_on], workload, IgnoredResponse)
 
 
 async def replace_control_plane_proxies(client: KubeClient) -> None:
@@ -84,12 +84,12 @@ async def replace_control_plane_proxies(client: KubeClient) -> None:
     annotations = (await client.get(_PATHS["kube-proxy"], Json))["metadata"].get("annotations", {})
     if not (generation := annotations.get("deprecated.daemonset.template.generation")):
         return
-    for node in await client.every(PATHS["Node"], Json, {"labelSelector": _UNBALANCED_NODES}):
+    for node in await client.list_all(PATHS["Node"], Json, {"labelSelector": _UNBALANCED_NODES}):
         selectors = {
             "labelSelector": f"k8s-app=kube-proxy,pod-template-generation!={generation}",
             "fieldSelector": f"spec.nodeName={node['metadata']['name']}",
         }
-        for pod in await client.every(within(NAMESPACE, "Pod"), Json, selectors):
+        for pod in await client.list_all(namespaced_path(NAMESPACE, "Pod"), Json, selectors):
             path = object_path(NAMESPACE, "Pod", pod["metadata"]["name"])
             await client.done("DELETE", path, None, 404)
 

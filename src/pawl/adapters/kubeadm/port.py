@@ -22,9 +22,9 @@ from pawl.model.facts import flags, kubeadm_flags
 from pawl.model.facts.add_ons import KubeadmName
 from pawl.model.settings.layout import KUBELET_CONFIG, LayoutConfig
 from pawl.model.settings.policy import TimeoutConfig
-from pawl.model.version import Minor, reported
+from pawl.model.version import Minor, parse_reported_version
 from pawl.model.version_table import KUBEADM_CLUSTER_ADMINS_MIGRATION
-from pawl.ports.hosts import KubeadmPart, Release
+from pawl.ports.hosts import HostRelease, KubeadmPart
 
 KUBEADM_SECONDS = 900.0
 """`kubeadm upgrade` waits up to 5 minutes for each thing that it changes (`timeouts`, v1beta4)."""
@@ -43,7 +43,7 @@ class LiveKubeadm:
     ) -> None:
         self._hosts, self._client, self._layout, self._timeouts = hosts, client, layout, timeouts
 
-    async def upgrade(self, host: str, part: KubeadmPart, release: Release, epoch: int) -> None:
+    async def upgrade(self, host: str, part: KubeadmPart, release: HostRelease, epoch: int) -> None:
         if part == "kube-proxy" or part == "coredns":
             await self._upgrade_add_on(host, part, release, epoch)
             return
@@ -63,14 +63,14 @@ class LiveKubeadm:
 
     async def renew(self, host: str, epoch: int) -> None:
         # The installed kubeadm can be newer than the cluster, for example after a manual attempt.
-        output = await self._hosts.ask(host, ["/bin/sh", "-c", _INSTALLED_VERSION])
-        installed = reported(output.strip())
+        output = await self._hosts.query(host, ["/bin/sh", "-c", _INSTALLED_VERSION])
+        installed = parse_reported_version(output.strip())
         if installed and Minor.parse(installed) == KUBEADM_CLUSTER_ADMINS_MIGRATION:
             await cluster.bind_cluster_admins(self._client)
         await self._hosts.guarded(host, epoch, "renew", timeout=RENEW_SECONDS)
 
     async def _upgrade_add_on(
-        self, host: str, add_on: KubeadmName, release: Release, epoch: int
+        self, host: str, add_on: KubeadmName, release: HostRelease, epoch: int
     ) -> None:
         """Let kubeadm write an add-on, and keep the add-on's settings.
 
@@ -107,14 +107,19 @@ class LiveKubeadm:
                 await cluster.replace_control_plane_proxies(self._client)
 
     async def _run(
-        self, host: str, part: KubeadmPart, release: Release, patches: Mapping[str, str], epoch: int
+        self,
+        host: str,
+        part: KubeadmPart,
+        release: HostRelease,
+        patches: Mapping[str, str],
+        epoch: int,
     ) -> None:
         version = release.version
         files = dict(patches) if commands.takes_patches(part, version) else {}
         if commands.needs_config_file(part, version):
             files[commands.CONFIG_FILE] = await self._config_file(host, part, version)
         lines = (f"{n} {base64.b64encode(text.encode()).decode()}\n" for n, text in files.items())
-        stdin = f"{''.join(lines)}\n{hashing.listed(release.files)}"
+        stdin = f"{''.join(lines)}\n{hashing.format_checksums(release.files)}"
         for arguments in commands.arguments(part, version):
             argv = ("kubeadm", self._directory(version), *arguments)
             output = await self._hosts.guarded(

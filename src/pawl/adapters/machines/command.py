@@ -26,12 +26,12 @@ import anyio
 import anyio.to_thread
 
 from pawl.adapters.call_log import log_exit
-from pawl.adapters.process_groups import end_group
+from pawl.adapters.process_groups import terminate_group
 from pawl.model.errors import PASSWORD, StepFailed, Unreachable
 from pawl.model.settings.machines import TerraformConfig
-from pawl.terraform.plan import IMAGE, TerraformPlan, read
+from pawl.terraform.plan import IMAGE, TerraformPlan, parse_plan
 
-GIVEN = (
+INHERITED_ENVIRONMENT = (
     "PATH", "HOME", "USER", "LOGNAME", "TMPDIR", "SSL_CERT_*", "*_PROXY", "*_proxy",
     "TF_CLI_CONFIG_FILE", "TF_DATA_DIR", "TF_PLUGIN_CACHE_DIR", "TF_TOKEN_*", "TF_VAR_*",
     "TF_WORKSPACE", "TF_HTTP_*", "TF_ENCRYPTION", "PG*", "CONSUL_*", "KUBE_*",
@@ -41,18 +41,23 @@ GIVEN = (
 """Environment variables passed to Terraform, for its own use and for state backends, git module
 sources and the major cloud providers. TF_CLI_ARGS is excluded because it could change the scope of
 a single-machine plan."""
-ALWAYS = {"TF_IN_AUTOMATION": "1", "TF_INPUT": "0", "CHECKPOINT_DISABLE": "1", "LC_ALL": "C.UTF-8"}
+FIXED_ENVIRONMENT = {
+    "TF_IN_AUTOMATION": "1",
+    "TF_INPUT": "0",
+    "CHECKPOINT_DISABLE": "1",
+    "LC_ALL": "C.UTF-8",
+}
 LOCK_SECONDS = 900
 """Seconds that Terraform waits for the state lock, about the time to replace one machine."""
-GRACE = 10.0
+GRACE_SECONDS = 10.0
 """Seconds that an interrupted read-only command gets to release the state lock."""
-SAVED = "pawl-plan-"
+PLAN_FILE_PREFIX = "pawl-plan-"
 """File name prefix that identifies pawl's saved plans. The `state` directory may also contain other
 files, such as a Terraform module."""
-TOLD = 900
+MAX_ERROR_CHARACTERS = 900
 """Maximum number of characters of a Terraform error to include in a message."""
 
-_STEERS = re.compile(r"\x1b\[[0-9;]*m|[│╷╵]")
+_TERMINAL_FORMATTING = re.compile(r"\x1b\[[0-9;]*m|[│╷╵]")
 
 
 class Terraform:
@@ -61,26 +66,26 @@ class Terraform:
     def __init__(
         self,
         config: TerraformConfig,
-        kept: Path,
+        work_dir: Path,
         environment: Mapping[str, str] = os.environ,
-        grace: float = GRACE,
+        grace: float = GRACE_SECONDS,
     ) -> None:
-        self._words = (*config.command, f"-chdir={config.directory}")
+        self._command = (*config.command, f"-chdir={config.directory}")
         self.directory = Path(config.directory)
-        self._files = tuple(f"-var-file={f}" for f in config.var_files)
-        names = (*GIVEN, *config.environment)
+        self._var_files = tuple(f"-var-file={f}" for f in config.var_files)
+        names = (*INHERITED_ENVIRONMENT, *config.environment)
         self._environment = {
             **{k: v for k, v in environment.items() if any(fnmatchcase(k, n) for n in names)},
-            **ALWAYS,
+            **FIXED_ENVIRONMENT,
         }
         self.name = Path(config.command[0]).name
-        self._kept, self._grace = kept, grace
+        self._work_dir, self._grace = work_dir, grace
         self._saved: tuple[int, Path] | None = None
         """The locked file descriptor and the path of the latest saved plan."""
 
     async def output(self, name: str) -> Any:
         """Return the value of a Terraform output, or None if the state has no such output."""
-        found = json.loads(await self._read("output", "-json"))
+        found = json.loads(await self._run("output", "-json"))
         return found.get(name, {}).get("value")
 
     async def prepare(self) -> None:
@@ -92,7 +97,7 @@ class Terraform:
         lockfile_flags = (
             ("-lockfile=readonly",) if (self.directory / ".terraform.lock.hcl").exists() else ()
         )
-        await self._read("init", "-input=false", "-no-color", *lockfile_flags)
+        await self._run("init", "-input=false", "-no-color", *lockfile_flags)
 
     def modules(self) -> tuple[Path, ...]:
         """Return the directories of local modules outside the root module, as found by `prepare`.
@@ -112,25 +117,25 @@ class Terraform:
         )
 
     async def plan(
-        self, *words: str, image: Mapping[str, Mapping[str, str]] | None = None
+        self, *arguments: str, image: Mapping[str, Mapping[str, str]] | None = None
     ) -> TerraformPlan:
         """Run `terraform plan`, waiting for the state lock, and save the plan for `apply`.
 
         Args:
-            words: Extra command-line arguments.
+            arguments: Extra command-line arguments.
             image: The value of the `image` variable, keyed by machine name.
         """
-        self._kept.mkdir(parents=True, exist_ok=True, mode=0o700)
+        self._work_dir.mkdir(parents=True, exist_ok=True, mode=0o700)
         image_flags = () if image is None else (f"-var={IMAGE}={json.dumps(image)}",)
         self.discard()
-        file = self._new_file()
-        await self._read(
+        file = self._new_plan_file()
+        await self._run(
             "plan", "-input=false", "-no-color", f"-lock-timeout={LOCK_SECONDS}s",
-            f"-out={file}", *self._files, *image_flags, *words,
+            f"-out={file}", *self._var_files, *image_flags, *arguments,
         )  # fmt: skip
         file.chmod(0o600)  # a plan file contains the state, including secrets
         try:
-            return read(await self._read("show", "-json", str(file)))
+            return parse_plan(await self._run("show", "-json", str(file)))
         except ValueError as error:
             raise StepFailed(str(error)) from error
 
@@ -142,81 +147,83 @@ class Terraform:
             os.close(handle)
             self._saved = None
 
-    def _new_file(self) -> Path:
+    def _new_plan_file(self) -> Path:
         """Create and lock a unique plan file, and delete plan files left by killed processes.
 
         With a shared file, a run could apply the plan of a concurrent `pawl terraform check`. The
         lock is held for the life of this process, so an unlocked plan file is stale.
         """
-        for stale in self._kept.glob(f"{SAVED}*"):
+        for stale in self._work_dir.glob(f"{PLAN_FILE_PREFIX}*"):
             with contextlib.suppress(FileNotFoundError, BlockingIOError), stale.open("rb") as file:
                 fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 stale.unlink()
-        handle, name = tempfile.mkstemp(dir=self._kept, prefix=SAVED)
+        handle, name = tempfile.mkstemp(dir=self._work_dir, prefix=PLAN_FILE_PREFIX)
         fcntl.flock(handle, fcntl.LOCK_EX)
         self._saved = handle, Path(name)
-        return self._plan
+        return self._plan_file
 
     async def apply(self, machine: str = "") -> None:
         """Apply the saved plan. Once started, the apply continues even if this process exits.
 
-        Until the apply has succeeded, `making` returns the name passed as `machine`.
+        Until the apply has succeeded, `pending_machine` returns the name passed as `machine`.
         """
-        with await self._own() as log:
+        with await self._lock_log() as log:
             log.truncate(0)
             if machine:  # otherwise keep the marker of an interrupted apply
-                self._machine.write_text(machine)
-            process, started = self._begin(log), time.monotonic()
+                self._marker_file.write_text(machine)
+            process, started = self._start_apply(log), time.monotonic()
             saved, self._saved = self._saved, None  # Terraform needs the file even if pawl exits
         code = await anyio.to_thread.run_sync(process.wait, abandon_on_cancel=True)
-        log_exit([*self._words, "apply"], code, started)
+        log_exit([*self._command, "apply"], code, started)
         self._saved = saved
         self.discard()
         if code:
-            raise StepFailed(self._complaint("apply", self._log.read_text(errors="replace")))
+            raise StepFailed(
+                self._error_message("apply", self._log_file.read_text(errors="replace"))
+            )
         if machine:
-            self._machine.unlink()
+            self._marker_file.unlink()
 
-    def _begin(self, log: IO[str]) -> subprocess.Popen[bytes]:
+    def _start_apply(self, log: IO[str]) -> subprocess.Popen[bytes]:
         return subprocess.Popen(
-            [*self._words, "apply", "-input=false", "-no-color",
-             f"-lock-timeout={LOCK_SECONDS}s", str(self._plan)],
+            [*self._command, "apply", "-input=false", "-no-color",
+             f"-lock-timeout={LOCK_SECONDS}s", str(self._plan_file)],
             env=self._environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
             start_new_session=True,
         )  # fmt: skip
 
-    def making(self) -> str | None:
+    def pending_machine(self) -> str | None:
         """Return the machine whose apply is still running, was interrupted or failed, if any."""
-        return self._machine.read_text() if self._machine.exists() else None
+        return self._marker_file.read_text() if self._marker_file.exists() else None
 
-    async def settled(self) -> None:
+    async def wait_for_apply(self) -> None:
         """Wait until no apply is running, including one started by an earlier pawl process."""
-        (await self._own()).close()
+        (await self._lock_log()).close()
 
     @property
-    def _plan(self) -> Path:
+    def _plan_file(self) -> Path:
         if self._saved is None:
             raise StepFailed("there is no Terraform plan to apply: the saved plan was discarded")
         return self._saved[1]
 
     @property
-    def _log(self) -> Path:
-        return self._kept / "apply.log"
+    def _log_file(self) -> Path:
+        return self._work_dir / "apply.log"
 
     @property
-    def _machine(self) -> Path:
-        return self._kept / "machine"
+    def _marker_file(self) -> Path:
+        return self._work_dir / "machine"
 
-    def _open(self) -> IO[str]:
-        self._kept.mkdir(parents=True, exist_ok=True, mode=0o700)
-        return open(os.open(self._log, os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o600), "a+")
+    def _open_log(self) -> IO[str]:
+        self._work_dir.mkdir(parents=True, exist_ok=True, mode=0o700)
+        return open(os.open(self._log_file, os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o600), "a+")
 
-    async def _own(self) -> IO[str]:
+    async def _lock_log(self) -> IO[str]:
         """Open the apply log and wait for an exclusive lock on it.
 
         The lock belongs to the open file, so it lasts until every process that inherited it exits.
         """
-        log = self._open()
+        log = self._open_log()
         while True:
             try:
                 fcntl.flock(log, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -224,17 +231,17 @@ class Terraform:
             except BlockingIOError:
                 await anyio.sleep(0.1)
 
-    async def _read(self, *words: str) -> str:
+    async def _run(self, *arguments: str) -> str:
         """Run a Terraform command that does not change infrastructure and return its stdout."""
         started = time.monotonic()
         try:
             process = await anyio.open_process(
-                [*self._words, *words], env=self._environment, stdin=subprocess.DEVNULL,
+                [*self._command, *arguments], env=self._environment, stdin=subprocess.DEVNULL,
                 stdout=subprocess.PIPE, stderr=subprocess.PIPE, start_new_session=True,
             )  # fmt: skip
         except OSError as error:
             raise Unreachable(
-                f"cannot start {self._words[0]} ({error.strerror}): install it, or set its path "
+                f"cannot start {self._command[0]} ({error.strerror}): install it, or set its path "
                 "in machines.terraform.command"
             ) from error
         streams: dict[str, bytes] = {}
@@ -248,16 +255,19 @@ class Terraform:
                 group.start_soon(drain, "error", process.stderr)
             await process.wait()
         except BaseException:  # Terraform releases the state lock on SIGINT
-            await end_group(process, signal.SIGINT, self._grace)
+            await terminate_group(process, signal.SIGINT, self._grace)
             raise
         finally:
-            log_exit([*self._words, *words], process.returncode, started)
+            log_exit([*self._command, *arguments], process.returncode, started)
         if process.returncode:
             text = streams["error"] or streams["out"]
-            raise StepFailed(self._complaint(words[0], text.decode(errors="replace")))
+            raise StepFailed(self._error_message(arguments[0], text.decode(errors="replace")))
         return streams["out"].decode(errors="replace")
 
-    def _complaint(self, verb: str, text: str) -> str:
-        plain = " ".join(_STEERS.sub("", text).split())
+    def _error_message(self, verb: str, text: str) -> str:
+        plain = " ".join(_TERMINAL_FORMATTING.sub("", text).split())
         _, found, detail = plain.partition("Error: ")
-        return f"{self.name} {verb}: {PASSWORD.sub('…', detail if found else plain)[:TOLD]}"
+        return (
+            f"{self.name} {verb}: "
+            f"{PASSWORD.sub('…', detail if found else plain)[:MAX_ERROR_CHARACTERS]}"
+        )

@@ -9,9 +9,9 @@ from pawl.adapters.kube.objects import VersionInfo
 from pawl.adapters.kube.reader import KubeReader
 from pawl.adapters.kube.static_pods import with_static_pods
 from pawl.model.facts.cluster import ApiServer, ClusterState
-from pawl.model.version import reported
+from pawl.model.version import parse_reported_version
 from pawl.ports.clock import Clock
-from pawl.ports.observer import EVERYTHING, Part
+from pawl.ports.observer import ALL_PARTS, StatePart
 
 
 async def state_of(client: KubeClient, cluster: str, clock: Clock) -> ClusterState:
@@ -21,7 +21,7 @@ async def state_of(client: KubeClient, cluster: str, clock: Clock) -> ClusterSta
     `Unreachable` if the API does not respond.
     """
     at = clock.now()
-    server = await _at_the_endpoint(client)
+    server = await _endpoint_api_server(client)
     facts = await KubeReader(client).read(())
     return ClusterState(
         cluster=cluster,
@@ -35,8 +35,8 @@ async def state_of(client: KubeClient, cluster: str, clock: Clock) -> ClusterSta
     )
 
 
-async def _at_the_endpoint(client: KubeClient) -> ApiServer:
-    version = reported((await client.get("/version", VersionInfo)).git_version)
+async def _endpoint_api_server(client: KubeClient) -> ApiServer:
+    version = parse_reported_version((await client.get("/version", VersionInfo)).git_version)
     return ApiServer(host="at the endpoint", url="", version=version, ready=True)
 
 
@@ -57,11 +57,11 @@ class ApiObserver:
         return await with_static_pods(self._client, state)
 
     async def refresh(
-        self, state: ClusterState, *hosts: str, parts: frozenset[Part] = EVERYTHING
+        self, state: ClusterState, *hosts: str, parts: frozenset[StatePart] = ALL_PARTS
     ) -> ClusterState:
         """Refresh the nodes and the control plane. `hosts` and `parts` are ignored."""
         at = self._clock.now()
-        server = await _at_the_endpoint(self._client)
+        server = await _endpoint_api_server(self._client)
         facts = await KubeReader(self._client).refresh((), state)
         state = msgspec.structs.replace(
             state, taken_at=at, api_servers=(server,), nodes=facts.nodes, unread=facts.unread

@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 
 from pawl.model.actions.controllers import CONTROLLERS
 from pawl.model.facts.cluster import Controller, Host, Node
-from pawl.model.facts.lease_identity import is_of, names_of
+from pawl.model.facts.lease_identity import belongs_to, names_of
 
 
 def leaders_in(controllers: Sequence[Controller]) -> dict[str, str]:
@@ -28,7 +28,7 @@ def controllers_of(
     for component in CONTROLLERS:
         leader = leases.get(component, "")
         for host in hosts:
-            installed = host.of(component)
+            installed = host.component(component)
             if "control-plane" not in host.roles or not (installed.state or installed.chosen):
                 continue
             found.append(
@@ -37,7 +37,7 @@ def controllers_of(
                     host=host.name,
                     version=installed.runs or None,
                     healthy=installed.state == "up",
-                    leader=is_of(leader, *names_of(host.name, hosts, nodes)),
+                    leader=belongs_to(leader, *names_of(host.name, hosts, nodes)),
                 )
             )
     return tuple(found)

@@ -16,12 +16,12 @@ import msgspec
 from pawl.adapters.etcd.reader import EtcdReader
 from pawl.adapters.hosts.inventory import Inventory
 from pawl.adapters.hosts.reader import HostReader
-from pawl.adapters.kube.apiserver import own_url, read_api_server, strangers
+from pawl.adapters.kube.apiserver import api_server_url, read_api_server, unlisted_api_servers
 from pawl.adapters.kube.client import KubeClient
 from pawl.adapters.kube.reader import KubeFacts, KubeReader
 from pawl.adapters.observer.controllers import controllers_of, leaders_in
 from pawl.model.errors import PawlError
-from pawl.model.facts.add_ons import looked_for
+from pawl.model.facts.add_ons import add_on_workloads
 from pawl.model.facts.cluster import (
     ApiServer,
     BalancerMember,
@@ -35,16 +35,16 @@ from pawl.model.settings.config import Config
 from pawl.model.settings.machines import HostConfig
 from pawl.ports.balancer import Balancer
 from pawl.ports.clock import Clock
-from pawl.ports.observer import EVERYTHING, Part
+from pawl.ports.observer import ALL_PARTS, StatePart
 
 T = TypeVar("T")
-HOST_READS = 6
+HOST_TIMEOUT_FACTOR = 6
 """The timeout for reading one host, as a multiple of `timeouts.read`.
 
 Reading a host takes several commands. An unresponsive host fails earlier, when the first command
 times out.
 """
-HOSTS_AT_ONCE = 64
+MAX_CONCURRENT_HOSTS = 64
 """The number of hosts that are read concurrently.
 
 An SSH handshake takes 5 ms of the runner's CPU, so a thousand simultaneous handshakes would all
@@ -71,10 +71,10 @@ class LiveObserver:
         self._hosts = hosts
         self._etcd = etcd
         self._client = kube
-        self._kube = KubeReader(kube, looked_for(config))
+        self._kube = KubeReader(kube, add_on_workloads(config))
         self._balancer = balancer
         self._clock = clock
-        self._asking = asyncio.Semaphore(HOSTS_AT_ONCE)
+        self._host_limit = asyncio.Semaphore(MAX_CONCURRENT_HOSTS)
 
     async def observe(self, known: ClusterState | None = None) -> ClusterState:
         taken_at = self._clock.now()
@@ -91,10 +91,12 @@ class LiveObserver:
             self._etcd.read(self._inventory.with_role("etcd")),
             self._api_servers(failures, load=known is None),
             self._kube.read(inventory),
-            self._balance(failures),
-            self._part("API servers", strangers(self._client, control_plane_count), (), failures)
+            self._read_balancer(failures),
+            self._read_source(
+                "API servers", unlisted_api_servers(self._client, control_plane_count), (), failures
+            )
             if first
-            else _as_was(()),
+            else _unchanged(()),
         )
         members, etcd_unread = etcd
         return ClusterState(
@@ -116,7 +118,7 @@ class LiveObserver:
         )
 
     async def refresh(
-        self, state: ClusterState, *hosts: str, parts: frozenset[Part] = EVERYTHING
+        self, state: ClusterState, *hosts: str, parts: frozenset[StatePart] = ALL_PARTS
     ) -> ClusterState:
         """Refresh the given parts and hosts of `state`, and keep the errors of other sources."""
         taken_at = self._clock.now()
@@ -131,10 +133,10 @@ class LiveObserver:
             self._read_hosts(to_read, failures, previous, full="startup" in parts),
             self._etcd.read(self._inventory.with_role("etcd"))
             if "etcd" in parts
-            else _as_was((state.members, ())),
-            self._api_servers(failures) if "api" in parts else _as_was(state.api_servers),
-            self._kube.refresh(known, state) if "nodes" in parts else _as_was(None),
-            self._balance(failures) if "balancer" in parts else _as_was(state.balancer),
+            else _unchanged((state.members, ())),
+            self._api_servers(failures) if "api" in parts else _unchanged(state.api_servers),
+            self._kube.refresh(known, state) if "nodes" in parts else _unchanged(None),
+            self._read_balancer(failures) if "balancer" in parts else _unchanged(state.balancer),
         )
         fresh = {h.name: h for h in read}
         merged = tuple((fresh.get(h.name) or previous[h.name]) for h in known)
@@ -162,18 +164,18 @@ class LiveObserver:
             ),
         )
 
-    async def _machines(self, notes: list[Unread]) -> tuple[Machine, ...]:
-        return await self._part("machines", self._inventory.refresh(), (), notes)
+    async def _machines(self, failures: list[Unread]) -> tuple[Machine, ...]:
+        return await self._read_source("machines", self._inventory.refresh(), (), failures)
 
-    async def _balance(self, notes: list[Unread]) -> tuple[BalancerMember, ...]:
+    async def _read_balancer(self, failures: list[Unread]) -> tuple[BalancerMember, ...]:
         if self._balancer is None:
             return ()
-        return await self._part("load balancer", self._balancer.members(), (), notes)
+        return await self._read_source("load balancer", self._balancer.members(), (), failures)
 
     async def _read_hosts(
         self,
         hosts: Iterable[HostConfig],
-        notes: list[Unread],
+        failures: list[Unread],
         known: Mapping[str, Host] = MappingProxyType({}),
         *,
         full: bool = False,
@@ -182,44 +184,46 @@ class LiveObserver:
 
         async def read_host(host: HostConfig) -> Host:
             silent = Host(name=host.name, address=host.address, roles=host.roles, pool=host.pool)
-            async with self._asking:  # the timeout starts after the semaphore is acquired
+            async with self._host_limit:  # the timeout starts after the semaphore is acquired
                 read = self._hosts.read(host, None if full else known.get(host.name))
-                return await self._part(f"host {host.name}", read, silent, notes, HOST_READS)
+                return await self._read_source(
+                    f"host {host.name}", read, silent, failures, HOST_TIMEOUT_FACTOR
+                )
 
         return tuple(await asyncio.gather(*(read_host(h) for h in hosts)))
 
     async def _api_servers(
-        self, notes: list[Unread], *, load: bool = False
+        self, failures: list[Unread], *, load: bool = False
     ) -> tuple[ApiServer, ...]:
         """Read all API servers. `load` adds their in-flight requests, which runs do not need."""
         port = self._config.api.port
 
         async def read_server(host: HostConfig) -> ApiServer:
             server, unread = await read_api_server(self._client, host, port, load=load)
-            notes.extend(unread)
+            failures.extend(unread)
             return server
 
         control_planes = self._inventory.with_role("control-plane")
         return tuple(await asyncio.gather(*(read_server(h) for h in control_planes)))
 
-    async def _part(
-        self, source: str, work: Awaitable[T], empty: T, notes: list[Unread], reads: int = 2
+    async def _read_source(
+        self, source: str, work: Awaitable[T], empty: T, failures: list[Unread], reads: int = 2
     ) -> T:
         try:
             async with asyncio.timeout(reads * self._config.policy.timeouts.read):
                 return await work
         except PawlError as error:
-            notes.append(Unread(source=source, why=str(error)))
+            failures.append(Unread(source=source, why=str(error)))
         except TimeoutError:
-            notes.append(Unread(source=source, why="timed out"))
+            failures.append(Unread(source=source, why="timed out"))
         return empty
 
 
-async def _as_was(value: T) -> T:
+async def _unchanged(value: T) -> T:
     return value
 
 
-_SOURCES: dict[str, Part] = {
+_SOURCES: dict[str, StatePart] = {
     "machines": "machines",
     "etcd": "etcd",
     "kube-apiserver": "api",
@@ -233,10 +237,12 @@ Sources without a part (pods, PDBs, workloads and webhooks) are read only by `ob
 """
 
 
-def _still_unread(unread: Unread, parts: frozenset[Part], not_read: Collection[str]) -> bool:
+def _still_unread(
+    unread: Unread, parts: frozenset[StatePart], skipped_hosts: Collection[str]
+) -> bool:
     """Return whether a previously failed source was skipped by a refresh of `parts`."""
     if unread.source.startswith("host "):
-        return unread.source.removeprefix("host ") in not_read
+        return unread.source.removeprefix("host ") in skipped_hosts
     for prefix, part in _SOURCES.items():
         if unread.source.startswith(prefix):
             return part not in parts
@@ -245,7 +251,7 @@ def _still_unread(unread: Unread, parts: frozenset[Part], not_read: Collection[s
 
 def api_urls(config: Config, inventory: Inventory) -> list[str]:
     """Return the URL of each API server, as fallbacks for when the load balancer is down."""
-    return [own_url(h, config.api.port) for h in inventory.with_role("control-plane")]
+    return [api_server_url(h, config.api.port) for h in inventory.with_role("control-plane")]
 
 
 def _with_hosts(nodes: Sequence[Node], hosts: Sequence[Host]) -> tuple[Node, ...]:
@@ -253,7 +259,7 @@ def _with_hosts(nodes: Sequence[Node], hosts: Sequence[Host]) -> tuple[Node, ...
 
     The API does not provide it: Node.status.nodeInfo.kubeProxyVersion is empty since 1.33.
     """
-    proxies = {h.name: h.of("kube-proxy").runs or None for h in hosts}
+    proxies = {h.name: h.component("kube-proxy").runs or None for h in hosts}
     return tuple(
         msgspec.structs.replace(n, kube_proxy=proxies.get(n.host)) if n.host else n
         for n in nodes

@@ -13,13 +13,13 @@ from pathlib import Path
 import anyio
 
 from pawl.adapters.call_log import log_exit
-from pawl.adapters.process_groups import end_group
-from pawl.measure.pack import Ended
+from pawl.adapters.process_groups import terminate_group
+from pawl.measure.pack import CommandResult
 
-LAST = 1 << 16
+MAX_OUTPUT_BYTES = 1 << 16
 """Number of trailing output bytes to evaluate. This covers the k6 summary, which is a few thousand
 bytes, and the log lines before it."""
-GRACE = 5.0
+GRACE_SECONDS = 5.0
 """Seconds between SIGTERM and SIGKILL."""
 
 
@@ -28,8 +28,8 @@ async def run(
     directory: Path,
     env: Mapping[str, str],
     timeout: float,
-    grace: float = GRACE,
-) -> Ended:
+    grace: float = GRACE_SECONDS,
+) -> CommandResult:
     """Run a command and return its exit code and output.
 
     After `timeout` seconds, the whole process group is terminated. A timeout or a failure to start
@@ -51,7 +51,7 @@ async def run(
         )
     except OSError as error:
         log_exit(command[:1], None, started)
-        return Ended(code=None, seconds=0.0, trouble=f"cannot start {command[0]}: {error}")
+        return CommandResult(code=None, seconds=0.0, trouble=f"cannot start {command[0]}: {error}")
     output = bytearray()
 
     async def drain() -> None:
@@ -59,7 +59,7 @@ async def run(
         with contextlib.suppress(anyio.ClosedResourceError, anyio.EndOfStream):
             async for chunk in process.stdout:
                 output.extend(chunk)
-                del output[:-LAST]
+                del output[:-MAX_OUTPUT_BYTES]
 
     problem = ""
     try:
@@ -69,15 +69,15 @@ async def run(
                 await process.wait()
             if scope.cancelled_caught:
                 problem = f"the command timed out after {timeout:g} s"
-                await end_group(process, signal.SIGTERM, grace)
+                await terminate_group(process, signal.SIGTERM, grace)
             group.cancel_scope.deadline = anyio.current_time() + grace
     finally:
         if process.returncode is None:
-            await end_group(process, signal.SIGTERM, grace)
+            await terminate_group(process, signal.SIGTERM, grace)
         with anyio.CancelScope(shield=True):
             await process.aclose()
         log_exit(command[:1], process.returncode, started)  # the arguments may contain secrets
-    return Ended(
+    return CommandResult(
         code=None if problem else process.returncode,
         seconds=time.monotonic() - started,
         output=output.decode(errors="replace").strip(),

@@ -38,7 +38,7 @@ class _Silence(msgspec.Struct, frozen=True, kw_only=True, rename="camel", omit_d
     status: _Status = _Status()
 
 
-class _Made(msgspec.Struct, frozen=True, kw_only=True):
+class _CreateResponse(msgspec.Struct, frozen=True, kw_only=True):
     id: str = msgspec.field(name="silenceID")
 
 
@@ -48,7 +48,7 @@ class AlertmanagerSilences:
 
     async def active(self, by: str) -> tuple[Silence, ...]:
         response = await self._http.request("GET", "/api/v2/silences")
-        found = self._decoded(response, tuple[_Silence, ...])
+        found = self._decode(response, tuple[_Silence, ...])
         return tuple(
             Silence(
                 id=s.id,
@@ -64,28 +64,28 @@ class AlertmanagerSilences:
             if s.created_by == by and s.status.state in ("active", "pending")
         )
 
-    async def hold(self, wanted: Silence) -> Silence:
+    async def upsert(self, silence: Silence) -> Silence:
         body = _Silence(
-            id=wanted.id,
+            id=silence.id,
             matchers=tuple(
                 _Matcher(name=m.name, value=m.value, is_regex=m.regex, is_equal=True)
-                for m in wanted.matchers
+                for m in silence.matchers
             ),
-            starts_at=datetime.fromtimestamp(wanted.starts, UTC),
-            ends_at=datetime.fromtimestamp(wanted.ends, UTC),
-            created_by=wanted.by,
-            comment=wanted.comment or "no comment",
+            starts_at=datetime.fromtimestamp(silence.starts, UTC),
+            ends_at=datetime.fromtimestamp(silence.ends, UTC),
+            created_by=silence.by,
+            comment=silence.comment or "no comment",
         )
         response = await self._http.request(
             "POST", "/api/v2/silences", body=msgspec.json.encode(body)
         )
-        if response.status_code == 404 and wanted.id:  # the silence was deleted; recreate it
-            return await self.hold(msgspec.structs.replace(wanted, id=""))
-        created = self._decoded(response, _Made)
-        return msgspec.structs.replace(wanted, id=created.id)
+        if response.status_code == 404 and silence.id:  # the silence was deleted; recreate it
+            return await self.upsert(msgspec.structs.replace(silence, id=""))
+        created = self._decode(response, _CreateResponse)
+        return msgspec.structs.replace(silence, id=created.id)
 
-    def _decoded(self, response: httpx2.Response, into: Any) -> Any:
-        server = f"{self._http.who} at {self._http.url}"
+    def _decode(self, response: httpx2.Response, into: Any) -> Any:
+        server = f"{self._http.server_name} at {self._http.url}"
         if response.status_code != 200:
             body = " ".join(response.text.split())[:200]
             raise Unreachable(

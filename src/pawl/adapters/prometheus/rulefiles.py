@@ -41,7 +41,7 @@ def load_rules(paths: Sequence[str], expected: Collection[str] = ()) -> tuple[Ru
             problems.append(f"{path}: has no `groups`, so it is not a Prometheus rule file")
         for rule in (rule for group in groups for rule in _items(group, "rules")):
             if rule.text("alert"):
-                parsed = _rule(rule, Path(path).name, problems)
+                parsed = _parse_rule(rule, Path(path).name, problems)
                 if parsed is not None and parsed.name not in expected:
                     rules.append(parsed)
     if problems:
@@ -61,7 +61,7 @@ def _items(node: Node, name: str) -> list[Node]:
     return found.items() if found else []
 
 
-def _rule(rule: Node, source: str, problems: list[str]) -> Rule | None:
+def _parse_rule(rule: Node, source: str, problems: list[str]) -> Rule | None:
     """Parse one alerting rule, or append to `problems` and return None.
 
     All values are read as strings, as Prometheus does: `severity: yes` is "yes".
@@ -83,13 +83,13 @@ def _rule(rule: Node, source: str, problems: list[str]) -> Rule | None:
     return Rule(
         name=name,
         expr=expr,
-        hold=seconds(hold),
+        hold=parse_duration(hold),
         labels={k: v.value for k, v in label_nodes.items() if isinstance(v.value, str)},
         summary="" if "{{" in summary else " ".join(summary.split()).rstrip("."),
         source=source,
     )
 
 
-def seconds(text: str) -> float:
+def parse_duration(text: str) -> float:
     """Convert a Prometheus duration ("15m", "1h30m") to seconds."""
     return sum(int(n) * _SECONDS[unit] for n, unit in _DURATION.findall(text))

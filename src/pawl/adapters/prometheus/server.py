@@ -20,15 +20,15 @@ import httpx2
 import msgspec
 
 from pawl.adapters.prometheus.http import Http
-from pawl.measure.promql import narrowed
+from pawl.measure.promql import add_matchers
 from pawl.measure.series import Series, finite
 from pawl.model.errors import Unreachable
 from pawl.ports.metrics import MetricsRefused
 
 D = TypeVar("D")
-MOST_POINTS = 10_000
+MAX_POINTS = 10_000
 """Points per range request. Prometheus rejects more than 11,000, so longer ranges are split."""
-QUOTED = 500
+MAX_ERROR_CHARACTERS = 500
 """Maximum length of server error text quoted in a message, which is stored in the journal."""
 
 
@@ -60,15 +60,17 @@ class PrometheusMetrics:
         self._labels = labels or {}
 
     async def query(self, query: str, at: float) -> tuple[Series, ...]:
-        query = narrowed(query, self._labels)
+        query = add_matchers(query, self._labels)
         form = {"query": query, "time": f"{at:.3f}", "nocache": "1"}
-        return _series(await self._ask("POST", "/api/v1/query", _Data, form), self._http.who)
+        return _parse_series(
+            await self._request("POST", "/api/v1/query", _Data, form), self._http.server_name
+        )
 
     async def range(self, query: str, start: float, end: float, step: float) -> tuple[Series, ...]:
-        query = narrowed(query, self._labels)
+        query = add_matchers(query, self._labels)
         parts: dict[tuple[tuple[str, str], ...], list[Series]] = {}
         while start <= end:
-            until = min(end, start + MOST_POINTS * step)
+            until = min(end, start + MAX_POINTS * step)
             form = {
                 "query": query,
                 "start": f"{start:.3f}",
@@ -76,13 +78,13 @@ class PrometheusMetrics:
                 "step": f"{step:g}",
                 "nocache": "1",
             }
-            data = await self._ask("POST", "/api/v1/query_range", _Data, form)
-            for s in _series(data, self._http.who):
+            data = await self._request("POST", "/api/v1/query_range", _Data, form)
+            for s in _parse_series(data, self._http.server_name):
                 parts.setdefault(tuple(sorted(s.labels.items())), []).append(s)
             start = until + step
-        return tuple(_joined(p) for p in parts.values())
+        return tuple(_concatenate(p) for p in parts.values())
 
-    async def _ask(
+    async def _request(
         self, method: str, path: str, into: type[D], form: dict[str, str] | None = None
     ) -> D:
         response = await self._http.request(method, path, form=form)
@@ -90,37 +92,41 @@ class PrometheusMetrics:
             envelope = msgspec.json.decode(response.content, type=_Envelope)
         except msgspec.DecodeError as error:
             if response.status_code != 200:
-                self._refuse(response, f"HTTP {response.status_code}")
+                self._raise_error(response, f"HTTP {response.status_code}")
             raise Unreachable(
-                f"{self._http.who} at {self._http.url} did not return a Prometheus API response: "
+                f"{self._http.server_name} at {self._http.url} did not return a Prometheus API "
+                "response: "
                 f"{error}"
             ) from error
         if envelope.status != "success":
-            self._refuse(response, (envelope.error or envelope.error_type)[:QUOTED])
+            self._raise_error(
+                response, (envelope.error or envelope.error_type)[:MAX_ERROR_CHARACTERS]
+            )
         partial = [w for w in envelope.warnings if not w.startswith("PromQL ")]
         if envelope.partial:
             partial.append("some storage nodes did not respond")
         if partial:
             raise Unreachable(
-                f"{self._http.who} at {self._http.url} returned a partial response: "
-                f"{partial[0][:QUOTED]}"
+                f"{self._http.server_name} at {self._http.url} returned a partial response: "
+                f"{partial[0][:MAX_ERROR_CHARACTERS]}"
             )
         try:
             return msgspec.json.decode(envelope.data, type=into, strict=False)
         except msgspec.DecodeError as error:
             raise Unreachable(
-                f"{self._http.who} at {self._http.url} returned an invalid response: {error}"
+                f"{self._http.server_name} at {self._http.url} returned an invalid response: "
+                f"{error}"
             ) from error
 
-    def _refuse(self, response: httpx2.Response, said: str) -> NoReturn:
+    def _raise_error(self, response: httpx2.Response, detail: str) -> NoReturn:
         """Raise `Unreachable` for a transient error, and `MetricsRefused` for any other error.
 
         Any 5xx or 429 is transient, as are query timeouts and cancellations, which Prometheus
         reports as 422 or 503.
         """
-        status, server = response.status_code, f"{self._http.who} at {self._http.url}"
-        if status >= 500 or status == 429 or "timed out" in said or "canceled" in said:
-            raise Unreachable(f"{server} could not run the query: {said}")
+        status, server = response.status_code, f"{self._http.server_name} at {self._http.url}"
+        if status >= 500 or status == 429 or "timed out" in detail or "canceled" in detail:
+            raise Unreachable(f"{server} could not run the query: {detail}")
         fix = {
             401: "; check `metrics.token_file`, or `user` and `password_file`",
             403: "; this account is not authorized to run queries",
@@ -129,10 +135,10 @@ class PrometheusMetrics:
         if response.has_redirect_location:
             location = response.headers["Location"][:200]
             fix = f"; it redirects to {location}, where pawl cannot log in"
-        raise MetricsRefused(f"{server} rejected the request (HTTP {status}): {said}{fix}")
+        raise MetricsRefused(f"{server} rejected the request (HTTP {status}): {detail}{fix}")
 
 
-def _series(data: _Data, who: str) -> tuple[Series, ...]:
+def _parse_series(data: _Data, server_name: str) -> tuple[Series, ...]:
     try:
         if data.kind == "scalar":
             at, value = msgspec.json.decode(data.result, type=tuple[float, str])
@@ -149,14 +155,14 @@ def _series(data: _Data, who: str) -> tuple[Series, ...]:
                 series.append(Series(labels=r.metric, at=timestamps, values=values))
         return tuple(series)
     except (msgspec.DecodeError, ValueError) as error:
-        raise Unreachable(f"{who} returned an invalid response: {error}") from error
+        raise Unreachable(f"{server_name} returned an invalid response: {error}") from error
 
 
 def _number(text: str) -> float:
     return {"+Inf": math.inf, "-Inf": -math.inf, "NaN": math.nan}.get(text) or float(text)
 
 
-def _joined(parts: list[Series]) -> Series:
+def _concatenate(parts: list[Series]) -> Series:
     return Series(
         labels=parts[0].labels,
         at=tuple(t for p in parts for t in p.at),

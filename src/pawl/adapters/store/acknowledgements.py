@@ -8,17 +8,17 @@ from pathlib import Path
 
 import msgspec
 
-from pawl.adapters.files import alone, write_atomic
+from pawl.adapters.files import lock_for_update, write_atomic
 from pawl.model.errors import ConfigError
 from pawl.model.events import Evidence
 from pawl.model.release_notes import Acknowledgement
 from pawl.ports.journal import Journal
 
 FILE = "acknowledgements.json"
-NAME = "acknowledgement"
+EVIDENCE_NAME = "acknowledgement"
 
 
-class InJournal:
+class JournalAcknowledgements:
     """Stores acknowledgements in the journal, where every runner of the cluster can read them."""
 
     def __init__(self, journal: Journal) -> None:
@@ -27,17 +27,18 @@ class InJournal:
     def known(self) -> tuple[Acknowledgement, ...]:
         """Return the latest acknowledgement of each release note."""
         stored = (
-            msgspec.json.decode(e.data, type=Acknowledgement) for e in self._journal.evidence(NAME)
+            msgspec.json.decode(e.data, type=Acknowledgement)
+            for e in self._journal.evidence(EVIDENCE_NAME)
         )
         return tuple({a.item: a for a in stored}.values())
 
     def add(self, new: tuple[Acknowledgement, ...]) -> None:
         for acknowledgement in new:
             data = msgspec.json.encode(acknowledgement).decode()
-            self._journal.append(Evidence(at=time.time(), run="", name=NAME, data=data))
+            self._journal.append(Evidence(at=time.time(), run="", name=EVIDENCE_NAME, data=data))
 
 
-class InFile:
+class FileAcknowledgements:
     """Stores release note acknowledgements in a JSON file."""
 
     def __init__(self, path: Path) -> None:
@@ -59,7 +60,7 @@ class InFile:
 
     def add(self, new: tuple[Acknowledgement, ...]) -> None:
         """Store acknowledgements atomically, replacing older ones for the same release note."""
-        with alone(self._path):
+        with lock_for_update(self._path):
             merged = {a.item: a for a in (*self.known(), *new)}
             data = msgspec.json.format(msgspec.json.encode(list(merged.values())), indent=2)
             write_atomic(self._path, data + b"\n")

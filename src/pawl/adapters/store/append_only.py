@@ -17,25 +17,25 @@ from pathlib import Path
 from pawl.model.errors import PawlError
 
 
-def opened(
+def open_append_only(
     path: Path,
-    tables: str,
+    schema: str,
     *,
-    kept: Iterable[str],
-    what: str,
+    append_only_tables: Iterable[str],
+    description: str,
     version: int,
-    busy: float,
+    busy_timeout: float,
     any_thread: bool = False,
 ) -> sqlite3.Connection:
     """Open a SQLite database, create its tables if necessary, and return the connection.
 
     Args:
         path: The database file.
-        tables: The SQL statements that create the tables.
-        kept: The names of the tables in which UPDATE and DELETE are rejected.
-        what: The name of the database in error messages, such as "journal".
+        schema: The SQL statements that create the tables.
+        append_only_tables: The names of the tables in which UPDATE and DELETE are rejected.
+        description: The name of the database in error messages, such as "journal".
         version: The schema version that the caller supports.
-        busy: Seconds to wait for another process's transaction.
+        busy_timeout: Seconds to wait for another process's transaction.
         any_thread: Whether other threads may use the connection.
 
     Raises:
@@ -50,22 +50,28 @@ def opened(
     # still write to.
     with contextlib.suppress(FileExistsError):
         os.close(os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600))
-    db = sqlite3.connect(path, timeout=busy, isolation_level=None, check_same_thread=not any_thread)
-    _write_ahead(db, time.monotonic() + busy)
+    db = sqlite3.connect(
+        path, timeout=busy_timeout, isolation_level=None, check_same_thread=not any_thread
+    )
+    _enable_wal(db, time.monotonic() + busy_timeout)
     db.execute("PRAGMA synchronous=FULL")
     (stored_version,) = db.execute("PRAGMA user_version").fetchone()
     if stored_version > version:
         raise PawlError(
-            f"the {what} {path} was written by a newer version of pawl (format {stored_version}; "
+            f"the {description} {path} was written by a newer version of pawl (format "
+            f"{stored_version}; "
             f"this version reads format {version}). Use the newer version, or move the file away."
         )
     if stored_version < version:  # Opening an up-to-date database must not write to it.
-        db.executescript(tables + "".join(_triggers(table, what) for table in kept))
+        db.executescript(
+            schema
+            + "".join(_append_only_triggers(table, description) for table in append_only_tables)
+        )
         db.execute(f"PRAGMA user_version={version}")
     return db
 
 
-def _write_ahead(db: sqlite3.Connection, until: float) -> None:
+def _enable_wal(db: sqlite3.Connection, deadline: float) -> None:
     """Enable WAL mode, retrying while the database is locked.
 
     This is the first access to the file. While another process creates the database, or cleans up
@@ -77,13 +83,13 @@ def _write_ahead(db: sqlite3.Connection, until: float) -> None:
             db.execute("PRAGMA journal_mode=WAL")
             return
         except sqlite3.OperationalError as error:
-            if error.sqlite_errorcode & 0xFF != sqlite3.SQLITE_BUSY or time.monotonic() > until:
+            if error.sqlite_errorcode & 0xFF != sqlite3.SQLITE_BUSY or time.monotonic() > deadline:
                 raise
         time.sleep(0.01)
 
 
-def _triggers(table: str, what: str) -> str:
-    abort = f"BEGIN SELECT RAISE(ABORT, 'the {what} is append-only'); END;\n"
+def _append_only_triggers(table: str, description: str) -> str:
+    abort = f"BEGIN SELECT RAISE(ABORT, 'the {description} is append-only'); END;\n"
     return (
         f"CREATE TRIGGER IF NOT EXISTS {table}_keep BEFORE UPDATE ON {table} {abort}"
         f"CREATE TRIGGER IF NOT EXISTS {table}_stay BEFORE DELETE ON {table} {abort}"

@@ -8,7 +8,7 @@ from pawl.model.errors import JournalLost, PawlError
 from pawl.model.events import AnyEvent
 from pawl.model.plan import Plan, decode
 
-SAFE = (
+JOURNAL_FAILURE_ADVICE = (
     "The cluster is not affected: a run reads its state from the cluster, and without a journal it "
     "only restarts the components that it had stopped. Fix the journal, then resume any "
     "interrupted run with: pawl run."
@@ -17,18 +17,19 @@ SAFE = (
 _EVENTS: msgspec.json.Decoder[AnyEvent] = msgspec.json.Decoder(AnyEvent)
 
 
-def event(journal: object, number: int, body: str) -> AnyEvent:
+def decode_event(journal: object, number: int, body: str) -> AnyEvent:
     """Decode the event in one journal entry. Raises JournalLost if the entry is invalid."""
     try:
         return _EVENTS.decode(body)
     except msgspec.DecodeError as error:
         raise JournalLost(
             f"entry {number} of the journal {journal} cannot be read ({error}): it is corrupt or "
-            f"was written by another version of pawl. Move the journal away and run again. {SAFE}"
+            "was written by another version of pawl. Move the journal away and run again. "
+            f"{JOURNAL_FAILURE_ADVICE}"
         ) from error
 
 
-def checked_digest(digest: str) -> str:
+def validate_digest(digest: str) -> str:
     """Return a plan digest or digest prefix unchanged if it has at least 6 hexadecimal digits.
     Otherwise raise KeyError."""
     if len(digest) < 6 or not all(c in "0123456789abcdef" for c in digest):
@@ -36,7 +37,7 @@ def checked_digest(digest: str) -> str:
     return digest
 
 
-def plan(digest: str, rows: list[tuple[str, str]], journal: object, *, past: bool) -> Plan:
+def decode_plan(digest: str, rows: list[tuple[str, str]], journal: object, *, past: bool) -> Plan:
     """Decode the plan that a journal query returned, and verify its digest.
 
     Args:
@@ -53,7 +54,7 @@ def plan(digest: str, rows: list[tuple[str, str]], journal: object, *, past: boo
         raise KeyError(digest)
     stored, body = rows[0]
     try:
-        decoded = decode(body.encode(), past=past)
+        decoded = decode(body.encode(), allow_other_schema=past)
         if decoded.digest != stored:
             raise ValueError(f"the stored plan has a different digest, {decoded.digest[:12]}")
     except ValueError as error:

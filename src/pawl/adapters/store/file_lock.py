@@ -15,7 +15,7 @@ from pathlib import Path
 import msgspec
 
 from pawl.model.errors import PawlError
-from pawl.ports.lock import Locked, LockNote
+from pawl.ports.lock import Locked, LockRecord
 
 
 class FileLock:
@@ -25,7 +25,7 @@ class FileLock:
         self.path = path
         self._fd = -1
 
-    def acquire(self) -> LockNote:
+    def acquire(self) -> LockRecord:
         """Acquire the lock and return the previous holder's details. Raises `Locked` if another
         process holds the lock."""
         try:
@@ -39,13 +39,13 @@ class FileLock:
         try:
             fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            note = _read(fd)
+            note = _read_holder(fd)
             os.close(fd)
             raise Locked(note) from None
         self._fd = fd
-        return _read(fd)
+        return _read_holder(fd)
 
-    def note(self, note: LockNote) -> None:
+    def note(self, note: LockRecord) -> None:
         """Record the current lock holder in the lock file."""
         data = msgspec.json.encode(note)
         try:
@@ -61,25 +61,25 @@ class FileLock:
             os.close(self._fd)
             self._fd = -1
 
-    def read(self) -> LockNote:
+    def read(self) -> LockRecord:
         """Return the details of the current or most recent holder, without acquiring the lock."""
         try:
-            return msgspec.json.decode(self.path.read_bytes(), type=LockNote)
+            return msgspec.json.decode(self.path.read_bytes(), type=LockRecord)
         except (msgspec.DecodeError, OSError):
-            return LockNote()
+            return LockRecord()
 
-    def elsewhere(self) -> bool:
+    def is_held_in_fleet(self) -> bool:
         return False
 
-    def __enter__(self) -> LockNote:
+    def __enter__(self) -> LockRecord:
         return self.acquire()
 
     def __exit__(self, *_: object) -> None:
         self.release()
 
 
-def _read(fd: int) -> LockNote:
+def _read_holder(fd: int) -> LockRecord:
     try:
-        return msgspec.json.decode(os.pread(fd, 4096, 0), type=LockNote)
+        return msgspec.json.decode(os.pread(fd, 4096, 0), type=LockRecord)
     except (msgspec.DecodeError, OSError):
-        return LockNote()
+        return LockRecord()

@@ -7,7 +7,7 @@ from pathlib import Path
 from pawl.adapters.store.file_lock import FileLock
 from pawl.adapters.store.postgres import Database
 from pawl.ports.journal import Journal
-from pawl.ports.lock import Locked, LockNote
+from pawl.ports.lock import Locked, LockRecord
 
 
 class FleetLock(FileLock):
@@ -21,22 +21,22 @@ class FleetLock(FileLock):
         super().__init__(path)
         self._database, self._cluster, self._journal = database, cluster, journal
 
-    def acquire(self) -> LockNote:
+    def acquire(self) -> LockRecord:
         note, acquired = super().acquire(), False
         try:
-            acquired = self._database.take(self._cluster)
+            acquired = self._database.claim(self._cluster)
         finally:  # Also release if the database is down, so that this process can retry later.
             if not acquired:
                 super().release()
         if not acquired:
             run = next(iter(self._journal.runs()), "")
-            raise Locked(LockNote(holder="of another process of the fleet", run=run))
+            raise Locked(LockRecord(holder="of another process of the fleet", run=run))
         return note
 
     def release(self) -> None:
         if self._fd >= 0:
-            self._database.give_back(self._cluster)
+            self._database.release(self._cluster)
         super().release()
 
-    def elsewhere(self) -> bool:
+    def is_held_in_fleet(self) -> bool:
         return self._database.taken(self._cluster)

@@ -21,13 +21,13 @@ from pawl.model.settings.config import Config
 from pawl.probes.process import ProberProcess
 from pawl.report import evidence
 
-EVERY = 10.0
+COPY_INTERVAL = 10.0
 """Seconds between copies to the database. At most this much data is lost if the runner fails."""
-AT_ONCE = 1_000_000
+CHUNK_BYTES = 1_000_000
 """Maximum uncompressed size of the measurements in one database row."""
-KEPT = 90 * 86_400.0
+RETENTION_SECONDS = 90 * 86_400.0
 """Retention period of measurements in the database. One hour of a run takes about 4 MB."""
-FORGOTTEN = 5_000
+DELETE_BATCH_ROWS = 5_000
 """Rows deleted per statement (about 55 MB). Deleting all expired rows of a fleet at once would
 exceed the statement timeout."""
 
@@ -40,14 +40,14 @@ class FleetProber(ProberProcess):
     ) -> None:
         super().__init__(config, out_dir, holder)
         self._database, self._cluster = database, cluster
-        self._asked = float("-inf")
+        self._last_query = float("-inf")
         self._newest: tuple[str, int] | None = None
 
     async def keep(self) -> None:
-        await to_thread.run_sync(self._forget)
+        await to_thread.run_sync(self._delete_expired)
         while self.runs():
             await to_thread.run_sync(self._copy)
-            await anyio.sleep(EVERY)
+            await anyio.sleep(COPY_INTERVAL)
         await to_thread.run_sync(self._copy)
 
     async def stop(self) -> None:
@@ -55,32 +55,32 @@ class FleetProber(ProberProcess):
         await to_thread.run_sync(self._copy)
 
     def newest(self) -> tuple[str, int] | None:
-        if time.monotonic() - self._asked >= EVERY / 2:
-            rows = self._database.ask(
+        if time.monotonic() - self._last_query >= COPY_INTERVAL / 2:
+            rows = self._database.execute(
                 "SELECT source, max(until) FROM pawl.probes WHERE cluster = %s GROUP BY source "
                 "ORDER BY max(ends) DESC LIMIT 1",
                 self._cluster,
             )
-            self._asked, self._newest = time.monotonic(), rows[0] if rows else None
+            self._last_query, self._newest = time.monotonic(), rows[0] if rows else None
         return self._newest
 
-    def read(self, name: str, since: int, most: int) -> bytes:
-        if self._newest and self._newest[1] <= since:
+    def read(self, name: str, offset: int, limit: int) -> bytes:
+        if self._newest and self._newest[1] <= offset:
             return b""
-        rows = self._database.ask(
+        rows = self._database.execute(
             "SELECT since, lines FROM pawl.probes WHERE cluster = %s AND source = %s "
             "AND until > %s AND since < %s ORDER BY since",
             self._cluster,
             name,
-            since,
-            since + most,
+            offset,
+            offset + limit,
         )
-        data = b"".join(self._unpacked(lines) for _, lines in rows)
-        return data[since - rows[0][0] :] if rows else b""
+        data = b"".join(self._decompress(lines) for _, lines in rows)
+        return data[offset - rows[0][0] :] if rows else b""
 
     def records(self, start: float, end: float) -> Iterator[evidence.AnyRecord]:
         self._copy()
-        sources = self._database.ask(
+        sources = self._database.execute(
             "SELECT source FROM pawl.probes WHERE cluster = %s GROUP BY source "
             "HAVING max(ends) >= %s AND min(begins) <= %s ORDER BY source",
             self._cluster,
@@ -96,7 +96,7 @@ class FleetProber(ProberProcess):
         and would be blocked while hours of measurements are transferred.
         """
         until = 0
-        while rows := self._database.ask(
+        while rows := self._database.execute(
             "SELECT until, lines FROM pawl.probes WHERE cluster = %s AND source = %s "
             "AND since >= %s ORDER BY since LIMIT 30",
             self._cluster,
@@ -104,30 +104,30 @@ class FleetProber(ProberProcess):
             until,
         ):
             for until, lines in rows:  # noqa: B007
-                yield from self._unpacked(lines).splitlines()
+                yield from self._decompress(lines).splitlines()
 
-    def _unpacked(self, piece: bytes) -> bytes:
+    def _decompress(self, chunk: bytes) -> bytes:
         """Decompress one row of measurements. Raises PawlError if the row is corrupt or too
         large."""
         decompressor = zlib.decompressobj()
         with contextlib.suppress(zlib.error):
-            lines = decompressor.decompress(piece, AT_ONCE + 1)
-            if decompressor.eof and len(lines) <= AT_ONCE:
+            lines = decompressor.decompress(chunk, CHUNK_BYTES + 1)
+            if decompressor.eof and len(lines) <= CHUNK_BYTES:
                 return lines
         raise PawlError(
             f"the measurements of {self._cluster} are corrupt in the journal {self._database}. "
             "Delete this cluster's rows from the table pawl.probes; only reports use them."
         )
 
-    def _forget(self) -> None:
+    def _delete_expired(self) -> None:
         """Delete the expired measurements of all clusters, using the database server's clock."""
         with contextlib.suppress(PawlError):
-            while self._database.ask(
+            while self._database.execute(
                 "DELETE FROM pawl.probes WHERE ctid = ANY(ARRAY(SELECT ctid FROM pawl.probes "
                 "WHERE ends < extract(epoch FROM clock_timestamp())::float8 - %s LIMIT %s)) "
                 "RETURNING 1",
-                KEPT,
-                FORGOTTEN,
+                RETENTION_SECONDS,
+                DELETE_BATCH_ROWS,
             ):
                 pass
 
@@ -138,10 +138,13 @@ class FleetProber(ProberProcess):
         """
         with contextlib.suppress(PawlError, OSError):
             for path in sorted(self._out_dir.glob("probe-*.ndjson")):
-                while path.stat().st_mtime > time.time() - KEPT and self._copied(path):
+                while (
+                    path.stat().st_mtime > time.time() - RETENTION_SECONDS
+                    and self._copy_next_chunk(path)
+                ):
                     pass
 
-    def _copied(self, path: Path) -> bool:
+    def _copy_next_chunk(self, path: Path) -> bool:
         """Copy the next complete lines of a prober file, and return whether there were any.
 
         A file is identified by a hash of its first line, which is unique to the prober process. The
@@ -149,24 +152,24 @@ class FleetProber(ProberProcess):
         requests would be counted twice.
         """
         with path.open("rb") as file:
-            first = file.readline(AT_ONCE)
+            first = file.readline(CHUNK_BYTES)
         if not first.endswith(b"\n"):
             return False
         source = f"{path.name} {hashlib.sha256(first).hexdigest()[:16]}"
-        [(since,)] = self._database.ask(
+        [(since,)] = self._database.execute(
             "SELECT coalesce(max(until), 0) FROM pawl.probes WHERE cluster = %s AND source = %s",
             self._cluster,
             source,
         )
         with path.open("rb") as file:
             file.seek(since)
-            data = file.read(AT_ONCE)
+            data = file.read(CHUNK_BYTES)
         data = data[: data.rfind(b"\n") + 1]
         if not data:
             return False
         lines = data.splitlines()
         times = [r.at for r in evidence.parse((lines[0], lines[-1]))] or [0.0]
-        self._database.ask(
+        self._database.execute(
             # A concurrent copy starts at the same offset, so only one of the two rows is kept.
             "INSERT INTO pawl.probes (cluster, source, since, until, begins, ends, lines) "
             "VALUES (%s, %s, %s, %s, %s, %s, %s) ON CONFLICT DO NOTHING",

@@ -13,7 +13,7 @@ from uuid import uuid4
 import msgspec
 
 from pawl.adapters.store import entries
-from pawl.adapters.store.postgres import Database, key
+from pawl.adapters.store.postgres import Database, advisory_lock_key
 from pawl.model.events import AnyEvent, Evidence
 from pawl.model.plan import Plan
 
@@ -27,11 +27,11 @@ class PostgresJournal:
     def append(self, event: AnyEvent) -> None:
         """Append an event. A unique key prevents duplicates if the insert is retried after an
         outage."""
-        self._database.ask(
+        self._database.execute(
             "WITH turn AS MATERIALIZED (SELECT pg_advisory_xact_lock(%s)) "
             "INSERT INTO pawl.events (cluster, run, at, key, body) "
             "SELECT %s, %s, %s, %s, %s FROM turn ON CONFLICT (key) DO NOTHING",
-            key(f"turn {self._cluster}"),
+            advisory_lock_key(f"turn {self._cluster}"),
             self._cluster,
             event.run,
             event.at,
@@ -42,21 +42,23 @@ class PostgresJournal:
     def events(self, run: str) -> tuple[AnyEvent, ...]:
         return self.since(0, run)[0]
 
-    def since(self, mark: int, *runs: str) -> tuple[tuple[AnyEvent, ...], int]:
-        rows = self._database.ask(
+    def since(self, cursor: int, *runs: str) -> tuple[tuple[AnyEvent, ...], int]:
+        rows = self._database.execute(
             "SELECT id, body FROM pawl.events WHERE cluster = %s AND run = ANY(%s) AND id > %s "
             "ORDER BY id",
             self._cluster,
             list(runs),
-            mark,
+            cursor,
         )
-        return tuple(entries.event(self._database, *r) for r in rows), rows[-1][0] if rows else mark
+        return tuple(entries.decode_event(self._database, *r) for r in rows), rows[-1][
+            0
+        ] if rows else cursor
 
-    def written(self) -> int:
-        return self._database.written(self._cluster)
+    def change_token(self) -> int:
+        return self._database.journal_revision(self._cluster)
 
-    def ends(self, run: str, last: int) -> tuple[AnyEvent, ...]:
-        rows = self._database.ask(
+    def first_and_last(self, run: str, last: int) -> tuple[AnyEvent, ...]:
+        rows = self._database.execute(
             "(SELECT id, body FROM pawl.events WHERE cluster = %s AND run = %s "
             "ORDER BY id LIMIT 1) UNION "
             "(SELECT id, body FROM pawl.events WHERE cluster = %s AND run = %s "
@@ -64,12 +66,12 @@ class PostgresJournal:
             *2 * [self._cluster, run],
             last,
         )
-        return tuple(entries.event(self._database, *row) for row in rows)
+        return tuple(entries.decode_event(self._database, *row) for row in rows)
 
     def runs(self) -> tuple[str, ...]:
         """Return the IDs of all runs, newest first, using the index instead of scanning all
         events."""
-        rows = self._database.ask(
+        rows = self._database.execute(
             "WITH RECURSIVE known(run) AS ("
             "SELECT min(run) FROM pawl.events WHERE cluster = %s AND run > '' UNION ALL "
             "SELECT (SELECT min(run) FROM pawl.events WHERE cluster = %s AND run > known.run) "
@@ -81,17 +83,17 @@ class PostgresJournal:
         return tuple(run for (run,) in rows)
 
     def evidence(self, name: str) -> tuple[Evidence, ...]:
-        rows = self._database.ask(
+        rows = self._database.execute(
             "SELECT id, body FROM pawl.events WHERE cluster = %s AND strpos(body, %s) > 0 "
             """AND starts_with(body, '{"event":"evidence",') ORDER BY id""",
             self._cluster,
             msgspec.json.encode(name).decode(),
         )
-        events = (entries.event(self._database, *row) for row in rows)
+        events = (entries.decode_event(self._database, *row) for row in rows)
         return tuple(e for e in events if isinstance(e, Evidence) and e.name == name)
 
     def save_plan(self, plan: Plan) -> None:
-        self._database.ask(
+        self._database.execute(
             "INSERT INTO pawl.plans (cluster, digest, body) VALUES (%s, %s, %s) "
             "ON CONFLICT DO NOTHING",
             self._cluster,
@@ -100,15 +102,15 @@ class PostgresJournal:
         )
 
     def plan(self, digest: str, *, past: bool = False) -> Plan:
-        rows = self._database.ask(
+        rows = self._database.execute(
             "SELECT digest, body FROM pawl.plans WHERE cluster = %s AND starts_with(digest, %s)",
             self._cluster,
-            entries.checked_digest(digest),
+            entries.validate_digest(digest),
         )
-        return entries.plan(digest, rows, self._database, past=past)
+        return entries.decode_plan(digest, rows, self._database, past=past)
 
     def plans(self) -> tuple[str, ...]:
-        rows = self._database.ask(
+        rows = self._database.execute(
             "SELECT digest FROM pawl.plans WHERE cluster = %s ORDER BY id DESC", self._cluster
         )
         return tuple(digest for (digest,) in rows)

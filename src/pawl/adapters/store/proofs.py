@@ -5,11 +5,11 @@ from __future__ import annotations
 
 import msgspec
 
-from pawl.measure.replay import History
+from pawl.measure.replay import BacktestResult
 from pawl.model.events import Evidence
 from pawl.ports.journal import Journal
 
-NAME = "gates-proof"
+EVIDENCE_NAME = "gates-proof"
 
 
 class Proofs:
@@ -18,15 +18,15 @@ class Proofs:
     def __init__(self, journal: Journal) -> None:
         self._journal = journal
 
-    def load(self) -> History | None:
+    def load(self) -> BacktestResult | None:
         """Return the latest backtest, or None if there is none or this version of pawl cannot
         decode it."""
-        stored = self._journal.evidence(NAME)
+        stored = self._journal.evidence(EVIDENCE_NAME)
         try:
-            return msgspec.json.decode(stored[-1].data, type=History) if stored else None
+            return msgspec.json.decode(stored[-1].data, type=BacktestResult) if stored else None
         except msgspec.DecodeError:
             return None
 
-    def save(self, history: History) -> None:
+    def save(self, history: BacktestResult) -> None:
         data = msgspec.json.encode(history).decode()
-        self._journal.append(Evidence(at=history.at, run="", name=NAME, data=data))
+        self._journal.append(Evidence(at=history.at, run="", name=EVIDENCE_NAME, data=data))

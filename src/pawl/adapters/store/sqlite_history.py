@@ -9,7 +9,7 @@ from pathlib import Path
 
 import msgspec
 
-from pawl.adapters.store.append_only import opened
+from pawl.adapters.store.append_only import open_append_only
 from pawl.compat.watch.events import AnyEvent
 from pawl.model.errors import PawlError
 
@@ -31,20 +31,20 @@ class SqliteHistory:
 
     def __init__(self, path: Path) -> None:
         self.path = path
-        with self._told("opened"):
-            self._db = opened(
+        with self._translate_errors("opened"):
+            self._db = open_append_only(
                 path,
                 _TABLES,
-                kept=["watch_events"],
-                what="history",
+                append_only_tables=["watch_events"],
+                description="history",
                 version=SCHEMA_VERSION,
-                busy=BUSY_SECONDS,
+                busy_timeout=BUSY_SECONDS,
                 any_thread=True,
             )
 
     def append(self, events: Iterable[AnyEvent]) -> None:
         rows = [(event.at, msgspec.json.encode(event).decode()) for event in events]
-        with self._told("written"):
+        with self._translate_errors("written"):
             self._db.execute("BEGIN IMMEDIATE")
             try:
                 self._db.executemany("INSERT INTO watch_events (at, body) VALUES (?, ?)", rows)
@@ -54,7 +54,7 @@ class SqliteHistory:
             self._db.execute("COMMIT")
 
     def events(self) -> tuple[AnyEvent, ...]:
-        with self._told("read"):
+        with self._translate_errors("read"):
             rows = self._db.execute("SELECT id, body FROM watch_events ORDER BY id").fetchall()
         decoded = []
         for number, body in rows:
@@ -71,7 +71,7 @@ class SqliteHistory:
         self._db.close()
 
     @contextmanager
-    def _told(self, verb: str) -> Iterator[None]:
+    def _translate_errors(self, verb: str) -> Iterator[None]:
         try:
             yield
         except (sqlite3.Error, OSError) as error:

@@ -17,8 +17,8 @@ from pathlib import Path
 import msgspec
 
 from pawl.adapters.store import entries
-from pawl.adapters.store.append_only import opened
-from pawl.adapters.store.entries import SAFE, checked_digest
+from pawl.adapters.store.append_only import open_append_only
+from pawl.adapters.store.entries import JOURNAL_FAILURE_ADVICE, validate_digest
 from pawl.model.errors import JournalLost
 from pawl.model.events import AnyEvent, Evidence
 from pawl.model.plan import Plan
@@ -43,8 +43,8 @@ CREATE TABLE IF NOT EXISTS plans (
 );
 """
 
-_WRITTEN = "SELECT coalesce(sum(seq), 0) FROM sqlite_sequence"
-_RUNS = """
+_REVISION_QUERY = "SELECT coalesce(sum(seq), 0) FROM sqlite_sequence"
+_RUNS_QUERY = """
 WITH RECURSIVE known (run) AS (
     SELECT min(run) FROM events WHERE run > ''
     UNION ALL
@@ -56,7 +56,7 @@ ORDER BY (SELECT min(id) FROM events WHERE run = known.run) DESC
 """Lists the runs with a skip scan of the index. GROUP BY would read the index entry of every
 event."""
 
-_ENDS = """
+_FIRST_AND_LAST_EVENTS_QUERY = """
 SELECT id, body FROM events WHERE id IN (
     SELECT min(id) FROM events WHERE run = :run
     UNION
@@ -71,14 +71,14 @@ class SqliteJournal:
 
     def __init__(self, path: Path) -> None:
         self.path = path
-        with self._told("opened"):
-            self._db = opened(
+        with self._translate_errors("opened"):
+            self._db = open_append_only(
                 path,
                 _TABLES,
-                kept=["events", "plans"],
-                what="journal",
+                append_only_tables=["events", "plans"],
+                description="journal",
                 version=SCHEMA_VERSION,
-                busy=BUSY_SECONDS,
+                busy_timeout=BUSY_SECONDS,
             )
             self._inode = os.stat(path).st_ino
 
@@ -86,8 +86,8 @@ class SqliteJournal:
         self._db.close()
 
     def append(self, event: AnyEvent) -> None:
-        with self._told("written"):
-            self._still_there()
+        with self._translate_errors("written"):
+            self._check_same_file()
             self._db.execute(
                 "INSERT INTO events (run, at, body) VALUES (?, ?, ?)",
                 (event.run, event.at, msgspec.json.encode(event).decode()),
@@ -96,94 +96,102 @@ class SqliteJournal:
     def events(self, run: str) -> tuple[AnyEvent, ...]:
         return self.since(0, run)[0]
 
-    def since(self, mark: int, *runs: str) -> tuple[tuple[AnyEvent, ...], int]:
-        with self._told("read"):
+    def since(self, cursor: int, *runs: str) -> tuple[tuple[AnyEvent, ...], int]:
+        with self._translate_errors("read"):
             # With a single statement, a concurrent write is either returned now or has an ID after
             # the new mark.
             rows = self._db.execute(
                 f"SELECT id, body FROM events WHERE run IN ({', '.join('?' * len(runs))}) "
                 "AND id > ? ORDER BY id",
-                (*runs, mark),
+                (*runs, cursor),
             ).fetchall()
-        return tuple(entries.event(self.path, *r) for r in rows), rows[-1][0] if rows else mark
+        return tuple(entries.decode_event(self.path, *r) for r in rows), rows[-1][
+            0
+        ] if rows else cursor
 
-    def written(self) -> int:
-        try:  # Avoid the `_told` context manager, which costs as much as the query.
-            self._still_there(gone=True)
-            return int(self._db.execute(_WRITTEN).fetchone()[0])
+    def change_token(self) -> int:
+        try:  # Avoid the `_translate_errors` context manager, which costs as much as the query.
+            self._check_same_file(allow_missing=True)
+            return int(self._db.execute(_REVISION_QUERY).fetchone()[0])
         except (sqlite3.Error, OSError) as error:
-            raise self._failed("read", error) from error
+            raise self._journal_error("read", error) from error
 
-    def ends(self, run: str, last: int) -> tuple[AnyEvent, ...]:
-        with self._told("read"):
-            rows = self._db.execute(_ENDS, {"run": run, "last": last}).fetchall()
-        return tuple(entries.event(self.path, *row) for row in rows)
+    def first_and_last(self, run: str, last: int) -> tuple[AnyEvent, ...]:
+        with self._translate_errors("read"):
+            rows = self._db.execute(
+                _FIRST_AND_LAST_EVENTS_QUERY, {"run": run, "last": last}
+            ).fetchall()
+        return tuple(entries.decode_event(self.path, *row) for row in rows)
 
     def runs(self) -> tuple[str, ...]:
-        with self._told("read"):
-            return tuple(run for (run,) in self._db.execute(_RUNS).fetchall())
+        with self._translate_errors("read"):
+            return tuple(run for (run,) in self._db.execute(_RUNS_QUERY).fetchall())
 
     def evidence(self, name: str) -> tuple[Evidence, ...]:
-        with self._told("read"):
+        with self._translate_errors("read"):
             rows = self._db.execute(
                 'SELECT id, body FROM events WHERE body LIKE \'{"event":"evidence",%\' '
                 "AND instr(body, ?) ORDER BY id",
                 (msgspec.json.encode(name).decode(),),
             ).fetchall()
-        events = (entries.event(self.path, *row) for row in rows)
+        events = (entries.decode_event(self.path, *row) for row in rows)
         return tuple(e for e in events if isinstance(e, Evidence) and e.name == name)
 
     def save_plan(self, plan: Plan) -> None:
-        with self._told("written"):
-            self._still_there()
+        with self._translate_errors("written"):
+            self._check_same_file()
             self._db.execute(
                 "INSERT OR IGNORE INTO plans (digest, body) VALUES (?, ?)",
                 (plan.digest, msgspec.json.encode(plan).decode()),
             )
 
     def plan(self, digest: str, *, past: bool = False) -> Plan:
-        with self._told("read"):
+        with self._translate_errors("read"):
             rows = self._db.execute(
                 "SELECT digest, body FROM plans WHERE substr(digest, 1, ?) = ?",
-                (len(checked_digest(digest)), digest),
+                (len(validate_digest(digest)), digest),
             ).fetchall()
-        return entries.plan(digest, rows, self.path, past=past)
+        return entries.decode_plan(digest, rows, self.path, past=past)
 
     def plans(self) -> tuple[str, ...]:
-        with self._told("read"):
+        with self._translate_errors("read"):
             rows = self._db.execute("SELECT digest FROM plans ORDER BY id DESC").fetchall()
             return tuple(digest for (digest,) in rows)
 
-    def _still_there(self, *, gone: bool = False) -> None:
+    def _check_same_file(self, *, allow_missing: bool = False) -> None:
         """Raise JournalLost if the journal file was deleted or replaced, because writes would be
         lost.
 
         Args:
-            gone: Accept a missing file, so that a reader can keep using a journal that was moved.
+            allow_missing: Accept a missing file, so that a reader can keep using a journal that was
+                moved.
         """
         try:
             inode = os.stat(self.path).st_ino
         except FileNotFoundError:
-            inode = self._inode if gone else -1
+            inode = self._inode if allow_missing else -1
         if inode != self._inode:
             raise JournalLost(
                 f"the journal {self.path} was deleted or replaced while in use. Restart pawl to "
-                f"create a new journal. {SAFE}"
+                f"create a new journal. {JOURNAL_FAILURE_ADVICE}"
             )
 
     @contextmanager
-    def _told(self, verb: str) -> Iterator[None]:
+    def _translate_errors(self, verb: str) -> Iterator[None]:
         """Convert SQLite and file system errors to `JournalLost`."""
         try:
             yield
         except (sqlite3.Error, OSError) as error:
-            raise self._failed(verb, error) from error
+            raise self._journal_error(verb, error) from error
 
-    def _failed(self, verb: str, error: sqlite3.Error | OSError) -> JournalLost:
-        return JournalLost(f"the journal {self.path} cannot be {verb}: {_plainly(error)} {SAFE}")
+    def _journal_error(self, verb: str, error: sqlite3.Error | OSError) -> JournalLost:
+        return JournalLost(
+            f"the journal {self.path} cannot be {verb}: {_explain_error(error)} "
+            f"{JOURNAL_FAILURE_ADVICE}"
+        )
 
 
-def _plainly(error: sqlite3.Error | OSError) -> str:
+def _explain_error(error: sqlite3.Error | OSError) -> str:
     """Return the likely cause of a SQLite or file system error and how to fix it."""
     text = str(error).lower()
     if "malformed" in text or "not a database" in text:

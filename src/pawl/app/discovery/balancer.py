@@ -10,15 +10,15 @@ from typing import Any
 import msgspec
 
 from pawl.adapters.balancer import configfile
-from pawl.app.discovery.hosts import Machine
+from pawl.app.discovery.hosts import DiscoveredHost
 from pawl.model.endpoints import LOOPBACK, host_and_port
-from pawl.model.facts.survey import ApiSeen, HostSeen, Survey
-from pawl.model.settings.config import named
+from pawl.model.facts.survey import ApiSurvey, Survey, SurveyedHost
+from pawl.model.settings.config import sanitize_cluster_name
 from pawl.model.settings.load_balancer import LoadBalancerConfig
 
-AWS = re.compile(r"\.elb\.([a-z0-9-]+\.)?amazonaws\.com(\.cn)?$")
+AWS_HOSTNAME = re.compile(r"\.elb\.([a-z0-9-]+\.)?amazonaws\.com(\.cn)?$")
 """Matches the DNS suffix of AWS load balancers. NLB names have `elb` before the region."""
-READYZ = (
+READYZ_HINT = (
     "if its health check uses /readyz, set `load_balancer: {kind: health}` and run the API servers "
     "with --shutdown-delay-duration, so that they stop receiving traffic before they shut down"
 )
@@ -29,31 +29,35 @@ UNKNOWN_CHECK = (
     "load_balancer.health_check and load_balancer.detection_time (interval times threshold)"
 )
 
-PROXY_NOTICES = 30.0
+PROXY_DETECTION_SECONDS = 30.0
 """Time that kubespray's node-local HAProxy needs to detect that an API server has recovered: two
 checks, 15 s apart (v2.31, roles/kubernetes/node/templates/loadbalancer). The nginx variant needs 10
 s."""
 
 
-def endpoint_of(server: str, api: ApiSeen) -> str:
+def endpoint_of(server: str, api: ApiSurvey) -> str:
     """Return the URL that clients use to reach the Kubernetes API.
 
     This is the kubeconfig's `server`, unless that points at a single control plane node. In that
     case it is kubeadm's controlPlaneEndpoint, if one is set.
     """
     node_addresses = {a for n in api.nodes for a in (n.address, n.name)}
-    shared_host, port = host_and_port(api.common)
+    shared_host, port = host_and_port(api.control_plane_endpoint)
     if host_and_port(server)[0] not in node_addresses or shared_host in (
         "",
         *node_addresses,
         *LOOPBACK,
     ):
         return server
-    return f"https://{api.common}" if port else f"https://{api.common}:6443"
+    return (
+        f"https://{api.control_plane_endpoint}"
+        if port
+        else f"https://{api.control_plane_endpoint}:6443"
+    )
 
 
-def balancer_of(
-    survey: Survey, planes: Sequence[Machine], given: tuple[str, str] | None
+def detect_load_balancer(
+    survey: Survey, planes: Sequence[DiscoveredHost], given: tuple[str, str] | None
 ) -> tuple[dict[str, Any], dict[str, Any], list[str]]:
     """Derive the API endpoint and load balancer settings for pawl.yaml.
 
@@ -83,15 +87,25 @@ def balancer_of(
         if plane.address in endpoint_names or plane.name == name or is_same_host:
             if len(planes) == 1:
                 return api, {}, []
-            if _proxied(survey, planes):
-                return api, {"load_balancer": {"kind": "local", "detection_time": PROXY_NOTICES}}, [
-                    "each node reaches the API through its own local proxy. Clients that connect "
-                    f"directly to {plane.name} will see downtime while it is upgraded"
-                ]  # fmt: skip
-            return api, {}, [
-                f"no load balancer: the API endpoint is {plane.name} itself, so clients will see "
-                "downtime while it is upgraded"
-            ]  # fmt: skip
+            if _uses_local_proxies(survey, planes):
+                return (
+                    api,
+                    {"load_balancer": {"kind": "local", "detection_time": PROXY_DETECTION_SECONDS}},
+                    [
+                        "each node reaches the API through its own local proxy. Clients that "
+                        "connect "
+                        f"directly to {plane.name} will see downtime while it is upgraded"
+                    ],
+                )
+            return (
+                api,
+                {},
+                [
+                    f"no load balancer: the API endpoint is {plane.name} itself, so clients will "
+                    "see "
+                    "downtime while it is upgraded"
+                ],
+            )
         if plane.seen and (virtual_ips := endpoint_names & set(plane.seen.addresses)):
             vip_managers = {p.seen.mover for p in planes if p.seen}
             vip_settings = (
@@ -102,50 +116,69 @@ def balancer_of(
             vip_settings = vip_settings if all(vip_settings.values()) else {}
             if (endpoint_port or 443) != port or _socket_and_backend(plane.seen, planes, port)[1]:
                 check, notes = _health_check(plane.seen, planes, port)
-                return api, {"load_balancer": {"kind": "health", **vip_settings, **check}}, [
-                    f"clients reach the API at the virtual IP {name}, currently on {plane.name}, "
-                    "through the load balancer on that control plane node",
-                    *notes,
-                ]  # fmt: skip
+                return (
+                    api,
+                    {"load_balancer": {"kind": "health", **vip_settings, **check}},
+                    [
+                        f"clients reach the API at the virtual IP {name}, currently on "
+                        f"{plane.name}, "
+                        "through the load balancer on that control plane node",
+                        *notes,
+                    ],
+                )
             if vip_settings:
-                return api, {"load_balancer": {"kind": "address", **vip_settings}}, [
-                    f"clients reach the API at the virtual IP {name}, currently on {plane.name}. "
-                    "It moves to another control plane node before an API server stops, which "
-                    "closes open connections"
-                ]  # fmt: skip
-            return api, {}, [
-                f"the API endpoint {name} is a virtual IP that moves between control plane "
-                f"nodes (currently on {plane.name}); {READYZ}"
-            ]  # fmt: skip
-    section, blocker = _haproxy(seen, planes, port) if seen else ({}, "")
+                return (
+                    api,
+                    {"load_balancer": {"kind": "address", **vip_settings}},
+                    [
+                        f"clients reach the API at the virtual IP {name}, currently on "
+                        f"{plane.name}. "
+                        "It moves to another control plane node before an API server stops, which "
+                        "closes open connections"
+                    ],
+                )
+            return (
+                api,
+                {},
+                [
+                    f"the API endpoint {name} is a virtual IP that moves between control plane "
+                    f"nodes (currently on {plane.name}); {READYZ_HINT}"
+                ],
+            )
+    section, blocker = _haproxy_settings(seen, planes, port) if seen else ({}, "")
     if seen is None or blocker:
         blocker = blocker or survey.silent.get(address, "the host could not be inspected")
-        if AWS.search(name):
+        if AWS_HOSTNAME.search(name):
             blocker = "configure it as `aws-nlb` or `aws-elb` to enable that; see docs/aws.md"
         advice = ""
-        if address in survey.silent and not AWS.search(name):
+        if address in survey.silent and not AWS_HOSTNAME.search(name):
             advice = ". If it is HAProxy, give pawl SSH access to it and run `pawl init --force`"
         if seen and seen.balancer_file:
             advice = ". Fix that and run `pawl init --force`, so that pawl can drain them"
         check, notes = _health_check(seen, planes, port)
-        return api, {"load_balancer": {"kind": "health", **check}}, [
-            f"pawl cannot drain API servers from the load balancer {address} ({blocker}){advice}",
-            *notes,
-        ]  # fmt: skip
-    name = given[0] if given else named(seen.name)
+        return (
+            api,
+            {"load_balancer": {"kind": "health", **check}},
+            [
+                f"pawl cannot drain API servers from the load balancer {address} "
+                f"({blocker}){advice}",
+                *notes,
+            ],
+        )
+    name = given[0] if given else sanitize_cluster_name(seen.name)
     if name in {p.name for p in planes}:
         name = f"{name}-lb"
     host = {"name": name, "address": address, "roles": ["load-balancer"]}
     notes = [
         f"{seen.mover} may move {address} to another host. pawl drains API servers only from the "
         f"HAProxy on {name}, which currently holds the address"
-    ]  # fmt: skip
+    ]
     sections = {"hosts": [host], "load_balancer": {"host": name, **section}}
     return api, sections, notes if seen.mover else []
 
 
 def _health_check(
-    seen: HostSeen | None, planes: Sequence[Machine], port: int
+    seen: SurveyedHost | None, planes: Sequence[DiscoveredHost], port: int
 ) -> tuple[dict[str, Any], list[str]]:
     """Return the settings and notes for the health check of an HAProxy that pawl cannot drain."""
     backend = _socket_and_backend(seen, planes, port)[1] if seen else ""
@@ -169,7 +202,7 @@ def _health_check(
     return settings, [note]
 
 
-def _proxied(survey: Survey, planes: Sequence[Machine]) -> bool:
+def _uses_local_proxies(survey: Survey, planes: Sequence[DiscoveredHost]) -> bool:
     """Return whether all nodes outside the control plane reach the API through localhost."""
     control_plane_addresses = {p.address for p in planes}
     api_hosts = [
@@ -180,7 +213,9 @@ def _proxied(survey: Survey, planes: Sequence[Machine]) -> bool:
     return bool(api_hosts) and all(name in LOOPBACK for name in api_hosts)
 
 
-def _haproxy(seen: HostSeen, planes: Sequence[Machine], port: int) -> tuple[dict[str, str], str]:
+def _haproxy_settings(
+    seen: SurveyedHost, planes: Sequence[DiscoveredHost], port: int
+) -> tuple[dict[str, str], str]:
     """Return the non-default `load_balancer` settings for a host's HAProxy, and a blocker.
 
     The blocker explains why pawl cannot control this HAProxy. It is empty if pawl can.
@@ -199,7 +234,9 @@ def _haproxy(seen: HostSeen, planes: Sequence[Machine], port: int) -> tuple[dict
     return {key: value for key, value in found.items() if value != defaults[key]}, ""
 
 
-def _socket_and_backend(seen: HostSeen, planes: Sequence[Machine], port: int) -> tuple[str, str]:
+def _socket_and_backend(
+    seen: SurveyedHost, planes: Sequence[DiscoveredHost], port: int
+) -> tuple[str, str]:
     """Return the path of HAProxy's admin socket and the name of its API server backend.
 
     Either value is empty if the host's HAProxy configuration does not define it.

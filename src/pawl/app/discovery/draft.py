@@ -6,17 +6,17 @@ from typing import Any
 
 import msgspec
 
-from pawl.app.discovery.balancer import balancer_of
-from pawl.app.discovery.etcd import with_one_etcd
-from pawl.app.discovery.hosts import machines
-from pawl.app.discovery.layout import layout_of
-from pawl.app.discovery.owners import HELPS
+from pawl.app.discovery.balancer import detect_load_balancer
+from pawl.app.discovery.etcd import select_main_etcd
+from pawl.app.discovery.hosts import discover_hosts
+from pawl.app.discovery.layout import detect_layout
+from pawl.app.discovery.owners import READ_ONLY_COMMAND_HINTS
 from pawl.model.endpoints import host_and_port
 from pawl.model.errors import Refused
 from pawl.model.facts.survey import Survey
-from pawl.model.plural import some
-from pawl.model.settings.config import named
-from pawl.model.text import line
+from pawl.model.plural import abbreviate
+from pawl.model.settings.config import sanitize_cluster_name
+from pawl.model.text import single_line
 
 
 class Draft(msgspec.Struct, frozen=True, kw_only=True):
@@ -32,7 +32,7 @@ class Draft(msgspec.Struct, frozen=True, kw_only=True):
     etcd_files: tuple[str, str, str]
 
 
-def draft(survey: Survey, balancer: tuple[str, str] | None = None) -> Draft:
+def draft_config(survey: Survey, balancer: tuple[str, str] | None = None) -> Draft:
     """Return a pawl.yaml for the cluster, without the `ssh` and `backup` sections.
 
     Args:
@@ -42,7 +42,7 @@ def draft(survey: Survey, balancer: tuple[str, str] | None = None) -> Draft:
     Raises:
         Refused: pawl cannot upgrade this cluster. The error lists every reason.
     """
-    hosts, etcd_errors, etcd_notes = with_one_etcd(machines(survey))
+    hosts, etcd_errors, etcd_notes = select_main_etcd(discover_hosts(survey))
     control_planes = [m for m in hosts if "control-plane" in m.roles]
     servers = [(m, p) for m in control_planes if (p := m.runs("kube-apiserver"))]
     if not servers:
@@ -50,12 +50,13 @@ def draft(survey: Survey, balancer: tuple[str, str] | None = None) -> Draft:
             "no host runs kube-apiserver as a static pod or a systemd unit, so the control plane "
             "is managed externally"
         )
-        raise Refused([reason, *HELPS])
-    layout, reasons = layout_of(hosts)
+        raise Refused([reason, *READ_ONLY_COMMAND_HINTS])
+    layout, reasons = detect_layout(hosts)
     reasons = [*etcd_errors, *reasons]
-    mismatched = [m for m in hosts if m.stranger]
+    mismatched = [m for m in hosts if m.mismatched_hostname]
     reasons += [
-        f"node {m.name} reports the address of {m.stranger}, which is {' and '.join(m.roles)}. If "
+        f"node {m.name} reports the address of {m.mismatched_hostname}, which is "
+        f"{' and '.join(m.roles)}. If "
         f"that is the same host, start its kubelet with --hostname-override={m.name}, or list the "
         "hosts yourself (--hosts)"
         for m in mismatched
@@ -72,8 +73,8 @@ def draft(survey: Survey, balancer: tuple[str, str] | None = None) -> Draft:
     directories = {p.settings.data_dir if p.settings else p.flag("--data-dir") for p in members}
     data_dir = directories.pop() if len(directories) == 1 else ""
     if reasons:
-        raise Refused([*reasons, *HELPS])
-    api, sections, notes = balancer_of(survey, control_planes, balancer)
+        raise Refused([*reasons, *READ_ONLY_COMMAND_HINTS])
+    api, sections, notes = detect_load_balancer(survey, control_planes, balancer)
     notes += etcd_notes
     port = host_and_port(server.flag("--etcd-servers").split(",")[0])[1] or 2379
     etcd = {"ca": "pki/etcd-ca.crt", "cert": "pki/etcd-client.crt", "key": "pki/etcd-client.key"}
@@ -83,7 +84,7 @@ def draft(survey: Survey, balancer: tuple[str, str] | None = None) -> Draft:
             "some hosts use Debian packages and others RPM; pawl supports one format per cluster"
         )
     if mismatched:
-        pairs = some([f"{m.name} is {m.stranger}" for m in mismatched])
+        pairs = abbreviate([f"{m.name} is {m.mismatched_hostname}" for m in mismatched])
         notes.append(f"these nodes were matched to hosts by their reported address only: {pairs}")
     unreachable = [m.name for m in hosts if m.seen is None]
     if unreachable:
@@ -94,7 +95,7 @@ def draft(survey: Survey, balancer: tuple[str, str] | None = None) -> Draft:
         notes.append("all workers are in one pool; set `pool` on some to upgrade them separately")
     return Draft(
         config={
-            "cluster": named(survey.cluster),
+            "cluster": sanitize_cluster_name(survey.cluster),
             "hosts": [{"name": m.name, "address": m.address, "roles": list(m.roles)} for m in hosts]
             + sections.pop("hosts", []),
             "etcd": etcd
@@ -105,7 +106,7 @@ def draft(survey: Survey, balancer: tuple[str, str] | None = None) -> Draft:
             **({"layout": layout} if layout else {}),
             **({"artifacts": {"package_format": "rpm"}} if any(uses_rpm[:1]) else {}),
         },
-        notes=tuple(map(line, notes)),
+        notes=tuple(map(single_line, notes)),
         etcd_host=host.address,
         etcd_files=(files[0], files[1], files[2]),
     )

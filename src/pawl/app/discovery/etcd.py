@@ -10,14 +10,16 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from pawl.app.discovery.hosts import Machine
+from pawl.app.discovery.hosts import DiscoveredHost
 from pawl.model.endpoints import host_and_port
-from pawl.model.facts.survey import ProgramSeen
+from pawl.model.facts.survey import SurveyedComponent
 
-URLS = "--listen-client-urls"
+CLIENT_URLS_FLAG = "--listen-client-urls"
 
 
-def with_one_etcd(hosts: Sequence[Machine]) -> tuple[list[Machine], list[str], list[str]]:
+def select_main_etcd(
+    hosts: Sequence[DiscoveredHost],
+) -> tuple[list[DiscoveredHost], list[str], list[str]]:
     """Drop every etcd instance that the API servers' `--etcd-servers` flag does not refer to.
 
     Returns:
@@ -30,18 +32,19 @@ def with_one_etcd(hosts: Sequence[Machine]) -> tuple[list[Machine], list[str], l
         if (server := m.runs("kube-apiserver"))
         for port in _ports(server, "--etcd-servers")
     }
-    filtered: list[Machine] = []
+    filtered: list[DiscoveredHost] = []
     reasons: list[str] = []
     hosts_by_unit: dict[str, list[str]] = {}
     for machine in hosts:
         seen = machine.seen
         instances = [p for p in seen.programs if p.component == "etcd"] if seen else []
         if seen and "etcd" in machine.roles and len(instances) > 1:
-            matching = [p for p in instances if _ports(p, URLS) & api_etcd_ports]
+            matching = [p for p in instances if _ports(p, CLIENT_URLS_FLAG) & api_etcd_ports]
             if len(matching) != 1:
                 units = " and ".join(p.unit for p in instances)
                 reasons.append(
-                    f"{machine.name} runs {units}, and their {URLS} do not identify which instance "
+                    f"{machine.name} runs {units}, and their {CLIENT_URLS_FLAG} do not identify "
+                    "which instance "
                     "the API servers use in --etcd-servers"
                 )
             secondary = [p for p in instances if p is not (matching or instances)[0]]
@@ -59,5 +62,5 @@ def with_one_etcd(hosts: Sequence[Machine]) -> tuple[list[Machine], list[str], l
     return filtered, reasons, notes
 
 
-def _ports(program: ProgramSeen, flag: str) -> set[int]:
+def _ports(program: SurveyedComponent, flag: str) -> set[int]:
     return {host_and_port(url)[1] or 2379 for url in program.flag(flag).split(",") if url}

@@ -11,32 +11,32 @@ import msgspec
 
 from pawl.model.endpoints import LOOPBACK, host_and_port
 from pawl.model.errors import Unreachable
-from pawl.model.facts.survey import HostSeen, ProgramSeen, Survey
+from pawl.model.facts.survey import Survey, SurveyedComponent, SurveyedHost
 from pawl.model.settings.config import CLUSTER_NAME
 from pawl.model.settings.machines import Role
 
-ORDER: tuple[Role, ...] = ("control-plane", "etcd", "worker")
+ROLE_ORDER: tuple[Role, ...] = ("control-plane", "etcd", "worker")
 
 
-class Machine(msgspec.Struct, frozen=True, kw_only=True):
+class DiscoveredHost(msgspec.Struct, frozen=True, kw_only=True):
     """A discovered host: its name in pawl.yaml, its roles and its components.
 
-    `stranger` is the host's own hostname if that does not match the node name, so that only the
-    address reported by a kubelet links the node to this host.
+    `mismatched_hostname` is the host's own hostname if that does not match the node name, so that
+    only the address reported by a kubelet links the node to this host.
     """
 
     name: str
     address: str
     roles: tuple[Role, ...]
-    seen: HostSeen | None
-    stranger: str = ""
+    seen: SurveyedHost | None
+    mismatched_hostname: str = ""
 
-    def runs(self, component: str) -> ProgramSeen | None:
+    def runs(self, component: str) -> SurveyedComponent | None:
         """Return a component's details, or None if it is absent or the host was not inspected."""
-        return self.seen.of(component) if self.seen else None
+        return self.seen.component(component) if self.seen else None
 
 
-def machines(survey: Survey) -> list[Machine]:
+def discover_hosts(survey: Survey) -> list[DiscoveredHost]:
     """Return all hosts of the cluster, control plane hosts first.
 
     A control plane host gets the address that its API server advertises. Certificates and etcd use
@@ -45,9 +45,9 @@ def machines(survey: Survey) -> list[Machine]:
     Raises:
         Unreachable: A control plane host or an etcd host could not be inspected.
     """
-    advertised, etcd_addresses = _announced(survey), _asked(survey)
-    found: list[Machine] = []
-    non_node_hosts = {a: survey.hosts.get(a) for a in others(survey)}
+    advertised, etcd_addresses = _advertised_addresses(survey), _etcd_addresses(survey)
+    found: list[DiscoveredHost] = []
+    non_node_hosts = {a: survey.hosts.get(a) for a in non_node_addresses(survey)}
     for node in survey.api.nodes:
         aliases = {
             a for a, seen in non_node_hosts.items() if seen and node.address in seen.addresses
@@ -57,9 +57,19 @@ def machines(survey: Survey) -> list[Machine]:
         roles = _roles(is_control_plane, bool(node_names & etcd_addresses)) or ("worker",)
         seen = survey.hosts.get(node.address)
         address = min(aliases & advertised, default=node.address)
-        hostname = seen.name if seen and not (node.control_plane or _is(seen, node.name)) else ""
+        hostname = (
+            seen.name
+            if seen and not (node.control_plane or _matches_node_name(seen, node.name))
+            else ""
+        )
         found.append(
-            Machine(name=node.name, address=address, roles=roles, seen=seen, stranger=hostname)
+            DiscoveredHost(
+                name=node.name,
+                address=address,
+                roles=roles,
+                seen=seen,
+                mismatched_hostname=hostname,
+            )
         )
         non_node_hosts = {a: seen for a, seen in non_node_hosts.items() if a not in aliases}
     names = {m.name for m in found}
@@ -68,7 +78,7 @@ def machines(survey: Survey) -> list[Machine]:
         name = address if name in names else name
         names.add(name)
         roles = _roles(address in advertised, address in etcd_addresses)
-        found.append(Machine(name=name, address=address, roles=roles, seen=seen))
+        found.append(DiscoveredHost(name=name, address=address, roles=roles, seen=seen))
     for machine in found:
         if machine.seen is None and machine.roles != ("worker",):
             external_etcd_hint = (
@@ -80,21 +90,21 @@ def machines(survey: Survey) -> list[Machine]:
                 f"{survey.silent.get(machine.address, 'no connection was attempted')}"
                 f"{external_etcd_hint if machine.roles == ('etcd',) else ''}"
             )
-    return sorted(found, key=lambda m: ORDER.index(m.roles[0]))
+    return sorted(found, key=lambda m: ROLE_ORDER.index(m.roles[0]))
 
 
-def others(survey: Survey) -> tuple[str, ...]:
+def non_node_addresses(survey: Survey) -> tuple[str, ...]:
     """Return the API server and etcd member addresses that do not match any Node."""
     known = {a for n in survey.api.nodes for a in (n.address, n.name)}
-    return tuple(sorted((_announced(survey) | _asked(survey)) - known))
+    return tuple(sorted((_advertised_addresses(survey) | _etcd_addresses(survey)) - known))
 
 
-def _is(seen: HostSeen, node: str) -> bool:
+def _matches_node_name(seen: SurveyedHost, node: str) -> bool:
     """Return whether the hostname or the kubelet's override matches a node name.
 
     Either name may have a domain suffix, which cloud providers often add.
     """
-    kubelet = seen.of("kubelet")
+    kubelet = seen.component("kubelet")
     names = (seen.name, kubelet.flag("--hostname-override") if kubelet else "")
     return any(
         name.lower() in (node, node.partition(".")[0]) or name.lower().partition(".")[0] == node
@@ -102,23 +112,23 @@ def _is(seen: HostSeen, node: str) -> bool:
     )
 
 
-def _roles(plane: bool, member: bool) -> tuple[Role, ...]:
-    assigned: dict[Role, bool] = {"control-plane": plane, "etcd": member}
+def _roles(is_control_plane: bool, is_etcd: bool) -> tuple[Role, ...]:
+    assigned: dict[Role, bool] = {"control-plane": is_control_plane, "etcd": is_etcd}
     return tuple(role for role, has in assigned.items() if has)
 
 
-def _announced(survey: Survey) -> set[str]:
+def _advertised_addresses(survey: Survey) -> set[str]:
     """Return the addresses that the API servers advertise."""
     return {host_and_port(server)[0] for server in survey.api.servers} - {""}
 
 
-def _asked(survey: Survey) -> set[str]:
+def _etcd_addresses(survey: Survey) -> set[str]:
     """Return the etcd hostnames and addresses in the API servers' `--etcd-servers` flags."""
-    announced = _announced(survey)
+    announced = _advertised_addresses(survey)
     planes = announced | {n.address for n in survey.api.nodes if n.control_plane}
     found: set[str] = set()
     for address in planes & set(survey.hosts):
-        server = survey.hosts[address].of("kube-apiserver")
+        server = survey.hosts[address].component("kube-apiserver")
         for url in server.flag("--etcd-servers").split(",") if server else ():
             name, _ = host_and_port(url)
             found.add(address if name in LOOPBACK else name)

@@ -10,8 +10,8 @@ from typing import Any
 import msgspec
 
 from pawl.adapters.hosts.reader import components_of
-from pawl.app.discovery.hosts import Machine
-from pawl.model.facts.survey import ProgramSeen
+from pawl.app.discovery.hosts import DiscoveredHost
+from pawl.model.facts.survey import SurveyedComponent
 from pawl.model.settings.layout import KUBEADM_FLAGS, STATIC_PODS, LayoutConfig
 
 KUBESPRAY_ARGS = "KUBELET_ARGS"
@@ -19,7 +19,7 @@ KUBESPRAY_ARGS = "KUBELET_ARGS"
 level (kubespray v2.31, roles/kubernetes/node/templates/kubelet.env.v1beta1.j2)."""
 
 
-def layout_of(hosts: Sequence[Machine]) -> tuple[dict[str, Any], list[str]]:
+def detect_layout(hosts: Sequence[DiscoveredHost]) -> tuple[dict[str, Any], list[str]]:
     """Return the non-default `layout` settings and an error for each unsupported installation."""
     components = [
         (m, p)
@@ -36,10 +36,10 @@ def layout_of(hosts: Sequence[Machine]) -> tuple[dict[str, Any], list[str]]:
         if role in m.roles and m.seen and not m.runs(component)
     ]
     if not pods:
-        layout, reasons = _units(components)
+        layout, reasons = _systemd_layout(components)
         return layout, [*missing, *reasons]
     manifests = sorted({m.seen.manifests for m, _ in pods if m.seen})
-    programs, reasons = _programs(components)
+    programs, reasons = _program_overrides(components)
     if len(manifests) > 1:
         reasons.append(f"the hosts use different static pod directories: {', '.join(manifests)}")
     default = LayoutConfig().manifests
@@ -49,8 +49,8 @@ def layout_of(hosts: Sequence[Machine]) -> tuple[dict[str, Any], list[str]]:
     return {"kind": "kubeadm", **overrides}, [*missing, *reasons]
 
 
-def _programs(
-    seen: Sequence[tuple[Machine, ProgramSeen]],
+def _program_overrides(
+    seen: Sequence[tuple[DiscoveredHost, SurveyedComponent]],
 ) -> tuple[dict[str, dict[str, str]], list[str]]:
     """Return `layout.programs` entries for the components that differ from a kubeadm install.
 
@@ -64,8 +64,12 @@ def _programs(
             if program.component != component:
                 continue
             try:
-                unpackaged = machine.seen is not None and machine.seen.loose
-                entry = _plain(program) if _is_other(program, unpackaged) else {}
+                unpackaged = machine.seen is not None and machine.seen.unpackaged
+                entry = (
+                    _standalone_binary_entry(program)
+                    if _needs_override(program, unpackaged)
+                    else {}
+                )
             except ValueError as error:
                 where = f"{component} on {machine.name} (unit {program.unit})"
                 reasons.append(f"{where}: {error}")
@@ -90,7 +94,7 @@ def _programs(
     return found, reasons
 
 
-def _is_other(program: ProgramSeen, loose: bool) -> bool:
+def _needs_override(program: SurveyedComponent, loose: bool) -> bool:
     """Return whether a component is neither a static pod nor a kubelet from an OS package.
 
     `loose` is true if no OS package owns the kubelet binary.
@@ -100,7 +104,7 @@ def _is_other(program: ProgramSeen, loose: bool) -> bool:
     return bool(program.unit) and not packaged
 
 
-def _plain(program: ProgramSeen) -> dict[str, str]:
+def _standalone_binary_entry(program: SurveyedComponent) -> dict[str, str]:
     """Return the `layout.programs` entry for a systemd unit that starts a standalone binary.
 
     Raises:
@@ -124,7 +128,7 @@ def _plain(program: ProgramSeen) -> dict[str, str]:
     if name == "etcd":
         return {"file": start[0], **_editable_etcd_settings(program), **unit}
     if len(program.files) != 1 or any(not word.startswith("$") for word in start[1:]):
-        raise ValueError(_in_one_file(program))
+        raise ValueError(_environment_file_instructions(program))
     if len(variables) == 1:
         variable = variables[0]
     elif KUBESPRAY_ARGS in variables:
@@ -137,7 +141,7 @@ def _plain(program: ProgramSeen) -> dict[str, str]:
     return {"file": start[0], "flags": program.files[0], "variable": variable, **unit}
 
 
-def _editable_etcd_settings(program: ProgramSeen) -> dict[str, str]:
+def _editable_etcd_settings(program: SurveyedComponent) -> dict[str, str]:
     """Return the environment file and variable in which pawl may edit etcd's settings.
 
     pawl reads all of etcd's sources anyway, so a unit without such a file is supported too.
@@ -153,7 +157,7 @@ def _editable_etcd_settings(program: ProgramSeen) -> dict[str, str]:
     return {"flags": file, "variable": variable}
 
 
-def _in_one_file(program: ProgramSeen) -> str:
+def _environment_file_instructions(program: SurveyedComponent) -> str:
     """Return instructions for moving a systemd unit's flags into a single environment file."""
     start, file = program.start, f"/etc/{program.component}.env"
     return (
@@ -165,12 +169,14 @@ def _in_one_file(program: ProgramSeen) -> str:
     )
 
 
-def _units(seen: Sequence[tuple[Machine, ProgramSeen]]) -> tuple[dict[str, str], list[str]]:
+def _systemd_layout(
+    seen: Sequence[tuple[DiscoveredHost, SurveyedComponent]],
+) -> tuple[dict[str, str], list[str]]:
     found: dict[str, str] = {}
     reasons: list[str] = []
     for machine, program in seen:
         try:
-            parts = dict(_unit(program))
+            parts = dict(_unit_settings(program))
         except ValueError as error:
             reasons.append(f"{program.component} on {machine.name} (unit {program.unit}): {error}")
             continue
@@ -184,7 +190,7 @@ def _units(seen: Sequence[tuple[Machine, ProgramSeen]]) -> tuple[dict[str, str],
     return {key: value for key, value in found.items() if value != defaults[key]}, reasons
 
 
-def _unit(program: ProgramSeen) -> Iterator[tuple[str, str]]:
+def _unit_settings(program: SurveyedComponent) -> Iterator[tuple[str, str]]:
     """Yield the `layout` settings that describe a systemd unit, as (key, value) pairs.
 
     Raises:
@@ -199,7 +205,7 @@ def _unit(program: ProgramSeen) -> Iterator[tuple[str, str]]:
         )
     variables = [word.strip("${}") for word in start[1:] if word.startswith("$")]
     if len(start) != 2 or len(variables) != 1 or len(program.files) != 1:
-        raise ValueError(_in_one_file(program))
+        raise ValueError(_environment_file_instructions(program))
     yield "root", start[0].removesuffix(ending)
     yield "flags_variable", variables[0]
     if name not in program.unit:

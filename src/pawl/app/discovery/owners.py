@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from pawl.model.facts.survey import NodeSeen
+from pawl.model.facts.survey import SurveyedNode
 
 OWNERS: tuple[tuple[str, str, str], ...] = (
     # (marker in the kubelet version, OS image, or node labels and annotations; tool; how to
@@ -28,7 +28,7 @@ OWNERS: tuple[tuple[str, str, str], ...] = (
     ("oke.oraclecloud.com/", "Oracle OKE", "`oci ce cluster update`, then its node pools"),
 )  # fmt: skip
 
-HELPS = (
+READ_ONLY_COMMAND_HINTS = (
     "pawl can still help. `pawl scan --to MINOR --kubeconfig FILE` lists objects and clients that "
     "the new minor version breaks",
     "`pawl watch-upgrade --kubeconfig FILE -- COMMAND` runs the other tool's upgrade and reports "
@@ -40,7 +40,7 @@ HELPS = (
 """Suggestions for pawl commands that need only a kubeconfig, or no cluster at all."""
 
 
-def owner_of(nodes: Sequence[NodeSeen]) -> tuple[str, str] | None:
+def detect_managing_tool(nodes: Sequence[SurveyedNode]) -> tuple[str, str] | None:
     """Return the name and upgrade method of the tool that manages the cluster, or None."""
     for marker, owner, upgrade_method in OWNERS:
         for node in nodes:

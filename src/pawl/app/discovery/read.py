@@ -13,32 +13,32 @@ import msgspec
 
 from pawl.adapters.deadlines import CONNECT_SECONDS
 from pawl.adapters.hosts.connection import Connections
-from pawl.adapters.hosts.forwarded import Forwarded
+from pawl.adapters.hosts.forwarded import SshTunnelTransport
 from pawl.adapters.hosts.inventory import Inventory
 from pawl.adapters.hosts.login import NotTrusted
-from pawl.adapters.hosts.reader import MOST
+from pawl.adapters.hosts.reader import MAX_FACTS_BYTES
 from pawl.adapters.hosts.survey import survey as look_at
 from pawl.adapters.kube.client import KubeClient
 from pawl.adapters.kube.survey import survey as ask_api
-from pawl.adapters.ways import directly
+from pawl.adapters.ways import default_transport
 from pawl.app.discovery.balancer import endpoint_of
-from pawl.app.discovery.draft import Draft, draft
-from pawl.app.discovery.hosts import others
-from pawl.app.discovery.owners import HELPS, owner_of
-from pawl.app.wiring import as_many_files_as_allowed
+from pawl.app.discovery.draft import Draft, draft_config
+from pawl.app.discovery.hosts import non_node_addresses
+from pawl.app.discovery.owners import READ_ONLY_COMMAND_HINTS, detect_managing_tool
+from pawl.app.wiring import raise_open_file_limit
 from pawl.model.endpoints import host_and_port
 from pawl.model.errors import ConfigError, Refused, Unreachable
-from pawl.model.facts.survey import HostSeen, Survey
+from pawl.model.facts.survey import Survey, SurveyedHost
 from pawl.model.settings.access import SshConfig
 from pawl.model.settings.machines import HostConfig
-from pawl.probes.kubeconfig import Context, current
+from pawl.probes.kubeconfig import Context, current_context
 
-API_SECONDS = 15.0
-HOST_SECONDS = 20.0
-HOSTS_AT_ONCE = 64
+API_TIMEOUT_SECONDS = 15.0
+HOST_TIMEOUT_SECONDS = 20.0
+MAX_CONCURRENT_HOSTS = 64
 
 
-class Found(msgspec.Struct, frozen=True, kw_only=True):
+class DiscoveryResult(msgspec.Struct, frozen=True, kw_only=True):
     """A draft pawl.yaml and the PEM contents of the etcd CA, client certificate and client key.
 
     `forward` is true if etcd or the Kubernetes API is not directly reachable from the workstation,
@@ -52,7 +52,7 @@ class Found(msgspec.Struct, frozen=True, kw_only=True):
 
 async def discover(
     kubeconfig: Path, ssh: SshConfig, cluster: str = "", balancer: tuple[str, str] | None = None
-) -> Found:
+) -> DiscoveryResult:
     """Inspect the cluster that a kubeconfig points to and return a draft pawl.yaml for it.
 
     Args:
@@ -65,9 +65,11 @@ async def discover(
         Refused: pawl cannot upgrade this cluster.
         ConfigError: An SSH host key is unknown, or the API endpoint does not resolve.
     """
-    context = current(kubeconfig)
-    as_many_files_as_allowed()
-    connections = Connections(ssh, _Anywhere(()), MOST, login=HOST_SECONDS)
+    context = current_context(kubeconfig)
+    raise_open_file_limit()
+    connections = Connections(
+        ssh, _AddressInventory(()), MAX_FACTS_BYTES, login_timeout=HOST_TIMEOUT_SECONDS
+    )
     try:
         return await _discover(connections, context, ssh, cluster, balancer)
     finally:
@@ -80,22 +82,25 @@ async def _discover(
     ssh: SshConfig,
     cluster: str,
     balancer: tuple[str, str] | None,
-) -> Found:
-    forward = not await _takes_connections(*host_and_port(context.cluster.server))
-    transport = partial(Forwarded, connections) if forward else directly
-    client = KubeClient(context.path, "", API_SECONDS, way=transport)
+) -> DiscoveryResult:
+    forward = not await _accepts_connections(*host_and_port(context.cluster.server))
+    transport = partial(SshTunnelTransport, connections) if forward else default_transport
+    client = KubeClient(context.path, "", API_TIMEOUT_SECONDS, transport_factory=transport)
     try:
         api = await ask_api(client)
     finally:
         await client.aclose()
-    if manager := owner_of(api.nodes):
+    if manager := detect_managing_tool(api.nodes):
         owner, upgrade_method = manager
         raise Refused(
-            [f"this cluster is managed by {owner}. Upgrade it with {upgrade_method}", *HELPS]
+            [
+                f"this cluster is managed by {owner}. Upgrade it with {upgrade_method}",
+                *READ_ONLY_COMMAND_HINTS,
+            ]
         )
     endpoint = endpoint_of(context.cluster.server, api)
     endpoint_host = host_and_port(endpoint)[0]
-    if not (resolved := await _resolved(endpoint_host)):
+    if not (resolved := await _resolve(endpoint_host)):
         problem = f"the API endpoint {endpoint_host} (kubeadm-config) does not resolve here"
         fix = f"add `ADDRESS {endpoint_host}` to /etc/hosts, as on the control plane nodes"
         raise ConfigError("pawl init", [f"{problem}: {fix}"])
@@ -109,22 +114,26 @@ async def _discover(
     balancer_address = (
         balancer[1] if balancer else next(iter(survey.endpoint_addresses), endpoint_host)
     )
-    survey = await _look(connections, ssh, survey, names, names, beside=balancer_address)
+    survey = await _inspect_hosts(
+        connections, ssh, survey, names, names, extra_address=balancer_address
+    )
     for _ in range(2):  # first API servers that are not Nodes, then their etcd members
-        survey = await _look(connections, ssh, survey, others(survey), names)
+        survey = await _inspect_hosts(connections, ssh, survey, non_node_addresses(survey), names)
     if not any(balancer_address in h.addresses for h in survey.hosts.values()):
-        survey = await _look(connections, ssh, survey, (balancer_address,), names, optional=True)
-    found = draft(survey, balancer)
+        survey = await _inspect_hosts(
+            connections, ssh, survey, (balancer_address,), names, optional=True
+        )
+    found = draft_config(survey, balancer)
     ca, certificate, key = [
-        await _file(connections, found.etcd_host, path) for path in found.etcd_files
+        await _read_pem(connections, found.etcd_host, path) for path in found.etcd_files
     ]
     member = next(h["address"] for h in found.config["hosts"] if "etcd" in h["roles"])
     port = found.config["etcd"].get("client_port", 2379)
-    forward = forward or not await _takes_connections(member, port)
-    return Found(draft=found, credentials=(ca, certificate, key), forward=forward)
+    forward = forward or not await _accepts_connections(member, port)
+    return DiscoveryResult(draft=found, credentials=(ca, certificate, key), forward=forward)
 
 
-async def _takes_connections(address: str, port: int) -> bool:
+async def _accepts_connections(address: str, port: int) -> bool:
     try:
         async with asyncio.timeout(CONNECT_SECONDS):
             _, writer = await asyncio.open_connection(address, port or 443)
@@ -134,68 +143,75 @@ async def _takes_connections(address: str, port: int) -> bool:
     return True
 
 
-class _Anywhere(Inventory):
+class _AddressInventory(Inventory):
     """An inventory for hosts that have no name yet. It uses each host's address as its name."""
 
     async def find(self, name: str) -> HostConfig:
         return HostConfig(name=name, address=name, roles=())
 
 
-async def _look(
+async def _inspect_hosts(
     connections: Connections,
     ssh: SshConfig,
-    seen: Survey,
+    survey: Survey,
     addresses: Iterable[str],
     names: dict[str, str],
     *,
     optional: bool = False,
-    beside: str = "",
+    extra_address: str = "",
 ) -> Survey:
     """Inspect hosts over SSH and return the survey with their results added.
 
     Args:
         connections: The SSH connection pool.
         ssh: The SSH settings, used in error messages.
-        seen: The survey so far. Hosts that it already covers are skipped.
+        survey: The survey so far. Hosts that it already covers are skipped.
         addresses: The hosts to inspect.
         names: Node names by address, used in error messages.
         optional: Record hosts with an untrusted key as unreachable instead of failing.
-        beside: An extra host whose untrusted key is reported only along with those of other hosts.
+        extra_address: An extra host whose untrusted key is reported only along with those of other
+            hosts.
 
     Raises:
         ConfigError: At least one SSH host key is untrusted. The error lists all of them.
     """
-    semaphore = asyncio.Semaphore(HOSTS_AT_ONCE)
-    pending = [a for a in addresses if a not in seen.hosts and a not in seen.silent]
+    semaphore = asyncio.Semaphore(MAX_CONCURRENT_HOSTS)
+    pending = [a for a in addresses if a not in survey.hosts and a not in survey.silent]
 
-    async def inspect_host(address: str) -> HostSeen | Unreachable:
+    async def inspect_host(address: str) -> SurveyedHost | Unreachable:
         async with semaphore:
             try:
-                return await look_at(connections, address, HOST_SECONDS)
+                return await look_at(connections, address, HOST_TIMEOUT_SECONDS)
             except Unreachable as error:
                 return error
 
     results = dict(zip(pending, await asyncio.gather(*map(inspect_host, pending)), strict=True))
     untrusted = {e.address: e for e in results.values() if isinstance(e, NotTrusted)}
     if untrusted and not optional:
-        if beside not in ("", *results) and isinstance(
-            extra := await inspect_host(beside), NotTrusted
+        if extra_address not in ("", *results) and isinstance(
+            extra := await inspect_host(extra_address), NotTrusted
         ):
-            untrusted[beside] = extra
-        raise ConfigError(ssh.known_hosts, _unknown(ssh, list(untrusted.values()), names))
-    hosts = {a: h for a, h in results.items() if isinstance(h, HostSeen)}
+            untrusted[extra_address] = extra
+        raise ConfigError(
+            ssh.known_hosts, _untrusted_key_errors(ssh, list(untrusted.values()), names)
+        )
+    hosts = {a: h for a, h in results.items() if isinstance(h, SurveyedHost)}
     unreachable = {a: str(e) for a, e in results.items() if isinstance(e, Unreachable)}
-    return msgspec.structs.replace(seen, hosts=seen.hosts | hosts, silent=seen.silent | unreachable)
+    return msgspec.structs.replace(
+        survey, hosts=survey.hosts | hosts, silent=survey.silent | unreachable
+    )
 
 
-def _unknown(ssh: SshConfig, strange: list[NotTrusted], names: dict[str, str]) -> list[str]:
+def _untrusted_key_errors(
+    ssh: SshConfig, untrusted: list[NotTrusted], names: dict[str, str]
+) -> list[str]:
     """Return an error per untrusted SSH host key, and instructions to verify keys out of band."""
     errors = [
         f"has {'a DIFFERENT' if e.other else 'no'} key for {names.get(e.address, e.name)} "
         f"({e.address}), which presents {e.shown}" + ("; was it rebuilt?" if e.other else "")
-        for e in strange
+        for e in untrusted
     ]
-    addresses = [e.address for e in strange]
+    addresses = [e.address for e in untrusted]
     argv = ["ssh", "-o", f"UserKnownHostsFile={ssh.known_hosts}"]
     argv += ["-p", str(ssh.port)] if ssh.port != 22 else []
     if ssh.jump and host_and_port(ssh.jump)[0] not in addresses:
@@ -209,7 +225,7 @@ def _unknown(ssh: SshConfig, strange: list[NotTrusted], names: dict[str, str]) -
     ]
 
 
-async def _resolved(name: str) -> tuple[str, ...]:
+async def _resolve(name: str) -> tuple[str, ...]:
     try:
         found = await asyncio.get_running_loop().getaddrinfo(name, None, type=socket.SOCK_STREAM)
     except OSError:
@@ -217,11 +233,11 @@ async def _resolved(name: str) -> tuple[str, ...]:
     return tuple(dict.fromkeys(str(address[0]) for *_, address in found))
 
 
-async def _file(connections: Connections, host: str, path: str) -> str:
-    result = await connections.run(host, ["cat", "--", path], timeout=HOST_SECONDS)
+async def _read_pem(connections: Connections, host: str, path: str) -> str:
+    result = await connections.run(host, ["cat", "--", path], timeout=HOST_TIMEOUT_SECONDS)
     if result.code or "-----BEGIN" not in result.out:
         raise Unreachable(
             f"cannot read the etcd client credentials in {path} on {host}: "
-            f"{result.said or 'it is not PEM'}"
+            f"{result.error_line or 'it is not PEM'}"
         )
     return result.out

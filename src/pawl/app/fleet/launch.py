@@ -8,28 +8,28 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from pawl.engine.identity import holder, lives_here
-from pawl.engine.run_journal import view_of
+from pawl.engine.identity import holder_identity, is_alive_locally
+from pawl.engine.run_journal import read_run_state
 from pawl.model.errors import PawlError
-from pawl.model.text import line
+from pawl.model.text import single_line
 from pawl.ports.lock import LocalLock
-from pawl.probes.process import detached
+from pawl.probes.process import start_detached
 
 if TYPE_CHECKING:  # Importing this module loads the entire upgrade engine.
     from pawl.app.cluster import Cluster
 
-LOG = "launched.log"
+LOG_FILE = "launched.log"
 """The file in the state directory that contains the output of the last launched process."""
-TOLD = 500
+LOG_EXCERPT_CHARS = 500
 """Number of characters from the end of the launch log that are shown in a status message."""
-NOTE = "launched"
+LAUNCH_FILE = "launched"
 """The file in the state directory that identifies the launched process, so that other processes can
 check whether it is alive. A run may wait for its maintenance window or measure a baseline before it
 writes to the journal. The file has one line per launch of the same plan, oldest first."""
-RESTS, RESTS_MOST = 60.0, 3600.0
+INITIAL_BACKOFF, MAX_BACKOFF = 60.0, 3600.0
 """Seconds to wait before relaunching a plan whose process exited early. The delay doubles each
 time."""
-TRIES = 8
+MAX_RECORDED_LAUNCHES = 8
 """Number of launches that are recorded, which is enough to reach the maximum backoff."""
 
 
@@ -46,36 +46,39 @@ class Launcher:
         self._fleet = fleet
         self._children: list[subprocess.Popen[bytes]] = []
 
-    def run(self, config: Path, state: Path, what: str) -> None:
+    def run(self, config: Path, state_dir: Path, plan_or_run: str) -> None:
         """Start a detached `pawl run` for a plan digest or run ID, unless a previously launched
         process is still alive.
 
         Raises:
             PawlError: The process could not be started.
         """
-        if self.lives(state):
+        if self.is_alive(state_dir):
             return
-        argv = [sys.executable, "-m", "pawl", "run", what, "--config", str(config)]
+        argv = [sys.executable, "-m", "pawl", "run", plan_or_run, "--config", str(config)]
         if self._fleet:
             argv += ["--fleet", str(self._fleet.resolve())]
         try:
-            earlier = _tries(state, what)
-            child = detached(argv, state / LOG)
+            earlier = _recorded_launches(state_dir, plan_or_run)
+            child = start_detached(argv, state_dir / LOG_FILE)
             self._children.append(child)
-            tries = [*earlier[1 - TRIES :], f"{holder(child.pid)} {what}"]
-            (state / NOTE).write_text("\n".join(tries))
+            tries = [
+                *earlier[1 - MAX_RECORDED_LAUNCHES :],
+                f"{holder_identity(child.pid)} {plan_or_run}",
+            ]
+            (state_dir / LAUNCH_FILE).write_text("\n".join(tries))
         except OSError as error:
             raise PawlError(f"pawl run could not be started: {error.strerror}") from error
 
-    def lives(self, state: Path) -> bool:
+    def is_alive(self, state_dir: Path) -> bool:
         """Return whether a launched process is alive, even if it is only waiting for a maintenance
         window."""
         # Reap exited children, because zombie processes would appear to be alive.
         self._children = [c for c in self._children if c.poll() is None]
-        return launched(state)
+        return has_launched_process(state_dir)
 
 
-def fallen(state: Path, since: float) -> str:
+def exited_process_output(state_dir: Path, since: float) -> str:
     """Return the last output of a process that was launched after `since` (Unix time) and has
     exited, or "" if there is no such process.
 
@@ -83,50 +86,55 @@ def fallen(state: Path, since: float) -> str:
     cause.
     """
     try:
-        if launched(state) or (state / NOTE).stat().st_mtime < since:
+        if has_launched_process(state_dir) or (state_dir / LAUNCH_FILE).stat().st_mtime < since:
             return ""
-        return line((state / LOG).read_text(errors="replace"))[-TOLD:] or "no output"
+        return (
+            single_line((state_dir / LOG_FILE).read_text(errors="replace"))[-LOG_EXCERPT_CHARS:]
+            or "no output"
+        )
     except OSError:
         return ""
 
 
-def rests(state: Path, plan: str) -> float:
+def backoff_until(state_dir: Path, plan: str) -> float:
     """Return the Unix time before which a plan must not be relaunched, or 0 if it has never been
     launched."""
-    if not (tries := len(_tries(state, plan))):
+    if not (tries := len(_recorded_launches(state_dir, plan))):
         return 0.0
-    return (state / NOTE).stat().st_mtime + min(RESTS * 2.0 ** (tries - 1), RESTS_MOST)
+    return (state_dir / LAUNCH_FILE).stat().st_mtime + min(
+        INITIAL_BACKOFF * 2.0 ** (tries - 1), MAX_BACKOFF
+    )
 
 
-def started(state: Path, run: str, operator: str) -> bool:
+def was_launched(state_dir: Path, run: str, operator: str) -> bool:
     """Return whether a `Launcher` started or resumed this run, rather than an operator in a
     shell."""
     try:
-        words = (state / NOTE).read_text().split()
+        words = (state_dir / LAUNCH_FILE).read_text().split()
     except (OSError, UnicodeDecodeError):
         return False
     return run in words or operator in words
 
 
-def _tries(state: Path, plan: str) -> list[str]:
+def _recorded_launches(state_dir: Path, plan: str) -> list[str]:
     """Return the lines of the launch file that belong to this plan."""
     try:
-        lines = (state / NOTE).read_text().splitlines()
+        lines = (state_dir / LAUNCH_FILE).read_text().splitlines()
     except (OSError, UnicodeDecodeError):
         return []
     return [line for line in lines if line.endswith(f" {plan}")]
 
 
-def driven(lock: LocalLock, run: str) -> bool:
+def has_live_runner(lock: LocalLock, run: str) -> bool:
     """Return whether a live process is executing this run, either locally or as a fleet worker.
 
     Without a shared database, a process on another host cannot be detected and counts as exited.
     """
     note = lock.read()
-    return lock.elsewhere() or (note.run == run and lives_here(note.holder))
+    return lock.is_held_in_fleet() or (note.run == run and is_alive_locally(note.holder))
 
 
-def at_work(cluster: Cluster) -> str:
+def active_run_notice(cluster: Cluster) -> str:
     """Return a notice if a run is currently changing the cluster, or "" otherwise.
 
     The notice keeps operators from mistaking the components that pawl stopped for an outage.
@@ -134,22 +142,22 @@ def at_work(cluster: Cluster) -> str:
     if not cluster.config.store and not Path(cluster.config.state).exists():
         return ""  # No run exists yet, and a read-only command must not create the journal.
     run = next(iter(cluster.journal.runs()), "")
-    if not run or not driven(cluster.lock, run):
+    if not run or not has_live_runner(cluster.lock, run):
         return ""
-    view = view_of(cluster.journal, run)
+    view = read_run_state(cluster.journal, run)
     if view.outcome:  # For example, the process is waiting for the next maintenance window.
         return ""
     steps = ", ".join(view.running) or "between two steps"
     return f"a pawl run is in progress ({steps}) and may have stopped components: `pawl runs`"
 
 
-def launched(state: Path) -> bool:
+def has_launched_process(state_dir: Path) -> bool:
     """Return whether a process that a local `Launcher` started for this cluster is still alive.
 
     Processes on other hosts are not detected; the lock and the Lease prevent concurrent runs.
     """
     try:
-        last = (state / NOTE).read_text().rpartition("\n")[2]
-        return lives_here(last.partition(" ")[0])
+        last = (state_dir / LAUNCH_FILE).read_text().rpartition("\n")[2]
+        return is_alive_locally(last.partition(" ")[0])
     except (OSError, UnicodeDecodeError):
         return False

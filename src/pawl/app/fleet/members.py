@@ -15,66 +15,73 @@ from anyio.lowlevel import checkpoint
 from msgspec.structs import replace
 
 from pawl.adapters.config.fleet import clusters_of
-from pawl.adapters.config.known import load_known
+from pawl.adapters.config.known import load_config_leniently
 from pawl.app import wiring
-from pawl.app.fleet.followed import Followed
-from pawl.app.fleet.launch import Launcher, driven, fallen, launched, rests, started
-from pawl.app.report import Doubt, against, brought
-from pawl.fleet.calendar import Entry, calendar
-from pawl.fleet.decide import Answer, Begin, Member, decide, may_go_first
-from pawl.fleet.lessons import lessons, teachers
+from pawl.app.fleet.followed import TrackedCluster
+from pawl.app.fleet.launch import (
+    Launcher,
+    backoff_until,
+    exited_process_output,
+    has_launched_process,
+    has_live_runner,
+    was_launched,
+)
+from pawl.app.report import PromotionBlocker, installing_runs, promotion_blocker
+from pawl.fleet.calendar import CalendarEntry, predict_calendar
+from pawl.fleet.decide import RolloutMember, StartDecision, StartNow, decide, is_canary_candidate
+from pawl.fleet.lessons import plan_features, select_canaries
 from pawl.model.errors import ConfigError, JournalLost, PawlError
 from pawl.model.plan import Plan
 from pawl.model.settings.fleet import Fleet, Wave
 from pawl.model.settings.schedule import Schedule
 from pawl.rules import approvals, hours
 from pawl.rules.forecast import forecast
-from pawl.rules.run_view import ENDED, WAITING, RunView
-from pawl.rules.standing import cut_off
-from pawl.rules.windows import shown
+from pawl.rules.run_view import ENDED, WAITING, RunState
+from pawl.rules.standing import orphaned_run_message
+from pawl.rules.windows import format_local_time
 
-GUESS = 3600.0
+DEFAULT_RUN_SECONDS = 3600.0
 """The assumed duration of a run when no cluster in the fleet has a plan yet."""
-Landed = dict[str, dict[str, Doubt | None]]
+PromotionBlockerCache = dict[str, dict[str, PromotionBlocker | None]]
 """Promotion blockers by the ID of a cluster's latest run, then by component. The key "" holds the
 blocker for the run as a whole."""
 
 
 @asynccontextmanager
-async def followed(fleet: Fleet) -> AsyncIterator[tuple[Followed, ...]]:
+async def open_tracked_clusters(fleet: Fleet) -> AsyncIterator[tuple[TrackedCluster, ...]]:
     """Open the journals of all clusters in a fleet, poll each once, and yield the clusters."""
-    clusters = tuple(Followed(file, name, fleet) for name, file in clusters_of(fleet).items())
+    clusters = tuple(TrackedCluster(file, name, fleet) for name, file in clusters_of(fleet).items())
     try:
         for cluster in clusters:
-            await cluster.look(time.time())
+            await cluster.poll(time.time())
         yield clusters
     finally:
         for cluster in clusters:
             await cluster.aclose()
 
 
-async def members(
+async def rollout_members(
     fleet: Fleet,
-    clusters: Iterable[Followed],
-    landed: Landed | None = None,
-    unread: dict[str, str] | None = None,
-) -> tuple[Member, ...]:
+    clusters: Iterable[TrackedCluster],
+    blocker_cache: PromotionBlockerCache | None = None,
+    unreadable: dict[str, str] | None = None,
+) -> tuple[RolloutMember, ...]:
     """Return the scheduler's view of each cluster, as of the last poll.
 
     Args:
         fleet: The fleet configuration.
         clusters: The tracked clusters.
-        landed: A cache of promotion blockers for repeated calls. Finding blockers requires building
-            run reports, which is slow and runs in a thread.
-        unread: If given, clusters with an unreadable journal count as failed, and their errors are
-            stored here instead of being raised. Do not start runs based on such a result.
+        blocker_cache: A cache of promotion blockers for repeated calls. Finding blockers requires
+            building run reports, which is slow and runs in a thread.
+        unreadable: If given, clusters with an unreadable journal count as failed, and their errors
+            are stored here instead of being raised. Do not start runs based on such a result.
 
     Raises:
         ConfigError: A cluster belongs to no wave, or `skip` names an unknown cluster.
         PawlError: The journal of a cluster that is not skipped cannot be read.
     """
-    now, landed = time.time(), {} if landed is None else landed
-    collected: list[Member] = []
+    now, blocker_cache = time.time(), {} if blocker_cache is None else blocker_cache
+    collected: list[RolloutMember] = []
     plans: dict[str, Plan] = {}
     done: dict[str, str] = {}
     problems = []
@@ -88,70 +95,80 @@ async def members(
             continue
         await checkpoint()  # Let the web UI serve requests in between.
         try:
-            member, plan = _member(cluster, wave, fleet, now)
+            member, plan = _build_member(cluster, wave, fleet, now)
             if (member.landed or member).done and not member.skipped:
                 run = cluster.view.run
-                if run not in landed:
-                    landed[run] = await to_thread.run_sync(_against, cluster.path, run)
+                if run not in blocker_cache:
+                    blocker_cache[run] = await to_thread.run_sync(
+                        _promotion_blockers, cluster.path, run
+                    )
                 done[cluster.name] = run
         except PawlError as error:
-            member, plan = _gone(cluster, wave, fleet.skips(cluster.name)), None
+            member, plan = _unreadable_member(cluster, wave, fleet.skip_reason(cluster.name)), None
             if not member.skipped:
-                if unread is None:
+                if unreadable is None:
                     raise
-                unread[cluster.name] = str(error)
+                unreadable[cluster.name] = str(error)
                 member = replace(member, begun=now, failed="The journal cannot be read.")
-        missing = cluster.completed(cluster.mistake or member.missing)
-        collected.append(replace(member, missing=missing, failed=cluster.completed(member.failed)))
-        if plan is not None and not (cluster.mistake or member.skipped):
+        missing = cluster.with_config_option(cluster.config_error or member.missing)
+        collected.append(
+            replace(member, missing=missing, failed=cluster.with_config_option(member.failed))
+        )
+        if plan is not None and not (cluster.config_error or member.skipped):
             plans[cluster.name] = plan
     for name in (s.cluster for s in fleet.skip if s.cluster not in {c.name for c in clusters}):
         problems.append(f"skip: no cluster is named `{name}`; correct the name, or remove the line")
     if problems:
         raise ConfigError("fleet.yaml", problems)
-    median_seconds = median([m.seconds for m in collected if not m.guessed] or [GUESS])
+    median_seconds = median(
+        [m.seconds for m in collected if not m.guessed] or [DEFAULT_RUN_SECONDS]
+    )
     pending_products = {"", *(product for m in collected if m.begun is None for product in m.to)}
     pending_waves = {m.wave for m in collected if m.begun is None and not m.skipped}
     result = []
     for m, cluster in zip(collected, clusters, strict=True):
-        by_product = landed[done[m.name]] if m.name in done else {}
+        by_product = blocker_cache[done[m.name]] if m.name in done else {}
         blockers = dict.fromkeys(
             d for p in sorted(pending_products & by_product.keys()) if (d := by_product[p])
         )
-        unaccepted = [d for d in blockers if not cluster.accepted(d)]
-        blocker_text = cluster.completed(" ".join(d.sentence for d in unaccepted))
-        cluster.doubt(unaccepted if pending_waves - {m.wave} and not m.skipped else ())
+        unaccepted = [d for d in blockers if not cluster.is_accepted(d)]
+        blocker_text = cluster.with_config_option(" ".join(d.sentence for d in unaccepted))
+        cluster.set_promotion_blockers(
+            unaccepted if pending_waves - {m.wave} and not m.skipped else ()
+        )
         last = replace(m.landed, against=blocker_text) if m.landed else None
         m = replace(m, landed=last, against="" if last else blocker_text)
         result.append(replace(m, seconds=median_seconds) if m.guessed else m)
-    return tuple(m for w in fleet.waves for m in _with_firsts(w, result, plans, now))
+    return tuple(m for w in fleet.waves for m in _mark_canaries(w, result, plans, now))
 
 
-def answered(
-    fleet: Fleet, clusters: Iterable[Followed], known: Sequence[Member], now: float
-) -> dict[str, Answer]:
+def start_decisions(
+    fleet: Fleet, clusters: Iterable[TrackedCluster], snapshot: Sequence[RolloutMember], now: float
+) -> dict[str, StartDecision]:
     """Return the scheduler's decision for each cluster that has not started, with `--config` added
     to the commands in its message."""
-    decisions = decide(fleet.waves, known, now)
+    decisions = decide(fleet.waves, snapshot, now)
     return {
-        c.name: replace(decision, why=c.completed(decision.why))
+        c.name: replace(decision, why=c.with_config_option(decision.why))
         for c in clusters
         if (decision := decisions.get(c.name))
     }
 
 
-def foreseen(
-    fleet: Fleet, clusters: Iterable[Followed], known: Sequence[Member], now: float
-) -> tuple[Entry, ...]:
+def rollout_calendar(
+    fleet: Fleet, clusters: Iterable[TrackedCluster], snapshot: Sequence[RolloutMember], now: float
+) -> tuple[CalendarEntry, ...]:
     """Return the predicted rollout calendar, with `--config` added to the commands in its
     messages."""
     by_name = {c.name: c for c in clusters}
-    entries = calendar(fleet.waves, known, now)
-    return tuple(replace(e, why=by_name[e.cluster].completed(e.why)) for e in entries)
+    entries = predict_calendar(fleet.waves, snapshot, now)
+    return tuple(replace(e, why=by_name[e.cluster].with_config_option(e.why)) for e in entries)
 
 
-def begin(
-    clusters: Iterable[Followed], answers: Mapping[str, Answer], launcher: Launcher | None
+def start_ready_runs(
+    clusters: Iterable[TrackedCluster],
+    decisions: Mapping[str, StartDecision],
+    launcher: Launcher | None,
 ) -> tuple[str, ...]:
     """Start the runs that the scheduler allows, and return the names of their clusters.
 
@@ -161,20 +178,22 @@ def begin(
         ConfigError: Fleet workers manage one of the clusters. A second scheduler could exceed the
             concurrency limits of the waves.
     """
-    ready = [c for c in clusters if isinstance(answers.get(c.name), Begin)]
+    ready = [c for c in clusters if isinstance(decisions.get(c.name), StartNow)]
     for cluster in ready:
         session = cluster.session
         if launcher is not None:
             if session.config.store:
                 why = f"store: only `pawl fleet work` may start runs on {cluster.name}"
                 raise ConfigError(str(cluster.path), [why])
-            pending = cluster.told.to_do()  # The journal may contain a newer plan by now.
-            if pending and not approvals.of_plan(*pending, cluster.policy):
+            pending = cluster.summary.pending_plan()  # The journal may contain a newer plan by now.
+            if pending and not approvals.plan_blocker(*pending, cluster.policy):
                 launcher.run(cluster.path, session.state_dir, pending[0].digest)
     return tuple(c.name for c in ready)
 
 
-def go_on(clusters: Iterable[Followed], launcher: Launcher | None) -> tuple[str, ...]:
+def resume_orphaned_runs(
+    clusters: Iterable[TrackedCluster], launcher: Launcher | None
+) -> tuple[str, ...]:
     """Resume launched runs whose process has died, and return the names of their clusters.
 
     Runs that are waiting for an operator or a maintenance window are not resumed. If `launcher` is
@@ -183,7 +202,9 @@ def go_on(clusters: Iterable[Followed], launcher: Launcher | None) -> tuple[str,
     """
     now, resumed = time.time(), []
     for cluster in clusters:
-        pending = None if cluster.unread or cluster.session.config.store else cluster.to_do(now)
+        pending = (
+            None if cluster.unread or cluster.session.config.store else cluster.pending_plan(now)
+        )
         if pending is None or not pending[1].run:
             continue
         (plan, view), state = pending, cluster.session.state_dir
@@ -191,10 +212,10 @@ def go_on(clusters: Iterable[Followed], launcher: Launcher | None) -> tuple[str,
         if view.outcome == "interrupted":  # By a signal, for example when the runner rebooted.
             run, view = "", replace(view, outcome=WAITING)
         if (
-            started(state, run, view.operator)
-            and not (launched(state) or driven(cluster.session.lock, view.run))
-            and rests(state, view.run) <= now
-            and hours.goes_on(plan, view, now, cluster.policy.schedule)
+            was_launched(state, run, view.operator)
+            and not (has_launched_process(state) or has_live_runner(cluster.session.lock, view.run))
+            and backoff_until(state, view.run) <= now
+            and hours.should_resume(plan, view, now, cluster.policy.schedule)
         ):
             resumed.append(cluster.name)
             if launcher is not None:
@@ -202,84 +223,87 @@ def go_on(clusters: Iterable[Followed], launcher: Launcher | None) -> tuple[str,
     return tuple(resumed)
 
 
-def _against(path: Path, run: str) -> dict[str, Doubt | None]:
+def _promotion_blockers(path: Path, run: str) -> dict[str, PromotionBlocker | None]:
     """Return the promotion blockers in the reports of a cluster's completed runs, by component."""
 
-    async def read() -> dict[str, Doubt | None]:
+    async def read() -> dict[str, PromotionBlocker | None]:
         async with AsyncExitStack() as stack:
-            session = wiring.Session(load_known(path)[0], path, stack)
-            runs = {**brought(session.journal), "": run}
-            by_run = {run_id: against(session, run_id) for run_id in set(runs.values())}
+            session = wiring.Session(load_config_leniently(path)[0], path, stack)
+            runs = {**installing_runs(session.journal), "": run}
+            by_run = {run_id: promotion_blocker(session, run_id) for run_id in set(runs.values())}
             return {product: by_run[run_id] for product, run_id in runs.items()}
 
     return anyio.run(read)
 
 
-def _with_firsts(
-    wave: Wave, known: Sequence[Member], plans: dict[str, Plan], now: float
-) -> list[Member]:
+def _mark_canaries(
+    wave: Wave, snapshot: Sequence[RolloutMember], plans: dict[str, Plan], now: float
+) -> list[RolloutMember]:
     """Return the clusters of a wave, with the canary clusters marked.
 
     `plans` must omit clusters that cannot start until an operator fixes them, so that other
     clusters are selected instead.
     """
-    in_wave = [m for m in known if m.wave == wave.name]
+    in_wave = [m for m in snapshot if m.wave == wave.name]
     if not wave.first:
         return in_wave
-    eligible = {m.name for m in in_wave if m.name in plans and may_go_first(m, in_wave, now)}
+    eligible = {m.name for m in in_wave if m.name in plans and is_canary_candidate(m, in_wave, now)}
     features = {
-        m.name: lessons(plans[m.name]) if m.name in eligible else frozenset() for m in in_wave
+        m.name: plan_features(plans[m.name]) if m.name in eligible else frozenset() for m in in_wave
     }
-    canaries = teachers(features, wave.first)
+    canaries = select_canaries(features, wave.first)
     return [replace(m, first=m.name in canaries) for m in in_wave]
 
 
-def _member(cluster: Followed, wave: Wave, fleet: Fleet, now: float) -> tuple[Member, Plan | None]:
+def _build_member(
+    cluster: TrackedCluster, wave: Wave, fleet: Fleet, now: float
+) -> tuple[RolloutMember, Plan | None]:
     """Return the scheduler's view of a cluster and the plan that makes it a canary candidate, or
     None if it has no such plan."""
-    session, journal_summary = cluster.session, cluster.told
+    session, journal_summary = cluster.session, cluster.summary
     view = journal_summary.view
-    member = Member(
+    member = RolloutMember(
         name=cluster.name,
         wave=wave.name,
         seconds=0.0,
         guessed=True,
         schedule=cluster.policy.schedule,
-        skipped=fleet.skips(cluster.name),
+        skipped=fleet.skip_reason(cluster.name),
     )
     try:
-        if pending := journal_summary.to_do():
+        if pending := journal_summary.pending_plan():
             plan, view = pending
         elif view.run:
             plan = journal_summary.plan(view.plan)
-        elif cluster.unread and not cluster.mistake:  # The database is unavailable.
+        elif cluster.unread and not cluster.config_error:  # The database is unavailable.
             raise JournalLost(cluster.standing.why)
         else:
             return replace(member, missing="No plan exists yet: pawl plan --to VERSION."), None
     except JournalLost:
         raise
     except PawlError as error:  # A plan from another version of pawl fails only this cluster.
-        member = replace(member, begun=view.started_at or now, unfinished=_unfinished(view))
+        member = replace(member, begun=view.started_at or now, unfinished=_is_unfinished(view))
         return replace(member, failed=str(error)), None
     member = replace(member, seconds=journal_summary.seconds(plan), guessed=False)
     if view.run:
-        return _ran(cluster, member, plan, view, now), plan
-    has_process = launched(session.state_dir) or session.lock.elsewhere()
-    missing, previous_run = approvals.of_plan(plan, view, cluster.policy), None
+        return _with_run_status(cluster, member, plan, view, now), plan
+    has_process = has_launched_process(session.state_dir) or session.lock.is_held_in_fleet()
+    missing, previous_run = approvals.plan_blocker(plan, view, cluster.policy), None
     canary_plan: Plan | None = plan
     if (
         not has_process
         and not missing
-        and (retry_at := rests(session.state_dir, plan.digest)) > now
+        and (retry_at := backoff_until(session.state_dir, plan.digest)) > now
     ):
-        last_output = fallen(session.state_dir, plan.source.taken_at)
+        last_output = exited_process_output(session.state_dir, plan.source.taken_at)
         missing = (
             "The pawl process exited before the run started. It will be retried at "
-            f"{shown(retry_at, cluster.zone)}, or run `pawl run {plan.digest[:12]}`: {last_output}"
+            f"{format_local_time(retry_at, cluster.zone)}, or run `pawl run {plan.digest[:12]}`: "
+            f"{last_output}"
         )
         canary_plan = None
     if missing and not has_process and journal_summary.view.outcome == "done":
-        last = _ran(
+        last = _with_run_status(
             cluster,
             member,
             journal_summary.plan(journal_summary.view.plan),
@@ -290,44 +314,52 @@ def _member(cluster: Followed, wave: Wave, fleet: Fleet, now: float) -> tuple[Me
     member = replace(
         member, begun=now if has_process else None, missing=missing, landed=previous_run
     )
-    return _leads(member, plan), canary_plan
+    return _with_versions(member, plan), canary_plan
 
 
-def _gone(cluster: Followed, wave: Wave, skipped: str) -> Member:
+def _unreadable_member(cluster: TrackedCluster, wave: Wave, skipped: str) -> RolloutMember:
     """Return a scheduler placeholder for a cluster whose journal cannot be read."""
-    return Member(
+    return RolloutMember(
         name=cluster.name, wave=wave.name, seconds=0.0, guessed=True, schedule=Schedule(),
         skipped=skipped,
     )  # fmt: skip
 
 
-def _leads(member: Member, plan: Plan) -> Member:
-    return replace(member, to=plan.releases, came_from=plan.source.releases)
+def _with_versions(member: RolloutMember, plan: Plan) -> RolloutMember:
+    return replace(member, to=plan.releases, source_versions=plan.source.releases)
 
 
-def _ran(cluster: Followed, member: Member, plan: Plan, view: RunView, now: float) -> Member:
+def _with_run_status(
+    cluster: TrackedCluster, member: RolloutMember, plan: Plan, view: RunState, now: float
+) -> RolloutMember:
     """Add the start time, end time and failure of a cluster's latest run to its scheduler entry."""
     lock, state = cluster.session.lock, cluster.session.state_dir
     # With a shared database, a run stays active after its process exits, because another worker
     # resumes it.
     shared = bool(cluster.session.config.store)
-    has_process = lock.elsewhere() if shared else driven(lock, view.run) or launched(state)
-    failed = cut_off(view, alive=shared or has_process or cluster.continues(view))
+    has_process = (
+        lock.is_held_in_fleet()
+        if shared
+        else has_live_runner(lock, view.run) or has_launched_process(state)
+    )
+    failed = orphaned_run_message(
+        view, alive=shared or has_process or cluster.resumes_automatically(view)
+    )
     if view.outcome not in ("", "done", WAITING):
         failed = view.outcome_why
     ends = 0.0
     if view.outcome == WAITING:
-        held = hours.run_held(plan, view, now, cluster.policy.schedule)
+        held = hours.run_delay(plan, view, now, cluster.policy.schedule)
         times = forecast(plan, view, now, cluster.policy)
         ends, failed = (times.ends, failed) if times else (0.0, held.why if held else "")
-    if view.outcome == "done" and plan.goes_back:
+    if view.outcome == "done" and plan.is_rollback:
         failed = "The upgrade was rolled back. To upgrade again, create a new plan."
     done = view.ended_at if view.outcome == "done" and not failed else None
     if has_process:
         done = None  # The runner process still has post-upgrade checks to run and evaluate.
-    member = _leads(replace(member, begun=view.started_at, ends=ends), plan)
-    return replace(member, done=done, failed=failed, unfinished=_unfinished(view))
+    member = _with_versions(replace(member, begun=view.started_at, ends=ends), plan)
+    return replace(member, done=done, failed=failed, unfinished=_is_unfinished(view))
 
 
-def _unfinished(view: RunView) -> bool:
+def _is_unfinished(view: RunState) -> bool:
     return bool(view.run) and view.outcome not in ENDED

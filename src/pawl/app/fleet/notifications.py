@@ -16,56 +16,60 @@ import anyio
 from msgspec.structs import replace
 
 from pawl import __version__
-from pawl.app.fleet.told import TOLD, Told
-from pawl.app.output.suggested import completed
+from pawl.app.fleet.told import NOTIFIED_EVIDENCE, JournalSummary
+from pawl.app.output.suggested import with_user_options
 from pawl.app.wiring import Session
 from pawl.compat.ports.notifier import Undeliverable
-from pawl.engine.concurrent import innermost
+from pawl.engine.concurrent import first_exception
 from pawl.engine.run_journal import APPROVALS
 from pawl.model.events import Evidence
-from pawl.rules.run_notifications import news, notification
+from pawl.rules.run_notifications import alert_for, notification
 from pawl.rules.run_view import ENDED
-from pawl.rules.standing import Standing, over, standing
+from pawl.rules.standing import ClusterStatus, status_after_run, status_of_plan
 
-EVERY = 15.0
+POLL_INTERVAL = 15.0
 """Seconds between checks of whether a run is waiting for an operator."""
-AGAIN = (5.0, 30.0)
+RETRY_DELAYS = (5.0, 30.0)
 """Seconds to wait before each retry of an undelivered end-of-run notification. Many runs can end at
 once, and chat services accept only one message per second."""
 
 
-async def tell(session: Session, told: Told, stands: Standing, url: str) -> bool:
+async def notify_status(
+    session: Session, journal_summary: JournalSummary, current_status: ClusterStatus, url: str
+) -> bool:
     """Send the notifications about a cluster's status that have not been delivered yet.
 
     Delivery failures are logged to standard error and retried on the next call.
 
     Args:
         session: The cluster.
-        told: The journal summary, which lists the delivered notifications.
-        stands: The cluster's current status.
+        journal_summary: The journal summary, which lists the delivered notifications.
+        current_status: The cluster's current status.
         url: The URL of the web UI, or "" to use the `page.url` setting.
 
     Returns:
         Whether all notifications have been delivered.
     """
     config = session.config
-    update = news(stands, told.view)
+    update = alert_for(current_status, journal_summary.view)
     if update is None or not config.watch.runs:
         return True
     options = {"--config": str(session.path)}
-    update = replace(update, command=completed(update.command, options))
-    stands = replace(stands, why=completed(stands.why, options))
+    update = replace(update, command=with_user_options(update.command, options))
+    current_status = replace(current_status, why=with_user_options(current_status.why, options))
     notifications = [
-        notification(config.cluster, update, stands, reader, url or config.page.url)
+        notification(config.cluster, update, current_status, reader, url or config.page.url)
         for reader in config.watch.runs
     ]
     delivered = True
-    if due := [pending for pending in notifications if pending.id not in told.notifications]:
-        from pawl.compat.adapters.notify import notifiers  # Most runs never need this import.
+    if due := [
+        pending for pending in notifications if pending.id not in journal_summary.notifications
+    ]:
+        from pawl.compat.adapters.notify import build_notifiers  # Most runs never need this import.
 
-        if stands.kind == "done" and told.plan(stands.plan).goes_back:
+        if current_status.kind == "done" and journal_summary.plan(current_status.plan).is_rollback:
             due = [replace(pending, what="was rolled back") for pending in due]
-        senders = notifiers(config.watch.notifiers, agent=f"pawl/{__version__}")
+        senders = build_notifiers(config.watch.notifiers, agent=f"pawl/{__version__}")
         for pending in due:
             with anyio.CancelScope(shield=True):  # A delivered notification must be recorded.
                 try:
@@ -75,16 +79,21 @@ async def tell(session: Session, told: Told, stands: Standing, url: str) -> bool
                     print(f"pawl: notification failed: {why}", file=sys.stderr)
                     delivered = False
                     continue
-                told.notifications.add(pending.id)
+                journal_summary.notifications.add(pending.id)
                 session.journal.append(
-                    Evidence(at=session.clock.now(), run=APPROVALS, name=TOLD, data=pending.id)
+                    Evidence(
+                        at=session.clock.now(),
+                        run=APPROVALS,
+                        name=NOTIFIED_EVIDENCE,
+                        data=pending.id,
+                    )
                 )
     return delivered
 
 
 @asynccontextmanager
-async def telling(
-    session: Session, plan: str = "", again: Sequence[float] = AGAIN
+async def run_notifications(
+    session: Session, plan: str = "", retry_delays: Sequence[float] = RETRY_DELAYS
 ) -> AsyncIterator[None]:
     """Send notifications while the enclosed run waits for an operator, and when the run ends.
 
@@ -93,12 +102,12 @@ async def telling(
     Args:
         session: The cluster.
         plan: The digest of the plan that is being run.
-        again: Seconds to wait before each retry of the final notification.
+        retry_delays: Seconds to wait before each retry of the final notification.
     """
     if not session.config.watch.runs:
         yield
         return
-    journal_summary = Told(session.journal, plan)
+    journal_summary = JournalSummary(session.journal, plan)
 
     async def try_notify() -> bool:
         try:
@@ -109,21 +118,21 @@ async def telling(
 
     async def notify() -> bool:
         journal_summary.read()
-        found, view = journal_summary.to_do(), journal_summary.view
+        found, view = journal_summary.pending_plan(), journal_summary.view
         if view.outcome == "interrupted":
             return True  # The operator who interrupted the run already knows.
         if found is not None:
             policy = session.config.policy
-            stands = standing(*found, session.clock.now(), policy, alive=True)
+            stands = status_of_plan(*found, session.clock.now(), policy, alive=True)
         elif view.outcome in ENDED:
-            stands = over(view)
+            stands = status_after_run(view)
         else:
             return True
-        return await tell(session, journal_summary, stands, session.config.page.url)
+        return await notify_status(session, journal_summary, stands, session.config.page.url)
 
     async def notify_periodically() -> None:
         while True:
-            await anyio.sleep(EVERY)
+            await anyio.sleep(POLL_INTERVAL)
             await try_notify()
 
     try:
@@ -132,8 +141,8 @@ async def telling(
             yield
             group.cancel_scope.cancel()
     except BaseExceptionGroup as errors:
-        raise innermost(errors) from None
-    for seconds in (*again, 0.0):
+        raise first_exception(errors) from None
+    for seconds in (*retry_delays, 0.0):
         if await try_notify():
             break
         await anyio.sleep(seconds)

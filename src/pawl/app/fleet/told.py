@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 
-from pawl.app.orders import signed
+from pawl.app.orders import plan_author_from
 from pawl.engine.run_journal import APPROVALS
 from pawl.model.errors import JournalLost, PawlError
 from pawl.model.events import Evidence
@@ -16,22 +16,22 @@ from pawl.model.plan import Plan
 from pawl.ports.journal import Journal
 from pawl.rules import approvals, run_view
 from pawl.rules.predict import wall_seconds
-from pawl.rules.run_view import ENDED, RunView
+from pawl.rules.run_view import ENDED, RunState
 
-TOLD = "told"
+NOTIFIED_EVIDENCE = "told"
 """Name of the journal entry that records the ID of a delivered notification."""
-LAST = 20
+TAIL_EVENTS = 20
 """Number of events to read from the end of a run to find its outcome. Verification packs write
 further events after the run ends."""
 
 
-class Told:
+class JournalSummary:
     """The latest run, the plans and the approvals in a cluster's journal.
 
     Attributes:
         view: The state of the latest run. The state of a finished run does not include its steps.
-        given: The approvals that refer to a plan rather than to a run.
-        makers: The authors of each plan, by plan digest.
+        plan_approvals: The approvals that refer to a plan rather than to a run.
+        authors: The authors of each plan, by plan digest.
     """
 
     def __init__(self, journal: Journal, plan: str = "") -> None:
@@ -40,41 +40,41 @@ class Told:
         `plan` is the digest of the plan to run next. It defaults to the newest approved plan, or to
         the newest plan if none is approved.
         """
-        self._journal, self._named = journal, plan
-        self.view = RunView()
-        self.given = RunView()
-        self.makers: defaultdict[str, set[str]] = defaultdict(set)
+        self._journal, self._requested_plan = journal, plan
+        self.view = RunState()
+        self.plan_approvals = RunState()
+        self.authors: defaultdict[str, set[str]] = defaultdict(set)
         self.notifications: set[str] = set()
         """IDs of the run notifications that have been delivered."""
-        self._plans_made: tuple[str, ...] = ()
-        self._marks = [0, 0]
+        self._plan_digests: tuple[str, ...] = ()
+        self._cursors = [0, 0]
         self._plans: dict[str, Plan] = {}
         self._seconds: dict[str, float] = {}
 
     def read(self) -> None:
         """Update the summary with new approvals, new plans and new events of the latest run."""
         journal = self._journal
-        approval_events, self._marks[0] = journal.since(self._marks[0], APPROVALS)
+        approval_events, self._cursors[0] = journal.since(self._cursors[0], APPROVALS)
         for event in approval_events:
-            self.given = run_view.apply(self.given, event)
-            if authorship := signed(event):
-                self.makers[authorship.digest].add(authorship.by)
-            if isinstance(event, Evidence) and event.name == TOLD:
+            self.plan_approvals = run_view.apply(self.plan_approvals, event)
+            if authorship := plan_author_from(event):
+                self.authors[authorship.digest].add(authorship.by)
+            if isinstance(event, Evidence) and event.name == NOTIFIED_EVIDENCE:
                 self.notifications.add(event.data)
         run = next(iter(journal.runs()), "")
-        self._plans_made = (self._named,) if self._named else journal.plans()
+        self._plan_digests = (self._requested_plan,) if self._requested_plan else journal.plans()
         if run != self.view.run:
-            self.view, self._marks[1] = RunView(), 0
-        if run and not self._marks[1]:
-            self.view = run_view.fold(journal.ends(run, LAST))
+            self.view, self._cursors[1] = RunState(), 0
+        if run and not self._cursors[1]:
+            self.view = run_view.fold(journal.first_and_last(run, TAIL_EVENTS))
             if self.view.outcome in ENDED:
                 return
-            self.view = RunView()
-        events, self._marks[1] = journal.since(self._marks[1], run) if run else ((), 0)
+            self.view = RunState()
+        events, self._cursors[1] = journal.since(self._cursors[1], run) if run else ((), 0)
         for event in events:
             self.view = run_view.apply(self.view, event)
 
-    def to_do(self, since: float = 0.0) -> tuple[Plan, RunView] | None:
+    def pending_plan(self, since: float = 0.0) -> tuple[Plan, RunState] | None:
         """Return the plan that is running or will run next, with its run state, or None.
 
         This is the plan of the latest run if that run is unfinished, and otherwise a plan that was
@@ -83,9 +83,9 @@ class Told:
         """
         view = self.view
         if view.run and view.outcome not in ENDED:
-            return self.plan(view.plan), run_view.with_approvals(view, self.given)
-        newer = approvals.newer(self._plans_made, {view.plan})
-        approved = approvals.newest_approved(newer, self.given)
+            return self.plan(view.plan), run_view.with_approvals(view, self.plan_approvals)
+        newer = approvals.plans_since_last_run(self._plan_digests, {view.plan})
+        approved = approvals.newest_approved(newer, self.plan_approvals)
         for digest in dict.fromkeys(filter(None, (approved, *newer[:1]))):
             try:
                 plan = self.plan(digest)
@@ -97,23 +97,23 @@ class Told:
                 continue
             created_at = plan.source.taken_at
             is_eligible = digest == approved or created_at > since
-            if self._named or (is_eligible and created_at > (view.started_at or 0.0)):
-                return plan, self.given
+            if self._requested_plan or (is_eligible and created_at > (view.started_at or 0.0)):
+                return plan, self.plan_approvals
         return None
 
     @property
-    def newer(self) -> str:
+    def newer_plan(self) -> str:
         """Return the digest of a newer plan that will replace the approved plan once it is approved
         too, or "" if there is none."""
-        pending = self.to_do()
-        has_newer = pending and not pending[1].run and pending[0].digest != self._plans_made[0]
-        return self._plans_made[0] if has_newer else ""
+        pending = self.pending_plan()
+        has_newer = pending and not pending[1].run and pending[0].digest != self._plan_digests[0]
+        return self._plan_digests[0] if has_newer else ""
 
-    def to_approve(self) -> tuple[Plan, RunView] | None:
+    def plan_to_approve(self) -> tuple[Plan, RunState] | None:
         """Return the newest plan that is pending or would be pending once approved, with its run
         state."""
-        newer = self.newer
-        return (self.plan(newer), self.given) if newer else self.to_do()
+        newer = self.newer_plan
+        return (self.plan(newer), self.plan_approvals) if newer else self.pending_plan()
 
     def seconds(self, plan: Plan) -> float:
         """Return the predicted duration of a plan in seconds.

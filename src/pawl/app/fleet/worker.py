@@ -22,31 +22,31 @@ from msgspec.structs import replace
 from pawl.adapters.config.fleet import load_fleet
 from pawl.app import wiring
 from pawl.app.cluster import Cluster
-from pawl.app.drive import Orders
-from pawl.app.fleet.followed import Followed
-from pawl.app.fleet.members import Landed, followed, members
-from pawl.app.fleet.notifications import telling
-from pawl.app.progress import Result
+from pawl.app.drive import StopListener
+from pawl.app.fleet.followed import TrackedCluster
+from pawl.app.fleet.members import PromotionBlockerCache, open_tracked_clusters, rollout_members
+from pawl.app.fleet.notifications import run_notifications
+from pawl.app.progress import RunResult
 from pawl.app.run import run
-from pawl.engine.concurrent import beside
-from pawl.engine.runner import Stop
-from pawl.fleet.decide import Answer, Begin, decide
+from pawl.engine.concurrent import with_background_task
+from pawl.engine.runner import StopRequest
+from pawl.fleet.decide import StartDecision, StartNow, decide
 from pawl.model.errors import Busy, Fenced, JournalLost, PawlError, Unreachable
 from pawl.model.settings.fleet import Fleet
-from pawl.ports.turns import Turns
+from pawl.ports.turns import WorkClaims
 from pawl.rules import hours
-from pawl.rules.approvals import of_plan
+from pawl.rules.approvals import plan_blocker
 from pawl.rules.run_view import WAITING
 
-LOOK = 1.0
+POLL_INTERVAL = 1.0
 """Seconds between a worker's polls of the journals."""
-AT_ONCE = 4
+MAX_CLAIMS_PER_POLL = 4
 """Maximum number of runs that a worker claims per poll, so that other workers get a share."""
-AGAIN = 60.0
+RETRY_DELAY = 60.0
 """Seconds before a worker retries a run that it could not execute."""
-DECIDES = "the campaign"
+SCHEDULER_LOCK = "the campaign"
 
-Drive = Callable[[Path, str, Orders], Awaitable[Result]]
+RunExecutor = Callable[[Path, str, StopListener], Awaitable[RunResult]]
 """A function that executes a run or plan on the cluster of a pawl.yaml until it ends or is
 stopped."""
 
@@ -58,130 +58,142 @@ class Worker:
         self,
         file: Path,
         names: Sequence[str],
-        turns: Turns,
-        drive: Drive,
-        say: Callable[[str], None],
-        every: float = LOOK,
+        locks: WorkClaims,
+        execute: RunExecutor,
+        log: Callable[[str], None],
+        poll_interval: float = POLL_INTERVAL,
     ) -> None:
         """Create a fleet worker.
 
         Args:
             file: The path of fleet.yaml.
             names: The names or glob patterns of the clusters that this worker can reach.
-            turns: The locks that are shared with other workers.
-            drive: The function that executes a run.
-            say: Called with a log line when a run is claimed or ends.
-            every: Seconds between polls.
+            locks: The locks that are shared with other workers.
+            execute: The function that executes a run.
+            log: Called with a log line when a run is claimed or ends.
+            poll_interval: Seconds between polls.
         """
         self._file, self._names = file, names
-        self._turns, self._drive, self._say = turns, drive, say
-        self._every = every
-        self._driven: dict[str, Stop] = {}
+        self._locks, self._execute, self._log = locks, execute, log
+        self._poll_interval = poll_interval
+        self._active_runs: dict[str, StopRequest] = {}
         self._not_before: dict[str, float] = {}
-        self._landed: Landed = {}
-        self._left: set[str] = set()
-        self._unread = ""
-        self._ends = Stop()
+        self._blocker_cache: PromotionBlockerCache = {}
+        self._orphaned_probers: set[str] = set()
+        self._last_error = ""
+        self._shutdown = StopRequest()
 
-    async def work(self, ends: Stop) -> None:
-        """Run the worker until `ends` is set.
+    async def work(self, shutdown: StopRequest) -> None:
+        """Run the worker until `shutdown` is set.
 
         On shutdown, each run stops at its next safe point and another worker resumes it. A polling
         error, such as an invalid fleet.yaml, does not stop active runs.
         """
-        await beside(self._show, partial(self._work, ends))
+        await with_background_task(self._keep_session_alive, partial(self._work, shutdown))
 
-    async def _show(self) -> None:
+    async def _keep_session_alive(self) -> None:
         """Query the database periodically, so that this worker keeps its locks while it is not
         polling."""
         while True:
             with suppress(PawlError):
-                self._turns.taken(DECIDES)
-            await anyio.sleep(self._every)
+                self._locks.taken(SCHEDULER_LOCK)
+            await anyio.sleep(self._poll_interval)
 
-    async def _work(self, ends: Stop) -> None:
-        self._ends = ends
-        async with anyio.create_task_group() as group, anyio.create_task_group() as self._aside:
-            while not ends.asked():
+    async def _work(self, shutdown: StopRequest) -> None:
+        self._shutdown = shutdown
+        async with (
+            anyio.create_task_group() as group,
+            anyio.create_task_group() as self._background,
+        ):
+            while not shutdown.reason():
                 try:
-                    await self._follow(group)
+                    await self._poll_fleet(group)
                 except Exception as error:  # The next poll may succeed.
                     cause = str(error) if isinstance(error, PawlError) else repr(error)
-                    self._say(f"cannot pick up new runs: {cause}")
-                    await anyio.sleep(5 * self._every)
-            self._aside.cancel_scope.cancel()
-            for stop in self._driven.values():
-                stop.ask(ends.asked())
+                    self._log(f"cannot pick up new runs: {cause}")
+                    await anyio.sleep(5 * self._poll_interval)
+            self._background.cancel_scope.cancel()
+            for stop in self._active_runs.values():
+                stop.request(shutdown.reason())
 
-    async def _follow(self, group: TaskGroup) -> None:
+    async def _poll_fleet(self, group: TaskGroup) -> None:
         """Start and resume runs until the configuration changes or the worker shuts down.
 
         Resuming is a separate task, so that started runs never wait for reports or for the
         scheduler lock.
         """
         fleet = load_fleet(self._file)
-        async with followed(fleet) as clusters:
+        async with open_tracked_clusters(fleet) as clusters:
 
             async def start_new_runs() -> None:
-                await self._ask(fleet, clusters)  # Build the slow reports before taking the lock.
+                await self._schedule(
+                    fleet, clusters
+                )  # Build the slow reports before taking the lock.
                 while True:
-                    if self._turns.take(DECIDES):
+                    if self._locks.claim(SCHEDULER_LOCK):
                         try:
-                            await self._take_up(group, fleet, clusters, begins=True)
+                            await self._claim_runs(group, fleet, clusters, start_new=True)
                         finally:
-                            self._turns.give_back(DECIDES)
-                    await anyio.sleep(self._every)
+                            self._locks.release(SCHEDULER_LOCK)
+                    await anyio.sleep(self._poll_interval)
 
             async def resume_runs() -> None:
-                while not self._ends.asked() and load_fleet(self._file) == fleet:
+                while not self._shutdown.reason() and load_fleet(self._file) == fleet:
                     if any(c.renamed for c in clusters):
                         return
-                    await self._take_up(group, fleet, clusters, begins=False)
-                    await anyio.sleep(self._every)
+                    await self._claim_runs(group, fleet, clusters, start_new=False)
+                    await anyio.sleep(self._poll_interval)
 
-            await beside(start_new_runs, resume_runs)
+            await with_background_task(start_new_runs, resume_runs)
 
-    async def _ask(self, fleet: Fleet, clusters: Sequence[Followed]) -> dict[str, Answer]:
+    async def _schedule(
+        self, fleet: Fleet, clusters: Sequence[TrackedCluster]
+    ) -> dict[str, StartDecision]:
         """Return the scheduler's decision for each cluster that has not started.
 
         The result is empty while a cluster is unreadable or the local clock is skewed. No new run
         starts in that case, but started runs continue.
         """
         try:
-            if skew_error := self._turns.clock_off():
+            if skew_error := self._locks.clock_skew_error():
                 raise Unreachable(skew_error)
-            snapshot, self._unread = await members(fleet, clusters, self._landed), ""
+            snapshot, self._last_error = (
+                await rollout_members(fleet, clusters, self._blocker_cache),
+                "",
+            )
             return decide(fleet.waves, snapshot, time.time())
         except PawlError as error:
-            if str(error) != self._unread:
-                self._say(f"cannot start new runs: {error}")
-            self._unread = str(error)
+            if str(error) != self._last_error:
+                self._log(f"cannot start new runs: {error}")
+            self._last_error = str(error)
             return {}
 
-    async def _take_up(
-        self, group: TaskGroup, fleet: Fleet, clusters: Sequence[Followed], *, begins: bool
+    async def _claim_runs(
+        self, group: TaskGroup, fleet: Fleet, clusters: Sequence[TrackedCluster], *, start_new: bool
     ) -> None:
-        """Claim the clusters that have a run to resume, or a plan to start if `begins` is true, and
-        execute those runs."""
-        claimed, reconnects = 0, self._turns.lost()
-        self._turns.look()
-        if not self._turns.settled():  # The preceding query detects a database outage.
+        """Claim the clusters that have a run to resume, or a plan to start if `start_new` is true,
+        and execute those runs."""
+        claimed, reconnects = 0, self._locks.lost_count()
+        self._locks.refresh()
+        if not self._locks.is_settled():  # The preceding query detects a database outage.
             return
         now = time.time()
         for cluster in clusters:
-            await cluster.look(now)
-        decisions = await self._ask(fleet, clusters) if begins else {}
+            await cluster.poll(now)
+        decisions = await self._schedule(fleet, clusters) if start_new else {}
         for cluster in clusters:
             if cluster.unread:
                 continue
-            self._keep(cluster)
-            if claimed < AT_ONCE and (
-                plan_or_run := await self._take(cluster, decisions, reconnects)
+            self._adopt_orphaned_prober(cluster)
+            if claimed < MAX_CLAIMS_PER_POLL and (
+                plan_or_run := await self._claim(cluster, decisions, reconnects)
             ):
                 group.start_soon(self._run, cluster, plan_or_run)
                 claimed += 1
 
-    async def _take(self, cluster: Followed, answers: Mapping[str, Answer], lost: int) -> str:
+    async def _claim(
+        self, cluster: TrackedCluster, decisions: Mapping[str, StartDecision], reconnects: int
+    ) -> str:
         """Lock a cluster that has work due, and return the plan digest or run ID, or "" if nothing
         was claimed.
 
@@ -191,96 +203,102 @@ class Worker:
         scheduled runs since.
         """
         name, now = cluster.name, time.time()
-        due = self._next(cluster, answers.get(name), now)
-        if not due or self._turns.taken(name) or not self._turns.take(name):
+        due = self._due_work(cluster, decisions.get(name), now)
+        if not due or self._locks.taken(name) or not self._locks.claim(name):
             return ""
         claimed = ""
         try:
-            self._turns.look()
-            await cluster.look(now)
-            stale = cluster.unread or self._turns.lost() != lost
-            if not stale and self._next(cluster, answers.get(name), now) == due:
+            self._locks.refresh()
+            await cluster.poll(now)
+            stale = cluster.unread or self._locks.lost_count() != reconnects
+            if not stale and self._due_work(cluster, decisions.get(name), now) == due:
                 claimed = due
         finally:
             if not claimed:
-                self._turns.give_back(name)
+                self._locks.release(name)
         return claimed
 
-    def _next(self, cluster: Followed, answer: Answer | None, now: float) -> str:
+    def _due_work(self, cluster: TrackedCluster, decision: StartDecision | None, now: float) -> str:
         """Return the run ID or plan digest that is due on a cluster, or "" if there is none.
 
         A started run is due unless it is waiting for an operator or a maintenance window. A plan is
         due when it is approved and scheduled.
         """
-        name, pending = cluster.name, cluster.to_do(now)
+        name, pending = cluster.name, cluster.pending_plan(now)
         is_reachable = any(fnmatchcase(name, pattern) for pattern in self._names)
         if not pending or not is_reachable or time.monotonic() < self._not_before.get(name, 0.0):
             return ""
         plan, view = pending
         if not view.run:
-            may_start = isinstance(answer, Begin) or view.approved(plan.digest, hours.NOW)
-            return plan.digest if may_start and not of_plan(plan, view, cluster.policy) else ""
-        return view.run if hours.goes_on(plan, view, now, cluster.policy.schedule) else ""
+            may_start = isinstance(decision, StartNow) or view.approved(
+                plan.digest, hours.OVERRIDE_APPROVAL
+            )
+            return plan.digest if may_start and not plan_blocker(plan, view, cluster.policy) else ""
+        return view.run if hours.should_resume(plan, view, now, cluster.policy.schedule) else ""
 
-    def _keep(self, cluster: Followed) -> None:
+    def _adopt_orphaned_prober(self, cluster: TrackedCluster) -> None:
         """Keep copying the measurements of a local prober that has no active run in this worker.
 
         Such a prober belongs to a worker that was killed, or to a run that is waiting for an
         operator.
         """
         name, prober = cluster.name, cluster.session.prober
-        if name in self._left or name in self._driven or not prober.runs():
+        if name in self._orphaned_probers or name in self._active_runs or not prober.runs():
             return
 
         async def copy_measurements() -> None:
             await prober.keep()
-            self._left.discard(name)
+            self._orphaned_probers.discard(name)
 
-        self._left.add(name)
-        self._aside.start_soon(copy_measurements)
+        self._orphaned_probers.add(name)
+        self._background.start_soon(copy_measurements)
 
-    async def _run(self, cluster: Followed, what: str) -> None:
+    async def _run(self, cluster: TrackedCluster, plan_or_run: str) -> None:
         name, retry_delay = cluster.name, 0.0
-        self._say(f"{name}: picked up {what}")
+        self._log(f"{name}: picked up {plan_or_run}")
         try:
 
-            async def listen(stop: Stop, _: anyio.CancelScope) -> None:
-                self._driven[name] = stop
-                if self._ends.asked():
-                    stop.ask(self._ends.asked())
+            async def listen(stop: StopRequest, _: anyio.CancelScope) -> None:
+                self._active_runs[name] = stop
+                if self._shutdown.reason():
+                    stop.request(self._shutdown.reason())
 
-            result = await self._drive(cluster.path, what, listen)
+            result = await self._execute(cluster.path, plan_or_run, listen)
             if result.ended:
-                why = cluster.completed(result.ended.why)
-                self._say(f"{name}: {result.ended.outcome}: {why}")
-            retry_delay = AGAIN if result.until else 0.0
+                why = cluster.with_config_option(result.ended.why)
+                self._log(f"{name}: {result.ended.outcome}: {why}")
+            retry_delay = RETRY_DELAY if result.until else 0.0
         except Busy as error:
             retry_delay = error.RETRY_AFTER
         except PawlError as error:
-            self._say(f"{name}: {error}")
+            self._log(f"{name}: {error}")
             # Retry soon: the new owner may exit at any time, and the database may recover.
-            retry_delay = 5 * self._every if isinstance(error, Fenced | JournalLost) else AGAIN
+            retry_delay = (
+                5 * self._poll_interval if isinstance(error, Fenced | JournalLost) else RETRY_DELAY
+            )
         except Exception as error:  # A bug in one run must not stop the other runs.
-            self._say(f"{name}: {what} failed with an internal error in pawl: {error!r}")
-            retry_delay = AGAIN
+            self._log(f"{name}: {plan_or_run} failed with an internal error in pawl: {error!r}")
+            retry_delay = RETRY_DELAY
         finally:
             self._not_before[name] = time.monotonic() + retry_delay
-            self._driven.pop(name, None)
-            self._turns.give_back(name)
+            self._active_runs.pop(name, None)
+            self._locks.release(name)
 
 
-async def drive(fleet: Path, cluster: Path, what: str, orders: Orders) -> Result:
+async def execute_run(
+    fleet: Path, cluster: Path, plan_or_run: str, orders: StopListener
+) -> RunResult:
     """Execute a run like `pawl run`, also applying the fleet's maintenance windows and freezes.
 
     An interrupted run is handed over to other workers.
     """
-    async with wiring.open_session(cluster, fleet=fleet) as session, telling(session):
-        result = await run(session, what, orders=orders)
-        await hand_on(session, result)
+    async with wiring.open_session(cluster, fleet=fleet) as session, run_notifications(session):
+        result = await run(session, plan_or_run, stop_listener=orders)
+        await hand_over(session, result)
         return result
 
 
-async def hand_on(cluster: Cluster, result: Result) -> None:
+async def hand_over(cluster: Cluster, result: RunResult) -> None:
     """Mark a run or rollback that this worker interrupted as waiting, so that another worker
     resumes it.
 

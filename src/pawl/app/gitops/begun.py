@@ -3,47 +3,49 @@
 from __future__ import annotations
 
 from pawl.app.gitops import bundle
-from pawl.app.gitops.bundle import Bundle
-from pawl.engine.run_journal import APPROVALS, view_of
+from pawl.app.gitops.bundle import DesiredVersions
+from pawl.engine.run_journal import APPROVALS, read_run_state
 from pawl.model.events import Approved
 from pawl.ports.journal import Journal
 from pawl.ports.repository import Commit
 from pawl.rules.run_view import ENDED
 
 
-def unfinished(journal: Journal) -> str:
+def unfinished_run(journal: Journal) -> str:
     """Return the ID of the latest run if it is unfinished, or an empty string otherwise."""
     newest = next(iter(journal.runs()), "")
-    return newest if newest and view_of(journal, newest).outcome not in ENDED else ""
+    return newest if newest and read_run_state(journal, newest).outcome not in ENDED else ""
 
 
-def goes_back(journal: Journal, run: str) -> bool:
+def is_rollback(journal: Journal, run: str) -> bool:
     """Return whether a run is a rollback of an earlier run."""
-    return journal.plan(view_of(journal, run).plan, past=True).goes_back
+    return journal.plan(read_run_state(journal, run).plan, past=True).is_rollback
 
 
-def in_the_way(journal: Journal, wanted: Bundle) -> tuple[str, ...]:
+def conflicting_run_errors(journal: Journal, desired: DesiredVersions) -> tuple[str, ...]:
     """Return an error if an unfinished run targets versions other than the desired ones."""
-    run = unfinished(journal)
-    if not run or goes_back(journal, run):
+    run = unfinished_run(journal)
+    if not run or is_rollback(journal, run):
         return ()
-    plan = journal.plan(view_of(journal, run).plan)
+    plan = journal.plan(read_run_state(journal, run).plan)
     run_target = plan.releases
-    if run_target == bundle.exact(wanted) or plan.target.requested == wanted:
+    if run_target == bundle.pinned_releases(desired) or plan.target.requested == desired:
         return ()
     return (
-        f"run {run} to {bundle.told(run_target)} is unfinished, but the versions file specifies "
-        f"{bundle.told(wanted)}. Let that run finish, roll it back (pawl rollback {run}), or abort "
+        f"run {run} to {bundle.format_versions(run_target)} is unfinished, but the versions file "
+        "specifies "
+        f"{bundle.format_versions(desired)}. Let that run finish, roll it back (pawl rollback "
+        f"{run}), or abort "
         f"it (pawl abort {run})",
     )
 
 
-def reason(merge: Commit) -> str:
+def approval_reason(merge: Commit) -> str:
     """Return the reason to record in the journal when a merge commit approves a plan."""
     return f"merge {merge.id}"
 
 
-def given_up(journal: Journal, merge: Commit) -> str:
+def cancellation_reason(journal: Journal, merge: Commit) -> str:
     """Describe how the run for a merge was aborted or rolled back; return "" if it was not.
 
     Such a merge no longer counts as an approval. Otherwise the next CI job, triggered by another
@@ -52,13 +54,13 @@ def given_up(journal: Journal, merge: Commit) -> str:
     approved = {
         e.digest
         for e in journal.events(APPROVALS)
-        if isinstance(e, Approved) and e.why == reason(merge)
+        if isinstance(e, Approved) and e.why == approval_reason(merge)
     }
     next_run = ""
     for run in journal.runs() if approved else ():
-        view = view_of(journal, run)
+        view = read_run_state(journal, run)
         if view.plan in approved:
-            if next_run and goes_back(journal, next_run):
+            if next_run and is_rollback(journal, next_run):
                 return f"run {next_run} rolled back this upgrade"
             aborted = view.outcome == "aborted"
             return f"{view.aborted_by} aborted run {run}: {view.aborted}" if aborted else ""

@@ -12,24 +12,24 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from pawl.app.cluster import Cluster
-from pawl.app.drive import Orders, no_orders
+from pawl.app.drive import StopListener, no_stop_listener
 from pawl.app.gitops import begun, bundle
-from pawl.app.gitops.planned import gone_further, planned
-from pawl.app.gitops.proposing import machines_touched
+from pawl.app.gitops.planned import out_of_band_upgrade_errors, plan_for_versions
+from pawl.app.gitops.proposing import policy_violations
 from pawl.app.orders import approve
-from pawl.app.progress import SILENT, Progress, Result
+from pawl.app.progress import SILENT, Progress, RunResult
 from pawl.app.run import run
 from pawl.model.errors import Refused
 from pawl.model.settings.machines import HostConfig
 from pawl.ports.declared import Infrastructure
 from pawl.ports.repository import Commit, Repository
-from pawl.terraform.policy import elsewhere
+from pawl.terraform.policy import address_mismatches
 
-NAMED = 3
+MAX_LISTED_FILES = 3
 """Maximum number of files with uncommitted changes to list in an error message."""
 
 
-async def land(
+async def apply_merged(
     cluster: Cluster,
     repository: Repository,
     folder: Path,
@@ -39,9 +39,9 @@ async def land(
     actor: str = "unknown",
     again: bool = False,
     progress: Progress = SILENT,
-    orders: Orders = no_orders,
+    stop_listener: StopListener = no_stop_listener,
     probe: bool = True,
-) -> Result | None:
+) -> RunResult | None:
     """Upgrade the cluster to the merged versions.
 
     The CI job supplies the protected `branch` and the `actor` who is recorded as the approver. A
@@ -57,48 +57,55 @@ async def land(
         Refused: The merge cannot be applied. The error lists every reason.
     """
     config, journal = cluster.config.gitops, cluster.journal
-    merged(repository, folder, branch)
+    require_merged(repository, folder, branch)
     file = Path(config.versions)
     merge = next(iter(repository.changes(file)), repository.head())
-    desired = bundle.read(repository.text(file) or "", str(file))
-    if conflicts := begun.in_the_way(journal, desired):
+    desired = bundle.parse(repository.text(file) or "", str(file))
+    if conflicts := begun.conflicting_run_errors(journal, desired):
         raise Refused(conflicts)
-    unfinished = begun.unfinished(journal)
+    unfinished = begun.unfinished_run(journal)
     if infrastructure is not None:
-        merged(repository, infrastructure.directory, branch)  # it may be outside `folder`
+        require_merged(repository, infrastructure.directory, branch)  # it may be outside `folder`
         await infrastructure.prepare()  # also when resuming, since the checkout may be new
         for module in infrastructure.modules():
-            merged(repository, module, branch)
+            require_merged(repository, module, branch)
         cluster.lock.acquire()  # applying during a run would make its Terraform plans stale
         try:
-            await apply_beside(infrastructure, cluster.config.hosts, goes_on=bool(unfinished))
+            await apply_terraform(infrastructure, cluster.config.hosts, resuming=bool(unfinished))
         finally:
             cluster.lock.release()
     if unfinished:
-        is_rollback = begun.goes_back(journal, unfinished)
+        is_rollback = begun.is_rollback(journal, unfinished)
         result = await run(
-            cluster, unfinished, progress=progress, orders=orders, wait=False, probe=probe
+            cluster,
+            unfinished,
+            progress=progress,
+            stop_listener=stop_listener,
+            wait=False,
+            probe=probe,
         )
         if not (is_rollback and result.done):
             return result
-    plan = await planned(cluster, desired)
+    plan = await plan_for_versions(cluster, desired)
     if len(plan.steps) <= 1:
         return None
-    if not again and (cancellation := begun.given_up(journal, merge)):
+    if not again and (cancellation := begun.cancellation_reason(journal, merge)):
         raise Refused(
             [
                 f"{cancellation} (merge {merge.id[:12]}). Revert that merge, or apply it again: "
                 "pawl gitops apply ENVIRONMENT --again"
             ]
         )
-    if not again and (reasons := gone_further(repository, file, desired, plan)):
+    if not again and (reasons := out_of_band_upgrade_errors(repository, file, desired, plan)):
         raise Refused(reasons)
     names = dict.fromkeys(s.approval for s in plan.steps if s.approval)
-    approve(cluster, plan, "plan", *names, by=actor, why=begun.reason(merge))
-    return await run(cluster, plan, progress=progress, orders=orders, wait=False, probe=probe)
+    approve(cluster, plan, "plan", *names, by=actor, why=begun.approval_reason(merge))
+    return await run(
+        cluster, plan, progress=progress, stop_listener=stop_listener, wait=False, probe=probe
+    )
 
 
-def merged(repository: Repository, folder: Path, branch: str) -> Commit:
+def require_merged(repository: Repository, folder: Path, branch: str) -> Commit:
     """Return the checked-out commit after verifying that it matches the protected branch.
 
     Raises:
@@ -108,7 +115,9 @@ def merged(repository: Repository, folder: Path, branch: str) -> Commit:
     commit = repository.head()
     reasons = []
     if modified := repository.uncommitted(folder):
-        names = ", ".join(modified[:NAMED]) + (" …" if modified[NAMED:] else "")
+        names = ", ".join(modified[:MAX_LISTED_FILES]) + (
+            " …" if modified[MAX_LISTED_FILES:] else ""
+        )
         reasons.append(
             f"{folder} differs from commit {commit.id[:12]} in {names}, and pawl applies only "
             "merged changes. Add unrelated files, such as snapshots and keys, to .gitignore"
@@ -123,7 +132,7 @@ def merged(repository: Repository, folder: Path, branch: str) -> Commit:
         reasons.append(
             f"commit {commit.id[:12]} is not on the protected branch {branch}: merge it first"
         )
-    elif newer := repository.newer(branch, folder):
+    elif newer := repository.newer_commit(branch, folder):
         reasons.append(
             f"commit {newer.id[:12]} ({newer.subject}) is newer and also changes {folder}. Apply "
             "that commit instead"
@@ -133,19 +142,19 @@ def merged(repository: Repository, folder: Path, branch: str) -> Commit:
     return commit
 
 
-async def apply_beside(
-    infrastructure: Infrastructure, hosts: Sequence[HostConfig], *, goes_on: bool
+async def apply_terraform(
+    infrastructure: Infrastructure, hosts: Sequence[HostConfig], *, resuming: bool
 ) -> None:
     """Apply the merged Terraform configuration, or raise `Refused` if the policy forbids its plan.
 
-    Before a run resumes (`goes_on`), a forbidden plan is skipped instead, because the run may have
+    Before a run resumes (`resuming`), a forbidden plan is skipped instead, because the run may have
     left a machine partly replaced.
     """
     terraform_plan = await infrastructure.plan()
-    violations = machines_touched(terraform_plan)
-    if mismatches := elsewhere(terraform_plan, hosts):
+    violations = policy_violations(terraform_plan)
+    if mismatches := address_mismatches(terraform_plan, hosts):
         raise Refused([f"Terraform would work on another cluster: {o}" for o in mismatches])
-    if violations and not goes_on:
+    if violations and not resuming:
         raise Refused([f"Terraform's plan is not allowed: {h}" for h in violations])
     if not violations and (
         terraform_plan.changes or any(not o.nothing for o in terraform_plan.output_changes.values())

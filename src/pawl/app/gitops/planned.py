@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from pawl.app.cluster import Cluster
-from pawl.app.gitops.bundle import Bundle, committed, exact
+from pawl.app.gitops.bundle import DesiredVersions, committed_versions, pinned_releases
 from pawl.app.plan import Goal, Part, Strategy, plan
 from pawl.model.plan import Plan
 from pawl.model.version import Version
@@ -13,7 +13,7 @@ from pawl.planning.etcd import needs_downgrade
 from pawl.ports.repository import Repository
 
 
-async def planned(cluster: Cluster, versions: Bundle) -> Plan:
+async def plan_for_versions(cluster: Cluster, versions: DesiredVersions) -> Plan:
     """Return a plan that brings the cluster to the given versions.
 
     The parts listed in `gitops.replaces` get new machines, except that a minor downgrade of etcd
@@ -24,7 +24,7 @@ async def planned(cluster: Cluster, versions: Bundle) -> Plan:
         Refused: No safe plan exists.
     """
     strategies: dict[Part, Strategy] = dict.fromkeys(cluster.config.gitops.replaces, "replace")
-    if "etcd" in strategies and "etcd" in exact(versions):
+    if "etcd" in strategies and "etcd" in pinned_releases(versions):
         state = await cluster.observer.observe()
         if needs_downgrade(state, Version.parse(versions["etcd"])):
             strategies["etcd"] = "in-place"
@@ -41,20 +41,22 @@ async def planned(cluster: Cluster, versions: Bundle) -> Plan:
     )
 
 
-def gone_further(repository: Repository, file: Path, wanted: Bundle, made: Plan) -> tuple[str, ...]:
+def out_of_band_upgrade_errors(
+    repository: Repository, file: Path, desired: DesiredVersions, plan: Plan
+) -> tuple[str, ...]:
     """Return an error for each product that was upgraded past the merged version outside of Git.
 
     Any merge or schedule can trigger a CI job, and that job must not undo a manual upgrade.
     Downgrading from a version that was merged earlier is allowed.
     """
-    running, wanted = made.source.releases, exact(wanted)
+    running, desired = plan.source.releases, pinned_releases(desired)
     ahead = [
-        p for p in wanted if p in running and Version.parse(running[p]) > Version.parse(wanted[p])
+        p for p in desired if p in running and Version.parse(running[p]) > Version.parse(desired[p])
     ]
-    history = list(committed(repository, file)) if ahead else []
+    history = list(committed_versions(repository, file)) if ahead else []
     return tuple(
         f"the cluster runs {p} {running[p]}, which was never merged. It was upgraded outside of "
-        f"Git, and this would downgrade it to {wanted[p]}. Merge the running version, or "
+        f"Git, and this would downgrade it to {desired[p]}. Merge the running version, or "
         "downgrade with: pawl gitops apply ENVIRONMENT --again"
         for p in ahead
         if all(versions.get(p) != running[p] for versions in history)

@@ -11,22 +11,26 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from pawl.app.cluster import Cluster
 from pawl.app.gitops import begun, bundle
-from pawl.app.gitops.bundle import Bundle
-from pawl.app.report import brought, report_on
-from pawl.app.wired.store import shared
+from pawl.app.gitops.bundle import DesiredVersions
+from pawl.app.report import installing_runs, report_on
+from pawl.app.wired.store import shared_database
 from pawl.measure.pack import not_passed
-from pawl.model.durations import duration
+from pawl.model.durations import format_duration
 from pawl.model.errors import Refused
 from pawl.model.text import markdown
-from pawl.report.figures import DATA
+from pawl.report.figures import DATA_INTEGRITY_INDICATORS
 from pawl.report.report import Report
 
-Accepted = Mapping[str, str]
+AcceptedFailures = Mapping[str, str]
 """Maps the name of a metric that missed its target to the operator's reason for accepting it."""
 
 
-def proof(
-    source: Cluster, versions: Bundle, name: str, accepted: Accepted, new: Collection[str]
+def require_promotable(
+    source: Cluster,
+    versions: DesiredVersions,
+    name: str,
+    accepted: AcceptedFailures,
+    new: Collection[str],
 ) -> tuple[Report, ...]:
     """Check that an environment's versions can be promoted, and return the supporting reports.
 
@@ -36,30 +40,33 @@ def proof(
     Raises:
         Refused: The versions cannot be promoted yet. The error lists every reason.
     """
-    if run := begun.unfinished(source.journal):
+    if run := begun.unfinished_run(source.journal):
         raise Refused([f"run {run} in {name} has not finished yet"])
     if not source.journal.runs():
         raise Refused([f"{name} has no runs, or its journal is not available; see docs/gitops.md"])
     report = report_on(source)
     run_versions = source.journal.plan(report.plan, past=True).releases if report.plan else {}
-    runs = {run for product, run in brought(source.journal).items() if product in new}
+    runs = {run for product, run in installing_runs(source.journal).items() if product in new}
     reports = (report, *(report_on(source, run) for run in sorted(runs - {report.run})))
     reasons = []
-    if not bundle.exact(versions).items() <= run_versions.items():
+    if not bundle.pinned_releases(versions).items() <= run_versions.items():
         reasons.append(
-            f"the last run in {name} installed {bundle.told(run_versions) or 'nothing'}, but its "
-            f"versions file specifies {bundle.told(versions)}"
+            f"the last run in {name} installed "
+            f"{bundle.format_versions(run_versions) or 'nothing'}, but its "
+            f"versions file specifies {bundle.format_versions(versions)}"
         )
     if report.outcome != "done":
         reasons.append(f"run {report.run} in {name}: {report.verdict.sentence}")
-    reasons += _held(reports, accepted)
-    if source.config.store and (clock_error := shared(source.config.store).clock_off()):
+    reasons += _promotion_blockers(reports, accepted)
+    if source.config.store and (
+        clock_error := shared_database(source.config.store).clock_skew_error()
+    ):
         reasons.append(clock_error)
     soaked_seconds = source.clock.now() - report.end
     if soaked_seconds < source.config.gitops.soak:
-        remaining = duration(source.config.gitops.soak - soaked_seconds)
+        remaining = format_duration(source.config.gitops.soak - soaked_seconds)
         reasons.append(
-            f"{name} has run these versions for {duration(soaked_seconds)}, and gitops.soak "
+            f"{name} has run these versions for {format_duration(soaked_seconds)}, and gitops.soak "
             f"requires {remaining} more"
         )
     if reasons:
@@ -67,13 +74,13 @@ def proof(
     return reports
 
 
-def _held(reports: Sequence[Report], accepted: Accepted) -> Iterator[str]:
+def _promotion_blockers(reports: Sequence[Report], accepted: AcceptedFailures) -> Iterator[str]:
     """Yield an error for each unaccepted failed metric or check, and for each unused `--accept`."""
-    missed = [(f.name, f"{f.said} (target: {f.target})")
+    missed = [(f.name, f"{f.description} (target: {f.target})")
               for report in reports for f in report.figures if f.ok is False]  # fmt: skip
     missed += [(check.check, check.why) for r in reports for check in not_passed(r.packs)]
     for name, description in missed:
-        if name in DATA:
+        if name in DATA_INTEGRITY_INDICATORS:
             yield f"{description}. Data loss cannot be accepted"
         elif name not in accepted:
             yield f"{description}. If the upgrade is not the cause, pass --accept '{name}=WHY'"
@@ -82,7 +89,7 @@ def _held(reports: Sequence[Report], accepted: Accepted) -> Iterator[str]:
             yield f"--accept {name!r}: no metric or check with that name has failed"
 
 
-def evidence(report: Report, name: str, accepted: Accepted) -> str:
+def format_evidence(report: Report, name: str, accepted: AcceptedFailures) -> str:
     """Format a run's results as Markdown for the promotion's commit message."""
     results = [(f.name, f"{f.value} (target: {f.target})") for f in report.figures]
     results += [(check.check, check.verdict) for check in report.packs]
@@ -99,6 +106,6 @@ def evidence(report: Report, name: str, accepted: Accepted) -> str:
             "",
             *(f"- {markdown(item)}" for item in items),
             "",
-            markdown(f"Run {report.run}, {duration(report.seconds)}."),
+            markdown(f"Run {report.run}, {format_duration(report.seconds)}."),
         ]
     )

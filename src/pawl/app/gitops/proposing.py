@@ -6,13 +6,13 @@ from pathlib import Path
 
 from pawl.app.cluster import Cluster
 from pawl.app.gitops import begun, bundle
-from pawl.app.gitops.planned import gone_further, planned
+from pawl.app.gitops.planned import out_of_band_upgrade_errors, plan_for_versions
 from pawl.model.errors import PawlError, Refused, StepFailed
 from pawl.ports.declared import Infrastructure
 from pawl.ports.repository import Repository
 from pawl.report.proposal import Proposal
 from pawl.terraform.plan import TerraformPlan
-from pawl.terraform.policy import beside, elsewhere, touched
+from pawl.terraform.policy import address_mismatches, apply_blockers, change_summary
 
 
 async def propose(
@@ -26,36 +26,36 @@ async def propose(
     If `repository` is given, its history is used to detect upgrades made outside of Git.
     """
     file = Path(cluster.config.gitops.versions)
-    desired = bundle.read(text_of(file), str(file))
+    desired = bundle.parse(read_versions_text(file), str(file))
     applied: tuple[str, ...] = ()
     violations: tuple[str, ...] = ()
     if infrastructure is not None:
         await infrastructure.prepare()
         terraform_plan = await infrastructure.plan()
         infrastructure.discard()
-        violations = machines_touched(terraform_plan) + elsewhere(
+        violations = policy_violations(terraform_plan) + address_mismatches(
             terraform_plan, cluster.config.hosts
         )
-        applied = beside(terraform_plan)
-    plan, refused = None, begun.in_the_way(cluster.journal, desired)
+        applied = change_summary(terraform_plan)
+    plan, refused = None, begun.conflicting_run_errors(cluster.journal, desired)
     if not refused:
         try:
-            plan = await planned(cluster, desired)
+            plan = await plan_for_versions(cluster, desired)
             if repository is not None and len(plan.steps) > 1:
-                refused = gone_further(repository, file, desired, plan)
+                refused = out_of_band_upgrade_errors(repository, file, desired, plan)
         except Refused as error:
             refused = error.reasons
     return Proposal(
         environment=environment,
-        wanted=desired,
+        desired_versions=desired,
         plan=plan,
         refused=refused,
         applied=applied,
-        touched=violations,
+        policy_violations=violations,
     )
 
 
-def origin(repository: Repository, *folders: Path) -> str:
+def describe_checkout(repository: Repository, *folders: Path) -> str:
     """Describe the checked-out commit and whether the directories have uncommitted changes.
 
     Returns an empty string if a directory is not in a Git repository.
@@ -67,15 +67,15 @@ def origin(repository: Repository, *folders: Path) -> str:
     return f"commit {commit.id[:12]}" + (", with uncommitted changes" if is_dirty else "")
 
 
-def machines_touched(declared: TerraformPlan) -> tuple[str, ...]:
+def policy_violations(declared: TerraformPlan) -> tuple[str, ...]:
     """Return the policy violations of a plan. Raises StepFailed if its output is malformed."""
     try:
-        return touched(declared)
+        return apply_blockers(declared)
     except ValueError as error:
         raise StepFailed(f"{error}; see `pawl terraform check`") from error
 
 
-def text_of(file: Path) -> str:
+def read_versions_text(file: Path) -> str:
     """Return the contents of the versions file. Raises `Refused` if it cannot be read."""
     try:
         return file.read_text()

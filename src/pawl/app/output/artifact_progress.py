@@ -10,7 +10,7 @@ from rich.text import Text
 from pawl.app.output import terminal
 from pawl.ports.artifacts import ArtifactProgress
 
-EVERY = 30.0
+LOG_INTERVAL_SECONDS = 30.0
 """Minimum time between progress lines when stderr is not a terminal, such as in a CI log."""
 
 
@@ -19,7 +19,7 @@ class ProgressLines:
 
     def __init__(self) -> None:
         self._console = terminal.console(stderr=True, soft_wrap=True)
-        self._said = time.monotonic()
+        self._last_printed_at = time.monotonic()
         self._status: Status | None = None
 
     def __enter__(self) -> ProgressLines:
@@ -34,12 +34,12 @@ class ProgressLines:
 
     def __call__(self, progress: ArtifactProgress) -> None:
         text = Text(_line(progress))
-        if not progress.passing:
+        if not progress.transient:
             self._console.print(text)
         elif self._status is not None:
             self._status.update(text)
-        elif (now := time.monotonic()) - self._said >= EVERY:
-            self._said = now
+        elif (now := time.monotonic()) - self._last_printed_at >= LOG_INTERVAL_SECONDS:
+            self._last_printed_at = now
             self._console.print(text)
 
 

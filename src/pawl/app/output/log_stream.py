@@ -9,12 +9,12 @@ from __future__ import annotations
 import re
 from typing import Any, TextIO
 
-_MARKED = re.compile(r"(##\w*)\[")
+_BRACKET_COMMAND = re.compile(r"(##\w*)\[")
 """GitHub's `##[set-output]`, Azure's `##vso[...]` and TeamCity's `##teamcity[...]`."""
-_FIRST = re.compile(r"(\n[^\S\n]*:):(?=[A-Za-z-]+(?: |::)|[A-Za-z-]*:?\Z)")
+_COLON_COMMAND = re.compile(r"(\n[^\S\n]*:):(?=[A-Za-z-]+(?: |::)|[A-Za-z-]*:?\Z)")
 """Matches a GitHub command such as `::stop-commands::` at the start of a line (actions/runner,
 ActionCommand.cs), even if incomplete. Does not match IPv6 addresses such as ::1."""
-_BEGUN = re.compile(r"\n[^\S\n]*:?\Z|##?\w*\Z")
+_PARTIAL_COMMAND = re.compile(r"\n[^\S\n]*:?\Z|##?\w*\Z")
 
 
 class LogStream:
@@ -24,19 +24,19 @@ class LogStream:
     the meaning of JSON output unchanged.
     """
 
-    def __init__(self, behind: TextIO) -> None:
-        self._behind = behind
-        self._begun = "\n"
+    def __init__(self, stream: TextIO) -> None:
+        self._stream = stream
+        self._tail = "\n"
         """The end of the previous write, if the next write could complete it into a command."""
 
     def write(self, text: str) -> int:
-        tail = self._begun  # read once, because another thread draws the live status line
-        safe = _MARKED.sub(r"\1\\u005b", tail + text)
-        safe = _FIRST.sub(r"\1\\u003a", safe)
-        self._behind.write(safe[len(tail) :])
-        end = _BEGUN.search(safe, max(safe.rfind("\n"), 0))
-        self._begun = end[0] if end else ""
+        tail = self._tail  # read once, because another thread draws the live status line
+        safe = _BRACKET_COMMAND.sub(r"\1\\u005b", tail + text)
+        safe = _COLON_COMMAND.sub(r"\1\\u003a", safe)
+        self._stream.write(safe[len(tail) :])
+        end = _PARTIAL_COMMAND.search(safe, max(safe.rfind("\n"), 0))
+        self._tail = end[0] if end else ""
         return len(text)
 
     def __getattr__(self, name: str) -> Any:
-        return getattr(self._behind, name)
+        return getattr(self._stream, name)

@@ -16,7 +16,7 @@ from urllib.parse import quote
 
 from pawl.adapters.call_log import CHANGE, POLL, READ
 from pawl.model.redaction import redact
-from pawl.model.text import plain
+from pawl.model.text import escape_controls
 
 DIRECTORY = "logs"
 """Directory of the debug logs, below the state directory of a cluster."""
@@ -34,7 +34,7 @@ class _Formatter(logging.Formatter):
     def format(self, record: logging.LogRecord) -> str:
         timestamp = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(record.created))
         level = "TRACE" if record.levelno < READ else record.levelname
-        message = plain(redact(super().format(record)[:MAX_RECORD_LENGTH]))
+        message = escape_controls(redact(super().format(record)[:MAX_RECORD_LENGTH]))
         message = message.replace("\n", "\n    | ")
         return f"{timestamp}.{int(record.msecs):03d}Z {level:<5} {record.name} {message}"
 

@@ -9,19 +9,19 @@ from rich.console import Console, ConsoleOptions, RenderableType
 from rich.segment import Segment
 from rich.text import Text
 
-from pawl.app.output.suggested import completed
-from pawl.model.text import plain
+from pawl.app.output.suggested import with_user_options
+from pawl.model.text import escape_controls
 
 
 class PlainConsole(Console):
     """A console that prints text literally, without markup, emoji codes or auto-highlighting."""
 
-    def __init__(self, **how: Any) -> None:
-        super().__init__(markup=False, emoji=False, highlight=False, **how)
+    def __init__(self, **options: Any) -> None:
+        super().__init__(markup=False, emoji=False, highlight=False, **options)
 
     def render_str(self, text: str, **how: Any) -> Text:
         """Escape control characters and add options to suggested commands before layout."""
-        return super().render_str(plain(completed(text)), **how)
+        return super().render_str(escape_controls(with_user_options(text)), **how)
 
     def render(
         self, renderable: RenderableType, options: ConsoleOptions | None = None
@@ -31,4 +31,4 @@ class PlainConsole(Console):
             if segment.control or segment.text.isprintable():
                 yield segment
             else:
-                yield Segment(plain(segment.text), segment.style)
+                yield Segment(escape_controls(segment.text), segment.style)

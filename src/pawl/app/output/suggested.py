@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from contextvars import ContextVar
 from types import MappingProxyType
 
-TAKE = {
+COMMANDS_BY_OPTION = {
     "--config": (
         "abort", "approve", "artifact fetch", "changelog", "config check",
         "etcd restore", "etcd snapshot", "etcd verify",
@@ -28,31 +28,36 @@ TAKE = {
     "--no-probe": ("gitops apply", "resume", "rollback", "run"),
 }  # fmt: skip
 """Options to carry over to suggested commands, each with the commands that accept it."""
-_NAMES = sorted({name for names in TAKE.values() for name in names}, key=len, reverse=True)
+_NAMES = sorted(
+    {name for names in COMMANDS_BY_OPTION.values() for name in names}, key=len, reverse=True
+)
 _COMMAND = re.compile(rf"\bpawl ({'|'.join(_NAMES)})(?![-\w]| --config| --fleet)")
-_GIVEN: ContextVar[dict[str, str]] = ContextVar("given")
+_CURRENT_OPTIONS: ContextVar[dict[str, str]] = ContextVar("given")
 
 
-def forget() -> None:
+def reset_options() -> None:
     """Clear the remembered options at the start or end of a command."""
-    _GIVEN.set({})
+    _CURRENT_OPTIONS.set({})
 
 
-def remember(options: dict[str, str]) -> None:
+def remember_options(options: dict[str, str]) -> None:
     """Remember the current command's options, as values by option name ("" for a boolean flag)."""
-    _GIVEN.set(_GIVEN.get({}) | {name: options[name] for name in TAKE if name in options})
+    _CURRENT_OPTIONS.set(
+        _CURRENT_OPTIONS.get({})
+        | {name: options[name] for name in COMMANDS_BY_OPTION if name in options}
+    )
 
 
-def completed(text: str, options: Mapping[str, str] = MappingProxyType({})) -> str:
+def with_user_options(text: str, options: Mapping[str, str] = MappingProxyType({})) -> str:
     """Add the given and remembered options to each pawl command in the text that accepts them."""
-    all_options = {**_GIVEN.get({}), **options}
+    all_options = {**_CURRENT_OPTIONS.get({}), **options}
     if not all_options or "pawl " not in text:
         return text
 
     def with_options(found: re.Match[str]) -> str:
         words = [found[0]]
-        for name in TAKE:
-            if name in all_options and found[1] in TAKE[name]:
+        for name in COMMANDS_BY_OPTION:
+            if name in all_options and found[1] in COMMANDS_BY_OPTION[name]:
                 words += [name, *([shlex.quote(all_options[name])] if all_options[name] else [])]
         return " ".join(words)
 

@@ -13,8 +13,8 @@ from contextlib import contextmanager, redirect_stderr, redirect_stdout
 from typing import TYPE_CHECKING, Any, TextIO, cast
 
 from pawl.app.output.log_stream import LogStream
-from pawl.app.output.suggested import completed, forget
-from pawl.model.text import plain
+from pawl.app.output.suggested import reset_options, with_user_options
+from pawl.model.text import escape_controls
 
 if TYPE_CHECKING:
     from rich.console import Console  # imported lazily to keep short commands fast
@@ -23,16 +23,18 @@ if TYPE_CHECKING:
 class SafeStream:
     """A text stream wrapper that escapes terminal control characters.
 
-    It also adds the user's options to suggested commands, unless `verbatim` is set because the
-    output is machine-readable.
+    It also adds the user's options to suggested commands, unless `use_verbatim_stdout` is set
+    because the output is machine-readable.
     """
 
-    def __init__(self, behind: TextIO) -> None:
-        self.rich_proxied_file = behind
+    def __init__(self, stream: TextIO) -> None:
+        self.rich_proxied_file = stream
         self.verbatim = False
 
     def write(self, text: str) -> int:
-        self.rich_proxied_file.write(plain(text if self.verbatim else completed(text)))
+        self.rich_proxied_file.write(
+            escape_controls(text if self.verbatim else with_user_options(text))
+        )
         return len(text)
 
     def writelines(self, lines: Iterable[str]) -> None:
@@ -46,7 +48,7 @@ class SafeStream:
 @contextmanager
 def safe_output() -> Iterator[None]:
     """Escape control characters on stdout and stderr until the block ends."""
-    forget()
+    reset_options()
     out, err = (
         cast(TextIO, SafeStream(cast(TextIO, LogStream(stream))))
         for stream in (sys.stdout, sys.stderr)
@@ -55,10 +57,10 @@ def safe_output() -> Iterator[None]:
         try:
             yield
         finally:
-            forget()
+            reset_options()
 
 
-def verbatim() -> None:
+def use_verbatim_stdout() -> None:
     """Mark stdout as machine-readable, so that pawl commands in it are not rewritten."""
     if isinstance(sys.stdout, SafeStream):
         sys.stdout.verbatim = True

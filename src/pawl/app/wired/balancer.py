@@ -12,9 +12,9 @@ if TYPE_CHECKING:
     from pawl.app.wiring import Session
 
 
-def balancer(session: Session) -> Balancer | None:
+def create_load_balancer(session: Session) -> Balancer | None:
     """Return the load balancer adapter, or None if pawl does not control a load balancer."""
-    from pawl.adapters.balancer import HaproxyBalancer, MovingAddress
+    from pawl.adapters.balancer import HaproxyBalancer, VirtualIpBalancer
 
     config, port, hosts = session.config.load_balancer, session.config.api.port, session.hosts
 
@@ -26,14 +26,14 @@ def balancer(session: Session) -> Balancer | None:
     match config.kind:
         case "health" if config.address:
             endpoint_port = host_and_port(session.config.api.endpoint)[1] or 443
-            return MovingAddress(config, hosts, servers, endpoint_port)
+            return VirtualIpBalancer(config, hosts, servers, endpoint_port)
         case "health" | "local":
             return None
         case "haproxy":
             seconds = session.config.policy.timeouts.read
             return HaproxyBalancer(config, hosts, servers, port, seconds)
         case "address":
-            return MovingAddress(config, hosts, servers, port)
+            return VirtualIpBalancer(config, hosts, servers, port)
         case "aws-nlb" | "aws-elb":
             from pawl.adapters.aws.balancer import AwsBalancer
             from pawl.adapters.aws.targets import ClassicBalancer, TargetGroup

@@ -11,8 +11,8 @@ if TYPE_CHECKING:
     from pawl.app.wiring import Session
 
 
-def provider(session: Session) -> Machines | None:
-    """Return the configured machine provider, or None if `machines.provider` is "none"."""
+def create_provider(session: Session) -> Machines | None:
+    """Return the configured machine provider, or None if `machines.create_provider` is "none"."""
     config = session.config
     match config.machines.provider:
         case "none":

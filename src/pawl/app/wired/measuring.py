@@ -10,12 +10,12 @@ from pawl.adapters.prometheus import AlertmanagerSilences, PrometheusMetrics
 from pawl.adapters.prometheus.http import Http
 from pawl.adapters.prometheus.rulefiles import load_rules
 from pawl.adapters.store.proofs import Proofs
-from pawl.gates.gate_watch import Gating
-from pawl.gates.measurements import Measurer
-from pawl.gates.silencing import Silencing
+from pawl.gates.gate_watch import MetricCheckSetup
+from pawl.gates.measurements import MetricsCollector
+from pawl.gates.silencing import SilenceSetup
 from pawl.measure import replay
 from pawl.measure.catalog import CATALOG
-from pawl.measure.gates import Gate, effective
+from pawl.measure.gates import MetricCheck, effective_checks
 from pawl.measure.rules import Rule
 from pawl.model.errors import ConfigError
 from pawl.model.settings.config import Config
@@ -25,7 +25,7 @@ from pawl.ports.journal import Journal
 from pawl.ports.metrics import Metrics
 
 
-class Measuring:
+class MetricsWiring:
     """The components configured by the `metrics` section of pawl.yaml, created on first use.
 
     `stack` closes their connections.
@@ -47,14 +47,14 @@ class Measuring:
             self._http(config, "the metrics server", config.url), config.labels
         )
 
-    def _http(self, config: MetricsConfig, who: str, url: str) -> Http:
-        http = Http(who, url, config)
+    def _http(self, config: MetricsConfig, server_name: str, url: str) -> Http:
+        http = Http(server_name, url, config)
         self._stack.push_async_callback(http.aclose)
         return http
 
     @cached_property
-    def gates(self) -> tuple[Gate, ...]:
-        return effective(CATALOG, self._config.gates if self._config else {})
+    def gates(self) -> tuple[MetricCheck, ...]:
+        return effective_checks(CATALOG, self._config.gates if self._config else {})
 
     @cached_property
     def rules(self) -> tuple[Rule, ...]:
@@ -62,13 +62,13 @@ class Measuring:
         return load_rules(config.rules, config.expected_alerts) if config else ()
 
     @cached_property
-    def measurer(self) -> Measurer | None:
+    def measurer(self) -> MetricsCollector | None:
         config, metrics = self._config, self.metrics
         if config is None or metrics is None:
             return None
-        return Measurer(metrics, config, self.gates, self.rules, window=self._policy.window)
+        return MetricsCollector(metrics, config, self.gates, self.rules, window=self._policy.window)
 
-    def demand(self, only: Sequence[str] = ()) -> Measurer:
+    def demand(self, only: Sequence[str] = ()) -> MetricsCollector:
         """Return a measurer for the metric checks named in `only`, or for all checks if it is
         empty.
 
@@ -93,7 +93,7 @@ class Measuring:
                 "--gate", [f"unknown metric check {name}; known: {names}" for name in unknown]
             )
         gates = [g for name, g in known.items() if name in only]
-        return Measurer(measurer.metrics, self._config, gates, window=self._policy.window)
+        return MetricsCollector(measurer.metrics, self._config, gates, window=self._policy.window)
 
     @property
     def digest(self) -> str:
@@ -113,7 +113,7 @@ class Measuring:
         return Proofs(self._journal)
 
     @property
-    def gating(self) -> Gating | None:
+    def gating(self) -> MetricCheckSetup | None:
         """Return the metric checks for a run, or None if they are off or no metrics are
         configured."""
         policy = self._policy
@@ -124,17 +124,19 @@ class Measuring:
             advisory_reason = "because policy.gates.mode is watch."
         elif policy.mode == "proven":
             backtest, now = self.proofs.load(), self._clock.now()
-            advisory_reason = replay.unproven(backtest, self.digest, policy.false_alarms, now)
-        return Gating(measurer=self.measurer, held=advisory_reason)
+            advisory_reason = replay.backtest_blocker(
+                backtest, self.digest, policy.false_alarms, now
+            )
+        return MetricCheckSetup(collector=self.measurer, advisory_reason=advisory_reason)
 
     @cached_property
-    def silencing(self) -> Silencing | None:
+    def silencing(self) -> SilenceSetup | None:
         """Return the settings and client for silencing alerts, or None without an Alertmanager."""
         config = self._config
         if config is None or not config.alertmanager:
             return None
         silences = AlertmanagerSilences(self._http(config, "Alertmanager", config.alertmanager))
-        return Silencing(
+        return SilenceSetup(
             silences=silences,
             alerts=config.silenced_alerts,
             tail=config.silence_after,

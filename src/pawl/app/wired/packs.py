@@ -7,7 +7,7 @@ from pathlib import Path
 from pawl.adapters.packs import commands
 from pawl.adapters.packs.load import load_pack
 from pawl.gates.pack_runner import PackRunner
-from pawl.measure.pack import Check, Ended
+from pawl.measure.pack import Check, CommandResult
 from pawl.model.settings.machines import MachinesConfig
 
 
@@ -16,7 +16,7 @@ def pack_runner(path: Path, machines: MachinesConfig) -> PackRunner:
     path = path.resolve()
     pack = load_pack(path)
 
-    async def command(check: Check) -> Ended:
+    async def command(check: Check) -> CommandResult:
         return await commands.run(check.command(), path.parent, check.env, check.timeout)
 
     experiments = None

@@ -6,15 +6,15 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from pawl.adapters.etcd.members import client_url
-from pawl.adapters.kube.apiserver import own_url
+from pawl.adapters.kube.apiserver import api_server_url
 from pawl.compat.adapters.inventory import LiveInventory, processes
-from pawl.compat.adapters.scan import LiveScan, Logs, Server, stored
-from pawl.compat.adapters.scan.audit import of_flags
+from pawl.compat.adapters.scan import ApiServerAddress, AuditLogReader, LiveScan, stored
+from pawl.compat.adapters.scan.audit import audit_log_from_flags
 from pawl.compat.inventory.facts import WorkloadFact
 from pawl.compat.ports.inventory import InventorySource
 from pawl.compat.ports.scan import AuditLogs, ScanSource
 from pawl.compat.scan.api_verdicts import ApiVerdicts
-from pawl.compat.scan.encoded import Suspect
+from pawl.compat.scan.encoded import AtRiskResource
 from pawl.compat.scan.facts import ScanFact
 from pawl.model.facts.cluster import ClusterState
 
@@ -28,16 +28,16 @@ def scan_source(
     """Return the data source for `pawl scan`, using `state` to locate the audit logs."""
     config, inventory = session.config, session.inventory
     flags = _api_flags(session, state)
-    store = stored.of_flags(next(filter(None, flags.values()), ()))
+    store = stored.layout_from_flags(next(filter(None, flags.values()), ()))
     members = [client_url(h, config.etcd.client_port) for h in inventory.with_role("etcd")]
 
-    async def in_etcd(suspects: Sequence[Suspect]) -> tuple[ScanFact, ...]:
+    async def in_etcd(suspects: Sequence[AtRiskResource]) -> tuple[ScanFact, ...]:
         return await stored.read(session.gateway, members, store, suspects)
 
     return LiveScan(
-        session.patient_client,
+        session.list_client,
         verdicts,
-        servers=[Server(host=name, url=url) for name, url in _servers(session)],
+        servers=[ApiServerAddress(host=name, url=url) for name, url in _servers(session)],
         logs=_logs(session, state, logs),
         stored=in_etcd,
     )
@@ -55,31 +55,31 @@ def inventory_source(
     reachable = {h.name for h in state.hosts if h.reachable} if state else set()
     nodes = {h.node_name: h.name for h in session.inventory.all() if h.name in reachable}
 
-    async def programs(found: Sequence[WorkloadFact]) -> processes.Answer:
+    async def programs(found: Sequence[WorkloadFact]) -> processes.BinariesResult:
         return await processes.read(session.connections, nodes, found)
 
     return LiveInventory(
-        session.patient_client,
+        session.list_client,
         servers=[url for _, url in servers],
         logs=_logs(session, state, logs),
         binaries=programs if nodes else None,
-        counting=servers if clients else (),
+        metrics_servers=servers if clients else (),
     )
 
 
 def _servers(session: Session) -> list[tuple[str, str]]:
     """Return the host name and direct URL of each API server."""
     port = session.config.api.port
-    return [(h.name, own_url(h, port)) for h in session.inventory.with_role("control-plane")]
+    return [(h.name, api_server_url(h, port)) for h in session.inventory.with_role("control-plane")]
 
 
-def _logs(session: Session, state: ClusterState | None, logs: AuditLogs) -> Logs:
+def _logs(session: Session, state: ClusterState | None, logs: AuditLogs) -> AuditLogReader:
     """Return the audit logs of the API servers in `state`, plus the user-supplied log files."""
     flags = _api_flags(session, state) if state else {}
     host_paths = {host.name: host.audit_log for host in state.hosts} if state else {}
-    return Logs(
+    return AuditLogReader(
         files=logs.files,
-        hosts=[of_flags(name, own, host_paths[name]) for name, own in flags.items()],
+        hosts=[audit_log_from_flags(name, own, host_paths[name]) for name, own in flags.items()],
         connections=session.connections,
         days=logs.days,
     )
@@ -89,4 +89,4 @@ def _api_flags(session: Session, state: ClusterState) -> dict[str, tuple[str, ..
     """Return the kube-apiserver flags of each reachable control plane host."""
     reachable = {h.name: h for h in state.hosts if h.reachable}
     names = [h.name for h in session.inventory.with_role("control-plane")]
-    return {n: reachable[n].of("kube-apiserver").flags for n in names if n in reachable}
+    return {n: reachable[n].component("kube-apiserver").flags for n in names if n in reachable}

@@ -13,14 +13,14 @@ import anyio
 import msgspec
 from cyclopts import App, Parameter
 
-from pawl.adapters.artifacts.cache import IN_USE, Listed
+from pawl.adapters.artifacts.cache import PRUNE_GRACE_SECONDS, EntryUsage
 from pawl.adapters.artifacts.catalog import BUNDLES, COMPONENTS
 from pawl.adapters.artifacts.factory import artifact_store
 from pawl.adapters.artifacts.local import LocalDirectory
 from pawl.app.output import terminal
 from pawl.app.output.artifact_progress import ProgressLines
 from pawl.cli.options import ConfigFile, Format, Output
-from pawl.cli.tabular import cell, document, lines
+from pawl.cli.tabular import cell, document, print_table
 from pawl.model.errors import ArtifactError, ConfigError
 from pawl.model.plural import counted
 from pawl.model.settings.artifacts import ArtifactsConfig
@@ -82,7 +82,7 @@ def fetch(
     """
     if not versions:
         raise ArtifactError(f"specify a release of {component}, for example 1.37.0")
-    cluster = _cluster(config)
+    cluster = _load_optional_config(config)
     settings = msgspec.structs.replace(
         cluster.artifacts if cluster else ArtifactsConfig(),
         local=str(from_) if from_ else "",
@@ -93,8 +93,10 @@ def fetch(
     store = artifact_store(settings, kubelet=kubelet, keep_go_cache=True)
 
     async def run() -> list[Artifact]:
-        with ProgressLines() as lines:
-            fetch = partial(store.artifacts.fetch, processor=processor or "", progress=lines)
+        with ProgressLines() as print_table:
+            fetch = partial(
+                store.artifacts.fetch, architecture=processor or "", progress=print_table
+            )
             return [await fetch(component, version) for version in versions]
 
     artifacts = anyio.run(run)
@@ -102,7 +104,7 @@ def fetch(
         store.builder.clean()
     for artifact in artifacts:
         if into is not None:
-            place(artifact, into if len(artifacts) == 1 else into / str(artifact.version))
+            copy_binaries(artifact, into if len(artifacts) == 1 else into / str(artifact.version))
     _show_artifacts(artifacts, output)
 
 
@@ -127,8 +129,8 @@ def import_(
     source = LocalDirectory(directory.resolve())
 
     async def run() -> Artifact:
-        with ProgressLines() as lines:
-            return await store.resolver.take(component, version, source, progress=lines)
+        with ProgressLines() as print_table:
+            return await store.resolver.fetch_from(component, version, source, progress=print_table)
 
     _show_artifacts([anyio.run(run)], output)
 
@@ -190,7 +192,7 @@ def prune(
     store = artifact_store()
     store.cache.prepare()
     limit = store.max_bytes if max_gb is None else int(max_gb * 10**9)
-    removed = store.cache.prune(limit, grace=0.0 if now else IN_USE)
+    removed = store.cache.prune(limit, grace=0.0 if now else PRUNE_GRACE_SECONDS)
     freed = store.builder.clean()
     _show([_row(item) for item in removed], _COLUMNS, output)
     if output == "table":
@@ -199,7 +201,7 @@ def prune(
         )
 
 
-def _cluster(given: Path | None) -> Config | None:
+def _load_optional_config(given: Path | None) -> Config | None:
     """Load pawl.yaml, or return None if no file was specified and no default file exists."""
     from pawl.adapters.config import find_config_if_any, load_config
 
@@ -207,7 +209,7 @@ def _cluster(given: Path | None) -> Config | None:
     return None if found is None else load_config(found, offline=True)
 
 
-def place(artifact: Artifact, directory: Path) -> None:
+def copy_binaries(artifact: Artifact, directory: Path) -> None:
     """Copy an artifact's binaries into a directory, writing each file atomically."""
     directory.mkdir(parents=True, exist_ok=True)
     for file in artifact.files:
@@ -223,15 +225,15 @@ def place(artifact: Artifact, directory: Path) -> None:
 _COLUMNS = ("component", "version", "platform", "size", "used", "source")
 
 
-def _row(item: Listed) -> dict[str, Any]:
+def _row(item: EntryUsage) -> dict[str, Any]:
     entry = item.entry
     return {
         "component": entry.component,
         "version": entry.version,
         "platform": entry.platform,
         "size": item.size,
-        "stored": _moment(entry.stored),
-        "used": _moment(item.used),
+        "stored": _format_time(entry.stored),
+        "used": _format_time(item.used),
         "source": entry.source,
         "files": {name: held.sha256 for name, held in entry.files.items()},
     }
@@ -258,12 +260,12 @@ def _show(rows: list[dict[str, Any]], columns: tuple[str, ...], output: Format) 
         print(document(rows, output), end="")
         return
     sized = [{**row, "size": _megabytes(row["size"])} if "size" in row else row for row in rows]
-    lines([[cell(row[name]) for name in columns] for row in sized], columns)
+    print_table([[cell(row[name]) for name in columns] for row in sized], columns)
 
 
 def _megabytes(size: int) -> str:
     return f"{size / 1e6:,.0f} MB"
 
 
-def _moment(at: float) -> str:
+def _format_time(at: float) -> str:
     return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(at))

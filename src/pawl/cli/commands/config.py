@@ -41,7 +41,7 @@ async def check(*, hosts: Annotated[bool, SWITCH] = False, config: ConfigFile = 
     parts = ", ".join(f"{len(loaded.with_role(role))} {role}" for role in roles)
     if hosts:
         async with wiring.open_session(path) as session:
-            if errors := await session.closed_hosts():
+            if errors := await session.host_access_errors():
                 raise ConfigError(str(path), errors)
     count = counted(len(loaded.hosts), "host")
     print(f"{path}: valid; cluster {loaded.cluster}, {count} ({parts})")

@@ -33,45 +33,45 @@ from pawl.model.errors import PawlError
 from pawl.model.version import Minor
 
 
-class Stopped(Exception):
+class DemoStopped(Exception):
     """A command in the demo exited with a nonzero code, or the demo received a signal."""
 
     def __init__(self, code: int) -> None:
         self.code = code
 
 
-class Narrator:
+class DemoRunner:
     """Prints and runs the demo's commands, and tracks the elapsed time."""
 
     def __init__(self) -> None:
-        self.began = time.monotonic()
+        self.started_at = time.monotonic()
         self.child: subprocess.Popen[bytes] | None = None
         self.stopping = False
 
     def title(self, text: str) -> None:
-        elapsed = time.monotonic() - self.began
+        elapsed = time.monotonic() - self.started_at
         print(f"\n=== {int(elapsed) // 60}:{int(elapsed) % 60:02d}  {text}", flush=True)
 
     def run(
         self,
-        *words: str,
+        *args: str,
         program: str = "pawl",
         may_fail: bool = False,
-        first: bool = False,
+        high_priority: bool = False,
         capture_errors: bool = False,
     ) -> tuple[int, str]:
         """Print and run a command, and return its exit code and captured standard error.
 
-        `first` raises the command's CPU priority, to approximate a dedicated workstation.
+        `high_priority` raises the command's CPU priority, to approximate a dedicated workstation.
         """
-        print(f"$ {program} {shlex.join(words)}", flush=True)
+        print(f"$ {program} {shlex.join(args)}", flush=True)
         command = [sys.executable, "-m", "pawl"] if program == "pawl" else [program]
         self.child = subprocess.Popen(
-            [*command, *words],
+            [*command, *args],
             start_new_session=True,
             stderr=subprocess.PIPE if capture_errors else None,
         )
-        if first:
+        if high_priority:
             with suppress(OSError):  # not permitted in some containers, or autogroup is disabled
                 os.setpriority(os.PRIO_PROCESS, self.child.pid, -10)
                 Path(f"/proc/{self.child.pid}/autogroup").write_text("-10")
@@ -80,9 +80,9 @@ class Narrator:
         code = self.child.returncode
         self.child = None
         if self.stopping:
-            raise Stopped(130)
+            raise DemoStopped(130)
         if code and not may_fail:
-            raise Stopped(code)
+            raise DemoStopped(code)
         return code, errors
 
     @contextmanager
@@ -92,7 +92,7 @@ class Narrator:
         def forward(_number: int, _frame: object) -> None:
             self.stopping = True
             if self.child is None:
-                raise Stopped(130)
+                raise DemoStopped(130)
             self.child.send_signal(signal.SIGINT)
 
         previous_handlers = {s: signal.signal(s, forward) for s in (signal.SIGINT, signal.SIGTERM)}
@@ -161,12 +161,12 @@ def demo(
     etcd = (resolve("etcd", etcd_from or etcd[0]), resolve("etcd", etcd_to or etcd[1]))
     options = ["--workers", str(workers), *_lab_options(layout, releases, etcd)]
     strategy = node_strategy or ("in-place" if layout == "kubeadm" else "replace")
-    narrator = Narrator()
+    narrator = DemoRunner()
     code = 0
     with narrator.forwarding_signals():
         try:
             _upgrade(narrator, name, releases, etcd, options, strategy)
-        except Stopped as stopped:
+        except DemoStopped as stopped:
             code = stopped.code
             print(f"\nthe demo stopped (exit code {code})", file=sys.stderr)
     if keep:
@@ -194,7 +194,7 @@ def _lab_options(layout: str, releases: Choice, etcd: tuple[str, str]) -> list[s
     return options
 
 
-def _plan(narrator: Narrator, config: str, releases: Choice, *options: str) -> None:
+def _plan(narrator: DemoRunner, config: str, releases: Choice, *options: str) -> None:
     """Run `pawl plan`, and acknowledge the release notes that block the plan."""
     command = ("plan", "--config", config, "--to", releases.target, *options)
     code, errors = narrator.run(*command, may_fail=True, capture_errors=True)
@@ -202,7 +202,7 @@ def _plan(narrator: Narrator, config: str, releases: Choice, *options: str) -> N
         return
     notes = dict.fromkeys(re.findall(r"--ack ([\w.-]+)", errors))
     if not notes:
-        raise Stopped(code)
+        raise DemoStopped(code)
     narrator.title("Acknowledge the release notes (the demo does this for you)")
     narrator.run(
         *("changelog", str(Minor.parse(releases.source)), str(Minor.parse(releases.target))),
@@ -214,7 +214,7 @@ def _plan(narrator: Narrator, config: str, releases: Choice, *options: str) -> N
 
 
 def _upgrade(
-    narrator: Narrator,
+    narrator: DemoRunner,
     name: str,
     releases: Choice,
     etcd: tuple[str, str],
@@ -248,7 +248,7 @@ def _upgrade(
     narrator.run("approve", digest[:12], "plan", *dict.fromkeys(approvals), "--config", config)
     narrator.title("Run the upgrade while the prober measures user impact")
     in_place = node_strategy == "in-place"  # otherwise the command starts machines
-    narrator.run("run", digest[:12], "--config", config, first=in_place)
+    narrator.run("run", digest[:12], "--config", config, high_priority=in_place)
     narrator.title("Print the report")
     # The report's exit code depends on this machine's performance, not on whether the demo worked.
     out = str(Path.cwd() / f"pawl-report-{name}")

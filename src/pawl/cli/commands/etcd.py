@@ -11,7 +11,7 @@ import msgspec
 from cyclopts import App, Parameter
 
 from pawl.app import etcd_restore, wiring
-from pawl.app.etcd_restore import Prepared, RestoreResult
+from pawl.app.etcd_restore import PreparedRestore, RestoreResult
 from pawl.cli import exit_codes, tabular
 from pawl.cli.options import ConfigFile, Output
 from pawl.model.errors import Refused
@@ -79,7 +79,7 @@ def restore(
         Do not prompt for confirmation.
     """
 
-    async def preview() -> Prepared:
+    async def preview() -> PreparedRestore:
         async with wiring.open_session(config) as session:
             return await etcd_restore.prepare(session, file, _report)
 
@@ -133,7 +133,7 @@ async def verify(
     return exit_codes.DONE
 
 
-def _summarize(prepared: Prepared) -> None:
+def _summarize(prepared: PreparedRestore) -> None:
     if prepared.resumed:
         _report(f"Resuming the restore that started at {prepared.restore.stamp}.")
     _report(f"Restoring {prepared.file} replaces the data of cluster {prepared.state.cluster}:")
@@ -142,7 +142,7 @@ def _summarize(prepared: Prepared) -> None:
     _report("All writes since the snapshot are lost, and the API is down during the restore.")
 
 
-def _confirm(prepared: Prepared) -> None:
+def _confirm(prepared: PreparedRestore) -> None:
     _summarize(prepared)
     print("Type the name of the cluster to continue: ", end="", file=sys.stderr, flush=True)
     if sys.stdin.readline().strip() != prepared.state.cluster:

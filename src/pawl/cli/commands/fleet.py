@@ -13,27 +13,34 @@ from cyclopts import App, Parameter
 
 from pawl.adapters.config.fleet import stores_of
 from pawl.app.fleet.launch import Launcher
-from pawl.app.fleet.members import answered, begin, followed, foreseen, go_on, members
-from pawl.app.fleet.worker import Worker, drive
-from pawl.app.wired.store import shared
+from pawl.app.fleet.members import (
+    open_tracked_clusters,
+    resume_orphaned_runs,
+    rollout_calendar,
+    rollout_members,
+    start_decisions,
+    start_ready_runs,
+)
+from pawl.app.fleet.worker import Worker, execute_run
+from pawl.app.wired.store import shared_database
 from pawl.cli import exit_codes
 from pawl.cli.commands.fleet_approve import approve_wave
-from pawl.cli.fleet_file import HERE, FleetFile, load
-from pawl.cli.live import Voice
+from pawl.cli.fleet_file import DEFAULT_FLEET_FILE, FleetFile, load
+from pawl.cli.live import LinePrinter
 from pawl.cli.options import SWITCH, Output
-from pawl.cli.screen import signals
-from pawl.cli.tabular import emit, lines
-from pawl.engine.runner import Stop
-from pawl.fleet.calendar import Entry, ics
-from pawl.fleet.decide import Begin, Member, Wait, decide
+from pawl.cli.screen import stop_on_signals
+from pawl.cli.tabular import emit, print_table
+from pawl.engine.runner import StopRequest
+from pawl.fleet.calendar import CalendarEntry, to_icalendar
+from pawl.fleet.decide import RolloutMember, StartNow, Wait, decide
 from pawl.model.errors import ConfigError
-from pawl.rules.windows import shown
+from pawl.rules.windows import format_local_time
 
 app = App(name="fleet", help="Upgrade many clusters in waves, and preview the schedule.")
 app.command(approve_wave, name="approve")
 
 
-class Row(msgspec.Struct, frozen=True, kw_only=True):
+class ClusterStatusRow(msgspec.Struct, frozen=True, kw_only=True):
     """The status of one cluster in a fleet upgrade."""
 
     cluster: str
@@ -48,7 +55,7 @@ async def plan(
     *,
     output: Output = "table",
     calendar_file: Annotated[bool, Parameter(name="--ics", negative=())] = False,
-    fleet: FleetFile = HERE,
+    fleet: FleetFile = DEFAULT_FLEET_FILE,
 ) -> int:
     """Print when each cluster's upgrade would start and finish. No approval is needed.
 
@@ -66,17 +73,19 @@ async def plan(
         Print the schedule in iCalendar format.
     """
     settings, now = load(fleet), time.time()
-    async with followed(settings) as clusters:
-        entries = foreseen(settings, clusters, await members(settings, clusters), now)
+    async with open_tracked_clusters(settings) as clusters:
+        entries = rollout_calendar(
+            settings, clusters, await rollout_members(settings, clusters), now
+        )
         errors = [
-            f"{c.name} cannot start until this is fixed: {c.mistake}"
+            f"{c.name} cannot start until this is fixed: {c.config_error}"
             for c in clusters
-            if c.mistake and not settings.skips(c.name)
+            if c.config_error and not settings.skip_reason(c.name)
         ]
     if calendar_file:
-        sys.stdout.write(ics(entries, now))
+        sys.stdout.write(to_icalendar(entries, now))
     elif output == "table":
-        lines([_row(e) for e in entries], ("cluster", "wave", "start", "end"))
+        print_table([_row(e) for e in entries], ("cluster", "wave", "start", "end"))
     else:
         emit(entries, (), output)
     for error in errors:
@@ -85,18 +94,18 @@ async def plan(
     return exit_codes.FINDINGS if is_blocked else exit_codes.DONE
 
 
-def _row(entry: Entry) -> tuple[str, ...]:
+def _row(entry: CalendarEntry) -> tuple[str, ...]:
     if entry.skipped and entry.done is None:
         return entry.cluster, entry.wave, "skipped", entry.skipped
     if entry.begins is None:
         return entry.cluster, entry.wave, "never", entry.why
     about = "about " if entry.guessed else ""
-    done = f"{about}{shown(entry.done, entry.zone)}" if entry.done else entry.why
-    return entry.cluster, entry.wave, f"{about}{shown(entry.begins, entry.zone)}", done
+    done = f"{about}{format_local_time(entry.done, entry.zone)}" if entry.done else entry.why
+    return entry.cluster, entry.wave, f"{about}{format_local_time(entry.begins, entry.zone)}", done
 
 
 @app.command
-async def status(*, output: Output = "table", fleet: FleetFile = HERE) -> int:
+async def status(*, output: Output = "table", fleet: FleetFile = DEFAULT_FLEET_FILE) -> int:
     """Show the upgrade status of each cluster, and why it is waiting.
 
     The exit code is 1 if a run failed, or completed with problems that block other clusters.
@@ -107,16 +116,16 @@ async def status(*, output: Output = "table", fleet: FleetFile = HERE) -> int:
         pawl fleet status -o json
     """
     settings = load(fleet)
-    async with followed(settings) as clusters:
-        fleet_members = await members(settings, clusters)
-        decisions = answered(settings, clusters, fleet_members, time.time())
-    rows = [_stands(m, decisions.get(m.name)) for m in fleet_members]
+    async with open_tracked_clusters(settings) as clusters:
+        fleet_members = await rollout_members(settings, clusters)
+        decisions = start_decisions(settings, clusters, fleet_members, time.time())
+    rows = [_status_row(m, decisions.get(m.name)) for m in fleet_members]
     emit(rows, ("cluster", "wave", "stands", "why"), output)
     has_problems = any(m.failed or m.against for m in fleet_members if not m.skipped)
     return exit_codes.FINDINGS if has_problems else exit_codes.DONE
 
 
-def _stands(member: Member, answer: Begin | Wait | None) -> Row:
+def _status_row(member: RolloutMember, decision: StartNow | Wait | None) -> ClusterStatusRow:
     until = None
     if member.skipped and member.begun is None:
         state, why = "skipped", member.skipped
@@ -124,16 +133,20 @@ def _stands(member: Member, answer: Begin | Wait | None) -> Row:
         state, why = "stopped", f"{member.failed} {member.skipped}".rstrip()
     elif member.done:
         state, why = "done", member.against
-    elif answer is None:
+    elif decision is None:
         state, why = "at work", ""
     else:
-        state, why = ("may begin" if isinstance(answer, Begin) else "waits"), answer.why
-        until = answer.until if isinstance(answer, Wait) else None
-    return Row(cluster=member.name, wave=member.wave, stands=state, why=why, until=until)
+        state, why = ("may begin" if isinstance(decision, StartNow) else "waits"), decision.why
+        until = decision.until if isinstance(decision, Wait) else None
+    return ClusterStatusRow(
+        cluster=member.name, wave=member.wave, stands=state, why=why, until=until
+    )
 
 
 @app.command
-async def run(*, dry_run: Annotated[bool, SWITCH] = False, fleet: FleetFile = HERE) -> int:
+async def run(
+    *, dry_run: Annotated[bool, SWITCH] = False, fleet: FleetFile = DEFAULT_FLEET_FILE
+) -> int:
     """Start each run that is due as a background process, and exit.
 
     Run this command periodically from cron or a timer. It is idempotent: each call starts only the
@@ -151,12 +164,12 @@ async def run(*, dry_run: Annotated[bool, SWITCH] = False, fleet: FleetFile = HE
         List the runs that would start, without starting them.
     """
     settings = load(fleet)
-    async with followed(settings) as clusters:
+    async with open_tracked_clusters(settings) as clusters:
         launcher = None if dry_run else Launcher(fleet=fleet)
-        for name in go_on(clusters, launcher):
+        for name in resume_orphaned_runs(clusters, launcher):
             print(f"{name} {'would resume' if dry_run else 'resumed'}")
-        answers = decide(settings.waves, await members(settings, clusters), time.time())
-        names = begin(clusters, answers, launcher)
+        answers = decide(settings.waves, await rollout_members(settings, clusters), time.time())
+        names = start_ready_runs(clusters, answers, launcher)
         for name in names:
             print(f"{name} {'would start' if dry_run else 'started'}")
         if dry_run and not names:
@@ -165,7 +178,7 @@ async def run(*, dry_run: Annotated[bool, SWITCH] = False, fleet: FleetFile = HE
 
 
 @app.command
-async def work(*clusters: str, fleet: FleetFile = HERE) -> int:
+async def work(*clusters: str, fleet: FleetFile = DEFAULT_FLEET_FILE) -> int:
     """Run a worker that starts due runs and takes over the runs of stopped workers.
 
     You can run any number of workers on any machines; if one fails, the others continue. They share
@@ -187,13 +200,17 @@ async def work(*clusters: str, fleet: FleetFile = HERE) -> int:
         raise ConfigError(
             str(fleet), ["clusters: workers need the same `store` in every pawl.yaml"]
         )
-    database, stop = shared(stores.pop()), Stop()
-    database.asks_often()
+    database, stop = shared_database(stores.pop()), StopRequest()
+    database.use_worker_timeout()
     worker = Worker(
-        fleet, clusters or ("*",), database, partial(drive, fleet), Voice(sys.stdout).say
+        fleet,
+        clusters or ("*",),
+        database,
+        partial(execute_run, fleet),
+        LinePrinter(sys.stdout).print_line,
     )
     async with anyio.create_task_group() as group:
-        group.start_soon(signals, stop, group.cancel_scope)
+        group.start_soon(stop_on_signals, stop, group.cancel_scope)
         await worker.work(stop)
         group.cancel_scope.cancel()
     return exit_codes.DONE

@@ -12,22 +12,22 @@ from typing import Annotated
 import anyio
 from cyclopts import Parameter
 
-from pawl.adapters.config.structure import nearest
-from pawl.app.fleet.approve import Unapproved, approve, waiting
+from pawl.adapters.config.structure import spelling_hint
+from pawl.app.fleet.approve import PendingApproval, approve, pending_approvals
 from pawl.cli import exit_codes
-from pawl.cli.fleet_file import HERE, FleetFile, load
-from pawl.cli.who import who
-from pawl.fleet.alike import groups
-from pawl.fleet.calendar import Entry
+from pawl.cli.fleet_file import DEFAULT_FLEET_FILE, FleetFile, load
+from pawl.cli.who import current_operator
+from pawl.fleet.alike import group_plans
+from pawl.fleet.calendar import CalendarEntry
 from pawl.model.errors import ConfigError
 from pawl.model.plural import counted
 from pawl.planning.render import points_of_no_return
-from pawl.rules.windows import shown
+from pawl.rules.windows import format_local_time
 
-WIDTH = 100
+MAX_WIDTH = 100
 """Maximum width, in characters, of the lines that list clusters."""
 
-TOGETHER = "\N{NO-BREAK SPACE}"
+NO_BREAK_SPACE = "\N{NO-BREAK SPACE}"
 
 
 def approve_wave(
@@ -37,7 +37,7 @@ def approve_wave(
     yes: Annotated[bool, Parameter(name=["--yes", "-y"], negative=())] = False,
     by: str = "",
     why: str = "",
-    fleet: FleetFile = HERE,
+    fleet: FleetFile = DEFAULT_FLEET_FILE,
 ) -> int:
     """Review and approve all plans in a wave that are waiting for approval.
 
@@ -67,21 +67,23 @@ def approve_wave(
     settings = load(fleet)
     waves = {w.name: w for w in settings.waves}
     if wave not in waves:
-        raise ConfigError(str(fleet), [f"waves: none is named `{wave}`; {nearest(wave, waves)}"])
-    pending = anyio.run(waiting, settings, waves[wave], names or ("plan",))
+        raise ConfigError(
+            str(fleet), [f"waves: none is named `{wave}`; {spelling_hint(wave, waves)}"]
+        )
+    pending = anyio.run(pending_approvals, settings, waves[wave], names or ("plan",))
     for skipped in pending.left_out:
         print(f"pawl: skipped {skipped}", file=sys.stderr)
     if not pending.plans:
         print(f"no plan in {wave} is waiting for this approval")
         return exit_codes.DONE
-    for line in _told(pending.plans):
+    for line in _describe_plans(pending.plans):
         print(line)
     part = f"{' and '.join(names)} of " if names else ""
     subject = f"{part}{counted(len(pending.plans), 'plan')}"
-    if not yes and not _agrees(f"Approve {subject}? [y/N] "):
+    if not yes and not _confirm(f"Approve {subject}? [y/N] "):
         print("pawl: nothing was approved; to skip the prompt, pass --yes", file=sys.stderr)
         return exit_codes.FINDINGS
-    by = by or who()
+    by = by or current_operator()
     failed = anyio.run(partial(approve, pending.plans, by=by, why=why))
     for each in failed:
         print(f"pawl: not approved: {each}", file=sys.stderr)
@@ -92,33 +94,35 @@ def approve_wave(
     return exit_codes.ERROR if failed else exit_codes.DONE
 
 
-def _told(plans: Sequence[Unapproved]) -> Iterator[str]:
+def _describe_plans(plans: Sequence[PendingApproval]) -> Iterator[str]:
     """Yield the lines that summarize each group of plans and when it would run."""
     when = {each.plan.digest: each.when for each in plans}
-    width = min(shutil.get_terminal_size().columns, WIDTH)
-    for group in groups([each.plan for each in plans]):
-        also = f"; also {', '.join(group.also)}" if group.also else ""
-        lacks = f"; without {', '.join(group.lacks)}" if group.lacks else ""
+    width = min(shutil.get_terminal_size().columns, MAX_WIDTH)
+    for group in group_plans([each.plan for each in plans]):
+        also = f"; also {', '.join(group.extra_traits)}" if group.extra_traits else ""
+        lacks = f"; without {', '.join(group.missing_traits)}" if group.missing_traits else ""
         yield f"{counted(len(group.plans), 'plan')}: {group.goal}{also}{lacks}"
-        yield from (f"  {line}" for line in _times([when[p.digest] for p in group.plans]))
-        named = ", ".join(f"{p.cluster}{TOGETHER}{p.digest[:12]}" for p in group.plans)
+        yield from (
+            f"  {line}" for line in _describe_schedule([when[p.digest] for p in group.plans])
+        )
+        named = ", ".join(f"{p.cluster}{NO_BREAK_SPACE}{p.digest[:12]}" for p in group.plans)
         for line in textwrap.wrap(named, width - 2, break_on_hyphens=False):
-            yield f"  {line.replace(TOGETHER, ' ')}"
+            yield f"  {line.replace(NO_BREAK_SPACE, ' ')}"
     yield from dict.fromkeys(line for each in plans for line in points_of_no_return(each.plan))
 
 
-def _times(entries: Sequence[Entry]) -> Iterator[str]:
+def _describe_schedule(entries: Sequence[CalendarEntry]) -> Iterator[str]:
     """Yield the time span of the scheduled runs, and the reason for each that will never start."""
     begins = [(e.begins, e.zone) for e in entries if e.begins is not None]
     done = [(e.done, e.zone) for e in entries if e.done is not None]
     if begins and done:
-        yield f"from {shown(*min(begins))} to {shown(*max(done))}"
+        yield f"from {format_local_time(*min(begins))} to {format_local_time(*max(done))}"
     for entry in entries:
         if entry.begins is None:
             yield f"{entry.cluster} will never start: {entry.why}"
 
 
-def _agrees(question: str) -> bool:
+def _confirm(question: str) -> bool:
     """Prompt for confirmation and return whether the user answered yes.
 
     Call this outside the event loop, which would prevent Ctrl-C from interrupting the prompt.

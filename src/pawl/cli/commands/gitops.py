@@ -14,17 +14,17 @@ from msgspec.structs import replace
 from pawl.adapters.config import load_config
 from pawl.app import wiring
 from pawl.app.gitops import bundle
-from pawl.app.gitops.landing import land
-from pawl.app.gitops.promotion import Offered, promote, revert
-from pawl.app.gitops.proposing import origin, propose
+from pawl.app.gitops.landing import apply_merged
+from pawl.app.gitops.promotion import ProposedChange, promote, revert
+from pawl.app.gitops.proposing import describe_checkout, propose
 from pawl.app.monitoring import with_heartbeat
 from pawl.app.output import suggested
 from pawl.cli import exit_codes
 from pawl.cli.commands.plan import refusal_code
-from pawl.cli.options import OUTPUT, SWITCH, Live
-from pawl.cli.screen import RunScreen, exit_code, signals
+from pawl.cli.options import OUTPUT, SWITCH, ProgressFormat
+from pawl.cli.screen import RunScreen, exit_code, stop_on_signals
 from pawl.cli.who import ci_actor
-from pawl.model.durations import duration
+from pawl.model.durations import format_duration
 from pawl.model.errors import ConfigError, Refused
 from pawl.report import proposal
 from pawl.rules import predict
@@ -53,12 +53,14 @@ async def plan(environment: Environment, /) -> int:
     """
     async with wiring.open_session(_config(environment)) as session:
         terraform, folder = session.infrastructure, _folder(environment)
-        repository = session.repository if origin(session.repository, folder) else None
+        repository = session.repository if describe_checkout(session.repository, folder) else None
         preview = await propose(session, _name(environment), terraform, repository)
         terraform_dirs = (terraform.directory, *terraform.modules()) if terraform else ()
-        preview = replace(preview, commit=origin(session.repository, folder, *terraform_dirs))
-    print(proposal.text(preview))
-    if preview.touched:
+        preview = replace(
+            preview, commit=describe_checkout(session.repository, folder, *terraform_dirs)
+        )
+    print(proposal.render_comment(preview))
+    if preview.policy_violations:
         return exit_codes.REFUSED
     return refusal_code(Refused(preview.refused)) if preview.refused else exit_codes.DONE
 
@@ -71,7 +73,7 @@ async def apply(
     branch: str = "main",
     again: Annotated[bool, SWITCH] = False,
     probe: Annotated[bool, Parameter(help="Measure the user impact, as in `pawl run`.")] = True,
-    output: Annotated[Live, OUTPUT] = "table",
+    output: Annotated[ProgressFormat, OUTPUT] = "table",
 ) -> int:
     """Upgrade to the versions merged to the protected branch. The merge counts as the approval.
 
@@ -91,7 +93,7 @@ async def apply(
     """
     async with wiring.open_session(_config(environment)) as session:
         apply = partial(
-            land,
+            apply_merged,
             session,
             session.repository,
             _folder(environment),
@@ -99,7 +101,7 @@ async def apply(
             branch=branch,
             actor=ci_actor(os.environ),
             again=again,
-            orders=signals,
+            stop_listener=stop_on_signals,
             probe=probe,
         )
         phase = "preparing the upgrade"
@@ -136,7 +138,7 @@ async def promote_(
         FIGURE=WHY, repeatable. Accept a missed target that the new versions did not cause. The name
         and the reason are recorded in the commit message.
     """
-    accepted = dict(_accepted(word) for word in accept)
+    accepted = dict(_parse_accept(word) for word in accept)
     target_config = load_config(_config(to), offline=True)
     async with wiring.open_session(_config(source), offline=True) as session:
         change = promote(
@@ -144,9 +146,9 @@ async def promote_(
         )
         branch = session.config.gitops.branch
     if change.commit is None:
-        print(f"{_name(to)} already has {bundle.told(change.versions)}")
+        print(f"{_name(to)} already has {bundle.format_versions(change.versions)}")
         return exit_codes.DONE
-    _how_to_open(change, branch)
+    _print_pull_request_commands(change, branch)
     return exit_codes.DONE
 
 
@@ -167,7 +169,7 @@ async def revert_(environment: Environment, /) -> int:
         )
         branch = session.config.gitops.branch
     for product, downgrade in result.back.items():
-        wall = duration(predict.wall_seconds(downgrade.steps))
+        wall = format_duration(predict.wall_seconds(downgrade.steps))
         steps = len(downgrade.steps)
         summary = f"{steps} steps, about {wall}" if steps > 1 else "it still runs that version"
         print(f"{product} can be reverted to {result.before[product]}: {summary}")
@@ -175,14 +177,14 @@ async def revert_(environment: Environment, /) -> int:
         print(f"{product} cannot be reverted to {result.before[product]}:")
         for reason in reasons:
             print(f"  - {reason}")
-    if result.offered is None:
+    if result.change is None:
         print("Nothing can be reverted; `pawl rollback` lists the available rollback paths.")
         return exit_codes.REFUSED
-    _how_to_open(result.offered, branch)
+    _print_pull_request_commands(result.change, branch)
     return exit_codes.FINDINGS if result.kept else exit_codes.DONE
 
 
-def _accepted(word: str) -> tuple[str, str]:
+def _parse_accept(word: str) -> tuple[str, str]:
     name, _, why = word.partition("=")
     if not why.strip():
         raise ConfigError("pawl gitops promote", [f"--accept {word}: expected FIGURE=WHY"])
@@ -192,7 +194,7 @@ def _accepted(word: str) -> tuple[str, str]:
 def _config(environment: Path) -> Path:
     """Return the path of an environment's pawl.yaml, and remember it for suggested commands."""
     file = environment if environment.is_file() else environment / "pawl.yaml"
-    suggested.remember({"--config": str(file)})
+    suggested.remember_options({"--config": str(file)})
     return file
 
 
@@ -207,10 +209,10 @@ def _name(environment: Path) -> str:
     return _folder(environment).name
 
 
-def _how_to_open(offered: Offered, branch: str) -> None:
-    assert offered.commit is not None
-    name = offered.branch
-    print(f"{offered.commit.id[:12]} on the branch {name}: {offered.commit.subject}")
+def _print_pull_request_commands(change: ProposedChange, branch: str) -> None:
+    assert change.commit is not None
+    name = change.branch
+    print(f"{change.commit.id[:12]} on the branch {name}: {change.commit.subject}")
     print("Open its pull request:")
     print(f"  GitHub    git push origin {name} && gh pr create --head {name} --fill")
     print(

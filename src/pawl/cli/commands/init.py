@@ -13,16 +13,16 @@ import msgspec
 from cyclopts import Parameter
 
 from pawl.adapters.config import draft, load_config, local_checks, login
-from pawl.adapters.config.semantics import resolved
+from pawl.adapters.config.semantics import resolve_path
 from pawl.adapters.files import write_atomic
 from pawl.app.output import suggested
 from pawl.cli.dash import MAY_BE_DASH
 from pawl.cli.options import SWITCH
-from pawl.cli.who import user
+from pawl.cli.who import current_user
 from pawl.model.errors import ConfigError, Unreachable
 from pawl.model.settings.access import SshConfig
 from pawl.model.settings.openssh import KEYS
-from pawl.probes.kubeconfig import current
+from pawl.probes.kubeconfig import current_context
 
 
 def init(
@@ -95,7 +95,7 @@ def init(
     force
         Overwrite an existing file.
     """
-    source = kubeconfig or _usual()
+    source = kubeconfig or _default_kubeconfig()
     if not source.exists():
         raise ConfigError(str(source), ["kubeconfig not found; pass yours with --kubeconfig FILE"])
     to_stdout = str(output) == "-"
@@ -104,16 +104,18 @@ def init(
     if not output.parent.is_dir():
         raise ConfigError(str(output), [f"there is no directory {output.parent}; create it first"])
     if hosts is not None:
-        return _write(output, _listed(hosts, source, cluster))
+        return _write_draft(output, _draft_from_host_list(hosts, source, cluster))
     base = Path.cwd() if to_stdout else output.parent.resolve()
     jump_candidate = ""
     if inventory is not None:
         given = login.Login(user=ssh_user, port=ssh_port or 0, jump=jump, key=str(ssh_key or ""))
-        resolved_login = login.of(inventory, given, config=ssh_config is not None, agent=ssh_agent)
+        resolved_login = login.from_inventory(
+            inventory, given, config=ssh_config is not None, agent=ssh_agent
+        )
         for file in resolved_login.encrypted:
             print(f"warning: {file} is encrypted; its variables are ignored.", file=sys.stderr)
         ssh_user, ssh_port, jump = (
-            resolved_login.user or user(),
+            resolved_login.user or current_user(),
             resolved_login.port,
             resolved_login.jump,
         )
@@ -123,15 +125,17 @@ def init(
     ssh = {
         "user": ssh_user or "root",
         "port": ssh_port or 22,
-        "key": _key(ssh_key, base, ssh_agent or ssh_config is not None),
-        "known_hosts": _shown(known_hosts, base),
+        "key": _ssh_key_setting(ssh_key, base, ssh_agent or ssh_config is not None),
+        "known_hosts": _config_path(known_hosts, base),
         "jump": jump,
         "agent": ssh_agent,
-        "config": _shown(ssh_config, base) if ssh_config else "",
+        "config": _config_path(ssh_config, base) if ssh_config else "",
     }
     ssh = {name: value for name, value in ssh.items() if value not in ("", False, 22)}
     try:
-        return _ask(source, ssh, base, output, cluster, _balancer(load_balancer), force=force)
+        return _discover_and_write(
+            source, ssh, base, output, cluster, _parse_load_balancer(load_balancer), force=force
+        )
     except Unreachable as error:
         if not jump_candidate:
             raise
@@ -141,7 +145,7 @@ def init(
         ) from error
 
 
-def _ask(
+def _discover_and_write(
     kubeconfig: Path,
     ssh: dict[str, Any],
     base: Path,
@@ -156,7 +160,7 @@ def _ask(
 
     from pawl.app.discovery.read import discover
 
-    api = {"kubeconfig": _shown(kubeconfig, base)}
+    api = {"kubeconfig": _config_path(kubeconfig, base)}
     login = {**ssh, **_absolute(ssh, base)}
     used = {k: v for k, v in login.items() if k != "known_hosts" or Path(v).exists()}
     if problems := local_checks.problems_of({"ssh": used, "api": api}, base):
@@ -169,23 +173,25 @@ def _ask(
         notes = (*notes, "etcd or the API is not directly reachable, so both are tunneled over SSH")
     data = {"cluster": config["cluster"], "hosts": config["hosts"], "ssh": ssh, **config}
     data |= {"api": {**config["api"], **api}, "backup": {"directory": "backups"}}
-    written = draft.text_of(data, notes)
+    written = draft.render_config(data, notes)
     if str(output) == "-":
         print(written, end="")
         print("pawl: the etcd client certificate was not saved; pass -o FILE", file=sys.stderr)
         return 0
-    for path, text in certificate(base, config["etcd"], discovery.credentials, force=force).items():
+    for path, text in certificate_files(
+        base, config["etcd"], discovery.credentials, force=force
+    ).items():
         path.parent.mkdir(mode=0o700, exist_ok=True)
         write_atomic(path, text.encode())
     write_atomic(output, written.encode(), 0o644)
-    _named(output)
-    _tell(output, config, notes)
+    _remember_config_path(output)
+    _print_summary(output, config, notes)
     load_config(output)
     print("next: `pawl status`, then `pawl plan --to MINOR`; both are read-only")
     return 0
 
 
-def certificate(
+def certificate_files(
     base: Path, etcd: Mapping[str, str], credentials: Sequence[str], *, force: bool = False
 ) -> dict[Path, str]:
     """Return the contents of the etcd CA, client certificate and key files, keyed by path.
@@ -203,24 +209,24 @@ def certificate(
     return files
 
 
-def _write(output: Path, written: str) -> int:
+def _write_draft(output: Path, written: str) -> int:
     """Write or print a draft pawl.yaml that was generated from a list of hosts."""
     if str(output) == "-":
         print(written, end="")
         return 0
     write_atomic(output, written.encode(), 0o644)
-    _named(output)
+    _remember_config_path(output)
     print(f"wrote {output}; next: fix its TODOs, then `pawl config check`")
     return 0
 
 
-def _named(output: Path) -> None:
+def _remember_config_path(output: Path) -> None:
     """Add `--config` to suggested commands if pawl.yaml was not written to the default path."""
     if output.absolute() != Path("pawl.yaml").absolute():
-        suggested.remember({"--config": str(output)})
+        suggested.remember_options({"--config": str(output)})
 
 
-def _tell(output: Path, config: dict[str, Any], notes: Sequence[str]) -> None:
+def _print_summary(output: Path, config: dict[str, Any], notes: Sequence[str]) -> None:
     """Print a summary of the generated pawl.yaml and the assumptions behind it."""
     roles = Counter("+".join(h["roles"]) for h in config["hosts"])
     counted = ", ".join(f"{number} {role}" for role, number in roles.items())
@@ -239,19 +245,19 @@ def _tell(output: Path, config: dict[str, Any], notes: Sequence[str]) -> None:
         print(f"- {note}")
 
 
-def _listed(hosts: Path, kubeconfig: Path, cluster: str) -> str:
+def _draft_from_host_list(hosts: Path, kubeconfig: Path, cluster: str) -> str:
     """Return a draft pawl.yaml for a list of hosts, without contacting the cluster."""
     try:
         data = sys.stdin.buffer.read() if str(hosts) == "-" else hosts.read_bytes()
     except OSError as error:
         raise ConfigError(str(hosts), [f"cannot be read: {error.strerror}"]) from error
-    listed = draft.hosts_from(data, str(hosts))
-    context = current(kubeconfig)
+    listed = draft.parse_hosts_csv(data, str(hosts))
+    context = current_context(kubeconfig)
     name = cluster or context.cluster_name
     return draft.draft(kubeconfig.absolute(), listed, name, context.cluster.server)
 
 
-def _usual() -> Path:
+def _default_kubeconfig() -> Path:
     """Return the kubeconfig that kubectl would use. Raises ConfigError if it would merge
     several."""
     named = [n for n in os.environ.get("KUBECONFIG", "").split(os.pathsep) if n]
@@ -268,7 +274,7 @@ def _usual() -> Path:
     return existing[0]
 
 
-def _key(given: Path | None, base: Path, optional: bool) -> str:
+def _ssh_key_setting(given: Path | None, base: Path, optional: bool) -> str:
     """Return the value for `ssh.key`, or "" if an SSH agent or SSH config file is used instead."""
     if given is None and optional:
         return ""
@@ -277,10 +283,10 @@ def _key(given: Path | None, base: Path, optional: bool) -> str:
     if key is None:
         why = f"~/.ssh has none of {', '.join(KEYS)}; pass --ssh-key FILE or --ssh-agent"
         raise ConfigError("pawl init", [why])
-    return _shown(key, base)
+    return _config_path(key, base)
 
 
-def _shown(path: Path, base: Path) -> str:
+def _config_path(path: Path, base: Path) -> str:
     """Format a path for pawl.yaml: relative to `base` or to `~` if possible, otherwise absolute."""
     full = path.expanduser().absolute()
     if full.is_relative_to(base):
@@ -291,10 +297,10 @@ def _shown(path: Path, base: Path) -> str:
 
 def _absolute(ssh: dict[str, Any], base: Path) -> dict[str, str]:
     files = ("key", "known_hosts", "config")
-    return {name: str(resolved(base, ssh[name])) for name in files if name in ssh}
+    return {name: str(resolve_path(base, ssh[name])) for name in files if name in ssh}
 
 
-def _balancer(given: str) -> tuple[str, str] | None:
+def _parse_load_balancer(given: str) -> tuple[str, str] | None:
     """Parse the value of --load-balancer into a name and an address."""
     name, _, address = given.partition("=")
     if given and not (name and address):

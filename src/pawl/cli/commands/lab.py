@@ -145,7 +145,7 @@ def up(
         spec = by_kubeadm(spec, layout, to=to, etcd_to=etcd_to)
     lab = open_lab(name)
     if name in labs(default_root()):
-        for line in kept(lab.spec, spec):
+        for line in ignored_setting_warnings(lab.spec, spec):
             print(line, file=sys.stderr)
     else:
         prefetch(spec)
@@ -167,7 +167,7 @@ SETTINGS = (
 )
 
 
-def kept(there: LabSpec, wanted: LabSpec) -> list[str]:
+def ignored_setting_warnings(existing: LabSpec, requested: LabSpec) -> list[str]:
     """Return a warning for each requested setting that differs from the existing lab's value.
 
     Settings left at their default are not treated as requested.
@@ -178,17 +178,19 @@ def kept(there: LabSpec, wanted: LabSpec) -> list[str]:
     settings = [
         (
             name.replace("_", "-"),
-            getattr(wanted, name),
-            getattr(there, name),
+            getattr(requested, name),
+            getattr(existing, name),
             getattr(defaults, name),
         )
         for name in SETTINGS
     ]
     settings += [
-        (p, wanted.versions[p], there.versions[p], defaults.versions[p]) for p in defaults.versions
+        (p, requested.versions[p], existing.versions[p], defaults.versions[p])
+        for p in defaults.versions
     ]
     return [
-        f"lab {wanted.name} already exists and keeps its setting {name} {actual}; ignoring {value}"
+        f"lab {requested.name} already exists and keeps its setting {name} {actual}; ignoring "
+        f"{value}"
         for name, value, actual, default in settings
         if value not in (actual, default)
     ]
@@ -205,10 +207,10 @@ def down(*, name: Name = DEFAULT) -> None:
     existed = name in labs(default_root())
     open_lab(name).down()  # also cleans up after a lab whose record is missing
     if not existed:
-        print(f"there was no lab {name!r} (labs: {_known()})", file=sys.stderr)
+        print(f"there was no lab {name!r} (labs: {_lab_names()})", file=sys.stderr)
 
 
-def _known() -> str:
+def _lab_names() -> str:
     return ", ".join(labs(default_root())) or "none"
 
 
@@ -330,7 +332,7 @@ def load(
     return 1 if any(t.failed for t in found) else 0
 
 
-def _image(
+def _parse_image_options(
     kubernetes: str | None, etcd: str | None, flag: tuple[str, ...] | None
 ) -> tuple[dict[str, str], dict[str, tuple[str, ...]] | None]:
     versions = {
@@ -379,7 +381,7 @@ def add(
 
         pawl lab machine add worker-4 --role worker --kubernetes 1.37
     """
-    versions, flags = _image(kubernetes, etcd, flag)
+    versions, flags = _parse_image_options(kubernetes, etcd, flag)
     open_lab(name).add(machine_name, role, pool=pool, versions=versions, flags=flags)
 
 
@@ -405,7 +407,7 @@ def replace(
         pawl lab machine replace cp-1 --kubernetes 1.37 \\
             --flag kube-apiserver:--emulated-version=1.36
     """
-    versions, flags = _image(kubernetes, etcd, flag)
+    versions, flags = _parse_image_options(kubernetes, etcd, flag)
     open_lab(name).replace(
         machine_name, versions=versions, flags=flags, epoch=epoch, blank_disk=blank_disk
     )

@@ -28,11 +28,13 @@ if TYPE_CHECKING:
 
 Output = Literal["text", "table", "json", "yaml"]
 
-NOT_READ = {f"PAWL-{c}" for c in ("H001", "H002", "U012", "W000", "S000", "A000", "K002", "K003")}
+UNAVAILABLE_DATA_CODES = {
+    f"PAWL-{c}" for c in ("H001", "H002", "U012", "W000", "S000", "A000", "K002", "K003")
+}
 """Codes of the findings that report a data source that could not be read."""
 
 
-def shown(plan: Plan, output: Output) -> str:
+def format_plan(plan: Plan, output: Output) -> str:
     """Return the plan in the requested format."""
     match output:
         case "json":
@@ -49,7 +51,7 @@ def refusal_code(refused: Refused) -> int:
     """Return exit code 2, or 3 if the only reason is that something could not be read."""
     codes = {reason.split(" ", 1)[0] for reason in refused.reasons} - {accept.EXPIRED}
     codes.update(re.findall(r"\((PAWL-\w+)\)[;.]", " ".join(refused.reasons)))  # merged symptoms
-    return exit_codes.INCOMPLETE if codes <= NOT_READ else exit_codes.REFUSED
+    return exit_codes.INCOMPLETE if codes <= UNAVAILABLE_DATA_CODES else exit_codes.REFUSED
 
 
 def _style(line: str) -> str:
@@ -64,8 +66,8 @@ def _style(line: str) -> str:
     return "green" if bare.startswith("rollback ") else ""
 
 
-def _print(text: str, *, colours: bool) -> None:
-    if not colours:
+def _print(text: str, *, color: bool) -> None:
+    if not color:
         print(text.rstrip("\n"))
         return
     console = terminal.console(soft_wrap=True)
@@ -73,37 +75,39 @@ def _print(text: str, *, colours: bool) -> None:
         console.print(line, style=_style(line))
 
 
-async def _planned(given: Path | None, goal: Goal, without: list[str], by: str) -> tuple[Plan, str]:
+async def _plan_live(
+    given: Path | None, goal: Goal, without: list[str], by: str
+) -> tuple[Plan, str]:
     """Create a plan for the live cluster, and return it with a hint for the next command."""
-    from pawl.app.fleet.launch import at_work
-    from pawl.app.orders import sign
+    from pawl.app.fleet.launch import active_run_notice
+    from pawl.app.orders import record_plan_author
     from pawl.app.output.artifact_progress import ProgressLines
     from pawl.app.plan import plan
     from pawl.app.wiring import open_session
-    from pawl.cli.who import who
+    from pawl.cli.who import current_operator
 
     async with open_session(given) as session:
-        if run := at_work(session):
+        if run := active_run_notice(session):
             print(run, file=sys.stderr)
         with ProgressLines() as lines:
 
             def report(progress: ArtifactProgress) -> None:
-                if progress.passing:
+                if progress.transient:
                     lines(progress)
 
             new_plan = await plan(session, goal, without=without, report=report)
-        sign(session, new_plan, by=by or who())
+        record_plan_author(session, new_plan, by=by or current_operator())
         return new_plan, f"Approve it with: pawl approve {new_plan.digest[:12]}"
 
 
-async def _reviewed(given: Path | None, goal: Goal, saved: Path) -> tuple[Plan, str]:
+async def _plan_from_saved_state(given: Path | None, goal: Goal, saved: Path) -> tuple[Plan, str]:
     """Create a review-only plan from a saved cluster state, which needs no credentials."""
     from pawl.adapters.config import find_config, load_config
     from pawl.app.plan import plan_for_state
-    from pawl.cli.facts import state_for
+    from pawl.cli.facts import load_matching_state
 
     config = load_config(find_config(given), offline=True)
-    state = state_for(config, saved)
+    state = load_matching_state(config, saved)
     new_plan = await plan_for_state(config, state, goal)
     observed_at = time.strftime("%Y-%m-%d %H:%M", time.gmtime(state.taken_at))
     return new_plan, (
@@ -180,7 +184,7 @@ def plan(
         pawl plan --to 1.37 --from-state status.json    # offline, for a review
         pawl plan --to 1.37 --no-scan                   # skips a check
     """
-    from pawl.cli.goal import goal
+    from pawl.cli.goal import parse_goal
 
     checks = {
         "scan": scan,
@@ -190,7 +194,7 @@ def plan(
         "inventory": inventory,
     }
     without = [name for name, enabled in checks.items() if not enabled]
-    requested = goal(
+    requested = parse_goal(
         to=to,
         etcd=etcd,
         strategy=strategy or (),
@@ -203,30 +207,33 @@ def plan(
 
     try:
         if from_state is None:
-            new_plan, next_hint = anyio.run(_planned, config, requested, without, by)
+            new_plan, next_hint = anyio.run(_plan_live, config, requested, without, by)
         else:
-            new_plan, next_hint = anyio.run(_reviewed, config, requested, from_state)
+            new_plan, next_hint = anyio.run(_plan_from_saved_state, config, requested, from_state)
         if out is not None:
             write_atomic(out, encode(new_plan))
     except Refused as refused:
-        return _refused(refused, output)
+        return _print_refusal(refused, output)
     except OSError as error:
         raise PawlError(f"{out or from_state}: {error.strerror}") from error
     if len(new_plan.steps) <= 1 and output in ("text", "table"):
-        print(f"Nothing to do, the cluster is already at the target: {render.what(new_plan)}.")
+        print(
+            "Nothing to do, the cluster is already at the target: "
+            f"{render.describe_target(new_plan)}."
+        )
         return 0
-    _print(shown(new_plan, output), colours=output in ("text", "table") and sys.stdout.isatty())
+    _print(format_plan(new_plan, output), color=output in ("text", "table") and sys.stdout.isatty())
     if output in ("text", "table"):
         print(next_hint)
     return 0
 
 
-def _refused(refused: Refused, output: Output) -> int:
+def _print_refusal(refused: Refused, output: Output) -> int:
     if output in ("json", "yaml"):
         print(json.dumps({"refused": list(refused.reasons)}, indent=2))
     else:
         print("Refused; nothing was changed. Reasons:", file=sys.stderr)
-        merged = similar_findings.reasons(refused.reasons)
+        merged = similar_findings.merge_reasons(refused.reasons)
         for reason in merged:
             print(f"  - {reason}", file=sys.stderr)
         if len(merged) < len(refused.reasons):

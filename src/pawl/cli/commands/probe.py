@@ -17,7 +17,7 @@ from pawl.model.errors import ConfigError
 from pawl.model.settings.config import Config
 from pawl.probes import process
 from pawl.report import evidence
-from pawl.report.measured import EtcdFigures, measure
+from pawl.report.measured import EtcdStats, measure
 
 app = App(
     name="probe",
@@ -28,7 +28,7 @@ app = App(
 )
 
 
-def _cluster(given: Path | None) -> tuple[Config, Path]:
+def _load_cluster(given: Path | None) -> tuple[Config, Path]:
     """Load pawl.yaml and return it with the directory for the prober's records."""
     config = load_config(find_config(given), offline=True)
     return config, process.directory(Path(config.state))
@@ -53,7 +53,7 @@ def start(
             "--max-hours", [f"{max_hours:g} is not greater than 0; omit it to use the default"]
         )
     load_config(find_config(config))  # report credential errors here, not in the prober's log
-    cluster, out_dir = _cluster(config)
+    cluster, out_dir = _load_cluster(config)
     adopted = process.running(out_dir)
     handle = adopted or process.start(cluster, out_dir, max_hours)
     verb = "is already running" if adopted else "has started"
@@ -71,7 +71,7 @@ def stop(*, config: ConfigFile = None) -> int:
 
         pawl probe stop
     """
-    _, out_dir = _cluster(config)
+    _, out_dir = _load_cluster(config)
     handle = process.running(out_dir)
     if handle is None:
         print("The prober is not running.")
@@ -92,7 +92,7 @@ def status(*, output: Output = "table", config: ConfigFile = None) -> int:
 
         pawl probe status -o json
     """
-    _, out_dir = _cluster(config)
+    _, out_dir = _load_cluster(config)
     handle = process.running(out_dir)
     if handle is None:
         if output == "table":
@@ -107,7 +107,7 @@ def status(*, output: Output = "table", config: ConfigFile = None) -> int:
         measurements = measure(chain([first], records), first.at, now)
     assert measurements is not None  # there is at least one record
     etcd, lanes = (
-        measurements.etcd or EtcdFigures(),
+        measurements.etcd or EtcdStats(),
         [lane for lane in measurements.lanes if lane.requests],
     )
     facts = {

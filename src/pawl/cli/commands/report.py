@@ -53,9 +53,9 @@ def report(
     if out is None and output == "yaml":
         print(document(run_report, "yaml"), end="")
     elif out is None:
-        print(_texts(run_report)[output], end="")
+        print(_render_all(run_report)[output], end="")
     else:
-        write(run_report, out)
+        write_report(run_report, out)
         print(run_report.verdict.sentence)
         print(f"Report: {out / 'report.html'} (also .md, .json and .svg)")
     if run_report.verdict.good is None:
@@ -63,17 +63,17 @@ def report(
     return exit_codes.DONE if run_report.verdict.good else exit_codes.FINDINGS
 
 
-def write(made: Report, out: Path) -> None:
+def write_report(run_report: Report, out: Path) -> None:
     """Write the report to a directory in every format, readable only by the current user."""
     out.mkdir(parents=True, exist_ok=True, mode=0o700)
-    for kind, text in _texts(made).items():
+    for kind, text in _render_all(run_report).items():
         write_atomic(out / f"report.{kind}", text.encode())
 
 
-def _texts(made: Report) -> dict[str, str]:
+def _render_all(run_report: Report) -> dict[str, str]:
     return {
-        "md": markdown.render(made),
-        "json": document(made, "json"),
-        "html": html.render(made),
-        "svg": html.svg(made),
+        "md": markdown.render(run_report),
+        "json": document(run_report, "json"),
+        "html": html.render(run_report),
+        "svg": html.svg(run_report),
     }

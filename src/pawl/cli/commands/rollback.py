@@ -8,10 +8,15 @@ from typing import Annotated
 from cyclopts import Parameter
 
 from pawl.app import wiring
-from pawl.app.rollback import Found, find_back, go_back, offered
-from pawl.cli.options import OUTPUT, ConfigFile, Live
-from pawl.cli.screen import RunScreen, exit_code, signals
-from pawl.cli.who import who
+from pawl.app.rollback import (
+    RollbackSelection,
+    describe_rollback_paths,
+    find_rollback,
+    run_rollback,
+)
+from pawl.cli.options import OUTPUT, ConfigFile, ProgressFormat
+from pawl.cli.screen import RunScreen, exit_code, stop_on_signals
+from pawl.cli.who import current_operator
 from pawl.model.errors import Refused
 from pawl.model.plan import encode
 from pawl.planning import render
@@ -24,7 +29,7 @@ async def rollback(
     to_step: str = "",
     yes: Annotated[bool, Parameter(name=["--yes", "-y"], negative=())] = False,
     probe: bool = True,
-    output: Annotated[Live, OUTPUT] = "table",
+    output: Annotated[ProgressFormat, OUTPUT] = "table",
     config: ConfigFile = None,
 ) -> int:
     """Show the nearest available rollback path. With --yes, run it.
@@ -56,10 +61,10 @@ async def rollback(
         Measure the user impact, as in `pawl run`.
     """
     async with wiring.open_session(config) as session:
-        selection = await find_back(session, run, to_step)
+        selection = await find_rollback(session, run, to_step)
         procedure, rollback_plan = selection.taken, selection.taken.plan
         if rollback_plan is None:
-            return _by_hand(selection, output, yes=yes)
+            return _print_restore_script(selection, output, yes=yes)
         if output != "json":
             warnings = render.findings(rollback_plan.findings)
             print(
@@ -69,12 +74,12 @@ async def rollback(
             )
         elif not yes:
             print(encode(rollback_plan).decode().rstrip())
-        if procedure.then:
+        if procedure.restore_follows:
             command = f"pawl rollback {selection.run} --to-step {procedure.way.kept}"
-            _aside(f"afterward, restore the snapshot. To print the commands: {command}")
+            _print_stderr(f"afterward, restore the snapshot. To print the commands: {command}")
         if not yes:
-            for line in offered(selection.others, selection.run):
-                _aside(line)
+            for line in describe_rollback_paths(selection.alternatives, selection.run):
+                _print_stderr(line)
             print(
                 f"to run this rollback: pawl approve {rollback_plan.digest[:12]} && pawl run "
                 f"{rollback_plan.digest[:12]}   (or pawl rollback --yes)",
@@ -82,39 +87,41 @@ async def rollback(
             )
             return 0
         screen = RunScreen(output)
-        result = await go_back(
+        result = await run_rollback(
             session,
             selection.run,
             rollback_plan,
-            by=who(),
+            by=current_operator(),
             progress=screen,
-            orders=signals,
+            stop_listener=stop_on_signals,
             probe=probe,
         )
         return exit_code(result)
 
 
-def _by_hand(found: Found, output: Live, *, yes: bool) -> int:
+def _print_restore_script(
+    selection: RollbackSelection, output: ProgressFormat, *, yes: bool
+) -> int:
     """Print the script that restores an etcd snapshot.
 
     Raises `Refused` with --yes or JSON output, because an operator must review the script first.
     """
-    path = found.taken.way
+    path = selection.taken.way
     if yes or output == "json":
         raise Refused(
             [
                 "this rollback requires a snapshot restore, which pawl does not run automatically. "
                 f"{path.exit.how}",
-                f"review the commands, then run them: pawl rollback {found.run} --to-step "
+                f"review the commands, then run them: pawl rollback {selection.run} --to-step "
                 f"{path.kept} > restore.sh",
-                *offered(found.others, found.run),
+                *describe_rollback_paths(selection.alternatives, selection.run),
             ]
         )
-    print(found.taken.commands.rstrip())
-    for line in offered(found.others, found.run):
-        _aside(line)
+    print(selection.taken.commands.rstrip())
+    for line in describe_rollback_paths(selection.alternatives, selection.run):
+        _print_stderr(line)
     return 0
 
 
-def _aside(line: str) -> None:
+def _print_stderr(line: str) -> None:
     print(line, file=sys.stderr)

@@ -16,26 +16,26 @@ import anyio
 import msgspec
 
 from pawl.app import orders, wiring
-from pawl.app.fleet.launch import driven
-from pawl.app.selection import again, choose, still_open
+from pawl.app.fleet.launch import has_live_runner
+from pawl.app.selection import require_unfinished, run_reference, select_run
 from pawl.cli import exit_codes
-from pawl.cli.options import OUTPUT, SWITCH, ConfigFile, Live, Output
-from pawl.cli.tabular import emit, lines
-from pawl.cli.who import who
-from pawl.engine.run_journal import view_of
-from pawl.model.durations import duration
+from pawl.cli.options import OUTPUT, SWITCH, ConfigFile, Output, ProgressFormat
+from pawl.cli.tabular import emit, print_table
+from pawl.cli.who import current_operator
+from pawl.engine.run_journal import read_run_state
+from pawl.model.durations import format_duration
 from pawl.model.errors import ConfigError, JournalLost, Refused
 from pawl.ports.lock import Locked
 from pawl.rules import approvals
 from pawl.rules.activity import current_activity
-from pawl.rules.run_view import ENDED, RunView, goes_on
-from pawl.rules.standing import cut_off
+from pawl.rules.run_view import ENDED, RunState, resume_command
+from pawl.rules.standing import orphaned_run_message
 
 if TYPE_CHECKING:
-    from pawl.app.rehearsal import Rehearsal
+    from pawl.app.rehearsal import DryRunResult
     from pawl.cli.screen import RunScreen
 
-LOOK_AGAIN = 20.0
+WINDOW_POLL_SECONDS = 20.0
 """Interval at which a run that is waiting for its maintenance window reloads the settings."""
 
 
@@ -67,34 +67,36 @@ async def approve(
     """
     async with wiring.open_session(config, offline=True) as session:
         if not names and digest in session.journal.runs():
-            from pawl.app.report import against
+            from pawl.app.report import promotion_blocker
 
-            if (blocker := against(session, digest)) is None:
+            if (blocker := promotion_blocker(session, digest)) is None:
                 raise Refused(
                     [f"run {digest} has no problems to accept; `pawl runs` shows its status"]
                 )
-            approval = orders.accept(session, blocker, by=by or who(), why=why)
+            approval = orders.accept(session, blocker, by=by or current_operator(), why=why)
             print(f"accepted run {digest} by {approval.by}: it no longer blocks other clusters")
             return 0
-        for approval in orders.approve(session, digest, *names, by=by or who(), why=why):
+        for approval in orders.approve(
+            session, digest, *names, by=by or current_operator(), why=why
+        ):
             part = "" if approval.name == "plan" else f"{approval.name} of "
             print(f"approved {part}plan {approval.digest[:12]} by {approval.by}")
-        print(_after_approval(session, approval.digest))
+        print(_next_step_hint(session, approval.digest))
     return 0
 
 
-def _after_approval(session: wiring.Session, digest: str) -> str:
+def _next_step_hint(session: wiring.Session, digest: str) -> str:
     """Return the next command to run after an approval, and any approvals still missing."""
-    plan, run_id = choose(session.journal, digest, session.clock.now())
-    view = view_of(session.journal, run_id)
-    if missing := approvals.of_plan(plan, view, session.config.policy):
+    plan, run_id = select_run(session.journal, digest, session.clock.now())
+    view = read_run_state(session.journal, run_id)
+    if missing := approvals.plan_blocker(plan, view, session.config.policy):
         return missing
-    later = dict.fromkeys(s.approval for s in plan.steps if approvals.of_step(plan, s, view))
+    later = dict.fromkeys(s.approval for s in plan.steps if approvals.step_blocker(plan, s, view))
     suffix = f"; it will wait for: pawl approve {digest[:12]} {' '.join(later)}" if later else ""
-    if driven(session.lock, run_id):
+    if has_live_runner(session.lock, run_id):
         return f"{run_id} continues automatically{suffix}"
     if view.run:
-        return f"next: {goes_on(run_id, 'paused' if view.paused else view.outcome)}{suffix}"
+        return f"next: {resume_command(run_id, 'paused' if view.paused else view.outcome)}{suffix}"
     return f"next: pawl run {digest[:12]}{suffix}"
 
 
@@ -107,7 +109,7 @@ async def run(
     probe: bool = True,
     now: str = "",
     fleet: Path | None = None,
-    output: Annotated[Live, OUTPUT] = "table",
+    output: Annotated[ProgressFormat, OUTPUT] = "table",
     config: ConfigFile = None,
 ) -> int:
     """Run an approved plan, or continue a run that was stopped or killed.
@@ -153,25 +155,25 @@ async def run(
 
     async with wiring.open_session(config, fleet=fleet) as session:
         if dry_run:
-            from pawl.app.rehearsal import rehearse
+            from pawl.app.rehearsal import simulate_run
 
-            return show_rehearsal(await rehearse(session, what), output)
-        plan, _ = choose(session.journal, what, session.clock.now())
+            return print_dry_run(await simulate_run(session, what), output)
+        plan, _ = select_run(session.journal, what, session.clock.now())
         if now:
-            orders.run_now(session, plan, why=now, by=who())
+            orders.run_now(session, plan, why=now, by=current_operator())
     what, screen = what or plan.digest, RunScreen(output)
-    return await in_windows(what, config, screen, wait=wait, probe=probe, fleet=fleet)
+    return await run_in_windows(what, config, screen, wait=wait, probe=probe, fleet=fleet)
 
 
-async def in_windows(
-    what: str,
+async def run_in_windows(
+    reference: str,
     config: Path | None,
     screen: RunScreen,
     *,
     wait: bool,
     probe: bool,
     fleet: Path | None = None,
-    every: float = LOOK_AGAIN,
+    poll_seconds: float = WINDOW_POLL_SECONDS,
 ) -> int:
     """Run a plan or continue a run, and return the exit code.
 
@@ -179,35 +181,43 @@ async def in_windows(
     pawl.yaml is reloaded so that a new change freeze takes effect.
     """
     from pawl.app import run as runs_of
-    from pawl.app.fleet.notifications import telling
-    from pawl.app.report import keep_against
-    from pawl.cli.screen import exit_code, signals
+    from pawl.app.fleet.notifications import run_notifications
+    from pawl.app.report import record_user_impact
+    from pawl.cli.screen import exit_code, stop_on_signals
 
     run_id = ""
     while True:
-        async with _opened(config, fleet, screen, every if wait else None) as session:
-            what = again(session.journal, run_id, what)
-            plan, _ = choose(session.journal, what, session.clock.now())
-            async with telling(session, plan.digest):
+        async with _open_session_with_retry(
+            config, fleet, screen, poll_seconds if wait else None
+        ) as session:
+            reference = run_reference(session.journal, run_id, reference)
+            plan, _ = select_run(session.journal, reference, session.clock.now())
+            async with run_notifications(session, plan.digest):
                 result = await runs_of.run(
-                    session, what, progress=screen, orders=signals, wait=wait, probe=probe
+                    session,
+                    reference,
+                    progress=screen,
+                    stop_listener=stop_on_signals,
+                    wait=wait,
+                    probe=probe,
                 )
             if result.done and fleet and not session.config.store:
-                await keep_against(session, result.run)  # the fleet polls this result often
+                await record_user_impact(session, result.run)  # the fleet polls this result often
             if result.until is None or not wait:
                 return exit_code(result)
             run_id, remaining = result.run, result.until - session.clock.now()
-        await anyio.sleep(min(every, max(0.0, remaining)))
+        await anyio.sleep(min(poll_seconds, max(0.0, remaining)))
 
 
 @asynccontextmanager
-async def _opened(
-    config: Path | None, fleet: Path | None, screen: RunScreen, every: float | None
+async def _open_session_with_retry(
+    config: Path | None, fleet: Path | None, screen: RunScreen, retry_seconds: float | None
 ) -> AsyncIterator[wiring.Session]:
-    """Open a session, retrying every `every` seconds while pawl.yaml or the journal is unreadable.
+    """Open a session, retrying every `retry_seconds` seconds while pawl.yaml or the journal is
+    unreadable.
 
     A run can wait days for its maintenance window and must survive an edit of pawl.yaml or a
-    database restart. If `every` is None, ConfigError or JournalLost is raised instead.
+    database restart. If `retry_seconds` is None, ConfigError or JournalLost is raised instead.
     """
     while True:
         async with AsyncExitStack() as stack:
@@ -215,36 +225,40 @@ async def _opened(
                 session = await stack.enter_async_context(wiring.open_session(config, fleet=fleet))
                 session.journal.runs()
             except (ConfigError, JournalLost) as error:
-                if every is None:
+                if retry_seconds is None:
                     raise
-                screen.says(f"waiting until this is fixed: {error}")
+                screen.on_message(f"waiting until this is fixed: {error}")
             else:
                 yield session
                 return
-        await anyio.sleep(every)
+        await anyio.sleep(retry_seconds)
 
 
-def show_rehearsal(tried: Rehearsal, output: str) -> int:
+def print_dry_run(result: DryRunResult, output: str) -> int:
     """Print the changes from a dry run, and return the exit code."""
-    from pawl.cli.screen import EXIT
+    from pawl.cli.screen import EXIT_CODE_BY_OUTCOME
 
-    start = tried.changes[0].at if tried.changes else 0.0
-    code = exit_codes.ERROR if tried.broken else EXIT.get(tried.ended.outcome, exit_codes.ERROR)
+    start = result.changes[0].at if result.changes else 0.0
+    code = (
+        exit_codes.ERROR
+        if result.broken
+        else EXIT_CODE_BY_OUTCOME.get(result.ended.outcome, exit_codes.ERROR)
+    )
     if output == "json":
-        for change in tried.changes:
+        for change in result.changes:
             seconds = round(change.at - start, 3)
             line = {"seconds": seconds, "effect": change.verb, "target": change.target}
             print(msgspec.json.encode(line).decode())
         end = {
-            "outcome": tried.ended.outcome, "why": tried.ended.why, "would_break": tried.broken
+            "outcome": result.ended.outcome, "why": result.ended.why, "would_break": result.broken
         }  # fmt: skip
         print(msgspec.json.encode(end).decode())
         return code
-    for change in tried.changes:
-        print(f"{duration(change.at - start):>8}  {change.verb:<18} {change.target}")
-    for violation in tried.broken:
+    for change in result.changes:
+        print(f"{format_duration(change.at - start):>8}  {change.verb:<18} {change.target}")
+    for violation in result.broken:
         print(f"would violate: {violation}")
-    print(f"{tried.ended.outcome}: {tried.ended.why} Nothing was changed.")
+    print(f"{result.ended.outcome}: {result.ended.why} Nothing was changed.")
     return code
 
 
@@ -264,7 +278,7 @@ async def pause(run: str = "", /, *, why: str = "", config: ConfigFile = None) -
         The reason to record in the journal and the report.
     """
     async with wiring.open_session(config, offline=True) as session:
-        run_id = orders.pause(session, run, why=why, by=who())
+        run_id = orders.pause(session, run, why=why, by=current_operator())
         print(f"{run_id} will pause at its next safe point; continue with: pawl resume {run_id}")
     return 0
 
@@ -275,7 +289,7 @@ async def resume(
     *,
     probe: bool = True,
     fleet: Path | None = None,
-    output: Annotated[Live, OUTPUT] = "table",
+    output: Annotated[ProgressFormat, OUTPUT] = "table",
     config: ConfigFile = None,
 ) -> int:
     """Resume a paused or failed run. A failed step is retried with its attempts reset.
@@ -295,22 +309,27 @@ async def resume(
         A fleet.yaml whose windows and freezes also apply, as in `pawl run`.
     """
     from pawl.app import run as runs_of
-    from pawl.app.fleet.notifications import telling
-    from pawl.cli.screen import RunScreen, exit_code, signals
+    from pawl.app.fleet.notifications import run_notifications
+    from pawl.cli.screen import RunScreen, exit_code, stop_on_signals
 
     async with wiring.open_session(config, fleet=fleet) as session:
-        run_id, screen = still_open(session.journal, run), RunScreen(output)
+        run_id, screen = require_unfinished(session.journal, run), RunScreen(output)
         try:
-            async with telling(session):
+            async with run_notifications(session):
                 result = await runs_of.resume(
-                    session, run_id, by=who(), progress=screen, orders=signals, probe=probe
+                    session,
+                    run_id,
+                    by=current_operator(),
+                    progress=screen,
+                    stop_listener=stop_on_signals,
+                    probe=probe,
                 )
         except Locked as other:
-            _by_the_other(other, run_id, "will be resumed by")
+            _report_delegated(other, run_id, "will be resumed by")
             return 0
     if result.until is None:
         return exit_code(result)
-    return await in_windows(run_id, config, screen, wait=True, probe=probe, fleet=fleet)
+    return await run_in_windows(run_id, config, screen, wait=True, probe=probe, fleet=fleet)
 
 
 async def abort(run: str = "", /, *, why: str = "", config: ConfigFile = None) -> int:
@@ -332,28 +351,33 @@ async def abort(run: str = "", /, *, why: str = "", config: ConfigFile = None) -
         The reason to record in the journal and the report.
     """
     from pawl.app import run as runs_of
-    from pawl.cli.screen import RunScreen, abort_code, signals
+    from pawl.cli.screen import RunScreen, abort_code, stop_on_signals
 
     async with wiring.open_session(config) as session:
-        run_id = still_open(session.journal, run)
+        run_id = require_unfinished(session.journal, run)
         try:
             result = await runs_of.abort(
-                session, run_id, why=why, by=who(), progress=RunScreen("table"), orders=signals
+                session,
+                run_id,
+                why=why,
+                by=current_operator(),
+                progress=RunScreen("table"),
+                stop_listener=stop_on_signals,
             )
         except Locked as other:
-            _by_the_other(other, run_id, "will be aborted by")
+            _report_delegated(other, run_id, "will be aborted by")
             return 0
     return abort_code(result)
 
 
-def _by_the_other(other: Locked, run_id: str, what: str) -> None:
+def _report_delegated(locked: Locked, run_id: str, action: str) -> None:
     """Report that the process executing the run will pick up the command from the journal.
 
     If the lock holder is executing a different run, the `Locked` error is raised again.
     """
-    if other.note.run != run_id:
-        raise other
-    print(f"{run_id} {what} the pawl process that is running it; `pawl runs` shows its status")
+    if locked.note.run != run_id:
+        raise locked
+    print(f"{run_id} {action} the pawl process that is running it; `pawl runs` shows its status")
 
 
 async def runs(
@@ -369,8 +393,10 @@ async def runs(
         pawl runs -o json
     """
     async with wiring.open_session(config, offline=True) as session:
-        views = [view_of(session.journal, r) for r in session.journal.runs()]
-        alive = {v.run for v in views if v.outcome not in ENDED and driven(session.lock, v.run)}
+        views = [read_run_state(session.journal, r) for r in session.journal.runs()]
+        alive = {
+            v.run for v in views if v.outcome not in ENDED and has_live_runner(session.lock, v.run)
+        }
     if not views:
         sibling_clusters = (p.parent.name for p in session.state_dir.parent.glob("*/journal.db"))
         others = ", ".join(sorted({*sibling_clusters} - {session.state_dir.name}))
@@ -378,28 +404,28 @@ async def runs(
         print(f"no run yet{hint}; `pawl run` starts one", file=sys.stderr)
     if output == "table" and views:
         columns = ("run", "plan", "started (UTC)", "duration", "steps", "status")
-        lines([_row(view, alive=view.run in alive) for view in views], columns)
+        print_table([_row(view, alive=view.run in alive) for view in views], columns)
         if (newest := views[0]).outcome not in ("", *ENDED) and newest.run not in alive:
             state = "paused" if newest.paused else newest.outcome
-            command = goes_on(newest.run, state, aborted=bool(newest.aborted))
+            command = resume_command(newest.run, state, aborted=bool(newest.aborted))
             print(f"continue with: {command}", file=sys.stderr)
     elif output != "table":
         emit(views, (), output)
     return 0
 
 
-def _row(view: RunView, *, alive: bool) -> tuple[str, ...]:
+def _row(view: RunState, *, alive: bool) -> tuple[str, ...]:
     started = view.started_at or 0.0
     activity = current_activity(view, time.time()) or "between two steps"
     if view.outcome:
         state = f"{view.outcome}: {view.outcome_why}"
     else:
-        state = cut_off(view, alive=alive) or f"running: {activity}"
+        state = orphaned_run_message(view, alive=alive) or f"running: {activity}"
     return (
         view.run,
         view.plan[:12],
         time.strftime("%Y-%m-%d %H:%M", time.gmtime(started)),
-        duration((view.ended_at or started) - started) if view.ended_at else "-",
+        format_duration((view.ended_at or started) - started) if view.ended_at else "-",
         str(len(view.done)),
         state,
     )

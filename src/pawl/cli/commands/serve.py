@@ -10,8 +10,8 @@ from types import FrameType
 from typing import Annotated
 
 from pawl.adapters.config.find import find_config
-from pawl.adapters.config.fleet import stores_of, together
-from pawl.app.output.suggested import remember
+from pawl.adapters.config.fleet import load_merged_fleet, stores_of
+from pawl.app.output.suggested import remember_options
 from pawl.cli.options import SWITCH
 from pawl.model.errors import ConfigError
 from pawl.model.plural import counted
@@ -47,8 +47,8 @@ def serve(*files: Path, listen: str = "", run: Annotated[bool, SWITCH] = False) 
         import uvicorn
 
         from pawl.app.fleet.launch import Launcher
-        from pawl.app.wiring import as_many_files_as_allowed
-        from pawl.web.board import Board
+        from pawl.app.wiring import raise_open_file_limit
+        from pawl.web.board import Dashboard
         from pawl.web.server import application
     except ImportError as error:
         raise ConfigError(
@@ -56,15 +56,15 @@ def serve(*files: Path, listen: str = "", run: Annotated[bool, SWITCH] = False) 
         ) from error
     if not files:
         files = (FLEET if FLEET.exists() else find_config(None),)
-    fleet = together(files)
+    fleet = load_merged_fleet(files)
     if fleet.waves:
-        remember({"--fleet": str(files[0].resolve())})
+        remember_options({"--fleet": str(files[0].resolve())})
     if run and any(stores_of(fleet)):
         how = "omit --run and start `pawl fleet work` alongside the web UI"
         raise ConfigError("pawl serve --run", [f"does not support clusters with `store`; {how}"])
     listen = listen or fleet.page.listen
-    as_many_files_as_allowed()  # each cluster's open journal uses three file descriptors
-    board = Board.of(fleet, starts=run)
+    raise_open_file_limit()  # each cluster's open journal uses three file descriptors
+    board = Dashboard.from_fleet(fleet, starts_runs=run)
     host, _, port = listen.rpartition(":")
     if not port.isdecimal() or int(port) > 65535 or not host:
         raise ConfigError("--listen", [f"`{listen}` is not ADDRESS:PORT, such as 127.0.0.1:8484"])
@@ -75,7 +75,7 @@ def serve(*files: Path, listen: str = "", run: Annotated[bool, SWITCH] = False) 
             super().handle_exit(sig, frame)
 
     settings = uvicorn.Config(
-        application(board, Launcher(files[0]), partial(together, files)),
+        application(board, Launcher(files[0]), partial(load_merged_fleet, files)),
         host=host.strip("[]"),
         port=int(port),
         log_level="warning",

@@ -13,17 +13,17 @@ from rich.console import Console, Group
 from rich.live import Live
 
 from pawl.app import wiring
-from pawl.app.fleet.launch import at_work
+from pawl.app.fleet.launch import active_run_notice
 from pawl.app.output import terminal
 from pawl.app.status import status as read
 from pawl.cli import exit_codes, status_tables
 from pawl.cli.options import SWITCH, ConfigFile, Format, Output
 from pawl.cli.tabular import document
-from pawl.engine.tools import Tools
+from pawl.engine.tools import ClusterPorts
 from pawl.model.facts.cluster import ClusterState
 
 REFRESH_SECONDS = 2.0
-WIDE = 200
+PIPE_WIDTH = 200
 
 
 def status(
@@ -47,21 +47,21 @@ def status(
 
     async def execute() -> int:
         async with wiring.open_session(config) as session:
-            if output == "table" and (run := at_work(session)):
+            if output == "table" and (run := active_run_notice(session)):
                 print(run, file=sys.stderr)
-            return await (show_again if watch else show)(session, output)
+            return await (show_continuously if watch else show)(session, output)
 
     return anyio.run(execute)
 
 
-async def show(cluster: Tools, output: Format) -> int:
+async def show(cluster: ClusterPorts, output: Format) -> int:
     """Print the current cluster state once, and return the exit code."""
     started = time.monotonic()
     state = await read(cluster)
     seconds = time.monotonic() - started
     if output == "table":
         limits = cluster.config.policy.limits
-        _put(_console(), Group(*status_tables.render(state, limits, seconds)))
+        _print_tables(_console(), Group(*status_tables.render(state, limits, seconds)))
     else:
         sys.stdout.write(document(state, output))
     return 0 if state.complete else exit_codes.INCOMPLETE
@@ -69,10 +69,10 @@ async def show(cluster: Tools, output: Format) -> int:
 
 def _console() -> Console:
     """Return a console as wide as the terminal, or wide enough not to wrap names in a pipe."""
-    return terminal.console(width=None if sys.stdout.isatty() else WIDE)
+    return terminal.console(width=None if sys.stdout.isatty() else PIPE_WIDTH)
 
 
-def _put(console: Console, tables: Group) -> None:
+def _print_tables(console: Console, tables: Group) -> None:
     """Print the status tables, without trailing spaces if the output is not a terminal."""
     if console.is_terminal:
         console.print(tables)
@@ -82,8 +82,11 @@ def _put(console: Console, tables: Group) -> None:
     print("\n".join(line.rstrip() for line in drawn.get().splitlines()))
 
 
-async def show_again(cluster: Tools, output: Format, every: float = REFRESH_SECONDS) -> int:
-    """Print the cluster state every `every` seconds until Ctrl-C, and return the last exit code.
+async def show_continuously(
+    cluster: ClusterPorts, output: Format, interval_seconds: float = REFRESH_SECONDS
+) -> int:
+    """Print the cluster state every `interval_seconds` seconds until Ctrl-C, and return the last
+    exit code.
 
     Tables are redrawn on a terminal and appended otherwise. JSON is printed as one document per
     line, and YAML as a stream of documents.
@@ -104,13 +107,13 @@ async def show_again(cluster: Tools, output: Format, every: float = REFRESH_SECO
                     if live is not None:
                         live.update(tables, refresh=True)
                     else:
-                        _put(console, tables)
+                        _print_tables(console, tables)
                 elif output == "json":
                     print(msgspec.json.encode(state).decode())
                 else:
                     sys.stdout.write(f"---\n{document(state, 'yaml')}")
                 sys.stdout.flush()
-                await anyio.sleep(every)
+                await anyio.sleep(interval_seconds)
     except (KeyboardInterrupt, anyio.get_cancelled_exc_class()):
         pass
     return 0 if state is None or state.complete else exit_codes.INCOMPLETE

@@ -10,17 +10,17 @@ from typing import Annotated, Literal
 from cyclopts import App, Parameter
 
 from pawl.app import wiring
-from pawl.app.verify import judge_now, judge_past
+from pawl.app.verify import evaluate_now, run_backtest
 from pawl.app.wiring import Session
 from pawl.cli import exit_codes, tabular
 from pawl.cli.options import ConfigFile, Format, Output
-from pawl.gates.measurements import Measurer
+from pawl.gates.measurements import MetricsCollector
 from pawl.measure import picture, replay
-from pawl.measure.gates import shown
+from pawl.measure.gates import format_value
 from pawl.measure.pack import worst
-from pawl.measure.reading import WORST_FIRST, Judgement, Reading
-from pawl.measure.replay import History, Window
-from pawl.model.durations import duration
+from pawl.measure.reading import WORST_FIRST, MetricEvaluation, MetricResult
+from pawl.measure.replay import BacktestResult, BacktestWindow
+from pawl.model.durations import format_duration
 from pawl.model.errors import ConfigError
 from pawl.model.plural import counted
 
@@ -42,7 +42,11 @@ app = App(
     ),
 )
 
-EXIT = {"pass": exit_codes.DONE, "fail": exit_codes.FINDINGS, "inconclusive": exit_codes.INCOMPLETE}
+EXIT_CODE_BY_VERDICT = {
+    "pass": exit_codes.DONE,
+    "fail": exit_codes.FINDINGS,
+    "inconclusive": exit_codes.INCOMPLETE,
+}
 
 
 @app.default
@@ -86,69 +90,77 @@ async def verify(
     async with wiring.open_session(config) as session:
         measurer = session.measuring.demand(gate)
         if history:
-            return await _history(session, measurer, windows, days, output, kept=not gate)
-        evaluation = await judge_now(session, measurer, new, minutes)
+            return await _backtest(session, measurer, windows, days, output, save=not gate)
+        evaluation = await evaluate_now(session, measurer, new, minutes)
     if output == "table":
         _print(evaluation, everything=all_)
     else:
         sys.stdout.write(tabular.document(evaluation, output))
-    return EXIT[evaluation.verdict]
+    return EXIT_CODE_BY_VERDICT[evaluation.verdict]
 
 
-def _print(judgement: Judgement, *, everything: bool) -> None:
-    listed = [r for r in judgement.readings if everything or r.verdict != "absent" or r.required]
+def _print(evaluation: MetricEvaluation, *, everything: bool) -> None:
+    listed = [r for r in evaluation.readings if everything or r.verdict != "absent" or r.required]
     listed.sort(key=lambda r: (WORST_FIRST.index(r.verdict), r.known is False, r.gate, r.group))
     rows = [_row(r) for r in listed]
     if rows:
-        tabular.lines(rows, ("check", "target", "new", "control", "change", "q", "", "verdict"))
+        tabular.print_table(
+            rows, ("check", "target", "new", "control", "change", "q", "", "verdict")
+        )
         print()
     for result in listed:
         if result.verdict in ("fail", "inconclusive") or result.known:
             print(f"{result.verdict}: {result.why}")
-    for error in judgement.errors:
+    for error in evaluation.errors:
         print(f"could not read: {error}")
-    absent = sum(r.verdict == "absent" for r in judgement.readings)
+    absent = sum(r.verdict == "absent" for r in evaluation.readings)
     note = f" {absent} checks and rules have no data (--all lists them)." if absent else ""
-    span = duration(judgement.at - judgement.since)
-    print(f"{judgement.verdict} over the last {span}: {judgement.why}{note}")
+    span = format_duration(evaluation.at - evaluation.since)
+    print(f"{evaluation.verdict} over the last {span}: {evaluation.why}{note}")
 
 
-def _row(reading: Reading) -> tuple[str, ...]:
+def _row(result: MetricResult) -> tuple[str, ...]:
     def value(given: float | None) -> str:
-        return "" if given is None else shown(given, reading.unit)
+        return "" if given is None else format_value(given, result.unit)
 
-    control = value(reading.control)
-    if reading.limit is not None:
-        control = f"limit {shown(reading.limit, reading.unit)}"
-    change = "" if reading.change is None or reading.limit is not None else f"{reading.change:+.0%}"
-    where = f"{reading.group} on {reading.subject}" if reading.subject else reading.group
+    control = value(result.control)
+    if result.limit is not None:
+        control = f"limit {format_value(result.limit, result.unit)}"
+    change = "" if result.change is None or result.limit is not None else f"{result.change:+.0%}"
+    where = f"{result.group} on {result.subject}" if result.subject else result.group
     return (
-        reading.gate,
+        result.gate,
         where,
-        value(reading.treated),
+        value(result.treated),
         control,
         change,
-        "" if reading.q is None else f"{reading.q:.2g}",
-        picture.text(reading),
-        "known" if reading.known else reading.verdict,
+        "" if result.q is None else f"{result.q:.2g}",
+        picture.text(result),
+        "known" if result.known else result.verdict,
     )
 
 
 # -- backtest ----------------------------------------------------------------------------------
 
 
-async def _history(
-    session: Session, measurer: Measurer, windows: int, days: float, output: Format, *, kept: bool
+async def _backtest(
+    session: Session,
+    measurer: MetricsCollector,
+    windows: int,
+    days: float,
+    output: Format,
+    *,
+    save: bool,
 ) -> int:
-    def on_window(window: Window) -> None:
+    def on_window(window: BacktestWindow) -> None:
         if output == "table" and sys.stderr.isatty():
             print(f"  {window.outcome:<12} {window.comparisons} comparisons", file=sys.stderr)
 
-    history = await judge_past(
-        session, measurer, windows=windows, days=days, keep=kept, told=on_window
+    history = await run_backtest(
+        session, measurer, windows=windows, days=days, save=save, on_window=on_window
     )
     if output == "table":
-        _print_history(history, session, kept=kept)
+        _print_history(history, session, save=save)
     else:
         sys.stdout.write(tabular.document(history, output))
     if history.rate is None or history.errors:
@@ -157,31 +169,31 @@ async def _history(
     return exit_codes.FINDINGS if is_too_noisy else exit_codes.DONE
 
 
-def _print_history(found: History, session: Session, *, kept: bool) -> None:
-    for window in found.windows:
+def _print_history(history: BacktestResult, session: Session, *, save: bool) -> None:
+    for window in history.windows:
         if window.outcome == "fail":
             print(f"false alarm with {', '.join(window.called_new)} treated as new: {window.why}")
-    for error in found.errors:
+    for error in history.errors:
         print(f"could not read: {error}")
-    inconclusive = len(found.windows) - found.judged
+    inconclusive = len(history.windows) - history.conclusive_windows
     if inconclusive:
-        why = next(w.why for w in found.windows if w.outcome == "inconclusive")
+        why = next(w.why for w in history.windows if w.outcome == "inconclusive")
         print(f"{counted(inconclusive, 'window')} could not be evaluated, for example: {why}")
-    for gate, times in found.by_gate.items():
+    for gate, times in history.by_gate.items():
         print(f"  {gate}: {counted(times, 'false alarm')}")
-    if found.rate is None:
-        print(f"None of the {len(found.windows)} past windows could be evaluated.")
+    if history.rate is None:
+        print(f"None of the {len(history.windows)} past windows could be evaluated.")
         return
-    bound = 1 - 0.05 ** (1 / found.judged) if not found.alarms else None
+    bound = 1 - 0.05 ** (1 / history.conclusive_windows) if not history.alarms else None
     confidence = f" (the true rate is below {bound:.1%}, with 95 % confidence)" if bound else ""
     print(
-        f"False alarms: {found.alarms} of {found.judged} past windows of "
-        f"{replay.SPAN / 60:.0f} min, {found.rate:.1%}{confidence}."
+        f"False alarms: {history.alarms} of {history.conclusive_windows} past windows of "
+        f"{replay.WINDOW_SECONDS / 60:.0f} min, {history.rate:.1%}{confidence}."
     )
-    if kept:
+    if save:
         policy = session.config.policy.gates
-        advisory_reason = replay.unproven(
-            found, session.measuring.digest, policy.false_alarms, found.at
+        advisory_reason = replay.backtest_blocker(
+            history, session.measuring.digest, policy.false_alarms, history.at
         )
         print(
             f"The checks cannot block a run: {advisory_reason}"
@@ -210,7 +222,7 @@ async def gates(*, output: Output = "table", config: ConfigFile = None) -> int:
             "gate": g.name,
             "kind": g.kind,
             "by": g.by,
-            "allowed": _allowed(g.kind, g.worse, g.ratio, g.ratio_down, g.limit, g.unit),
+            "allowed": _format_threshold(g.kind, g.worse, g.ratio, g.ratio_down, g.limit, g.unit),
             "query": " ".join(g.query.split()),
             "why": g.why,
         }
@@ -229,7 +241,7 @@ async def gates(*, output: Output = "table", config: ConfigFile = None) -> int:
     ]
     columns = ("gate", "kind", "by", "allowed", "query")
     if output == "table":
-        tabular.lines([[row[c] for c in columns] for row in rows], columns)
+        tabular.print_table([[row[c] for c in columns] for row in rows], columns)
     else:
         sys.stdout.write(tabular.document(rows, output))
     return 0
@@ -255,10 +267,10 @@ async def pack(
         pawl verify pack shop.yaml --phase after
     """
     async with wiring.open_session(config) as session:
-        outcomes = await session.packer(file).make(phase)
+        outcomes = await session.load_pack_runner(file).make(phase)
     if output == "table":
-        rows = [(o.check, o.verdict, duration(o.seconds), o.why) for o in outcomes]
-        tabular.lines(rows, ("check", "verdict", "duration", "details"))
+        rows = [(o.check, o.verdict, format_duration(o.seconds), o.why) for o in outcomes]
+        tabular.print_table(rows, ("check", "verdict", "duration", "details"))
         for o in outcomes:
             if o.verdict != "pass" and o.output:
                 print(f"-- the last output of {o.check}:\n{o.output}")
@@ -267,12 +279,12 @@ async def pack(
     return {"pass": 0, "fail": 1, "error": 3, "none": 3}[worst(outcomes)]
 
 
-def _allowed(
+def _format_threshold(
     kind: str, worse: str, ratio: float, ratio_down: float, limit: float, unit: object
 ) -> str:
     if kind == "limit":
         sign = "≥" if worse == "down" else "≤"
-        return f"{sign} {shown(limit, unit)}"  # type: ignore[arg-type]
+        return f"{sign} {format_value(limit, unit)}"  # type: ignore[arg-type]
     if kind == "trend":
         return f"+{ratio - 1:.0%} an hour"
     up = f"×{ratio:g}" if worse != "down" else ""

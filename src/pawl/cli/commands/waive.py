@@ -11,7 +11,7 @@ from cyclopts import Parameter
 
 from pawl.cli.options import ConfigFile, Output
 from pawl.cli.tabular import document
-from pawl.cli.who import who
+from pawl.cli.who import current_operator
 from pawl.model.accept import Waiver
 from pawl.model.dates import iso_date
 
@@ -53,7 +53,7 @@ def waive(
     waiver = Waiver(
         code="PAWL-" + code.upper().removeprefix("PAWL-"),
         subject=subject,
-        owner=by or who(),
+        owner=by or current_operator(),
         expires=expires or iso_date(now + DEFAULT_DAYS * 86_400),
         reason=reason,
     )

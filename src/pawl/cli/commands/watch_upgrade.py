@@ -12,10 +12,10 @@ from cyclopts import Parameter
 
 from pawl.adapters.foreground import Foreground
 from pawl.app.watch_upgrade import new_id, watch
-from pawl.cli.commands.report import write
-from pawl.cli.live import Voice
+from pawl.cli.commands.report import write_report
+from pawl.cli.live import LinePrinter
 from pawl.cli.options import ConfigFile, Kubeconfig
-from pawl.cli.who import who
+from pawl.cli.who import current_operator
 from pawl.model.errors import ConfigError
 
 
@@ -56,17 +56,17 @@ async def watch_upgrade(
     process = Foreground(command)
     run = new_id(time.time())
     directory = out or Path(f"pawl-report-{run}")
-    printer = Voice(sys.stderr)
+    printer = LinePrinter(sys.stderr)
     async with open_watched(config, kubeconfig, directory) as cluster:
         code, report = await watch(
             cluster,
             process,
             run=run,
-            by=who(),
+            by=current_operator(),
             after=after,
-            says=lambda line: printer.say(f"pawl: {line}"),
+            notify=lambda line: printer.print_line(f"pawl: {line}"),
         )
-    write(report, directory)
-    printer.say(f"pawl: {report.verdict.sentence}")
-    printer.say(f"pawl: report: {directory / 'report.html'} (also .md, .json and .svg)")
+    write_report(report, directory)
+    printer.print_line(f"pawl: {report.verdict.sentence}")
+    printer.print_line(f"pawl: report: {directory / 'report.html'} (also .md, .json and .svg)")
     return code

@@ -46,13 +46,13 @@ def workloads(
     surge
         The number of new nodes to add at a time, or `all`. Default: policy.limits.max_surge.
     """
-    from pawl.app.workloads import live, plan_moves
+    from pawl.app.workloads import plan_moves, read_workloads
     from pawl.model.errors import ConfigError
 
     if surge and surge != "all" and not (surge.isdecimal() and int(surge) > 0):
         raise ConfigError("--surge", [f"{surge} is neither a number of nodes nor `all`"])
-    to = _release(to)
-    snapshot = anyio.run(live, config)
+    to = _resolve_release(to)
+    snapshot = anyio.run(read_workloads, config)
     surge_size = (0 if surge == "all" else int(surge)) if surge else None
     facts, move_plan = snapshot.facts, plan_moves(snapshot, to, nodes=node, surge=surge_size)
     match output:
@@ -72,11 +72,11 @@ def workloads(
     return exit_codes.FINDINGS if has_warnings else exit_codes.DONE
 
 
-def _release(text: str) -> str:
+def _resolve_release(text: str) -> str:
     """Resolve a Kubernetes minor to its newest known release. Exact releases are returned as is."""
-    from pawl.app.releases import known
-    from pawl.compat.knowledge.rows import newest
-    from pawl.compat.knowledge.store import shipped
+    from pawl.app.releases import known_releases
+    from pawl.compat.knowledge.rows import latest_patches_by_minor
+    from pawl.compat.knowledge.store import default_release_data
     from pawl.model.errors import ConfigError
     from pawl.model.version import Minor, Version
 
@@ -87,8 +87,10 @@ def _release(text: str) -> str:
     except ValueError:
         pass
     try:
-        releases = (r for r in known(shipped())[0] if r.project == "kubernetes")
-        return str(newest(releases)[Minor.parse(text)])
+        releases = (
+            r for r in known_releases(default_release_data())[0] if r.project == "kubernetes"
+        )
+        return str(latest_patches_by_minor(releases)[Minor.parse(text)])
     except (ValueError, KeyError):
         raise ConfigError(
             "--to", [f"{text} is neither a release (1.37.0) nor a minor that pawl knows (1.37)"]

@@ -8,14 +8,14 @@ from __future__ import annotations
 from msgspec import field
 
 from pawl.compat.scan.facts import DefinitionVersion
-from pawl.workloads.object_parts import Api, MetaPart
+from pawl.workloads.object_parts import ApiStruct, MetaPart
 from pawl.workloads.objects import HookClientPart
 
-FEW = {"limit": "20"}
+CRD_PAGE_QUERY = {"limit": "20"}
 """CRDs are listed in small pages, because the API server always includes their schemas."""
 
 
-class ManagedEntry(Api, frozen=True, kw_only=True):
+class ManagedEntry(ApiStruct, frozen=True, kw_only=True):
     manager: str = ""
 
 
@@ -23,30 +23,30 @@ class CrdMeta(MetaPart, frozen=True, kw_only=True):
     managed: tuple[ManagedEntry, ...] | None = field(name="managedFields", default=None)
 
 
-class CrdNames(Api, frozen=True, kw_only=True):
+class CrdNames(ApiStruct, frozen=True, kw_only=True):
     kind: str = ""
 
 
-class ConversionWebhook(Api, frozen=True, kw_only=True):
+class ConversionWebhook(ApiStruct, frozen=True, kw_only=True):
     client_config: HookClientPart = HookClientPart()
 
 
-class Conversion(Api, frozen=True, kw_only=True):
+class Conversion(ApiStruct, frozen=True, kw_only=True):
     strategy: str = ""
     webhook: ConversionWebhook | None = None
 
 
-class CrdSpec(Api, frozen=True, kw_only=True):
+class CrdSpec(ApiStruct, frozen=True, kw_only=True):
     names: CrdNames = CrdNames()
     versions: tuple[DefinitionVersion, ...] = ()
     conversion: Conversion = Conversion()
 
 
-class CrdStatus(Api, frozen=True, kw_only=True):
+class CrdStatus(ApiStruct, frozen=True, kw_only=True):
     stored_versions: tuple[str, ...] | None = None
 
 
-class CrdObject(Api, frozen=True, kw_only=True):
+class CrdObject(ApiStruct, frozen=True, kw_only=True):
     metadata: CrdMeta
     spec: CrdSpec = CrdSpec()
     status: CrdStatus = CrdStatus()

@@ -15,10 +15,10 @@ from prometheus_client import CONTENT_TYPE_PLAIN_0_0_4
 from pawl.model.endpoints import with_port
 from pawl.model.errors import ConfigError
 
-SECONDS = 5.0
-MOST = 8_192
+REQUEST_TIMEOUT_SECONDS = 5.0
+MAX_HEADER_BYTES = 8_192
 """Size limit for the request headers. A Prometheus scrape sends a few hundred bytes."""
-AT_ONCE = 16
+MAX_CONNECTIONS = 16
 
 
 class MetricsServer:
@@ -34,7 +34,7 @@ class MetricsServer:
         self._host, self._port = parts.hostname or "127.0.0.1", parts.port or 0
         self._body = body
         self._server: asyncio.Server | None = None
-        self._busy = 0
+        self._active_requests = 0
 
     @property
     def address(self) -> str:
@@ -48,7 +48,7 @@ class MetricsServer:
         """Start listening. Raises ConfigError if the address is not available."""
         try:
             self._server = await asyncio.start_server(
-                self._serve, self._host, self._port, limit=MOST
+                self._serve, self._host, self._port, limit=MAX_HEADER_BYTES
             )
         except OSError as error:
             address = f"{self._host}:{self._port}"
@@ -63,16 +63,16 @@ class MetricsServer:
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
-            if self._busy >= AT_ONCE:
+            if self._active_requests >= MAX_CONNECTIONS:
                 return
-            self._busy += 1
+            self._active_requests += 1
             try:
-                async with asyncio.timeout(SECONDS):
+                async with asyncio.timeout(REQUEST_TIMEOUT_SECONDS):
                     head = await reader.readuntil(b"\r\n\r\n")
-                    writer.write(self._answer(head))
+                    writer.write(self._handle_request(head))
                     await writer.drain()
             finally:
-                self._busy -= 1
+                self._active_requests -= 1
         except (TimeoutError, OSError, asyncio.IncompleteReadError, asyncio.LimitOverrunError):
             pass
         finally:
@@ -80,7 +80,7 @@ class MetricsServer:
             with contextlib.suppress(OSError):
                 await writer.wait_closed()
 
-    def _answer(self, head: bytes) -> bytes:
+    def _handle_request(self, head: bytes) -> bytes:
         method, _, rest = head.partition(b" ")
         path = rest.partition(b" ")[0].partition(b"?")[0]
         if method not in (b"GET", b"HEAD"):
@@ -95,10 +95,10 @@ class MetricsServer:
         return _response(status, body, content_type, head=method == b"HEAD")
 
 
-def _response(status: str, body: str, kind: str = "text/plain", *, head: bool) -> bytes:
+def _response(status: str, body: str, content_type: str = "text/plain", *, head: bool) -> bytes:
     data = body.encode()
     headers = (
-        f"HTTP/1.1 {status}\r\nContent-Type: {kind}\r\nContent-Length: {len(data)}\r\n"
+        f"HTTP/1.1 {status}\r\nContent-Type: {content_type}\r\nContent-Length: {len(data)}\r\n"
         "Connection: close\r\nX-Content-Type-Options: nosniff\r\n\r\n"
     )
     return headers.encode() + (b"" if head else data)

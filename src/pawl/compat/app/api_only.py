@@ -21,7 +21,7 @@ from pawl.model.settings.config import Config
 from pawl.ports.clock import Clock
 
 
-class ApiOnly:
+class KubeconfigCluster:
     """A cluster that is accessed only through the Kubernetes API, for scans without a pawl.yaml.
 
     Hosts are not accessible, and the API servers are reached at their advertised addresses.
@@ -43,23 +43,23 @@ class ApiOnly:
     def scan_source(
         self, verdicts: ApiVerdicts, state: ClusterState, logs: AuditLogs
     ) -> ScanSource:
-        from pawl.compat.adapters.scan import LiveScan, Logs
+        from pawl.compat.adapters.scan import AuditLogReader, LiveScan
 
-        return LiveScan(self.client, verdicts, logs=Logs(files=logs.files))
+        return LiveScan(self.client, verdicts, logs=AuditLogReader(files=logs.files))
 
     def inventory_source(
         self, state: ClusterState | None, logs: AuditLogs, *, clients: bool = True
     ) -> InventorySource:
         from pawl.compat.adapters.inventory import LiveInventory
-        from pawl.compat.adapters.scan import Logs
+        from pawl.compat.adapters.scan import AuditLogReader
 
-        return LiveInventory(self.client, logs=Logs(files=logs.files))
+        return LiveInventory(self.client, logs=AuditLogReader(files=logs.files))
 
 
 @asynccontextmanager
 async def open_cluster(
     config: Path | None, kubeconfig: Path | None
-) -> AsyncIterator[wiring.Session | ApiOnly]:
+) -> AsyncIterator[wiring.Session | KubeconfigCluster]:
     """Connect to the cluster that pawl.yaml describes, or to the one in `kubeconfig`.
 
     Raises:
@@ -82,9 +82,9 @@ async def open_cluster(
 
 
 @asynccontextmanager
-async def open_kubeconfig(kubeconfig: Path) -> AsyncIterator[ApiOnly]:
+async def open_kubeconfig(kubeconfig: Path) -> AsyncIterator[KubeconfigCluster]:
     """Connect to the cluster of a kubeconfig's current context."""
-    client = KubeClient(kubeconfig, "", wiring.LIST_SECONDS)
+    client = KubeClient(kubeconfig, "", wiring.LIST_TIMEOUT_SECONDS)
     config = Config(
         cluster=str(kubeconfig),
         hosts=(),
@@ -93,6 +93,6 @@ async def open_kubeconfig(kubeconfig: Path) -> AsyncIterator[ApiOnly]:
         api=ApiConfig(endpoint="", kubeconfig=str(kubeconfig)),
     )
     try:
-        yield ApiOnly(client, config)
+        yield KubeconfigCluster(client, config)
     finally:
         await client.aclose()

@@ -5,18 +5,18 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from pawl.compat.adapters.manifests import changelogs
-from pawl.compat.changelog.parse import NEWEST_PATCH, between, lacking
+from pawl.compat.changelog.parse import NEWEST_PATCH, between, missing_release
 from pawl.compat.changelog.shipped import urgent
-from pawl.compat.knowledge.store import shipped
+from pawl.compat.knowledge.store import default_release_data
 from pawl.model.errors import ConfigError, Unreachable
-from pawl.model.release_notes import Item
+from pawl.model.release_notes import ReleaseNote
 from pawl.model.version import Minor, Version, minor_of
 
 
-class Notes(NamedTuple):
+class LoadedNotes(NamedTuple):
     """The release notes for a version range, and the sources they were loaded from."""
 
-    items: tuple[Item, ...]
+    items: tuple[ReleaseNote, ...]
     read: tuple[str, ...]
     """The files or URLs that were read."""
     unread: tuple[str, ...]
@@ -24,7 +24,7 @@ class Notes(NamedTuple):
     data are available for those minor versions."""
 
 
-def notes_between(since: str, to: str, source: str = "", *, refresh: bool = False) -> Notes:
+def notes_between(since: str, to: str, source: str = "", *, refresh: bool = False) -> LoadedNotes:
     """Return the release notes after version `since`, up to and including version `to`.
 
     Args:
@@ -36,7 +36,7 @@ def notes_between(since: str, to: str, source: str = "", *, refresh: bool = Fals
     Raises:
         ConfigError: The versions do not form a valid upgrade range.
     """
-    first, last = _bounds(since, to)
+    first, last = _parse_range(since, to)
     texts, read, unread, missing = [], [], [], set()
     for number in range(first.minor, last.minor + 1):
         minor = Minor(first.major, number)
@@ -48,7 +48,7 @@ def notes_between(since: str, to: str, source: str = "", *, refresh: bool = Fals
                 unread.append(str(error))
                 missing.add(minor)
             continue
-        if release := lacking(text, first, last, minor):
+        if release := missing_release(text, first, last, minor):
             unread.append(
                 f"{where} is outdated and has no notes for {release}; update it with --refresh"
             )
@@ -57,12 +57,12 @@ def notes_between(since: str, to: str, source: str = "", *, refresh: bool = Fals
         read.append(where)
     items = between(texts, first, last)
     loaded_ids = {i.id for i in items}
-    built_in = urgent(shipped(), first, last).items
+    built_in = urgent(default_release_data(), first, last).items
     items += tuple(i for i in built_in if minor_of(i.version) in missing and i.id not in loaded_ids)
-    return Notes(items, tuple(read), tuple(unread))
+    return LoadedNotes(items, tuple(read), tuple(unread))
 
 
-def _bounds(since: str, to: str) -> tuple[Version, Version]:
+def _parse_range(since: str, to: str) -> tuple[Version, Version]:
     """Parse both ends of a version range, treating a minor version as its latest patch.
 
     Raises:

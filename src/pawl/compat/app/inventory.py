@@ -7,12 +7,12 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from pawl.compat.app.tables import addon_table, tables_of
-from pawl.compat.app.waivers import Accepted
-from pawl.compat.inventory.inventory import next_minor, take
+from pawl.compat.app.tables import load_addon_table, release_data_for
+from pawl.compat.app.waivers import WaiverSet
+from pawl.compat.inventory.inventory import build_inventory, next_minor
 from pawl.compat.inventory.report import Inventory
 from pawl.compat.ownership import Ownership
-from pawl.compat.ports.inventory import Inventoried
+from pawl.compat.ports.inventory import InventoryCluster
 from pawl.compat.ports.scan import AuditLogs
 from pawl.model import accept
 from pawl.model.dates import iso_date
@@ -20,12 +20,12 @@ from pawl.model.facts.cluster import ClusterState
 
 
 async def take_inventory(
-    cluster: Inventoried,
+    cluster: InventoryCluster,
     state: ClusterState | None,
     to: str = "",
     *,
     owners: Ownership | None = None,
-    waivers: Accepted,
+    waivers: WaiverSet,
     addons: Sequence[Path] = (),
     logs: AuditLogs,
 ) -> Inventory:
@@ -40,12 +40,15 @@ async def take_inventory(
         ConfigError: The release data does not cover the target.
     """
     config = cluster.config
-    release_data, known_addons = tables_of(config), addon_table((*config.findings.addons, *addons))
+    release_data, known_addons = (
+        release_data_for(config),
+        load_addon_table((*config.findings.addons, *addons)),
+    )
     facts = await cluster.inventory_source(state, logs).read()
     target = to or next_minor(facts, release_data)
-    inventory = take(
+    inventory = build_inventory(
         facts, to=target, knowledge=release_data, ownership=owners, addons=known_addons
     )
     today = iso_date(cluster.clock.now())
-    findings, _ = accept.apply(inventory.findings, waivers.of_inventory, today)
+    findings, _ = accept.apply(inventory.findings, waivers.for_inventory, today)
     return replace(inventory, findings=findings)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from pawl.compat.adapters.manifests.streams import documents_in
-from pawl.compat.knowledge.store import Knowledge
+from pawl.compat.knowledge.store import ReleaseData
 from pawl.compat.lint.components import Components
 from pawl.compat.lint.finding import LintFinding
 from pawl.compat.lint.node import Node
@@ -22,10 +22,10 @@ from pawl.rules import skew
 from pawl.rules.kubeadm_manifests import KubeadmConfig
 
 KIND = "ClusterConfiguration"
-OWN = ("apiVersion", "kind", "featureGates")
+KUBEADM_KEYS = ("apiVersion", "kind", "featureGates")
 """The keys that kubeadm itself validates. The scan checks the flags of other components."""
 
-_PLACES = {
+_EXTRA_ARGS_PATHS = {
     "kube-apiserver": ("apiServer",),
     "kube-controller-manager": ("controllerManager",),
     "kube-scheduler": ("scheduler",),
@@ -34,7 +34,7 @@ _PLACES = {
 """The path to each component's `extraArgs` in the ClusterConfiguration."""
 
 
-def parsed(text: str) -> KubeadmConfig | None:
+def parse_config(text: str) -> KubeadmConfig | None:
     """Parse the control plane settings from kubeadm's YAML.
 
     Returns None if the text contains no ClusterConfiguration.
@@ -44,7 +44,9 @@ def parsed(text: str) -> KubeadmConfig | None:
 
 
 def _config(document: Node) -> KubeadmConfig:
-    extra = {c: _arguments(document.get(*path, "extraArgs")) for c, path in _PLACES.items()}
+    extra = {
+        c: _arguments(document.get(*path, "extraArgs")) for c, path in _EXTRA_ARGS_PATHS.items()
+    }
     external = document.get("etcd", "external", "endpoints")
     servers = ",".join(str(url.value) for url in external.items()) if external else ""
     settings = {
@@ -72,7 +74,7 @@ def _arguments(node: Node | None) -> tuple[str, ...]:
     )
 
 
-def lost(text: str) -> Iterator[Finding]:
+def check_present(text: str) -> Iterator[Finding]:
     """Yield a finding if kubeadm's YAML contains no ClusterConfiguration."""
     if all(document.text("kind") != KIND for document in documents_in(Node(text, 0))):
         yield finding(
@@ -84,11 +86,13 @@ def lost(text: str) -> Iterator[Finding]:
         )
 
 
-def judged(text: str, knowledge: Knowledge, minor: str) -> Iterator[LintFinding]:
+def lint_config(text: str, knowledge: ReleaseData, minor: str) -> Iterator[LintFinding]:
     """Yield a lint finding for each setting that kubeadm rejects at the given minor version."""
     rule = Components(knowledge, minor)
     for document in documents_in(Node(text, 0)):
-        subset = Node({key: node for key in OWN if (node := document.get(key))}, document.line)
+        subset = Node(
+            {key: node for key in KUBEADM_KEYS if (node := document.get(key))}, document.line
+        )
         api, kind = subset.text("apiVersion"), subset.text("kind")
         yield from rule.findings(ObjectInfo(subset, KUBEADM_CONFIG, api, kind))
 
@@ -101,4 +105,4 @@ def is_converted_in_time(found: LintFinding, current: Minor) -> bool:
     """
     if (found.rule, found.path) != ("configuration-removed", KUBEADM_CONFIG):
         return False
-    return Minor.parse(found.minor) - current > skew.node_may_lag(current)
+    return Minor.parse(found.minor) - current > skew.max_node_skew(current)

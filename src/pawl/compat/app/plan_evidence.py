@@ -15,15 +15,15 @@ import anyio
 from msgspec.structs import replace
 
 from pawl.compat.changelog.facts import ApiFacts, Facts
-from pawl.compat.changelog.judge import judged
-from pawl.compat.changelog.shipped import Shipped, urgent
-from pawl.compat.inuse.complaint_source import blame
-from pawl.compat.knowledge.store import Knowledge
+from pawl.compat.changelog.judge import evaluate_notes
+from pawl.compat.changelog.shipped import UrgentNotes, urgent
+from pawl.compat.inuse.complaint_source import locate_error
+from pawl.compat.knowledge.store import ReleaseData
 from pawl.compat.lint.finding import LintFinding
 from pawl.compat.lint.waive import Waiver as LintWaiver
-from pawl.compat.ports.inventory import Inventoried
-from pawl.compat.ports.scan import AuditLogs, Scanned
-from pawl.engine.tools import Tools
+from pawl.compat.ports.inventory import InventoryCluster
+from pawl.compat.ports.scan import AuditLogs, ScannableCluster
+from pawl.engine.tools import ClusterPorts
 from pawl.model import accept
 from pawl.model.dates import iso_date
 from pawl.model.errors import PawlError, StepFailed, Unreachable
@@ -31,43 +31,43 @@ from pawl.model.facts import etcd_flags, images
 from pawl.model.facts.add_ons import release_of
 from pawl.model.facts.cluster import ClusterState, Unread
 from pawl.model.findings import Finding
-from pawl.model.plan import LeftOut, Target
-from pawl.model.release_notes import URGENT, Acknowledgement, Item
+from pawl.model.plan import SkippedCheck, Target
+from pawl.model.release_notes import URGENT, Acknowledgement, ReleaseNote
 from pawl.model.settings.config import Config
 from pawl.model.settings.layout import WORKER
 from pawl.model.version import Minor, Version
 from pawl.moves.forecast import DrainForecast, forecast_drains, nodes_to_drain
 from pawl.rules import skew
-from pawl.rules.add_ons import behind, going_along
-from pawl.rules.checks import FlagComplaint
+from pawl.rules.add_ons import add_ons_in_scope, is_outdated
+from pawl.rules.checks import FlagRejection
 from pawl.rules.checks.in_use import CONTROL_PLANE
 from pawl.rules.kubeadm_manifests import KubeadmConfig
 from pawl.rules.plan_evidence import PlanEvidence
 
 if TYPE_CHECKING:
     from pawl.compat.inventory.facts import InventoryFacts, WorkloadFact
-    from pawl.compat.ports.inuse import Oracle, Reading
+    from pawl.compat.ports.inuse import FlagValidator, HostConfigSnapshot
     from pawl.ports.hosts import Runtime
 
-LOOKS = ("scan", "hosts", "binaries", "changelog", "inventory")
-NOT_HERE = "the binary is neither staged on the hosts nor in the local cache"
+PREFLIGHT_CHECKS = ("scan", "hosts", "binaries", "changelog", "inventory")
+BINARY_UNAVAILABLE = "the binary is neither staged on the hosts nor in the local cache"
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class PreflightResult:
     """The preflight data for a plan, and the flags that the target binaries rejected."""
 
     evidence: PlanEvidence
-    complaints: tuple[FlagComplaint, ...] = ()
+    complaints: tuple[FlagRejection, ...] = ()
 
 
-class Looked(Tools, Scanned, Inventoried, Protocol):
+class PreflightCluster(ClusterPorts, ScannableCluster, InventoryCluster, Protocol):
     """The cluster access that preflight checks need in addition to the engine's adapters."""
 
     @property
-    def oracle(self) -> Oracle: ...
+    def oracle(self) -> FlagValidator: ...
 
-    async def readings(self) -> tuple[Reading, ...]:
+    async def read_host_usage(self) -> tuple[HostConfigSnapshot, ...]:
         """Read the component flags and configuration files in use on all hosts."""
         ...
 
@@ -77,19 +77,21 @@ class Looked(Tools, Scanned, Inventoried, Protocol):
 
 
 @dataclass
-class Look:
+class PreflightCollector:
     """Collects the preflight data for one plan. `left_out` maps skipped checks to the reason."""
 
-    session: Looked
-    knowledge: Knowledge
+    session: PreflightCluster
+    knowledge: ReleaseData
     left_out: Mapping[str, str] = field(default_factory=dict)
     lint_waivers: tuple[LintWaiver, ...] = ()
     """Rule-based waivers, which apply to scan findings."""
-    _seen: tuple[tuple[Reading, ...], PlanEvidence] | None = field(default=None, init=False)
+    _cached: tuple[tuple[HostConfigSnapshot, ...], PlanEvidence] | None = field(
+        default=None, init=False
+    )
 
     async def __call__(
         self, state: ClusterState, target: Target, releases: Mapping[str, str]
-    ) -> Found:
+    ) -> PreflightResult:
         """Run the preflight checks for an upgrade to `target`.
 
         Cluster data is read once and cached. A second call, made after the binaries have been
@@ -100,33 +102,39 @@ class Look:
                 the flags.
         """
         if not target.kubernetes:
-            return Found(PlanEvidence(), await self._staged(state, target, ()))
-        if self._seen is None:
-            readings = () if "hosts" in self.left_out else await self.session.readings()
-            self._seen = readings, await self._read(state, target, readings)
-        readings, evidence = self._seen
-        staged = await self._staged(state, target, readings)
-        validated, not_validated, rejections = await self._binaries(
-            readings, target, passed(state, target, releases)
+            return PreflightResult(
+                PlanEvidence(), await self._validate_flags_on_hosts(state, target, ())
+            )
+        if self._cached is None:
+            readings = () if "hosts" in self.left_out else await self.session.read_host_usage()
+            self._cached = readings, await self._collect_evidence(state, target, readings)
+        readings, evidence = self._cached
+        staged = await self._validate_flags_on_hosts(state, target, readings)
+        validated, not_validated, rejections = await self._validate_flags_locally(
+            readings, target, upgrade_path(state, target, releases)
         )
-        return Found(
+        return PreflightResult(
             replace(evidence, asked=validated, not_asked=not_validated),
             tuple(dict.fromkeys((*staged, *rejections))),
         )
 
-    async def _read(
-        self, state: ClusterState, target: Target, readings: Sequence[Reading]
+    async def _collect_evidence(
+        self, state: ClusterState, target: Target, readings: Sequence[HostConfigSnapshot]
     ) -> PlanEvidence:
         """Collect the preflight data that does not require the target binaries."""
         uses = tuple(r.use for r in readings)
-        built_in = urgent(self.knowledge, oldest(state, target), Version.parse(target.kubernetes))
-        items, missing, newer = self._with_cached(built_in, state, target)
+        built_in = urgent(
+            self.knowledge, oldest_running_version(state, target), Version.parse(target.kubernetes)
+        )
+        items, missing, newer = self._add_cached_notes(built_in, state, target)
         api = await self.session.api_facts() if items else ApiFacts()
         in_use = uses if "hosts" not in self.left_out else None
-        notes = judged(items, Facts(state, None, in_use, api), self.knowledge, self._acknowledged())
+        notes = evaluate_notes(
+            items, Facts(state, None, in_use, api), self.knowledge, self._acknowledged()
+        )
         include_notes = "changelog" not in self.left_out
         # must run before the scan, because it needs ConfigMap values
-        moves = await self._moves(state, target)
+        moves = await self._forecast_drains(state, target)
         scan, scan_unread, kubeadm = await self._scan(state, target)
         addons, addons_unread = await self._inventory(state, target)
         return PlanEvidence(
@@ -135,7 +143,7 @@ class Look:
             notes_unread=tuple(
                 f"The release notes for Kubernetes {minor} are not available."
                 for minor in (missing if include_notes else ())
-                if self.knowledge.known(minor)  # otherwise PAWL-K003 or PAWL-K007 reports it
+                if self.knowledge.covers(minor)  # otherwise PAWL-K003 or PAWL-K007 reports it
             ),
             notes_newer=tuple(
                 f"The release notes for {span} are newer than the release data and were not "
@@ -149,13 +157,13 @@ class Look:
             inventory=addons,
             inventory_unread=addons_unread,
             left_out=tuple(
-                LeftOut(what=what, why=self.left_out[what])
-                for what in LOOKS
+                SkippedCheck(what=what, why=self.left_out[what])
+                for what in PREFLIGHT_CHECKS
                 if what in self.left_out
             ),
         )
 
-    async def _moves(self, state: ClusterState, target: Target) -> DrainForecast | None:
+    async def _forecast_drains(self, state: ClusterState, target: Target) -> DrainForecast | None:
         """Predict how the node drains will go, and report any workload data that is unavailable."""
         if not nodes_to_drain(state, target):
             return None
@@ -165,7 +173,7 @@ class Look:
             return DrainForecast(unread=(Unread(source="workloads", why=str(error)),))
         policy = self.session.config.policy
         return forecast_drains(
-            facts, state, target, pace=policy.pace, patience=policy.timeouts.eviction
+            facts, state, target, pace=policy.pace, eviction_timeout=policy.timeouts.eviction
         )
 
     async def _scan(
@@ -182,7 +190,7 @@ class Look:
         if minor is None:
             return (), (), None  # an unknown minor version is reported separately
         from pawl.compat.app import kubeadm_config
-        from pawl.compat.app.scanning import scanned
+        from pawl.compat.app.scanning import scan_with_state
         from pawl.compat.scan.rules import plan_findings, plan_unread
 
         missing_config: tuple[Finding, ...] = ()
@@ -191,15 +199,15 @@ class Look:
         parsed_config: KubeadmConfig | None = None
         uses_kubeadm = self.session.config.layout.kind == "kubeadm"
         try:
-            if uses_kubeadm and "kubelet" in parts(target):
+            if uses_kubeadm and "kubelet" in components_to_upgrade(target):
                 text = await self.session.kube.kubeadm_config()
                 missing_config, parsed_config = (
-                    tuple(kubeadm_config.lost(text)),
-                    kubeadm_config.parsed(text),
+                    tuple(kubeadm_config.check_present(text)),
+                    kubeadm_config.parse_config(text),
                 )
-                findings = tuple(kubeadm_config.judged(text, self.knowledge, minor))
+                findings = tuple(kubeadm_config.lint_config(text, self.knowledge, minor))
             if "scan" not in self.left_out:
-                report = await scanned(self.session, state, self.knowledge, minor)
+                report = await scan_with_state(self.session, state, self.knowledge, minor)
                 findings, unread = report.findings, plan_unread(report)
         except (StepFailed, Unreachable) as error:
             return (), (Unread(source="the API", why=str(error)),), None
@@ -218,58 +226,60 @@ class Look:
         if "inventory" in self.left_out or covered is None:
             return (), ()
         minor = Minor.parse(covered)
-        from pawl.compat.app.tables import addon_table
-        from pawl.compat.inventory.inventory import plan_findings, take
+        from pawl.compat.app.tables import load_addon_table
+        from pawl.compat.inventory.inventory import build_inventory, plan_findings
 
-        addons = addon_table(self.session.config.findings.addons)
+        addons = load_addon_table(self.session.config.findings.addons)
         try:
             facts = await self.session.inventory_source(None, AuditLogs(), clients=False).read()
         except PawlError as error:
             return (), (Unread(source="the API", why=str(error)),)
-        facts = as_upgraded(facts, state, target, self.session.config)
+        facts = with_upgraded_addons(facts, state, target, self.session.config)
         span = skew.api_range(state)
         start = min(span[0], minor) if span else minor
-        inventory = take(
+        inventory = build_inventory(
             facts, to=str(minor), knowledge=self.knowledge, addons=addons, start=str(start)
         )
         return plan_findings(inventory), inventory.unread
 
-    async def _staged(
-        self, state: ClusterState, target: Target, readings: Sequence[Reading]
-    ) -> tuple[FlagComplaint, ...]:
-        rejections = await ask_staged(state, target, self.session.runtime)
+    async def _validate_flags_on_hosts(
+        self, state: ClusterState, target: Target, readings: Sequence[HostConfigSnapshot]
+    ) -> tuple[FlagRejection, ...]:
+        rejections = await validate_flags_on_hosts(state, target, self.session.runtime)
         uses = {r.use.host: r.use for r in readings}
         return tuple(
-            FlagComplaint(
+            FlagRejection(
                 c.host,
                 c.component,
                 c.version,
                 c.complaint,
-                blame(uses[c.host], c.component, c.complaint) if c.host in uses else "",
+                locate_error(uses[c.host], c.component, c.complaint) if c.host in uses else "",
             )
             for c in rejections
         )
 
-    async def _binaries(
-        self, readings: Sequence[Reading], target: Target, versions: Sequence[str]
-    ) -> tuple[tuple[str, ...], tuple[Unread, ...], tuple[FlagComplaint, ...]]:
+    async def _validate_flags_locally(
+        self, readings: Sequence[HostConfigSnapshot], target: Target, versions: Sequence[str]
+    ) -> tuple[tuple[str, ...], tuple[Unread, ...], tuple[FlagRejection, ...]]:
         if "binaries" in self.left_out or not readings:
             return (), (), ()
         binaries = [
             (component, version)
             for version in versions
-            for component in parts(target)
+            for component in components_to_upgrade(target)
             if any(component in r.use.components for r in readings)
         ]
-        return await ask(self.session.oracle, readings, binaries, target.kubernetes)
+        return await validate_flags_locally(
+            self.session.oracle, readings, binaries, target.kubernetes
+        )
 
-    def _with_cached(
-        self, shipped: Shipped, state: ClusterState, target: Target
-    ) -> tuple[tuple[Item, ...], tuple[str, ...], tuple[str, ...]]:
+    def _add_cached_notes(
+        self, shipped: UrgentNotes, state: ClusterState, target: Target
+    ) -> tuple[tuple[ReleaseNote, ...], tuple[str, ...], tuple[str, ...]]:
         """Add the release notes that the release data lacks, using cached CHANGELOG files.
 
         Returns:
-            The notes, and the remaining gaps as in `Shipped.missing` and `Shipped.newer`.
+            The notes, and the remaining gaps as in `UrgentNotes.missing` and `UrgentNotes.newer`.
         """
         if not shipped.missing and not shipped.newer:
             return shipped.items, (), ()
@@ -285,7 +295,7 @@ class Look:
             if any(version == needed for version, _ in releases(text)):
                 texts[minor] = text
         known = {i.id for i in shipped.items}
-        more = between(texts.values(), oldest(state, target), to)
+        more = between(texts.values(), oldest_running_version(state, target), to)
         return (
             (*shipped.items, *(i for i in more if i.category in URGENT and i.id not in known)),
             tuple(minor for minor in shipped.missing if minor not in texts),
@@ -295,10 +305,10 @@ class Look:
     def _acknowledged(self) -> tuple[Acknowledgement, ...]:
         from pawl.adapters.store import acknowledgements
 
-        return acknowledgements.InJournal(self.session.journal).known()
+        return acknowledgements.JournalAcknowledgements(self.session.journal).known()
 
 
-def as_upgraded(
+def with_upgraded_addons(
     facts: InventoryFacts, state: ClusterState, target: Target, config: Config
 ) -> InventoryFacts:
     """Return the inventory facts as they will be after the plan's initial add-on upgrades.
@@ -307,8 +317,8 @@ def as_upgraded(
     """
     new_releases = {
         addon.workload: addon.release
-        for addon in going_along(target, config)
-        if addon.when == "before" and behind(addon, state)
+        for addon in add_ons_in_scope(target, config)
+        if addon.when == "before" and is_outdated(addon, state)
     }
 
     def upgraded(w: WorkloadFact) -> WorkloadFact:
@@ -328,7 +338,7 @@ def as_upgraded(
     return replace(facts, workloads=tuple(map(upgraded, facts.workloads)))
 
 
-def parts(target: Target) -> tuple[str, ...]:
+def components_to_upgrade(target: Target) -> tuple[str, ...]:
     """Return the Kubernetes components that the plan upgrades."""
     only = target.only
     return (CONTROL_PLANE if not only or "control-plane" in only else ()) + (
@@ -336,7 +346,7 @@ def parts(target: Target) -> tuple[str, ...]:
     )
 
 
-def oldest(state: ClusterState, target: Target) -> Version:
+def oldest_running_version(state: ClusterState, target: Target) -> Version:
     """Return the oldest running version of the components to upgrade.
 
     The relevant release notes start at this version.
@@ -348,10 +358,12 @@ def oldest(state: ClusterState, target: Target) -> Version:
     return min(known, default=Version.parse(target.kubernetes))
 
 
-def passed(state: ClusterState, target: Target, releases: Mapping[str, str]) -> tuple[str, ...]:
+def upgrade_path(
+    state: ClusterState, target: Target, releases: Mapping[str, str]
+) -> tuple[str, ...]:
     """Return the releases that the control plane goes through: one per minor, then the target."""
     to = Version.parse(target.kubernetes)
-    minor = oldest(state, target).minor_line + 1
+    minor = oldest_running_version(state, target).minor_line + 1
     intermediate: list[str] = []
     while minor < to.minor_line:
         if release := releases.get(str(minor)):
@@ -360,26 +372,29 @@ def passed(state: ClusterState, target: Target, releases: Mapping[str, str]) -> 
     return (*intermediate, str(to))
 
 
-async def ask(
-    oracle: Oracle, readings: Sequence[Reading], wanted: Iterable[tuple[str, str]], target: str
-) -> tuple[tuple[str, ...], tuple[Unread, ...], tuple[FlagComplaint, ...]]:
+async def validate_flags_locally(
+    oracle: FlagValidator,
+    readings: Sequence[HostConfigSnapshot],
+    binaries: Iterable[tuple[str, str]],
+    target: str,
+) -> tuple[tuple[str, ...], tuple[Unread, ...], tuple[FlagRejection, ...]]:
     """Validate the hosts' flags against locally available binaries.
 
     A missing binary is only reported for the target version, not for intermediate versions.
 
     Args:
-        wanted: The (component, version) pairs to validate against.
+        binaries: The (component, version) pairs to validate against.
 
     Returns:
         The binaries that were run, those that could not be run, and the rejected flags.
     """
     validated: list[str] = []
     missing: list[Unread] = []
-    rejections: list[FlagComplaint] = []
+    rejections: list[FlagRejection] = []
 
     async def validate(component: str, version: str) -> None:
         try:
-            answer = await oracle.ask(readings, component, version)
+            answer = await oracle.validate(readings, component, version)
         except Unreachable as error:
             missing.append(Unread(source=f"{component} {version}", why=str(error)))
             return
@@ -387,35 +402,35 @@ async def ask(
             validated.append(f"{component} {version}")
             rejections.extend(answer)
         elif version == target:
-            missing.append(Unread(source=f"{component} {version}", why=NOT_HERE))
+            missing.append(Unread(source=f"{component} {version}", why=BINARY_UNAVAILABLE))
 
     async with anyio.create_task_group() as group:
-        for component, version in wanted:
+        for component, version in binaries:
             group.start_soon(validate, component, version)
     return (
         tuple(sorted(validated)),
         tuple(sorted(missing, key=lambda m: m.source)),
-        tuple(sorted(rejections, key=_order)),
+        tuple(sorted(rejections, key=_sort_key)),
     )
 
 
-def _order(complaint: FlagComplaint) -> tuple[str, ...]:
+def _sort_key(complaint: FlagRejection) -> tuple[str, ...]:
     return (complaint.host, complaint.component, complaint.version, complaint.complaint)
 
 
-async def ask_staged(
+async def validate_flags_on_hosts(
     state: ClusterState, target: Target, runtime: Runtime
-) -> tuple[FlagComplaint, ...]:
+) -> tuple[FlagRejection, ...]:
     """Check whether the target binaries that are staged on the hosts accept the current flags.
 
     Unreachable hosts are skipped, because the run repeats this check before it stops a component.
     """
-    rejections: list[FlagComplaint] = []
+    rejections: list[FlagRejection] = []
 
     async def validate(host: str, component: str, version: str, flags: tuple[str, ...]) -> None:
         with suppress(Unreachable):
-            errors = await runtime.accepts_flags(host, component, version, flags)
-            rejections.extend(FlagComplaint(host, component, version, error) for error in errors)
+            errors = await runtime.flag_errors(host, component, version, flags)
+            rejections.extend(FlagRejection(host, component, version, error) for error in errors)
 
     async with anyio.create_task_group() as group:
         for host in state.hosts:
@@ -430,4 +445,4 @@ async def ask_staged(
                     if component == "etcd":
                         in_use = etcd_flags.for_validation(version, state.members, installed)
                     group.start_soon(validate, host.name, component, version, in_use)
-    return tuple(sorted(rejections, key=_order))
+    return tuple(sorted(rejections, key=_sort_key))

@@ -6,15 +6,15 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Protocol
 
-from pawl.compat.app.tables import tables_of
+from pawl.compat.app.tables import release_data_for
 from pawl.compat.inuse.facts import HostUse
-from pawl.compat.knowledge.queries import demand_known
-from pawl.compat.knowledge.store import Knowledge
+from pawl.compat.knowledge.queries import require_known_minor
+from pawl.compat.knowledge.store import ReleaseData
 from pawl.compat.lint import waive
 from pawl.compat.lint.finding import Report
-from pawl.compat.lint.judge import Judge
+from pawl.compat.lint.judge import ManifestChecker
 from pawl.compat.lint.waive import Waiver
-from pawl.compat.ports.scan import AuditLogs, Scanned, ScanSource
+from pawl.compat.ports.scan import AuditLogs, ScannableCluster, ScanSource
 from pawl.compat.scan import plan_checks
 from pawl.compat.scan.collect import Collector
 from pawl.compat.scan.facts import Missed
@@ -26,12 +26,12 @@ from pawl.model.version import Version
 from pawl.ports.clock import Clock
 
 DEFAULT_LOGS = AuditLogs()
-ELSEWHERE = ("etcd", "load balancer", "machines")
+IGNORED_SOURCES = ("etcd", "load balancer", "machines")
 """Cluster state sources that a scan does not need, so it does not report when they are unavailable.
 """
 
 
-class Live(Scanned, Protocol):
+class LiveCluster(ScannableCluster, Protocol):
     """The additional cluster access that a standalone scan needs."""
 
     @property
@@ -41,7 +41,7 @@ class Live(Scanned, Protocol):
 
 
 async def scan_live(
-    cluster: Live,
+    cluster: LiveCluster,
     to: str = "",
     *,
     corrections: Sequence[Path] = (),
@@ -55,11 +55,11 @@ async def scan_live(
         corrections: Files with corrections to the release data.
         waivers: The waivers file. Defaults to the file named in pawl.yaml, if it exists.
     """
-    rule_waivers = waivers_of(waivers, Path(cluster.config.findings.waivers))
-    report = await scanned(
+    rule_waivers = load_rule_waivers(waivers, Path(cluster.config.findings.waivers))
+    report = await scan_with_state(
         cluster,
         await cluster.observe(),
-        tables_of(cluster.config, corrections),
+        release_data_for(cluster.config, corrections),
         to,
         logs=logs,
         uses=await cluster.uses(),
@@ -67,11 +67,11 @@ async def scan_live(
     return waive.apply(report, rule_waivers, iso_date(cluster.clock.now()))
 
 
-def waivers_of(given: Path | None, own: Path) -> tuple[Waiver, ...]:
-    """Load the rule-based waivers from `given`, or else from `own` if that file exists."""
+def load_rule_waivers(path: Path | None, default_path: Path) -> tuple[Waiver, ...]:
+    """Load the rule-based waivers from `path`, or else from `default_path` if that file exists."""
     from pawl.adapters.yaml_file import read
 
-    file = given or (own if own.is_file() else None)
+    file = path or (default_path if default_path.is_file() else None)
     return waive.decode(read(file), str(file), RULES) if file else ()
 
 
@@ -81,10 +81,10 @@ async def scan(source: ScanSource, collector: Collector) -> Report:
     return collector.report()
 
 
-async def scanned(
-    cluster: Scanned,
+async def scan_with_state(
+    cluster: ScannableCluster,
     state: ClusterState,
-    tables: Knowledge,
+    release_data: ReleaseData,
     to: str = "",
     *,
     logs: AuditLogs = DEFAULT_LOGS,
@@ -99,19 +99,19 @@ async def scanned(
     Raises:
         ConfigError: The release data does not cover the target.
     """
-    target = demand_known(tables, to or next_minor(state))
+    target = require_known_minor(release_data, to or next_minor(state))
     collector = Collector(
-        Judge(tables, target),
+        ManifestChecker(release_data, target),
         now=state.taken_at,
         audit_days=logs.days,
         certificate_days=cluster.config.policy.limits.certificate_days,
     )
-    collector.keep(plan_checks.findings(state, uses, target, cluster.config, tables))
-    collector.add(plan_checks.missed(uses))
+    collector.keep(plan_checks.findings(state, uses, target, cluster.config, release_data))
+    collector.add(plan_checks.unavailable_host_sources(uses))
     collector.add(
         Missed(where=f"status/{u.source}", why=u.why)
         for u in state.unread
-        if not u.source.startswith(ELSEWHERE)
+        if not u.source.startswith(IGNORED_SOURCES)
     )
     return await scan(cluster.scan_source(collector.verdicts, state, logs), collector)
 

@@ -9,39 +9,39 @@ from typing import TYPE_CHECKING
 from msgspec.structs import asdict
 
 from pawl.adapters.yaml_file import read
-from pawl.compat.knowledge.corrections import Corrections, corrections
-from pawl.compat.knowledge.store import Knowledge, shipped
+from pawl.compat.knowledge.corrections import Corrections, decode_corrections
+from pawl.compat.knowledge.store import ReleaseData, default_release_data
 
 if TYPE_CHECKING:
     from pawl.compat.inventory.compat import Addon
     from pawl.model.settings.config import Config
 
 
-def knowledge(paths: tuple[Path, ...]) -> Knowledge:
+def load_release_data(paths: tuple[Path, ...]) -> ReleaseData:
     """Return the release data with the correction files in `paths` applied in order.
 
     Raises:
         ConfigError: A file is missing or invalid.
     """
     if not paths:
-        return shipped()
+        return default_release_data()
     merged = Corrections()
     for path in paths:
-        loaded = corrections(read(path), str(path))
+        loaded = decode_corrections(read(path), str(path))
         combined = (
             (name, (*rows, *getattr(loaded, name))) for name, rows in asdict(merged).items()
         )
         merged = Corrections(**dict(combined))
-    return Knowledge(merged)
+    return ReleaseData(merged)
 
 
-def tables_of(config: Config, given: Sequence[Path] = ()) -> Knowledge:
-    """Return the release data after applying the corrections in pawl.yaml and `given`."""
+def release_data_for(config: Config, extra_paths: Sequence[Path] = ()) -> ReleaseData:
+    """Return the release data after applying the corrections in pawl.yaml and `extra_paths`."""
     configured = config.findings.corrections
-    return knowledge((*((Path(configured),) if configured else ()), *given))
+    return load_release_data((*((Path(configured),) if configured else ()), *extra_paths))
 
 
-def addon_table(paths: Iterable[Path | str]) -> tuple[Addon, ...]:
+def load_addon_table(paths: Iterable[Path | str]) -> tuple[Addon, ...]:
     """Return the built-in add-on compatibility table merged with the given files.
 
     Raises:

@@ -15,7 +15,7 @@ from pawl.moves.obstacles import CODES as OBSTACLES
 from pawl.rules.checks import CODES
 
 
-class Accepted(NamedTuple):
+class WaiverSet(NamedTuple):
     """The contents of a waivers file.
 
     Attributes:
@@ -27,7 +27,7 @@ class Accepted(NamedTuple):
     by_rule: tuple[waive.Waiver, ...] = ()
 
     @property
-    def of_inventory(self) -> tuple[accept.Waiver, ...]:
+    def for_inventory(self) -> tuple[accept.Waiver, ...]:
         """The waivers whose codes `pawl inventory` can report."""
         return tuple(w for w in self.by_code if w.code in judge.CODES)
 
@@ -37,18 +37,18 @@ def known_codes() -> set[str]:
     return {*CODES, *SCAN_CODES.values(), *judge.CODES, *(f"PAWL-{code}" for code in OBSTACLES)}
 
 
-def load(path: Path) -> Accepted:
+def load(path: Path) -> WaiverSet:
     """Load a waivers file. Raises ConfigError with a list of all invalid entries."""
     from pawl.adapters.yaml_file import read
 
     data = read(path)
     by_rule = waive.decode(data, str(path), RULES)
-    return Accepted(accept.decode(data, str(path), known_codes()), by_rule)
+    return WaiverSet(accept.decode(data, str(path), known_codes()), by_rule)
 
 
-def load_if_there(path: Path) -> Accepted:
+def load_if_exists(path: Path) -> WaiverSet:
     """Load a waivers file, or return an empty set if the file does not exist."""
-    return load(path) if path.is_file() else Accepted()
+    return load(path) if path.is_file() else WaiverSet()
 
 
 def add(path: Path, waiver: accept.Waiver, today: str) -> None:
@@ -69,5 +69,5 @@ def add(path: Path, waiver: accept.Waiver, today: str) -> None:
         raise ConfigError("pawl waive", problems) from error
     if waiver.expires < today:
         raise ConfigError("pawl waive", [f"--expires {waiver.expires} is in the past"])
-    if waiver not in load_if_there(path).by_code:
+    if waiver not in load_if_exists(path).by_code:
         append_entry(path, "waivers", entry)

@@ -7,17 +7,17 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from pawl.compat.app.inventory import take_inventory
-from pawl.compat.app.scanning import scanned
-from pawl.compat.app.tables import tables_of
-from pawl.compat.app.waivers import Accepted, load, load_if_there
-from pawl.compat.app.watching import Settings, Watcher
-from pawl.compat.knowledge.queries import demand_known
+from pawl.compat.app.scanning import scan_with_state
+from pawl.compat.app.tables import release_data_for
+from pawl.compat.app.waivers import WaiverSet, load, load_if_exists
+from pawl.compat.app.watching import Watcher, WatcherSettings
+from pawl.compat.knowledge.queries import require_known_minor
 from pawl.compat.lint import waive
 from pawl.compat.ownership import Ownership, decode
 from pawl.compat.ports.history import History
 from pawl.compat.ports.notifier import Notifier
 from pawl.compat.ports.scan import AuditLogs
-from pawl.compat.watch.sighting import Round, of_inventory, of_lint
+from pawl.compat.watch.sighting import RoundResult, from_inventory, from_scan
 from pawl.model.dates import iso_date
 from pawl.model.facts.cluster import Unread
 from pawl.model.settings.config import Config
@@ -27,19 +27,19 @@ if TYPE_CHECKING:
     from pawl.app.cluster import Cluster
 
 
-def watcher(
+def build_watcher(
     cluster: Cluster,
     to: str = "",
     *,
     history: History,
     notifiers: Mapping[str, Notifier],
-    say: Callable[[str], None],
+    log: Callable[[str], None],
 ) -> Watcher:
     """Create a watcher that scans the cluster, records findings and notifies their owners.
 
     Args:
         to: The target minor version. Defaults to `watch.to`, or else the next minor.
-        say: Receives log lines.
+        log: Receives log lines.
 
     Raises:
         ConfigError: The release data does not cover the target, or the ownership file is invalid.
@@ -47,16 +47,16 @@ def watcher(
     """
     settings = cluster.config.watch
     if target := to or settings.to:
-        demand_known(tables_of(cluster.config), target)
-    load_owners = ownership(settings.owners)
+        require_known_minor(release_data_for(cluster.config), target)
+    load_owners = ownership_loader(settings.owners)
     load_owners()
     return Watcher(
-        look=look_at(cluster, target),
+        scan=make_scanner(cluster, target),
         history=history,
         notifiers=notifiers,
         ownership=load_owners,
         clock=cluster.clock,
-        settings=Settings(
+        settings=WatcherSettings(
             cluster=cluster.config.cluster,
             target=target,
             deadline=settings.deadline,
@@ -67,11 +67,11 @@ def watcher(
                 if n.kind == "email"
             },
         ),
-        say=say,
+        log=log,
     )
 
 
-def look_at(cluster: Cluster, to: str) -> Callable[[], Awaitable[Round]]:
+def make_scanner(cluster: Cluster, to: str) -> Callable[[], Awaitable[RoundResult]]:
     """Return a function that runs one scan and one inventory, sharing their API list requests.
 
     Args:
@@ -79,24 +79,24 @@ def look_at(cluster: Cluster, to: str) -> Callable[[], Awaitable[Round]]:
             the next is unknown.
     """
 
-    async def run_round() -> Round:
+    async def run_round() -> RoundResult:
         config = cluster.config
-        waivers = accepted(config)
-        owners = ownership(config.watch.owners)()
-        tables = tables_of(config)
-        with cluster.gathering():
+        waivers = load_watch_waivers(config)
+        owners = ownership_loader(config.watch.owners)()
+        tables = release_data_for(config)
+        with cluster.cached_lists():
             state = await cluster.observer.observe()
             span = skew.api_range(state)
             following = str(span[0] + 1) if span else tables.newest
-            if not tables.known(following):
+            if not tables.covers(following):
                 following = tables.newest
-            report = await scanned(cluster, state, tables, to or following)
+            report = await scan_with_state(cluster, state, tables, to or following)
             listed = await take_inventory(
                 cluster, state, report.target, owners=owners, waivers=waivers, logs=AuditLogs()
             )
         report = waive.apply(report, waivers.by_rule, iso_date(cluster.clock.now()))
-        return Round(
-            sightings=(*of_inventory(listed), *of_lint(report.findings, owners)),
+        return RoundResult(
+            sightings=(*from_inventory(listed), *from_scan(report.findings, owners)),
             unread=(
                 *listed.unread,
                 *(Unread(source=n.path, why=n.why) for n in report.not_read if not n.waived),
@@ -108,16 +108,16 @@ def look_at(cluster: Cluster, to: str) -> Callable[[], Awaitable[Round]]:
     return run_round
 
 
-def accepted(config: Config) -> Accepted:
+def load_watch_waivers(config: Config) -> WaiverSet:
     """Load the waivers from `watch.waivers`, or else from the shared `findings.waivers` file.
 
     If `watch.waivers` is set, the file must exist.
     """
     path = config.watch.waivers
-    return load(Path(path)) if path else load_if_there(Path(config.findings.waivers))
+    return load(Path(path)) if path else load_if_exists(Path(config.findings.waivers))
 
 
-def ownership(path: str) -> Callable[[], Ownership]:
+def ownership_loader(path: str) -> Callable[[], Ownership]:
     """Return a function that reloads the ownership file on each call. An empty path means no
     owners."""
     from pawl.adapters.yaml_file import read

@@ -19,15 +19,15 @@ from pawl.compat.ports.notifier import Notifier, Undeliverable
 from pawl.compat.watch import notifications
 from pawl.compat.watch.events import AnyEvent, Failed, Told, Undelivered
 from pawl.compat.watch.notifications import FindingsNotification
-from pawl.compat.watch.sighting import Round
-from pawl.compat.watch.state import State, compare, fold
+from pawl.compat.watch.sighting import RoundResult
+from pawl.compat.watch.state import WatchState, compare, replay_history
 from pawl.model.errors import PawlError
 from pawl.model.plural import counted
 from pawl.ports.clock import Clock
 
 
 @dataclass(frozen=True, slots=True)
-class Settings:
+class WatcherSettings:
     """Settings for a watcher. `mail` maps each email notifier to its allowed recipient domains."""
 
     cluster: str
@@ -49,58 +49,58 @@ class Watcher:
     def __init__(
         self,
         *,
-        look: Callable[[], Awaitable[Round]],
+        scan: Callable[[], Awaitable[RoundResult]],
         history: History,
         notifiers: Mapping[str, Notifier],
         ownership: Callable[[], Ownership],
         clock: Clock,
-        settings: Settings,
-        say: Callable[[str], None],
+        settings: WatcherSettings,
+        log: Callable[[str], None],
     ) -> None:
-        self._look, self._history, self._notifiers = look, history, notifiers
+        self._scan, self._history, self._notifiers = scan, history, notifiers
         self._ownership, self._clock, self._settings = ownership, clock, settings
-        self._say = say
-        self.state: State = fold(history.events())
+        self._log = log
+        self.state: WatchState = replay_history(history.events())
 
-    async def run(self, every: float, stop: anyio.Event) -> None:
-        """Run a round every `every` seconds until `stop` is set. A failed round does not end the
-        loop."""
+    async def run(self, interval_seconds: float, stop: anyio.Event) -> None:
+        """Run a round every `interval_seconds` seconds until `stop` is set. A failed round does not
+        end the loop."""
         while not stop.is_set():
             async with anyio.create_task_group() as group:
-                group.start_soon(_cancel_at, stop, group.cancel_scope)
-                await self.round()
+                group.start_soon(_cancel_on, stop, group.cancel_scope)
+                await self.run_round()
                 group.cancel_scope.cancel()
             if stop.is_set():
                 return
             async with anyio.create_task_group() as group:
-                group.start_soon(_cancel_at, stop, group.cancel_scope)
-                await self._clock.sleep(every)
+                group.start_soon(_cancel_on, stop, group.cancel_scope)
+                await self._clock.sleep(interval_seconds)
                 group.cancel_scope.cancel()
 
-    async def round(self) -> Round | None:
+    async def run_round(self) -> RoundResult | None:
         """Scan the cluster once, record the changes and send notifications.
 
         Returns None if the scan failed.
         """
         started = self._clock.now()
         try:
-            result = await self._look()
+            result = await self._scan()
         except PawlError as error:
-            self._write(Failed(at=self._clock.now(), why=str(error)))
-            self._say(f"scan failed: {error}")
+            self._record(Failed(at=self._clock.now(), why=str(error)))
+            self._log(f"scan failed: {error}")
             return None
         with anyio.CancelScope(shield=True):
             now = self._clock.now()
             events = compare(self.state, result, now, now - started)
-            self._write(*events)
-            self._say(_words(self.state, events, result))
-            await self._tell(result.target)
+            self._record(*events)
+            self._log(_round_summary(self.state, events, result))
+            await self._notify_owners(result.target)
         return result
 
-    def waiting(self, target: str) -> tuple[FindingsNotification, ...]:
+    def pending_notifications(self, target: str) -> tuple[FindingsNotification, ...]:
         """Return the notifications that would be sent now."""
         s = self._settings
-        return notifications.due(
+        return notifications.due_notifications(
             self.state,
             self._ownership(),
             self._clock.now(),
@@ -111,14 +111,14 @@ class Watcher:
             mail=s.mail,
         )
 
-    async def _tell(self, target: str) -> None:
+    async def _notify_owners(self, target: str) -> None:
         try:
-            pending = self.waiting(target)
+            pending = self.pending_notifications(target)
         except PawlError as error:
-            self._say(f"no notifications were sent: {error}")
+            self._log(f"no notifications were sent: {error}")
             return
         for notification in pending:
-            self._write(await self._deliver(notification))
+            self._record(await self._deliver(notification))
 
     async def _deliver(self, notification: FindingsNotification) -> AnyEvent:
         notifier = self._notifiers.get(notification.notifier)
@@ -130,14 +130,14 @@ class Watcher:
                 )
             await notifier.send(notification)
         except Undeliverable as error:
-            self._say(f"notification failed: {error}; retrying in the next round")
+            self._log(f"notification failed: {error}; retrying in the next round")
             return Undelivered(
                 at=self._clock.now(),
                 notification=notification.id,
                 route=notification.route,
                 why=str(error),
             )
-        self._say(
+        self._log(
             f"notified {notification.owner} via {notification.notifier}: {notification.subject}"
         )
         return Told(
@@ -148,25 +148,25 @@ class Watcher:
             keys=tuple(s.key for s in notification.new),
         )
 
-    def _write(self, *events: AnyEvent) -> None:
+    def _record(self, *events: AnyEvent) -> None:
         self._history.append(events)
         for event in events:
             self.state.apply(event)
 
 
-async def _cancel_at(stop: anyio.Event, scope: anyio.CancelScope) -> None:
+async def _cancel_on(stop: anyio.Event, scope: anyio.CancelScope) -> None:
     await stop.wait()
     scope.cancel()
 
 
-def _words(state: State, changed: tuple[AnyEvent, ...], seen: Round) -> str:
-    counts = Counter(type(event).__name__ for event in changed)
+def _round_summary(state: WatchState, events: tuple[AnyEvent, ...], result: RoundResult) -> str:
+    counts = Counter(type(event).__name__ for event in events)
     unread = (
-        f"; {counted(len(seen.unread), 'source')} unavailable, so no finding was marked resolved"
-        if seen.unread
+        f"; {counted(len(result.unread), 'source')} unavailable, so no finding was marked resolved"
+        if result.unread
         else ""
     )
     return (
-        f"{counted(len(state.open), 'finding')} open before Kubernetes {seen.target}: "
+        f"{counted(len(state.open), 'finding')} open before Kubernetes {result.target}: "
         f"{counts['Appeared']} new, {counts['Gone']} resolved{unread}"
     )

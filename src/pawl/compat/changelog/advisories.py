@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 
-from pawl.model.release_notes import Item
+from pawl.model.release_notes import ReleaseNote
 
 DEVELOPERS = "developers who build against the Kubernetes Go packages"
 MONITORING = "dashboards and alerting rules that use these metrics"
@@ -30,7 +30,7 @@ _FOR_DEVELOPERS = re.compile(
 _FOR_OPERATORS = re.compile(r"\b(?:admins?|administrators?|operators?|before upgrading)\b", re.I)
 
 
-def audience(item: Item) -> str | None:
+def audience(item: ReleaseNote) -> str | None:
     """Return what an advisory note concerns, or None if the note may require operator action."""
     reviewed = next((_REVIEWED[pr] for pr in item.prs if pr in _REVIEWED), None)
     only_developers = _FOR_DEVELOPERS.match(item.text) and not _FOR_OPERATORS.search(item.text)

@@ -18,7 +18,7 @@ _DEPRECATION = re.compile(r"deprecat", re.I)
 _SECURITY = re.compile(r"^CVE-|security information|vulnerab", re.I)
 _BUG = re.compile(r"bug|regression|failing test", re.I)
 _ACTION = re.compile(r"action[ -]required", re.I)
-_NOTHING = re.compile(r"none\.?$|(?:there (?:are|is) )?(?:no|none) (?:urgent|action)", re.I)
+_NO_NOTES = re.compile(r"none\.?$|(?:there (?:are|is) )?(?:no|none) (?:urgent|action)", re.I)
 
 _REMOVAL = re.compile(
     r"\b(?:remov(?:e|es|ed|ing|al)|drop(?:s|ped|ping)?|delete[sd]?|no longer|not supported any"
@@ -35,22 +35,22 @@ _ANNOUNCED = re.compile(
     re.I,
 )
 """Matches phrases that announce a future removal."""
-_MATTERS = re.compile(
+_USER_FACING = re.compile(
     r"\bflags?\b|`?--[a-z]|feature[ -]?gates?|\bAPIs?\b|/v\d|v\d(?:alpha|beta)\d|metrics?\b"
     r"|support\b|environment variable|\b[a-z]+_[a-z]+_\w+"
     r"|plugins?\b|providers?\b|driver|field|option|label|annotation|config|legacy|in-tree|command"
     r"|start\b|default|runtime|cgroup|iptables|ipvs|kernel",
     re.I,
 )
-_WENT = re.compile(r"\b(?:removed?|removal|dropped|locked to)\b", re.I)
-_NAMED = re.compile(
+_REMOVED_WORD = re.compile(r"\b(?:removed?|removal|dropped|locked to)\b", re.I)
+_REMOVABLE_FEATURE = re.compile(
     r"\bflags?\b|feature gate|/v\d|\bAPI\b|plugin|provider|\bmetrics?\b|\b[A-Za-z]+_[a-z]+_\w+"
 )
 """A bug fix note counts as a removal only if it matches this. `a_b_c` matches metric names."""
 
 _REST = r"(?:[^.;]|\.(?=\S))*"
 """Matches the rest of a sentence. A period inside "1.35" or "spec.name" does not end it."""
-_PAST = re.compile(
+_PREVIOUS_BEHAVIOR = re.compile(
     r"\b(?:bug|regression|issue|problem|race|panic|case|error)\w*\b[^.;]{0,40}?"
     rf"\b(?:where|when|in which|that|which|causing|caused)\b{_REST}"
     rf"|\b(?:avoid|without|prevent|revert|restor)\w*(?: \w+){{0,4}}? break\w*{_REST}"
@@ -61,7 +61,7 @@ _PAST = re.compile(
 )
 """Matches the part of a bug fix note that describes the old, incorrect behavior."""
 
-_HARD = re.compile(
+_EXPLICITLY_BREAKING = re.compile(
     r"\bbreaking\b|\b(?:may|might|can|could|will|would) (?:\w+ )?break\b"
     r"|\bmust (?:now |also |explicitly |all )*(?:be (?!enabled|used)|specify|provide|set|have"
     r"|update|migrate|switch|delete|remove)"
@@ -69,7 +69,7 @@ _HARD = re.compile(
     re.I,
 )
 """Matches notes that explicitly describe a breaking change or a required action."""
-_BREAKS = re.compile(
+_POSSIBLY_BREAKING = re.compile(
     r"\b(?:backwards?[- ])?incompatible (?:with|change)|\bbackwards?[- ]incompatib"
     r"|\bnot (?:backwards? )?compatible with (?:the )?(?:previous|older|earlier|existing)"
     r"|\b(?:is|are) (?:now )?(?:required|mandatory)\b|\bnow (?:be )?requir|\bto require\b"
@@ -103,36 +103,36 @@ def is_prose(heading: str) -> bool:
     return bool(_SECURITY.search(heading) or _URGENT.search(heading))
 
 
-def category(section: str, heads: str, text: str) -> Category | None:
+def category(section: str, headings: str, text: str) -> Category | None:
     """Return the category of a release note, or None if the note is irrelevant to upgrades.
 
     Args:
         section: The heading directly above the note.
-        heads: All enclosing headings.
+        headings: All enclosing headings.
     """
-    if not text or _NOTHING.match(text):
+    if not text or _NO_NOTES.match(text):
         return None
-    if _URGENT.search(heads):
+    if _URGENT.search(headings):
         return "urgent"
     if _ACTION.search(text):
         return "action required"
-    if _SECURITY.search(heads):
+    if _SECURITY.search(headings):
         return "security"
     if section.startswith("Documentation"):
         return None
-    current_behavior = _PAST.sub(" ", _ANNOUNCED.sub(" ", text))
-    if _HARD.search(current_behavior):
+    current_behavior = _PREVIOUS_BEHAVIOR.sub(" ", _ANNOUNCED.sub(" ", text))
+    if _EXPLICITLY_BREAKING.search(current_behavior):
         return "breaking"
     return _removal(section, text) or (
-        "breaking" if _BREAKS.search(current_behavior) else _deprecation(section, text)
+        "breaking" if _POSSIBLY_BREAKING.search(current_behavior) else _deprecation(section, text)
     )
 
 
 def _removal(section: str, text: str) -> Category | None:
     if _BUG.search(section):  # "no longer crashes" is not a removal
-        return "removal" if _WENT.search(text) and _NAMED.search(text) else None
+        return "removal" if _REMOVED_WORD.search(text) and _REMOVABLE_FEATURE.search(text) else None
     gone = _REMOVAL.search(_ANNOUNCED.sub(" ", text))
-    matters = _DEPRECATION.search(section) or _MATTERS.search(text)
+    matters = _DEPRECATION.search(section) or _USER_FACING.search(text)
     return "removal" if gone and matters else None
 
 
@@ -141,5 +141,5 @@ def _deprecation(section: str, text: str) -> Category | None:
         return "deprecation"
     if _BUG.search(section):
         return None
-    announced = _ANNOUNCED.search(text) and _MATTERS.search(text)
+    announced = _ANNOUNCED.search(text) and _USER_FACING.search(text)
     return "deprecation" if announced or _DEPRECATION.search(text) else None

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from pawl.compat.changelog.facts import Facts
 from pawl.compat.inuse.facts import HostUse, place
 from pawl.model.facts import kubeadm_flags
-from pawl.model.release_notes import Item, Verdict
+from pawl.model.release_notes import ReleaseNote, Verdict
 
 Decision = tuple[Verdict, tuple[str, ...]]
 Rule = Callable[[Facts], Decision | None]
@@ -36,7 +36,7 @@ TRUSTED = (
 """RBAC subjects that already have full kubelet access: administrators and the API servers."""
 
 
-def decide(item: Item, facts: Facts) -> Decision | None:
+def decide(item: ReleaseNote, facts: Facts) -> Decision | None:
     """Return the verdict of the rule for this release note, or None if no rule can decide."""
     for pr in item.prs:
         if rule := RULES.get(pr):
@@ -44,7 +44,7 @@ def decide(item: Item, facts: Facts) -> Decision | None:
     return None
 
 
-def enforcing_check(item: Item, facts: Facts) -> str | None:
+def enforcing_check(item: ReleaseNote, facts: Facts) -> str | None:
     """Return the code of the preflight check that detects the problem in this note, if any.
 
     These checks need the configuration of every host, so the result is None if any of it could not
@@ -194,7 +194,7 @@ def _only_rbac(facts: Facts) -> bool:
     return True
 
 
-def _flag_gone(component: str, flag: str) -> Rule:
+def _removed_flag_rule(component: str, flag: str) -> Rule:
     def evaluate(facts: Facts) -> Decision | None:
         if not facts.files_read:
             return None
@@ -203,8 +203,8 @@ def _flag_gone(component: str, flag: str) -> Rule:
     return evaluate
 
 
-RULES[122082] = _flag_gone("kubelet", "keep-terminated-pod-volumes")
-RULES[130161] = _flag_gone("kubelet", "cloud-config")
+RULES[122082] = _removed_flag_rule("kubelet", "keep-terminated-pod-volumes")
+RULES[130161] = _removed_flag_rule("kubelet", "cloud-config")
 
 
 @rule(133779)
@@ -242,7 +242,7 @@ def static_pod_references(facts: Facts) -> Decision | None:
 
 # 1.36: kubeadm no longer mounts the FlexVolume directory for the controller manager. The note
 # applies only to clusters that pass this flag.
-RULES[136423] = _flag_gone("kube-controller-manager", "flex-volume-plugin-dir")
+RULES[136423] = _removed_flag_rule("kube-controller-manager", "flex-volume-plugin-dir")
 
 
 def _opt_in(gate: str) -> Rule:
@@ -292,19 +292,21 @@ def nftables_kernel_check(facts: Facts) -> Decision | None:
 
     An empty KUBE_PROXY_NFTABLES_SKIP_KERNEL_VERSION_CHECK no longer skips the check.
     """
-    if not facts.files_read or (facts.api.proxies is None and facts.unseen(["kube-proxy"])):
+    if not facts.files_read or (
+        facts.api.proxies is None and facts.unread_components(["kube-proxy"])
+    ):
         return None
     name = "KUBE_PROXY_NFTABLES_SKIP_KERNEL_VERSION_CHECK"
     empty = [
         f"{place(u.host, v.path, v.line)} sets {name} to an empty value"
-        for u in facts.everywhere
+        for u in facts.all_configurations
         for v in u.variables
         if v.name == name and not v.value
     ]
     return _verdict(empty, f"no component sets {name} to an empty value")
 
 
-def _api_servers(facts: Facts) -> dict[str, dict[str, str]]:
+def _api_server_flags(facts: Facts) -> dict[str, dict[str, str]]:
     """Return the flag values of each API server, by host and flag name.
 
     The flags come from the hosts' configuration files if those were read, and otherwise from the
@@ -314,7 +316,7 @@ def _api_servers(facts: Facts) -> dict[str, dict[str, str]]:
         host_flags = [(u.host, f.flag) for u in facts.in_use for f in u.of("kube-apiserver")]
     else:
         hosts = facts.state.hosts if facts.state else ()
-        host_flags = [(h.name, flag) for h in hosts for flag in h.of("kube-apiserver").flags]
+        host_flags = [(h.name, flag) for h in hosts for flag in h.component("kube-apiserver").flags]
     out: dict[str, dict[str, str]] = {}
     for host, flag in host_flags:
         name, _, value = flag.lstrip("-").partition("=")
@@ -330,7 +332,7 @@ def one_ca_for_clients_and_proxy(facts: Facts) -> Decision | None:
     --requestheader-allowed-names is not set (pkg/kubeapiserver/options/authentication.go).
     Different paths do not rule this out, because both files can contain the same certificate.
     """
-    servers = _api_servers(facts)
+    servers = _api_server_flags(facts)
     unrestricted = {
         host: flags
         for host, flags in servers.items()
@@ -358,7 +360,7 @@ def audit_logs_are_deleted(facts: Facts) -> Decision | None:
     evidence = [
         f"kube-apiserver on {host} writes {flags['audit-log-path']} without "
         + " and ".join(f"--{name}" for name in _LIMITS if name not in flags)
-        for host, flags in _api_servers(facts).items()
+        for host, flags in _api_server_flags(facts).items()
         if flags.get("audit-log-path", "-") not in ("", "-")
         and any(n not in flags for n in _LIMITS)
     ]

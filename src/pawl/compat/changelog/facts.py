@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from pawl.compat.inuse.facts import HostUse
-from pawl.compat.knowledge.queries import gates_of
+from pawl.compat.knowledge.queries import parse_feature_gates
 from pawl.model.facts.cluster import ClusterState
 
 
@@ -36,8 +36,8 @@ class ApiFacts:
     proxies: tuple[HostUse, ...] | None = None
 
 
-NOTHING = ApiFacts()
-PROGRAMS = {"control-plane": "kube-apiserver", "worker": "kubelet"}
+NO_API_FACTS = ApiFacts()
+REQUIRED_COMPONENTS = {"control-plane": "kube-apiserver", "worker": "kubelet"}
 """The component that always runs on a host, by host role."""
 
 
@@ -56,7 +56,7 @@ class Facts:
     state: ClusterState | None = None
     uses: tuple[Use, ...] | None = None
     in_use: tuple[HostUse, ...] | None = None
-    api: ApiFacts = NOTHING
+    api: ApiFacts = NO_API_FACTS
     uses_unread: tuple[str, ...] = ()
     _flags: dict[str, list[tuple[str, str]]] = field(
         default_factory=dict, init=False, compare=False
@@ -69,35 +69,41 @@ class Facts:
                 for flag in installed.flags:
                     name = flag.lstrip("-").partition("=")[0]
                     self._flags.setdefault(name, []).append((installed.component, host.name))
-                for gate, value in gates_of(installed.flags).items():
+                for gate, value in parse_feature_gates(installed.flags).items():
                     word = str(value).lower()
-                    self._note(gate, f"{installed.component} on {host.name} sets {gate}={word}")
-        for use in self.everywhere:
+                    self._record_gate(
+                        gate, f"{installed.component} on {host.name} sets {gate}={word}"
+                    )
+        for use in self.all_configurations:
             for flag_use in use.flags:
                 users = self._flags.setdefault(flag_use.name, [])
                 if (flag_use.component, use.host) not in users:
                     users.append((flag_use.component, use.host))
-                for gate, value in gates_of([flag_use.flag]).items():
+                for gate, value in parse_feature_gates([flag_use.flag]).items():
                     word = str(value).lower()
-                    self._note(gate, f"{flag_use.component} on {use.host} sets {gate}={word}")
+                    self._record_gate(
+                        gate, f"{flag_use.component} on {use.host} sets {gate}={word}"
+                    )
             for document in use.documents:
                 for setting in document.settings:
                     head, _, gate = setting.key.rpartition(".")
                     if head == "featureGates":
                         word = setting.value.lower()
-                        self._note(gate, f"{document.component} on {use.host} sets {gate}={word}")
+                        self._record_gate(
+                            gate, f"{document.component} on {use.host} sets {gate}={word}"
+                        )
 
-    def _note(self, gate: str, sentence: str) -> None:
+    def _record_gate(self, gate: str, message: str) -> None:
         messages = self._gates.setdefault(gate, [])
-        if sentence not in messages:
-            messages.append(sentence)
+        if message not in messages:
+            messages.append(message)
 
     @property
-    def everywhere(self) -> tuple[HostUse, ...]:
+    def all_configurations(self) -> tuple[HostUse, ...]:
         """Return the component configuration of all hosts and kube-proxy DaemonSets."""
         return (*(self.in_use or ()), *(self.api.proxies or ()))
 
-    def unseen(self, programs: Iterable[str]) -> list[str]:
+    def unread_components(self, components: Iterable[str]) -> list[str]:
         """Return the components whose configuration was not read, regardless of `files_read`.
 
         A component that was not found on any host is assumed to run somewhere else. The exception
@@ -108,7 +114,7 @@ class Facts:
             found.add("kube-proxy")
         if any(use.unread for use in self.api.proxies or ()):
             found.discard("kube-proxy")
-        return sorted(set(programs) - found)
+        return sorted(set(components) - found)
 
     @property
     def files_read(self) -> bool:
@@ -124,7 +130,7 @@ class Facts:
         hosts = all(
             component in read.get(host.name, ())
             for host in self.state.hosts
-            for role, component in PROGRAMS.items()
+            for role, component in REQUIRED_COMPONENTS.items()
             if role in host.roles
         )
         return hosts and self.nodes_read and all(n.host in read for n in self.state.nodes)

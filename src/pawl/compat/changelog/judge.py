@@ -13,14 +13,14 @@ from collections.abc import Iterable
 from pawl.compat.changelog.advisories import audience
 from pawl.compat.changelog.decisions import decide, enforcing_check
 from pawl.compat.changelog.facts import Facts, Use
-from pawl.compat.changelog.named import Named, going, named
-from pawl.compat.knowledge.rows import Gate, key
-from pawl.compat.knowledge.store import Knowledge
-from pawl.model.release_notes import URGENT, Acknowledgement, Item, Judged, Verdict
+from pawl.compat.changelog.named import Mentions, extract_mentions, retiring_apis
+from pawl.compat.knowledge.rows import FeatureGate, minor_sort_key
+from pawl.compat.knowledge.store import ReleaseData
+from pawl.model.release_notes import URGENT, Acknowledgement, EvaluatedNote, ReleaseNote, Verdict
 
-__all__ = ["Facts", "Use", "judge", "judged"]
+__all__ = ["Facts", "Use", "evaluate_note", "evaluate_notes"]
 
-_GONE = re.compile(
+_FLAG_OR_GATE_REMOVAL = re.compile(
     r"\b(?:remov|drop|lock|deprecat|delet)\w*\b[^.]{0,160}(?:\bgates?\b|\bflags?\b|--[a-z])"
     r"|(?:\bgates?\b|\bflags?\b|--[a-z][\w-]+`?)[^.]{0,100}\b(?:remov|drop|lock|deprecat|delet)\w*\b",
     re.I,
@@ -57,26 +57,30 @@ _CLIENT_GO = re.compile(
 )
 
 
-MOST = 10
+MAX_EVIDENCE = 10
 """The maximum evidence lines per note, so that a flag set on 500 nodes is not listed 500 times."""
 
 
-def judge(item: Item, facts: Facts, knowledge: Knowledge) -> tuple[Verdict, tuple[str, ...]]:
+def evaluate_note(
+    item: ReleaseNote, facts: Facts, knowledge: ReleaseData
+) -> tuple[Verdict, tuple[str, ...]]:
     """Return whether a release note applies to the cluster, with the supporting evidence."""
-    verdict, evidence = _judged(item, facts, knowledge)
-    more = (f"and {len(evidence) - MOST} more",) if len(evidence) > MOST else ()
-    return verdict, (*evidence[:MOST], *more)
+    verdict, evidence = _evaluate(item, facts, knowledge)
+    more = (f"and {len(evidence) - MAX_EVIDENCE} more",) if len(evidence) > MAX_EVIDENCE else ()
+    return verdict, (*evidence[:MAX_EVIDENCE], *more)
 
 
-def _judged(item: Item, facts: Facts, knowledge: Knowledge) -> tuple[Verdict, tuple[str, ...]]:
+def _evaluate(
+    item: ReleaseNote, facts: Facts, knowledge: ReleaseData
+) -> tuple[Verdict, tuple[str, ...]]:
     if facts.state is None and facts.uses is None:
         return "needs a person", ("no information about the cluster was provided",)
     if decided := decide(item, facts):
         return decided
-    if why := _not_here(item, facts):
+    if why := _irrelevance_reason(item, facts):
         return "does not apply", (why,)
-    mentions = named(item.text, knowledge)
-    gone = going(item, mentions, knowledge)
+    mentions = extract_mentions(item.text, knowledge)
+    gone = retiring_apis(item, mentions, knowledge)
     evidence = [e for f in sorted(mentions.flags) for e in facts.flag(f, set(mentions.runs))]
     evidence += [e for g in sorted(mentions.gates) for e in facts.gate(g)]
     evidence += [
@@ -84,10 +88,10 @@ def _judged(item: Item, facts: Facts, knowledge: Knowledge) -> tuple[Verdict, tu
         for use in facts.uses or ()
         if ((use.api_version, use.kind) in gone if gone else use.api_version in mentions.apis)
     ]
-    evidence += _runtime(item.text, facts)
+    evidence += _runtime_evidence(item.text, facts)
     if evidence:
         return "applies", tuple(dict.fromkeys(evidence))
-    if why := _not_certain(item, mentions, {api for api, _ in gone}, facts, knowledge):
+    if why := _review_reason(item, mentions, {api for api, _ in gone}, facts, knowledge):
         return "needs a person", (why,)
     reasons = [f"no component sets --{f}" for f in sorted(mentions.flags)]
     reasons += [f"no component sets the feature gate {g}" for g in sorted(mentions.gates)]
@@ -95,7 +99,7 @@ def _judged(item: Item, facts: Facts, knowledge: Knowledge) -> tuple[Verdict, tu
     return "does not apply", tuple(reasons)
 
 
-def _not_here(item: Item, facts: Facts) -> str:
+def _irrelevance_reason(item: ReleaseNote, facts: Facts) -> str:
     """Return a reason if the note is about software that this cluster does not use, else ""."""
     text, state = item.text, facts.state
     if _KUBEADM.match(text) and (why := _without_kubeadm(facts)):
@@ -120,13 +124,13 @@ def _without_kubeadm(facts: Facts) -> str | None:
     systemd units is not managed by it.
     """
     hosts = facts.state.hosts if facts.state else ()
-    servers = [h.of("kube-apiserver") for h in hosts if "control-plane" in h.roles]
+    servers = [h.component("kube-apiserver") for h in hosts if "control-plane" in h.roles]
     if not servers or any(server.pod or not server.chosen for server in servers):
         return None
     return f"kubeadm does not manage this cluster: all {len(servers)} API servers are systemd units"
 
 
-def _runtime(text: str, facts: Facts) -> list[str]:
+def _runtime_evidence(text: str, facts: Facts) -> list[str]:
     """Return the nodes that use cgroup v1, containerd 1.x or IPVS, if the note mentions them."""
     state, out = facts.state, []
     if state is None:
@@ -141,13 +145,13 @@ def _runtime(text: str, facts: Facts) -> list[str]:
         out += [
             f"kube-proxy on {h.name} runs in ipvs mode"
             for h in state.hosts
-            if "--proxy-mode=ipvs" in h.of("kube-proxy").flags
+            if "--proxy-mode=ipvs" in h.component("kube-proxy").flags
         ]
     return out
 
 
-def _not_certain(
-    item: Item, told: Named, gone: set[str], facts: Facts, knowledge: Knowledge
+def _review_reason(
+    item: ReleaseNote, mentions: Mentions, gone: set[str], facts: Facts, knowledge: ReleaseData
 ) -> str:
     """Return the reason why a note may apply even though no evidence was found.
 
@@ -155,69 +159,80 @@ def _not_certain(
     """
     if item.category in (*URGENT, "security", "breaking"):
         return "pawl has no rule for this note; review it manually"
-    if told.others:
-        return f"the note mentions names that pawl cannot check: {', '.join(told.others[:5])}"
-    if not (told.flags or told.gates or told.apis):
+    if mentions.others:
+        return f"the note mentions names that pawl cannot check: {', '.join(mentions.others[:5])}"
+    if not (mentions.flags or mentions.gates or mentions.apis):
         return "the note mentions no flag, feature gate or API that pawl can check"
-    if told.apis and not gone:
-        return f"the release data lists no matching removal for {', '.join(sorted(told.apis))}"
+    if mentions.apis and not gone:
+        return f"the release data lists no matching removal for {', '.join(sorted(mentions.apis))}"
     if gone and facts.uses is None:
         return f"objects were not checked for {', '.join(sorted(gone))} (use --manifests)"
     if gone and facts.uses_unread:
         return f"{len(facts.uses_unread)} of the manifests could not be read"
-    if (told.flags or told.gates) and not facts.files_read:
+    if (mentions.flags or mentions.gates) and not facts.files_read:
         return "the host configuration was not fully read (use --config) to check: " + ", ".join(
-            [f"--{f}" for f in sorted(told.flags)] + sorted(told.gates)
+            [f"--{f}" for f in sorted(mentions.flags)] + sorted(mentions.gates)
         )
-    if "kubectl" in told.components or not told.flags <= {row.flag for row in knowledge.flags}:
+    if "kubectl" in mentions.components or not mentions.flags <= {
+        row.flag for row in knowledge.flags
+    }:
         return "the note mentions flags of command-line tools"
-    if unseen := facts.unseen(_takers(told, knowledge)):
+    if unseen := facts.unread_components(_affected_components(mentions, knowledge)):
         return f"the settings of {', '.join(unseen)} were not read"
     if re.search(r"in-tree|volume plugin|\bmode\b", item.text):
         return "the note covers more than its flags and feature gates"
-    if told.gates and not _GATE.search(item.text.replace("--feature-gates", "")):
-        return f"the note covers the behavior of {', '.join(sorted(told.gates))}, not only the gate"
-    defaults = [g for g in sorted(told.gates) if _default_changes(knowledge.by_gate[g], item)]
-    if defaults or _DEFAULT.search(item.text) or not (told.apis or _GONE.search(item.text)):
+    if mentions.gates and not _GATE.search(item.text.replace("--feature-gates", "")):
+        return (
+            f"the note covers the behavior of {', '.join(sorted(mentions.gates))}, not only the "
+            "gate"
+        )
+    defaults = [g for g in sorted(mentions.gates) if _default_changes(knowledge.by_gate[g], item)]
+    if (
+        defaults
+        or _DEFAULT.search(item.text)
+        or not (mentions.apis or _FLAG_OR_GATE_REMOVAL.search(item.text))
+    ):
         return "the note changes a default, not only a flag or feature gate"
     return ""
 
 
-def _takers(told: Named, knowledge: Knowledge) -> set[str]:
+def _affected_components(mentions: Mentions, knowledge: ReleaseData) -> set[str]:
     """Return the components that accept the flags and feature gates in a note.
 
     A removed gate prevents every component that supported it from starting, including components
     that the note does not mention.
     """
-    flags = {row.component for row in knowledge.flags if row.flag in told.flags}
-    gates = {component for gate in told.gates for component in knowledge.by_gate[gate].components}
-    return (flags & told.runs or flags) | gates
+    flags = {row.component for row in knowledge.flags if row.flag in mentions.flags}
+    gates = {
+        component for gate in mentions.gates for component in knowledge.by_gate[gate].components
+    }
+    return (flags & mentions.runs or flags) | gates
 
 
-def _default_changes(gate: Gate, item: Item) -> bool:
+def _default_changes(gate: FeatureGate, item: ReleaseNote) -> bool:
     """Return whether the feature gate's default changes in the note's minor version."""
-    major, minor = key(item.version)
+    major, minor = minor_sort_key(item.version)
     before, now = gate.at((major, minor - 1)), gate.at((major, minor))
     return bool(before and now and before.default != now.default)
 
 
-def judged(
-    items: Iterable[Item],
+def evaluate_notes(
+    items: Iterable[ReleaseNote],
     facts: Facts,
-    knowledge: Knowledge,
+    knowledge: ReleaseData,
     acknowledgements: Iterable[Acknowledgement] = (),
-) -> tuple[Judged, ...]:
+) -> tuple[EvaluatedNote, ...]:
     """Evaluate each release note and attach its acknowledgement, if it has one."""
     acks = {a.item: a for a in acknowledgements}
     out = []
     for item in items:
-        verdict, evidence = judge(item, facts, knowledge)
+        verdict, evidence = evaluate_note(item, facts, knowledge)
         ack = acks.get(item.id)
         acknowledgement = (
             f"{ack.by} on {ack.at}" + (f": {ack.note}" if ack.note else "") if ack else ""
         )
         out.append(
-            Judged(
+            EvaluatedNote(
                 item=item,
                 verdict=verdict,
                 evidence=evidence,

@@ -9,12 +9,12 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
-from pawl.compat.knowledge.rows import Api, key
-from pawl.compat.knowledge.store import Knowledge
-from pawl.model.release_notes import Item
+from pawl.compat.knowledge.rows import Api, minor_sort_key
+from pawl.compat.knowledge.store import ReleaseData
+from pawl.model.release_notes import ReleaseNote
 from pawl.model.settings.layout import CONTROL_PLANE, WORKER
 
-RUNS = frozenset({*CONTROL_PLANE, *WORKER, "etcd"})
+INSPECTED_COMPONENTS = frozenset({*CONTROL_PLANE, *WORKER, "etcd"})
 """The components whose flags and configuration pawl reads from the hosts."""
 
 _COMPONENT = re.compile(
@@ -37,7 +37,7 @@ _GENERAL = ("feature-gates", "runtime-config")
 
 
 @dataclass(frozen=True, slots=True)
-class Named:
+class Mentions:
     """The components, flags, feature gates, APIs and kinds that a release note mentions.
 
     `flags` have no leading dashes. `apis` have the form "group/version", even if the note only
@@ -53,15 +53,15 @@ class Named:
 
     @property
     def runs(self) -> frozenset[str]:
-        return self.components & RUNS
+        return self.components & INSPECTED_COMPONENTS
 
 
-def named(text: str, knowledge: Knowledge) -> Named:
+def extract_mentions(text: str, knowledge: ReleaseData) -> Mentions:
     """Return the components, flags, feature gates and APIs mentioned in a release note."""
     words = set(_WORD.findall(text))
     gates = words & knowledge.by_gate.keys()
     apis = frozenset(_API.findall(text))
-    bare = _of_bare(text, apis, words, knowledge)
+    bare = _resolve_bare_versions(text, apis, words, knowledge)
     apis |= frozenset(api for found in bare.values() for api in found)
     flags = frozenset(_FLAG.findall(text))
     groups = {api.rpartition("/")[0] for api in apis}
@@ -79,11 +79,11 @@ def named(text: str, knowledge: Knowledge) -> Named:
     )
     components = frozenset(c.lower() for c in _COMPONENT.findall(text))
     kinds = frozenset(row.kind for row in knowledge.apis if row.kind in words)
-    return Named(components, flags - {*_GENERAL}, frozenset(gates), apis, kinds, tuple(others))
+    return Mentions(components, flags - {*_GENERAL}, frozenset(gates), apis, kinds, tuple(others))
 
 
-def _of_bare(
-    text: str, apis: frozenset[str], words: set[str], knowledge: Knowledge
+def _resolve_bare_versions(
+    text: str, apis: frozenset[str], words: set[str], knowledge: ReleaseData
 ) -> dict[str, frozenset[str]]:
     """Map each API version that appears without a group to the APIs that it may refer to.
 
@@ -100,25 +100,32 @@ def _of_bare(
     return out
 
 
-def going(item: Item, told: Named, knowledge: Knowledge) -> frozenset[tuple[str, str]]:
+def retiring_apis(
+    item: ReleaseNote, mentions: Mentions, knowledge: ReleaseData
+) -> frozenset[tuple[str, str]]:
     """Return the (apiVersion, kind) of the APIs in a note that are deprecated or removed.
 
     The status comes from the release data for the note's version, because a note usually mentions
     the replacement API too. If the note mentions only a kind, the result is the version of that
     kind that the note's minor version deprecates or removes.
     """
-    note_minor = key(item.version)
+    note_minor = minor_sort_key(item.version)
     return frozenset(
         (row.api_version, row.kind)
         for row in knowledge.apis
         if row.what == "object"
         and (
-            row.api_version in told.apis and any(minor <= note_minor for minor in _ends(row))
-            if told.apis
-            else row.kind in told.kinds and note_minor in _ends(row)
+            row.api_version in mentions.apis
+            and any(minor <= note_minor for minor in _end_of_life_versions(row))
+            if mentions.apis
+            else row.kind in mentions.kinds and note_minor in _end_of_life_versions(row)
         )
     )
 
 
-def _ends(row: Api) -> tuple[tuple[int, int], ...]:
-    return key(row.deprecated), key(row.removed), key(row.announced)
+def _end_of_life_versions(row: Api) -> tuple[tuple[int, int], ...]:
+    return (
+        minor_sort_key(row.deprecated),
+        minor_sort_key(row.removed),
+        minor_sort_key(row.announced),
+    )

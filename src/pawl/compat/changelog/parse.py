@@ -14,7 +14,7 @@ import msgspec
 
 from pawl.compat.changelog.category import category as category_of
 from pawl.compat.changelog.category import is_prose
-from pawl.model.release_notes import Category, Item, identity
+from pawl.model.release_notes import Category, ReleaseNote, note_id
 from pawl.model.version import Minor, Version
 
 NEWEST_PATCH = 9999
@@ -46,14 +46,14 @@ def releases(text: str) -> Iterator[tuple[Version, str]]:
         yield Version.parse(here[1]), text[here.end() : end]
 
 
-def between(texts: Iterable[str], since: Version, to: Version) -> tuple[Item, ...]:
+def between(texts: Iterable[str], since: Version, to: Version) -> tuple[ReleaseNote, ...]:
     """Return the deduplicated notes after `since`, up to and including `to`, oldest first."""
-    found: dict[str, Item] = {}
+    found: dict[str, ReleaseNote] = {}
     all_releases = [release for text in texts for release in releases(text)]
     sections = [(v, notes) for v, notes in all_releases if not v.pre and since < v <= to]
     for version, notes in sorted(sections, key=lambda s: s[0]):
         for item in items(version, notes):
-            duplicate = next((k for k, v in found.items() if _same(v, item)), None)
+            duplicate = next((k for k, v in found.items() if _is_duplicate(v, item)), None)
             if duplicate is None:
                 found[item.id] = item
             elif item.version != found[duplicate].version:
@@ -75,7 +75,7 @@ def between(texts: Iterable[str], since: Version, to: Version) -> tuple[Item, ..
     )
 
 
-def lacking(text: str, since: Version, to: Version, minor: Minor) -> str:
+def missing_release(text: str, since: Version, to: Version, minor: Minor) -> str:
     """Return a release, such as "v1.37.0", that the upgrade needs but the CHANGELOG lacks, or "".
 
     This detects a file that is older than the release. If the target's patch number is
@@ -91,19 +91,19 @@ def lacking(text: str, since: Version, to: Version, minor: Minor) -> str:
     return next((f"v{w}" for w in required if since < w and w not in present), "")
 
 
-def _same(a: Item, b: Item) -> bool:
+def _is_duplicate(a: ReleaseNote, b: ReleaseNote) -> bool:
     """Return whether two notes have the same text or come from a cherry-picked pull request."""
     return a.id == b.id or (bool(a.prs) and a.prs == b.prs and a.text[:60] == b.text[:60])
 
 
-def items(version: Version, notes: str) -> Iterator[Item]:
+def items(version: Version, notes: str) -> Iterator[ReleaseNote]:
     """Yield the notes of one release that are relevant to an upgrade."""
     for section, heads, body in _entries(notes):
         prs = _prs(body)
         text = _SIG.sub("", _CREDIT.sub("", body)).strip()
         if category := category_of(section, heads, text):
-            yield Item(
-                id=identity(prs, text),
+            yield ReleaseNote(
+                id=note_id(prs, text),
                 version=str(version),
                 section=section,
                 category=category,
@@ -123,19 +123,19 @@ def _sigs(body: str) -> tuple[str, ...]:
     return tuple(re.split(r",? and |, ", sig[1])) if sig else ()
 
 
-def _sigs_by_pr(every: Iterable[str]) -> dict[int, tuple[str, ...]]:
+def _sigs_by_pr(release_notes: Iterable[str]) -> dict[int, tuple[str, ...]]:
     """Map each pull request to its SIGs, using any release whose notes list them."""
     return {
         pr: sigs
-        for notes in every
+        for notes in release_notes
         for _, _, body in _entries(notes)
         if (sigs := _sigs(body))
         for pr in _prs(body)
     }
 
 
-def _sigs_of(item: Item, told: Mapping[int, tuple[str, ...]]) -> tuple[str, ...]:
-    return next((told[pr] for pr in item.prs if pr in told), ())
+def _sigs_of(item: ReleaseNote, pr_sigs: Mapping[int, tuple[str, ...]]) -> tuple[str, ...]:
+    return next((pr_sigs[pr] for pr in item.prs if pr in pr_sigs), ())
 
 
 def _entries(notes: str) -> Iterator[tuple[str, str, str]]:

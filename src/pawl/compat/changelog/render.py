@@ -6,10 +6,10 @@ from pathlib import Path
 
 from pawl.model.page import render_template
 from pawl.model.plural import counted
-from pawl.model.release_notes import Checklist, Judged, Verdict
+from pawl.model.release_notes import Checklist, EvaluatedNote, Verdict
 from pawl.model.similar_findings import merge_similar
+from pawl.model.text import escape_controls
 from pawl.model.text import markdown as md
-from pawl.model.text import plain
 
 _ORDER: tuple[tuple[Verdict, str], ...] = (
     ("applies", "Applies to this cluster"),
@@ -42,7 +42,7 @@ def markdown(checklist: Checklist) -> str:
         if chosen:
             out += [f"## {title} ({len(chosen)})", ""]
             out += [_entry(j) for j in chosen] + [""]
-    return plain("\n".join(out)) + "\n"
+    return escape_controls("\n".join(out)) + "\n"
 
 
 def _manifests(checklist: Checklist) -> str:
@@ -60,7 +60,7 @@ def _unread(checklist: Checklist) -> list[str]:
     ]
 
 
-def _entry(j: Judged) -> str:
+def _entry(j: EvaluatedNote) -> str:
     item = j.item
     done = "x" if j.acknowledged or j.verdict == "does not apply" else " "
     first, *more = item.text.splitlines()
@@ -98,7 +98,7 @@ def page(checklist: Checklist) -> str:
     )
 
 
-def _note_values(note: Judged) -> dict[str, object]:
+def _note_values(note: EvaluatedNote) -> dict[str, object]:
     """Return the template values for one release note."""
     item = note.item
     return {

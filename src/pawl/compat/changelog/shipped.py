@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import msgspec
 
-from pawl.compat.knowledge.store import Knowledge
-from pawl.model.release_notes import Item
+from pawl.compat.knowledge.store import ReleaseData
+from pawl.model.release_notes import ReleaseNote
 from pawl.model.version import Version
 
 
-class Shipped(msgspec.Struct, frozen=True, kw_only=True):
+class UrgentNotes(msgspec.Struct, frozen=True, kw_only=True):
     """The urgent release notes for an upgrade, and the releases that the data does not cover.
 
     Attributes:
@@ -21,15 +21,15 @@ class Shipped(msgspec.Struct, frozen=True, kw_only=True):
         newer: Patch releases that are newer than the release data, such as "1.37.1 to 1.37.2".
     """
 
-    items: tuple[Item, ...] = ()
+    items: tuple[ReleaseNote, ...] = ()
     missing: tuple[str, ...] = ()
     newer: tuple[str, ...] = ()
 
 
-def urgent(knowledge: Knowledge, since: Version, to: Version) -> Shipped:
+def urgent(knowledge: ReleaseData, since: Version, to: Version) -> UrgentNotes:
     """Return the urgent notes after `since`, up to and including `to`; none for a downgrade."""
     if not since < to:
-        return Shipped()
+        return UrgentNotes()
     items = tuple(
         note
         for note in knowledge.notes
@@ -47,7 +47,7 @@ def urgent(knowledge: Knowledge, since: Version, to: Version) -> Shipped:
             first = max(Version.parse(until), since)
             newer.append(f"{_next(first)} to {to}" if _next(first) != to else str(to))
         minor = minor + 1
-    return Shipped(items=items, missing=tuple(missing), newer=tuple(newer))
+    return UrgentNotes(items=items, missing=tuple(missing), newer=tuple(newer))
 
 
 def _reached(release: Version, since: Version, to: Version) -> bool:

@@ -15,7 +15,7 @@ from pawl.cli.options import OUTPUT
 from pawl.cli.tabular import document
 
 if TYPE_CHECKING:
-    from pawl.adapters.store.acknowledgements import InFile, InJournal
+    from pawl.adapters.store.acknowledgements import FileAcknowledgements, JournalAcknowledgements
     from pawl.compat.changelog.facts import Facts
     from pawl.model.release_notes import Acknowledgement
 
@@ -79,22 +79,22 @@ def changelog(
     """
     from pawl.compat.app.changelog import notes_between
     from pawl.compat.changelog import render
-    from pawl.compat.changelog.judge import judged
-    from pawl.compat.knowledge.store import shipped
+    from pawl.compat.changelog.judge import evaluate_notes
+    from pawl.compat.knowledge.store import default_release_data
     from pawl.model.errors import ConfigError
     from pawl.model.release_notes import Checklist
 
     notes = notes_between(since, to, source, refresh=refresh)
-    store = _acknowledgements(acks, config)
+    store = _open_acknowledgment_store(acks, config)
     if ack:
-        store.add(_acknowledged(ack, {i.id for i in notes.items}, by, note))
+        store.add(_build_acknowledgments(ack, {i.id for i in notes.items}, by, note))
     elif by or note:
         raise ConfigError("pawl changelog", ["--by and --note require --ack ID"])
-    facts = _facts(state, config, manifests, to)
+    facts = _load_facts(state, config, manifests, to)
     checklist = Checklist(
         source=since,
         target=to,
-        judged=judged(notes.items, facts, shipped(), store.known()),
+        judged=evaluate_notes(notes.items, facts, default_release_data(), store.known()),
         read=notes.read,
         unread=notes.unread,
         manifests_unread=facts.uses_unread,
@@ -112,43 +112,49 @@ def changelog(
     return exit_codes.INCOMPLETE if notes.unread or facts.uses_unread else exit_codes.DONE
 
 
-def _facts(
+def _load_facts(
     state: Path | None, config: Path | None, manifests: tuple[str, ...], target: str
 ) -> Facts:
-    from pawl.cli.facts import seen
+    from pawl.cli.facts import load_facts
     from pawl.compat.adapters.manifests.api_usage import uses
     from pawl.compat.changelog.facts import Facts
 
-    observed = seen(state, config)
+    observed = load_facts(state, config)
     objects, not_read = uses(manifests, target) if manifests else (None, ())
     return Facts(observed.state, objects, observed.in_use, observed.api, not_read)
 
 
-def _acknowledged(
-    wanted: tuple[str, ...], there: set[str], by: str, note: str
+def _build_acknowledgments(
+    ids: tuple[str, ...], valid_ids: set[str], by: str, note: str
 ) -> tuple[Acknowledgement, ...]:
     from pawl.model.dates import iso_date
     from pawl.model.errors import ConfigError
     from pawl.model.release_notes import Acknowledgement
 
     problems = [f"--ack {name}: no release note with this ID exists between these versions"
-                for name in wanted if name not in there]  # fmt: skip
+                for name in ids if name not in valid_ids]  # fmt: skip
     if not by.strip():
         problems.append("--ack requires --by NAME to record who acknowledged the note")
     if problems:
         raise ConfigError("pawl changelog", problems)
     today = iso_date(time.time())
-    return tuple(Acknowledgement(item=name, by=by, at=today, note=note) for name in wanted)
+    return tuple(Acknowledgement(item=name, by=by, at=today, note=note) for name in ids)
 
 
-def _acknowledgements(given: Path | None, config: Path | None) -> InFile | InJournal:
+def _open_acknowledgment_store(
+    path: Path | None, config: Path | None
+) -> FileAcknowledgements | JournalAcknowledgements:
     """Open the acknowledgment store: the --acks file, the journal, or a file in the current
     directory."""
     from pawl.adapters.config import find_config_if_any, load_config
-    from pawl.adapters.store.acknowledgements import FILE, InFile, InJournal
+    from pawl.adapters.store.acknowledgements import (
+        FILE,
+        FileAcknowledgements,
+        JournalAcknowledgements,
+    )
     from pawl.app.wired.store import open_journal
 
-    config_path = None if given else find_config_if_any(config)
+    config_path = None if path else find_config_if_any(config)
     if config_path is None:
-        return InFile(given or Path(FILE))
-    return InJournal(open_journal(load_config(config_path, offline=True)))
+        return FileAcknowledgements(path or Path(FILE))
+    return JournalAcknowledgements(open_journal(load_config(config_path, offline=True)))

@@ -10,7 +10,8 @@ from cyclopts import Parameter
 
 from pawl.cli import exit_codes
 from pawl.cli.options import OUTPUT, ConfigFile, Kubeconfig, Waivers
-from pawl.cli.tabular import document, emit, lines
+from pawl.cli.tabular import document, emit
+from pawl.cli.tabular import print_table as lines
 from pawl.model.similar_findings import merge_similar, merge_unread
 
 if TYPE_CHECKING:
@@ -75,19 +76,19 @@ def inventory(
     from pawl.compat import ownership
     from pawl.compat.app.api_only import open_cluster
     from pawl.compat.app.inventory import take_inventory
-    from pawl.compat.app.waivers import load, load_if_there
-    from pawl.compat.knowledge.queries import demand_known
-    from pawl.compat.knowledge.store import shipped
+    from pawl.compat.app.waivers import load, load_if_exists
+    from pawl.compat.knowledge.queries import require_known_minor
+    from pawl.compat.knowledge.store import default_release_data
     from pawl.compat.ports.scan import AuditLogs
 
     if binary:
-        return programs(binary, output)
+        return print_build_info(binary, output)
     if owners is None and Path(OWNERS).exists():
         owners = Path(OWNERS)
     owner_rules = ownership.decode(read(owners), str(owners)) if owners else None
     logs = AuditLogs(files=audit, days=audit_days)
     if to:  # validate the target before reading the cluster
-        demand_known(shipped(), to)
+        require_known_minor(default_release_data(), to)
 
     async def run() -> Inventory:
         async with open_cluster(config, kubeconfig) as cluster:
@@ -97,58 +98,58 @@ def inventory(
                 await cluster.observe() if hosts and not kubeconfig else None,
                 to,
                 owners=owner_rules,
-                waivers=load(waivers) if waivers else load_if_there(default_waivers),
+                waivers=load(waivers) if waivers else load_if_exists(default_waivers),
                 addons=addons,
                 logs=logs,
             )
 
     result = anyio.run(run)
-    sys.stdout.write(shown(result, output))
+    sys.stdout.write(render_inventory(result, output))
     return result.exit_code
 
 
-def shown(found: Inventory, output: Output) -> str:
+def render_inventory(result: Inventory, output: Output) -> str:
     """Return the inventory in the requested format. A table is printed directly, and "" is
     returned."""
     from pawl.compat.inventory import render
 
     match output:
         case "json" | "yaml":
-            return document(found, output)
+            return document(result, output)
         case "csv":
-            return render.as_csv(found)
+            return render.as_csv(result)
         case "markdown":
-            return render.markdown(found)
+            return render.markdown(result)
         case "html":
-            return render.page(found)
+            return render.page(result)
         case "table":
-            table(found)
+            print_table(result)
             return ""
 
 
-def table(found: Inventory) -> None:
+def print_table(result: Inventory) -> None:
     from pawl.compat.inventory import render
 
-    if found.clients:
-        rows = [render.row(c) for c in found.clients]
+    if result.clients:
+        rows = [render.row(c) for c in result.clients]
         lines([[row[c] for c in render.COLUMNS] for row in rows], render.COLUMNS)
         print()
     messages = []
-    for f in found.findings:
+    for f in result.findings:
         subject, _, text = f.sentence().partition(": ")
         messages.append((f"{f.severity}: {subject}", text + f"\n  {f.waived}" * bool(f.waived)))
     for subject, text in merge_similar(messages):
         print(f"{subject}: {text}")
-    for question in found.questions:
+    for question in result.questions:
         print(f"question: {question}")
-    for source, why in merge_unread(found.unread):
+    for source, why in merge_unread(result.unread):
         print(f"not read: {source}: {why}")
-    for note in found.notes:
+    for note in result.notes:
         print(f"note: {note}")
-    print(render.summary(found))
+    print(render.summary(result))
 
 
-def programs(paths: tuple[Path, ...], output: Output) -> int:
+def print_build_info(paths: tuple[Path, ...], output: Output) -> int:
     """Print the Go build information of local files, and return the exit code.
 
     Files without build information are reported on stderr, and the exit code is then 3.

@@ -8,8 +8,8 @@ from cyclopts import App, Parameter
 
 from pawl.cli import exit_codes
 from pawl.cli.options import Corrections, Output
-from pawl.cli.tabular import cell, emit, lines
-from pawl.compat.knowledge.rows import key
+from pawl.cli.tabular import cell, emit, print_table
+from pawl.compat.knowledge.rows import minor_sort_key
 from pawl.model.plural import counted
 
 app = App(
@@ -41,11 +41,11 @@ def removals(
         pawl knowledge removals --from 1.24 --to 1.25
         pawl knowledge removals -o json
     """
-    from pawl.compat.app.tables import knowledge
+    from pawl.compat.app.tables import load_release_data
     from pawl.compat.knowledge import queries
 
-    release_data = knowledge(corrections)
-    since, to = queries.demand_span(release_data, since, to)
+    release_data = load_release_data(corrections)
+    since, to = queries.require_known_range(release_data, since, to)
     rows = queries.removals(release_data, since, to, subresources=subresources)
     emit(
         rows,
@@ -78,13 +78,13 @@ def stored(
 
         pawl knowledge stored --to 1.37
     """
-    from pawl.compat.app.tables import knowledge
+    from pawl.compat.app.tables import load_release_data
     from pawl.compat.knowledge import queries
 
-    release_data = knowledge(corrections)
-    to = queries.demand_known(release_data, to) if to else ""
+    release_data = load_release_data(corrections)
+    to = queries.require_known_minor(release_data, to) if to else ""
     columns = ("group", "version", "kind", "removed", "unreadable")
-    emit(queries.stored(release_data, to), columns, output)
+    emit(queries.unreadable_storage_versions(release_data, to), columns, output)
     return 0
 
 
@@ -105,20 +105,20 @@ def gates(
         pawl knowledge gates --removed --at 1.37
         pawl knowledge gates -o json
     """
-    from pawl.compat.app.tables import knowledge
+    from pawl.compat.app.tables import load_release_data
     from pawl.compat.knowledge import queries
 
-    release_data = knowledge(corrections)
-    minor = queries.demand_known(release_data, at) if at else release_data.newest
-    minor_key = key(minor)
+    release_data = load_release_data(corrections)
+    minor = queries.require_known_minor(release_data, at) if at else release_data.newest
+    minor_key = minor_sort_key(minor)
     rows = list(release_data.gates)
     if removed:
-        rows = [g for g in rows if key(g.removed) <= minor_key]
+        rows = [g for g in rows if minor_sort_key(g.removed) <= minor_key]
     elif at:
-        rows = [g for g in rows if g.at(minor_key) and key(g.removed) > minor_key]
+        rows = [g for g in rows if g.at(minor_key) and minor_sort_key(g.removed) > minor_key]
     if output == "table":
         stages = [g.at(minor_key) or g.stages[-1] for g in rows]
-        lines(
+        print_table(
             [
                 [g.name, s.stage, cell(s.default), s.minor, cell(g.locked), cell(g.removed)]
                 for g, s in zip(rows, stages, strict=True)
@@ -146,10 +146,10 @@ def flags(
         pawl knowledge flags kubelet --removed
         pawl knowledge flags etcd -o json
     """
-    from pawl.compat.app.tables import knowledge
+    from pawl.compat.app.tables import load_release_data
     from pawl.model.errors import ConfigError
 
-    release_data = knowledge(corrections)
+    release_data = load_release_data(corrections)
     components = sorted({f.component for f in release_data.flags})
     if component and component not in components:
         raise ConfigError(
@@ -173,11 +173,11 @@ def fields(*, output: Output = "table", corrections: Corrections = ()) -> int:
 
         pawl knowledge fields -o json
     """
-    from pawl.compat.app.tables import knowledge
+    from pawl.compat.app.tables import load_release_data
 
-    rows = knowledge(corrections).fields
+    rows = load_release_data(corrections).fields
     if output == "table":
-        lines(
+        print_table(
             [
                 [r.minor, r.change, kind.strip("/"), path]
                 for r in rows
@@ -191,56 +191,56 @@ def fields(*, output: Output = "table", corrections: Corrections = ()) -> int:
     return 0
 
 
-def _table(name: str, about: str, *columns: str, corrected: bool = False) -> None:
+def _add_table_command(name: str, summary: str, *columns: str, corrected: bool = False) -> None:
     """Register a command that prints one table of the release data.
 
     Args:
-        about: The command's help text.
+        summary: The command's help text.
         corrected: Whether the command accepts --corrections.
     """
 
     def show(*, output: Output = "table", corrections: Corrections = ()) -> int:
-        from pawl.compat.app.tables import knowledge
+        from pawl.compat.app.tables import load_release_data
 
-        emit(getattr(knowledge(corrections), name.replace("-", "_")), columns, output)
+        emit(getattr(load_release_data(corrections), name.replace("-", "_")), columns, output)
         return 0
 
     def show_shipped(*, output: Output = "table") -> int:
         return show(output=output)
 
     command = show if corrected else show_shipped
-    command.__doc__ = f"{about}\n\nFor example:\n\n    pawl knowledge {name}\n"
+    command.__doc__ = f"{summary}\n\nFor example:\n\n    pawl knowledge {name}\n"
     app.command(command, name=name)
 
 
-_table(
+_add_table_command(
     "releases",
     "List Kubernetes and etcd minor versions with release date, end of life and latest patch.",
     *("project", "minor", "released", "maintenance", "end_of_life", "latest", "latest_released"),
     corrected=True,
 )
-_table(
+_add_table_command(
     "demands",
     "List each minor version's requirements for etcd, the kernel, cgroups and container runtime.",
     *("on", "minor", "demand", "value", "source"),
     corrected=True,
 )
-_table(
+_add_table_command(
     "plugins",
     "List admission plugins, and when they were added or removed.",
     *("plugin", "added", "removed", "default"),
 )
-_table(
+_add_table_command(
     "configurations",
     "List component configuration kinds, and when they were added or removed.",
     *("group", "version", "kind", "added", "removed"),
 )
-_table(
+_add_table_command(
     "in-tree",
     "List in-tree volume plugins and cloud providers, and when they were added or removed.",
     *("what", "name", "added", "removed"),
 )
-_table(
+_add_table_command(
     "disagreements",
     "List conflicts between the sources of the release data, and which value pawl uses.",
     *("table", "subject", "minor", "one", "taken"),
@@ -262,15 +262,15 @@ def coverage(
 
         pawl knowledge coverage --target 1.37
     """
-    from pawl.compat.app.tables import knowledge
+    from pawl.compat.app.tables import load_release_data
     from pawl.compat.knowledge import queries
 
-    result = queries.coverage(knowledge(corrections), target)
+    result = queries.coverage(load_release_data(corrections), target)
     if output != "table":
         emit([result], (), output)
     else:
         print(f"Kubernetes {result.target}: {result.verdict} (as of {result.as_of})")
-        lines([[what, str(n)] for what, n in result.removed.items()], ("removed", "count"))
+        print_table([[what, str(n)] for what, n in result.removed.items()], ("removed", "count"))
         print("\nsources:")
         for name, version in result.sources.items():
             print(f"  {name} {version}")

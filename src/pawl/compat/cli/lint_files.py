@@ -37,28 +37,28 @@ def lint_files(
     from pawl import __version__
     from pawl.cli.tabular import document
     from pawl.compat.adapters.manifests.linting import Linter, find_owners
-    from pawl.compat.app.tables import knowledge
-    from pawl.compat.knowledge.queries import demand_known
+    from pawl.compat.app.tables import load_release_data
+    from pawl.compat.knowledge.queries import require_known_minor
     from pawl.compat.lint import render, waive
     from pawl.compat.lint.finding import Report
-    from pawl.compat.lint.judge import Judge
+    from pawl.compat.lint.judge import ManifestChecker
     from pawl.compat.lint.owners import parse
     from pawl.model.dates import iso_date
     from pawl.model.errors import ConfigError
 
     if not paths or not all(paths):  # an unset shell variable expands to ""
         raise ConfigError("pawl lint", ["specify files or directories, or - for standard input"])
-    release_data = knowledge(corrections)
-    target = demand_known(release_data, kube_version)
+    release_data = load_release_data(corrections)
+    target = require_known_minor(release_data, kube_version)
     if waivers is None and Path(WAIVERS).exists():
         waivers = Path(WAIVERS)
-    rule_waivers = _waivers_in(waivers) if waivers else ()
+    rule_waivers = _load_lint_waivers(waivers) if waivers else ()
     codeowners = owners or find_owners(paths)
     root = codeowners.parent if codeowners else Path()
     if root.name in (".github", ".gitlab", "docs"):
         root = root.parent
     linter = Linter(
-        Judge(release_data, target),
+        ManifestChecker(release_data, target),
         parse(codeowners.read_text(errors="replace")) if codeowners else None,
         root=root,
         exclude=exclude,
@@ -71,7 +71,7 @@ def lint_files(
         knowledge_as_of=release_data.as_of,
         findings=tuple(linter.findings),
         not_read=tuple(linter.not_read),
-        notes=(*linter.elsewhere, *linter.notes),
+        notes=(*linter.remote_chart_notices, *linter.notes),
         files=linter.files,
         documents=linter.documents,
         objects=linter.objects,
@@ -83,7 +83,7 @@ def lint_files(
         case "sarif":
             cwd = Path.cwd()
             root = next((d for d in (cwd, *cwd.parents) if (d / ".git").exists()), cwd)
-            out = render.sarif(report, __version__, root=str(root), at=str(cwd))
+            out = render.sarif(report, __version__, root=str(root), working_directory=str(cwd))
         case "junit":
             out = render.junit(report)
         case "markdown":
@@ -95,7 +95,7 @@ def lint_files(
     return exit_codes.DONE if code == exit_codes.FINDINGS and fail_on == "blockers" else code
 
 
-def _waivers_in(file: Path) -> tuple[Waiver, ...]:
+def _load_lint_waivers(file: Path) -> tuple[Waiver, ...]:
     """Load the waivers for lint rules from a file, ignoring those for scan-only rules."""
     from pawl.adapters.yaml_file import read
     from pawl.compat.lint import waive

@@ -9,7 +9,7 @@ from typing import Any, get_args
 
 from pawl.compat.cli.lint_files import FailOn, Output
 
-_VALUED = {
+_VALUE_OPTIONS = {
     "--kube-version": ("kube_version", None),
     "--output": ("output", get_args(Output)),
     "-o": ("output", get_args(Output)),
@@ -18,14 +18,14 @@ _VALUED = {
 """Maps each option to its `lint_files` parameter and its allowed values (None allows any)."""
 
 
-def arguments(words: list[str]) -> dict[str, Any] | None:
+def parse_arguments(words: list[str]) -> dict[str, Any] | None:
     """Parse a command line into `lint_files` arguments, or return None to fall back to cyclopts."""
     options: dict[str, Any] = {}
     paths: list[str] = []
     rest = iter(words)
     for word in rest:
-        if word in _VALUED:
-            name, choices = _VALUED[word]
+        if word in _VALUE_OPTIONS:
+            name, choices = _VALUE_OPTIONS[word]
             value = next(rest, "")
             invalid = not value or value.startswith("-") or (choices and value not in choices)
             if invalid or name in options:

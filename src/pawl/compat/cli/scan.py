@@ -64,25 +64,25 @@ def scan(
 
     from pawl.compat.app.api_only import open_cluster
     from pawl.compat.app.scanning import scan_live
-    from pawl.compat.app.tables import knowledge
-    from pawl.compat.knowledge.queries import demand_known
+    from pawl.compat.app.tables import load_release_data
+    from pawl.compat.knowledge.queries import require_known_minor
     from pawl.compat.ports.scan import AuditLogs
 
-    release_data = knowledge(corrections)
+    release_data = load_release_data(corrections)
     logs = AuditLogs(files=audit_log, days=audit_days)
     if to:  # validate the target before reading the cluster
-        demand_known(release_data, to)
+        require_known_minor(release_data, to)
 
     async def run() -> Report:
         async with open_cluster(config, kubeconfig) as cluster:
             return await scan_live(cluster, to, corrections=corrections, waivers=waivers, logs=logs)
 
     report = anyio.run(run)
-    sys.stdout.write(shown(report, output))
+    sys.stdout.write(render_report(report, output))
     return report.exit_code
 
 
-def shown(report: Report, output: Output) -> str:
+def render_report(report: Report, output: Output) -> str:
     """Render the scan report in the requested format."""
     from pawl import __version__
     from pawl.compat.lint import render

@@ -16,12 +16,12 @@ from pawl.model.plural import counted
 from pawl.model.version import Version
 
 if TYPE_CHECKING:
-    from pawl.compat.versions import Versions
+    from pawl.compat.versions import VersionAdvice
 
 Output = Literal["text", "json", "yaml", "ics"]
-LONGEST = 3650
+MAX_MIN_AGE_DAYS = 3650
 """Upper limit for --min-age and --min-patch-age. No supported release is this old."""
-FAR = "2100-01-01"
+MAX_DATE = "2100-01-01"
 """Upper limit for --at. Every minor version up to that date is listed, so a distant date would
 produce very long output."""
 
@@ -69,29 +69,31 @@ def versions(
         pawl versions --current 1.35 --refresh
     """
     from pawl.adapters.config import load_config
-    from pawl.app.releases import known
-    from pawl.cli.facts import state_of
+    from pawl.app.releases import known_releases
+    from pawl.cli.facts import load_state
     from pawl.compat.adapters.manifests import latest_patches
-    from pawl.compat.app.tables import knowledge, tables_of
-    from pawl.compat.knowledge.rows import key
-    from pawl.compat.versions import Ages, advise, ics
+    from pawl.compat.app.tables import load_release_data, release_data_for
+    from pawl.compat.knowledge.rows import minor_sort_key
+    from pawl.compat.versions import MinimumAges, advise, to_icalendar
     from pawl.model.dates import is_iso_date, iso_date
     from pawl.model.errors import ConfigError, Unreachable
     from pawl.rules.versions import running
 
     problems = [
-        f"{name} {days}: must be a number of days from 0 to {LONGEST}"
+        f"{name} {days}: must be a number of days from 0 to {MAX_MIN_AGE_DAYS}"
         for name, days in (("--min-age", min_age), ("--min-patch-age", min_patch_age))
-        if not 0 <= days <= LONGEST
+        if not 0 <= days <= MAX_MIN_AGE_DAYS
     ]
     if at and not is_iso_date(at):
         problems.append(f"--at {at!r} is not a valid date, such as 2027-01-31")
-    elif at >= FAR:
-        problems.append(f"--at {at} is too far in the future; use a date before {FAR}")
+    elif at >= MAX_DATE:
+        problems.append(f"--at {at} is too far in the future; use a date before {MAX_DATE}")
     if problems:
         raise ConfigError("pawl versions", problems)
     settings = load_config(config) if config else None
-    release_data = tables_of(settings, corrections) if settings else knowledge(corrections)
+    release_data = (
+        release_data_for(settings, corrections) if settings else load_release_data(corrections)
+    )
     today = at or iso_date(time.time())
     refresh_error = ""
     if refresh:
@@ -100,9 +102,9 @@ def versions(
         except Unreachable as error:
             refresh_error = str(error)
             print(f"pawl: refresh failed: {refresh_error}", file=sys.stderr)
-    rows, as_of = known(release_data)
+    rows, as_of = known_releases(release_data)
     running_versions: dict[str, tuple[str, ...]] = {}
-    if (facts := state_of(state, config)) is not None:
+    if (facts := load_state(state, config)) is not None:
         running_versions = running(facts)
         current = current or next(iter(running_versions.get("kube-apiserver", ())), "")
     if not current:
@@ -116,12 +118,12 @@ def versions(
             current.removeprefix("v"),
             today,
             as_of,
-            ages=Ages(minor=min_age, patch=min_patch_age),
+            ages=MinimumAges(minor=min_age, patch=min_patch_age),
             running=running_versions,
             schedule=settings.policy.schedule if settings else None,
         )
     except (KeyError, ValueError) as error:
-        newest = max((r.minor for r in rows if r.project == "kubernetes"), key=key)
+        newest = max((r.minor for r in rows if r.project == "kubernetes"), key=minor_sort_key)
         covered = (
             f"covers {release_data.oldest} to {newest} (use --refresh to check for newer releases)"
         )
@@ -132,9 +134,9 @@ def versions(
         case "json" | "yaml":
             out = document(advice, output)
         case "ics":
-            out = ics(advice)
+            out = to_icalendar(advice)
         case _:
-            out = text(advice)
+            out = render_text(advice)
     sys.stdout.write(out)
     if refresh_error:
         return exit_codes.INCOMPLETE
@@ -142,39 +144,39 @@ def versions(
     return exit_codes.FINDINGS if is_unsupported else exit_codes.DONE
 
 
-def text(answer: Versions) -> str:
+def render_text(advice: VersionAdvice) -> str:
     """Render the support status, the recommendations and the calendar as plain text."""
     age = "newer than that date"
-    if answer.age >= 0:
-        age = f"{counted(answer.age, 'day')} old; update with --refresh"
-    out = [f"Kubernetes {answer.current} on {answer.today} (release data of {answer.as_of}, {age})"]
-    for component, component_versions in answer.running.items():
+    if advice.age >= 0:
+        age = f"{counted(advice.age, 'day')} old; update with --refresh"
+    out = [f"Kubernetes {advice.current} on {advice.today} (release data of {advice.as_of}, {age})"]
+    for component, component_versions in advice.running.items():
         out.append(f"  {component}: {', '.join(component_versions)}")
-    if answer.days_left is None:
+    if advice.days_left is None:
         out.append("  end of life: unknown")
-    elif answer.days_left < 0:
+    elif advice.days_left < 0:
         out.append(
-            f"  OUT OF SUPPORT since {answer.end_of_life}, for {counted(-answer.days_left, 'day')}"
+            f"  OUT OF SUPPORT since {advice.end_of_life}, for {counted(-advice.days_left, 'day')}"
         )
     else:
         out.append(
-            f"  supported until {answer.end_of_life}, {counted(answer.days_left, 'day')} left"
+            f"  supported until {advice.end_of_life}, {counted(advice.days_left, 'day')} left"
         )
-    latest, is_minor_only = answer.latest_patch, answer.current.count(".") < 2
-    if latest and (is_minor_only or Version.parse(latest) > Version.parse(answer.current)):
+    latest, is_minor_only = advice.latest_patch, advice.current.count(".") < 2
+    if latest and (is_minor_only or Version.parse(latest) > Version.parse(advice.current)):
         out.append(f"  latest patch of this minor: {latest}")
-    for choice in answer.choices:
-        when = f" on {choice.when}" if choice.when > answer.today else " now" if choice.when else ""
+    for choice in advice.choices:
+        when = f" on {choice.when}" if choice.when > advice.today else " now" if choice.when else ""
         head = f"{choice.target}{when}" if choice.target else "nothing to do"
         out += ["", f"{choice.title}: {head}"]
         for hop in choice.hops:
             age = f"{counted(hop.age, 'day')} old" if hop.age is not None else "age unknown"
-            until = "out of support since" if hop.end_of_life < answer.today else "supported until"
+            until = "out of support since" if hop.end_of_life < advice.today else "supported until"
             end = f"{until} {hop.end_of_life}" if hop.end_of_life else "end of life unknown"
             out.append(f"  {hop.minor}: {hop.release}, {age}, {end}")
         out += [f"  window: {choice.window}"] if choice.window else []
         out += [f"  - {reason}" for reason in choice.reasons]
     out += ["", "Next 12 months:"]
-    for event in answer.calendar:
+    for event in advice.calendar:
         out.append(f"  {event.day}{'' if event.certain else ' (expected)'}  {event.title}")
     return "\n".join(out) + "\n"

@@ -16,13 +16,13 @@ from cyclopts import Parameter
 
 from pawl.cli import exit_codes
 from pawl.cli.options import ConfigFile
-from pawl.cli.tabular import document, lines
+from pawl.cli.tabular import document, print_table
 from pawl.model.plural import counted
 
 if TYPE_CHECKING:
     from pawl.compat.app.watching import Watcher
-    from pawl.compat.watch.sighting import Round
-    from pawl.compat.watch.state import State
+    from pawl.compat.watch.sighting import RoundResult
+    from pawl.compat.watch.state import WatchState
     from pawl.model.notification import Notification
 
 Output = Literal["text", "json"]
@@ -62,7 +62,7 @@ def watch(
         pawl watch --show -o json
     """
     if show:
-        return show_history(_history_of(config), output)
+        return show_history(_history_path(config), output)
     return anyio.run(_watch, config, to, once, dry_run, output)
 
 
@@ -72,28 +72,28 @@ async def _watch(config: Path | None, to: str, once: bool, dry_run: bool, output
     from pawl.adapters.store.sqlite_history import SqliteHistory
     from pawl.app.wiring import open_session
     from pawl.compat.adapters.metrics import MetricsServer
-    from pawl.compat.adapters.notify import notifiers
-    from pawl.compat.app.watch import watcher
+    from pawl.compat.adapters.notify import build_notifiers
+    from pawl.compat.app.watch import build_watcher
     from pawl.compat.watch.metrics import exposition
 
     async with open_session(config) as session:
         settings = session.config.watch
-        configured_notifiers = notifiers(settings.notifiers, agent=f"pawl/{__version__}")
+        configured_notifiers = build_notifiers(settings.notifiers, agent=f"pawl/{__version__}")
         with (
             FileLock(session.state_dir / "watch.lock"),
             closing(SqliteHistory(session.state_dir / "watch.db")) as history,
         ):
-            loop = watcher(
+            loop = build_watcher(
                 session,
                 to,
-                history=_Forgetful(history) if dry_run else history,
-                notifiers={n: _Printer(n, output) for n in configured_notifiers}
+                history=_ReadOnlyHistory(history) if dry_run else history,
+                notifiers={n: _PrintingNotifier(n, output) for n in configured_notifiers}
                 if dry_run
                 else configured_notifiers,
-                say=_say,
+                log=_log,
             )
             if once:
-                return _code(await loop.round(), loop)
+                return _exit_code(await loop.run_round(), loop)
             server = MetricsServer(
                 settings.listen or "127.0.0.1:0",
                 lambda: exposition(
@@ -105,14 +105,14 @@ async def _watch(config: Path | None, to: str, once: bool, dry_run: bool, output
             )
             if settings.listen:
                 await server.open()
-                _say(f"metrics at http://{server.address}/metrics")
+                _log(f"metrics at http://{server.address}/metrics")
             try:
-                return await _until_told(lambda stop: loop.run(settings.interval, stop))
+                return await _run_until_signal(lambda stop: loop.run(settings.interval, stop))
             finally:
                 await server.aclose()
 
 
-async def _until_told(run: Callable[[anyio.Event], Awaitable[None]]) -> int:
+async def _run_until_signal(run: Callable[[anyio.Event], Awaitable[None]]) -> int:
     """Run the watch loop until a signal arrives. Return exit code 0 for SIGTERM, 130 for Ctrl-C."""
     stop = anyio.Event()
     code = 0
@@ -125,7 +125,7 @@ async def _until_told(run: Callable[[anyio.Event], Awaitable[None]]) -> int:
                 if stop.is_set():
                     continue
                 code = exit_codes.INTERRUPTED if received is signal.SIGINT else 0
-                _say(f"{received.name}: stopping")
+                _log(f"{received.name}: stopping")
                 stop.set()
 
     async with anyio.create_task_group() as group:
@@ -135,35 +135,35 @@ async def _until_told(run: Callable[[anyio.Event], Awaitable[None]]) -> int:
     return code
 
 
-def _code(seen: Round | None, watcher: Watcher) -> int:
+def _exit_code(result: RoundResult | None, watcher: Watcher) -> int:
     from pawl.model.findings import Severity
 
-    if seen is None:
+    if result is None:
         return exit_codes.INCOMPLETE
     severities = {o.sighting.severity for o in watcher.state.open.values()}
     if Severity.BLOCKER in severities:
         return exit_codes.REFUSED
-    if seen.unread or watcher.waiting(seen.target):
+    if result.unread or watcher.pending_notifications(result.target):
         return exit_codes.INCOMPLETE
     return exit_codes.FINDINGS if severities else exit_codes.DONE
 
 
-def _say(line: str) -> None:
+def _log(line: str) -> None:
     stamp = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
     print(f"{stamp} {line}", file=sys.stderr, flush=True)
 
 
-class _Forgetful:
+class _ReadOnlyHistory:
     """Wraps the watch history and discards writes, for --dry-run."""
 
-    def __init__(self, real: object) -> None:
-        self.events = real.events  # type: ignore[attr-defined]
+    def __init__(self, history: object) -> None:
+        self.events = history.events  # type: ignore[attr-defined]
 
     def append(self, events: object) -> None:
         return
 
 
-class _Printer:
+class _PrintingNotifier:
     """Prints notifications instead of sending them, for --dry-run."""
 
     def __init__(self, name: str, output: Output) -> None:
@@ -177,7 +177,7 @@ class _Printer:
             print(notification.text)
 
 
-def _history_of(config: Path | None) -> Path:
+def _history_path(config: Path | None) -> Path:
     from pawl.adapters.config import find_config, load_config
 
     return Path(load_config(find_config(config), offline=True).state) / "watch.db"
@@ -186,7 +186,7 @@ def _history_of(config: Path | None) -> Path:
 def show_history(file: Path, output: Output) -> int:
     """Print the open findings in the watch history. The history file does not have to exist."""
     from pawl.adapters.store.sqlite_history import SqliteHistory
-    from pawl.compat.watch.state import fold
+    from pawl.compat.watch.state import replay_history
 
     if not file.exists():
         if output == "json":
@@ -194,24 +194,28 @@ def show_history(file: Path, output: Output) -> int:
         print("no history yet: `pawl watch` has not run for this cluster", file=sys.stderr)
         return 0
     with closing(SqliteHistory(file)) as history:
-        state = fold(history.events())
+        state = replay_history(history.events())
     if output == "json":
         rows = [
-            {**msgspec.to_builtins(o.sighting), "since": _time(o.since), "told": sorted(o.told)}
+            {
+                **msgspec.to_builtins(o.sighting),
+                "since": _format_time(o.since),
+                "told": sorted(o.told),
+            }
             for o in state.open.values()
         ]
         print(document(rows, "json"), end="")
     else:
-        _table(state)
+        _print_table(state)
     return 0
 
 
-def _table(state: State) -> None:
+def _print_table(state: WatchState) -> None:
     headers = ("severity", "code", "subject", "owner", "since", "notified")
-    lines(
+    print_table(
         [
             [str(o.sighting.severity), o.sighting.code, o.sighting.subject,
-             o.sighting.owner or "?", _time(o.since), ", ".join(sorted(o.told)) or "nobody"]
+             o.sighting.owner or "?", _format_time(o.since), ", ".join(sorted(o.told)) or "nobody"]
             for o in state.open.values()
         ],
         headers,
@@ -220,8 +224,8 @@ def _table(state: State) -> None:
         unread = (
             f", {counted(len(state.last.unread), 'source')} not read" if state.last.unread else ""
         )
-        print(f"last scan {_time(state.last.at)}: Kubernetes {state.last.server}{unread}")
+        print(f"last scan {_format_time(state.last.at)}: Kubernetes {state.last.server}{unread}")
 
 
-def _time(at: float) -> str:
+def _format_time(at: float) -> str:
     return time.strftime("%Y-%m-%d %H:%M", time.gmtime(at))

@@ -48,7 +48,7 @@ _API_REFERENCE = re.compile(
 """The fields that `HasAPIObjectReference` rejects (Kubernetes 1.34, pkg/api/pod/util.go)."""
 
 
-def files_named(flags: Iterable[FlagUse]) -> Iterator[tuple[str, str, str, bool, str]]:
+def referenced_files(flags: Iterable[FlagUse]) -> Iterator[tuple[str, str, str, bool, str]]:
     """Yield (component, role, path, has secrets, flag name) for each file named by a flag."""
     seen: set[tuple[str, str, str]] = set()
     for flag in flags:
@@ -65,7 +65,7 @@ def files_named(flags: Iterable[FlagUse]) -> Iterator[tuple[str, str, str, bool,
 def document(node: Node, component: str, role: str, path: str) -> Document:
     """Convert a parsed configuration file to a `Document`, omitting values that may be secrets."""
     settings: list[Setting] = []
-    for key, scalar in _flat(node, ""):
+    for key, scalar in _flatten(node, ""):
         if key not in ("apiVersion", "kind") and not _SECRET_KEY.search(key):
             settings.append(Setting(key=key, value=str(scalar.value), line=scalar.line))
     head = node.get("apiVersion") or node.get("kind")
@@ -82,21 +82,21 @@ def document(node: Node, component: str, role: str, path: str) -> Document:
 
 def api_references(pod: Node, path: str) -> Iterator[ApiReference]:
     """Yield the first field of a static pod that refers to an API object, if there is one."""
-    for key, scalar in _flat(pod, ""):
+    for key, scalar in _flatten(pod, ""):
         if scalar.value != "" and (match := _API_REFERENCE.match(key)):
             yield ApiReference(field=match[0], path=path, line=scalar.line)
             return
 
 
-def _flat(node: Node, above: str) -> Iterator[tuple[str, Node]]:
+def _flatten(node: Node, prefix: str) -> Iterator[tuple[str, Node]]:
     if isinstance(node.value, dict):
         for key, child in node.value.items():
-            yield from _flat(child, f"{above}.{key}" if above else key)
+            yield from _flatten(child, f"{prefix}.{key}" if prefix else key)
     elif isinstance(node.value, list):
         for number, child in enumerate(node.value):
-            yield from _flat(child, f"{above}[{number}]")
+            yield from _flatten(child, f"{prefix}[{number}]")
     elif node.value is not None:
-        yield above, node
+        yield prefix, node
 
 
 _HIT = re.compile(

@@ -8,13 +8,13 @@ from collections.abc import Iterator, Mapping, Sequence
 
 import msgspec
 
-from pawl.compat.inuse.static_pod import mounts_of, on_the_host
+from pawl.compat.inuse.static_pod import mounts_of, to_host_path
 from pawl.compat.inuse.units import component_of, flags_of
 from pawl.compat.lint.node import Node
 from pawl.model.facts.etcd_settings import EtcdSettings, Setting, Source
-from pawl.model.facts.flags import LONGEST
+from pawl.model.facts.flags import MAX_COMMAND_LENGTH
 
-_NOTHING = Node(None, 0)
+_EMPTY_NODE = Node(None, 0)
 _PREFIX = "ETCD_"
 _SECRET = re.compile(r"password|secret")
 _TLS_SECTIONS = {"client-transport-security": "--", "peer-transport-security": "--peer-"}
@@ -45,13 +45,13 @@ class Launch(msgspec.Struct, frozen=True, kw_only=True):
         absolute = posixpath.normpath(posixpath.join(self.directory, path))
         if not path or not absolute.startswith("/") or not absolute.isprintable():
             return ""
-        translated = absolute if self.mounts is None else on_the_host(absolute, self.mounts)
+        translated = absolute if self.mounts is None else to_host_path(absolute, self.mounts)
         return translated if translated.startswith("/") and translated.isprintable() else ""
 
 
 def pod_launch(manifest: Node, path: str) -> Launch:
     """Return the etcd launch configuration in the static pod manifest at `path`."""
-    containers = (manifest.get("spec", "containers") or _NOTHING).items()
+    containers = (manifest.get("spec", "containers") or _EMPTY_NODE).items()
     named = [c for c in containers if c.text("name") == "etcd"]
     candidates = named or [c for c in containers if component_of(_command(c)) == "etcd"]
     if not candidates:
@@ -59,7 +59,7 @@ def pod_launch(manifest: Node, path: str) -> Launch:
     container = candidates[0]
     environment: dict[str, tuple[str, str]] = {}
     reference = r"(?<!\$)\$\((\w+)\)"
-    for item in (container.get("env") or _NOTHING).items():
+    for item in (container.get("env") or _EMPTY_NODE).items():
         if item.get("valueFrom") is None:
             value = _expand(reference, item.text("value"), environment)
             environment[item.text("name")] = value, path
@@ -125,7 +125,7 @@ def resolve(launch: Launch, from_file: Sequence[Setting] = ()) -> EtcdSettings:
 
 
 def _command(container: Node) -> list[str]:
-    parts = (container.get("command") or _NOTHING, container.get("args") or _NOTHING)
+    parts = (container.get("command") or _EMPTY_NODE, container.get("args") or _EMPTY_NODE)
     return [item.value for part in parts for item in part.items() if isinstance(item.value, str)]
 
 
@@ -135,9 +135,9 @@ def _expand(pattern: str, text: str, environment: Environment) -> str:
     expanded = ""
     for index, piece in enumerate(pieces):
         expanded += environment.get(piece, ("", ""))[0] if index % 2 else piece
-        if len(expanded) > LONGEST:
+        if len(expanded) > MAX_COMMAND_LENGTH:
             break
-    return expanded[:LONGEST]
+    return expanded[:MAX_COMMAND_LENGTH]
 
 
 def _flags(words: Sequence[tuple[str, str]]) -> Iterator[Setting]:

@@ -13,28 +13,32 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from pawl.compat.inuse.facts import Document, HostUse, place
-from pawl.compat.knowledge.queries import flags_gone, gates_of, newer
-from pawl.compat.knowledge.rows import key
-from pawl.compat.knowledge.store import Knowledge
+from pawl.compat.knowledge.queries import (
+    best_config_version,
+    parse_feature_gates,
+    removed_flags_in_use,
+)
+from pawl.compat.knowledge.rows import minor_sort_key
+from pawl.compat.knowledge.store import ReleaseData
 from pawl.model.facts import kubeadm_flags
 from pawl.model.findings import Finding, finding
 
 ONE_RELEASE = "KUBE_APISERVER_SERVE_REMOVED_APIS_FOR_ONE_RELEASE"
 """The API server's escape hatch (apiserver `pkg/server/deleted_kinds.go`)."""
 _SENTENCE = re.compile(r"(?<=\.)\s+(?=[A-Z])")
-_PROMISE = "will be removed"
+_FUTURE_REMOVAL = "will be removed"
 """Marks the sentence in a flag's deprecation notice that is obsolete once the flag is removed."""
 _ANY_GATE = ("AllAlpha", "AllBeta")
 
 
 @dataclass(frozen=True, slots=True)
-class Used:
+class ComponentUpgrade:
     """A component on one host, and the minor version that it will be upgraded to."""
 
     use: HostUse
     component: str
     target: str
-    tables: Knowledge
+    tables: ReleaseData
 
     @property
     def subject(self) -> str:
@@ -50,18 +54,18 @@ class Used:
 
 @dataclass(frozen=True, slots=True)
 class GateUse:
-    """A feature gate setting on a host. `said` is the flag or field that contains the setting."""
+    """A feature gate setting on a host. `source` is the flag or field that contains the setting."""
 
     name: str
     on: bool
     where: str
-    said: str
+    source: str
 
 
 def gates(use: HostUse, component: str) -> Iterator[GateUse]:
     """Yield the feature gates that a component sets in its flags and configuration files."""
     for flag in use.of(component):
-        for name, on in gates_of([flag.flag]).items():
+        for name, on in parse_feature_gates([flag.flag]).items():
             yield GateUse(name, on, place(use.host, flag.path, flag.line), "--feature-gates")
     for document in use.config(component):
         for setting in document.settings:
@@ -71,21 +75,22 @@ def gates(use: HostUse, component: str) -> Iterator[GateUse]:
                 yield GateUse(name, setting.value.lower() != "false", where, "featureGates")
 
 
-def feature_gates(used: Used) -> Iterator[Finding]:
+def feature_gates(upgrade: ComponentUpgrade) -> Iterator[Finding]:
     """Report removed or locked feature gates that prevent the target version from starting."""
-    component, target_key = used.component, key(used.target)
-    for gate in gates(used.use, component):
-        row = used.tables.by_gate.get(gate.name)
+    component, target_key = upgrade.component, minor_sort_key(upgrade.target)
+    for gate in gates(upgrade.use, component):
+        row = upgrade.tables.by_gate.get(gate.name)
         if row is None or gate.name in _ANY_GATE or component not in row.components:
             continue
         setting = f"{gate.name}={str(gate.on).lower()}"
-        if key(row.removed) <= target_key:
+        if minor_sort_key(row.removed) <= target_key:
             last = row.stages[-1] if row.stages else None
             is_default = last is not None and last.default is gate.on
             yield finding(
                 "U001",
-                used.subject,
-                f"{gate.said} sets {setting}; this feature gate was removed in {row.removed}, and "
+                upgrade.subject,
+                f"{gate.source} sets {setting}; this feature gate was removed in {row.removed}, "
+                "and "
                 f"{component} {row.removed} does not start while it is set.",
                 "Remove the feature gate and restart the component; the value is already the "
                 "default."
@@ -96,14 +101,14 @@ def feature_gates(used: Used) -> Iterator[Finding]:
                 where=gate.where,
             )
         elif (
-            key(row.locked) <= target_key
+            minor_sort_key(row.locked) <= target_key
             and (stage := row.at(target_key))
             and stage.default is not gate.on
         ):
             yield finding(
                 "U002",
-                used.subject,
-                f"{gate.said} sets {setting}; {row.locked} locks this feature gate to "
+                upgrade.subject,
+                f"{gate.source} sets {setting}; {row.locked} locks this feature gate to "
                 f"{str(stage.default).lower()}, so {component} {row.locked} does not start.",
                 "Remove the feature gate, and verify that the cluster works without it before the "
                 "upgrade.",
@@ -112,42 +117,48 @@ def feature_gates(used: Used) -> Iterator[Finding]:
             )
 
 
-def removed_flags(used: Used) -> Iterator[Finding]:
+def removed_flags(upgrade: ComponentUpgrade) -> Iterator[Finding]:
     """Report flags that the target version has removed."""
-    component = used.component
-    for flag in used.use.of(component):
-        for row in flags_gone(used.tables, component, [flag.flag], used.target):
-            if flag.path == kubeadm_flags.FILE and kubeadm_flags.takes_out(used.target, row.flag):
+    component = upgrade.component
+    for flag in upgrade.use.of(component):
+        for row in removed_flags_in_use(upgrade.tables, component, [flag.flag], upgrade.target):
+            if flag.path == kubeadm_flags.FILE and kubeadm_flags.takes_out(
+                upgrade.target, row.flag
+            ):
                 continue
-            sentences = [s for s in _SENTENCE.split(row.note) if _PROMISE not in s.lower()]
+            sentences = [s for s in _SENTENCE.split(row.note) if _FUTURE_REMOVAL not in s.lower()]
             note = f" ({' '.join(sentences).rstrip('.')})" if any(sentences) else ""
             yield finding(
                 "U003",
-                used.subject,
+                upgrade.subject,
                 f"runs with --{row.flag}, which was removed in {row.removed}{note}: "
                 f"{component} {row.removed} does not start with this flag.",
                 "Remove the flag, or move its value to the setting that replaces it, and restart "
                 "the component before the upgrade.",
                 minor=row.removed,
-                where=used.place(flag.path, flag.line),
+                where=upgrade.place(flag.path, flag.line),
             )
 
 
-def admission_plugins(used: Used) -> Iterator[Finding]:
+def admission_plugins(upgrade: ComponentUpgrade) -> Iterator[Finding]:
     """Report removed admission plugins, which prevent the API server from starting."""
-    if used.component != "kube-apiserver":
+    if upgrade.component != "kube-apiserver":
         return
-    gone = {p.plugin: p for p in used.tables.plugins if key(p.removed) <= key(used.target)}
+    gone = {
+        p.plugin: p
+        for p in upgrade.tables.plugins
+        if minor_sort_key(p.removed) <= minor_sort_key(upgrade.target)
+    }
     configured = [
-        (plugin.strip(), f"--{flag.name}", used.place(flag.path, flag.line))
-        for flag in used.use.of(used.component)
+        (plugin.strip(), f"--{flag.name}", upgrade.place(flag.path, flag.line))
+        for flag in upgrade.use.of(upgrade.component)
         if flag.name in ("enable-admission-plugins", "disable-admission-plugins",
                          "admission-control")
         for plugin in flag.value.split(",")
     ]  # fmt: skip
     configured += [
-        (setting.value, "AdmissionConfiguration", used.place(document.path, setting.line))
-        for document in used.use.documents
+        (setting.value, "AdmissionConfiguration", upgrade.place(document.path, setting.line))
+        for document in upgrade.use.documents
         if document.role == "admission"
         for setting in document.settings
         if setting.key.startswith("plugins[") and setting.key.endswith("].name")
@@ -156,7 +167,7 @@ def admission_plugins(used: Used) -> Iterator[Finding]:
         if row := gone.get(plugin):
             yield finding(
                 "U004",
-                used.subject,
+                upgrade.subject,
                 f"{source} lists the admission plugin {plugin}, which was removed in "
                 f"{row.removed}: kube-apiserver {row.removed} does not start.",
                 "Migrate to a replacement, remove the plugin, and restart the API server.",
@@ -165,21 +176,21 @@ def admission_plugins(used: Used) -> Iterator[Finding]:
             )
 
 
-def configuration(used: Used) -> Iterator[Finding]:
+def configuration(upgrade: ComponentUpgrade) -> Iterator[Finding]:
     """Report configuration files whose API version the target version has removed."""
     rows = {
         (f"{row.group}/{row.version}", row.kind): row
-        for row in used.tables.configurations
-        if key(row.removed) <= key(used.target)
+        for row in upgrade.tables.configurations
+        if minor_sort_key(row.removed) <= minor_sort_key(upgrade.target)
     }
     by_version = {api: row for (api, _), row in rows.items()}
-    for document in used.documents:
-        subject = f"{document.role} of {document.component} on {used.use.host}"
+    for document in upgrade.documents:
+        subject = f"{document.role} of {document.component} on {upgrade.use.host}"
         for api, kind, line in document.objects():
             row = rows.get((api, kind)) if kind else by_version.get(api)
             if row is None:
                 continue
-            best = newer(used.tables, row.group, row.kind, used.target)
+            best = best_config_version(upgrade.tables, row.group, row.kind, upgrade.target)
             yield finding(
                 "U005",
                 subject,
@@ -187,49 +198,49 @@ def configuration(used: Used) -> Iterator[Finding]:
                 f"{document.component} {row.removed} cannot read this file.",
                 f"Convert the file to {best}." if best else "Remove it; there is no replacement.",
                 minor=row.removed,
-                where=used.place(document.path, line),
+                where=upgrade.place(document.path, line),
             )
 
 
-def served_apis(used: Used) -> Iterator[Finding]:
+def served_apis(upgrade: ComponentUpgrade) -> Iterator[Finding]:
     """Report API server settings that enable APIs that the target version has removed."""
-    if used.component != "kube-apiserver":
+    if upgrade.component != "kube-apiserver":
         return
-    for flag in used.use.of(used.component):
+    for flag in upgrade.use.of(upgrade.component):
         if flag.name != "runtime-config":
             continue
         for word in flag.value.split(","):
             api, _, value = word.strip().partition("=")
-            minor = _last_served(used.tables, api, used.target)
+            minor = _last_served(upgrade.tables, api, upgrade.target)
             if value.lower() in ("false", "0") or not minor:
                 continue
             yield finding(
                 "U006",
-                used.subject,
+                upgrade.subject,
                 f"--runtime-config enables {api}, which was removed in {minor}: "
                 "clients that use this API get 404 errors.",
                 "Migrate the objects and clients to a supported API version, then remove the entry "
                 "from --runtime-config.",
                 minor=minor,
-                where=used.place(flag.path, flag.line),
+                where=upgrade.place(flag.path, flag.line),
             )
-    for variable in used.use.variables:
-        if variable.name == ONE_RELEASE and variable.component == used.component:
+    for variable in upgrade.use.variables:
+        if variable.name == ONE_RELEASE and variable.component == upgrade.component:
             if variable.value.strip("\"'").lower() in ("", "false", "0"):
                 continue
             yield finding(
                 "U007",
-                used.subject,
+                upgrade.subject,
                 f"{ONE_RELEASE} is set: the API server still serves APIs that were removed in its "
                 "minor version, but the next minor version cannot serve them.",
                 "Run pawl scan to find the clients of these APIs, migrate them, and unset the "
                 "variable.",
-                minor=used.target,
-                where=used.place(variable.path, variable.line),
+                minor=upgrade.target,
+                where=upgrade.place(variable.path, variable.line),
             )
 
 
-def _last_served(tables: Knowledge, api: str, target: str) -> str:
+def _last_served(tables: ReleaseData, api: str, target: str) -> str:
     """Return the minor version that removed the last resource of a --runtime-config API.
 
     `api` is "group/version" or "group/version/resource". Return "" if the target still serves any
@@ -246,6 +257,6 @@ def _last_served(tables: Knowledge, api: str, target: str) -> str:
         and row.what != "subresource"
         and (len(parts) == 2 or row.resource == parts[2])
     ]
-    if not rows or any(key(row.removed) > key(target) for row in rows):
+    if not rows or any(minor_sort_key(row.removed) > minor_sort_key(target) for row in rows):
         return ""
-    return max((row.removed for row in rows), key=key)
+    return max((row.removed for row in rows), key=minor_sort_key)

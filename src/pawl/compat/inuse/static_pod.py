@@ -12,10 +12,10 @@ from collections.abc import Mapping
 import msgspec
 
 from pawl.compat.inuse.facts import FlagUse, Variable
-from pawl.compat.inuse.units import Token, component_of, flags_of, tells
+from pawl.compat.inuse.units import Token, component_of, flags_of, is_behavior_variable
 from pawl.compat.lint.node import Node
 
-_NOTHING = Node(None, 0)
+_EMPTY_NODE = Node(None, 0)
 
 
 class Component(msgspec.Struct, frozen=True, kw_only=True):
@@ -33,11 +33,11 @@ class Component(msgspec.Struct, frozen=True, kw_only=True):
 def components(node: Node, path: str) -> tuple[Component, ...]:
     """Return the Kubernetes components in a static pod manifest, ignoring other containers."""
     found: list[Component] = []
-    for container in (node.get("spec", "containers") or _NOTHING).items():
+    for container in (node.get("spec", "containers") or _EMPTY_NODE).items():
         words: list[Token] = [
             (item.value, item.line)
             for part in ("command", "args")
-            for item in (container.get(part) or _NOTHING).items()
+            for item in (container.get(part) or _EMPTY_NODE).items()
             if isinstance(item.value, str)
         ]
         if name := component_of([w for w, _ in words]):
@@ -53,8 +53,8 @@ def components(node: Node, path: str) -> tuple[Component, ...]:
                             path=path,
                             line=item.line,
                         )
-                        for item in (container.get("env") or _NOTHING).items()
-                        if tells(item.text("name"))
+                        for item in (container.get("env") or _EMPTY_NODE).items()
+                        if is_behavior_variable(item.text("name"))
                     ),
                     mounts=mounts_of(node, container),
                 )
@@ -64,17 +64,17 @@ def components(node: Node, path: str) -> tuple[Component, ...]:
 
 def mounts_of(pod: Node, container: Node) -> dict[str, str]:
     """Return a container's mounts as host paths by container path; "" for other volume types."""
-    volumes = (pod.get("spec", "volumes") or _NOTHING).items()
+    volumes = (pod.get("spec", "volumes") or _EMPTY_NODE).items()
     hosts = {v.text("name"): v.text("hostPath", "path") for v in volumes}
     found: dict[str, str] = {}
-    for mount in (container.get("volumeMounts") or _NOTHING).items():
+    for mount in (container.get("volumeMounts") or _EMPTY_NODE).items():
         host = "" if mount.text("subPathExpr") else hosts.get(mount.text("name"), "")
         inside = posixpath.normpath(mount.text("mountPath") or "/")
         found[inside] = posixpath.join(host, mount.text("subPath")) if host else ""
     return found
 
 
-def on_the_host(path: str, mounts: Mapping[str, str]) -> str:
+def to_host_path(path: str, mounts: Mapping[str, str]) -> str:
     """Translate a path in a component's container to the corresponding path on the host.
 
     Return "" if the path is in the image or in a volume that is not a hostPath volume.

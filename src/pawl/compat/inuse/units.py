@@ -16,7 +16,7 @@ from pawl.model.settings.layout import COMPONENTS
 
 _VARIABLE = re.compile(r"^\$\{?(\w+)\}?$")
 _NAME = re.compile(r"^[A-Za-z_]\w*$")
-_NO_PROGRAM = re.compile(r"^--?\w|/(?:lib|log|run|etc)/[\w-]+$")
+_NOT_A_BINARY = re.compile(r"^--?\w|/(?:lib|log|run|etc)/[\w-]+$")
 
 Token = tuple[str, int]
 """A command-line argument and its 1-based line number."""
@@ -33,7 +33,7 @@ class Unit:
     def fragment(self, text: str, path: str) -> None:
         """Read a unit file or drop-in."""
         section = ""
-        for directive, words in _assigned(text, _words):
+        for directive, words in _assignments(text, _words):
             if directive.startswith("["):
                 section = directive
             elif section != "[Service]":
@@ -49,7 +49,7 @@ class Unit:
 
     def environment(self, text: str, path: str) -> None:
         """Read a file that the unit references with EnvironmentFile."""
-        for name, words in _assigned(text, _split):
+        for name, words in _assignments(text, _split):
             self._assign(name, words, path)
 
     def _assign(self, name: str, words: list[Token], path: str) -> None:
@@ -70,7 +70,7 @@ class Unit:
                 self._assigned.get(variable[1], ([], path)) if variable else ([(word, line)], path)
             )
             length += sum(len(w) + 1 for w, _ in words)
-            if length > flag_rules.LONGEST:
+            if length > flag_rules.MAX_COMMAND_LENGTH:
                 raise ValueError(
                     f"the command line of {self.component} is too long "
                     f"(at least {length:,} characters)"
@@ -88,11 +88,11 @@ class Unit:
                 line=words[0][1] if words else 0,
             )
             for name, (words, path) in self._assigned.items()
-            if tells(name)
+            if is_behavior_variable(name)
         )
 
 
-def tells(name: str) -> bool:
+def is_behavior_variable(name: str) -> bool:
     """Return whether a variable may change a component's behavior and is not a secret."""
     return name.startswith("KUBE_") and not re.search(r"TOKEN|SECRET|PASSWORD|KEY|ARGS|OPTS", name)
 
@@ -104,12 +104,12 @@ def flags_of(component: str, words: Sequence[tuple[Token, str]]) -> tuple[FlagUs
     a shell or a wrapper.
     """
     out: list[FlagUse] = []
-    words = [((w, line), path) for (word, line), path in words for w in _script(word)]
+    words = [((w, line), path) for (word, line), path in words for w in _split_script(word)]
     names = [i for i, ((word, _), _) in enumerate(words) if component_of([word]) == component]
     for (word, line), path in words[names[0] + 1 :] if names else words:
         if word == "--":
             break
-        for flag in flag_rules.normal([word]):
+        for flag in flag_rules.normalize([word]):
             if flag.startswith("--"):
                 out.append(FlagUse(component=component, flag=flag, path=path, line=line))
             elif out and "=" not in out[-1].flag:
@@ -120,7 +120,7 @@ def flags_of(component: str, words: Sequence[tuple[Token, str]]) -> tuple[FlagUs
     return tuple(out)
 
 
-def _script(word: str) -> list[str]:
+def _split_script(word: str) -> list[str]:
     """Split a `sh -c` script into arguments, and return any other argument unchanged."""
     return word.split() if re.search(r"\s--?[a-z]", word) else [word]
 
@@ -131,14 +131,14 @@ def component_of(words: Sequence[str]) -> str:
     Flags and directories that are named after a component do not count. For example, CSI drivers
     run with `--kubelet-dir=/var/lib/kubelet`.
     """
-    for argument in (w for word in words for w in _script(word)):
+    for argument in (w for word in words for w in _split_script(word)):
         name = argument.lstrip("@-:+!").rsplit("/", 1)[-1]
-        if name in COMPONENTS and not _NO_PROGRAM.search(argument):
+        if name in COMPONENTS and not _NOT_A_BINARY.search(argument):
             return name
     return ""
 
 
-def _assigned(text: str, split: Callable[[str], list[str]]) -> Iterator[tuple[str, list[Token]]]:
+def _assignments(text: str, split: Callable[[str], list[str]]) -> Iterator[tuple[str, list[Token]]]:
     """Yield (name, value tokens) for each assignment, and ("[Service]", []) for a section."""
     name, words = "", list[Token]()
     for number, line, continues in _lines(text):

@@ -26,12 +26,12 @@ def clients(
     A workload is a client if its service account has RBAC permissions or appears in an audit log.
     Permissions that are granted to all service accounts do not count.
     """
-    known = _Known(facts, ownership, addons, path)
+    known = _ClusterIndex(facts, ownership, addons, path)
     found = [client for w in facts.workloads if (client := known.client(w))]
     return tuple(sorted(found, key=lambda c: (c.namespace, c.kind, c.name)))
 
 
-class _Known:
+class _ClusterIndex:
     """Cluster facts, indexed for lookups by workload."""
 
     def __init__(
@@ -58,7 +58,7 @@ class _Known:
         binary = self._binaries.get(workload.ref, NO_BINARY)
         addon = compat.find(self._addons, parsed, release.chart)
         seen: list[Seen] = []
-        if access.of.get(account) or access.per_namespace.get(account[0]):
+        if access.by_account.get(account) or access.per_namespace.get(account[0]):
             seen.append("rbac")
         if calls:
             seen.append("audit")
@@ -89,20 +89,20 @@ class _Known:
             chart=f"{release.chart} {release.version}".strip() or workload.chart,
             kube_version=release.kube_version,
             addon=addon.name if addon else "",
-            access=rbac.words(grants),
-            bindings=tuple(dict.fromkeys(g.through for g in grants)),
+            access=rbac.summarize_grants(grants),
+            bindings=tuple(dict.fromkeys(g.binding for g in grants)),
             token=token,
             go=binary.go,
             client_go=binary.client_go,
             client_minor=client_go_minor(binary.client_go),
             crds=self._crds.get(workload.ref, ()),
             callers=calls,
-            hops=compat.judge(addon, version, self._path) if addon else (),
+            hops=compat.evaluate_hops(addon, version, self._path) if addon else (),
             notes=tuple(notes),
         )
 
 
-def outside(facts: InventoryFacts) -> tuple[Call, ...]:
+def external_callers(facts: InventoryFacts) -> tuple[Call, ...]:
     """Return the callers in audit logs that are not the service account of any workload."""
     accounts = {(w.namespace, w.service_account) for w in facts.workloads}
     return tuple(
@@ -121,7 +121,7 @@ def orphans(facts: InventoryFacts) -> tuple[str, ...]:
 def _owner(facts: InventoryFacts, ownership: Ownership, workload: WorkloadFact) -> tuple[str, str]:
     if workload.owner:
         return workload.owner, "its annotation or label"
-    if by_file := ownership.of(workload.kind, workload.namespace, workload.name):
+    if by_file := ownership.find_owner(workload.kind, workload.namespace, workload.name):
         return by_file, "the ownership file"
     if by_namespace := facts.namespace_owners.get(workload.namespace, ""):
         return by_namespace, f"namespace {workload.namespace}"
@@ -140,7 +140,7 @@ def _version(
     """
     ordered = list(parsed)
     if addon:
-        ordered.sort(key=lambda i: not any(i.is_of(end) for end in addon.images))
+        ordered.sort(key=lambda i: not any(i.has_suffix(end) for end in addon.images))
     if ordered and ordered[0].version:
         return ordered[0].version
     for text in (release.app_version, workload.version_label):
@@ -184,7 +184,7 @@ def _crd_owners(facts: InventoryFacts) -> dict[str, tuple[str, ...]]:
     owned: dict[str, list[str]] = defaultdict(list)
     for crd in facts.crds:
         release_ref = crd.release or shipped.get(crd.name, "")
-        owners = _main_of(by_release.get(release_ref, []), release_ref)
+        owners = _likely_controllers(by_release.get(release_ref, []), release_ref)
         if not owners:
             names = {m for m in crd.managers if m not in HELM_MANAGERS}
             owners = [w for w in facts.workloads if w.name in names]
@@ -195,7 +195,7 @@ def _crd_owners(facts: InventoryFacts) -> dict[str, tuple[str, ...]]:
     return {ref: tuple(sorted(names)) for ref, names in owned.items()}
 
 
-def _main_of(workloads: Sequence[WorkloadFact], release: str) -> list[WorkloadFact]:
+def _likely_controllers(workloads: Sequence[WorkloadFact], release: str) -> list[WorkloadFact]:
     """Return the workloads of a release that are likely to use its CRDs."""
     name = release.partition("/")[2]
     exact = [w for w in workloads if w.name == name]

@@ -29,7 +29,7 @@ Rule = Literal["", "same-minor", "kube-proxy", "untied"]
 Verdict = Literal["supported", "unsupported", "untested", "breaks", "untied", "unknown"]
 When = Literal["", "before", "with", "after"]
 
-KUBE_PROXY_BEHIND = 3
+MAX_KUBE_PROXY_SKEW = 3
 """kube-proxy may be up to three minor versions older than the API server, but never newer.
 
 Source: kubernetes.io/releases/version-skew-policy, since 1.28.
@@ -69,7 +69,7 @@ class Row(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
         numbers = (version.major, version.minor, version.patch)[: len(self.parts)]
         return numbers >= self.parts if self.line.endswith("+") else numbers == self.parts
 
-    def goes_with(self, minor: Minor) -> bool:
+    def supports(self, minor: Minor) -> bool:
         return Minor.parse(self.oldest) <= minor and (
             not self.newest or minor <= Minor.parse(self.newest)
         )
@@ -168,12 +168,12 @@ def find(addons: Iterable[Addon], images: Sequence[Image], chart: str = "") -> A
     addons = tuple(addons)
     for image in images:
         for addon in addons:
-            if any(image.is_of(end) for end in addon.images):
+            if any(image.has_suffix(end) for end in addon.images):
                 return addon
     return next((a for a in addons if chart and not images and chart in a.charts), None)
 
 
-def judge(addon: Addon, version: str, path: Sequence[str]) -> tuple[Hop, ...]:
+def evaluate_hops(addon: Addon, version: str, path: Sequence[str]) -> tuple[Hop, ...]:
     """Return an add-on's compatibility with each minor-version upgrade in `path`.
 
     Each verdict assumes that the add-on upgrades recommended for earlier hops have been applied.
@@ -206,7 +206,9 @@ def judge(addon: Addon, version: str, path: Sequence[str]) -> tuple[Hop, ...]:
             hops.append(_same_minor(hop, installed, minor))
         else:
             evaluation = _by_rows(hop, addon, installed, minor)
-            hops.append(_move(evaluation, addon, installed, start, minor, minors[number + 1 :]))
+            hops.append(
+                _recommend_release(evaluation, addon, installed, start, minor, minors[number + 1 :])
+            )
         if hops[-1].move_to:
             installed = _lowest(hops[-1].move_to)
     return tuple(hops)
@@ -217,41 +219,41 @@ def _lowest(line: str) -> Version:
     return Version(parts[0], parts[1], parts[2])
 
 
-def _kube_proxy(hop: functools.partial[Hop], at: Version, start: Minor, minor: Minor) -> Hop:
-    behind = minor - at.minor_line
-    if behind > KUBE_PROXY_BEHIND:
+def _kube_proxy(hop: functools.partial[Hop], installed: Version, start: Minor, minor: Minor) -> Hop:
+    behind = minor - installed.minor_line
+    if behind > MAX_KUBE_PROXY_SKEW:
         why = (
-            f"kube-proxy {at} would be {behind} minor versions older than the API servers; "
-            f"the limit is {KUBE_PROXY_BEHIND}"
+            f"kube-proxy {installed} would be {behind} minor versions older than the API servers; "
+            f"the limit is {MAX_KUBE_PROXY_SKEW}"
         )
         return hop(verdict="unsupported", why=why, move_to=str(start), when="before")
     if behind < 0:
-        why = f"kube-proxy {at} is newer than the API servers will be"
+        why = f"kube-proxy {installed} is newer than the API servers will be"
         return hop(verdict="unsupported", why=why)
     why = (
         f"kube-proxy would be {behind} minor versions behind the API servers; "
-        f"up to {KUBE_PROXY_BEHIND} are allowed"
+        f"up to {MAX_KUBE_PROXY_SKEW} are allowed"
     )
     if not behind:
         return hop(verdict="supported", why=why)
     return hop(verdict="supported", why=why, move_to=str(minor), when="after")
 
 
-def _same_minor(hop: functools.partial[Hop], at: Version, minor: Minor) -> Hop:
-    if at.minor_line == minor:
+def _same_minor(hop: functools.partial[Hop], installed: Version, minor: Minor) -> Hop:
+    if installed.minor_line == minor:
         return hop(verdict="supported", why=f"its minor version matches Kubernetes {minor}")
     why = f"its minor version must match Kubernetes: install {minor}.x after the control plane"
     return hop(verdict="untested", why=why, move_to=str(minor), when="after")
 
 
-def _by_rows(hop: functools.partial[Hop], addon: Addon, at: Version, minor: Minor) -> Hop:
-    row = addon.row(at)
+def _by_rows(hop: functools.partial[Hop], addon: Addon, installed: Version, minor: Minor) -> Hop:
+    row = addon.row(installed)
     if row is None:
         what = "no matching row" if addon.rows else "no rows"
-        why = f"the compatibility matrix has {what} for {addon.name} {at}"
+        why = f"the compatibility matrix has {what} for {addon.name} {installed}"
         return hop(verdict="unknown", why=why)
     verdict: Verdict
-    if row.goes_with(minor):
+    if row.supports(minor):
         verdict = "supported"
         word = {"supported": "supports", "required": "needs", "tested": "is tested with",
                 "client-go": "is built for"}[row.basis]  # fmt: skip
@@ -264,8 +266,8 @@ def _by_rows(hop: functools.partial[Hop], addon: Addon, at: Version, minor: Mino
     return hop(verdict=verdict, why=why, source=row.source, as_of=row.as_of)
 
 
-def _move(
-    hop: Hop, addon: Addon, at: Version, start: Minor, minor: Minor, ahead: Sequence[Minor]
+def _recommend_release(
+    hop: Hop, addon: Addon, installed: Version, start: Minor, minor: Minor, ahead: Sequence[Minor]
 ) -> Hop:
     """Recommend an add-on release for a hop that the installed release does not support.
 
@@ -275,8 +277,8 @@ def _move(
     """
     if hop.verdict == "supported":
         return hop
-    newer = [r for r in addon.rows if r.first > at and r.goes_with(minor)]
-    spanning = [r for r in newer if r.goes_with(start)]
+    newer = [r for r in addon.rows if r.first > installed and r.supports(minor)]
+    spanning = [r for r in newer if r.supports(start)]
     choice = spanning or newer
     if not choice:
         if addon.rows and hop.verdict != "unknown":
@@ -285,7 +287,7 @@ def _move(
         return hop
 
     def supported_hops(row: Row) -> int:
-        return next((i for i, m in enumerate(ahead) if not row.goes_with(m)), len(ahead))
+        return next((i for i, m in enumerate(ahead) if not row.supports(m)), len(ahead))
 
     best = max(choice, key=lambda r: (supported_hops(r), tuple(-p for p in r.parts)))
     when: When = "before" if spanning else "after"

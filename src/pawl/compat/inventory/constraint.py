@@ -25,7 +25,7 @@ _RANGE = re.compile(rf"\s*{_VERSION}\s+-\s+{_VERSION}\s*")
 
 
 @dataclass(frozen=True)
-class _Wanted:
+class _Comparison:
     """A single version comparison. `parts` counts the version components before a wildcard."""
 
     operator: str
@@ -33,7 +33,7 @@ class _Wanted:
     parts: int
 
     def admits(self, version: Version) -> bool:
-        low, high = self.version, self._beyond()
+        low, high = self.version, self._upper_bound()
         match self.operator:
             case ">":
                 return version > low if self.parts == 3 else version >= high
@@ -56,9 +56,9 @@ class _Wanted:
     def _equal(self, version: Version) -> bool:
         if self.parts == 3:
             return version == self.version
-        return self.parts == 0 or self.version <= version < self._beyond()
+        return self.parts == 0 or self.version <= version < self._upper_bound()
 
-    def _beyond(self) -> Version:
+    def _upper_bound(self) -> Version:
         """Return the lowest version above the range that a partial version such as 1.2.x covers."""
         v = self.version
         if self.parts == 1:
@@ -83,7 +83,7 @@ class Constraint:
     def __init__(self, text: str) -> None:
         """Parse the constraint. Raises `ValueError` if it is invalid."""
         self.text = text
-        self._alternatives = [self._all(part) for part in text.split("||")]
+        self._alternatives = [self._parse_group(part) for part in text.split("||")]
 
     def admits(self, version: Version) -> bool:
         return any(
@@ -92,30 +92,30 @@ class Constraint:
             for group in self._alternatives
         )
 
-    def _all(self, text: str) -> list[_Wanted]:
-        found: list[_Wanted] = []
+    def _parse_group(self, text: str) -> list[_Comparison]:
+        found: list[_Comparison] = []
         rest = text.strip()
         if not rest:
             raise ValueError(f"{self.text!r} is not a valid version constraint")
         while rest:
             if m := _RANGE.match(rest):
-                found.append(_wanted(">=", m[1], m[2], m[3], m[4]))
-                found.append(_wanted("<=", m[5], m[6], m[7], m[8]))
+                found.append(_comparison(">=", m[1], m[2], m[3], m[4]))
+                found.append(_comparison("<=", m[5], m[6], m[7], m[8]))
             elif m := _ONE.match(rest):
-                found.append(_wanted(m[1] or "", m[2], m[3], m[4], m[5]))
+                found.append(_comparison(m[1] or "", m[2], m[3], m[4], m[5]))
             else:
                 raise ValueError(f"{self.text!r} is not a valid version constraint: {rest!r}")
             rest = rest[m.end() :].strip(" ,")
         return found
 
 
-def _wanted(
+def _comparison(
     operator: str, major: str | None, minor: str | None, patch: str | None, pre: str | None
-) -> _Wanted:
+) -> _Comparison:
     numbers: list[int] = []
     for part in (major, minor, patch):
         if part is None or part in "xX*":
             break
         numbers.append(int(part))
     padded = [*numbers, 0, 0, 0][:3]
-    return _Wanted(operator, Version(padded[0], padded[1], padded[2], pre or ""), len(numbers))
+    return _Comparison(operator, Version(padded[0], padded[1], padded[2], pre or ""), len(numbers))

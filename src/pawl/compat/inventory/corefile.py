@@ -73,7 +73,7 @@ class Change(msgspec.Struct, frozen=True, kw_only=True):
     since: str
     replaced_by: str = ""
 
-    def sentence(self) -> str:
+    def describe(self) -> str:
         what = f"option {self.use.option} of plugin " if self.use.option else "plugin "
         end = {
             "removed": "CoreDNS does not start with it",
@@ -163,14 +163,15 @@ def uncovered(text: str, table: Table | None = None) -> tuple[str, ...]:
     return tuple(dict.fromkeys(u.plugin for u in uses(text) if u.plugin not in known))
 
 
-def _row(table: Table, use: Use, at: Version) -> Row | None:
-    """Return the latest migration row that applies to a setting in CoreDNS version `at`.
+def _row(table: Table, use: Use, coredns_version: Version) -> Row | None:
+    """Return the latest migration row that applies to a setting in CoreDNS version
+    `coredns_version`.
 
     A removal remains in effect until a later row overrides it.
     """
     best: Row | None = None
     for row in table.rows:
-        if row.plugin != use.plugin or Version.parse(row.since) > at:
+        if row.plugin != use.plugin or Version.parse(row.since) > coredns_version:
             continue
         if row.option != use.option and not (
             row.pattern and use.option and re.fullmatch(row.option, use.option)
@@ -178,6 +179,6 @@ def _row(table: Table, use: Use, at: Version) -> Row | None:
             continue
         if best is None or Version.parse(row.since) > Version.parse(best.since):
             best = row
-    if best and Version.parse(best.last) < at and best.status != "removed":
+    if best and Version.parse(best.last) < coredns_version and best.status != "removed":
         return None
     return best

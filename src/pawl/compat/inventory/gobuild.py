@@ -21,18 +21,18 @@ from dataclasses import dataclass, field
 from pawl.model.facts.cluster import Fact
 
 MAGIC = b"\xff Go buildinf:"
-MOST_SECTIONS = 512
-MOST_SEGMENTS = 64
-ENTRY = 64
+MAX_SECTIONS = 512
+MAX_SEGMENTS = 64
+MAX_HEADER_BYTES = 64
 """The size of a 64-bit ELF section header in bytes. A segment header has 56 bytes."""
-MOST_TEXT = 1 << 20
-SCAN = 64 << 10
+MAX_READ_BYTES = 1 << 20
+SCAN_BYTES = 64 << 10
 _INLINE, _BIG = 2, 1
 _LOAD, _WRITABLE = 1, 2
 
 Range = tuple[int, int]
 """The (offset, length) to read next. The caller may return fewer bytes at the end of the file."""
-Reading = Generator[Range, bytes, "BuildInfo"]
+BuildInfoParser = Generator[Range, bytes, "BuildInfo"]
 
 
 class NotGo(Exception):
@@ -82,18 +82,18 @@ def client_go_minor(version: str) -> str:
     return ""
 
 
-def read() -> Reading:
+def read() -> BuildInfoParser:
     """Return a generator that parses the Go build information of one file.
 
     The caller reads each yielded byte range and sends the bytes back. The ranges come from a pod's
-    binary, which is untrusted, so impossible offsets and reads larger than `MOST_TEXT` are
+    binary, which is untrusted, so impossible offsets and reads larger than `MAX_READ_BYTES` are
     rejected.
     """
     steps = _read()
     byte_range = next(steps)
     while True:
         offset, length = byte_range
-        if offset + length >= 1 << 62 or length > MOST_TEXT:
+        if offset + length >= 1 << 62 or length > MAX_READ_BYTES:
             raise NotGo("its ELF headers contain an invalid offset or size")
         data = yield byte_range
         try:
@@ -103,12 +103,12 @@ def read() -> Reading:
             return info
 
 
-def _read() -> Reading:
+def _read() -> BuildInfoParser:
     head = yield (0, 64)
     if head[:4] != b"\x7fELF":
         raise NotGo("it is not an ELF executable")
     elf = _Elf(head)
-    place = yield from _place(elf)
+    place = yield from _find_build_info(elf)
     if place is None:
         raise NotGo("it has no Go build information (not written in Go, or older than Go 1.13)")
     start = yield (place, 32)
@@ -117,7 +117,7 @@ def _read() -> Reading:
     if start[15] & _INLINE:
         go, body = yield from _inline(place + 32)
     else:
-        go, body = yield from _pointed(elf, start)
+        go, body = yield from _read_by_pointers(elf, start)
     return parse(go, body)
 
 
@@ -138,7 +138,10 @@ class _Elf:
         (self.segment_size, self.segments, self.section_size, self.sections, self.names) = (
             self.unpack("HHHHH", names)
         )
-        if self.segments > MOST_SEGMENTS or max(self.segment_size, self.section_size) > ENTRY:
+        if (
+            self.segments > MAX_SEGMENTS
+            or max(self.segment_size, self.section_size) > MAX_HEADER_BYTES
+        ):
             raise NotGo("its ELF header tables exceed the size limit")
 
     def unpack(self, form: str, data: bytes) -> tuple[int, ...]:
@@ -161,9 +164,9 @@ class _Elf:
         return found
 
 
-def _place(elf: _Elf) -> Generator[Range, bytes, int | None]:
+def _find_build_info(elf: _Elf) -> Generator[Range, bytes, int | None]:
     """Return the file offset of the build information, from its section or by scanning the data."""
-    if 0 < elf.sections <= MOST_SECTIONS:
+    if 0 < elf.sections <= MAX_SECTIONS:
         table = yield (elf.sections_at, elf.sections * elf.section_size)
         entries = []
         for i in range(elf.sections):
@@ -175,14 +178,14 @@ def _place(elf: _Elf) -> Generator[Range, bytes, int | None]:
             entries.append((name, offset, size))
         if elf.names < len(entries):
             _, offset, size = entries[elf.names]
-            names = yield (offset, min(size, MOST_TEXT))
+            names = yield (offset, min(size, MAX_READ_BYTES))
             for name, offset, size in entries:
                 if names[name : name + 14] == b".go.buildinfo\x00" and size >= 16:
                     return offset
     table = yield (elf.segments_at, elf.segments * elf.segment_size)
     for flags, offset, _, size in elf.loads(table):
         if flags & _WRITABLE:
-            data = yield (offset, min(size, SCAN))
+            data = yield (offset, min(size, SCAN_BYTES))
             at = data.find(MAGIC)
             while at >= 0:
                 if at % 16 == 0:
@@ -207,7 +210,7 @@ def _text(data: bytes, at: int) -> Generator[Range, bytes, tuple[bytes, int]]:
         shift, used = shift + 7, used + 1
         if not byte & 0x80:
             break
-    if length > MOST_TEXT:
+    if length > MAX_READ_BYTES:
         raise NotGo(f"its build information has an invalid length of {length} bytes")
     content = data[used : used + length]
     if len(content) < length:
@@ -215,7 +218,7 @@ def _text(data: bytes, at: int) -> Generator[Range, bytes, tuple[bytes, int]]:
     return content, used + length
 
 
-def _pointed(elf: _Elf, start: bytes) -> Generator[Range, bytes, tuple[str, bytes]]:
+def _read_by_pointers(elf: _Elf, start: bytes) -> Generator[Range, bytes, tuple[str, bytes]]:
     """Read the format before Go 1.18: two virtual addresses of (pointer, length) string headers."""
     width = start[14]
     if width not in (4, 8):
@@ -231,7 +234,7 @@ def _pointed(elf: _Elf, start: bytes) -> Generator[Range, bytes, tuple[str, byte
         if len(pair) < 2 * width:
             raise NotGo("its build information points beyond the file")
         where, length = struct.unpack(order + form[1] * 2, pair)
-        text = yield (_offset(loads, where), min(length, MOST_TEXT)) if length else (0, 0)
+        text = yield (_offset(loads, where), min(length, MAX_READ_BYTES)) if length else (0, 0)
         found.append(text)
     return found[0].decode("utf-8", "replace"), found[1]
 

@@ -23,7 +23,7 @@ class Image(msgspec.Struct, frozen=True, kw_only=True):
     repository: str
     version: str = ""
 
-    def is_of(self, ending: str) -> bool:
+    def has_suffix(self, ending: str) -> bool:
         """Return whether the repository ends with these path segments, which mirrors preserve."""
         return self.repository == ending or self.repository.endswith(f"/{ending}")
 

@@ -7,19 +7,19 @@ from collections.abc import Sequence
 from pawl.compat.inventory import assemble, compat, judge, rbac
 from pawl.compat.inventory.facts import InventoryFacts
 from pawl.compat.inventory.report import Inventory
-from pawl.compat.knowledge.queries import demand_known
-from pawl.compat.knowledge.store import Knowledge
+from pawl.compat.knowledge.queries import require_known_minor
+from pawl.compat.knowledge.store import ReleaseData
 from pawl.compat.ownership import Ownership
 from pawl.model.errors import ConfigError
 from pawl.model.findings import Finding
 from pawl.model.version import Minor
 
 
-def take(
+def build_inventory(
     facts: InventoryFacts,
     *,
     to: str,
-    knowledge: Knowledge,
+    knowledge: ReleaseData,
     ownership: Ownership | None = None,
     addons: Sequence[compat.Addon] | None = None,
     start: str = "",
@@ -34,7 +34,7 @@ def take(
         ConfigError: The target is not in the release data or is older than the cluster.
     """
     addons = compat.shipped() if addons is None else addons
-    hops = path(start or facts.server, demand_known(knowledge, to))
+    hops = path(start or facts.server, require_known_minor(knowledge, to))
     found = assemble.clients(facts, ownership or Ownership(), addons, hops)
     notes = [*rbac.resolve(facts).dangling]
     if not facts.calls_read:
@@ -48,7 +48,7 @@ def take(
         path=hops,
         as_of=max((d for d in days if d), default=""),
         clients=found,
-        outside=assemble.outside(facts),
+        outside=assemble.external_callers(facts),
         orphans=assemble.orphans(facts),
         findings=judge.findings(facts, found, addons, knowledge, hops),
         questions=judge.questions(found),
@@ -57,12 +57,12 @@ def take(
     )
 
 
-def next_minor(facts: InventoryFacts, tables: Knowledge) -> str:
+def next_minor(facts: InventoryFacts, tables: ReleaseData) -> str:
     """Return the minor version after the oldest API server's, or else the newest known one."""
     if not facts.server:
         return tables.newest
     following = str(Minor.parse(facts.server) + 1)
-    return following if tables.known(following) else tables.newest
+    return following if tables.covers(following) else tables.newest
 
 
 def plan_findings(found: Inventory) -> tuple[Finding, ...]:
@@ -71,7 +71,7 @@ def plan_findings(found: Inventory) -> tuple[Finding, ...]:
     Findings about clients of removed APIs are excluded. The inventory only has hints about those,
     whereas the scan reports them with a confidence grade (PAWL-S001, S004).
     """
-    return tuple(f for f in found.findings if f.code in judge.OF_ADDONS)
+    return tuple(f for f in found.findings if f.code in judge.ADDON_CODES)
 
 
 def path(server: str, target: str) -> tuple[str, ...]:

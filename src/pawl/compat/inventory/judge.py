@@ -14,10 +14,10 @@ from pawl.compat.inventory import compat, corefile, rbac
 from pawl.compat.inventory.constraint import Constraint
 from pawl.compat.inventory.facts import InventoryFacts
 from pawl.compat.inventory.report import Client
-from pawl.compat.knowledge.rows import key
-from pawl.compat.knowledge.store import Knowledge
+from pawl.compat.knowledge.rows import minor_sort_key
+from pawl.compat.knowledge.store import ReleaseData
 from pawl.model.findings import Finding, Severity
-from pawl.model.plural import some
+from pawl.model.plural import abbreviate
 from pawl.model.version import Version
 
 CODES = {
@@ -32,9 +32,9 @@ CODES = {
     "PAWL-A009": "a client uses an old version of client-go",
     "PAWL-A010": "an unidentified client called a deprecated API",
 }
-OF_ADDONS = tuple(code for code in CODES if code <= "PAWL-A006")
+ADDON_CODES = tuple(code for code in CODES if code <= "PAWL-A006")
 """The finding codes for add-ons and Helm charts. The remaining codes are about API clients."""
-OLD_CLIENT = 4
+MAX_CLIENT_GO_LAG = 4
 """A client is reported if its client-go is more than this many minor versions behind.
 
 client-go publishes no tested combinations, but an API is served for at least three minor versions
@@ -45,28 +45,28 @@ may depend on a removed API. The finding is only informational.
 
 def findings(
     facts: InventoryFacts,
-    found: Sequence[Client],
+    api_clients: Sequence[Client],
     addons: Sequence[compat.Addon],
-    knowledge: Knowledge,
+    knowledge: ReleaseData,
     path: Sequence[str],
 ) -> tuple[Finding, ...]:
     """Return all inventory findings for the upgrade `path`, sorted by severity."""
     all_findings = [
-        *_addons(found, addons),
+        *_addons(api_clients, addons),
         *_charts(facts, path),
-        *_corefiles(facts, found),
-        *_calls(found, path),
-        *_roles(facts, found, knowledge, path),
-        *_libraries(found, path),
-        *_requested(facts, found, path),
+        *_corefiles(facts, api_clients),
+        *_calls(api_clients, path),
+        *_roles(facts, api_clients, knowledge, path),
+        *_libraries(api_clients, path),
+        *_requested(facts, api_clients, path),
     ]
     return tuple(sorted(set(all_findings), key=lambda f: (f.severity.rank, f)))
 
 
-def questions(found: Sequence[Client]) -> tuple[str, ...]:
+def questions(api_clients: Sequence[Client]) -> tuple[str, ...]:
     """Return questions for workload owners about unknown compatibility and missing ownership."""
     open_questions = []
-    for client in found:
+    for client in api_clients:
         unknown = [h.minor for h in client.hops if h.verdict == "unknown"]
         owner = client.owner or "unknown owner"
         product = client.addon or client.ref
@@ -81,9 +81,9 @@ def questions(found: Sequence[Client]) -> tuple[str, ...]:
     return tuple(dict.fromkeys(open_questions))
 
 
-def _addons(found: Sequence[Client], addons: Sequence[compat.Addon]) -> Iterator[Finding]:
+def _addons(api_clients: Sequence[Client], addons: Sequence[compat.Addon]) -> Iterator[Finding]:
     by_name = {a.name: a for a in addons}
-    for client in found:
+    for client in api_clients:
         addon = by_name.get(client.addon)
         if addon is None:
             continue
@@ -96,12 +96,12 @@ def _addons(found: Sequence[Client], addons: Sequence[compat.Addon]) -> Iterator
                 f"{addon.retired.note} ({addon.retired.source}).",
                 remedy="Plan its replacement before the upgrade.",
             )
-        for hops in _alike(client.hops):
-            if finding := _hop(client, hops[0], hops[-1].minor):
+        for hops in _group_hops(client.hops):
+            if finding := _hop_finding(client, hops[0], hops[-1].minor):
                 yield finding
 
 
-def _alike(hops: Sequence[compat.Hop]) -> Iterator[list[compat.Hop]]:
+def _group_hops(hops: Sequence[compat.Hop]) -> Iterator[list[compat.Hop]]:
     """Group consecutive hops whose verdict is unknown for the same reason; yield others singly."""
 
     def same(numbered: tuple[int, compat.Hop]) -> tuple[object, ...]:
@@ -113,7 +113,7 @@ def _alike(hops: Sequence[compat.Hop]) -> Iterator[list[compat.Hop]]:
         yield [hop for _, hop in group]
 
 
-def _hop(client: Client, hop: compat.Hop, until: str) -> Finding | None:
+def _hop_finding(client: Client, hop: compat.Hop, until: str) -> Finding | None:
     """Return the finding for a group of hops from `hop` to the minor version `until`, if any."""
     source = f" ({hop.source}, {hop.as_of})" if hop.source else ""
     match hop.verdict:
@@ -186,8 +186,8 @@ def _charts(facts: InventoryFacts, path: Sequence[str]) -> Iterator[Finding]:
             break
 
 
-def _corefiles(facts: InventoryFacts, found: Sequence[Client]) -> Iterator[Finding]:
-    versions = [c.version for c in found if c.addon == "CoreDNS" and c.version]
+def _corefiles(facts: InventoryFacts, api_clients: Sequence[Client]) -> Iterator[Finding]:
+    versions = [c.version for c in api_clients if c.addon == "CoreDNS" and c.version]
     for config_map in facts.corefiles:
         subject = f"ConfigMap {config_map.namespace}/{config_map.name}"
         try:
@@ -212,7 +212,7 @@ def _corefiles(facts: InventoryFacts, found: Sequence[Client]) -> Iterator[Findi
                 code="PAWL-A006",
                 severity=Severity.WARNING if warns else Severity.INFO,
                 subject=subject,
-                message=f"{change.sentence()}.",
+                message=f"{change.describe()}.",
                 remedy=f"Remove the setting before you upgrade CoreDNS to {change.since} or later.",
             )
         if unknown:
@@ -224,14 +224,14 @@ def _corefiles(facts: InventoryFacts, found: Sequence[Client]) -> Iterator[Findi
             )  # fmt: skip
 
 
-def _calls(found: Sequence[Client], path: Sequence[str]) -> Iterator[Finding]:
+def _calls(api_clients: Sequence[Client], path: Sequence[str]) -> Iterator[Finding]:
     """Report calls to deprecated APIs, once per service account.
 
     An audit record identifies only the service account. If several workloads share one, such as
     "default", the caller is unknown.
     """
     sharing: dict[tuple[str, str], list[Client]] = defaultdict(list)
-    for client in found:
+    for client in api_clients:
         sharing[client.namespace, client.service_account].append(client)
     for (namespace, name), clients in sharing.items():
         is_single = len(clients) == 1
@@ -239,11 +239,11 @@ def _calls(found: Sequence[Client], path: Sequence[str]) -> Iterator[Finding]:
         shared_by = (
             ""
             if is_single
-            else f"; the service account is used by {some([c.ref for c in clients])}"
+            else f"; the service account is used by {abbreviate([c.ref for c in clients])}"
         )
         for caller in clients[0].callers:
             for api, removed in caller.deprecated:
-                gone = bool(removed) and key(removed) <= key(path[-1])
+                gone = bool(removed) and minor_sort_key(removed) <= minor_sort_key(path[-1])
                 status = f"which {removed} no longer serves" if removed else "which is deprecated"
                 yield Finding(
                     code="PAWL-A007",
@@ -257,24 +257,27 @@ def _calls(found: Sequence[Client], path: Sequence[str]) -> Iterator[Finding]:
 
 
 def _roles(
-    facts: InventoryFacts, found: Sequence[Client], knowledge: Knowledge, path: Sequence[str]
+    facts: InventoryFacts,
+    api_clients: Sequence[Client],
+    knowledge: ReleaseData,
+    path: Sequence[str],
 ) -> Iterator[Finding]:
     """Report RBAC rules for resources that the target no longer serves in that API group.
 
     Obsolete rules often remain after a client has migrated, so this finding is only informational.
     """
-    target_key = key(path[-1])
+    target_key = minor_sort_key(path[-1])
     is_served: dict[tuple[str, str], bool] = {}
     for row in knowledge.apis:
         if row.what != "object" or not row.resource:
             continue
-        served = not row.removed or key(row.removed) > target_key
+        served = not row.removed or minor_sort_key(row.removed) > target_key
         where = (row.group, row.resource)
         is_served[where] = is_served.get(where, False) or served
     access = rbac.resolve(facts)
-    for client in found:
+    for client in api_clients:
         removed_resources = set()
-        for grant in access.of.get((client.namespace, client.service_account), ()):
+        for grant in access.by_account.get((client.namespace, client.service_account), ()):
             for group in grant.rule.groups:
                 for resource in grant.rule.resources:
                     if is_served.get((group, resource.partition("/")[0])) is False:
@@ -290,13 +293,13 @@ def _roles(
             )
 
 
-def _libraries(found: Sequence[Client], path: Sequence[str]) -> Iterator[Finding]:
-    target = key(path[-1])
-    for client in found:
+def _libraries(api_clients: Sequence[Client], path: Sequence[str]) -> Iterator[Finding]:
+    target = minor_sort_key(path[-1])
+    for client in api_clients:
         if not client.client_minor:
             continue
-        behind = target[1] - key(client.client_minor)[1]
-        if behind > OLD_CLIENT:
+        behind = target[1] - minor_sort_key(client.client_minor)[1]
+        if behind > MAX_CLIENT_GO_LAG:
             yield Finding(
                 code="PAWL-A009",
                 severity=Severity.INFO,
@@ -309,13 +312,13 @@ def _libraries(found: Sequence[Client], path: Sequence[str]) -> Iterator[Finding
 
 
 def _requested(
-    facts: InventoryFacts, found: Sequence[Client], path: Sequence[str]
+    facts: InventoryFacts, api_clients: Sequence[Client], path: Sequence[str]
 ) -> Iterator[Finding]:
     """Report deprecated APIs that were called by a client that no audit record identifies.
 
     The finding lists the workloads whose RBAC permissions allow the call.
     """
-    attributed = {api for c in found for caller in c.callers for api, _ in caller.deprecated}
+    attributed = {api for c in api_clients for caller in c.callers for api, _ in caller.deprecated}
     access = rbac.resolve(facts)
     for api, removed in sorted(set(facts.requested)):
         if api in attributed:
@@ -324,13 +327,13 @@ def _requested(
         resource = rest.rpartition("/")[2]
         permitted = [
             c.ref
-            for c in found
+            for c in api_clients
             if any(
                 ({group, "*"} & set(g.rule.groups)) and ({resource, "*"} & set(g.rule.resources))
-                for g in access.of.get((c.namespace, c.service_account), ())
+                for g in access.by_account.get((c.namespace, c.service_account), ())
             )
         ]
-        gone = bool(removed) and key(removed) <= key(path[-1])
+        gone = bool(removed) and minor_sort_key(removed) <= minor_sort_key(path[-1])
         status = f"which {removed} no longer serves" if removed else "which is deprecated"
         candidates = (
             f" Workloads with permission to call it: {', '.join(permitted[:6])}."

@@ -28,30 +28,30 @@ Account = tuple[str, str]
 
 
 class Grant(msgspec.Struct, frozen=True, kw_only=True):
-    """An RBAC rule granted in `namespace` ("" for cluster-wide) by the binding `through`."""
+    """An RBAC rule granted in `namespace` ("" for cluster-wide) by the binding `binding`."""
 
     namespace: str
     rule: Rule
-    through: str
+    binding: str
 
 
 class Access(msgspec.Struct, frozen=True, kw_only=True):
     """The RBAC permissions of all service accounts in a cluster.
 
     Attributes:
-        of: The permissions granted to each individual service account.
+        by_account: The permissions granted to each individual service account.
         everyone: The permissions granted to all service accounts, excluding the defaults.
         per_namespace: The permissions granted to all service accounts in a namespace.
         dangling: Bindings to roles that do not exist. They take effect if the role is created.
     """
 
-    of: dict[Account, tuple[Grant, ...]]
+    by_account: dict[Account, tuple[Grant, ...]]
     everyone: tuple[Grant, ...]
     per_namespace: dict[str, tuple[Grant, ...]]
     dangling: tuple[str, ...]
 
     def grants(self, account: Account) -> tuple[Grant, ...]:
-        own = self.of.get(account, ())
+        own = self.by_account.get(account, ())
         return (*own, *self.per_namespace.get(account[0], ()), *self.everyone)
 
 
@@ -86,15 +86,15 @@ def resolve(facts: InventoryFacts) -> Access:
                     namespace = subject.name.removeprefix(f"{EVERYONE}:")
                     per_namespace[namespace] += _grants(binding, rules, binding_ref)
     return Access(
-        of={account: tuple(grants) for account, grants in by_account.items()},
+        by_account={account: tuple(grants) for account, grants in by_account.items()},
         everyone=tuple(everyone),
         per_namespace={namespace: tuple(grants) for namespace, grants in per_namespace.items()},
         dangling=tuple(sorted(dangling)),
     )
 
 
-def _grants(binding: Binding, rules: Iterable[Rule], through: str) -> list[Grant]:
-    return [Grant(namespace=binding.namespace, rule=rule, through=through) for rule in rules]
+def _grants(binding: Binding, rules: Iterable[Rule], binding_ref: str) -> list[Grant]:
+    return [Grant(namespace=binding.namespace, rule=rule, binding=binding_ref) for rule in rules]
 
 
 def _ref(binding: Binding) -> str:
@@ -117,22 +117,22 @@ def _rules(binding: Binding, roles: dict[tuple[str, str], Role]) -> tuple[Rule, 
     return tuple(rules)
 
 
-def words(grants: Iterable[Grant]) -> str:
+def summarize_grants(grants: Iterable[Grant]) -> str:
     """Summarize RBAC permissions, as in "get, list pods; all secrets in web (+3 more)"."""
     unique = list(dict.fromkeys(grants))
-    if any(_all(g.rule) and not g.namespace for g in unique):
+    if any(_allows_everything(g.rule) and not g.namespace for g in unique):
         return "everything (cluster-admin)"
-    descriptions = dict.fromkeys(_words(g) for g in unique)
+    descriptions = dict.fromkeys(_describe_grant(g) for g in unique)
     shown = list(descriptions)[:4]
     more = len(descriptions) - len(shown)
     return "; ".join(shown) + (f" (+{more} more)" if more else "")
 
 
-def _all(rule: Rule) -> bool:
+def _allows_everything(rule: Rule) -> bool:
     return "*" in rule.verbs and "*" in rule.groups and "*" in rule.resources
 
 
-def _words(grant: Grant) -> str:
+def _describe_grant(grant: Grant) -> str:
     rule = grant.rule
     verbs = "all" if "*" in rule.verbs else ", ".join(rule.verbs)
     if rule.urls:

@@ -84,7 +84,7 @@ class Inventory(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def exit_code(self) -> int:
         """The exit code, by precedence: 2 blockers, 3 unreadable sources, 1 warnings, 0 clean."""
-        found = {f.counts for f in self.findings}
+        found = {f.effective_severity for f in self.findings}
         if Severity.BLOCKER in found:
             return 2
         if self.unread:

@@ -19,7 +19,7 @@ SHA256 = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{64}$")]
 Archive = Annotated[str, msgspec.Meta(pattern="^(sha256:[0-9a-f]{64}|sha512:[0-9a-f]{128}|)$")]
 
 
-class Sums(Row, frozen=True, kw_only=True):
+class ReleaseChecksums(Row, frozen=True, kw_only=True):
     """The checksums of one release for one platform, such as "linux-amd64".
 
     Attributes:
@@ -35,18 +35,24 @@ class Sums(Row, frozen=True, kw_only=True):
 
 
 @functools.cache
-def _all() -> dict[tuple[str, str, str], Sums]:
-    rows = table("sums", Sums)
+def _checksums_by_release() -> dict[tuple[str, str, str], ReleaseChecksums]:
+    rows = table("sums", ReleaseChecksums)
     if bundle.installed():  # a bundle can add checksums, but cannot override built-in ones
-        rows += msgspec.json.decode(bundle.BUILT_IN["sums"].read_bytes(), type=tuple[Sums, ...])
+        rows += msgspec.json.decode(
+            bundle.BUILT_IN["sums"].read_bytes(), type=tuple[ReleaseChecksums, ...]
+        )
     return {(row.project, row.version, row.platform): row for row in rows}
 
 
-def published(project: str, version: str, platform: str) -> Sums | None:
+def published_checksums(project: str, version: str, platform: str) -> ReleaseChecksums | None:
     """Return the checksums of a release ("kubernetes", "1.37.0", "linux-amd64"), or None."""
-    return _all().get((project, version, platform))
+    return _checksums_by_release().get((project, version, platform))
 
 
 def published_releases(project: str, platform: str) -> set[Version]:
     """Return the releases of a project that have checksums for the platform."""
-    return {Version.parse(v) for name, v, built in _all() if (name, built) == (project, platform)}
+    return {
+        Version.parse(v)
+        for name, v, built in _checksums_by_release()
+        if (name, built) == (project, platform)
+    }

@@ -12,7 +12,14 @@ from collections.abc import Iterator
 
 import msgspec
 
-from pawl.compat.knowledge.rows import Api, Demand, FieldChange, Flag, Gate, Release
+from pawl.compat.knowledge.rows import (
+    Api,
+    FeatureGate,
+    FieldChange,
+    Flag,
+    Release,
+    VersionRequirement,
+)
 from pawl.compat.knowledge.table import KEYS, table
 from pawl.model.dates import is_iso_date
 from pawl.model.errors import ConfigError
@@ -26,15 +33,15 @@ class Corrections(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     """
 
     apis: tuple[Api, ...] = ()
-    gates: tuple[Gate, ...] = ()
+    gates: tuple[FeatureGate, ...] = ()
     flags: tuple[Flag, ...] = ()
     fields: tuple[FieldChange, ...] = ()
     releases: tuple[Release, ...] = ()
-    demands: tuple[Demand, ...] = ()
+    demands: tuple[VersionRequirement, ...] = ()
     drop: tuple[str, ...] = ()
 
 
-def corrections(data: object, where: str) -> Corrections:
+def decode_corrections(data: object, where: str) -> Corrections:
     """Decode and validate a corrections file that was parsed from YAML or JSON.
 
     Raises:
@@ -44,40 +51,57 @@ def corrections(data: object, where: str) -> Corrections:
         decoded = msgspec.convert(data if data is not None else {}, type=Corrections)
     except msgspec.ValidationError as error:
         raise ConfigError(where, [f"{error}; see docs/knowledge.md, Corrections"]) from error
-    problems = [*_mistakes(msgspec.to_builtins(decoded), "$"), *_twice(decoded), *_no_rows(decoded)]
+    problems = [
+        *_invalid_fields(msgspec.to_builtins(decoded), "$"),
+        *_duplicate_rows(decoded),
+        *_unmatched_drops(decoded),
+    ]
     if problems:
         raise ConfigError(where, problems)
     return decoded
 
 
-_MINORS = frozenset({"minor", "introduced", "served_from", "deprecated", "removed", "announced",
-                     "unreadable", "locked", "added", "from", "until"})  # fmt: skip
-_DAYS = frozenset({"released", "maintenance", "end_of_life", "latest_released"})
+_MINOR_FIELDS = frozenset(
+    {
+        "minor",
+        "introduced",
+        "served_from",
+        "deprecated",
+        "removed",
+        "announced",
+        "unreadable",
+        "locked",
+        "added",
+        "from",
+        "until",
+    }
+)
+_DATE_FIELDS = frozenset({"released", "maintenance", "end_of_life", "latest_released"})
 
 
-def _mistakes(value: object, at: str) -> Iterator[str]:
+def _invalid_fields(value: object, path: str) -> Iterator[str]:
     """Yield an error message for each invalid field, searching nested values recursively."""
     if isinstance(value, dict):
         for name, inner in value.items():
-            if error := _mistake(name, inner):
-                yield f"{at}.{name}: {error}"
+            if error := _field_error(name, inner):
+                yield f"{path}.{name}: {error}"
             else:
-                yield from _mistakes(inner, f"{at}.{name}")
+                yield from _invalid_fields(inner, f"{path}.{name}")
     elif isinstance(value, list | tuple):
         for index, inner in enumerate(value):
-            yield from _mistakes(inner, f"{at}[{index}]")
+            yield from _invalid_fields(inner, f"{path}[{index}]")
 
 
-def _mistake(name: str, value: object) -> str:
+def _field_error(name: str, value: object) -> str:
     """Return an error message if the field's value is invalid, otherwise ""."""
     match value:
         case str() if name == "source":
             return "" if value.strip() else "must not be empty; name the source of this row"
         case str() if not value:
             return ""
-        case str() if name in _MINORS and not re.fullmatch(r"\d+\.\d+", value):
+        case str() if name in _MINOR_FIELDS and not re.fullmatch(r"\d+\.\d+", value):
             return f"{value!r} is not a minor version, such as '1.37'"
-        case str() if name in _DAYS and not is_iso_date(value):
+        case str() if name in _DATE_FIELDS and not is_iso_date(value):
             return f"{value!r} is not a date, such as '2027-01-31'"
         case str() if name == "latest" and not re.fullmatch(r"\d+\.\d+\.\d+", value):
             return f"{value!r} is not a release version, such as '1.37.2'"
@@ -91,16 +115,16 @@ def _mistake(name: str, value: object) -> str:
     return ""
 
 
-def _twice(found: Corrections) -> Iterator[str]:
+def _duplicate_rows(decoded: Corrections) -> Iterator[str]:
     for name, (_, key) in KEYS.items():
-        for row, count in Counter(key(row) for row in getattr(found, name)).items():
+        for row, count in Counter(key(row) for row in getattr(decoded, name)).items():
             if count > 1:
                 yield f"{name} {row}: is defined {count} times"
 
 
-def _no_rows(found: Corrections) -> Iterator[str]:
+def _unmatched_drops(decoded: Corrections) -> Iterator[str]:
     """Yield an error message for each `drop` entry that matches no row."""
-    for entry in found.drop:
+    for entry in decoded.drop:
         name, _, row_key = entry.partition(" ")
         if name not in KEYS:
             yield f"drop {entry!r}: unknown table {name!r}; expected one of {', '.join(KEYS)}"

@@ -36,7 +36,7 @@ class BadRange(_Rule, frozen=True, kw_only=True):
     as_source: str = ""
 
 
-class Dropped(_Rule, frozen=True, kw_only=True):
+class RemovedEtcdFlag(_Rule, frozen=True, kw_only=True):
     """A flag that etcd rejects starting with minor version `since`.
 
     If `prefix` is set, the rule covers all flags that start with `name`. `known` is the first minor
@@ -64,7 +64,7 @@ class EtcdRules(msgspec.Struct, frozen=True, kw_only=True):
 
     floors: tuple[Floor, ...]
     bad: tuple[BadRange, ...]
-    dropped: tuple[Dropped, ...]
+    dropped: tuple[RemovedEtcdFlag, ...]
     downgrades: tuple[Downgrade, ...]
 
 

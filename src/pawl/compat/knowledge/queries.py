@@ -12,8 +12,8 @@ from collections.abc import Iterable
 import msgspec
 from msgspec.structs import replace
 
-from pawl.compat.knowledge.rows import Api, Candidate, Flag, key
-from pawl.compat.knowledge.store import Knowledge
+from pawl.compat.knowledge.rows import Api, Flag, ReplacementApi, minor_sort_key
+from pawl.compat.knowledge.store import ReleaseData
 from pawl.model.errors import ConfigError
 
 
@@ -33,7 +33,7 @@ class Removal(msgspec.Struct, frozen=True, kw_only=True):
     source: str
 
 
-class Unreadable(msgspec.Struct, frozen=True, kw_only=True):
+class UnreadableStorageVersion(msgspec.Struct, frozen=True, kw_only=True):
     """An etcd storage version that API servers cannot read, starting with minor `unreadable`.
 
     `pawl knowledge stored` lists these rows.
@@ -64,7 +64,7 @@ _MINOR = re.compile(r"v?(\d+)\.(\d+)(?:\.\d+(?:[-+].*)?)?", re.ASCII)
 """Matches a minor version or a release, including vendor builds such as "v1.36.2+k3s1"."""
 
 
-def demand_known(knowledge: Knowledge, minor: str) -> str:
+def require_known_minor(knowledge: ReleaseData, minor: str) -> str:
     """Normalize a version such as "v1.37" or "1.37.2-rc.1" to its minor version, "1.37".
 
     Raises:
@@ -76,7 +76,7 @@ def demand_known(knowledge: Knowledge, minor: str) -> str:
             "target", [f"{minor!r} is not a Kubernetes minor version, such as {knowledge.newest}"]
         )
     normalized = f"{int(match[1])}.{int(match[2])}"
-    if not knowledge.known(normalized):
+    if not knowledge.covers(normalized):
         raise ConfigError(
             "target",
             [
@@ -88,7 +88,7 @@ def demand_known(knowledge: Knowledge, minor: str) -> str:
     return normalized
 
 
-def demand_span(knowledge: Knowledge, since: str, to: str) -> tuple[str, str]:
+def require_known_range(knowledge: ReleaseData, since: str, to: str) -> tuple[str, str]:
     """Validate and normalize a range of minor versions. Either end can be "" for unbounded.
 
     The range excludes `since`, so `since` can be one minor older than the release data.
@@ -97,48 +97,50 @@ def demand_span(knowledge: Knowledge, since: str, to: str) -> tuple[str, str]:
         ConfigError: The release data does not cover a version, or the range is empty.
     """
     if to:
-        to = demand_known(knowledge, to)
-    major, oldest = key(knowledge.oldest)
+        to = require_known_minor(knowledge, to)
+    major, oldest = minor_sort_key(knowledge.oldest)
     before = f"{major}.{oldest - 1}"
     if since.strip().removeprefix("v") != before:
-        since = demand_known(knowledge, since) if since else ""
+        since = require_known_minor(knowledge, since) if since else ""
     else:
         since = before
-    if since and to and key(since) >= key(to):
+    if since and to and minor_sort_key(since) >= minor_sort_key(to):
         raise ConfigError("--from, --to", [f"{to} is not newer than {since}: the range is empty"])
     return since, to
 
 
 def removals(
-    knowledge: Knowledge, since: str = "", to: str = "", *, subresources: bool = False
+    knowledge: ReleaseData, since: str = "", to: str = "", *, subresources: bool = False
 ) -> tuple[Removal, ...]:
     """Return the APIs removed after minor `since`, up to and including minor `to`.
 
     Both ends default to the limits of the release data. Subresource kinds are only included if
     `subresources` is set.
     """
-    floor = key(since) if since else (0, 0)
-    ceiling = key(to or knowledge.newest)
+    floor = minor_sort_key(since) if since else (0, 0)
+    ceiling = minor_sort_key(to or knowledge.newest)
     removed = [
         row
         for row in knowledge.apis
         if row.removed
-        and floor < key(row.removed) <= ceiling
+        and floor < minor_sort_key(row.removed) <= ceiling
         and (subresources or row.what != "subresource")
     ]
-    removed.sort(key=lambda r: (key(r.removed), r.group, r.version, r.kind))
+    removed.sort(key=lambda r: (minor_sort_key(r.removed), r.group, r.version, r.kind))
     return tuple(as_removal(row, to or knowledge.newest) for row in removed)
 
 
-def stored(knowledge: Knowledge, to: str = "") -> tuple[Unreadable, ...]:
+def unreadable_storage_versions(
+    knowledge: ReleaseData, to: str = ""
+) -> tuple[UnreadableStorageVersion, ...]:
     """Return the etcd storage versions that an API server at minor `to` cannot read.
 
     `to` defaults to the newest known minor version.
     """
-    ceiling = key(to or knowledge.newest)
-    apis = [r for r in knowledge.apis if r.unreadable and key(r.unreadable) <= ceiling]
-    apis.sort(key=lambda r: (key(r.unreadable), r.group, r.version, r.kind))
-    rows = msgspec.convert(apis, tuple[Unreadable, ...], from_attributes=True)
+    ceiling = minor_sort_key(to or knowledge.newest)
+    apis = [r for r in knowledge.apis if r.unreadable and minor_sort_key(r.unreadable) <= ceiling]
+    apis.sort(key=lambda r: (minor_sort_key(r.unreadable), r.group, r.version, r.kind))
+    rows = msgspec.convert(apis, tuple[UnreadableStorageVersion, ...], from_attributes=True)
     return tuple(
         replace(r, source=f"absent from the API server's scheme v{r.unreadable}.0") for r in rows
     )
@@ -154,21 +156,21 @@ def as_removal(row: Api, target: str) -> Removal:
     )
 
 
-def replacement(row: Api, target: str) -> Candidate | None:
+def replacement(row: Api, target: str) -> ReplacementApi | None:
     """Return the best replacement API that `target` serves by default, or None if there is none.
 
     A row from a corrections file can set only `replacement`, without any candidates.
     """
-    target_key = key(target)
+    target_key = minor_sort_key(target)
     for candidate in row.candidates:
-        if key(candidate.from_) <= target_key < key(candidate.until):
+        if minor_sort_key(candidate.from_) <= target_key < minor_sort_key(candidate.until):
             return candidate
     if row.replacement and not row.candidates:
-        return Candidate(api=row.replacement, from_="0.0", compatible=row.field_compatible)
+        return ReplacementApi(api=row.replacement, from_="0.0", compatible=row.field_compatible)
     return None
 
 
-def gates_of(flags: Iterable[str]) -> dict[str, bool]:
+def parse_feature_gates(flags: Iterable[str]) -> dict[str, bool]:
     """Parse the feature gate settings from all --feature-gates flags of a component."""
     gates = {}
     for flag in flags:
@@ -187,8 +189,8 @@ def gates_of(flags: Iterable[str]) -> dict[str, bool]:
     return gates
 
 
-def flags_gone(
-    knowledge: Knowledge, component: str, flags: Iterable[str], target: str
+def removed_flags_in_use(
+    knowledge: ReleaseData, component: str, flags: Iterable[str], target: str
 ) -> tuple[Flag, ...]:
     """Return the given flags that the component no longer supports at minor version `target`.
 
@@ -198,12 +200,12 @@ def flags_gone(
     for text in flags:
         name = text.lstrip("-").partition("=")[0].replace("_", "-")
         row = knowledge.by_flag.get((component, name))
-        if row and key(row.removed) <= key(target):
+        if row and minor_sort_key(row.removed) <= minor_sort_key(target):
             removed.append(row)
     return tuple(removed)
 
 
-def newer(tables: Knowledge, group: str, kind: str, target: str) -> str:
+def best_config_version(knowledge: ReleaseData, group: str, kind: str, target: str) -> str:
     """Return the best "group/version Kind" to migrate a component configuration to, or "".
 
     The version must be supported by `target`. Versions that the previous minor also supports are
@@ -211,15 +213,15 @@ def newer(tables: Knowledge, group: str, kind: str, target: str) -> str:
     """
     supported = [
         row
-        for row in tables.configurations
+        for row in knowledge.configurations
         if row.group == group
         and row.kind == kind
-        and key(row.removed) > key(target)
-        and (not row.added or key(row.added) <= key(target))
+        and minor_sort_key(row.removed) > minor_sort_key(target)
+        and (not row.added or minor_sort_key(row.added) <= minor_sort_key(target))
     ]
     supported.sort(
         key=lambda r: (
-            not r.added or key(r.added) < key(target),
+            not r.added or minor_sort_key(r.added) < minor_sort_key(target),
             "alpha" not in r.version,
             "beta" not in r.version,
             r.version,
@@ -228,14 +230,14 @@ def newer(tables: Knowledge, group: str, kind: str, target: str) -> str:
     return f"{group}/{supported[-1].version} {kind}" if supported else ""
 
 
-def coverage(knowledge: Knowledge, target: str) -> Coverage:
+def coverage(knowledge: ReleaseData, target: str) -> Coverage:
     """Summarize the release data for a minor version. Raises ConfigError if it is not covered."""
-    minor = demand_known(knowledge, target)
+    minor = require_known_minor(knowledge, target)
     read = next(dict(s["read"]) for s in knowledge.sources if s["minor"] == minor)
     expected = {name for s in knowledge.sources for name in s["read"]}
-    if key(minor) < (1, 20):
+    if minor_sort_key(minor) < (1, 20):
         expected.discard("k8s.io/controller-manager")  # split off in 1.20
-    if key(minor) < (1, 38):
+    if minor_sort_key(minor) < (1, 38):
         expected.discard("k8s.io/apiextensions-api")  # split off in 1.38
     apis = [r for r in knowledge.apis if r.removed == minor and r.what != "subresource"]
     counts = {

@@ -20,7 +20,7 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     source: str
 
 
-class Candidate(msgspec.Struct, frozen=True, kw_only=True):
+class ReplacementApi(msgspec.Struct, frozen=True, kw_only=True):
     """A replacement for a removed API, served by default from `from_` to just before `until`.
 
     `compatible` is true if both schemas have the same fields. `Conversion` describes any other
@@ -63,7 +63,7 @@ class Api(Row, frozen=True, kw_only=True):
     unreadable: str = ""
     replacement: str = ""
     field_compatible: bool | None = None
-    candidates: tuple[Candidate, ...] = ()
+    candidates: tuple[ReplacementApi, ...] = ()
     behaviour: str = ""
     by_hand: bool = False
 
@@ -148,7 +148,7 @@ class Stage(msgspec.Struct, frozen=True, kw_only=True):
     default: bool
 
 
-class Gate(Row, frozen=True, kw_only=True):
+class FeatureGate(Row, frozen=True, kw_only=True):
     """The lifecycle of a Kubernetes feature gate.
 
     Attributes:
@@ -166,12 +166,12 @@ class Gate(Row, frozen=True, kw_only=True):
         """Return the gate's stage at a minor such as (1, 30), or None if it did not exist yet."""
         current = None
         for stage in self.stages:
-            if key(stage.minor) <= minor_key:
+            if minor_sort_key(stage.minor) <= minor_key:
                 current = stage
         return current
 
 
-class Default(msgspec.Struct, frozen=True, kw_only=True):
+class FlagDefault(msgspec.Struct, frozen=True, kw_only=True):
     """The default value of a flag in command-line syntax, starting with version `minor`."""
 
     minor: str
@@ -192,10 +192,10 @@ class Flag(Row, frozen=True, kw_only=True):
     deprecated: str = ""
     note: str = ""
     removed: str = ""
-    defaults: tuple[Default, ...] = ()
+    defaults: tuple[FlagDefault, ...] = ()
 
 
-class Switch(msgspec.Struct, frozen=True, kw_only=True):
+class PluginDefault(msgspec.Struct, frozen=True, kw_only=True):
     """Whether an admission plugin is enabled by default, starting with version `minor`."""
 
     minor: str
@@ -208,7 +208,7 @@ class Plugin(Row, frozen=True, kw_only=True):
     plugin: str
     added: str = ""
     removed: str = ""
-    default: tuple[Switch, ...] = ()
+    default: tuple[PluginDefault, ...] = ()
 
 
 class Configuration(Row, frozen=True, kw_only=True):
@@ -230,7 +230,7 @@ class InTree(Row, frozen=True, kw_only=True):
     removed: str = ""
 
 
-class Demand(Row, frozen=True, kw_only=True):
+class VersionRequirement(Row, frozen=True, kw_only=True):
     """A Kubernetes minor's requirement for etcd, the kernel, cgroups or the container runtime."""
 
     on: str
@@ -265,7 +265,7 @@ class Disagreement(msgspec.Struct, frozen=True, kw_only=True):
     taken: str
 
 
-def key(minor: str) -> tuple[int, int]:
+def minor_sort_key(minor: str) -> tuple[int, int]:
     """Convert a minor version such as "1.25" to the sortable tuple (1, 25).
 
     An empty string means "never" and sorts after every version.
@@ -276,6 +276,6 @@ def key(minor: str) -> tuple[int, int]:
     return (int(major), int(number.partition(".")[0]))
 
 
-def newest(rows: Iterable[Release]) -> dict[Minor, Version]:
+def latest_patches_by_minor(rows: Iterable[Release]) -> dict[Minor, Version]:
     """Return the latest patch release of each minor version of Kubernetes (1.x) and etcd (3.x)."""
     return {Minor.parse(r.minor): Version.parse(r.latest) for r in rows if r.latest}

@@ -16,19 +16,19 @@ from pawl.compat.knowledge.rows import (
     Api,
     Configuration,
     Conversion,
-    Demand,
     Difference,
     Disagreement,
+    FeatureGate,
     FieldChange,
     Flag,
-    Gate,
     InTree,
     Plugin,
     Release,
-    key,
+    VersionRequirement,
+    minor_sort_key,
 )
 from pawl.compat.knowledge.table import KEYS, table
-from pawl.model.release_notes import Item
+from pawl.model.release_notes import ReleaseNote
 
 T = TypeVar("T")
 MAX_AGE_DAYS = 60
@@ -36,33 +36,33 @@ MAX_AGE_DAYS = 60
 missed about two patch releases."""
 
 
-def _rows(name: str, kind: type[T]) -> functools.cached_property[tuple[T, ...]]:
+def _lazy_table(name: str, kind: type[T]) -> functools.cached_property[tuple[T, ...]]:
     """Return a cached property that decodes a table on first access and applies any corrections."""
 
-    def read(tables: Knowledge) -> tuple[T, ...]:
-        return tables.corrected(name, kind) if name in KEYS else table(name, kind)
+    def read(tables: ReleaseData) -> tuple[T, ...]:
+        return tables.corrected_table(name, kind) if name in KEYS else table(name, kind)
 
     return functools.cached_property(read)
 
 
-class Knowledge:
+class ReleaseData:
     """All release data tables. Each table is decoded on first use, which takes 1–10 ms."""
 
-    def __init__(self, extra: Corrections | None = None) -> None:
-        self._extra = extra or Corrections()
+    def __init__(self, corrections: Corrections | None = None) -> None:
+        self._corrections = corrections or Corrections()
 
-    apis = _rows("apis", Api)
-    gates = _rows("gates", Gate)
-    flags = _rows("flags", Flag)
-    fields = _rows("fields", FieldChange)
-    releases = _rows("releases", Release)
-    demands = _rows("demands", Demand)
-    addons = _rows("addons", AddonApi)
-    plugins = _rows("plugins", Plugin)
-    configurations = _rows("configurations", Configuration)
-    in_tree = _rows("in_tree", InTree)
-    disagreements = _rows("disagreements", Disagreement)
-    notes = _rows("notes", Item)
+    apis = _lazy_table("apis", Api)
+    gates = _lazy_table("gates", FeatureGate)
+    flags = _lazy_table("flags", Flag)
+    fields = _lazy_table("fields", FieldChange)
+    releases = _lazy_table("releases", Release)
+    demands = _lazy_table("demands", VersionRequirement)
+    addons = _lazy_table("addons", AddonApi)
+    plugins = _lazy_table("plugins", Plugin)
+    configurations = _lazy_table("configurations", Configuration)
+    in_tree = _lazy_table("in_tree", InTree)
+    disagreements = _lazy_table("disagreements", Disagreement)
+    notes = _lazy_table("notes", ReleaseNote)
     """Urgent release notes, oldest release first."""
 
     @functools.cached_property
@@ -71,7 +71,7 @@ class Knowledge:
         return {(row.api_version, row.kind): row for row in self.apis}
 
     @functools.cached_property
-    def by_gate(self) -> dict[str, Gate]:
+    def by_gate(self) -> dict[str, FeatureGate]:
         return {row.name: row for row in self.gates}
 
     @functools.cached_property
@@ -91,7 +91,7 @@ class Knowledge:
     @functools.cached_property
     def built_in_groups(self) -> frozenset[str]:
         """The API groups whose kinds are all known, excluding groups from user corrections."""
-        rows = table("apis", Api) if self._extra.apis else self.apis
+        rows = table("apis", Api) if self._corrections.apis else self.apis
         return frozenset(row.group for row in rows)
 
     @functools.cached_property
@@ -123,27 +123,31 @@ class Knowledge:
     def newest(self) -> str:
         return str(self.sources[-1]["minor"])
 
-    def known(self, minor: str) -> bool:
+    def covers(self, minor: str) -> bool:
         """Return whether the release data covers a minor version."""
-        return key(self.oldest) <= key(minor) <= key(self.newest)
+        return minor_sort_key(self.oldest) <= minor_sort_key(minor) <= minor_sort_key(self.newest)
 
     def covered_up_to(self, minor: str) -> str | None:
         """Return the newest known minor that is not newer than `minor`, if there is one."""
-        return min(minor, self.newest, key=key) if key(minor) >= key(self.oldest) else None
+        return (
+            min(minor, self.newest, key=minor_sort_key)
+            if minor_sort_key(minor) >= minor_sort_key(self.oldest)
+            else None
+        )
 
-    def corrected(self, name: str, kind: type[T]) -> tuple[T, ...]:
+    def corrected_table(self, name: str, kind: type[T]) -> tuple[T, ...]:
         """Return a table with the user's corrections applied: rows dropped, replaced or added."""
         _, key_of = KEYS[name]
         rows = {key_of(row): row for row in table(name, kind)}
-        for entry in self._extra.drop:
+        for entry in self._corrections.drop:
             table_name, _, row_key = entry.partition(" ")
             if table_name == name:
                 rows.pop(row_key, None)
-        rows.update((key_of(row), row) for row in getattr(self._extra, name))
+        rows.update((key_of(row), row) for row in getattr(self._corrections, name))
         return tuple(rows.values())
 
 
 @functools.cache
-def shipped() -> Knowledge:
+def default_release_data() -> ReleaseData:
     """Return the built-in or installed release data, without corrections."""
-    return Knowledge()
+    return ReleaseData()

@@ -8,17 +8,25 @@ from typing import Any, TypeVar
 import msgspec
 
 from pawl.compat.knowledge.bundle import table_json
-from pawl.compat.knowledge.rows import Api, Demand, FieldChange, Flag, Gate, Release, Row
+from pawl.compat.knowledge.rows import (
+    Api,
+    FeatureGate,
+    FieldChange,
+    Flag,
+    Release,
+    Row,
+    VersionRequirement,
+)
 
 T = TypeVar("T")
 
 KEYS: dict[str, tuple[type[Row], Callable[[Any], str]]] = {
     "apis": (Api, lambda r: f"{r.group}/{r.version}/{r.kind}"),
-    "gates": (Gate, lambda r: r.name),
+    "gates": (FeatureGate, lambda r: r.name),
     "flags": (Flag, lambda r: f"{r.component}/{r.flag}"),
     "fields": (FieldChange, lambda r: f"{r.definition}.{r.field}@{r.minor}"),
     "releases": (Release, lambda r: f"{r.project}/{r.minor}"),
-    "demands": (Demand, lambda r: f"{r.on}/{r.minor}/{r.demand}"),
+    "demands": (VersionRequirement, lambda r: f"{r.on}/{r.minor}/{r.demand}"),
 }
 """The row type and key function of each table that accepts user corrections. A correction replaces
 the row with the same key."""

@@ -8,30 +8,30 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from pawl.compat.knowledge.store import Knowledge
+from pawl.compat.knowledge.store import ReleaseData
 from pawl.compat.lint.finding import LintFinding
 from pawl.compat.lint.object_info import ObjectInfo
 from pawl.model.findings import Severity
 
 
 class Addons:
-    def __init__(self, knowledge: Knowledge) -> None:
+    def __init__(self, knowledge: ReleaseData) -> None:
         self._rows = {(row.api, kind): row for row in knowledge.addons for kind in row.kinds}
 
     @property
     def gone(self) -> frozenset[str]:
         return frozenset(api for api, _ in self._rows)
 
-    def may(self, api_version: str, kind: str, text: bytes) -> bool:
+    def may_match(self, api_version: str, kind: str, text: bytes) -> bool:
         del text
         return (api_version, kind) in self._rows
 
-    def findings(self, about: ObjectInfo) -> Iterator[LintFinding]:
-        if row := self._rows.get((about.api_version, about.kind)):
-            yield about.finding(
+    def findings(self, info: ObjectInfo) -> Iterator[LintFinding]:
+        if row := self._rows.get((info.api_version, info.kind)):
+            yield info.finding(
                 "addon-api-removed",
                 Severity.WARNING,
-                f"{row.addon} {row.release} and later do not serve {row.api} {about.kind}; use "
+                f"{row.addon} {row.release} and later do not serve {row.api} {info.kind}; use "
                 f"{row.to}, and compare the fields manually",
                 replacement=row.to,
                 change="fields",

@@ -9,11 +9,11 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-from pawl.compat.knowledge.queries import newer
-from pawl.compat.knowledge.rows import Configuration, key
-from pawl.compat.knowledge.store import Knowledge
+from pawl.compat.knowledge.queries import best_config_version
+from pawl.compat.knowledge.rows import Configuration, minor_sort_key
+from pawl.compat.knowledge.store import ReleaseData
 from pawl.compat.lint.finding import LintFinding
-from pawl.compat.lint.node import Node, reach, too_large
+from pawl.compat.lint.node import Node, nodes_at, size_limit_error
 from pawl.compat.lint.object_info import DEFINITION, ObjectInfo
 from pawl.compat.lint.volumes import TEMPLATES
 from pawl.model.findings import Severity
@@ -53,23 +53,23 @@ RULES = {
 
 
 class Components:
-    def __init__(self, knowledge: Knowledge, target: str) -> None:
+    def __init__(self, knowledge: ReleaseData, target: str) -> None:
         self._knowledge, self._target = knowledge, target
         self._gone: dict[tuple[str, str], Configuration] = {
             (f"{row.group}/{row.version}", row.kind): row
             for row in knowledge.configurations
-            if row.removed and key(row.removed) <= key(target)
+            if row.removed and minor_sort_key(row.removed) <= minor_sort_key(target)
         }
 
     @property
-    def matter(self) -> frozenset[str]:
+    def relevant_api_versions(self) -> frozenset[str]:
         """The apiVersions of configuration files that are removed or can set feature gates."""
         rows = [r for r in self._knowledge.configurations if r.kind in (*_CONFIGURES, *_KUBEADM)]
         return frozenset(
             (*(api for api, _ in self._gone), *(f"{r.group}/{r.version}" for r in rows))
         )
 
-    def may(self, api_version: str, kind: str, text: bytes) -> bool:
+    def may_match(self, api_version: str, kind: str, text: bytes) -> bool:
         """Return whether the object may configure or start a Kubernetes component."""
         if kind in _CONFIGURES or kind in _KUBEADM or (api_version, kind) in self._gone:
             return True
@@ -79,39 +79,41 @@ class Components:
             return False
         return b"containers" in text and b"--" in text and bool(_NAMED.search(text))
 
-    def findings(self, about: ObjectInfo) -> Iterator[LintFinding]:
-        if removed := self._gone.get((about.api_version, about.kind)):
-            yield self._unread(about, removed, "the component does not start with it")
-        if (about.api_version, about.kind) == ("v1", "Config"):
-            for node in reach(about.node, "users[].user.exec.apiVersion"):
+    def findings(self, info: ObjectInfo) -> Iterator[LintFinding]:
+        if removed := self._gone.get((info.api_version, info.kind)):
+            yield self._removed_config_finding(
+                info, removed, "the component does not start with it"
+            )
+        if (info.api_version, info.kind) == ("v1", "Config"):
+            for node in nodes_at(info.node, "users[].user.exec.apiVersion"):
                 if removed := self._gone.get((str(node.value), "ExecCredential")):
-                    yield self._unread(
-                        about, removed, "kubectl and all other clients reject it", node.line
+                    yield self._removed_config_finding(
+                        info, removed, "kubectl and all other clients reject it", node.line
                     )
-        flags = [*_started(about.node)]
-        if about.kind in _KUBEADM:
-            flags += _extra(about.node)
-        configures = _CONFIGURES.get(about.kind)
-        if (flags or configures) and not too_large(about.node):
-            yield from self._judged(about, flags, configures)
+        flags = [*_container_commands(info.node)]
+        if info.kind in _KUBEADM:
+            flags += _kubeadm_extra_args(info.node)
+        configures = _CONFIGURES.get(info.kind)
+        if (flags or configures) and not size_limit_error(info.node):
+            yield from self._check_settings(info, flags, configures)
 
-    def _unread(
-        self, about: ObjectInfo, row: Configuration, harm: str, line: int = 0
+    def _removed_config_finding(
+        self, info: ObjectInfo, row: Configuration, consequence: str, line: int = 0
     ) -> LintFinding:
         name = f"{row.group}/{row.version} {row.kind}"
-        best = newer(self._knowledge, row.group, row.kind, self._target)
-        return about.finding(
+        best = best_config_version(self._knowledge, row.group, row.kind, self._target)
+        return info.finding(
             "configuration-removed",
             Severity.BLOCKER,
-            f"{name} is not supported in {row.removed} and later: {harm}"
+            f"{name} is not supported in {row.removed} and later: {consequence}"
             + (f"; use {best}" if best else ""),
             minor=row.removed,
             line=line,
             replacement=best.partition(" ")[0],
         )
 
-    def _judged(
-        self, about: ObjectInfo, starts: list[Started], configures: tuple[str, str] | None
+    def _check_settings(
+        self, info: ObjectInfo, starts: list[CommandLine], configures: tuple[str, str] | None
     ) -> Iterator[LintFinding]:
         from pawl.compat.inuse import removed  # imported lazily; few manifests need it
         from pawl.compat.inuse.documents import document
@@ -119,15 +121,15 @@ class Components:
         from pawl.compat.inuse.units import flags_of
 
         flags = [f for name, words in starts for f in flags_of(name, [(w, "") for w in words])]
-        documents = (document(about.node, *configures, ""),) if configures else ()
+        documents = (document(info.node, *configures, ""),) if configures else ()
         use = HostUse(host="", flags=tuple(flags), documents=documents)
         for component in use.components:
-            used = removed.Used(use, component, self._target, self._knowledge)
+            used = removed.ComponentUpgrade(use, component, self._target, self._knowledge)
             for rule in (removed.feature_gates, removed.removed_flags, removed.admission_plugins,
                          removed.served_apis):  # fmt: skip
                 for found in rule(used):
                     line = found.where.rpartition(":")[2]
-                    yield about.finding(
+                    yield info.finding(
                         RULES[found.code],
                         Severity.BLOCKER,
                         f"{component}: {found.message} {found.remedy}",
@@ -136,17 +138,17 @@ class Components:
                     )
 
 
-Started = tuple[str, list[tuple[str, int]]]
+CommandLine = tuple[str, list[tuple[str, int]]]
 """A component's name and its command-line arguments, each with its line number."""
 
 
-def _started(node: Node) -> Iterator[Started]:
+def _container_commands(node: Node) -> Iterator[CommandLine]:
     for template in TEMPLATES:
-        for container in reach(node, f"{template}.containers[]"):
+        for container in nodes_at(node, f"{template}.containers[]"):
             words = [
                 (item.value, item.line)
                 for part in ("command[]", "args[]")
-                for item in reach(container, part)
+                for item in nodes_at(container, part)
                 if isinstance(item.value, str)
             ]
             if any(_STARTS.search(word) for word, _ in words):
@@ -156,9 +158,9 @@ def _started(node: Node) -> Iterator[Started]:
                     yield name, words
 
 
-def _extra(node: Node) -> Iterator[Started]:
+def _kubeadm_extra_args(node: Node) -> Iterator[CommandLine]:
     for path, component in _EXTRA.items():
-        for extra in reach(node, path):
+        for extra in nodes_at(node, path):
             if isinstance(extra.value, dict):
                 pairs = [(name, value) for name, value in extra.value.items()]
             else:

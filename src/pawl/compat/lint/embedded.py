@@ -17,9 +17,9 @@ from pawl.compat.lint.node import Node
 Read = Callable[[Node], Iterable[Node]]
 """A function that parses a string node into YAML documents, or returns none if it is not YAML."""
 
-_OWN = frozenset(("metadata", "status", "apiVersion", "kind"))
+_SKIPPED_FIELDS = frozenset(("metadata", "status", "apiVersion", "kind"))
 """Fields that are not searched. managedFields and last-applied copies are not real API usage."""
-_DEEPEST = 3
+_MAX_DEPTH = 3
 """The nesting limit for embedded YAML, such as a ConfigMap in Helm values in a ConfigMap."""
 _OWN_KEY = re.compile(rb"""^[ \t]*["']?apiVersion|"apiVersion\"""", re.M)
 _NAMES = re.compile(rb"apiVersion\\*[\"']?\s*:\s*\\*[\"']?([\w./-]+)")
@@ -39,7 +39,7 @@ class EmbeddedObject:
     at: int = 0
 
 
-def names(kind: str, text: bytes) -> frozenset[bytes]:
+def api_versions_in(kind: str, text: bytes) -> frozenset[bytes]:
     """Return the apiVersions that appear anywhere in an object's bytes.
 
     The result is empty if the only apiVersion is the object's own. An item of a typed List has no
@@ -56,7 +56,7 @@ def objects(node: Node, read: Read, depth: int = 0) -> Iterator[EmbeddedObject]:
     if node.text("kind") == "CustomResourceDefinition":
         return  # a CRD only describes objects
     secret = node.text("kind") == "Secret"
-    todo = [(child, name) for name, child in _parts(node) if name not in _OWN]
+    todo = [(child, name) for name, child in _parts(node) if name not in _SKIPPED_FIELDS]
     seen: set[int] = set()
     while todo:
         here, path = todo.pop()
@@ -65,9 +65,9 @@ def objects(node: Node, read: Read, depth: int = 0) -> Iterator[EmbeddedObject]:
         seen.add(id(here))
         if isinstance(here.value, str):
             text = _decoded(here) if secret and path.startswith("data.") else here
-            yield from _written(text, path, read, depth)
+            yield from _objects_in_string(text, path, read, depth)
             continue
-        skipped = _OWN if _is_object(here) else frozenset[str]()
+        skipped = _SKIPPED_FIELDS if _is_object(here) else frozenset[str]()
         if skipped:
             yield EmbeddedObject(here, path)
         todo += [
@@ -75,9 +75,9 @@ def objects(node: Node, read: Read, depth: int = 0) -> Iterator[EmbeddedObject]:
         ]
 
 
-def _written(text: Node, path: str, read: Read, depth: int) -> Iterator[EmbeddedObject]:
+def _objects_in_string(text: Node, path: str, read: Read, depth: int) -> Iterator[EmbeddedObject]:
     words = str(text.value)
-    if depth == _DEEPEST or "apiVersion" not in words or "kind" not in words:
+    if depth == _MAX_DEPTH or "apiVersion" not in words or "kind" not in words:
         return
     at = 0 if text.block else text.line
     for document in read(text):

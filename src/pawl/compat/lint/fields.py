@@ -6,10 +6,10 @@ import functools
 from collections import defaultdict
 from collections.abc import Iterator
 
-from pawl.compat.knowledge.rows import FieldChange, key
-from pawl.compat.knowledge.store import Knowledge
+from pawl.compat.knowledge.rows import FieldChange, minor_sort_key
+from pawl.compat.knowledge.store import ReleaseData
 from pawl.compat.lint.finding import LintFinding
-from pawl.compat.lint.node import reach
+from pawl.compat.lint.node import nodes_at
 from pawl.compat.lint.object_info import ObjectInfo
 from pawl.model.findings import Severity
 
@@ -24,11 +24,11 @@ _Row = tuple[bytes, str, FieldChange]
 
 
 class Fields:
-    def __init__(self, knowledge: Knowledge, target: str) -> None:
-        self._of: dict[tuple[str, str], list[_Row]] = defaultdict(list)
+    def __init__(self, knowledge: ReleaseData, target: str) -> None:
+        self._by_kind: dict[tuple[str, str], list[_Row]] = defaultdict(list)
         self._everywhere: list[_Row] = []
         for change in knowledge.fields:
-            if key(change.minor) <= key(target):
+            if minor_sort_key(change.minor) <= minor_sort_key(target):
                 self._add(change)
 
     def _add(self, change: FieldChange) -> None:
@@ -43,11 +43,11 @@ class Fields:
                     self._everywhere.append(row)
                 else:
                     group, version, name = kind.split("/")
-                    self._of[f"{group}/{version}" if group else version, name].append(row)
+                    self._by_kind[f"{group}/{version}" if group else version, name].append(row)
 
-    def may(self, api_version: str, kind: str, text: bytes) -> bool:
+    def may_match(self, api_version: str, kind: str, text: bytes) -> bool:
         """Return whether the bytes may contain a removed field or lack a required field."""
-        for word, path, change in self._of.get((api_version, kind), ()):
+        for word, path, change in self._by_kind.get((api_version, kind), ()):
             gone = change.change == "removed"
             if _may_have(path, word, text) if gone else _may_lack(path, word, text):
                 return True
@@ -55,22 +55,24 @@ class Fields:
             word in text and _may_have(path, word, text) for word, path, _ in self._everywhere
         )
 
-    def findings(self, about: ObjectInfo) -> Iterator[LintFinding]:
+    def findings(self, info: ObjectInfo) -> Iterator[LintFinding]:
         """Yield field findings. Embedded objects are skipped, as their consumer may add fields."""
-        if about.inside:
+        if info.embedded_in:
             return
-        of_kind = self._of.get((about.api_version, about.kind), [])
+        of_kind = self._by_kind.get((info.api_version, info.kind), [])
         for _, path, change in [*of_kind, *self._everywhere]:
             if change.change == "removed":
-                yield from _gone(about, path, change)
-            elif not about.part:
-                yield from _missing(about, path, change)
+                yield from _removed_field_findings(info, path, change)
+            elif not info.is_patch:
+                yield from _missing(info, path, change)
 
 
-def _gone(about: ObjectInfo, path: str, change: FieldChange) -> Iterator[LintFinding]:
+def _removed_field_findings(
+    info: ObjectInfo, path: str, change: FieldChange
+) -> Iterator[LintFinding]:
     """Report a removed field even if it is null, as strict validation does (sigs.k8s.io/json)."""
-    for node in reach(about.node, path):
-        yield about.finding(
+    for node in nodes_at(info.node, path):
+        yield info.finding(
             "field-removed",
             Severity.WARNING,
             f"{path} was removed in {change.minor}: the API server drops it",
@@ -81,13 +83,13 @@ def _gone(about: ObjectInfo, path: str, change: FieldChange) -> Iterator[LintFin
         )
 
 
-def _missing(about: ObjectInfo, path: str, change: FieldChange) -> Iterator[LintFinding]:
+def _missing(info: ObjectInfo, path: str, change: FieldChange) -> Iterator[LintFinding]:
     parent, _, name = path.rpartition(".")
-    for node in reach(about.node, parent):
+    for node in nodes_at(info.node, parent):
         if isinstance(node.value, dict):
             found = node.value.get(name)
             if found is None or found.value is None:
-                yield about.finding(
+                yield info.finding(
                     "field-required",
                     Severity.WARNING,
                     f"{path} is required in {change.minor} and later",
@@ -98,7 +100,7 @@ def _missing(about: ObjectInfo, path: str, change: FieldChange) -> Iterator[Lint
                 )
 
 
-def named(word: bytes, text: bytes) -> bool:
+def contains_key(word: bytes, text: bytes) -> bool:
     """Return whether the bytes may contain a key: unquoted, quoted or followed by " :"."""
     return word in text and (
         word + b":" in text
@@ -111,7 +113,7 @@ def named(word: bytes, text: bytes) -> bool:
 
 def _may_have(path: str, word: bytes, text: bytes) -> bool:
     """Return whether the bytes contain the keys of a field and of all its parents."""
-    return named(word, text) and all(named(part, text) for part in _parents(path))
+    return contains_key(word, text) and all(contains_key(part, text) for part in _parents(path))
 
 
 def _may_lack(path: str, word: bytes, text: bytes) -> bool:
@@ -120,7 +122,7 @@ def _may_lack(path: str, word: bytes, text: bytes) -> bool:
     All parent keys must be present. In addition, the field must be absent or null, or be inside a
     list, where only some items may have it.
     """
-    if not all(named(part, text) for part in _parents(path)):
+    if not all(contains_key(part, text) for part in _parents(path)):
         return False
     if word not in text:
         return True

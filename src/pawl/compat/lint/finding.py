@@ -77,7 +77,7 @@ class NotRead(msgspec.Struct, frozen=True, kw_only=True):
     waived: str = ""
 
 
-LONG = 20
+SUMMARY_THRESHOLD = 20
 """A report includes a summary if it has more than this many findings."""
 
 
@@ -127,7 +127,7 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
 
         The summary is empty unless the report is too long to read line by line.
         """
-        if len(self.findings) <= LONG:
+        if len(self.findings) <= SUMMARY_THRESHOLD:
             return ()
         paths_by_type: dict[tuple[str, str], list[str]] = {}
         for f in self.findings:

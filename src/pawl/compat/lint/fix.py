@@ -30,7 +30,7 @@ def rewrite(data: bytes, findings: Iterable[LintFinding]) -> tuple[bytes, frozen
         replacements = {f.replacement for f in found}
         if number > len(lines) or len(replacements) != 1 or not all(f.fixable for f in found):
             continue
-        pattern, line = _written(api), lines[number - 1]
+        pattern, line = _api_version_pattern(api), lines[number - 1]
         if len(pattern.findall(line)) in (len(found), len(set(found))):
             new = replacements.pop().encode().replace(b"\\", b"\\\\")
             lines[number - 1] = pattern.sub(rb"\g<1>" + new, line)
@@ -38,7 +38,7 @@ def rewrite(data: bytes, findings: Iterable[LintFinding]) -> tuple[bytes, frozen
     return b"\n".join(lines), frozenset(fixed)
 
 
-def _written(api_version: str) -> re.Pattern[bytes]:
+def _api_version_pattern(api_version: str) -> re.Pattern[bytes]:
     """Return a pattern that matches this apiVersion, quoted or not, in block or flow style."""
     return re.compile(
         rb"((?<![\w.-])apiVersion[\"']?\s*:\s*[\"']?)"

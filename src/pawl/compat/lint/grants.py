@@ -10,7 +10,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 
 from pawl.compat.lint.finding import LintFinding
-from pawl.compat.lint.node import Node, reach
+from pawl.compat.lint.node import Node, nodes_at
 from pawl.compat.lint.object_info import ObjectInfo
 from pawl.compat.lint.versions import Versions
 from pawl.model.findings import Severity
@@ -23,17 +23,17 @@ class Grants:
         self._moved = versions.moved
         self._groups = tuple({group.encode() for group, _ in self._moved})
 
-    def may(self, api_version: str, kind: str, text: bytes) -> bool:
+    def may_match(self, api_version: str, kind: str, text: bytes) -> bool:
         del api_version
         return kind in _ROLES and any(group in text for group in self._groups)
 
-    def findings(self, about: ObjectInfo) -> Iterator[LintFinding]:
-        if about.kind not in _ROLES:
+    def findings(self, info: ObjectInfo) -> Iterator[LintFinding]:
+        if info.kind not in _ROLES:
             return
         granted: dict[str, dict[str, Node]] = defaultdict(dict)
-        for rule in reach(about.node, "rules[]"):
-            for group in reach(rule, "apiGroups[]"):
-                for resource in reach(rule, "resources[]"):
+        for rule in nodes_at(info.node, "rules[]"):
+            for group in nodes_at(rule, "apiGroups[]"):
+                for resource in nodes_at(rule, "resources[]"):
                     name = str(resource.value).partition("/")[0]
                     granted[name].setdefault(str(group.value or ""), resource)
         wildcard_groups = granted.get("*", {})
@@ -42,7 +42,7 @@ class Grants:
             if gone[0] and all(gone):
                 minor, new_group = gone[0]
                 first, node = next(iter(groups.items()))
-                yield about.finding(
+                yield info.finding(
                     "reference-gone",
                     Severity.WARNING,
                     f"the role grants {name} only in the API group {first}, from which they were "

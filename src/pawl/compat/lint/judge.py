@@ -1,7 +1,8 @@
 """Check the apiVersion, kind and fields of manifests against a target minor version.
 
-Create one `Judge` per target version. Call `interest` for every document first: it uses a few fast
-lookups on the apiVersion, kind and bytes to decide whether the document must be parsed.
+Create one `ManifestChecker` per target version. Call `needs_parsing` for every document first: it
+uses a few fast lookups on the apiVersion, kind and bytes to decide whether the document must be
+parsed.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Protocol
 
-from pawl.compat.knowledge.store import Knowledge
+from pawl.compat.knowledge.store import ReleaseData
 from pawl.compat.lint import embedded
 from pawl.compat.lint.addons import Addons
 from pawl.compat.lint.annotations import Annotations
@@ -23,26 +24,26 @@ from pawl.compat.lint.references import References
 from pawl.compat.lint.versions import Versions
 from pawl.compat.lint.volumes import Volumes
 
-_CERTAIN = ("api-deprecated", "api-off-by-default", "api-unknown")
+_TOP_LEVEL_ONLY_RULES = ("api-deprecated", "api-off-by-default", "api-unknown")
 """Rules that are skipped for embedded objects, because it is unknown when and how they are used."""
 
 
 class Rule(Protocol):
     """A lint rule that detects one class of problem in Kubernetes objects."""
 
-    def may(self, api_version: str, kind: str, text: bytes) -> bool:
+    def may_match(self, api_version: str, kind: str, text: bytes) -> bool:
         """Return whether an object with these bytes may have a finding and must be parsed."""
 
-    def findings(self, about: ObjectInfo) -> Iterator[LintFinding]: ...
+    def findings(self, info: ObjectInfo) -> Iterator[LintFinding]: ...
 
 
-class Judge:
+class ManifestChecker:
     """Runs all lint rules for one target minor version, such as "1.37".
 
     The rules are based on the release data, including any user overrides.
     """
 
-    def __init__(self, knowledge: Knowledge, target: str) -> None:
+    def __init__(self, knowledge: ReleaseData, target: str) -> None:
         self.knowledge, self.target = knowledge, target
         self.versions = Versions(knowledge, target)
         components = Components(knowledge, target)
@@ -57,20 +58,20 @@ class Judge:
             Annotations(target),
             addons,
         )
-        self._inside = frozenset(
-            a.encode() for a in self.versions.gone | components.matter | addons.gone
+        self._embedded_api_versions = frozenset(
+            a.encode() for a in self.versions.gone | components.relevant_api_versions | addons.gone
         )
 
-    def interest(self, api_version: str, kind: str, text: bytes) -> bool:
+    def needs_parsing(self, api_version: str, kind: str, text: bytes) -> bool:
         """Return whether any rule may match a document, so that the document must be parsed."""
         return (
             kind.endswith("List")
-            or any(rule.may(api_version, kind, text) for rule in self._rules)
-            or not self._inside.isdisjoint(embedded.names(kind, text))
+            or any(rule.may_match(api_version, kind, text) for rule in self._rules)
+            or not self._embedded_api_versions.isdisjoint(embedded.api_versions_in(kind, text))
             or (kind == "Secret" and b"data" in text)
         )
 
-    def judge(
+    def check(
         self,
         node: Node,
         path: str,
@@ -85,16 +86,16 @@ class Judge:
             part: Whether the object is a patch rather than a complete object.
             read: A parser for embedded YAML. If set, embedded objects are also checked.
         """
-        for item in listed(node):
+        for item in flatten_list(node):
             api_version, kind = item.text("apiVersion"), item.text("kind")
             if api_version and kind:
-                info = ObjectInfo(item, path, api_version, kind, owner, part=part)
+                info = ObjectInfo(item, path, api_version, kind, owner, is_patch=part)
                 for rule in self._rules:
                     yield from rule.findings(info)
             for found in embedded.objects(item, read) if read else ():
-                yield from self._judge_inside(found, item, path, owner)
+                yield from self._check_embedded(found, item, path, owner)
 
-    def _judge_inside(
+    def _check_embedded(
         self, found: embedded.EmbeddedObject, outer: Node, path: str, owner: str
     ) -> Iterator[LintFinding]:
         node = found.node
@@ -105,14 +106,14 @@ class Judge:
             node.text("apiVersion"),
             node.text("kind"),
             owner,
-            inside=f"{found.path} of {holder}" if holder else found.path,
+            embedded_in=f"{found.path} of {holder}" if holder else found.path,
             at=found.at,
         )
         for rule in self._rules:
-            yield from (f for f in rule.findings(info) if f.rule not in _CERTAIN)
+            yield from (f for f in rule.findings(info) if f.rule not in _TOP_LEVEL_ONLY_RULES)
 
 
-def listed(node: Node) -> Iterator[Node]:
+def flatten_list(node: Node) -> Iterator[Node]:
     """Yield the object itself, or the items of a List.
 
     The items of a typed List such as PodList get their missing apiVersion and kind from the List.

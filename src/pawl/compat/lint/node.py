@@ -38,7 +38,7 @@ class Node:
         return self.value if isinstance(self.value, list) else []
 
     @property
-    def hollow(self) -> bool:
+    def is_empty(self) -> bool:
         """Whether the node is null or empty, or contains only null and empty values."""
         todo, seen = [self], set[int]()
         while todo:
@@ -54,7 +54,7 @@ class Node:
         return list(self.value.values()) if isinstance(self.value, dict) else self.items()
 
 
-MOST, DEEPEST = 20_000, 60
+MAX_VALUES, MAX_DEPTH = 20_000, 60
 """The limits on the number of values and the nesting depth of one document.
 
 The largest component configuration seen so far has a few hundred values and a depth of ten.
@@ -84,20 +84,20 @@ def extent(node: Node) -> tuple[int, int, int]:
     return (*sizes[id(node)], len(sizes))
 
 
-def too_large(node: Node) -> str:
+def size_limit_error(node: Node) -> str:
     """Return an error message if the tree is too large or too deep to traverse, else ""."""
     expanded, depth, _ = extent(node)
-    if expanded > MOST:
-        return f"it contains more than {MOST} values"
-    return f"it is nested more than {DEEPEST} levels deep" if depth > DEEPEST else ""
+    if expanded > MAX_VALUES:
+        return f"it contains more than {MAX_VALUES} values"
+    return f"it is nested more than {MAX_DEPTH} levels deep" if depth > MAX_DEPTH else ""
 
 
-def reach(node: Node, path: str) -> Iterator[Node]:
+def nodes_at(node: Node, path: str) -> Iterator[Node]:
     """Yield the nodes at a dotted path; "[]" selects all list items and "{}" all map values."""
-    yield from _reach(node, path.split("."))
+    yield from _nodes_at(node, path.split("."))
 
 
-def _reach(node: Node, parts: list[str]) -> Iterator[Node]:
+def _nodes_at(node: Node, parts: list[str]) -> Iterator[Node]:
     if not parts:
         yield node
         return
@@ -107,21 +107,21 @@ def _reach(node: Node, parts: list[str]) -> Iterator[Node]:
         return
     if head.endswith("[]"):
         for item in found.items():
-            yield from _reach(item, rest)
+            yield from _nodes_at(item, rest)
     elif head.endswith("{}"):
         if isinstance(found.value, dict):
             for value in found.value.values():
-                yield from _reach(value, rest)
+                yield from _nodes_at(value, rest)
     else:
-        yield from _reach(found, rest)
+        yield from _nodes_at(found, rest)
 
 
-def plain(value: object, line: int) -> Node:
+def from_python(value: object, line: int) -> Node:
     """Convert Python data to a node tree in which every node has the same line number."""
     if isinstance(value, dict):
-        return Node({str(k): plain(v, line) for k, v in value.items()}, line)
+        return Node({str(k): from_python(v, line) for k, v in value.items()}, line)
     if isinstance(value, list):
-        return Node([plain(v, line) for v in value], line)
+        return Node([from_python(v, line) for v in value], line)
     if isinstance(value, bool):
         value = str(value).lower()
         return Node(value, line)

@@ -18,8 +18,8 @@ class ObjectInfo:
     """A Kubernetes object that is being linted, and its location.
 
     Attributes:
-        inside: The field and object that contain this object, if it is embedded.
-        part: Whether the object is a patch, whose remaining fields are defined elsewhere.
+        embedded_in: The field and object that contain this object, if it is embedded.
+        is_patch: Whether the object is a patch, whose remaining fields are defined elsewhere.
         at: The line to report for all findings if the object has no line numbers of its own.
     """
 
@@ -28,8 +28,8 @@ class ObjectInfo:
     api_version: str
     kind: str
     owner: str = ""
-    inside: str = ""
-    part: bool = False
+    embedded_in: str = ""
+    is_patch: bool = False
     at: int = 0
 
     def finding(
@@ -46,7 +46,7 @@ class ObjectInfo:
             namespace=self.node.text("metadata", "namespace"),
             name=self.node.text("metadata", "name") or self.node.text("metadata", "generateName"),
             owner=owner_of(self.node) or self.owner,
-            message=message if not self.inside else f"{message} (in {self.inside})",
+            message=message if not self.embedded_in else f"{message} (in {self.embedded_in})",
             **more,  # type: ignore[arg-type]
         )
 

@@ -101,7 +101,11 @@ def peek(chunk: Chunk) -> Peek:
     """Detect the apiVersion and kind of a YAML document with regular expressions."""
     api = _API.search(chunk.data, chunk.start, chunk.end)
     kind = _KIND.search(chunk.data, chunk.start, chunk.end)
-    if api and kind and not (_again(chunk, _API_KEY, api) or _again(chunk, _KIND_KEY, kind)):
+    if (
+        api
+        and kind
+        and not (_is_repeated(chunk, _API_KEY, api) or _is_repeated(chunk, _KIND_KEY, kind))
+    ):
         return Peek(
             chunk, api[1].decode(errors="replace"), kind[1].decode(errors="replace"), api.start(1)
         )
@@ -110,11 +114,11 @@ def peek(chunk: Chunk) -> Peek:
     return Peek(chunk, parse=b"apiVersion" in text and b"kind" in text)
 
 
-def _again(chunk: Chunk, key: bytes, first: re.Match[bytes]) -> bool:
+def _is_repeated(chunk: Chunk, key: bytes, first: re.Match[bytes]) -> bool:
     """Return whether a top-level key appears twice. As in kubectl, the last value wins."""
     return chunk.data.find(key, first.end(), chunk.end) >= 0
 
 
-def blank(chunk: Chunk) -> bool:
+def is_blank(chunk: Chunk) -> bool:
     """Return whether a YAML document contains only comments, directives and blank lines."""
     return not _BARE.sub(b"", chunk.text).strip()

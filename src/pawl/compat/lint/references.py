@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from pawl.compat.knowledge.rows import Api
 from pawl.compat.lint.finding import LintFinding
-from pawl.compat.lint.node import Node, reach
+from pawl.compat.lint.node import Node, nodes_at
 from pawl.compat.lint.object_info import ObjectInfo
 from pawl.compat.lint.versions import Versions
 from pawl.model.findings import Severity
@@ -44,22 +44,22 @@ _PARAMETERS = ("ValidatingAdmissionPolicy", "MutatingAdmissionPolicy")
 Source: k8s.io/apiserver, admission/plugin/policy/generic/policy_source.go.
 """
 
-NAMING = frozenset((*_TARGETS, *_RULES))
+REFERRING_KINDS = frozenset((*_TARGETS, *_RULES))
 """The kinds whose objects refer to other APIs."""
 
 Rule = tuple[Sequence[str], Sequence[str], Sequence[str]]
 """An admission rule's (groups, versions, resources). It matches every combination; "*" is any."""
 
 
-def named(node: Node, versions: Versions) -> Iterator[tuple[str, str, int]]:
+def referenced_apis(node: Node, versions: Versions) -> Iterator[tuple[str, str, int]]:
     """Yield the (apiVersion, kind, line) of each API that an object refers to."""
     kind = node.text("kind")
     paths = [path for path, _ in _TARGETS.get(kind, ())]
     for path in paths + ["spec.paramKind"] * (kind in _PARAMETERS):
-        for found in reach(node, path):
+        for found in nodes_at(node, path):
             if (api := found.get("apiVersion")) and api.text() and found.text("kind"):
                 yield api.text(), found.text("kind"), api.line
-    for parent in reach(node, _RULES[kind]) if kind in _RULES else ():
+    for parent in nodes_at(node, _RULES[kind]) if kind in _RULES else ():
         for rule in _rules(parent):
             for row in _matched(_rule(rule), versions):
                 if row.version in _rule(rule)[1]:
@@ -86,33 +86,35 @@ def _served(rows: Sequence[Api], versions: Versions) -> set[str]:
     return {row.resource for row in rows if not versions.removed(row.api_version, row.kind)}
 
 
-class Missed(NamedTuple):
+class UnmatchedResources(NamedTuple):
     """Resources that a webhook's or policy's rules match only in removed API versions.
 
     Attributes:
         first: The index of the first affected rule.
-        whole: Whether the rules match nothing else, so that the webhook or policy is never invoked.
+        matches_nothing: Whether the rules match nothing else, so that the webhook or policy is
+            never invoked.
     """
 
     rows: tuple[Api, ...]
     first: int
-    whole: bool
+    matches_nothing: bool
 
-    def told(self, what: str, target: str) -> str:
-        """Return the finding message for the webhook or admission policy named by `what`."""
+    def describe(self, subject: str, target: str) -> str:
+        """Return the finding message for the webhook or admission policy named by `subject`."""
         names = ", ".join(f"{row.api_version} {row.resource}" for row in self.rows)
-        if self.whole:
+        if self.matches_nothing:
             return (
-                f"{what} matches only {names}, which {target} does not serve: the API server "
+                f"{subject} matches only {names}, which {target} does not serve: the API server "
                 "silently stops calling it"
             )
         return (
-            f"{what} matches {names}, which {target} serves only in other versions or groups: the "
+            f"{subject} matches {names}, which {target} serves only in other versions or groups: "
+            "the "
             "API server silently stops calling it for these resources"
         )
 
 
-def missed(rules: Sequence[Rule], versions: Versions) -> Missed | None:
+def unmatched_resources(rules: Sequence[Rule], versions: Versions) -> UnmatchedResources | None:
     """Return the resources that a webhook's or policy's rules no longer match, or None.
 
     `matchPolicy: Equivalent` does not help, because it only considers served versions
@@ -135,7 +137,7 @@ def missed(rules: Sequence[Rule], versions: Versions) -> Missed | None:
         rows = [row for row in rows if row.resource in lost]
     if not rows:
         return None
-    return Missed(
+    return UnmatchedResources(
         tuple(rows),
         next(n for n, m in enumerate(matches_per_rule) if rows[0] in m),
         matches_nothing,
@@ -147,42 +149,42 @@ class References:
         self._versions, self._target = versions, target
         self._words = tuple(api.encode() for api in versions.gone)
 
-    def may(self, api_version: str, kind: str, text: bytes) -> bool:
+    def may_match(self, api_version: str, kind: str, text: bytes) -> bool:
         del api_version
         if kind == "ResourceQuota":
             return b"count/" in text
         return kind in _RULES or (kind in _TARGETS and any(word in text for word in self._words))
 
-    def findings(self, about: ObjectInfo) -> Iterator[LintFinding]:
-        for path, consequence in _TARGETS.get(about.kind, ()):
-            for node in reach(about.node, path):
-                yield from self._target_gone(about, node, path, consequence)
-        for parent in reach(about.node, _RULES[about.kind]) if about.kind in _RULES else ():
-            yield from self._not_called(about, parent)
-        if about.kind in _PARAMETERS and (parameters := about.node.get("spec", "paramKind")):
-            yield from self._parameters(about, parameters)
-        if about.kind == "ResourceQuota" and (hard := about.node.get("spec", "hard")):
-            yield from self._quota(about, hard)
+    def findings(self, info: ObjectInfo) -> Iterator[LintFinding]:
+        for path, consequence in _TARGETS.get(info.kind, ()):
+            for node in nodes_at(info.node, path):
+                yield from self._check_target(info, node, path, consequence)
+        for parent in nodes_at(info.node, _RULES[info.kind]) if info.kind in _RULES else ():
+            yield from self._check_admission_rules(info, parent)
+        if info.kind in _PARAMETERS and (parameters := info.node.get("spec", "paramKind")):
+            yield from self._parameters(info, parameters)
+        if info.kind == "ResourceQuota" and (hard := info.node.get("spec", "hard")):
+            yield from self._quota(info, hard)
 
-    def _target_gone(
-        self, about: ObjectInfo, node: Node, path: str, harm: str
+    def _check_target(
+        self, info: ObjectInfo, node: Node, path: str, consequence: str
     ) -> Iterator[LintFinding]:
         group = node.text("apiVersion").rpartition("/")[0]
         kind = node.text("kind")
         if minor := self._versions.last_served(group, kind):
-            yield about.finding(
+            yield info.finding(
                 "reference-gone",
                 Severity.BLOCKER,
                 f"{path} refers to {node.text('apiVersion')} {kind}, but {kind} was removed from "
-                f"{group} in {minor}: {harm}",
+                f"{group} in {minor}: {consequence}",
                 minor=minor,
                 line=(node.get("apiVersion") or node).line,
             )
 
-    def _parameters(self, about: ObjectInfo, node: Node) -> Iterator[LintFinding]:
+    def _parameters(self, info: ObjectInfo, node: Node) -> Iterator[LintFinding]:
         api_version, kind = node.text("apiVersion"), node.text("kind")
         if minor := self._versions.removed(api_version, kind):
-            yield about.finding(
+            yield info.finding(
                 "reference-gone",
                 Severity.BLOCKER,
                 f"spec.paramKind refers to {api_version} {kind}, which is removed in {minor}: the "
@@ -191,18 +193,18 @@ class References:
                 line=(node.get("apiVersion") or node).line,
             )
 
-    def _not_called(self, about: ObjectInfo, holder: Node) -> Iterator[LintFinding]:
-        rules = _rules(holder)
-        if found := missed([_rule(rule) for rule in rules], self._versions):
-            what = f"webhook {holder.text('name')}" if holder.text("name") else "the policy"
-            message, line = found.told(what, self._target), rules[found.first].line
-            yield about.finding("webhook-rule-gone", Severity.WARNING, message, line=line)
+    def _check_admission_rules(self, info: ObjectInfo, parent: Node) -> Iterator[LintFinding]:
+        rules = _rules(parent)
+        if found := unmatched_resources([_rule(rule) for rule in rules], self._versions):
+            what = f"webhook {parent.text('name')}" if parent.text("name") else "the policy"
+            message, line = found.describe(what, self._target), rules[found.first].line
+            yield info.finding("webhook-rule-gone", Severity.WARNING, message, line=line)
 
-    def _quota(self, about: ObjectInfo, hard: Node) -> Iterator[LintFinding]:
+    def _quota(self, info: ObjectInfo, hard: Node) -> Iterator[LintFinding]:
         for name, node in hard.value.items() if isinstance(hard.value, dict) else ():
             resource, _, group = name.removeprefix("count/").partition(".")
             if name.startswith("count/") and (m := self._versions.last_served(group, resource)):
-                yield about.finding(
+                yield info.finding(
                     "reference-gone",
                     Severity.WARNING,
                     f"the quota limits {resource}.{group}, which was removed from {group} in {m}: "
@@ -212,8 +214,8 @@ class References:
                 )
 
 
-def _rules(holder: Node) -> list[Node]:
-    return [*reach(holder, "rules[]"), *reach(holder, "resourceRules[]")]
+def _rules(parent: Node) -> list[Node]:
+    return [*nodes_at(parent, "rules[]"), *nodes_at(parent, "resourceRules[]")]
 
 
 def _rule(node: Node) -> Rule:

@@ -13,9 +13,9 @@ from urllib.parse import quote
 
 import msgspec
 
-from pawl.compat.lint.finding import LONG, RULES, LintFinding, NotRead, Report
+from pawl.compat.lint.finding import RULES, SUMMARY_THRESHOLD, LintFinding, NotRead, Report
 from pawl.model.findings import Severity
-from pawl.model.text import code, html, line
+from pawl.model.text import code, html, single_line
 from pawl.model.text import markdown as md
 
 _SARIF_LEVEL = {Severity.BLOCKER: "error", Severity.WARNING: "warning", Severity.INFO: "note"}
@@ -52,7 +52,7 @@ def text(report: Report) -> str:
         out += [f"    {n.waived}"] * bool(n.waived)
     out += [f"note: {note}" for note in report.notes]
     out += report.summary
-    return "\n".join(map(line, [*out, report.verdict])) + "\n"
+    return "\n".join(map(single_line, [*out, report.verdict])) + "\n"
 
 
 def _unread(report: Report) -> Iterator[tuple[NotRead, str]]:
@@ -64,7 +64,7 @@ def _unread(report: Report) -> Iterator[tuple[NotRead, str]]:
     for n in report.not_read:
         by_reason.setdefault((n.why, n.waived), []).append(n)
     for group in by_reason.values():
-        if len(group) > LONG:
+        if len(group) > SUMMARY_THRESHOLD:
             yield group[0], f" and {len(group) - 1} more"
         else:
             yield from ((n, "") for n in group)
@@ -73,7 +73,7 @@ def _unread(report: Report) -> Iterator[tuple[NotRead, str]]:
 def markdown(report: Report) -> str:
     out = [f"## {report.tool}: {report.verdict}", ""]
     if report.summary:
-        out += ["```", *map(line, report.summary), "```", ""]
+        out += ["```", *map(single_line, report.summary), "```", ""]
     if report.findings:
         out += ["| | Location | Object | Owner | Problem | Change |", "|---|---|---|---|---|---|"]
     for f in report.findings:
@@ -94,7 +94,12 @@ def markdown(report: Report) -> str:
 
 
 def sarif(
-    report: Report, version: str, rules: Mapping[str, str] = RULES, *, root: str = "", at: str = ""
+    report: Report,
+    version: str,
+    rules: Mapping[str, str] = RULES,
+    *,
+    root: str = "",
+    working_directory: str = "",
 ) -> str:
     """Render the report as SARIF 2.1.0, for GitHub code scanning and similar tools.
 
@@ -102,11 +107,15 @@ def sarif(
         rules: The description of each rule, by rule name.
         root: The absolute path of the repository root, against which code scanning resolves files.
             If empty, the locations are not treated as files.
-        at: The directory that the report's paths are relative to.
+        working_directory: The directory that the report's paths are relative to.
     """
 
     def place(path: str, line: int) -> dict[str, Any]:
-        artifact = _artifact(path, root, at) if root and path != "-" else {"uri": quote(path)}
+        artifact = (
+            _artifact(path, root, working_directory)
+            if root and path != "-"
+            else {"uri": quote(path)}
+        )
         region = {"startLine": max(line, 1)}
         return {"physicalLocation": {"artifactLocation": artifact, "region": region}}
 
@@ -117,7 +126,9 @@ def sarif(
         result: dict[str, Any] = {
             "ruleId": f.rule,
             "level": _SARIF_LEVEL[f.severity],
-            "message": {"text": _no_link("; ".join([f"{f.object}: {f.message}", *f.evidence]))},
+            "message": {
+                "text": _escape_links("; ".join([f"{f.object}: {f.message}", *f.evidence]))
+            },
             "locations": [place(f.path, f.line)],
             "partialFingerprints": {"pawl/v1": f"{f.rule}:{f.api_version}:{f.object}"},
             "properties": {"minor": f.minor, "replacement": f.replacement, "owner": f.owner},
@@ -131,7 +142,7 @@ def sarif(
         {
             "level": "note" if n.waived else "error",
             "message": {
-                "text": _no_link("; ".join(filter(None, (f"not read: {n.why}", n.waived))))
+                "text": _escape_links("; ".join(filter(None, (f"not read: {n.why}", n.waived))))
             },
             "locations": [place(n.path, n.line)],
         }
@@ -167,17 +178,17 @@ def sarif(
     return msgspec.json.format(msgspec.json.encode(document), indent=2).decode() + "\n"
 
 
-def _no_link(text: str) -> str:
+def _escape_links(text: str) -> str:
     """Escape `[text](target)`, which SARIF interprets as a link in a message (section 3.11.6)."""
     return _LINK.sub(r"\\[", text)
 
 
-def _artifact(path: str, root: str, at: str) -> dict[str, str]:
+def _artifact(path: str, root: str, working_directory: str) -> dict[str, str]:
     """Return the SARIF location of a file, relative to the repository root if it is inside it.
 
     An absolute path would not match when the repository is checked out in another directory.
     """
-    absolute = posixpath.normpath(posixpath.join(at, path))
+    absolute = posixpath.normpath(posixpath.join(working_directory, path))
     relative = posixpath.relpath(absolute, root)
     if relative == ".." or relative.startswith("../"):
         return {"uri": f"file://{quote(absolute)}"}
@@ -215,7 +226,7 @@ def junit(report: Report) -> str:
 
 
 def _attribute(text: str) -> str:
-    return f'"{html(line(text))}"'
+    return f'"{html(single_line(text))}"'
 
 
 def _case(f: LintFinding) -> str:
@@ -224,7 +235,7 @@ def _case(f: LintFinding) -> str:
     if f.waived:
         return f"{head}<skipped message={_attribute(f.waived)}/></testcase>"
     details = [f"{f.place}: {f.message}", *f.evidence, *f.fields]
-    body = html("\n".join(map(line, details)))
+    body = html("\n".join(map(single_line, details)))
     if f.severity is Severity.BLOCKER:
         return f"{head}<failure message={_attribute(f.message)}>{body}</failure></testcase>"
     # Jenkins publishes any file that test output references as [[ATTACHMENT|FILE]].

@@ -11,8 +11,8 @@ import re
 from collections.abc import Iterator
 
 from pawl.compat.knowledge.queries import replacement
-from pawl.compat.knowledge.rows import Api, Candidate, key
-from pawl.compat.knowledge.store import Knowledge
+from pawl.compat.knowledge.rows import Api, ReplacementApi, minor_sort_key
+from pawl.compat.knowledge.store import ReleaseData
 from pawl.compat.lint.finding import LintFinding
 from pawl.compat.lint.object_info import ObjectInfo
 from pawl.compat.lint.version_change import changes
@@ -22,29 +22,29 @@ _NO_RESOURCE = (("v1", "Config"), ("v1", "List"), ("v1", "Status"), ("v1", "Dele
 """Built-in kinds that are not API resources: the kubeconfig, and request and response wrappers."""
 
 _VERSION = re.compile(r"v[0-9]+((alpha|beta)[0-9]+)?", re.IGNORECASE)
-_THERE = ("api-deprecated",)
+_SERVED_RULES = ("api-deprecated",)
 """Lint rules that report an API that the target version still serves."""
 
 
 class Versions:
     """The status of each built-in API in one target minor version, and the lint rule for it."""
 
-    def __init__(self, knowledge: Knowledge, target: str) -> None:
-        self._knowledge, self.target, self._at = knowledge, target, key(target)
+    def __init__(self, knowledge: ReleaseData, target: str) -> None:
+        self._knowledge, self.target, self._target_key = knowledge, target, minor_sort_key(target)
         self._rows = knowledge.by_api
-        self._said = {
-            name: problem for name, row in self._rows.items() if (problem := self._say(row))
+        self._problems = {
+            name: problem for name, row in self._rows.items() if (problem := self._classify(row))
         }
 
-    def _say(self, row: Api) -> tuple[Severity, str] | None:
-        at = self._at
-        if row.removed and key(row.removed) <= at:
+    def _classify(self, row: Api) -> tuple[Severity, str] | None:
+        at = self._target_key
+        if row.removed and minor_sort_key(row.removed) <= at:
             return Severity.BLOCKER, "api-removed"
-        if row.introduced and key(row.introduced) > at:
+        if row.introduced and minor_sort_key(row.introduced) > at:
             return Severity.BLOCKER, "api-too-new"
-        if not row.default_served or (row.served_from and key(row.served_from) > at):
+        if not row.default_served or (row.served_from and minor_sort_key(row.served_from) > at):
             return Severity.WARNING, "api-off-by-default"
-        if row.deprecated and key(row.deprecated) <= at:
+        if row.deprecated and minor_sort_key(row.deprecated) <= at:
             return Severity.WARNING, "api-deprecated"
         return None
 
@@ -55,7 +55,9 @@ class Versions:
         Examples are "apps/v1" and "apps/v1/Deployment".
         """
         rows = [
-            r for n, r in self._rows.items() if n not in self._said or self._said[n][1] in _THERE
+            r
+            for n, r in self._rows.items()
+            if n not in self._problems or self._problems[n][1] in _SERVED_RULES
         ]
         kinds = {f"{r.api_version}/{r.kind}" for r in rows if r.what == "object"}
         return tuple(sorted({r.api_version for r in rows} | kinds))
@@ -66,13 +68,13 @@ class Versions:
         rows = self._rows
         return frozenset(
             name[0]
-            for name, (_, rule) in self._said.items()
+            for name, (_, rule) in self._problems.items()
             if rule == "api-removed" and rows[name].what == "object"
         )
 
     def removed(self, api_version: str, kind: str) -> str:
         """Return the minor version that removed an API, or "" if the target predates that."""
-        problem = self._said.get((api_version, kind))
+        problem = self._problems.get((api_version, kind))
         return (
             self._rows[api_version, kind].removed if problem and problem[1] == "api-removed" else ""
         )
@@ -85,9 +87,9 @@ class Versions:
     def last_served(self, group: str, kind: str) -> str:
         """Return the minor version that removed a kind from its API group entirely, or ""."""
         rows = self._by_group.get((group, kind), ())
-        if not rows or any(key(row.removed) > self._at for row in rows):
+        if not rows or any(minor_sort_key(row.removed) > self._target_key for row in rows):
             return ""
-        return max((row.removed for row in rows), key=key)
+        return max((row.removed for row in rows), key=minor_sort_key)
 
     @functools.cached_property
     def _by_group(self) -> dict[tuple[str, str], list[Api]]:
@@ -100,10 +102,13 @@ class Versions:
         return found
 
     @functools.cached_property
-    def _alike(self) -> dict[str, Api]:
+    def _by_lowercase_kind(self) -> dict[str, Api]:
         """The newest API that the target version serves for each kind, by lowercase kind."""
-        rows = [r for r in self._rows.values() if r.what == "object" and self._say(r) is None]
-        return {r.kind.lower(): r for r in sorted(rows, key=lambda r: key(r.introduced or "0.0"))}
+        rows = [r for r in self._rows.values() if r.what == "object" and self._classify(r) is None]
+        return {
+            r.kind.lower(): r
+            for r in sorted(rows, key=lambda r: minor_sort_key(r.introduced or "0.0"))
+        }
 
     @functools.cached_property
     def moved(self) -> dict[tuple[str, str], tuple[str, str]]:
@@ -111,7 +116,7 @@ class Versions:
 
         Maps the old (group, resource) to the minor version that removed it and to its new group.
         """
-        current_groups = {r.resource: r.group for r in self._rows.values() if self._living(r)}
+        current_groups = {r.resource: r.group for r in self._rows.values() if self._is_served(r)}
         return {
             (row.group, row.resource): (
                 self.last_served(row.group, row.kind),
@@ -121,9 +126,9 @@ class Versions:
             if row.resource in current_groups and self.last_served(row.group, row.kind)
         }
 
-    def _living(self, row: Api) -> bool:
-        problem = self._say(row)
-        return row.what == "object" and (problem is None or problem[1] in _THERE)
+    def _is_served(self, row: Api) -> bool:
+        problem = self._classify(row)
+        return row.what == "object" and (problem is None or problem[1] in _SERVED_RULES)
 
     def kind(self, api_version: str, resource: str) -> str:
         """Return the kind of a resource, or the resource's own name if it is unknown."""
@@ -134,24 +139,26 @@ class Versions:
         rows = self._rows.values()
         return {(r.api_version, r.resource): r.kind for r in rows if r.what != "subresource"}
 
-    def may(self, api_version: str, kind: str, text: bytes) -> bool:
+    def may_match(self, api_version: str, kind: str, text: bytes) -> bool:
         """Return whether this apiVersion and kind may cause a finding, regardless of content."""
         del text
         name = api_version, kind
-        return name in self._said or (name not in self._rows and self._suspect(api_version))
+        return name in self._problems or (
+            name not in self._rows and self._looks_built_in(api_version)
+        )
 
-    def _suspect(self, api_version: str) -> bool:
+    def _looks_built_in(self, api_version: str) -> bool:
         group = api_version.rpartition("/")[0]
         return "." not in group or group in self._knowledge.built_in_groups
 
-    def findings(self, about: ObjectInfo) -> Iterator[LintFinding]:
-        name = about.api_version, about.kind
-        if problem := self._said.get(name):
-            yield self._finding(about, self._rows[name], *problem)
-        elif name not in self._rows and (found := self._unknown(about)):
+    def findings(self, info: ObjectInfo) -> Iterator[LintFinding]:
+        name = info.api_version, info.kind
+        if problem := self._problems.get(name):
+            yield self._finding(info, self._rows[name], *problem)
+        elif name not in self._rows and (found := self._unknown(info)):
             yield found
 
-    def _unknown(self, about: ObjectInfo) -> LintFinding | None:
+    def _unknown(self, info: ObjectInfo) -> LintFinding | None:
         """Return a finding for a kind that no Kubernetes release has served, or None.
 
         The API server always rejects such an object if its group has no dot, because CRD groups
@@ -159,12 +166,14 @@ class Versions:
         (skaffold/v1, openslo/v1), so an unknown group or version is reported only if the kind is
         known to belong to an API group.
         """
-        if (about.api_version, about.kind) in _NO_RESOURCE or not self._suspect(about.api_version):
+        if (info.api_version, info.kind) in _NO_RESOURCE or not self._looks_built_in(
+            info.api_version
+        ):
             return None
-        group, _, version = about.api_version.rpartition("/")
-        if version in self._knowledge.built_in_groups and not about.part:
+        group, _, version = info.api_version.rpartition("/")
+        if version in self._knowledge.built_in_groups and not info.is_patch:
             group = version  # "apps", without a version
-        similar = self._alike.get(about.kind.lower())
+        similar = self._by_lowercase_kind.get(info.kind.lower())
         is_built_in = group in self._knowledge.built_in_groups
         if not (is_built_in and group) and not (
             _VERSION.fullmatch(version) and (similar or version == "v1")
@@ -177,15 +186,15 @@ class Versions:
             severity, why = Severity.BLOCKER, "the API server rejects it"
         else:
             severity, why = Severity.WARNING, "this is either a typo or a custom resource"
-        return about.finding(
+        return info.finding(
             "api-unknown",
             severity,
             f"no Kubernetes version from {self._knowledge.oldest} to {self._knowledge.newest} "
-            f"serves {about.api_version} {about.kind}: {why}{hint}",
+            f"serves {info.api_version} {info.kind}: {why}{hint}",
             replacement=similar.api_version if similar else "",
         )
 
-    def _finding(self, about: ObjectInfo, row: Api, severity: Severity, rule: str) -> LintFinding:
+    def _finding(self, info: ObjectInfo, row: Api, severity: Severity, rule: str) -> LintFinding:
         best = replacement(row, self.target)
         match rule:
             case "api-removed":
@@ -206,10 +215,10 @@ class Versions:
                     message += f" and will be removed in {row.announced}"
         if best is None:
             suffix = " and has no replacement" if rule == "api-removed" else ""
-            return about.finding(
+            return info.finding(
                 rule, severity, message + suffix, minor=minor, change="none", note=row.behaviour
             )
-        field_changes = self._changes(about, row, best)
+        field_changes = self._changes(info, row, best)
         is_equivalent = field_changes == () and not row.by_hand
         if is_equivalent:
             message += f"; use {best.api}, only the apiVersion changes"
@@ -219,7 +228,7 @@ class Versions:
             message += f"; use {best.api}, which has additional requirements"
         else:
             message += f"; use {best.api}, and compare the fields manually"
-        return about.finding(
+        return info.finding(
             rule,
             severity,
             message,
@@ -228,15 +237,15 @@ class Versions:
             change="version" if is_equivalent else "fields",
             fields=field_changes or (),
             note="" if is_equivalent else row.behaviour,
-            fixable=is_equivalent and not about.inside,
+            fixable=is_equivalent and not info.embedded_in,
         )
 
-    def _changes(self, about: ObjectInfo, row: Api, best: Candidate) -> tuple[str, ...] | None:
+    def _changes(self, info: ObjectInfo, row: Api, best: ReplacementApi) -> tuple[str, ...] | None:
         """Return the field changes for an object, or None if its versions cannot be compared."""
-        if " " in best.api or (about.part and len(about.node.children()) == 2):
+        if " " in best.api or (info.is_patch and len(info.node.children()) == 2):
             return None  # a different kind, or only a template's apiVersion and kind
         name = f"{row.group}/{row.version}/{row.kind}"
         differences = self._knowledge.conversions.get((name, best.api))
         if differences is not None:
-            return changes(about.node, differences, row.api_version, best.api, about.part)
+            return changes(info.node, differences, row.api_version, best.api, info.is_patch)
         return () if best.compatible and not row.candidates else None  # a user-defined row

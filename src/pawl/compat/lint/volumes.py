@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from pawl.compat.knowledge.rows import key
-from pawl.compat.knowledge.store import Knowledge
-from pawl.compat.lint.fields import named
+from pawl.compat.knowledge.rows import minor_sort_key
+from pawl.compat.knowledge.store import ReleaseData
+from pawl.compat.lint.fields import contains_key
 from pawl.compat.lint.finding import LintFinding
-from pawl.compat.lint.node import Node, reach
+from pawl.compat.lint.node import Node, nodes_at
 from pawl.compat.lint.object_info import DEFINITION, ObjectInfo
 from pawl.model.findings import Severity
 
@@ -27,7 +27,7 @@ _KEYS = {
 Volumes of the other plugins (cloud disks, vSphere, Portworx) are migrated to CSI and remain valid.
 """
 
-_INSTEAD = {"gitRepo": "clone the repository into an emptyDir with an init container"}
+_REMEDIES = {"gitRepo": "clone the repository into an emptyDir with an init container"}
 """The remedy for volume types that cannot be replaced with a CSI driver."""
 
 _KINDS = ("PersistentVolume", "StorageClass")
@@ -37,41 +37,43 @@ TEMPLATES = ("spec", "spec.template.spec", "spec.jobTemplate.spec.template.spec"
 
 
 class Volumes:
-    def __init__(self, knowledge: Knowledge, target: str) -> None:
+    def __init__(self, knowledge: ReleaseData, target: str) -> None:
         self._gone = {
             _KEYS[row.name]: row
             for row in knowledge.in_tree
-            if row.name in _KEYS and row.removed and key(row.removed) <= key(target)
+            if row.name in _KEYS
+            and row.removed
+            and minor_sort_key(row.removed) <= minor_sort_key(target)
         }
         self._words = tuple((k.encode(), r.name.encode()) for k, r in self._gone.items())
 
-    def may(self, api_version: str, kind: str, text: bytes) -> bool:
+    def may_match(self, api_version: str, kind: str, text: bytes) -> bool:
         del api_version
         if kind == DEFINITION or (b"volumes" not in text and kind not in _KINDS):
             return False
-        return any(named(word, text) or name in text for word, name in self._words)
+        return any(contains_key(word, text) or name in text for word, name in self._words)
 
-    def findings(self, about: ObjectInfo) -> Iterator[LintFinding]:
-        places = [about.node.get("spec")] if about.kind == "PersistentVolume" else []
+    def findings(self, info: ObjectInfo) -> Iterator[LintFinding]:
+        places = [info.node.get("spec")] if info.kind == "PersistentVolume" else []
         for prefix in TEMPLATES:
-            places += reach(about.node, f"{prefix}.volumes[]")
+            places += nodes_at(info.node, f"{prefix}.volumes[]")
         for word, row in self._gone.items():
             named_by = [p.get(word) for p in places if p]
-            if about.node.text("provisioner") == row.name:
-                named_by.append(about.node.get("provisioner"))
+            if info.node.text("provisioner") == row.name:
+                named_by.append(info.node.get("provisioner"))
             for node in named_by:
                 if node and node.value is not None:
-                    yield self._finding(about, word, row.name, row.removed, node)
+                    yield self._finding(info, word, row.name, row.removed, node)
 
     def _finding(
-        self, about: ObjectInfo, word: str, name: str, minor: str, node: Node
+        self, info: ObjectInfo, word: str, name: str, minor: str, node: Node
     ) -> LintFinding:
         how = "is disabled by default since" if word == "gitRepo" else "was removed in"
-        return about.finding(
+        return info.finding(
             "volume-removed",
             Severity.BLOCKER,
             f"the in-tree volume plugin {name} {how} {minor}: the "
-            f"volume cannot be mounted; {_INSTEAD.get(word, 'move the data to a CSI driver')}",
+            f"volume cannot be mounted; {_REMEDIES.get(word, 'move the data to a CSI driver')}",
             minor=minor,
             line=node.line,
         )

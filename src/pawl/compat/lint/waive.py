@@ -18,7 +18,7 @@ NOT_READ = "not-read"
 """The rule name for waiving files that could not be read."""
 
 
-class Waiver(accept.Accepted, frozen=True, kw_only=True):
+class Waiver(accept.BaseWaiver, frozen=True, kw_only=True):
     """A waiver for lint findings.
 
     `rule` must match exactly. The other fields are shell patterns that match everything by default.
@@ -59,15 +59,15 @@ def decode(data: object, where: str, rules: Collection[str]) -> tuple[Waiver, ..
         known = waiver.rule in (*rules, NOT_READ) or waiver.rule.startswith("PAWL-")
         return "" if known else f"there is no rule {waiver.rule!r}"
 
-    return accept.entries(data, where, Waiver, "rule", validation_error)
+    return accept.parse_waivers(data, where, Waiver, "rule", validation_error)
 
 
 def apply(report: Report, waivers: Sequence[Waiver], today: str) -> Report:
     """Mark the findings that are waived on `today`, and add notes on expired or unused waivers."""
     entries = (*report.findings, *report.not_read)
     marked, _, expired, unused = accept.mark(entries, waivers, today)
-    notes = [f"{_about(w)} expired on {w.expires}" for w in expired]
-    notes += [f"{_about(w)} matches no finding" for w in unused]
+    notes = [f"{_describe(w)} expired on {w.expires}" for w in expired]
+    notes += [f"{_describe(w)} matches no finding" for w in unused]
     return msgspec.structs.replace(
         report,
         findings=tuple(f for f in marked if isinstance(f, LintFinding)),
@@ -76,5 +76,5 @@ def apply(report: Report, waivers: Sequence[Waiver], today: str) -> Report:
     )
 
 
-def _about(waiver: Waiver) -> str:
+def _describe(waiver: Waiver) -> str:
     return f"the waiver of {waiver.owner} for {waiver.rule} ({waiver.reason})"

@@ -8,10 +8,10 @@ from typing import Protocol
 import msgspec
 
 from pawl.compat.inuse.facts import HostUse
-from pawl.rules.checks import FlagComplaint
+from pawl.rules.checks import FlagRejection
 
 
-class Reading(msgspec.Struct, frozen=True, kw_only=True):
+class HostConfigSnapshot(msgspec.Struct, frozen=True, kw_only=True):
     """The component configuration that was read from one host.
 
     `contents` holds the non-secret configuration files, keyed by the path that the component uses.
@@ -22,12 +22,12 @@ class Reading(msgspec.Struct, frozen=True, kw_only=True):
     contents: dict[str, bytes] = {}
 
 
-class Oracle(Protocol):
+class FlagValidator(Protocol):
     """Validates flags and configuration files by running a release's binary locally."""
 
-    async def ask(
-        self, readings: Sequence[Reading], component: str, version: str
-    ) -> tuple[FlagComplaint, ...] | None:
+    async def validate(
+        self, readings: Sequence[HostConfigSnapshot], component: str, version: str
+    ) -> tuple[FlagRejection, ...] | None:
         """Check whether a component's release accepts the flags and files of the given hosts.
 
         The binary runs locally, never as a server, and does not connect to anything.

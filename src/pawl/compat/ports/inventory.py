@@ -21,7 +21,7 @@ class InventorySource(Protocol):
         ...
 
 
-class Inventoried(Protocol):
+class InventoryCluster(Protocol):
     """A cluster that provides the data for `pawl inventory`."""
 
     @property

@@ -15,7 +15,7 @@ from pawl.model.errors import ConfigError
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.settings.config import Config
 
-Take = Callable[[Iterable[ScanFact]], None]
+FactSink = Callable[[Iterable[ScanFact]], None]
 """A callback that receives scan facts in batches. Each batch is freed before the next is read."""
 
 
@@ -35,7 +35,7 @@ class AuditLogs(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ScanSource(Protocol):
-    async def read(self, take: Take) -> None:
+    async def read(self, take: FactSink) -> None:
         """Read all scan facts and pass them to `take`. `Served` facts precede those that need them.
 
         The scan is read-only and never calls a deprecated API version, so it does not appear in the
@@ -45,7 +45,7 @@ class ScanSource(Protocol):
         ...
 
 
-class Scanned(Protocol):
+class ScannableCluster(Protocol):
     """A cluster that can be scanned."""
 
     @property

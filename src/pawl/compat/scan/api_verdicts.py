@@ -9,10 +9,10 @@ from __future__ import annotations
 
 import msgspec
 
-from pawl.compat.knowledge.rows import key
+from pawl.compat.knowledge.rows import minor_sort_key
 from pawl.compat.lint.finding import LintFinding
-from pawl.compat.lint.judge import Judge
-from pawl.compat.lint.node import plain
+from pawl.compat.lint.judge import ManifestChecker
+from pawl.compat.lint.node import from_python
 from pawl.compat.scan.facts import Served
 from pawl.model.findings import Severity
 
@@ -22,7 +22,7 @@ _RULES = ("api-removed", "api-too-new", "api-off-by-default", "api-deprecated")
 class ApiVerdicts:
     """Caches the lint verdict per apiVersion and kind, and tracks the APIs a cluster serves."""
 
-    def __init__(self, judge: Judge) -> None:
+    def __init__(self, judge: ManifestChecker) -> None:
         self.judge = judge
         self.target = judge.target
         self.running = ""
@@ -32,22 +32,24 @@ class ApiVerdicts:
         self._kinds: dict[tuple[str, str], str] = {}
         """Maps (apiVersion, resource) to the kind, according to the cluster's API discovery."""
 
-    def serve(self, fact: Served) -> None:
+    def add_served(self, fact: Served) -> None:
         self._served[fact.api_version, fact.kind] = fact.resource
         self._kinds[fact.api_version, fact.resource] = fact.kind
         if fact.preferred:
             self._preferred.add((fact.api_version, fact.resource))
 
-    def was_before(self, minor: str) -> bool:
+    def is_already_effective(self, minor: str) -> bool:
         """Return whether a change in version `minor` already affects the cluster before the
         upgrade."""
-        return bool(minor and self.running) and key(minor) <= key(self.running)
+        return bool(minor and self.running) and minor_sort_key(minor) <= minor_sort_key(
+            self.running
+        )
 
-    def served(self, api_version: str, kind: str) -> bool:
+    def is_served(self, api_version: str, kind: str) -> bool:
         """Return whether the cluster serves the API. Returns True if discovery data is missing."""
         return not self._served or (api_version, kind) in self._served
 
-    def preferred(self, api_version: str, resource: str) -> bool:
+    def is_preferred(self, api_version: str, resource: str) -> bool:
         """Return whether Kubernetes' built-in controllers list the resource in this API version."""
         return (api_version, resource) in self._preferred
 
@@ -60,19 +62,19 @@ class ApiVerdicts:
         """Return the finding that applies to all objects of this apiVersion and kind, or None."""
         cache_key = api_version, kind
         if cache_key not in self._verdicts:
-            self._verdicts[cache_key] = self._judge(api_version, kind)
+            self._verdicts[cache_key] = self._evaluate(api_version, kind)
         return self._verdicts[cache_key]
 
-    def dull(self, api_version: str, kind: str) -> bool:
+    def is_unaffected(self, api_version: str, kind: str) -> bool:
         """Return whether this apiVersion and kind causes no finding at the target version."""
         return self.verdict(api_version, kind) is None
 
-    def goes(self, api_version: str, resource: str) -> bool:
+    def is_removed_by_upgrade(self, api_version: str, resource: str) -> bool:
         """Return whether the cluster serves this resource version but the target does not."""
         kind = self.kind(api_version, resource)
         verdict = self.verdict(api_version, kind)
         is_removed = verdict is not None and verdict.rule == "api-removed"
-        return is_removed and self.served(api_version, kind)
+        return is_removed and self.is_served(api_version, kind)
 
     def announced(self, api_version: str, kind: str, removed: str) -> LintFinding | None:
         """Return a finding if the API server reports that the API is removed by the target version.
@@ -80,7 +82,7 @@ class ApiVerdicts:
         This covers APIs that are missing from the release data.
         """
         try:
-            is_removed = bool(removed) and key(removed) <= key(self.target)
+            is_removed = bool(removed) and minor_sort_key(removed) <= minor_sort_key(self.target)
         except ValueError:
             return None
         if not is_removed:
@@ -96,9 +98,9 @@ class ApiVerdicts:
             minor=removed,
         )
 
-    def _judge(self, api_version: str, kind: str) -> LintFinding | None:
-        node = plain({"apiVersion": api_version, "kind": kind}, 0)
-        for finding in self.judge.judge(node, ""):
+    def _evaluate(self, api_version: str, kind: str) -> LintFinding | None:
+        node = from_python({"apiVersion": api_version, "kind": kind}, 0)
+        for finding in self.judge.check(node, ""):
             if finding.rule in _RULES and (finding.rule != "api-deprecated" or finding.minor):
                 return msgspec.structs.replace(finding, line=0, fixable=False)
         return None

@@ -14,17 +14,17 @@ from dataclasses import dataclass, field
 
 import msgspec
 
-from pawl.compat.knowledge.rows import key
+from pawl.compat.knowledge.rows import minor_sort_key
 from pawl.compat.scan.api_verdicts import ApiVerdicts
 from pawl.compat.scan.facts import Call
 
 DEPRECATED = b'"k8s.io/deprecated":"true"'
 _TIME = re.compile(rb'"requestReceivedTimestamp":"([^"]{10,40})"')
-_KEPT = 5
+_MAX_SAMPLES = 5
 """The number of namespaces and source IPs to keep per client, which is enough to locate it."""
 
 
-def needles(verdicts: ApiVerdicts, running: str) -> tuple[bytes, ...]:
+def search_patterns(verdicts: ApiVerdicts, running: str) -> tuple[bytes, ...]:
     """Return byte strings such that every relevant audit record contains at least one of them.
 
     Args:
@@ -32,13 +32,15 @@ def needles(verdicts: ApiVerdicts, running: str) -> tuple[bytes, ...]:
     """
     patterns = {DEPRECATED: None}
     for row in verdicts.judge.knowledge.apis:
-        is_removed = row.removed and key(row.removed) <= key(verdicts.target)
-        is_annotated = running and row.deprecated and key(row.deprecated) <= key(running)
+        is_removed = row.removed and minor_sort_key(row.removed) <= minor_sort_key(verdicts.target)
+        is_annotated = (
+            running and row.deprecated and minor_sort_key(row.deprecated) <= minor_sort_key(running)
+        )
         if (
             not is_removed
             or is_annotated
             or not row.group
-            or not verdicts.served(row.api_version, row.kind)
+            or not verdicts.is_served(row.api_version, row.kind)
         ):
             continue
         # A single pattern matches all *.k8s.io groups that have this version.
@@ -47,12 +49,12 @@ def needles(verdicts: ApiVerdicts, running: str) -> tuple[bytes, ...]:
     return tuple(patterns)
 
 
-def matching(block: bytes, wanted: Sequence[bytes]) -> Iterator[bytes]:
+def matching_lines(block: bytes, patterns: Sequence[bytes]) -> Iterator[bytes]:
     """Yield each line that contains one of the patterns, or all lines if there are no patterns."""
-    if not wanted:
+    if not patterns:
         yield from filter(None, block.split(b"\n"))
     spans: dict[int, int] = {}
-    for pattern in wanted:
+    for pattern in patterns:
         offset = block.find(pattern)
         while offset >= 0:
             start = block.rfind(b"\n", 0, offset) + 1
@@ -64,7 +66,7 @@ def matching(block: bytes, wanted: Sequence[bytes]) -> Iterator[bytes]:
         yield block[start:end]
 
 
-def time_of(records: bytes) -> str:
+def first_timestamp_in(records: bytes) -> str:
     """Return the timestamp of the first audit record without parsing the JSON, or "" if none."""
     match = _TIME.search(records)
     return match[1].decode("ascii", "replace") if match else ""
@@ -106,7 +108,7 @@ class _Client:
     deprecated: bool = False
 
 
-class Calls:
+class CallAggregator:
     """Aggregates one host's audit records by client and API. Memory use grows only with clients."""
 
     def __init__(self, host: str) -> None:
@@ -133,7 +135,7 @@ class Calls:
             (client.namespaces, (ref.namespace,)),
             (client.addresses, record.source_ips),
         ):
-            samples.update(v for v in values if v and len(samples) < _KEPT)
+            samples.update(v for v in values if v and len(samples) < _MAX_SAMPLES)
         client.last = max(client.last, record.received)
         client.removed = max(client.removed, audit_annotations.get("k8s.io/removed-release", ""))
         client.deprecated |= audit_annotations.get("k8s.io/deprecated") == "true"

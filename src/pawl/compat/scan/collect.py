@@ -8,7 +8,7 @@ from collections.abc import Iterable
 import msgspec
 
 from pawl.compat.lint.finding import LintFinding, NotRead, Report
-from pawl.compat.lint.judge import Judge
+from pawl.compat.lint.judge import ManifestChecker
 from pawl.compat.scan import encoded, extensions, objects, releases, requests
 from pawl.compat.scan.api_verdicts import ApiVerdicts
 from pawl.compat.scan.facts import (
@@ -32,7 +32,7 @@ from pawl.compat.scan.facts import (
 )
 from pawl.model.findings import Severity
 
-SHOWN = 100
+MAX_LISTED_OBJECTS = 100
 """The number of objects to list individually per rule, API, grade and evidence type. A Kubernetes
 operator can create thousands of similar objects, so the rest are only counted."""
 
@@ -47,7 +47,7 @@ class Collector:
 
     def __init__(
         self,
-        judge: Judge,
+        judge: ManifestChecker,
         *,
         now: float,
         audit_days: float = requests.AUDIT_DAYS,
@@ -55,14 +55,14 @@ class Collector:
     ) -> None:
         self.verdicts = ApiVerdicts(judge)
         self._judge, self._now, self._certificate_days = judge, now, certificate_days
-        self._requests = requests.Requests(self.verdicts, now, audit_days)
-        self._found: dict[tuple[str, ...], LintFinding] = {}
+        self._requests = requests.RequestCorrelator(self.verdicts, now, audit_days)
+        self._findings: dict[tuple[str, ...], LintFinding] = {}
         self._groups: Counter[tuple[str, ...]] = Counter()
-        self._last: dict[tuple[str, ...], LintFinding] = {}
-        self._missed: dict[tuple[str, str], NotRead] = {}
+        self._last_unlisted: dict[tuple[str, ...], LintFinding] = {}
+        self._unavailable: dict[tuple[str, str], NotRead] = {}
         self._notes: list[str] = []
         self._counts: Counter[str] = Counter()
-        self._joined = False
+        self._requests_merged = False
 
     def add(self, facts: Iterable[ScanFact]) -> None:
         for fact in facts:
@@ -75,33 +75,39 @@ class Collector:
             case Counted():
                 self._counts[fact.what] += fact.objects
             case Served():
-                self.verdicts.serve(fact)
+                self.verdicts.add_served(fact)
             case Release():
                 self._counts["Helm releases"] += 1
                 self.keep(releases.findings(fact, self.verdicts))
             case Requested():
-                self._requests.requested(fact)
+                self._requests.add_metric(fact)
             case Call():
-                self._requests.call(fact)
+                self._requests.add_call(fact)
             case Audited():
                 self._counts["audit logs"] += 1
-                self._requests.audited(fact)
+                self._requests.add_audit_log(fact)
             case Definition():
-                self.keep(extensions.definition(fact, self._now, self._certificate_days))
+                self.keep(extensions.check_crd(fact, self._now, self._certificate_days))
             case ApiServiceFact():
-                self.keep(extensions.api_service(fact, self._now, self._certificate_days))
+                self.keep(extensions.check_api_service(fact, self._now, self._certificate_days))
             case Hook():
-                self.keep(extensions.hook(fact, self.verdicts, self._now, self._certificate_days))
+                self.keep(
+                    extensions.check_admission_webhook(
+                        fact, self.verdicts, self._now, self._certificate_days
+                    )
+                )
             case Stored():
-                self.keep(extensions.stored(fact, self.verdicts))
+                self.keep(extensions.check_removed_kind(fact, self.verdicts))
             case Encoded():
                 self.keep(encoded.findings(fact, self.verdicts))
             case Judged():
-                self.keep(objects.in_full(f, self.verdicts) for f in fact.findings)
+                self.keep(
+                    objects.grade_full_object_finding(f, self.verdicts) for f in fact.findings
+                )
             case Running():
                 self.verdicts.running = fact.minor
             case Missed():
-                self._missed[fact.where, fact.why] = NotRead(path=fact.where, why=fact.why)
+                self._unavailable[fact.where, fact.why] = NotRead(path=fact.where, why=fact.why)
             case Note():
                 self._notes.append(fact.text)
             case _:
@@ -115,40 +121,42 @@ class Collector:
                 finding.api_version,
                 finding.kind,
                 finding.grade,
-                _sort_of(finding.path),
+                _source_type(finding.path),
             )
             identity = (*group, finding.path, str(finding.line), finding.name, finding.message)
-            if identity in self._found:
+            if identity in self._findings:
                 continue
             self._groups[group] += 1
-            if self._groups[group] <= SHOWN:
-                self._found[identity] = finding
+            if self._groups[group] <= MAX_LISTED_OBJECTS:
+                self._findings[identity] = finding
             else:
-                self._last[group] = finding
+                self._last_unlisted[group] = finding
 
     def findings(self) -> tuple[LintFinding, ...]:
         """Return all findings, sorted by severity and then by the strength of the evidence."""
-        if not self._joined:
-            self._joined = True
+        if not self._requests_merged:
+            self._requests_merged = True
             self.keep(self._requests.findings())
         summaries = [
             msgspec.structs.replace(
                 finding,
-                path=_sort_of(finding.path),
+                path=_source_type(finding.path),
                 namespace="",
                 name="",
                 owner="",
-                message=f"{finding.message} ({self._groups[group] - SHOWN} more objects)",
+                message=(
+                    f"{finding.message} ({self._groups[group] - MAX_LISTED_OBJECTS} more objects)"
+                ),
                 evidence=(f"last object: {finding.object}", *finding.evidence),
             )
-            for group, finding in self._last.items()
+            for group, finding in self._last_unlisted.items()
         ]
         # The message of an unavailable APIService names its Service. A workload with the same name
         # is its backend, so the two findings have one cause.
-        dead = [f.message.split() for f in self._found.values() if f.rule == "apiservice-dead"]
+        dead = [f.message.split() for f in self._findings.values() if f.rule == "apiservice-dead"]
         distinct = [
             f
-            for f in self._found.values()
+            for f in self._findings.values()
             if f.rule != "PAWL-W003" or not any(f"{f.namespace}/{f.name}" in w for w in dead)
         ]
         return tuple(
@@ -172,22 +180,22 @@ class Collector:
             target=self._judge.target,
             knowledge_as_of=knowledge.as_of,
             findings=findings,
-            not_read=tuple(n for n in self._missed.values() if n.path not in explained),
+            not_read=tuple(n for n in self._unavailable.values() if n.path not in explained),
             notes=tuple(dict.fromkeys(self._notes)),
             objects=objects_read,
             scope=", ".join(scope),
         )
 
 
-def _unreadable_path(found: LintFinding) -> str | None:
+def _unreadable_path(finding: LintFinding) -> str | None:
     """Return the source that cannot be read because of this finding, or None."""
-    if found.rule == "apiservice-dead":
-        version, _, group = found.name.partition(".")
+    if finding.rule == "apiservice-dead":
+        version, _, group = finding.name.partition(".")
         return f"live/{group}/{version}"
-    if found.rule == "crd-conversion-dead" and found.severity is Severity.BLOCKER:
-        return f"live/{found.name}"
+    if finding.rule == "crd-conversion-dead" and finding.severity is Severity.BLOCKER:
+        return f"live/{finding.name}"
     return None
 
 
-def _sort_of(path: str) -> str:
+def _source_type(path: str) -> str:
     return path.partition("/")[0]

@@ -16,15 +16,15 @@ from collections.abc import Collection, Iterator
 
 import msgspec
 
-from pawl.compat.knowledge.rows import Api, key
-from pawl.compat.knowledge.store import Knowledge
+from pawl.compat.knowledge.rows import Api, minor_sort_key
+from pawl.compat.knowledge.store import ReleaseData
 from pawl.compat.lint.finding import LintFinding
 from pawl.compat.scan.api_verdicts import ApiVerdicts
 from pawl.compat.scan.facts import Encoded
 from pawl.model.findings import Severity
 
 
-class Suspect(msgspec.Struct, frozen=True, kw_only=True):
+class AtRiskResource(msgspec.Struct, frozen=True, kw_only=True):
     """A resource whose objects may be stored in etcd in a version that the target cannot read.
 
     `versions` maps each such apiVersion to the first minor version that cannot read it.
@@ -40,9 +40,9 @@ class Suspect(msgspec.Struct, frozen=True, kw_only=True):
         return f"{self.resource}.{self.group}" if self.group else self.resource
 
 
-def suspects(
-    knowledge: Knowledge, target: str, served: Collection[tuple[str, str]]
-) -> tuple[Suspect, ...]:
+def at_risk_resources(
+    knowledge: ReleaseData, target: str, served: Collection[tuple[str, str]]
+) -> tuple[AtRiskResource, ...]:
     """Return the resources whose storage versions must be checked before upgrading to `target`.
 
     Resources that neither the cluster nor the target serves are skipped, because their stored
@@ -51,19 +51,23 @@ def suspects(
     Args:
         served: The (group, resource) pairs that the cluster currently serves.
     """
-    target_key = key(target)
+    target_key = minor_sort_key(target)
     by_resource: dict[tuple[str, str], list[Api]] = {}
     for row in knowledge.apis:
         if row.what == "object":
             by_resource.setdefault((row.group, row.resource), []).append(row)
     resources = []
     for (group, resource), rows in sorted(by_resource.items()):
-        unreadable = {r.api_version: r.unreadable for r in rows if key(r.unreadable) <= target_key}
-        remaining = [r for r in rows if not r.removed or key(r.removed) > target_key]
+        unreadable = {
+            r.api_version: r.unreadable for r in rows if minor_sort_key(r.unreadable) <= target_key
+        }
+        remaining = [r for r in rows if not r.removed or minor_sort_key(r.removed) > target_key]
         is_read = (group, resource) in served or any(r.default_served for r in remaining)
         if unreadable and remaining and is_read:
             resources.append(
-                Suspect(group=group, resource=resource, kind=rows[0].kind, versions=unreadable)
+                AtRiskResource(
+                    group=group, resource=resource, kind=rows[0].kind, versions=unreadable
+                )
             )
     return tuple(resources)
 
@@ -73,7 +77,11 @@ def findings(fact: Encoded, verdicts: ApiVerdicts) -> Iterator[LintFinding]:
     row = verdicts.judge.knowledge.by_api[fact.api_version, fact.kind]
     name = f"{fact.resource}.{row.group}" if row.group else fact.resource
     subject = "1 object is" if fact.count == 1 else f"{fact.count} objects are"
-    already = " (this cluster is already affected)" if verdicts.was_before(row.unreadable) else ""
+    already = (
+        " (this cluster is already affected)"
+        if verdicts.is_already_effective(row.unreadable)
+        else ""
+    )
     yield LintFinding(
         rule="stored-unreadable",
         severity=Severity.BLOCKER,

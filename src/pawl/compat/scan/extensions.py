@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from pawl.compat.knowledge.rows import key
+from pawl.compat.knowledge.rows import minor_sort_key
 from pawl.compat.lint.finding import LintFinding
-from pawl.compat.lint.references import missed
+from pawl.compat.lint.references import unmatched_resources
 from pawl.compat.scan.api_verdicts import ApiVerdicts
 from pawl.compat.scan.facts import ApiServiceFact, Backend, Definition, Hook, Stored
 from pawl.model.findings import Severity
@@ -22,7 +22,7 @@ CERTIFICATE_DAYS = 30.0
 _CRD = ("apiextensions.k8s.io/v1", "CustomResourceDefinition")
 
 
-def definition(fact: Definition, now: float, days: float) -> Iterator[LintFinding]:
+def check_crd(fact: Definition, now: float, warning_days: float) -> Iterator[LintFinding]:
     """Yield findings for a CRD's old storage versions, conversion webhook and CA bundle."""
     versions = {v.name: v for v in fact.versions}
     for stored in fact.stored:
@@ -46,7 +46,7 @@ def definition(fact: Definition, now: float, days: float) -> Iterator[LintFindin
         )
     # With a single version, the API server never calls the conversion webhook.
     converts = len({*fact.stored, *(v.name for v in fact.versions if v.served or v.storage)}) > 1
-    if fact.webhook and fact.backend and (why := _dead(fact.backend)):
+    if fact.webhook and fact.backend and (why := _backend_problem(fact.backend)):
         yield _finding(
             "crd-conversion-dead",
             Severity.BLOCKER if converts else Severity.WARNING,
@@ -57,10 +57,14 @@ def definition(fact: Definition, now: float, days: float) -> Iterator[LintFindin
             fact.owner,
         )
     subject = *_CRD, fact.name
-    yield from _certificate(fact.ca_expires, now, days, *subject, "conversion webhook", converts)
+    yield from _check_ca_expiry(
+        fact.ca_expires, now, warning_days, *subject, "conversion webhook", converts
+    )
 
 
-def api_service(fact: ApiServiceFact, now: float, days: float) -> Iterator[LintFinding]:
+def check_api_service(
+    fact: ApiServiceFact, now: float, warning_days: float
+) -> Iterator[LintFinding]:
     """Yield findings for an aggregated API that is unavailable or whose CA bundle is expiring."""
     subject = "apiregistration.k8s.io/v1", "APIService", fact.name
     if not fact.available:
@@ -71,39 +75,47 @@ def api_service(fact: ApiServiceFact, now: float, days: float) -> Iterator[LintF
             f"its backend {fact.service} is unavailable ({fact.why or 'no reason given'}), so its "
             "resources were not scanned and namespace deletion can stall",
         )
-    yield from _certificate(fact.ca_expires, now, days, *subject, "backend", False)
+    yield from _check_ca_expiry(fact.ca_expires, now, warning_days, *subject, "backend", False)
 
 
-def hook(fact: Hook, verdicts: ApiVerdicts, now: float, days: float) -> Iterator[LintFinding]:
+def check_admission_webhook(
+    fact: Hook, verdicts: ApiVerdicts, now: float, warning_days: float
+) -> Iterator[LintFinding]:
     """Yield findings for an admission webhook's rules on removed APIs and its CA bundle expiry."""
     subject = "admissionregistration.k8s.io/v1", fact.kind, fact.configuration
-    stale_rules = missed(
+    stale_rules = unmatched_resources(
         [(r.groups, r.versions, r.resources) for r in fact.rules], verdicts.judge.versions
     )
     if stale_rules and any(
-        verdicts.goes(row.api_version, row.resource) for row in stale_rules.rows
+        verdicts.is_removed_by_upgrade(row.api_version, row.resource) for row in stale_rules.rows
     ):
-        message = stale_rules.told(f"webhook {fact.name}", verdicts.target)
+        message = stale_rules.describe(f"webhook {fact.name}", verdicts.target)
         yield _finding("webhook-rule-gone", Severity.WARNING, *subject, message, fact.owner)
-    yield from _certificate(
-        fact.ca_expires, now, days, *subject, f"webhook {fact.name}", fact.fails_closed
+    yield from _check_ca_expiry(
+        fact.ca_expires, now, warning_days, *subject, f"webhook {fact.name}", fact.fails_closed
     )
 
 
-def stored(fact: Stored, verdicts: ApiVerdicts) -> Iterator[LintFinding]:
+def check_removed_kind(fact: Stored, verdicts: ApiVerdicts) -> Iterator[LintFinding]:
     """Yield a blocker if objects exist of a kind that the target does not serve in any version."""
     rows = [
         r
         for r in verdicts.judge.knowledge.apis
         if r.group == fact.group and r.resource == fact.resource and r.what == "object"
     ]
-    if not fact.count or not rows or not any(verdicts.served(r.api_version, r.kind) for r in rows):
+    if (
+        not fact.count
+        or not rows
+        or not any(verdicts.is_served(r.api_version, r.kind) for r in rows)
+    ):
         return
-    target_key = key(verdicts.target)
-    if any(not r.removed or key(r.removed) > target_key for r in rows):
+    target_key = minor_sort_key(verdicts.target)
+    if any(not r.removed or minor_sort_key(r.removed) > target_key for r in rows):
         return
-    last = max(rows, key=lambda r: key(r.removed))
-    if any(key(c.from_) <= target_key < key(c.until) for c in last.candidates):
+    last = max(rows, key=lambda r: minor_sort_key(r.removed))
+    if any(
+        minor_sort_key(c.from_) <= target_key < minor_sort_key(c.until) for c in last.candidates
+    ):
         return
     yield _finding(
         "kind-dropped",
@@ -119,20 +131,20 @@ def stored(fact: Stored, verdicts: ApiVerdicts) -> Iterator[LintFinding]:
     )
 
 
-def _dead(backend: Backend) -> str:
+def _backend_problem(backend: Backend) -> str:
     if not backend.exists:
         return f"has no Service {backend.service}"
     return "" if backend.ready else f"has no ready pod behind {backend.service}"
 
 
-def _certificate(
+def _check_ca_expiry(
     expires: float | None,
     now: float,
-    days: float,
+    warning_days: float,
     api: str,
     kind: str,
     name: str,
-    what: str,
+    backend_name: str,
     required: bool,
 ) -> Iterator[LintFinding]:
     """Yield a finding for a CA bundle that expires soon or has expired.
@@ -140,7 +152,7 @@ def _certificate(
     An expired bundle is a blocker if the backend is `required` for other requests: existing
     connections hide the expiry until the API server restarts.
     """
-    if expires is None or expires - now > days * 86400:
+    if expires is None or expires - now > warning_days * 86400:
         return
     days_left = (expires - now) / 86400
     when = f"expires in {counted(round(days_left), 'day')}"
@@ -152,7 +164,7 @@ def _certificate(
         api,
         kind,
         name,
-        f"the CA bundle of its {what} {when}",
+        f"the CA bundle of its {backend_name} {when}",
     )
 
 

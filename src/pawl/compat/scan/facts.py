@@ -36,7 +36,7 @@ class Served(ScanFact, frozen=True, kw_only=True):
     preferred: bool = False
 
 
-class Write(msgspec.Struct, frozen=True, kw_only=True):
+class ManagedFieldsEntry(msgspec.Struct, frozen=True, kw_only=True):
     """A managedFields entry. `applied` is true if the manager owns the last-applied annotation."""
 
     manager: str
@@ -47,7 +47,7 @@ class Write(msgspec.Struct, frozen=True, kw_only=True):
     applied: bool = False
 
 
-class Applied(msgspec.Struct, frozen=True, kw_only=True):
+class AppliedManifest(msgspec.Struct, frozen=True, kw_only=True):
     """An annotation that contains an object's last applied manifest. `text` is the JSON value."""
 
     annotation: str
@@ -69,8 +69,8 @@ class Seen(ScanFact, frozen=True, kw_only=True):
     name: str
     owner: str = ""
     source: str = ""
-    applied: tuple[Applied, ...] = ()
-    writes: tuple[Write, ...] = ()
+    applied: tuple[AppliedManifest, ...] = ()
+    writes: tuple[ManagedFieldsEntry, ...] = ()
     deleting: str = ""
     finalizers: tuple[str, ...] = ()
 

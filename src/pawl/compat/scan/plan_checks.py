@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from pawl.compat.inuse.facts import HostUse
-from pawl.compat.knowledge.store import Knowledge
+from pawl.compat.knowledge.store import ReleaseData
 from pawl.compat.lint.finding import LintFinding
 from pawl.compat.scan.facts import Missed
 from pawl.model.facts.cluster import ClusterState
@@ -36,8 +36,8 @@ CHECKS: tuple[Check, ...] = (
     demands.kernels,
     demands.providers,
 )
-_ITS_CODES = ("PAWL-U", "PAWL-W", "PAWL-H003", "PAWL-H013")
-MEANINGS = {code: meaning for code, meaning in CODES.items() if code.startswith(_ITS_CODES)}
+_CODE_PREFIXES = ("PAWL-U", "PAWL-W", "PAWL-H003", "PAWL-H013")
+MEANINGS = {code: meaning for code, meaning in CODES.items() if code.startswith(_CODE_PREFIXES)}
 """The description of each finding code that these checks can report."""
 _API = {
     "PodDisruptionBudget": "policy/v1",
@@ -49,7 +49,11 @@ _API = {
 
 
 def findings(
-    state: ClusterState, uses: Sequence[HostUse], target: str, config: Config, tables: Knowledge
+    state: ClusterState,
+    uses: Sequence[HostUse],
+    target: str,
+    config: Config,
+    release_data: ReleaseData,
 ) -> Iterator[LintFinding]:
     """Yield the preflight findings for upgrading the whole cluster to minor version `target`."""
     facts = Facts(
@@ -57,11 +61,11 @@ def findings(
         target=Target(kubernetes=f"{target}.0"),
         config=config,
         evidence=PlanEvidence(uses=tuple(uses)),
-        knowledge=tables,
+        knowledge=release_data,
     )
     for check in CHECKS:
         for finding in check(facts):
-            path, line, kind, namespace, name = _place(finding)
+            path, line, kind, namespace, name = _locate(finding)
             yield LintFinding(
                 rule=finding.code,
                 severity=finding.severity,
@@ -77,16 +81,16 @@ def findings(
             )
 
 
-def _place(found: Finding) -> tuple[str, int, str, str, str]:
+def _locate(finding: Finding) -> tuple[str, int, str, str, str]:
     """Return the path, line, kind, namespace and name of a finding's subject."""
-    if found.where:
-        host, _, rest = found.where.partition(":")
+    if finding.where:
+        host, _, rest = finding.where.partition(":")
         file, _, line = rest.rpartition(":")
         if not line.isdigit():
             file, line = rest, "0"
         path = f"hosts/{host}/{file.lstrip('/')}".rstrip("/")
-        return path, int(line), found.subject.partition(" on ")[0], "", host
-    kind, _, rest = found.subject.partition(" ")
+        return path, int(line), finding.subject.partition(" on ")[0], "", host
+    kind, _, rest = finding.subject.partition(" ")
     namespace, slash, name = rest.partition("/")
     if slash and kind in _API:
         return f"live/{namespace}/{kind}/{name}", 0, kind, namespace, name
@@ -96,7 +100,7 @@ def _place(found: Finding) -> tuple[str, int, str, str, str]:
     return f"live/{kind}/{rest}", 0, kind, "", rest
 
 
-def missed(uses: Sequence[HostUse]) -> Iterator[Missed]:
+def unavailable_host_sources(uses: Sequence[HostUse]) -> Iterator[Missed]:
     """Yield a fact for each component configuration source that could not be read on a host."""
     for use in uses:
         for unread in use.unread:

@@ -16,7 +16,7 @@ from pawl.compat.lint.finding import LintFinding
 from pawl.compat.scan.api_verdicts import ApiVerdicts
 from pawl.compat.scan.facts import Release
 
-_FAILS = ("api-removed", "api-too-new")
+_HELM_BREAKING_RULES = ("api-removed", "api-too-new")
 
 
 def findings(release: Release, verdicts: ApiVerdicts) -> Iterator[LintFinding]:
@@ -33,12 +33,12 @@ def findings(release: Release, verdicts: ApiVerdicts) -> Iterator[LintFinding]:
         if finding.rule == "api-deprecated" and not finding.minor:
             continue
         message = finding.message
-        is_unserved = finding.rule in _FAILS and not verdicts.served(
+        is_unserved = finding.rule in _HELM_BREAKING_RULES and not verdicts.is_served(
             finding.api_version, finding.kind
         )
         if is_hook:
             message += "; this is a hook, created by a rollback or uninstall of this revision"
-        elif finding.rule in _FAILS:
+        elif finding.rule in _HELM_BREAKING_RULES:
             message += (
                 "; this cluster does not serve it either, so helm upgrade already fails"
                 if is_unserved

@@ -19,95 +19,101 @@ import msgspec
 from pawl.compat.lint.finding import Grade, LintFinding
 from pawl.compat.scan.api_verdicts import ApiVerdicts
 from pawl.compat.scan.facts import Audited, Call, Requested
-from pawl.compat.scan.objects import OWN_MANAGERS, seconds
-from pawl.model.plural import counted, some
+from pawl.compat.scan.objects import KUBERNETES_MANAGERS, epoch_seconds
+from pawl.model.plural import abbreviate, counted
 
 AUDIT_DAYS = 7.0
 """Calls older than this many days are graded as stale, because the client may have been fixed. A
 common complaint about other tools is that old records block a cluster for 30 days."""
 
-OWN_AGENT = "pawl/"
+PAWL_USER_AGENT_PREFIX = "pawl/"
 
 
-def own_call(user: str, agent: str) -> bool:
+def is_internal_call(user: str, agent: str) -> bool:
     """Return whether an API request came from pawl or from a Kubernetes component.
 
     A component must match by both user agent and identity, because any client can set a user agent.
     """
-    if agent.startswith(OWN_AGENT):
+    if agent.startswith(PAWL_USER_AGENT_PREFIX):
         return True
-    return user.startswith("system:") and agent.partition("/")[0] in OWN_MANAGERS
+    return user.startswith("system:") and agent.partition("/")[0] in KUBERNETES_MANAGERS
 
 
-class Requests:
+class RequestCorrelator:
     """Collects audit log calls and deprecated API metrics, and joins them into findings."""
 
     def __init__(self, verdicts: ApiVerdicts, now: float, audit_days: float = AUDIT_DAYS) -> None:
-        self._lens, self._now, self._days = verdicts, now, audit_days
+        self._verdicts, self._now, self._audit_days = verdicts, now, audit_days
         self._calls: dict[tuple[str, str, str, str], list[Call]] = defaultdict(list)
-        self._own: set[tuple[str, str, str]] = set()
+        self._internal_calls: set[tuple[str, str, str]] = set()
         self._metrics: dict[tuple[str, str], dict[str, Requested]] = defaultdict(dict)
-        self._audited: dict[str, list[Audited]] = defaultdict(list)
+        self._audit_logs: dict[str, list[Audited]] = defaultdict(list)
 
-    def call(self, call: Call) -> None:
-        if own_call(call.user, call.agent):
-            self._own.add((call.host, call.api_version, call.resource))
+    def add_call(self, call: Call) -> None:
+        if is_internal_call(call.user, call.agent):
+            self._internal_calls.add((call.host, call.api_version, call.resource))
         else:
             client_key = (call.user, call.agent, call.api_version, call.resource)
             self._calls[client_key].append(call)
 
-    def requested(self, fact: Requested) -> None:
+    def add_metric(self, fact: Requested) -> None:
         self._metrics[fact.api_version, fact.resource][fact.host] = fact
 
-    def audited(self, fact: Audited) -> None:
-        self._audited[fact.host].append(fact)
+    def add_audit_log(self, fact: Audited) -> None:
+        self._audit_logs[fact.host].append(fact)
 
     def findings(self) -> Iterator[LintFinding]:
         """Yield a finding for each identified API client and for each unexplained metric."""
         for (_, _, api_version, resource), calls in sorted(self._calls.items()):
             hosts = self._metrics.get((api_version, resource), {})
-            if finding := self._client(calls, sorted(hosts)):
+            if finding := self._client_finding(calls, sorted(hosts)):
                 yield finding
         for (api_version, resource), hosts in sorted(self._metrics.items()):
             if any(c[2:] == (api_version, resource) for c in self._calls):
                 continue
             unexplained = [
-                f for h, f in sorted(hosts.items()) if (h, api_version, resource) not in self._own
+                f
+                for h, f in sorted(hosts.items())
+                if (h, api_version, resource) not in self._internal_calls
             ]
-            if unexplained and (finding := self._unnamed(unexplained)):
+            if unexplained and (finding := self._unknown_client_finding(unexplained)):
                 yield finding
 
     def _verdict(self, api_version: str, resource: str, removed: str) -> LintFinding | None:
-        kind = self._lens.kind(api_version, resource)
-        verdict = self._lens.verdict(api_version, kind)
-        return verdict or self._lens.announced(api_version, kind, removed)
+        kind = self._verdicts.kind(api_version, resource)
+        verdict = self._verdicts.verdict(api_version, kind)
+        return verdict or self._verdicts.announced(api_version, kind, removed)
 
-    def _client(self, calls: list[Call], metric: list[str]) -> LintFinding | None:
+    def _client_finding(self, calls: list[Call], metric_hosts: list[str]) -> LintFinding | None:
         first = calls[0]
         removed = max(c.removed for c in calls)
         verdict = self._verdict(first.api_version, first.resource, removed)
         if verdict is None:
             return None
         last = max(c.last for c in calls)
-        is_stale = self._now - seconds(last) > self._days * 86400
+        is_stale = self._now - epoch_seconds(last) > self._audit_days * 86400
         grade: Grade = "stale" if is_stale else "proven"
         verbs = sorted({v for c in calls for v in c.verbs})
         count = sum(c.count for c in calls)
         hosts = sorted({c.host for c in calls})
         evidence = [
-            f"{counted(count, 'request')} ({', '.join(verbs)}), last {_when(last)}, "
-            f"in the audit log of {some(hosts, 5)}"
+            f"{counted(count, 'request')} ({', '.join(verbs)}), last {_format_time(last)}, "
+            f"in the audit log of {abbreviate(hosts, 5)}"
         ]
         namespaces = sorted({n for c in calls for n in c.namespaces})
         addresses = sorted({a for c in calls for a in c.addresses})
         if addresses:
-            evidence.append(f"from {some(addresses)}")
+            evidence.append(f"from {abbreviate(addresses)}")
         if namespaces:
-            evidence.append(f"in namespace {some(namespaces)}")
+            evidence.append(f"in namespace {abbreviate(namespaces)}")
         if is_stale:
-            evidence.append(f"older than {self._days:g} days, so the client may have been fixed")
-        if metric:
-            evidence.append(f"also reported by the API server metrics on {some(metric, 5)}")
+            evidence.append(
+                f"older than {self._audit_days:g} days, so the client may have been fixed"
+            )
+        if metric_hosts:
+            evidence.append(
+                f"also reported by the API server metrics on {abbreviate(metric_hosts, 5)}"
+            )
         return msgspec.structs.replace(
             verdict,
             severity=verdict.severity.lowered if is_stale else verdict.severity,
@@ -118,28 +124,28 @@ class Requests:
             evidence=tuple(evidence),
         )
 
-    def _unnamed(self, facts: list[Requested]) -> LintFinding | None:
+    def _unknown_client_finding(self, facts: list[Requested]) -> LintFinding | None:
         first = facts[0]
         verdict = self._verdict(first.api_version, first.resource, max(f.removed for f in facts))
         if verdict is None:
             return None
         hosts = [f.host for f in facts]
-        evidence = [f"apiserver_requested_deprecated_apis on {some(hosts, 5)}"]
+        evidence = [f"apiserver_requested_deprecated_apis on {abbreviate(hosts, 5)}"]
         is_stale = True
-        is_preferred = self._lens.preferred(first.api_version, first.resource)
+        is_preferred = self._verdicts.is_preferred(first.api_version, first.resource)
         if is_preferred:
             evidence.append(
                 "the Kubernetes garbage collector lists this API version, so the metric alone is "
                 "inconclusive"
             )
         for host in hosts:
-            logs = self._audited.get(host, [])
+            logs = self._audit_logs.get(host, [])
             start = min((a.first for a in logs if a.first), default="")
             if start:
                 evidence.append(
-                    f"the audit log of {host} has no matching request since {_when(start)}"
+                    f"the audit log of {host} has no matching request since {_format_time(start)}"
                 )
-                is_stale = is_stale and self._now - seconds(start) > self._days * 86400
+                is_stale = is_stale and self._now - epoch_seconds(start) > self._audit_days * 86400
             else:
                 is_stale = False
                 evidence.append(
@@ -159,5 +165,5 @@ class Requests:
         )
 
 
-def _when(time: str) -> str:
+def _format_time(time: str) -> str:
     return time[:16].replace("T", " ") or "at an unknown time"

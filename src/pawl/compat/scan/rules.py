@@ -9,7 +9,7 @@ from pawl.compat.lint.finding import LintFinding, Report
 from pawl.model.facts.cluster import Unread
 from pawl.model.findings import Finding, Severity
 
-OWN_RULES = {
+SCAN_ONLY_RULES = {
     "kind-dropped": "Objects exist of a kind that the target does not serve in any version.",
     "crd-stored-version": "A custom resource may still be stored in an old version.",
     "crd-conversion-dead": "A conversion webhook is unavailable, so objects cannot be read.",
@@ -19,7 +19,7 @@ OWN_RULES = {
     "stored-unreadable": "Objects are stored in etcd in a version that the target cannot read.",
 }
 
-RULES = {**LINT_RULES, **OWN_RULES}
+RULES = {**LINT_RULES, **SCAN_ONLY_RULES}
 
 CODES = {
     "api-removed": "PAWL-S001",
@@ -64,7 +64,7 @@ REMEDIES = {
 }
 
 KUBEADM_CONFIG = "live/kube-system/ConfigMap/kubeadm-config"
-MIGRATE = (
+KUBEADM_MIGRATION_REMEDY = (
     "On a control plane node, with a kubeadm older than {minor}, run: `export "
     "KUBECONFIG=/etc/kubernetes/admin.conf; kubectl -n kube-system get configmap kubeadm-config "
     "-o jsonpath='{{.data.ClusterConfiguration}}' >old.yaml && kubeadm config migrate --old-config "
@@ -79,7 +79,7 @@ def remedy(finding: LintFinding) -> str:
     if text := REMEDIES.get(finding.rule):
         return text
     if (finding.rule, finding.path) == ("configuration-removed", KUBEADM_CONFIG):
-        return MIGRATE.format(minor=finding.minor)
+        return KUBEADM_MIGRATION_REMEDY.format(minor=finding.minor)
     subject = "the Helm release" if finding.path.startswith("helm/") else "the manifest or client"
     match finding.change:
         case "version":

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from pawl.compat.watch.sighting import Sighting
+from pawl.compat.watch.sighting import TrackedFinding
 
 
 class Event(msgspec.Struct, frozen=True, kw_only=True, tag=True, tag_field="event"):
@@ -32,13 +32,13 @@ class Failed(Event, frozen=True, kw_only=True):
 class Appeared(Event, frozen=True, kw_only=True):
     """A scan reported a finding that was not already open."""
 
-    sighting: Sighting
+    sighting: TrackedFinding
 
 
 class Changed(Event, frozen=True, kw_only=True):
     """The owner or the remedy of an open finding changed."""
 
-    sighting: Sighting
+    sighting: TrackedFinding
 
 
 class Gone(Event, frozen=True, kw_only=True):

@@ -11,17 +11,17 @@ from datetime import UTC, datetime
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
-from pawl.compat.watch.notifications import NOBODY
-from pawl.compat.watch.state import State
+from pawl.compat.watch.notifications import UNKNOWN_OWNER
+from pawl.compat.watch.state import WatchState
 from pawl.model.exposition import render_metrics
 
 
-def exposition(state: State, *, version: str, cluster: str, deadline: str = "") -> str:
+def exposition(state: WatchState, *, version: str, cluster: str, deadline: str = "") -> str:
     """Render the `/metrics` response of `pawl watch` in the Prometheus text format."""
     return render_metrics(_families(state, version, deadline), cluster=cluster)
 
 
-def _families(state: State, version: str, deadline: str) -> Iterator[Metric]:
+def _families(state: WatchState, version: str, deadline: str) -> Iterator[Metric]:
     build = GaugeMetricFamily("pawl_build_info", "Version of pawl.", labels=["version"])
     build.add_metric([version], 1)
     yield build
@@ -32,7 +32,12 @@ def _families(state: State, version: str, deadline: str) -> Iterator[Metric]:
         labels=["severity", "code", "owner", "minor"],
     )
     counts = Counter(
-        (str(o.sighting.severity), o.sighting.code, o.sighting.owner or NOBODY, o.sighting.minor)
+        (
+            str(o.sighting.severity),
+            o.sighting.code,
+            o.sighting.owner or UNKNOWN_OWNER,
+            o.sighting.minor,
+        )
         for o in state.open.values()
     )
     for labels, count in sorted(counts.items()):

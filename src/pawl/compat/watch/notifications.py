@@ -15,16 +15,16 @@ from datetime import UTC, date, datetime
 
 import msgspec
 
-from pawl.compat.ownership import Ownership, Tell
-from pawl.compat.watch.sighting import Sighting
-from pawl.compat.watch.state import Open, State
+from pawl.compat.ownership import Contact, Ownership
+from pawl.compat.watch.sighting import TrackedFinding
+from pawl.compat.watch.state import OpenFinding, WatchState
 from pawl.model.dates import iso_date
 from pawl.model.notification import Notification
 from pawl.model.plural import counted
-from pawl.model.text import line
+from pawl.model.text import single_line
 
 DAY = 86_400.0
-NOBODY = "nobody known"
+UNKNOWN_OWNER = "nobody known"
 _ADDRESS = re.compile(r"[\w.+'-]+@([\w.-]+)", re.ASCII)
 """Matches exactly one email address. A mail server would treat "eve@a.example,lea@b.example" as two
 recipients."""
@@ -38,8 +38,8 @@ class FindingsNotification(Notification, frozen=True, kw_only=True):
         open: All open findings for this owner and route.
     """
 
-    new: tuple[Sighting, ...] = ()
-    open: tuple[Sighting, ...] = ()
+    new: tuple[TrackedFinding, ...] = ()
+    open: tuple[TrackedFinding, ...] = ()
     since: tuple[str, ...] = ()
     target: str = ""
     deadline: str = ""
@@ -58,16 +58,16 @@ class FindingsNotification(Notification, frozen=True, kw_only=True):
     def text(self) -> str:
         out = [f"Cluster {self.cluster}, owner {self.owner}."]
         if self.deadline:
-            out.append(self._due())
+            out.append(self._deadline_text())
         if self.new:
-            out += ["", "New:", *(_entry(s) for s in self.new)]
+            out += ["", "New:", *(_format_finding(s) for s in self.new)]
         rest = [(s, day) for s, day in zip(self.open, self.since, strict=True) if s not in self.new]
         if rest:
-            out += ["", "Still open:", *(f"{_entry(s)}\n  since {day}" for s, day in rest)]
+            out += ["", "Still open:", *(f"{_format_finding(s)}\n  since {day}" for s, day in rest)]
         out += ["", "`pawl watch` sends each finding once, and repeats open findings in a digest."]
         return "\n".join(out) + "\n"
 
-    def _due(self) -> str:
+    def _deadline_text(self) -> str:
         to = f" to Kubernetes {self.target}" if self.target else ""
         if self.days_left is None or self.days_left < 0:
             return f"The upgrade{to} was planned for {self.deadline}."
@@ -75,8 +75,8 @@ class FindingsNotification(Notification, frozen=True, kw_only=True):
         return f"The upgrade{to} is planned for {self.deadline}, {left}."
 
 
-def due(
-    state: State,
+def due_notifications(
+    state: WatchState,
     ownership: Ownership,
     at: float,
     *,
@@ -92,11 +92,11 @@ def due(
         mail: The allowed recipient domains of each email notifier. This prevents an owner
             annotation from sending email to arbitrary addresses.
     """
-    by_route: dict[tuple[str, tuple[str, ...], str], list[Open]] = defaultdict(list)
+    by_route: dict[tuple[str, tuple[str, ...], str], list[OpenFinding]] = defaultdict(list)
     for finding in state.open.values():
         owner = finding.sighting.owner
-        for contact in ways(owner, ownership, mail or {}):
-            by_route[contact.notifier, contact.to, owner or NOBODY].append(finding)
+        for contact in contacts_for(owner, ownership, mail or {}):
+            by_route[contact.notifier, contact.to, owner or UNKNOWN_OWNER].append(finding)
     notifications = []
     for (notifier, to, owner), open_findings in sorted(by_route.items(), key=lambda item: item[0]):
         notification = FindingsNotification(
@@ -124,7 +124,9 @@ def due(
     return tuple(notifications)
 
 
-def ways(owner: str, ownership: Ownership, mail: Mapping[str, tuple[str, ...]]) -> tuple[Tell, ...]:
+def contacts_for(
+    owner: str, ownership: Ownership, mail: Mapping[str, tuple[str, ...]]
+) -> tuple[Contact, ...]:
     """Return the notification channels for an owner.
 
     The owner's entry in the ownership file takes precedence. Otherwise, an owner that is an email
@@ -135,7 +137,7 @@ def ways(owner: str, ownership: Ownership, mail: Mapping[str, tuple[str, ...]]) 
     if address := _ADDRESS.fullmatch(owner):
         for notifier, domains in mail.items():
             if address[1].lower() in domains:
-                return (Tell(notifier=notifier, to=(owner,)),)
+                return (Contact(notifier=notifier, to=(owner,)),)
     return ownership.default
 
 
@@ -146,10 +148,13 @@ def days_left(deadline: str, at: float) -> int | None:
     return (date.fromisoformat(deadline) - datetime.fromtimestamp(at, UTC).date()).days
 
 
-def _entry(s: Sighting) -> str:
+def _format_finding(s: TrackedFinding) -> str:
     where = f" (breaks at {s.minor})" if s.minor else ""
-    remedy = f"\n  {line(s.remedy)}" if s.remedy else ""
-    return f"- {s.severity} {s.code}: {line(s.subject)}{where}\n  {line(s.message)}{remedy}"
+    remedy = f"\n  {single_line(s.remedy)}" if s.remedy else ""
+    return (
+        f"- {s.severity} {s.code}: {single_line(s.subject)}{where}\n  "
+        f"{single_line(s.message)}{remedy}"
+    )
 
 
 def _id(notification: FindingsNotification, keys: list[str], day: str) -> str:

@@ -14,11 +14,13 @@ from pawl.compat.ownership import Ownership
 from pawl.model.facts.cluster import Unread
 from pawl.model.findings import Finding, Severity
 
-_CHANGING = re.compile(r" \(last [^)]*\)|\d{4}-\d\d-\d\dT[\d:.]+Z?|\b\d+ (?:calls?|times|days)\b")
+_VOLATILE_TEXT = re.compile(
+    r" \(last [^)]*\)|\d{4}-\d\d-\d\dT[\d:.]+Z?|\b\d+ (?:calls?|times|days)\b"
+)
 """Matches timestamps and counts in a message, which vary while the finding stays the same."""
 
 
-class Sighting(msgspec.Struct, frozen=True, kw_only=True):
+class TrackedFinding(msgspec.Struct, frozen=True, kw_only=True):
     """A finding from a scan or an inventory, with a stable identity.
 
     Attributes:
@@ -39,38 +41,38 @@ class Sighting(msgspec.Struct, frozen=True, kw_only=True):
     minor: str = ""
 
 
-class Round(msgspec.Struct, frozen=True, kw_only=True):
+class RoundResult(msgspec.Struct, frozen=True, kw_only=True):
     """The result of one scan round. If `unread` is not empty, some findings may be missing."""
 
-    sightings: tuple[Sighting, ...] = ()
+    sightings: tuple[TrackedFinding, ...] = ()
     unread: tuple[Unread, ...] = ()
     server: str = ""
     target: str = ""
 
 
-def of_inventory(inventory: Inventory) -> tuple[Sighting, ...]:
+def from_inventory(inventory: Inventory) -> tuple[TrackedFinding, ...]:
     """Convert an inventory's warnings and blockers to tracked findings, omitting info findings."""
     owners: dict[str, str] = {c.ref: c.owner for c in inventory.clients}
     for client in inventory.clients:
         if client.release:
             owners.setdefault(f"Helm release {client.release}", client.owner)
     return tuple(
-        _of_finding("pawl inventory", f, owners)
+        _from_finding("pawl inventory", f, owners)
         for f in inventory.findings
-        if f.counts is not Severity.INFO
+        if f.effective_severity is not Severity.INFO
     )
 
 
-def of_lint(
+def from_scan(
     findings: tuple[LintFinding, ...], ownership: Ownership | None = None
-) -> tuple[Sighting, ...]:
+) -> tuple[TrackedFinding, ...]:
     """Convert a scan's warnings and blockers to tracked findings, using the severity after waivers.
 
     The owner comes from the object's annotations or labels, or else from the ownership file.
     """
     owner_rules = ownership or Ownership()
     return tuple(
-        Sighting(
+        TrackedFinding(
             key=_key(f.rule, str(f.counts), f.path, f.object, f.api_version, f.minor),
             source="pawl scan",
             code=f.rule,
@@ -78,7 +80,7 @@ def of_lint(
             subject=f"{f.object} ({f.path})" if f.path else f.object,
             message=f.message,
             remedy=f"Use {f.replacement}." if f.replacement else "",
-            owner=f.owner or owner_rules.of(f.kind, f.namespace, f.name),
+            owner=f.owner or owner_rules.find_owner(f.kind, f.namespace, f.name),
             minor=f.minor,
         )
         for f in findings
@@ -86,13 +88,13 @@ def of_lint(
     )
 
 
-def _of_finding(source: str, finding: Finding, owners: Mapping[str, str]) -> Sighting:
-    stable_message = _CHANGING.sub("", finding.message)
-    return Sighting(
-        key=_key(finding.code, str(finding.counts), finding.subject, stable_message),
+def _from_finding(source: str, finding: Finding, owners: Mapping[str, str]) -> TrackedFinding:
+    stable_message = _VOLATILE_TEXT.sub("", finding.message)
+    return TrackedFinding(
+        key=_key(finding.code, str(finding.effective_severity), finding.subject, stable_message),
         source=source,
         code=finding.code,
-        severity=finding.counts,
+        severity=finding.effective_severity,
         subject=finding.subject,
         message=finding.message,
         remedy=finding.waived or finding.remedy,

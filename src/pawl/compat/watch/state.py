@@ -15,20 +15,20 @@ from pawl.compat.watch.events import (
     Told,
     Undelivered,
 )
-from pawl.compat.watch.sighting import Round, Sighting
+from pawl.compat.watch.sighting import RoundResult, TrackedFinding
 
 
 @dataclass(slots=True)
-class Open:
+class OpenFinding:
     """An unresolved finding. `told` contains the routes that have been notified about it."""
 
-    sighting: Sighting
+    sighting: TrackedFinding
     since: float
     told: set[str] = field(default_factory=set)
 
 
 @dataclass(slots=True)
-class State:
+class WatchState:
     """The state of `pawl watch`, derived from its event history.
 
     Attributes:
@@ -39,7 +39,7 @@ class State:
         last: The most recent scan round that did not fail.
     """
 
-    open: dict[str, Open] = field(default_factory=dict)
+    open: dict[str, OpenFinding] = field(default_factory=dict)
     notified: dict[tuple[str, str], float] = field(default_factory=dict)
     delivered: dict[str, int] = field(default_factory=dict)
     failed: dict[str, int] = field(default_factory=dict)
@@ -54,7 +54,7 @@ class State:
             case Failed():
                 self._count("failed")
             case Appeared():
-                self.open[event.sighting.key] = Open(sighting=event.sighting, since=event.at)
+                self.open[event.sighting.key] = OpenFinding(sighting=event.sighting, since=event.at)
             case Changed():
                 if existing := self.open.get(event.sighting.key):
                     existing.sighting = event.sighting
@@ -75,9 +75,9 @@ class State:
         self.rounds[outcome] = self.rounds.get(outcome, 0) + 1
 
 
-def fold(events: Iterable[AnyEvent]) -> State:
+def replay_history(events: Iterable[AnyEvent]) -> WatchState:
     """Rebuild the watch state by applying the history events in order."""
-    state = State()
+    state = WatchState()
     for event in events:
         state.apply(event)
     return state
@@ -88,7 +88,9 @@ def notifier_of(route: str) -> str:
     return route.partition(" ")[0]
 
 
-def compare(state: State, seen: Round, at: float, seconds: float) -> tuple[AnyEvent, ...]:
+def compare(
+    state: WatchState, result: RoundResult, at: float, seconds: float
+) -> tuple[AnyEvent, ...]:
     """Compare a scan result with the current state, and return the events to record.
 
     An incomplete scan never resolves findings, because they may be in the sources that could not be
@@ -98,29 +100,29 @@ def compare(state: State, seen: Round, at: float, seconds: float) -> tuple[AnyEv
         at: The time when the scan finished, in seconds since the epoch.
         seconds: The duration of the scan.
     """
-    keys = {s.key for s in seen.sightings}
+    keys = {s.key for s in result.sightings}
     events: list[AnyEvent] = [
         Appeared(at=at, sighting=s)
-        for s in {s.key: s for s in seen.sightings}.values()
+        for s in {s.key: s for s in result.sightings}.values()
         if s.key not in state.open
     ]
-    for sighting in seen.sightings:
+    for sighting in result.sightings:
         existing = state.open.get(sighting.key)
         if existing and (existing.sighting.owner, existing.sighting.remedy) != (
             sighting.owner,
             sighting.remedy,
         ):
             events.append(Changed(at=at, sighting=sighting))
-    if not seen.unread:
+    if not result.unread:
         events += [Gone(at=at, key=key) for key in state.open if key not in keys]
     events.append(
         Looked(
             at=at,
             seconds=seconds,
-            server=seen.server,
-            target=seen.target,
+            server=result.server,
+            target=result.target,
             seen=len(keys),
-            unread=tuple(u.source for u in seen.unread),
+            unread=tuple(u.source for u in result.unread),
         )
     )
     return tuple(events)

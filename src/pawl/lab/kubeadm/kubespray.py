@@ -18,14 +18,14 @@ from pawl.lab.kubeadm.releases import CRICTL
 from pawl.lab.machines import image
 from pawl.lab.machines.cloudinit import File, Files, Seed
 from pawl.lab.roles import worker
-from pawl.model.settings.layout import ProgramConfig
+from pawl.model.settings.layout import BinaryConfig
 from pawl.model.version import Minor
 from pawl.ports.artifacts import Artifact
 
 BIN = "/usr/local/bin"
 PROGRAMS = {
-    "etcd": ProgramConfig(file=f"{BIN}/etcd", flags="/etc/etcd.env", variable="ETCD_"),
-    "kubelet": ProgramConfig(
+    "etcd": BinaryConfig(file=f"{BIN}/etcd", flags="/etc/etcd.env", variable="ETCD_"),
+    "kubelet": BinaryConfig(
         file=f"{BIN}/kubelet", flags="/etc/kubernetes/kubelet.env", variable="KUBELET_ARGS"
     ),
 }
@@ -140,7 +140,7 @@ def _kubelet(seed: Seed, files: Files) -> None:
         "clusterDNS": [str(seed.lab.network.services[10])],
         **worker.runtime_settings(seed),
         "rotateCertificates": True,
-        **worker.HERE,
+        **worker.LAB_KUBELET_SETTINGS,
     }
     files.text(_CONFIG, yaml.safe_dump(config, sort_keys=False), 0o600)
     files.text(
@@ -199,7 +199,7 @@ def _etcd(seed: Seed, files: Files) -> None:
 
 def _initial(seed: Seed) -> list[dict[str, Any]]:
     """Return the `kubeadm init` configuration for an external etcd cluster."""
-    documents = node.initial(seed)
+    documents = node.init_configuration(seed)
     (cluster,) = (d for d in documents if d["kind"] == "ClusterConfiguration")
     own = f"{_ETCD_PKI}/node-{seed.machine.name}"
     cluster["certificatesDir"] = _PKI

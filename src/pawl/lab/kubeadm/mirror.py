@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
-from pawl.lab.archive import program_of
+from pawl.lab.archive import labapp_binary
 from pawl.lab.kubeadm import packages, registry
 from pawl.lab.kubeadm.releases import COREDNS, CRICTL, PAUSE
 from pawl.lab.machines import image
@@ -69,7 +69,7 @@ def build(cache: Path, fetch: Callable[[str, str], Artifact], lab: LabSpec, arch
         coredns = {"/coredns": artifacts["coredns", COREDNS].file("coredns").path}
         for tag in tags["coredns/coredns"]:
             registry.publish(draft / _IMAGES, f"coredns/coredns:{tag}", coredns)
-        pause = {"/labapp": program_of(archive)}
+        pause = {"/labapp": labapp_binary(archive)}
         for tag in tags["pause"]:
             registry.publish(draft / _IMAGES, f"pause:{tag}", pause, ("/labapp", "pause"))
 

@@ -56,7 +56,7 @@ def render(seed: Seed, files: Files) -> None:
     )
     if seed.machine.role == "control-plane":
         authorities(seed, files, "/etc/kubernetes/pki")
-    first_boot(seed, files, initial(seed), "/usr/bin/kubeadm")
+    first_boot(seed, files, init_configuration(seed), "/usr/bin/kubeadm")
 
 
 def host(seed: Seed, files: Files) -> None:
@@ -183,7 +183,7 @@ def _join(seed: Seed) -> dict[str, Any]:
     return document
 
 
-def initial(seed: Seed) -> list[dict[str, Any]]:
+def init_configuration(seed: Seed) -> list[dict[str, Any]]:
     """Return the configuration documents for `kubeadm init`."""
     network = seed.lab.network
     # The same flags as in lab/roles/control_plane.py. With a single API server, a shutdown delay
@@ -221,7 +221,7 @@ def initial(seed: Seed) -> list[dict[str, Any]]:
         {
             "apiVersion": "kubelet.config.k8s.io/v1beta1",
             "kind": "KubeletConfiguration",
-            **worker.HERE,
+            **worker.LAB_KUBELET_SETTINGS,
         },
         {
             "apiVersion": "kubeproxy.config.k8s.io/v1alpha1",

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from pawl.adapters.artifacts.catalog import Platform
-from pawl.lab.archive import closure, layer
+from pawl.lab.archive import layer, runtime_files
 from pawl.lab.machines.go_runtime import GOGC
 from pawl.lab.store import write
 
@@ -31,7 +31,7 @@ def publish(
     `files` maps paths in the image to local files. The dynamic loader and shared libraries that
     they need are added. The entry point defaults to the first file.
     """
-    libraries = {str(file): file for source in files.values() for file in closure(source)[1:]}
+    libraries = {str(file): file for source in files.values() for file in runtime_files(source)[1:]}
     archive = layer({path: source.read_bytes() for path, source in {**libraries, **files}.items()})
     digest = _blob(root, archive)
     configuration = {

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from pawl.compat.knowledge.store import shipped
+from pawl.compat.knowledge.store import default_release_data
 from pawl.lab.spec import LabSpec, Layout
 from pawl.lab.versions import ETCD, KUBERNETES, resolve
 from pawl.model.version import Minor, Version
@@ -30,7 +30,7 @@ def default_etcd(kubernetes: str) -> str:
     minor = Minor.parse(kubernetes)
     defaults = {
         Minor.parse(row.minor): row.value
-        for row in shipped().demands
+        for row in default_release_data().demands
         if (row.on, row.demand) == ("etcd", DEFAULT)
     }
     installed = defaults[max((m for m in defaults if m <= minor), default=min(defaults))]

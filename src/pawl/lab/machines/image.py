@@ -16,7 +16,7 @@ from importlib import resources
 from pathlib import Path
 
 from pawl.adapters.files import flock
-from pawl.lab.archive import program_of
+from pawl.lab.archive import labapp_binary
 from pawl.model.errors import ArtifactError
 from pawl.model.version import Minor
 from pawl.ports.artifacts import Artifact
@@ -162,7 +162,7 @@ def _fill(draft: Path, files: Mapping[str, bytes], archive: Path) -> None:
     images = draft / "opt/pawl/containers"
     images.mkdir(parents=True)
     link(archive, images / "lab.tar")
-    link(program_of(archive), local / "labapp")
+    link(labapp_binary(archive), local / "labapp")
 
 
 def hide(directory: Path) -> None:

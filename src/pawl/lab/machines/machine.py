@@ -27,7 +27,7 @@ from pawl.lab.store import MachineDir, write
 from pawl.model.errors import PawlError
 from pawl.probes.process import start_time
 
-SSH_ANSWERS = 300.0
+SSH_TIMEOUT = 300.0
 """Seconds to wait for SSH on a booting machine. One machine usually takes 1 s, and nine in parallel
 took 7 s on an idle host."""
 
@@ -188,11 +188,11 @@ class LabMachine:
             )
         started = start_time(supervisor.pid)
         if started is None:
-            raise BootFailed(f"{self.name} exited immediately: {self.last_words()}")
+            raise BootFailed(f"{self.name} exited immediately: {self.console_tail()}")
         known = Runtime(pid=supervisor.pid, started=started, image=image.name)
         write(self.dir.runtime_file, msgspec.json.encode(known))
 
-    def last_words(self) -> str:
+    def console_tail(self) -> str:
         try:
             lines = self.dir.console.read_text(errors="replace").strip().splitlines()
         except OSError:
@@ -202,10 +202,10 @@ class LabMachine:
     def wait_ssh(self) -> None:
         """Wait for the machine's SSH banner. Raises `BootFailed` on timeout or if the machine
         exits."""
-        address, deadline = self.address(), time.monotonic() + SSH_ANSWERS
+        address, deadline = self.address(), time.monotonic() + SSH_TIMEOUT
         while time.monotonic() < deadline:
             if self.supervisor() is None:
-                raise BootFailed(f"{self.name} ended while booting: {self.last_words()}")
+                raise BootFailed(f"{self.name} ended while booting: {self.console_tail()}")
             try:
                 with socket.create_connection((address, 22), timeout=1) as connection:
                     connection.settimeout(2)
@@ -215,8 +215,8 @@ class LabMachine:
                 pass
             time.sleep(0.1)
         raise BootFailed(
-            f"{self.name} ({address}) does not answer on SSH after {SSH_ANSWERS:.0f} s: "
-            f"{self.last_words()}; see {self.dir.console}"
+            f"{self.name} ({address}) does not answer on SSH after {SSH_TIMEOUT:.0f} s: "
+            f"{self.console_tail()}; see {self.dir.console}"
         )
 
     def shutdown(self) -> None:

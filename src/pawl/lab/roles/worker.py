@@ -29,7 +29,7 @@ version = 2
 """
 
 
-HERE: dict[str, Any] = {
+LAB_KUBELET_SETTINGS: dict[str, Any] = {
     "cgroupDriver": "cgroupfs",
     "failCgroupV1": False,
     "failSwapOn": False,
@@ -143,7 +143,7 @@ def _kubelet(seed: Seed) -> dict[str, object]:
         "tlsCertFile": "/etc/kubernetes/pki/kubelet.crt",
         "tlsPrivateKeyFile": "/etc/kubernetes/pki/kubelet.key",
         **runtime_settings(seed),
-        **HERE,
+        **LAB_KUBELET_SETTINGS,
         "resolvConf": "",
         "nodeStatusUpdateFrequency": "5s",
         "shutdownGracePeriod": "0s",

@@ -13,22 +13,22 @@ from typing import get_args
 
 from pawl.model.actions.action import Action
 from pawl.model.actions.add_ons import InstallAddOn, SetAddOnImages, UpgradeAddOns
-from pawl.model.actions.api_server import FinishEmulation, SwapApiServer
+from pawl.model.actions.api_server import FinalizeApiServer, UpgradeApiServer
 from pawl.model.actions.backup import BackupEtcd
 from pawl.model.actions.certificates import RenewCertificates
 from pawl.model.actions.control_plane import AddControlPlane, RetireControlPlane
-from pawl.model.actions.control_plane_node import SwapControlPlaneNode
-from pawl.model.actions.controllers import SwapController, SwapKubeProxy
+from pawl.model.actions.control_plane_node import UpgradeControlPlaneNode
+from pawl.model.actions.controllers import UpgradeController, UpgradeKubeProxy
 from pawl.model.actions.etcd_cluster import (
     CancelEtcdDowngrade,
     ConvergeEtcd,
     EnableEtcdDowngrade,
     MoveEtcdLeader,
 )
-from pawl.model.actions.etcd_member import ReplaceEtcdMachine, SwapEtcdMember
-from pawl.model.actions.gates import Landed, PointOfNoReturn, Preflight, Soak
+from pawl.model.actions.etcd_member import ReplaceEtcdMachine, UpgradeEtcdMember
+from pawl.model.actions.gates import PointOfNoReturn, Preflight, Soak, VerifyUpgrade
 from pawl.model.actions.kubeadm import StageImages, UpdateKubeadmConfig
-from pawl.model.actions.nodes import AddNode, CloseNodes, OpenNodes, RetireNode, SwapNode
+from pawl.model.actions.nodes import AddNode, RetireNode, TaintNodes, UntaintNodes, UpgradeNode
 from pawl.model.actions.staging import StageBinaries
 
 AnyAction = (
@@ -38,30 +38,30 @@ AnyAction = (
     | UpdateKubeadmConfig
     | BackupEtcd
     | MoveEtcdLeader
-    | SwapEtcdMember
+    | UpgradeEtcdMember
     | ReplaceEtcdMachine
     | ConvergeEtcd
     | EnableEtcdDowngrade
     | CancelEtcdDowngrade
     | RenewCertificates
-    | SwapApiServer
-    | FinishEmulation
-    | SwapController
+    | UpgradeApiServer
+    | FinalizeApiServer
+    | UpgradeController
     | AddControlPlane
     | RetireControlPlane
     | AddNode
-    | CloseNodes
-    | OpenNodes
+    | TaintNodes
+    | UntaintNodes
     | RetireNode
-    | SwapNode
-    | SwapControlPlaneNode
+    | UpgradeNode
+    | UpgradeControlPlaneNode
     | UpgradeAddOns
     | SetAddOnImages
     | InstallAddOn
-    | SwapKubeProxy
+    | UpgradeKubeProxy
     | Soak
     | PointOfNoReturn
-    | Landed
+    | VerifyUpgrade
 )
 
 KINDS: dict[str, type[Action]] = {str(k.__struct_config__.tag): k for k in get_args(AnyAction)}

@@ -1,8 +1,9 @@
 """The base classes of actions, which describe what a step does to the cluster state.
 
-`reached` is the single definition of "this step is complete". The planner uses it to omit steps,
-`decide` to advance, and executors to verify their work. It is monotonic within a plan: a later step
-never makes an earlier one incomplete, so an upgrade to 1.37.0 is still complete at 1.38.0.
+`is_complete` is the single definition of "this step is complete". The planner uses it to omit
+steps, `decide` to advance, and executors to verify their work. It is monotonic within a plan: a
+later step never makes an earlier one incomplete, so an upgrade to 1.37.0 is still complete at
+1.38.0.
 
 `during` and `after` only predict the state. pawl observes the cluster again after every real step.
 """
@@ -13,11 +14,11 @@ from typing import ClassVar
 
 import msgspec
 
-from pawl.model.binaries import Place
+from pawl.model.binaries import HostComponent
 from pawl.model.facts import marks
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.names import Name, OptionalName, OptionalVersion, VersionText
-from pawl.model.version import Minor, Version, arrived
+from pawl.model.version import Minor, Version, has_reached
 
 
 class Action(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, tag_field="do"):
@@ -29,11 +30,11 @@ class Action(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     SECONDS: ClassVar[float]
     """The expected duration: the median measured in the lab (nine machines on two cores) or, for a
     step that mostly waits, the length of that wait."""
-    BESIDE_PODS: ClassVar[float] = 0.0
+    SECONDS_WITHOUT_DRAIN: ClassVar[float] = 0.0
     """The expected duration in seconds, excluding the time to drain the node's pods."""
-    LASTS: ClassVar[bool] = False
+    MUST_PERSIST: ClassVar[bool] = False
     """Whether the step's end state must still hold when the whole plan is complete."""
-    ALWAYS: ClassVar[bool] = False
+    NON_DISRUPTIVE: ClassVar[bool] = False
     """Whether the step takes nothing out of service, and can start while the cluster is
     unhealthy."""
     ON_CONTROL_PLANE: ClassVar[bool] = False
@@ -47,7 +48,7 @@ class Action(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
         return str(self.__struct_config__.tag)
 
     @property
-    def timed_as(self) -> str:
+    def timing_key(self) -> str:
         """The key under which the durations of similar steps are grouped for time estimates."""
         return self.kind
 
@@ -77,11 +78,11 @@ class Action(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
         return self.host or self.node
 
     @property
-    def touches(self) -> tuple[str, ...]:
+    def affected_hosts(self) -> tuple[str, ...]:
         """Return the hosts to refresh before and after the step. Alerts about them are expected."""
         return (self.place,) if self.place else ()
 
-    def reached(self, state: ClusterState) -> bool | None:
+    def is_complete(self, state: ClusterState) -> bool | None:
         """Return whether the step's end state holds.
 
         Returns None if the cluster state does not show this, because a source was unavailable or
@@ -98,7 +99,7 @@ class Action(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
         """Predict the state after the step."""
         return state
 
-    def installs(self, state: ClusterState) -> tuple[Place, ...]:
+    def installs(self, state: ClusterState) -> tuple[HostComponent, ...]:
         """Return the releases that the step installs."""
         return ()
 
@@ -110,11 +111,11 @@ class Action(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
         """Return whether the step adds or returns an API server to the load balancer."""
         return self.leaves_balancer(state)
 
-    def rolls(self, state: ClusterState) -> float:
+    def rollout_seconds(self, state: ClusterState) -> float:
         """Return the estimated seconds of waiting for a rolling update or a static pod to start."""
         return 0.0
 
-    def half_done(self, state: ClusterState) -> bool:
+    def is_half_complete(self, state: ClusterState) -> bool:
         """Return whether the step has stopped a component and not yet restarted it."""
         return False
 
@@ -138,12 +139,12 @@ class AddMachine(Action, frozen=True, kw_only=True):
         return marks.identity(state, (node.host if node else "") or self.replaces)
 
     def during(self, state: ClusterState) -> ClusterState:
-        return self.made(state, ready=False)
+        return self.with_machine(state, ready=False)
 
     def after(self, state: ClusterState) -> ClusterState:
-        return self.made(state, ready=True)
+        return self.with_machine(state, ready=True)
 
-    def made(self, state: ClusterState, *, ready: bool) -> ClusterState:
+    def with_machine(self, state: ClusterState, *, ready: bool) -> ClusterState:
         """Return the state with the new machine added, either ready or still booting."""
         raise NotImplementedError
 
@@ -151,8 +152,8 @@ class AddMachine(Action, frozen=True, kw_only=True):
 class Swap(Action, frozen=True, kw_only=True):
     """The base class of actions that change the version of one component on one host."""
 
-    LASTS = True
-    STATIC_POD: ClassVar[float] = 10.0
+    MUST_PERSIST = True
+    STATIC_POD_SECONDS: ClassVar[float] = 10.0
     """The additional duration if the component is a static pod. Measured with three control planes
     on two cores: 23 to 26 s in total for an etcd member, and 21 to 24 s for an API server."""
 
@@ -181,15 +182,15 @@ class Swap(Action, frozen=True, kw_only=True):
         """Return the name of the host that runs the component."""
         return self.host
 
-    def rolls(self, state: ClusterState) -> float:
+    def rollout_seconds(self, state: ClusterState) -> float:
         pod = state.installed(self.on(state), self.component).pod
-        return self.STATIC_POD if pod else 0.0
+        return self.STATIC_POD_SECONDS if pod else 0.0
 
-    def there(self, state: ClusterState) -> bool | None:
+    def is_at_target(self, state: ClusterState) -> bool | None:
         """Return whether the running version has reached or passed the target."""
-        return arrived(self.runs(state), self.source, self.target)
+        return has_reached(self.runs(state), self.source, self.target)
 
-    def speaks(self, minor: Minor | None) -> bool:
+    def has_planned_emulation(self, minor: Minor | None) -> bool:
         """Return whether the effective minor version `minor` is the planned one or later.
 
         For a rollback this is always true, because the binary version decides.
@@ -199,25 +200,25 @@ class Swap(Action, frozen=True, kw_only=True):
             minor is not None and minor >= Minor.parse(self.emulate or self.target)
         )
 
-    def installs(self, state: ClusterState) -> tuple[Place, ...]:
-        return places(self.on(state), self.target, self.component)
+    def installs(self, state: ClusterState) -> tuple[HostComponent, ...]:
+        return host_components(self.on(state), self.target, self.component)
 
-    def half_done(self, state: ClusterState) -> bool:
+    def is_half_complete(self, state: ClusterState) -> bool:
         host = state.host(self.on(state))
-        return host is None or not host.reachable or not host.of(self.component).up
+        return host is None or not host.reachable or not host.component(self.component).up
 
 
-def places(host: str, version: str, *components: str) -> tuple[Place, ...]:
-    return tuple(Place(host=host, component=c, version=version) for c in components)
+def host_components(host: str, version: str, *components: str) -> tuple[HostComponent, ...]:
+    return tuple(HostComponent(host=host, component=c, version=version) for c in components)
 
 
-def every(*answers: bool | None) -> bool | None:
+def all_of(*results: bool | None) -> bool | None:
     """Return False if any is False, else None if any is None, else True."""
-    if any(a is False for a in answers):
+    if any(a is False for a in results):
         return False
-    return None if any(a is None for a in answers) else True
+    return None if any(a is None for a in results) else True
 
 
-def unread(state: ClusterState, *sources: str) -> bool:
+def is_unread(state: ClusterState, *sources: str) -> bool:
     """Return whether any of these sources could not be read, so that absence proves nothing."""
     return any(u.source in sources for u in state.unread)

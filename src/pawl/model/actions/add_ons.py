@@ -12,13 +12,13 @@ from pawl.model.facts.cluster import AddOn, ClusterState, Images
 from pawl.model.names import Name, VersionText, WorkloadName
 from pawl.model.version import Version
 
-EACH_NODE = 12.0
+SECONDS_PER_POD = 12.0
 """The time to replace one pod: kube-proxy's minReadySeconds plus its startup."""
 
 
-def _rolls(workload: str, state: ClusterState) -> float:
+def _rollout_seconds(workload: str, state: ClusterState) -> float:
     """Estimate the seconds of a rolling update. A DaemonSet is updated one node at a time."""
-    return EACH_NODE * (len(state.nodes) if workload.split("/")[1] == "DaemonSet" else 1)
+    return SECONDS_PER_POD * (len(state.nodes) if workload.split("/")[1] == "DaemonSet" else 1)
 
 
 class UpgradeAddOns(Action, frozen=True, kw_only=True, tag="upgrade-add-ons"):
@@ -35,7 +35,7 @@ class UpgradeAddOns(Action, frozen=True, kw_only=True, tag="upgrade-add-ons"):
     old: dict[WorkloadName, Images]
 
     @property
-    def touches(self) -> tuple[str, ...]:
+    def affected_hosts(self) -> tuple[str, ...]:
         """Return no hosts. The step mostly waits, so binaries can be staged at the same time."""
         return ()
 
@@ -45,7 +45,7 @@ class UpgradeAddOns(Action, frozen=True, kw_only=True, tag="upgrade-add-ons"):
         for workload, old in self.old.items():
             new = add_ons.at_release(old, self.target) if workload == add_ons.KUBE_PROXY else ()
             new = add_ons.as_kubeadm_names(new, self.target)
-            state = add_ons.replaced(state, AddOn(workload=workload, images=new))
+            state = add_ons.with_add_on(state, AddOn(workload=workload, images=new))
         return state
 
     def changed(self, state: ClusterState) -> dict[str, Images]:
@@ -55,10 +55,10 @@ class UpgradeAddOns(Action, frozen=True, kw_only=True, tag="upgrade-add-ons"):
             w: previous for w, previous in self.old.items() if current.get(w, previous) != previous
         }
 
-    def rolls(self, state: ClusterState) -> float:
+    def rollout_seconds(self, state: ClusterState) -> float:
         """Estimate kube-proxy's rollout: all control planes at once, then one worker at a time."""
         others = len(add_ons.workers(state))
-        return EACH_NODE * (1 + (others if add_ons.KUBE_PROXY in self.old else 0))
+        return SECONDS_PER_POD * (1 + (others if add_ons.KUBE_PROXY in self.old else 0))
 
 
 class SetAddOnImages(Action, frozen=True, kw_only=True, tag="set-add-on-images"):
@@ -68,20 +68,20 @@ class SetAddOnImages(Action, frozen=True, kw_only=True, tag="set-add-on-images")
     """
 
     SECONDS = 1.0
-    LASTS = True
+    MUST_PERSIST = True
 
     workload: WorkloadName
     images: Images
 
-    def reached(self, state: ClusterState) -> bool | None:
+    def is_complete(self, state: ClusterState) -> bool | None:
         found = state.add_on(self.workload)
         return found.images == self.images and not found.rolling if found else None
 
     def after(self, state: ClusterState) -> ClusterState:
-        return add_ons.replaced(state, AddOn(workload=self.workload, images=self.images))
+        return add_ons.with_add_on(state, AddOn(workload=self.workload, images=self.images))
 
-    def rolls(self, state: ClusterState) -> float:
-        return _rolls(self.workload, state)
+    def rollout_seconds(self, state: ClusterState) -> float:
+        return _rollout_seconds(self.workload, state)
 
 
 class InstallAddOn(Action, frozen=True, kw_only=True, tag="install-add-on"):
@@ -91,7 +91,7 @@ class InstallAddOn(Action, frozen=True, kw_only=True, tag="install-add-on"):
     """
 
     SECONDS = 10.0
-    LASTS = True
+    MUST_PERSIST = True
 
     workload: WorkloadName
     old: VersionText
@@ -100,10 +100,10 @@ class InstallAddOn(Action, frozen=True, kw_only=True, tag="install-add-on"):
     when: Literal["before", "after"]
 
     @property
-    def goes_back(self) -> bool:
+    def is_rollback(self) -> bool:
         return Version.parse(self.new) < Version.parse(self.old)
 
-    def reached(self, state: ClusterState) -> bool | None:
+    def is_complete(self, state: ClusterState) -> bool | None:
         """Return False if another version is running, and otherwise None.
 
         Only the journal shows whether the command has also updated the add-on's other objects.
@@ -116,7 +116,7 @@ class InstallAddOn(Action, frozen=True, kw_only=True, tag="install-add-on"):
         if found is None:
             return state
         new = add_ons.at_release(found.images, self.new)
-        return add_ons.replaced(state, replace(found, images=new, rolling=""))
+        return add_ons.with_add_on(state, replace(found, images=new, rolling=""))
 
-    def rolls(self, state: ClusterState) -> float:
-        return _rolls(self.workload, state)
+    def rollout_seconds(self, state: ClusterState) -> float:
+        return _rollout_seconds(self.workload, state)

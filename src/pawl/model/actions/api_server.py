@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from pawl.model.actions.action import Swap, every
+from pawl.model.actions.action import Swap, all_of
 from pawl.model.facts import edits
 from pawl.model.facts.cluster import ClusterState
-from pawl.model.facts.effective_version import effective
+from pawl.model.facts.effective_version import effective_api_server_minor
 from pawl.model.names import Name, OptionalVersion, VersionText
 from pawl.model.version import Minor
 
@@ -33,13 +33,16 @@ class RollApiServer(Swap, frozen=True, kw_only=True):
         reported = server.emulation_version
         return server.version != self.target or bool(reported and Minor.parse(reported) != expected)
 
-    def reached(self, state: ClusterState) -> bool | None:
+    def is_complete(self, state: ClusterState) -> bool | None:
         server = state.api_server(self.host)
         if server is None:
             return False
-        if (at_target := self.there(state)) is not True:
+        if (at_target := self.is_at_target(state)) is not True:
             return at_target
-        return every(self.speaks(effective(server, state)), state.serves(self.host))
+        return all_of(
+            self.has_planned_emulation(effective_api_server_minor(server, state)),
+            state.is_serving(self.host),
+        )
 
     def leaves_balancer(self, state: ClusterState) -> bool:
         return True
@@ -57,7 +60,7 @@ class RollApiServer(Swap, frozen=True, kw_only=True):
         return edits.started(state, self.host, self.component, self.target)
 
 
-class SwapApiServer(RollApiServer, frozen=True, kw_only=True, tag="swap-api-server"):
+class UpgradeApiServer(RollApiServer, frozen=True, kw_only=True, tag="swap-api-server"):
     """Drain an API server from the load balancer, replace its binary, verify it and re-enable it.
 
     `emulate` is the minor version that the new binary should emulate, or "" for none.
@@ -69,7 +72,7 @@ class SwapApiServer(RollApiServer, frozen=True, kw_only=True, tag="swap-api-serv
     emulate: OptionalVersion = ""
 
 
-class FinishEmulation(RollApiServer, frozen=True, kw_only=True, tag="finish-emulation"):
+class FinalizeApiServer(RollApiServer, frozen=True, kw_only=True, tag="finish-emulation"):
     """Restart an API server without `--emulated-version`, so that it serves the target's APIs."""
 
     host: Name

@@ -18,5 +18,5 @@ class BackupEtcd(Action, frozen=True, kw_only=True, tag="backup-etcd"):
         return ""  # The step does not disrupt the host.
 
     @property
-    def touches(self) -> tuple[str, ...]:
+    def affected_hosts(self) -> tuple[str, ...]:
         return (self.host,)

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from pawl.model.actions.action import Action, AddMachine, every, places, unread
-from pawl.model.binaries import Place
+from pawl.model.actions.action import Action, AddMachine, all_of, host_components, is_unread
+from pawl.model.binaries import HostComponent
 from pawl.model.facts import edits
 from pawl.model.facts.cluster import ApiServer, BalancerMember, ClusterState, Controller, Host
 from pawl.model.facts.flags import EMULATED_VERSION
 from pawl.model.names import Name, OptionalName, OptionalVersion
 from pawl.model.settings.layout import CONTROL_PLANE
-from pawl.model.version import Minor, arrived
+from pawl.model.version import Minor, has_reached
 
 
 class AddControlPlane(AddMachine, frozen=True, kw_only=True, tag="add-control-plane"):
@@ -22,20 +22,20 @@ class AddControlPlane(AddMachine, frozen=True, kw_only=True, tag="add-control-pl
 
     emulate: OptionalVersion = ""
 
-    def reached(self, state: ClusterState) -> bool | None:
+    def is_complete(self, state: ClusterState) -> bool | None:
         server = state.api_server(self.machine)
-        return server is not None and every(
-            state.serves(self.machine), arrived(server.version, "", self.target)
+        return server is not None and all_of(
+            state.is_serving(self.machine), has_reached(server.version, "", self.target)
         )
 
     def enters_balancer(self, state: ClusterState) -> bool:
         return True
 
-    def installs(self, state: ClusterState) -> tuple[Place, ...]:
+    def installs(self, state: ClusterState) -> tuple[HostComponent, ...]:
         controllers = sorted({c.component for c in state.controllers})
-        return places(self.machine, self.target, CONTROL_PLANE[0], *controllers)
+        return host_components(self.machine, self.target, CONTROL_PLANE[0], *controllers)
 
-    def made(self, state: ClusterState, *, ready: bool) -> ClusterState:
+    def with_machine(self, state: ClusterState, *, ready: bool) -> ClusterState:
         """Return the state with the new machine, which runs all components at the target version.
 
         The components emulate the planned minor version. The API server receives traffic only if
@@ -61,7 +61,7 @@ class AddControlPlane(AddMachine, frozen=True, kw_only=True, tag="add-control-pl
         balancer = (entry,) if state.balancer else ()
         roles = ("control-plane",)
         host = Host(name=name, address="", roles=roles, pool=self.pool, reachable=ready)
-        state = edits.made(
+        state = edits.add_machine(
             state, host, self.target, CONTROL_PLANE, flags, self.predecessor_id(state)
         )
         return replace(
@@ -85,7 +85,7 @@ class RetireControlPlane(Action, frozen=True, kw_only=True, tag="retire-control-
     """
 
     SECONDS = 14.0
-    LASTS = True
+    MUST_PERSIST = True
     REMOVES_MACHINE = True
     ON_CONTROL_PLANE = True
 
@@ -93,8 +93,8 @@ class RetireControlPlane(Action, frozen=True, kw_only=True, tag="retire-control-
     successor: OptionalName = ""
     source: OptionalVersion = ""
 
-    def reached(self, state: ClusterState) -> bool | None:
-        if unread(state, "machines", "load balancer"):
+    def is_complete(self, state: ClusterState) -> bool | None:
+        if is_unread(state, "machines", "load balancer"):
             return None
         server = state.api_server(self.host)
         return (
@@ -113,4 +113,4 @@ class RetireControlPlane(Action, frozen=True, kw_only=True, tag="retire-control-
         return edits.api_server_down(state, self.host)
 
     def after(self, state: ClusterState) -> ClusterState:
-        return edits.gone(state, self.host)
+        return edits.remove_machine(state, self.host)

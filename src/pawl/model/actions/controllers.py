@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from pawl.model.actions.action import Swap, every
+from pawl.model.actions.action import Swap, all_of
 from pawl.model.facts import edits
 from pawl.model.facts.cluster import ClusterState
-from pawl.model.facts.effective_version import effective_controller
+from pawl.model.facts.effective_version import effective_controller_minor
 from pawl.model.names import Name, OptionalVersion, VersionText
 
 CONTROLLERS = ("kube-controller-manager", "kube-scheduler", "cloud-controller-manager")
 
 
-class SwapController(Swap, frozen=True, kw_only=True, tag="swap-controller"):
+class UpgradeController(Swap, frozen=True, kw_only=True, tag="swap-controller"):
     """Upgrade kube-controller-manager, kube-scheduler or cloud-controller-manager on one host."""
 
     SECONDS = 1.5
@@ -27,11 +27,17 @@ class SwapController(Swap, frozen=True, kw_only=True, tag="swap-controller"):
         controller = state.controller(self.component, self.host)
         return controller.version if controller else None
 
-    def reached(self, state: ClusterState) -> bool | None:
-        controller, at_target = state.controller(self.component, self.host), self.there(state)
+    def is_complete(self, state: ClusterState) -> bool | None:
+        controller, at_target = (
+            state.controller(self.component, self.host),
+            self.is_at_target(state),
+        )
         if controller is None or at_target is not True:
             return at_target
-        return every(self.speaks(effective_controller(controller, state)), controller.healthy)
+        return all_of(
+            self.has_planned_emulation(effective_controller_minor(controller, state)),
+            controller.healthy,
+        )
 
     def during(self, state: ClusterState) -> ClusterState:
         down = {"version": None, "healthy": False, "leader": False}
@@ -45,7 +51,7 @@ class SwapController(Swap, frozen=True, kw_only=True, tag="swap-controller"):
         return edits.started(state, self.host, self.component, self.target)
 
 
-class SwapKubeProxy(Swap, frozen=True, kw_only=True, tag="swap-kube-proxy"):
+class UpgradeKubeProxy(Swap, frozen=True, kw_only=True, tag="swap-kube-proxy"):
     """Upgrade kube-proxy on one host."""
 
     SECONDS = 1.5
@@ -62,17 +68,17 @@ class SwapKubeProxy(Swap, frozen=True, kw_only=True, tag="swap-kube-proxy"):
         found = (n.kube_proxy for n in state.nodes if (n.host or n.name) == self.host)
         return next(found, None)
 
-    def reached(self, state: ClusterState) -> bool | None:
-        return self.there(state)
+    def is_complete(self, state: ClusterState) -> bool | None:
+        return self.is_at_target(state)
 
     def during(self, state: ClusterState) -> ClusterState:
-        return edits.stopped(self._reported(state, None), self.host, self.component)
+        return edits.stopped(self._with_reported_version(state, None), self.host, self.component)
 
     def after(self, state: ClusterState) -> ClusterState:
-        state = self._reported(state, self.target)
+        state = self._with_reported_version(state, self.target)
         return edits.started(state, self.host, self.component, self.target)
 
-    def _reported(self, state: ClusterState, version: str | None) -> ClusterState:
+    def _with_reported_version(self, state: ClusterState, version: str | None) -> ClusterState:
         for node in state.nodes:
             if (node.host or node.name) == self.host:
                 state = edits.node(state, node.name, kube_proxy=version)

@@ -23,16 +23,16 @@ class MoveEtcdLeader(Action, frozen=True, kw_only=True, tag="move-etcd-leader"):
     prefer: tuple[Name, ...] = ()
 
     @property
-    def touches(self) -> tuple[str, ...]:
+    def affected_hosts(self) -> tuple[str, ...]:
         return (self.away_from,)
 
-    def reached(self, state: ClusterState) -> bool | None:
+    def is_complete(self, state: ClusterState) -> bool | None:
         return None if state.leader is None else state.leader.host != self.away_from
 
     def after(self, state: ClusterState) -> ClusterState:
         if not edits.is_leader(state, self.away_from):
             return state
-        return edits.leader_away(state, self.away_from, self.prefer)
+        return edits.move_leader(state, self.away_from, self.prefer)
 
 
 class ConvergeEtcd(Action, frozen=True, kw_only=True, tag="converge-etcd"):
@@ -48,14 +48,14 @@ class ConvergeEtcd(Action, frozen=True, kw_only=True, tag="converge-etcd"):
     minor: VersionText
     down: bool = False
 
-    def reached(self, state: ClusterState) -> bool | None:
+    def is_complete(self, state: ClusterState) -> bool | None:
         """Return whether every member has the expected cluster version and storage version.
 
         In an upgrade, a newer version also counts. In a downgrade, the binaries must be downgraded
         too.
         """
         expected = Minor.parse(self.minor)
-        if not _all_answer(state):
+        if not _all_members_respond(state):
             return None
         clusters = [minor_of(m.cluster_version or "") for m in state.members]
         if any(c is None for c in clusters):
@@ -72,7 +72,7 @@ class ConvergeEtcd(Action, frozen=True, kw_only=True, tag="converge-etcd"):
         version = f"{self.minor}.0"
 
         def converged(m: EtcdMember) -> EtcdMember:
-            stored = storage_of(m.version, version) if m.version else None
+            stored = storage_version_of(m.version, version) if m.version else None
             return replace(m, cluster_version=version, storage_version=stored, downgrade_target="")
 
         return replace(state, members=tuple(converged(m) for m in state.members))
@@ -85,12 +85,12 @@ class EnableEtcdDowngrade(Action, frozen=True, kw_only=True, tag="enable-etcd-do
 
     minor: VersionText
 
-    def reached(self, state: ClusterState) -> bool | None:
+    def is_complete(self, state: ClusterState) -> bool | None:
         """Return whether all members are at or below the target minor version.
 
         Members of 3.5 and older report no storage version, so their binary version is used instead.
         """
-        if not _all_answer(state):
+        if not _all_members_respond(state):
             return None
         target = Minor.parse(self.minor)
         for m in state.members:
@@ -112,8 +112,8 @@ class CancelEtcdDowngrade(Action, frozen=True, kw_only=True, tag="cancel-etcd-do
 
     SECONDS = 1.0
 
-    def reached(self, state: ClusterState) -> bool | None:
-        if not _all_answer(state):
+    def is_complete(self, state: ClusterState) -> bool | None:
+        if not _all_members_respond(state):
             return None
         return not any(m.downgrade_target for m in state.members)
 
@@ -121,11 +121,11 @@ class CancelEtcdDowngrade(Action, frozen=True, kw_only=True, tag="cancel-etcd-do
         return replace(state, members=tuple(replace(m, downgrade_target="") for m in state.members))
 
 
-def _all_answer(state: ClusterState) -> bool:
+def _all_members_respond(state: ClusterState) -> bool:
     return bool(state.members) and all(m.version is not None for m in state.members)
 
 
-def storage_of(binary: str, cluster: str | None) -> str | None:
+def storage_version_of(binary: str, cluster: str | None) -> str | None:
     """Return the storage version that a member reports: the cluster version, or None before 3.6."""
     if Minor.parse(binary) < STORAGE_VERSION_SINCE:
         return None

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from pawl.model.actions.action import Swap, every
-from pawl.model.actions.etcd_cluster import storage_of
+from pawl.model.actions.action import Swap, all_of
+from pawl.model.actions.etcd_cluster import storage_version_of
 from pawl.model.facts import edits, etcd_flags, stacked
 from pawl.model.facts.cluster import ClusterState, Unread
 from pawl.model.names import Name, OptionalVersion, VersionText
@@ -25,15 +25,15 @@ class SwapMember(Swap, frozen=True, kw_only=True):
         member = state.member(self.host)
         return member.version if member else None
 
-    def reached(self, state: ClusterState) -> bool | None:
+    def is_complete(self, state: ClusterState) -> bool | None:
         member = state.member(self.host)
-        return member is not None and every(
-            self.there(state), member.healthy and not member.learner
+        return member is not None and all_of(
+            self.is_at_target(state), member.healthy and not member.learner
         )
 
     def after(self, state: ClusterState) -> ClusterState:
         if edits.is_leader(state, self.host):
-            state = edits.leader_away(state, self.host)
+            state = edits.move_leader(state, self.host)
         others = [m for m in state.members if m.host != self.host]
         reported = [m.cluster_version for m in (state.member(self.host), *others) if m]
         cluster = next(filter(None, reported), None)
@@ -43,14 +43,14 @@ class SwapMember(Swap, frozen=True, kw_only=True):
             version=self.target,
             healthy=True,
             cluster_version=cluster or f"{Minor.parse(self.target)}.0",
-            storage_version=storage_of(self.target, cluster),
+            storage_version=storage_version_of(self.target, cluster),
         )
         if state.leader is None:
             state = edits.leader(state, self.host)
         return edits.started(state, self.host, "etcd", self.target)
 
 
-class SwapEtcdMember(SwapMember, frozen=True, kw_only=True, tag="swap-etcd-member"):
+class UpgradeEtcdMember(SwapMember, frozen=True, kw_only=True, tag="swap-etcd-member"):
     """Stop a member, replace its binary, start it on the same data, and wait until it catches
     up."""
 
@@ -64,7 +64,7 @@ class SwapEtcdMember(SwapMember, frozen=True, kw_only=True, tag="swap-etcd-membe
 
     def leaves_balancer(self, state: ClusterState) -> bool:
         member = state.member(self.host)
-        return member is not None and stacked.asks_only(member, state)
+        return member is not None and stacked.is_only_etcd_endpoint(member, state)
 
     def during(self, state: ClusterState) -> ClusterState:
         if self.leaves_balancer(state):
@@ -100,6 +100,6 @@ class ReplaceEtcdMachine(SwapMember, frozen=True, kw_only=True, tag="replace-etc
         state = replace(state, unread=tuple(u for u in state.unread if u.source != lost))
         return super().after(state)
 
-    def half_done(self, state: ClusterState) -> bool:
+    def is_half_complete(self, state: ClusterState) -> bool:
         member = state.member(self.host)
-        return self.reached(state) is not True and not (member and member.healthy)
+        return self.is_complete(state) is not True and not (member and member.healthy)

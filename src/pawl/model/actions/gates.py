@@ -7,7 +7,7 @@ import msgspec
 from pawl.model.actions.action import Action
 from pawl.model.names import Name, OptionalVersion, VersionText
 
-LAST = "landed"
+FINAL_SOAK = "landed"
 """The name of the soak that follows the last nodes, and holds back no further upgrade."""
 
 
@@ -15,10 +15,10 @@ class Preflight(Action, frozen=True, kw_only=True, tag="preflight"):
     """Repeat all preflight checks against the live cluster, immediately before the first change."""
 
     SECONDS = 1.0  # One full observation.
-    ALWAYS = True
+    NON_DISRUPTIVE = True
 
 
-class Guarded(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class CheckpointCondition(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A condition that must hold at the start and the end of a soak or approval.
 
     `component` must run `version` or later on every host in `new`, and on no host in `held_back`.
@@ -36,9 +36,9 @@ class Gate(Action, frozen=True, kw_only=True):
     """The base class of soaks and approvals, which hold back the steps that follow them."""
 
     SECONDS = 0.0
-    ALWAYS = True
+    NON_DISRUPTIVE = True
 
-    guards: Guarded | None = None
+    guards: CheckpointCondition | None = None
 
 
 class Soak(Gate, frozen=True, kw_only=True, tag="soak"):
@@ -62,9 +62,9 @@ class PointOfNoReturn(Gate, frozen=True, kw_only=True, tag="point-of-no-return")
     loses: str
 
 
-class Landed(Action, frozen=True, kw_only=True, tag="landed"):
+class VerifyUpgrade(Action, frozen=True, kw_only=True, tag="landed"):
     """Verify that every component runs its target version and all temporary changes are
     reverted."""
 
     SECONDS = 0.8
-    ALWAYS = True
+    NON_DISRUPTIVE = True

@@ -16,7 +16,7 @@ class StageImages(Action, frozen=True, kw_only=True, tag="stage-images"):
     """
 
     SECONDS = 20.0
-    ALWAYS = True
+    NON_DISRUPTIVE = True
 
     host: Name
     target: VersionText
@@ -30,6 +30,6 @@ class UpdateKubeadmConfig(Action, frozen=True, kw_only=True, tag="update-kubeadm
     """
 
     SECONDS = 0.5
-    ALWAYS = True
+    NON_DISRUPTIVE = True
 
     flags: tuple[LongFlag, ...]

@@ -6,12 +6,12 @@ from typing import Literal
 
 from msgspec.structs import replace
 
-from pawl.model.actions.action import Action, AddMachine, Swap, every, places, unread
-from pawl.model.binaries import Place
+from pawl.model.actions.action import Action, AddMachine, Swap, all_of, host_components, is_unread
+from pawl.model.binaries import HostComponent
 from pawl.model.facts import edits, marks
 from pawl.model.facts.cluster import ClusterState, Host, Node
 from pawl.model.names import Name, OptionalName, OptionalVersion, VersionText
-from pawl.model.version import Minor, arrived
+from pawl.model.version import Minor, has_reached
 
 _OUR_CORDON = marks.OWNER_PREFIX + "projected"
 
@@ -21,21 +21,23 @@ class AddNode(AddMachine, frozen=True, kw_only=True, tag="add-node"):
 
     SECONDS = 3.5
 
-    def reached(self, state: ClusterState) -> bool | None:
+    def is_complete(self, state: ClusterState) -> bool | None:
         node = state.node(self.machine)
         if node is None:
-            return None if unread(state, "nodes") else False
-        return every(node.ready, arrived(node.kubelet, "", self.target))
+            return None if is_unread(state, "nodes") else False
+        return all_of(node.ready, has_reached(node.kubelet, "", self.target))
 
-    def installs(self, state: ClusterState) -> tuple[Place, ...]:
-        return places(self.machine, self.target, *_components(state))
+    def installs(self, state: ClusterState) -> tuple[HostComponent, ...]:
+        return host_components(self.machine, self.target, *_components(state))
 
-    def made(self, state: ClusterState, *, ready: bool) -> ClusterState:
+    def with_machine(self, state: ClusterState, *, ready: bool) -> ClusterState:
         name, version, components = self.machine, self.target, _components(state)
         proxy = version if "kube-proxy" in components else None
         node = Node(name=name, host=name, kubelet=version, kube_proxy=proxy, ready=ready)
         host = Host(name=name, address="", roles=("worker",), pool=self.pool, reachable=True)
-        state = edits.made(state, host, version, components, replaces=self.predecessor_id(state))
+        state = edits.add_machine(
+            state, host, version, components, replaces=self.predecessor_id(state)
+        )
         return replace(state, nodes=(*(n for n in state.nodes if n.name != name), node))
 
 
@@ -45,41 +47,41 @@ def _components(state: ClusterState) -> tuple[str, ...]:
     return ("kubelet", "kube-proxy") if proxies else ("kubelet",)
 
 
-class CloseNodes(Action, frozen=True, kw_only=True, tag="close-nodes"):
+class TaintNodes(Action, frozen=True, kw_only=True, tag="close-nodes"):
     """Add pawl's NoSchedule taint to all old nodes, so that no pod has to move twice."""
 
     SECONDS = 0.5
 
     nodes: tuple[Name, ...]
 
-    def reached(self, state: ClusterState) -> bool | None:
-        if unread(state, "nodes"):
+    def is_complete(self, state: ClusterState) -> bool | None:
+        if is_unread(state, "nodes"):
             return None
-        return all(marks.closed(n) for n in state.nodes if n.name in self.nodes)
+        return all(marks.has_upgrade_taint(n) for n in state.nodes if n.name in self.nodes)
 
     def after(self, state: ClusterState) -> ClusterState:
         for node in state.nodes:
-            if node.name in self.nodes and not marks.closed(node):
-                state = edits.node(state, node.name, taints=(*node.taints, marks.CLOSED))
+            if node.name in self.nodes and not marks.has_upgrade_taint(node):
+                state = edits.node(state, node.name, taints=(*node.taints, marks.UPGRADE_TAINT))
         return state
 
 
-class OpenNodes(Action, frozen=True, kw_only=True, tag="open-nodes"):
+class UntaintNodes(Action, frozen=True, kw_only=True, tag="open-nodes"):
     """Remove pawl's taints and cordons from these nodes, so that they are schedulable again."""
 
     SECONDS = 0.5
 
     nodes: tuple[Name, ...]
 
-    def reached(self, state: ClusterState) -> bool | None:
-        if unread(state, "nodes"):
+    def is_complete(self, state: ClusterState) -> bool | None:
+        if is_unread(state, "nodes"):
             return None
-        return not any(marks.touched(n) for n in state.nodes if n.name in self.nodes)
+        return not any(marks.is_tainted_or_cordoned(n) for n in state.nodes if n.name in self.nodes)
 
     def after(self, state: ClusterState) -> ClusterState:
         for node in state.nodes:
             if node.name in self.nodes:
-                state = edits.node(state, node.name, **marks.taken_off(node))
+                state = edits.node(state, node.name, **marks.fields_without_markers(node))
         return state
 
 
@@ -92,8 +94,8 @@ class RetireNode(Action, frozen=True, kw_only=True, tag="retire-node"):
     """
 
     SECONDS = 15.0  # Two tiers of pods, each waiting for a replacement and taking 5 s to stop.
-    BESIDE_PODS = 1.0
-    LASTS = True
+    SECONDS_WITHOUT_DRAIN = 1.0
+    MUST_PERSIST = True
     REMOVES_MACHINE = True
 
     node: Name
@@ -102,11 +104,11 @@ class RetireNode(Action, frozen=True, kw_only=True, tag="retire-node"):
     source: OptionalVersion = ""
 
     @property
-    def touches(self) -> tuple[str, ...]:
+    def affected_hosts(self) -> tuple[str, ...]:
         return (self.machine, self.node)
 
-    def reached(self, state: ClusterState) -> bool | None:
-        if unread(state, "nodes", "machines"):
+    def is_complete(self, state: ClusterState) -> bool | None:
+        if is_unread(state, "nodes", "machines"):
             return None
         return state.node(self.node) is None and state.machine(self.machine) is None
 
@@ -115,10 +117,10 @@ class RetireNode(Action, frozen=True, kw_only=True, tag="retire-node"):
 
     def after(self, state: ClusterState) -> ClusterState:
         state = replace(state, nodes=tuple(n for n in state.nodes if n.name != self.node))
-        return edits.gone(state, self.machine)
+        return edits.remove_machine(state, self.machine)
 
 
-class SwapNode(Swap, frozen=True, kw_only=True, tag="swap-node"):
+class UpgradeNode(Swap, frozen=True, kw_only=True, tag="swap-node"):
     """Upgrade a node in place: cordon, drain, upgrade the kubelet, wait for Ready, uncordon.
 
     Attributes:
@@ -129,9 +131,9 @@ class SwapNode(Swap, frozen=True, kw_only=True, tag="swap-node"):
     """
 
     SECONDS = 12.0
-    BESIDE_PODS = 3.0
+    SECONDS_WITHOUT_DRAIN = 3.0
     # The extra time if an API server restarts too. Such steps took 34 and 35 s without pods.
-    API_SERVER_RESTARTS = 30.0
+    API_SERVER_RESTART_SECONDS = 30.0
 
     node: Name
     source: OptionalVersion
@@ -145,13 +147,13 @@ class SwapNode(Swap, frozen=True, kw_only=True, tag="swap-node"):
         return "kubelet"
 
     @property
-    def started_anew(self) -> tuple[str, ...]:
+    def restarted_pods(self) -> tuple[str, ...]:
         """Return the static pods that the new kubelet always restarts. A patch upgrade restarts
         none."""
         same = self.source and Minor.parse(self.source) == Minor.parse(self.target)
         return () if same else self.restarts
 
-    def ends_first(self, state: ClusterState) -> tuple[str, ...]:
+    def pods_to_stop_first(self, state: ClusterState) -> tuple[str, ...]:
         """Return the pods that pawl stops before upgrading the kubelet: the API server, then etcd.
 
         The new kubelet would otherwise stop both at once. With a single API server or two etcd
@@ -159,7 +161,7 @@ class SwapNode(Swap, frozen=True, kw_only=True, tag="swap-node"):
         """
         pods = ("kube-apiserver", "etcd")
         redundant = len(state.api_servers) > 1 and len(state.voters) != 2
-        return pods if {*pods} <= {*self.started_anew} and redundant else ()
+        return pods if {*pods} <= {*self.restarted_pods} and redundant else ()
 
     def runs(self, state: ClusterState) -> str | None:
         node = state.node(self.node)
@@ -173,30 +175,30 @@ class SwapNode(Swap, frozen=True, kw_only=True, tag="swap-node"):
         node = state.node(self.node)
         return (node.host if node else "") or self.node
 
-    def reached(self, state: ClusterState) -> bool | None:
+    def is_complete(self, state: ClusterState) -> bool | None:
         node = state.node(self.node)
         if node is None:
             return None
-        return every(
-            self.there(state),
+        return all_of(
+            self.is_at_target(state),
             node.ready,
-            not marks.ours(node),
-            "kube-apiserver" not in self.restarts or state.serves(self.on(state)),
+            not marks.is_cordoned_by_pawl(node),
+            "kube-apiserver" not in self.restarts or state.is_serving(self.on(state)),
         )
 
     def leaves_balancer(self, state: ClusterState) -> bool:
         return "kube-apiserver" in self.restarts
 
     @property
-    def timed_as(self) -> str:
-        return f"{self.kind} with its API server" if self._longer else self.kind
+    def timing_key(self) -> str:
+        return f"{self.kind} with its API server" if self._extra_seconds else self.kind
 
     @property
-    def _longer(self) -> float:
-        return self.API_SERVER_RESTARTS if "kube-apiserver" in self.restarts else 0.0
+    def _extra_seconds(self) -> float:
+        return self.API_SERVER_RESTART_SECONDS if "kube-apiserver" in self.restarts else 0.0
 
-    def rolls(self, state: ClusterState) -> float:
-        return super().rolls(state) + self._longer
+    def rollout_seconds(self, state: ClusterState) -> float:
+        return super().rollout_seconds(state) + self._extra_seconds
 
     def during(self, state: ClusterState) -> ClusterState:
         host = self.on(state)
@@ -211,7 +213,7 @@ class SwapNode(Swap, frozen=True, kw_only=True, tag="swap-node"):
         node = state.node(self.node)
         if node is None:
             return state
-        if marks.ours(node):
+        if marks.is_cordoned_by_pawl(node):
             state = edits.node(state, self.node, unschedulable=False, cordoned_by="")
         state = edits.node(state, self.node, kubelet=self.target, ready=True)
         return edits.started(state, self.on(state), "kubelet", self.target)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from pawl.model.actions.action import Action, places
-from pawl.model.binaries import Binaries, Place, approved
+from pawl.model.actions.action import Action, host_components
+from pawl.model.binaries import Binaries, HostComponent, approved_checksums
 from pawl.model.facts import edits
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.names import Name, VersionText
@@ -18,17 +18,17 @@ class StageBinaries(Action, frozen=True, kw_only=True, tag="stage-binaries"):
     """
 
     SECONDS = 3.0  # Uploading 20-130 MB, verifying the checksum and validating the flags.
-    ALWAYS = True
+    NON_DISRUPTIVE = True
 
     host: Name
     component: Name
     version: VersionText
 
-    def lies_there(self, state: ClusterState, binaries: Collection[Binaries]) -> bool:
+    def is_staged(self, state: ClusterState, binaries: Collection[Binaries]) -> bool:
         """Return whether the files on the host have the plan's checksums."""
         (place,) = self.installs(state)
-        host, expected = state.host(self.host), approved(binaries, place)
-        ready = host.of(self.component).ready if host and host.reachable else {}
+        host, expected = state.host(self.host), approved_checksums(binaries, place)
+        ready = host.component(self.component).ready if host and host.reachable else {}
         return bool(expected) and ready.get(self.version) == expected
 
     def after(self, state: ClusterState) -> ClusterState:
@@ -36,5 +36,5 @@ class StageBinaries(Action, frozen=True, kw_only=True, tag="stage-binaries"):
         ready = {self.version: {}, **ready}
         return edits.installed(state, self.host, self.component, ready=ready)
 
-    def installs(self, state: ClusterState) -> tuple[Place, ...]:
-        return places(self.host, self.version, self.component)
+    def installs(self, state: ClusterState) -> tuple[HostComponent, ...]:
+        return host_components(self.host, self.version, self.component)

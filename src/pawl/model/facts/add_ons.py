@@ -21,16 +21,16 @@ from pawl.model.version_table import KUBEADM_NEW_REGISTRY_SINCE
 
 KubeadmName = Literal["kube-proxy", "coredns"]
 KUBE_PROXY = "kube-system/DaemonSet/kube-proxy"
-OF_KUBEADM: dict[str, KubeadmName] = {
+KUBEADM_ADD_ONS: dict[str, KubeadmName] = {
     KUBE_PROXY: "kube-proxy",
     "kube-system/Deployment/coredns": "coredns",
 }
 """Maps each workload to its name in `kubeadm upgrade node phase addon`."""
 
 
-def looked_for(config: Config) -> tuple[str, ...]:
+def add_on_workloads(config: Config) -> tuple[str, ...]:
     """Return the workloads that pawl observes as add-ons in this cluster."""
-    kubeadm = OF_KUBEADM if config.layout.kind == "kubeadm" else ()
+    kubeadm = KUBEADM_ADD_ONS if config.layout.kind == "kubeadm" else ()
     return (*kubeadm, *(own.workload for own in config.add_ons))
 
 
@@ -61,7 +61,7 @@ def as_kubeadm_names(images: Images, kubeadm: str) -> Images:
     )
 
 
-def replaced(state: ClusterState, add_on: AddOn) -> ClusterState:
+def with_add_on(state: ClusterState, add_on: AddOn) -> ClusterState:
     """Return the state with this add-on replacing the entry for the same workload."""
     add_ons = (add_on if a.workload == add_on.workload else a for a in state.add_ons)
     return replace(state, add_ons=tuple(add_ons))

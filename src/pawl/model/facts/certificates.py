@@ -12,22 +12,22 @@ from msgspec.structs import replace
 from pawl.model.facts.cluster import Certificate, ClusterState, Host
 from pawl.model.facts.flags import value_of
 
-_IN = "/etc/kubernetes"
-BY_CLUSTER = frozenset(
+_DIRECTORY = "/etc/kubernetes"
+SIGNED_BY_CLUSTER_CA = frozenset(
     (
-        *(f"{_IN}/pki/{name}.crt" for name in ("apiserver", "apiserver-kubelet-client")),
-        *(f"{_IN}/{name}.conf" for name in ("admin", "controller-manager", "scheduler")),
+        *(f"{_DIRECTORY}/pki/{name}.crt" for name in ("apiserver", "apiserver-kubelet-client")),
+        *(f"{_DIRECTORY}/{name}.conf" for name in ("admin", "controller-manager", "scheduler")),
     )
 )
 """The files whose certificates are signed by the cluster CA."""
-BY_ETCD = frozenset(
+SIGNED_BY_ETCD_CA = frozenset(
     (
-        f"{_IN}/pki/apiserver-etcd-client.crt",
-        *(f"{_IN}/pki/etcd/{name}.crt" for name in ("server", "peer", "healthcheck-client")),
+        f"{_DIRECTORY}/pki/apiserver-etcd-client.crt",
+        *(f"{_DIRECTORY}/pki/etcd/{name}.crt" for name in ("server", "peer", "healthcheck-client")),
     )
 )
-FRONT_PROXY = f"{_IN}/pki/front-proxy-client.crt"
-SIGNS = "--cluster-signing-key-file"
+FRONT_PROXY = f"{_DIRECTORY}/pki/front-proxy-client.crt"
+SIGNING_KEY_FLAG = "--cluster-signing-key-file"
 """kubeadm leaves this controller manager flag empty if the cluster CA's key is not on the host
 (cmd/kubeadm/app/phases/controlplane/manifests.go)."""
 YEAR = 365 * 86_400.0
@@ -38,10 +38,10 @@ def renewable(host: Host) -> tuple[Certificate, ...]:
     """Return the host's renewable certificates, excluding the CAs embedded in kubeconfig files."""
     authorities = {c.subject for c in host.certificates if c.where.endswith("/ca.crt")}
     files = {FRONT_PROXY}
-    if value_of(host.of("kube-controller-manager").flags, SIGNS) != "":
-        files |= BY_CLUSTER
-    if host.of("etcd").pod:
-        files |= BY_ETCD
+    if value_of(host.component("kube-controller-manager").flags, SIGNING_KEY_FLAG) != "":
+        files |= SIGNED_BY_CLUSTER_CA
+    if host.component("etcd").pod:
+        files |= SIGNED_BY_ETCD_CA
     return tuple(c for c in host.certificates if c.where in files and c.subject not in authorities)
 
 

@@ -15,7 +15,7 @@ from msgspec.structs import force_setattr
 
 from pawl.model.facts.etcd_settings import EtcdSettings, Setting, Source
 from pawl.model.facts.startup import ApiServerTrust, KubeletIdentity, StartupProblem
-from pawl.model.text import line
+from pawl.model.text import single_line
 
 CONTROL_PLANE_POOL = "control-plane"
 """The role of a control plane host, which is also the name of its node pool."""
@@ -37,7 +37,7 @@ class Unread(Fact, frozen=True, kw_only=True):
     def __post_init__(self) -> None:
         """Escape both fields, because they contain text from hosts, servers and objects."""
         for name in ("source", "why"):
-            force_setattr(self, name, line(getattr(self, name)))
+            force_setattr(self, name, single_line(getattr(self, name)))
 
 
 class EtcdMember(Fact, frozen=True, kw_only=True):
@@ -109,7 +109,7 @@ class Taint(Fact, frozen=True, kw_only=True):
     effect: str = "NoSchedule"
 
 
-Apart = Literal["", "Windows", "virtual"]
+UnmanagedNodeKind = Literal["", "Windows", "virtual"]
 
 
 class Node(Fact, frozen=True, kw_only=True):
@@ -134,7 +134,7 @@ class Node(Fact, frozen=True, kw_only=True):
     cordoned_by: str = ""
     pods: int = 0
     volumes_attached: int = 0
-    apart: Apart = ""
+    apart: UnmanagedNodeKind = ""
 
 
 class BalancerMember(Fact, frozen=True, kw_only=True):
@@ -193,7 +193,7 @@ class Certificate(Fact, frozen=True, kw_only=True):
         return self.expiry != "harmless" and left < days * 86_400 and not on_schedule
 
 
-Sums = dict[str, str]
+FileChecksums = dict[str, str]
 """Maps file names to their SHA-256 checksums in lowercase hexadecimal."""
 
 
@@ -225,7 +225,7 @@ class Installed(Fact, frozen=True, kw_only=True, omit_defaults=True):
     component: str
     runs: str = ""
     chosen: str = ""
-    ready: dict[str, Sums] = {}
+    ready: dict[str, FileChecksums] = {}
     program: str = ""
     flags: tuple[str, ...] = ()
     state: ProcessState = ""
@@ -324,7 +324,7 @@ class Host(Fact, frozen=True, kw_only=True):
         """Return the node pool, as used by --pool. All control plane nodes form one pool."""
         return CONTROL_PLANE_POOL if CONTROL_PLANE_POOL in self.roles else self.pool
 
-    def of(self, component: str) -> Installed:
+    def component(self, component: str) -> Installed:
         """Return the component on this host, or an empty `Installed` if it is not there."""
         found = (i for i in self.installed if i.component == component)
         return next(found, Installed(component=component))
@@ -454,7 +454,7 @@ class ClusterState(Fact, frozen=True, kw_only=True):
     def installed(self, host: str, component: str) -> Installed:
         """Return the component on a host, or an empty `Installed` if either is unknown."""
         found = self.host(host)
-        return found.of(component) if found else Installed(component=component)
+        return found.component(component) if found else Installed(component=component)
 
     def member(self, host: str) -> EtcdMember | None:
         """Return the etcd member on a host. If two are listed, the running one is preferred."""
@@ -482,7 +482,7 @@ class ClusterState(Fact, frozen=True, kw_only=True):
     def balancer_member(self, host: str) -> BalancerMember | None:
         return next((b for b in self.balancer if b.host == host), None)
 
-    def serves(self, host: str) -> bool:
+    def is_serving(self, host: str) -> bool:
         """Return whether the host's API server is ready and enabled in the load balancer, if
         any."""
         server = self.api_server(host)

@@ -10,9 +10,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-REVISION = "etcd_debugging_mvcc_compact_revision"
-TIMES = "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds_count"
-ENOUGH = 2
+REVISION_METRIC = "etcd_debugging_mvcc_compact_revision"
+COMPACTIONS_METRIC = "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds_count"
+MIN_COMPACTIONS = 2
 """The number of compactions needed since the member started. API servers compact up to the revision
 recorded at the previous compaction, so the second one covers all writes from before the start."""
 
@@ -20,15 +20,15 @@ recorded at the previous compaction, so the second one covers all writes from be
 def hashed_revision(metrics: str) -> int:
     """Return the revision of the last compaction, or 0 if its hash does not yet cover all writes
     from before the member started."""
-    values = dict.fromkeys((REVISION, TIMES), 0)
+    values = dict.fromkeys((REVISION_METRIC, COMPACTIONS_METRIC), 0)
     for line in metrics.splitlines():
         name, _, value = line.partition(" ")
         if name in values:
             values[name] = int(float(value))
-    return values[REVISION] if values[TIMES] >= ENOUGH else 0
+    return values[REVISION_METRIC] if values[COMPACTIONS_METRIC] >= MIN_COMPACTIONS else 0
 
 
-def ready_on_all(revisions: Iterable[int]) -> int:
+def common_hashed_revision(revisions: Iterable[int]) -> int:
     """Return the `hashed_revision` that all members share, or 0 if they differ."""
     found = set(revisions)
     return found.pop() if len(found) == 1 else 0

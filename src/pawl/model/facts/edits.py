@@ -12,7 +12,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from pawl.model.facts import flags
-from pawl.model.facts.cluster import ClusterState, Host, Installed, Machine, Sums
+from pawl.model.facts.cluster import ClusterState, FileChecksums, Host, Installed, Machine
 
 F = TypeVar("F", bound=Struct)
 
@@ -61,7 +61,7 @@ def installed(state: ClusterState, name: str, component: str, /, **changes: obje
     found = state.host(name)
     if found is None:
         return state
-    updated = replace(found.of(component), **changes)
+    updated = replace(found.component(component), **changes)
     rest = tuple(i for i in found.installed if i.component != component)
     return host(state, name, installed=(*rest, updated))
 
@@ -92,9 +92,10 @@ def leader(state: ClusterState, host: str) -> ClusterState:
     return replace(state, members=tuple(replace(m, leader=m.host == host) for m in state.members))
 
 
-def leader_away(state: ClusterState, away: str, prefer: tuple[str, ...] = ()) -> ClusterState:
-    """Move etcd leadership from `away` to a healthy voting member, preferring those in `prefer`."""
-    others = [m.host for m in state.voters if m.host != away and m.healthy]
+def move_leader(state: ClusterState, source: str, prefer: tuple[str, ...] = ()) -> ClusterState:
+    """Move etcd leadership from `source` to a healthy voting member, preferring those in
+    `prefer`."""
+    others = [m.host for m in state.voters if m.host != source and m.healthy]
     candidates = [h for h in prefer if h in others] + others
     return leader(state, candidates[0]) if candidates else state
 
@@ -102,7 +103,7 @@ def leader_away(state: ClusterState, away: str, prefer: tuple[str, ...] = ()) ->
 def etcd_down(state: ClusterState, host: str) -> ClusterState:
     """Mark the etcd member on this host as stopped, and move its leadership."""
     if is_leader(state, host):
-        state = leader_away(state, host)
+        state = move_leader(state, host)
     versions = dict.fromkeys(("version", "cluster_version", "storage_version"))
     state = member(state, host, healthy=False, leader=False, **versions)
     return stopped(state, host, "etcd")
@@ -115,18 +116,18 @@ def api_server_down(state: ClusterState, host: str) -> ClusterState:
     return stopped(state, host, "kube-apiserver")
 
 
-def made(
+def add_machine(
     state: ClusterState,
     new: Host,
     version: str,
     components: Collection[str],
-    in_use: tuple[str, ...] = (),
+    component_flags: tuple[str, ...] = (),
     replaces: str = "",
 ) -> ClusterState:
     """Add a machine that runs these components at this version."""
-    ready: dict[str, Sums] = {version: {}}
+    ready: dict[str, FileChecksums] = {version: {}}
     found = tuple(
-        Installed(component=c, runs=version, chosen=version, ready=ready, flags=in_use)
+        Installed(component=c, runs=version, chosen=version, ready=ready, flags=component_flags)
         for c in components
     )
     machine = Machine(
@@ -137,7 +138,7 @@ def made(
         versions=dict.fromkeys(components, version),
         replaces=replaces,
     )
-    state = gone(state, new.name)
+    state = remove_machine(state, new.name)
     return replace(
         state,
         hosts=(*state.hosts, replace(new, installed=found)),
@@ -145,7 +146,7 @@ def made(
     )
 
 
-def gone(state: ClusterState, name: str) -> ClusterState:
+def remove_machine(state: ClusterState, name: str) -> ClusterState:
     """Remove a machine with its control plane components and its load balancer entry."""
     return replace(
         state,

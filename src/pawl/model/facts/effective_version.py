@@ -8,7 +8,7 @@ from pawl.model.version import Minor, minor_of
 from pawl.model.version_table import EMULATION_FLOOR
 
 
-def effective(server: ApiServer, state: ClusterState) -> Minor | None:
+def effective_api_server_minor(server: ApiServer, state: ClusterState) -> Minor | None:
     """Return the effective minor version of an API server, or None if it does not respond.
 
     Before 1.33, /version does not report the emulated version, so pawl reads the flag on the host.
@@ -18,7 +18,7 @@ def effective(server: ApiServer, state: ClusterState) -> Minor | None:
     return _by_flag(server.version, server.host, "kube-apiserver", state)
 
 
-def effective_controller(controller: Controller, state: ClusterState) -> Minor | None:
+def effective_controller_minor(controller: Controller, state: ClusterState) -> Minor | None:
     """Return the effective minor version of a controller manager or scheduler, from its flags."""
     return _by_flag(controller.version, controller.host, controller.component, state)
 

@@ -2,36 +2,37 @@
 
 Each pawl process uses a higher epoch than the last, and hosts reject lower ones. The Lease and the
 journal store the last epoch. A host may have seen a higher one, because a process that cannot reach
-the API picks a random epoch up to `DRAWN` above the last known one. One host's value is not trusted
-beyond that: anyone who can write its epoch file could otherwise exhaust the epochs permanently.
+the API picks a random epoch up to `RANDOM_RANGE` above the last known one. One host's value is not
+trusted beyond that: anyone who can write its epoch file could otherwise exhaust the epochs
+permanently.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection
 
-DRAWN = 1 << 16
+RANDOM_RANGE = 1 << 16
 """The range of the random increment that is used when the Lease is unavailable. Two processes that
 start at the same time get different epochs, and the hosts admit only the higher one."""
-REACH = 2 * DRAWN
+MAX_JUMP = 2 * RANDOM_RANGE
 """How far one host's epoch may exceed the epoch known from the Lease, the journal and most hosts.
 It allows for two consecutive processes that could not reach the API."""
-LAST = (1 << 31) - 1
+MAX_EPOCH = (1 << 31) - 1
 """leaseTransitions is an int32 (coordination.k8s.io/v1)."""
 
 
-def beyond(epoch: int, known: int) -> bool:
+def is_implausible(epoch: int, known: int) -> bool:
     """Return whether an epoch is too far above the last known one to come from a pawl process."""
-    return epoch > min(known + REACH, LAST)
+    return epoch > min(known + MAX_JUMP, MAX_EPOCH)
 
 
-def highest(known: int, told: Collection[int]) -> int:
+def highest(known: int, reported: Collection[int]) -> int:
     """Return the highest plausible epoch, which the next process must exceed.
 
-    `known` comes from the Lease and the journal, and `told` from the hosts. An epoch that a
+    `known` comes from the Lease and the journal, and `reported` from the hosts. An epoch that a
     majority of hosts reports is also trusted, because the Lease and the journal can both be lost.
     """
-    possible = sorted(e for e in told if e <= LAST)
-    agreed = possible[(len(possible) - 1) // 2] if 2 * len(possible) > len(told) else 0
+    possible = sorted(e for e in reported if e <= MAX_EPOCH)
+    agreed = possible[(len(possible) - 1) // 2] if 2 * len(possible) > len(reported) else 0
     floor = max(known, agreed)
-    return max([floor, *(e for e in possible if not beyond(e, floor))])
+    return max([floor, *(e for e in possible if not is_implausible(e, floor))])

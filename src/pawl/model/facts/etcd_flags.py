@@ -11,10 +11,17 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from pawl.model.facts.cluster import EtcdMember, Installed
-from pawl.model.facts.flags import name_of, plain, value_of, with_absent, with_flag, without_flag
+from pawl.model.facts.flags import (
+    is_safe_for_systemd,
+    name_of,
+    value_of,
+    with_defaults,
+    with_flag,
+    without_flag,
+)
 from pawl.model.version import Minor, minor_of
 
-OLD = "--experimental-"
+EXPERIMENTAL_PREFIX = "--experimental-"
 GATES = "--feature-gates"
 GATED = {
     "compact-hash-check-enabled": "CompactHashCheck",
@@ -47,9 +54,9 @@ RENAMED = frozenset(
     }
 )
 """The flags whose new name is the old name without the prefix."""
-BOTH = Minor(3, 6)
+TRANSITION_MINOR = Minor(3, 6)
 """The only minor version that accepts both the old and the new flags."""
-LIST, STATE = "--initial-cluster", "--initial-cluster-state"
+INITIAL_CLUSTER, INITIAL_CLUSTER_STATE = "--initial-cluster", "--initial-cluster-state"
 _URLS = (
     "--listen-client-urls",
     "--advertise-client-urls",
@@ -58,15 +65,15 @@ _URLS = (
 )
 
 
-def taken_by(version: str, in_use: tuple[str, ...]) -> tuple[str, ...]:
+def for_version(version: str, in_use: tuple[str, ...]) -> tuple[str, ...]:
     """Return the flags translated to the names that this etcd version accepts.
 
     The flags are returned unchanged if any of them cannot be written safely to a systemd unit.
     """
     minor = minor_of(version)
-    if minor is None or minor == BOTH or not all(map(plain, in_use)):
+    if minor is None or minor == TRANSITION_MINOR or not all(map(is_safe_for_systemd, in_use)):
         return in_use
-    return with_new_names(in_use) if minor > BOTH else _with_old(in_use)
+    return with_new_names(in_use) if minor > TRANSITION_MINOR else _with_old_names(in_use)
 
 
 def with_new_names(in_use: tuple[str, ...]) -> tuple[str, ...]:
@@ -74,11 +81,13 @@ def with_new_names(in_use: tuple[str, ...]) -> tuple[str, ...]:
     result = in_use
     for flag in in_use:
         name, _, value = flag.partition("=")
-        bare = name.removeprefix(OLD)
+        bare = name.removeprefix(EXPERIMENTAL_PREFIX)
         if bare == name:
             continue
         if bare in RENAMED:
-            result = tuple(f"--{f.removeprefix(OLD)}" if f == flag else f for f in result)
+            result = tuple(
+                f"--{f.removeprefix(EXPERIMENTAL_PREFIX)}" if f == flag else f for f in result
+            )
         elif gate := GATED.get(bare):
             existing = value_of(result, GATES)
             gates = f"{existing},{gate}" if existing else gate
@@ -86,9 +95,11 @@ def with_new_names(in_use: tuple[str, ...]) -> tuple[str, ...]:
     return result
 
 
-def _with_old(in_use: tuple[str, ...]) -> tuple[str, ...]:
+def _with_old_names(in_use: tuple[str, ...]) -> tuple[str, ...]:
     result = tuple(
-        f"{OLD}{f.removeprefix('--')}" if name_of(f).removeprefix("--") in RENAMED else f
+        f"{EXPERIMENTAL_PREFIX}{f.removeprefix('--')}"
+        if name_of(f).removeprefix("--") in RENAMED
+        else f
         for f in in_use
     )
     flag_of = {gate: name for name, gate in GATED.items()}
@@ -100,30 +111,41 @@ def _with_old(in_use: tuple[str, ...]) -> tuple[str, ...]:
         with_flag(result, GATES, ",".join(remaining)) if remaining else without_flag(result, GATES)
     )
     old = (g.partition("=") for g in gates if g not in remaining)
-    return (*result, *(f"{OLD}{flag_of[gate]}={value}" for gate, _, value in old if gate))
+    return (
+        *result,
+        *(f"{EXPERIMENTAL_PREFIX}{flag_of[gate]}={value}" for gate, _, value in old if gate),
+    )
 
 
-def lacking(in_use: Sequence[str], members: Sequence[EtcdMember]) -> tuple[str, ...]:
+def missing_from_initial_cluster(
+    in_use: Sequence[str], members: Sequence[EtcdMember]
+) -> tuple[str, ...]:
     """Return the members that `--initial-cluster` omits, or () if the flag is not set.
 
     etcd uses the flag only when it has no data. `kubeadm upgrade` lists only the local member, so a
     member that loses its data bootstraps an empty cluster and reports healthy (seen with 3.6.14).
     """
-    value = value_of(in_use, LIST)
+    value = value_of(in_use, INITIAL_CLUSTER)
     named = set((value or "").split(","))
     return tuple(m.name for m in members if value and not _entries(m) <= named)
 
 
-def naming_all(members: Sequence[EtcdMember], in_use: tuple[str, ...]) -> tuple[str, ...]:
+def with_all_members(members: Sequence[EtcdMember], in_use: tuple[str, ...]) -> tuple[str, ...]:
     """Set `--initial-cluster` so that a member without data cannot bootstrap a new cluster.
 
     The flags are returned unchanged if they already list every member.
     """
     known = all(m.name and m.peer_urls for m in members)
-    if not known or not lacking(in_use, members) or not all(map(plain, in_use)):
+    if (
+        not known
+        or not missing_from_initial_cluster(in_use, members)
+        or not all(map(is_safe_for_systemd, in_use))
+    ):
         return in_use
     initial_cluster = ",".join(entry for m in members for entry in sorted(_entries(m)))
-    return with_flag(with_flag(in_use, LIST, initial_cluster), STATE, "existing")
+    return with_flag(
+        with_flag(in_use, INITIAL_CLUSTER, initial_cluster), INITIAL_CLUSTER_STATE, "existing"
+    )
 
 
 def _entries(member: EtcdMember) -> set[str]:
@@ -145,10 +167,12 @@ def next_start(
         etcd: The member's installation. If another of its sources defines the initial cluster,
             those flags are left alone, because etcd rejects a setting that is given twice.
     """
-    renamed = taken_by(version, in_use)
-    if etcd and any(s.name in (LIST, STATE) for s in etcd.fixed_settings):
+    renamed = for_version(version, in_use)
+    if etcd and any(
+        s.name in (INITIAL_CLUSTER, INITIAL_CLUSTER_STATE) for s in etcd.fixed_settings
+    ):
         return renamed
-    return naming_all(members, renamed)
+    return with_all_members(members, renamed)
 
 
 def for_validation(version: str, members: Sequence[EtcdMember], etcd: Installed) -> tuple[str, ...]:
@@ -161,9 +185,9 @@ def for_validation(version: str, members: Sequence[EtcdMember], etcd: Installed)
         for s in etcd.fixed_settings
         if s.source != "config-file" and s.value and s.name in _URLS
     ]
-    return with_absent(next_start(version, members, etcd.flags, etcd), urls)
+    return with_defaults(next_start(version, members, etcd.flags, etcd), urls)
 
 
-def as_before(version: str, before: tuple[str, ...], in_use: tuple[str, ...]) -> tuple[str, ...]:
+def for_rollback(version: str, before: tuple[str, ...], in_use: tuple[str, ...]) -> tuple[str, ...]:
     """Return the flags for a rollback to `version`: those from before the step, if known."""
-    return taken_by(version, before or in_use)
+    return for_version(version, before or in_use)

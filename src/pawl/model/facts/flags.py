@@ -27,7 +27,7 @@ k8s.io/component-base). For all other flags, the last occurrence wins."""
 _PLAIN = re.compile(r"[^\s\"'\\$`]+")
 
 
-def normal(arguments: Iterable[str]) -> tuple[str, ...]:
+def normalize(arguments: Iterable[str]) -> tuple[str, ...]:
     """Rewrite `--a b` and `-a b` as `--a=b`, leaving other arguments unchanged."""
     result: list[str] = []
     for argument in arguments:
@@ -40,7 +40,7 @@ def normal(arguments: Iterable[str]) -> tuple[str, ...]:
     return tuple(result)
 
 
-def plain(flag: str) -> bool:
+def is_safe_for_systemd(flag: str) -> bool:
     """Return whether systemd passes the flag unchanged from an environment variable.
 
     systemd splits at whitespace and interprets quotes, backslashes and $, so pawl never writes a
@@ -76,10 +76,10 @@ def with_flag(flags: Iterable[str], name: str, value: str) -> tuple[str, ...]:
     return tuple(flag if name_of(f) == name else f for f in kept)
 
 
-def with_absent(flags: Iterable[str], more: Iterable[str]) -> tuple[str, ...]:
-    """Append those flags from `more` that are not already set."""
+def with_defaults(flags: Iterable[str], defaults: Iterable[str]) -> tuple[str, ...]:
+    """Append those flags from `defaults` that are not already set."""
     listed = tuple(flags)
-    return (*listed, *(f for f in normal(more) if value_of(listed, name_of(f)) is None))
+    return (*listed, *(f for f in normalize(defaults) if value_of(listed, name_of(f)) is None))
 
 
 def without_flag(flags: Iterable[str], name: str) -> tuple[str, ...]:
@@ -119,29 +119,29 @@ def _is_for_kube(entry: str) -> bool:
     return entry.rpartition("=")[0].strip() in ("", "kube")
 
 
-def same(one: Iterable[str], other: Iterable[str]) -> bool:
+def are_equivalent(first: Iterable[str], second: Iterable[str]) -> bool:
     """Return whether two flag lists are equivalent, ignoring order and syntax."""
-    return sorted(normal(one)) == sorted(normal(other))
+    return sorted(normalize(first)) == sorted(normalize(second))
 
 
 def difference(before: Iterable[str], after: Iterable[str]) -> str:
     """Describe the changes between two flag lists, for example "--a=2, without --b"."""
-    old, new = normal(before), normal(after)
+    old, new = normalize(before), normalize(after)
     names = {name_of(f) for f in new}
     removed = dict.fromkeys(n for f in old if (n := name_of(f)) not in names)
     return ", ".join([*(f for f in new if f not in old), *(f"without {name}" for name in removed)])
 
 
-LONGEST = 1 << 16
+MAX_COMMAND_LENGTH = 1 << 16
 """The limit in characters. Command lines of Kubernetes components have a few thousand."""
 
 
 def split(text: str) -> list[str]:
     """Split a command line into arguments as a shell does.
 
-    Raises `ValueError` for an unclosed quote, or if the text exceeds `LONGEST`, because the parsing
-    time is quadratic in the length of an argument.
+    Raises `ValueError` for an unclosed quote, or if the text exceeds `MAX_COMMAND_LENGTH`, because
+    the parsing time is quadratic in the length of an argument.
     """
-    if len(text) > LONGEST:
-        raise ValueError(f"it has more than {LONGEST:,} characters")
+    if len(text) > MAX_COMMAND_LENGTH:
+        raise ValueError(f"it has more than {MAX_COMMAND_LENGTH:,} characters")
     return shlex.split(text)

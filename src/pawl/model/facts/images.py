@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from pawl.model.errors import StepFailed
-from pawl.model.version import reported
+from pawl.model.version import parse_reported_version
 
 REVISION = "-0"
 """The build revision in etcd image tags, as in registry.k8s.io/etcd:3.6.8-0. It is 0 for all images
@@ -26,7 +26,7 @@ def version_of(image: str) -> str:
         return ""
     if etcd := _REVISION.fullmatch(found["tag"]):
         return etcd[1]
-    return reported(found["tag"]) or ""
+    return parse_reported_version(found["tag"]) or ""
 
 
 def image_of(image: str, version: str) -> str:

@@ -13,7 +13,7 @@ def host_of(identity: str) -> str:
     return identity.partition("_")[0].partition(".")[0]
 
 
-def is_of(identity: str, *names: str) -> bool:
+def belongs_to(identity: str, *names: str) -> bool:
     """Return whether the host in an identity matches one of these names.
 
     The comparison ignores case, and the domain if only one side has it.

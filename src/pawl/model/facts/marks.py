@@ -17,10 +17,10 @@ OWNER_PREFIX = "pawl:"
 CORDON = Taint(key="node.kubernetes.io/unschedulable", effect="NoSchedule")
 """The taint that Kubernetes adds to a cordoned node."""
 
-CLOSED = Taint(key="pawl/closed", value="upgrade", effect="NoSchedule")
+UPGRADE_TAINT = Taint(key="pawl/closed", value="upgrade", effect="NoSchedule")
 """Added to every old node of a pool that is being replaced, so that no pod has to move twice."""
 
-LEAVING = Taint(key="ToBeDeletedByClusterAutoscaler", value="pawl", effect="NoSchedule")
+DELETION_TAINT = Taint(key="ToBeDeletedByClusterAutoscaler", value="pawl", effect="NoSchedule")
 """Added to a node whose machine is about to be deleted. kube-proxy's health check returns 503 on a
 node with this taint key (KEP-3836), so load balancers stop sending traffic to it. The value
 distinguishes it from the Cluster Autoscaler's taint, whose value is a timestamp."""
@@ -45,38 +45,38 @@ _GENERATION = re.compile(r"-v1\d{3,}$")
 """The suffix for a Kubernetes 1.x release. It does not match names such as gpu-v100."""
 
 
-def ours(node: Node) -> bool:
+def is_cordoned_by_pawl(node: Node) -> bool:
     """Return whether the node was cordoned by pawl."""
     return node.unschedulable and node.cordoned_by.startswith(OWNER_PREFIX)
 
 
-def closed(node: Node) -> bool:
-    return any(t.key == CLOSED.key for t in node.taints)
+def has_upgrade_taint(node: Node) -> bool:
+    return any(t.key == UPGRADE_TAINT.key for t in node.taints)
 
 
-def leaving(node: Node) -> bool:
+def has_deletion_taint(node: Node) -> bool:
     """Return whether pawl has tainted the node to remove it from Service load balancers."""
-    return any(t.key == LEAVING.key and t.value == LEAVING.value for t in node.taints)
+    return any(t.key == DELETION_TAINT.key and t.value == DELETION_TAINT.value for t in node.taints)
 
 
-def marked(node: Node) -> bool:
+def has_pawl_taint(node: Node) -> bool:
     """Return whether the node has any of pawl's taints."""
-    return closed(node) or leaving(node)
+    return has_upgrade_taint(node) or has_deletion_taint(node)
 
 
-def touched(node: Node) -> bool:
+def is_tainted_or_cordoned(node: Node) -> bool:
     """Return whether pawl has tainted or cordoned the node."""
-    return marked(node) or ours(node)
+    return has_pawl_taint(node) or is_cordoned_by_pawl(node)
 
 
-def taken_off(node: Node) -> dict[str, object]:
+def fields_without_markers(node: Node) -> dict[str, object]:
     """Return the field values of the node after pawl's taints and cordon are removed."""
     uncordoned: dict[str, object] = {"unschedulable": False, "cordoned_by": ""}
-    rest = tuple(t for t in node.taints if t.key != CLOSED.key and t != LEAVING)
-    return {"taints": rest, **(uncordoned if ours(node) else {})}
+    rest = tuple(t for t in node.taints if t.key != UPGRADE_TAINT.key and t != DELETION_TAINT)
+    return {"taints": rest, **(uncordoned if is_cordoned_by_pawl(node) else {})}
 
 
-def successor(name: str, version: str) -> str:
+def successor_name(name: str, version: str) -> str:
     """Return the name of the machine that replaces `name` at `version`.
 
     worker-1 becomes worker-1-v1370, which later becomes worker-1-v1380. The name is deterministic,
@@ -86,8 +86,8 @@ def successor(name: str, version: str) -> str:
     return f"{_GENERATION.sub('', name)}-v{v.major}{v.minor}{v.patch}"
 
 
-def base(name: str) -> str:
-    """Return the name without the suffix that `successor` appends. A name never proves
+def base_name(name: str) -> str:
+    """Return the name without the suffix that `successor_name` appends. A name never proves
     ownership."""
     return _GENERATION.sub("", name)
 

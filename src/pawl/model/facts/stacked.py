@@ -13,7 +13,7 @@ from pawl.model.facts.cluster import ClusterState, EtcdMember
 from pawl.model.settings.layout import STATIC_PODS
 
 
-def asks_only(member: EtcdMember, state: ClusterState) -> bool:
+def is_only_etcd_endpoint(member: EtcdMember, state: ClusterState) -> bool:
     """Return whether this member is the only --etcd-servers entry of the API server on its host.
 
     Stopping the member then also takes that API server out of service.
@@ -25,6 +25,6 @@ def asks_only(member: EtcdMember, state: ClusterState) -> bool:
     return bool(hosts) and hosts <= {*LOOPBACK, host.address if host else ""}
 
 
-def pods_of(host: str, state: ClusterState) -> tuple[str, ...]:
+def static_pods_of(host: str, state: ClusterState) -> tuple[str, ...]:
     """Return the static pods of a host in dependency order."""
     return tuple(c for c in STATIC_PODS if state.installed(host, c).pod)

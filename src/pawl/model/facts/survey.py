@@ -9,7 +9,7 @@ from pawl.model.facts.etcd_settings import EtcdSettings
 from pawl.model.facts.flags import value_of
 
 
-class NodeSeen(Fact, frozen=True, kw_only=True):
+class SurveyedNode(Fact, frozen=True, kw_only=True):
     """A node as the API reports it. `marks` holds its labels and annotations."""
 
     name: str
@@ -20,19 +20,19 @@ class NodeSeen(Fact, frozen=True, kw_only=True):
     marks: dict[str, str] = msgspec.field(default_factory=dict)
 
 
-class ApiSeen(Fact, frozen=True, kw_only=True):
+class ApiSurvey(Fact, frozen=True, kw_only=True):
     """The data from the Kubernetes API.
 
-    `servers` are the host:port addresses that the API servers advertise. `common` is kubeadm's
-    controlPlaneEndpoint, or "" if it is not set.
+    `servers` are the host:port addresses that the API servers advertise. `control_plane_endpoint`
+    is kubeadm's controlPlaneEndpoint, or "" if it is not set.
     """
 
-    nodes: tuple[NodeSeen, ...] = ()
+    nodes: tuple[SurveyedNode, ...] = ()
     servers: tuple[str, ...] = ()
-    common: str = ""
+    control_plane_endpoint: str = ""
 
 
-class ProgramSeen(Fact, frozen=True, kw_only=True):
+class SurveyedComponent(Fact, frozen=True, kw_only=True):
     """A component that runs on a host, as a systemd unit or as a static pod (`unit` is "").
 
     Attributes:
@@ -58,7 +58,7 @@ class ProgramSeen(Fact, frozen=True, kw_only=True):
         return value_of(self.flags, name) or ""
 
 
-class HostSeen(Fact, frozen=True, kw_only=True):
+class SurveyedHost(Fact, frozen=True, kw_only=True):
     """A host that pawl could log in to.
 
     Attributes:
@@ -68,7 +68,7 @@ class HostSeen(Fact, frozen=True, kw_only=True):
         mover: The unit or static pod manifest that may manage a virtual IP address on this host.
         balancer: The socket, section and server lines of HAProxy's configuration, if it runs here.
         rpm: Whether the kubelet was installed from an RPM package.
-        loose: Whether the kubelet binary belongs to no package.
+        unpackaged: Whether the kubelet binary belongs to no package.
     """
 
     name: str
@@ -76,14 +76,14 @@ class HostSeen(Fact, frozen=True, kw_only=True):
     manifests: str = ""
     asks: str = ""
     mover: str = ""
-    programs: tuple[ProgramSeen, ...] = ()
+    programs: tuple[SurveyedComponent, ...] = ()
     balancer: str = ""
     balancer_file: str = ""
     socat: bool = False
     rpm: bool = False
-    loose: bool = False
+    unpackaged: bool = False
 
-    def of(self, component: str) -> ProgramSeen | None:
+    def component(self, component: str) -> SurveyedComponent | None:
         """Return the component if it runs on this host, and otherwise None."""
         return next((p for p in self.programs if p.component == component), None)
 
@@ -99,6 +99,6 @@ class Survey(Fact, frozen=True, kw_only=True):
     cluster: str
     endpoint: str
     endpoint_addresses: tuple[str, ...] = ()
-    api: ApiSeen = msgspec.field(default_factory=ApiSeen)
-    hosts: dict[str, HostSeen] = msgspec.field(default_factory=dict)
+    api: ApiSurvey = msgspec.field(default_factory=ApiSurvey)
+    hosts: dict[str, SurveyedHost] = msgspec.field(default_factory=dict)
     silent: dict[str, str] = msgspec.field(default_factory=dict)

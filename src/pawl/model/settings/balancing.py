@@ -13,7 +13,7 @@ import msgspec
 Kind = Literal["haproxy", "health", "local", "address", "aws-nlb", "aws-elb"]
 
 
-class Times(msgspec.Struct, frozen=True, kw_only=True):
+class BalancerTiming(msgspec.Struct, frozen=True, kw_only=True):
     """Load balancer timing for draining and restoring an API server. Times are in seconds.
 
     Attributes:
@@ -33,21 +33,25 @@ class Times(msgspec.Struct, frozen=True, kw_only=True):
     apart: float = 0.2
 
 
-TIMES: dict[Kind, Times] = {
+DEFAULT_TIMING: dict[Kind, BalancerTiming] = {
     # Measured: a drained server responds within 52 ms, and with 1 s between drain and stop none of
     # 2,250 requests failed. HAProxy's health check detects a server within a second.
-    "haproxy": Times(leaves=1.0, silent=0.2, gives_up=10.0),
+    "haproxy": BalancerTiming(leaves=1.0, silent=0.2, gives_up=10.0),
     # No new connections arrive after the virtual IP has moved.
-    "address": Times(leaves=1.0, silent=0.2, gives_up=10.0),
+    "address": BalancerTiming(leaves=1.0, silent=0.2, gives_up=10.0),
     # pawl does not control these load balancers. An API server leaves them during its own shutdown
     # delay and rejoins after `detection_time`.
-    "health": Times(),
-    "local": Times(),
+    "health": BalancerTiming(),
+    "local": BalancerTiming(),
     # New connections arrive for 120 to 300 s after a target is deregistered, and registration takes
     # as long (aws/containers-roadmap#470, kubernetes-sigs/aws-load-balancer-controller#1834,
     # #2366). Two health checks of 10 s each follow the registration.
-    "aws-nlb": Times(leaves=180.0, silent=30.0, gives_up=300.0, returns=240.0, looks=3, apart=5.0),
+    "aws-nlb": BalancerTiming(
+        leaves=180.0, silent=30.0, gives_up=300.0, returns=240.0, looks=3, apart=5.0
+    ),
     # A Classic Load Balancer sends no new connections to a deregistered instance, and runs health
     # checks every 5 to 30 s (Elastic Load Balancing, guide for Classic Load Balancers).
-    "aws-elb": Times(leaves=30.0, silent=30.0, gives_up=300.0, returns=30.0, looks=3, apart=5.0),
+    "aws-elb": BalancerTiming(
+        leaves=30.0, silent=30.0, gives_up=300.0, returns=30.0, looks=3, apart=5.0
+    ),
 }

@@ -20,7 +20,7 @@ from pawl.model.settings.layout import LayoutConfig
 from pawl.model.settings.load_balancer import LoadBalancerConfig
 from pawl.model.settings.machines import HostConfig, MachinesConfig, Role
 from pawl.model.settings.metrics import MetricsConfig
-from pawl.model.settings.page import PageConfig
+from pawl.model.settings.page import WebUiConfig
 from pawl.model.settings.policy import BackupConfig, PolicyConfig
 from pawl.model.settings.probes import ProbesConfig
 from pawl.model.settings.section import LocalFile, LocalPath, Section
@@ -30,7 +30,7 @@ CLUSTER_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
 """Valid cluster names. The name is used in file names, both locally and on the hosts."""
 
 
-def named(cluster: str) -> str:
+def sanitize_cluster_name(cluster: str) -> str:
     """Convert a cluster name from a kubeconfig, which may be an ARN, to a valid pawl cluster
     name."""
     if CLUSTER_NAME.fullmatch(cluster):
@@ -89,7 +89,7 @@ class Config(Section, frozen=True, kw_only=True):
     findings: FindingsConfig = field(default_factory=FindingsConfig)
     probes: ProbesConfig = field(default_factory=ProbesConfig)
     watch: WatchConfig = field(default_factory=WatchConfig)
-    page: PageConfig = field(default_factory=PageConfig)
+    page: WebUiConfig = field(default_factory=WebUiConfig)
     metrics: MetricsConfig | None = None
     gitops: GitopsConfig = field(default_factory=GitopsConfig)
     state: str = ".pawl/{cluster}"

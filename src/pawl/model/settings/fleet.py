@@ -8,7 +8,7 @@ from typing import Annotated
 from msgspec import Meta, field
 from msgspec.structs import asdict, replace
 
-from pawl.model.settings.page import PageConfig
+from pawl.model.settings.page import WebUiConfig
 from pawl.model.settings.policy import PolicyConfig
 from pawl.model.settings.schedule import Freeze, Schedule, Window
 from pawl.model.settings.section import Section
@@ -79,18 +79,18 @@ class Fleet(Section, frozen=True, kw_only=True):
     skip: tuple[Skip, ...] = ()
     """Clusters to exclude from upgrades for now. Remove an entry to include the cluster again. A
     run that has already started on a skipped cluster continues."""
-    page: PageConfig = field(default_factory=PageConfig)
+    page: WebUiConfig = field(default_factory=WebUiConfig)
 
     def wave_of(self, cluster: str) -> Wave | None:
         """Return the first wave that matches the cluster, or None."""
         return next((w for w in self.waves if w.has(cluster)), None)
 
-    def skips(self, cluster: str) -> str:
+    def skip_reason(self, cluster: str) -> str:
         """Return the reason why the cluster is skipped, or "" if it is not."""
         reasons = (s.reason for s in self.skip if s.cluster == cluster)
         return next((f"fleet.yaml skips it: {reason}" for reason in reasons), "")
 
-    def over(self, policy: PolicyConfig) -> PolicyConfig:
+    def effective_policy(self, policy: PolicyConfig) -> PolicyConfig:
         """Return a cluster's policy with the fleet's windows and freezes applied.
 
         If the fleet has waves, plan approval is always required: waves start runs automatically,

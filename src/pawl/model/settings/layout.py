@@ -12,7 +12,7 @@ from pawl.model.settings.section import Section
 
 CONTROL_PLANE = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
 WORKER = ("kubelet", "kube-proxy")
-OF_ROLE = {"control-plane": CONTROL_PLANE, "worker": WORKER}
+COMPONENTS_BY_ROLE = {"control-plane": CONTROL_PLANE, "worker": WORKER}
 """The Kubernetes components that run on a host of each role."""
 COMPONENTS = ("etcd", *CONTROL_PLANE, "cloud-controller-manager", *WORKER)
 STATIC_PODS = ("etcd", *CONTROL_PLANE)
@@ -21,7 +21,7 @@ RESTORE_MANIFESTS = "/etc/kubernetes/pawl-restore"
 """Where static pod manifests are kept while an etcd restore has the pods stopped."""
 
 
-KubeletAs = Literal["program", "programs", "packages"]
+KubeletInstallMethod = Literal["program", "programs", "packages"]
 """How the kubelet is installed: as a single binary (`program`), as binaries together with kubeadm
 and kubectl (`programs`), or from the packages of all three (`packages`)."""
 
@@ -32,7 +32,7 @@ KUBEADM_FLAGS = (kubeadm_flags.FILE, "KUBELET_KUBEADM_ARGS")
 """The file and the variable in which kubeadm stores the kubelet's flags."""
 
 
-class ProgramConfig(Section, frozen=True, kw_only=True):
+class BinaryConfig(Section, frozen=True, kw_only=True):
     """A component whose systemd unit runs a binary at a fixed path, such as /usr/local/bin/etcd
     with kubespray. pawl replaces the binary with an atomic rename and keeps the old one under
     `layout.root`."""
@@ -70,7 +70,7 @@ class LayoutConfig(Section, frozen=True, kw_only=True):
     """Variable in the flags file that holds the flags."""
     unit: str = "{component}.service"
     """Name of a component's systemd unit."""
-    programs: dict[str, ProgramConfig] = field(default_factory=dict)
+    programs: dict[str, BinaryConfig] = field(default_factory=dict)
     """Overrides, by component name, for components that are not installed the way `kind` implies.
     See docs/kubespray.md."""
     epoch: str = "/var/lib/pawl/{cluster}.epoch"
@@ -86,13 +86,13 @@ class LayoutConfig(Section, frozen=True, kw_only=True):
         return pods and component not in self.programs
 
     @property
-    def kubelet(self) -> KubeletAs:
+    def kubelet(self) -> KubeletInstallMethod:
         """Return how the kubelet is installed."""
         if self.kind != "kubeadm":
             return "program"
         return "programs" if "kubelet" in self.programs else "packages"
 
-    def program_of(self, component: str) -> str:
+    def binary_path(self, component: str) -> str:
         """Return the fixed path of the component's binary, or "" if it is not listed in
         `programs`."""
         program = self.programs.get(component)

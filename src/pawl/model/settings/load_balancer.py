@@ -62,7 +62,7 @@ class LoadBalancerConfig(Section, frozen=True, kw_only=True):
     for the plan's duration estimate."""
 
     @property
-    def driven(self) -> bool:
+    def is_managed(self) -> bool:
         """Return whether pawl drains API servers from this load balancer explicitly."""
         return self.kind not in ("health", "local")
 
@@ -77,13 +77,13 @@ class LoadBalancerConfig(Section, frozen=True, kw_only=True):
         return self.kind == "health" and not self.detects_shutdown
 
     @property
-    def times(self) -> balancing.Times:
+    def times(self) -> balancing.BalancerTiming:
         """Return the default timing for this kind of load balancer, with overrides applied."""
         configured = {
             "leaves": self.leaves,
             "silent": self.silent,
             "gives_up": self.gives_up,
-            "returns": self.returns if self.driven else self.detection_time,
+            "returns": self.returns if self.is_managed else self.detection_time,
         }
         overrides = {name: value for name, value in configured.items() if value is not None}
-        return msgspec.structs.replace(balancing.TIMES[self.kind], **overrides)
+        return msgspec.structs.replace(balancing.DEFAULT_TIMING[self.kind], **overrides)

@@ -35,7 +35,7 @@ class MachinesConfig(Section, frozen=True, kw_only=True):
     """The Terraform configuration, for the `terraform` provider."""
 
     @property
-    def adds(self) -> bool:
+    def can_add_machines(self) -> bool:
         """Return whether pawl may add and remove machines.
 
         Machines that are declared in Terraform can only be recreated.
@@ -43,7 +43,7 @@ class MachinesConfig(Section, frozen=True, kw_only=True):
         return self.provider not in ("none", "terraform")
 
     @property
-    def remakes(self) -> bool:
+    def can_recreate_machines(self) -> bool:
         """Return whether the provider can recreate a machine with the same disk and address."""
         return self.provider not in ("none", "aws")
 

@@ -11,7 +11,7 @@ KEYS = ("id_ed25519", "id_ecdsa", "id_rsa")
 """Default private key names that OpenSSH tries in ~/.ssh."""
 
 
-def next_keys(key: str) -> tuple[str, ...]:
+def fallback_keys(key: str) -> tuple[str, ...]:
     """Return the paths of the default SSH keys to try if a host rejects `key`.
 
     Hosts in FIPS mode reject ed25519 keys. A key with a non-default name has no fallbacks.
@@ -36,7 +36,7 @@ def command(ssh: SshConfig) -> list[str]:
 def _options(ssh: SshConfig, port: int) -> list[str]:
     file = ["-F", ssh.config] if ssh.config else []
     key = ["-i", ssh.key] if ssh.key else []
-    for other in next_keys(ssh.key):
+    for other in fallback_keys(ssh.key):
         key += ["-o", f'IdentityFile="{other}"']  # -i warns about a missing file
     key += [] if ssh.agent or ssh.config else ["-o", "IdentitiesOnly=yes"]
     known = ["-o", f"UserKnownHostsFile={ssh.known_hosts}", "-o", "StrictHostKeyChecking=yes"]

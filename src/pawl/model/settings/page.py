@@ -7,7 +7,7 @@ from pawl.model.settings.section import Section
 LOOK, APPROVE, OPERATE = "look", "approve", "operate"
 
 
-class PageConfig(Section, frozen=True, kw_only=True):
+class WebUiConfig(Section, frozen=True, kw_only=True):
     """The web UI of `pawl serve`. Without `trusted_proxies`, it is read-only and accepts only local
     connections.
 

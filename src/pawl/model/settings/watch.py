@@ -49,7 +49,7 @@ class NotifierConfig(Section, frozen=True, kw_only=True):
     """Timeout in seconds for delivering one notification."""
 
 
-class ReaderConfig(Section, frozen=True, kw_only=True):
+class RunSubscriberConfig(Section, frozen=True, kw_only=True):
     """A recipient of notifications about runs."""
 
     notifier: str
@@ -80,5 +80,5 @@ class WatchConfig(Section, frozen=True, kw_only=True):
     them."""
     notifiers: tuple[NotifierConfig, ...] = ()
     """Notification channels."""
-    runs: tuple[ReaderConfig, ...] = ()
+    runs: tuple[RunSubscriberConfig, ...] = ()
     """Recipients to notify when a run needs approval, pauses, fails or completes."""

@@ -10,79 +10,79 @@ from msgspec import structs
 
 from pawl.model.facts import marks
 from pawl.model.findings import Severity
-from pawl.moves.leaving import Leaving
-from pawl.moves.methods import Decision
+from pawl.moves.leaving import MoveScope
+from pawl.moves.methods import MethodChoice
 from pawl.moves.obstacles import Obstacle
-from pawl.moves.scheduler.placement import Refusal, Simulation
-from pawl.workloads.admission import DAEMON_TOLERATIONS, admits
+from pawl.moves.scheduler.placement import SchedulerSimulation, Unschedulable
+from pawl.workloads.admission import DAEMON_TOLERATIONS, node_mismatch
 from pawl.workloads.facts import Pod
-from pawl.workloads.surroundings import SURGES, UNMOVED, Surroundings
+from pawl.workloads.surroundings import PASSIVE_METHODS, SURGE_METHODS, MoveConstraints
 
 
 @dataclass(slots=True)
-class Places:
+class Placements:
     nodes: dict[str, str] = field(default_factory=dict)
     """Moving pod -> the node of its replacement."""
-    one_at_a_time: dict[str, str] = field(default_factory=dict)
+    cannot_surge: dict[str, str] = field(default_factory=dict)
     """Workload that was meant to surge -> why its surge pod cannot be scheduled."""
     obstacles: list[Obstacle] = field(default_factory=list)
 
 
-def find_places(
-    leaving: Leaving, decisions: Mapping[str, Decision], around: Surroundings
-) -> Places:
+def place_pods(
+    scope: MoveScope, decisions: Mapping[str, MethodChoice], constraints: MoveConstraints
+) -> Placements:
     """Simulate the placement of each replacement pod, and report the workloads that do not fit."""
-    scenario, sim, placements = leaving.scenario, _simulation(leaving, around), Places()
+    scenario, sim, placements = scope.scenario, _simulation(scope, constraints), Placements()
     unschedulable: dict[str, tuple[str, int]] = {}
-    for (a, b), wave in zip(scenario.waves(), leaving.waves, strict=True):
+    for (a, b), wave in zip(scenario.waves(), scope.waves, strict=True):
         for n in scenario.new[a:b]:
-            sim.open(n.name)
+            sim.make_schedulable(n.name)
         for key, pods in wave.items():
             method = decisions[key].method
-            if method in UNMOVED:
+            if method in PASSIVE_METHODS:
                 continue
             for p in pods:
-                if (pinned := leaving.controllers[key].pinned) in leaving.wave_of:
+                if (pinned := scope.controllers[key].pinned) in scope.wave_of:
                     unschedulable[key] = (f"its pod template sets nodeName: {pinned}.", 1)
                     continue
                 before, count = unschedulable.get(key, ("", 0))
                 if before and not p.claims:
                     unschedulable[key] = (before, count + 1)
                     continue
-                surge = method in SURGES and key not in placements.one_at_a_time
+                surge = method in SURGE_METHODS and key not in placements.cannot_surge
                 try:
                     placements.nodes[p.key], surge_problem = _place(sim, p, surge)
-                except Refusal as error:
+                except Unschedulable as error:
                     unschedulable[key] = (error.why, count + 1)
                     if surge:  # A surge pod cannot fit either.
-                        placements.one_at_a_time[key] = error.why
+                        placements.cannot_surge[key] = error.why
                     continue
                 if surge_problem:
-                    placements.one_at_a_time[key] = surge_problem
+                    placements.cannot_surge[key] = surge_problem
         for name in scenario.old[a:b]:
-            sim.retire(name)
+            sim.remove_node(name)
     sim.check()
     placements.obstacles = [
-        _no_place(key, why, count, serving=any(p.ready for p in leaving.moving[key]))
+        _unschedulable_obstacle(key, why, count, serving=any(p.ready for p in scope.moving[key]))
         for key, (why, count) in unschedulable.items()
     ]
     return placements
 
 
-def _place(sim: Simulation, pod: Pod, beside: bool) -> tuple[str, str]:
-    """Place the replacement of a pod. If `beside` is set, first try while the old pod still runs.
+def _place(sim: SchedulerSimulation, pod: Pod, surge: bool) -> tuple[str, str]:
+    """Place the replacement of a pod. If `surge` is set, first try while the old pod still runs.
 
     Returns:
         The chosen node, and the reason why a surge was not possible or "".
 
     Raises:
-        Refusal: No node fits even after the old pod is removed. The old pod is then restored.
+        Unschedulable: No node fits even after the old pod is removed. The old pod is then restored.
     """
     replacement, surge_problem = f"{pod.key}'", ""
-    if beside:
+    if surge:
         try:
             node = sim.place(replacement, pod)
-        except Refusal as error:
+        except Unschedulable as error:
             surge_problem = error.why
         else:
             sim.remove(pod.key)
@@ -90,12 +90,12 @@ def _place(sim: Simulation, pod: Pod, beside: bool) -> tuple[str, str]:
     sim.remove(pod.key)
     try:
         return sim.place(replacement, pod), surge_problem
-    except Refusal:
+    except Unschedulable:
         sim.count(pod.key, pod, pod.node)
         raise
 
 
-def _no_place(key: str, why: str, count: int, *, serving: bool) -> Obstacle:
+def _unschedulable_obstacle(key: str, why: str, count: int, *, serving: bool) -> Obstacle:
     pods = f"{count} of its pods" if count > 1 else "one of its pods"
     return Obstacle(
         code="W104",
@@ -107,32 +107,34 @@ def _no_place(key: str, why: str, count: int, *, serving: bool) -> Obstacle:
     )
 
 
-def _simulation(leaving: Leaving, around: Surroundings) -> Simulation:
+def _simulation(scope: MoveScope, constraints: MoveConstraints) -> SchedulerSimulation:
     """Return a scheduler simulation of the current cluster, with the old nodes cordoned.
 
     A new node that does not exist yet is given its DaemonSet pods and the static pods of the node
     that it replaces. Other pods may have an affinity to those, as Hubble Relay has to the Cilium
     agent.
     """
-    f, s = leaving.facts, leaving.scenario
+    f, s = scope.facts, scope.scenario
     known = {n.name for n in f.nodes}
     assumed = [n for n in s.new if n.name not in known]
     existing = [
-        structs.replace(n, taints=(*n.taints, marks.CLOSED)) if n.name in leaving.wave_of else n
+        structs.replace(n, taints=(*n.taints, marks.UPGRADE_TAINT))
+        if n.name in scope.wave_of
+        else n
         for n in f.nodes
     ]
-    sim = Simulation(
+    sim = SchedulerSimulation(
         [*existing, *assumed],
-        leaving.staying,
-        claims=around.claims,
-        volumes=around.volumes,
+        scope.remaining_nodes,
+        claims=constraints.claims,
+        volumes=constraints.volumes,
         classes={c.name: c for c in f.classes},
         unattached=f.unattached,
     )
     live = [(p.node, p) for p in f.pods if not p.finished and p.node]
     static: dict[str, list[Pod]] = defaultdict(list)
     for node, p in live:
-        if p.mirror and node in leaving.wave_of:
+        if p.mirror and node in scope.wave_of:
             static[node].append(p)
     daemons = [
         Pod(namespace=c.namespace, name=c.name, labels=c.pod_labels, shape=c.shape)
@@ -141,9 +143,9 @@ def _simulation(leaving: Leaving, around: Surroundings) -> Simulation:
     ]
     predecessor = dict(zip((n.name for n in s.new), s.old, strict=False))
     for n in assumed:
-        daemon_pods = (d for d in daemons if not admits(n, d.shape, DAEMON_TOLERATIONS))
+        daemon_pods = (d for d in daemons if not node_mismatch(n, d.shape, DAEMON_TOLERATIONS))
         live += ((n.name, p) for p in (*daemon_pods, *static[predecessor[n.name]]))
-    sim.learn(p for _, p in live)
+    sim.register_rules(p for _, p in live)
     for node, p in live:
         sim.count(p.key if p.node == node else f"{p.key} on {node}", p, node)
     return sim

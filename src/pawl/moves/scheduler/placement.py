@@ -15,13 +15,13 @@ from bisect import bisect_left, insort
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 
-from pawl.moves.scheduler.topology import Profile, Topology
-from pawl.workloads.admission import admits
-from pawl.workloads.facts import Claim, Node, NodeTerm, Pod, Shape, StorageClass, Volume
-from pawl.workloads.quantity import cpu, size
+from pawl.moves.scheduler.topology import PodProfile, Topology
+from pawl.workloads.admission import node_mismatch
+from pawl.workloads.facts import Claim, Node, NodeTerm, Pod, PodShape, StorageClass, Volume
+from pawl.workloads.quantity import format_bytes, format_cpu
 
 
-class Refusal(Exception):
+class Unschedulable(Exception):
     """No node is feasible for the pod. `why` summarizes the reasons."""
 
     def __init__(self, why: str) -> None:
@@ -29,7 +29,7 @@ class Refusal(Exception):
         super().__init__(why)
 
 
-class Simulation:
+class SchedulerSimulation:
     """The simulated nodes, their free resources, and the pods on them.
 
     `open_to` names the schedulable nodes. The other nodes only count toward topology rules.
@@ -38,7 +38,7 @@ class Simulation:
     def __init__(
         self,
         nodes: Sequence[Node],
-        open_to: Iterable[str],
+        schedulable: Iterable[str],
         *,
         claims: Mapping[str, Claim],
         volumes: Mapping[str, Volume],
@@ -50,7 +50,7 @@ class Simulation:
         self._claims, self._volumes, self._classes = claims, volumes, classes
         self._unattached = frozenset(unattached)
         n = len(self.nodes)
-        self._open = [False] * n
+        self._schedulable = [False] * n
         self._cpu, self._memory, self._disk, self._count = [0] * n, [0] * n, [0] * n, [0] * n
         self._extended: list[dict[str, int]] = [{} for _ in range(n)]
         self._ports: list[set[tuple[str, int]]] = [set() for _ in range(n)]
@@ -59,30 +59,30 @@ class Simulation:
         self._order: list[tuple[float, int]] = []
         self._load = [0.0] * n
         self._topology = Topology(self.nodes)
-        self._at: dict[str, int] = {}
+        self._node_of: dict[str, int] = {}
         self._pods: dict[str, Pod] = {}
         self._chosen: set[int] = set()
-        for name in open_to:
-            self.open(name)
+        for name in schedulable:
+            self.make_schedulable(name)
 
     # -- nodes -------------------------------------------------------------------------------
 
-    def open(self, name: str) -> None:
+    def make_schedulable(self, name: str) -> None:
         i = self._index[name]
-        if not self._open[i]:
-            self._open[i] = True
-            self._load[i] = self._loaded(i)
+        if not self._schedulable[i]:
+            self._schedulable[i] = True
+            self._load[i] = self._utilization(i)
             insort(self._order, (self._load[i], i))
 
-    def retire(self, name: str) -> None:
+    def remove_node(self, name: str) -> None:
         """Remove a node from the simulation and from its topology domains."""
         i = self._index[name]
-        if self._open[i]:
-            self._open[i] = False
+        if self._schedulable[i]:
+            self._schedulable[i] = False
             self._order.remove((self._load[i], i))
-        self._topology.retire(i)
+        self._topology.remove_node(i)
 
-    def _loaded(self, i: int) -> float:
+    def _utilization(self, i: int) -> float:
         node = self.nodes[i]
         return max(
             self._cpu[i] / node.cpu if node.cpu else 1.0,
@@ -90,7 +90,7 @@ class Simulation:
             self._count[i] / node.pods if node.pods else 1.0,
         )
 
-    def _take(self, i: int, s: Shape, sign: int = 1) -> None:
+    def _allocate(self, i: int, s: PodShape, sign: int = 1) -> None:
         self._cpu[i] += sign * s.cpu
         self._memory[i] += sign * s.memory
         self._disk[i] += sign * s.disk
@@ -102,37 +102,37 @@ class Simulation:
                 self._ports[i].update(s.host_ports)
             else:
                 self._ports[i].difference_update(s.host_ports)
-        if self._open[i]:
+        if self._schedulable[i]:
             at = bisect_left(self._order, (self._load[i], i))
             del self._order[at]
-            self._load[i] = self._loaded(i)
+            self._load[i] = self._utilization(i)
             insort(self._order, (self._load[i], i))
 
     # -- existing pods -----------------------------------------------------------------------
 
-    def learn(self, pods: Iterable[Pod]) -> None:
+    def register_rules(self, pods: Iterable[Pod]) -> None:
         """Register the affinity and spread rules of all pods. Call this once, before adding
         pods."""
-        self._topology.learn(pods)
+        self._topology.register_rules(pods)
 
     def count(self, key: str, pod: Pod, node: str) -> None:
         """Add a pod that already runs on `node`. Pods on unknown nodes are ignored."""
         i = self._index.get(node)
         if i is not None:
-            self._put(key, pod, i)
+            self._bind(key, pod, i)
 
-    def _put(self, key: str, pod: Pod, i: int) -> None:
+    def _bind(self, key: str, pod: Pod, i: int) -> None:
         profile = self._topology.profile(pod)
-        self._at[key], self._pods[key] = i, pod
-        self._take(i, pod.shape)
+        self._node_of[key], self._pods[key] = i, pod
+        self._allocate(i, pod.shape)
         self._topology.count(profile, i, 1)
         for driver, volume in self._to_attach(pod):
             self._attached[i].setdefault(driver, Counter())[volume] += 1
 
     def remove(self, key: str) -> None:
         """Remove a pod from its node."""
-        i, pod = self._at.pop(key), self._pods.pop(key)
-        self._take(i, pod.shape, -1)
+        i, pod = self._node_of.pop(key), self._pods.pop(key)
+        self._allocate(i, pod.shape, -1)
         self._topology.count(self._topology.profile(pod), i, -1)
         for driver, volume in self._to_attach(pod):
             held = self._attached[i][driver]
@@ -151,7 +151,7 @@ class Simulation:
                 found.append((volume.driver, volume.name))
         return found
 
-    def _reachable(self, pod: Pod) -> list[tuple[str, tuple[NodeTerm, ...]]]:
+    def _volume_topologies(self, pod: Pod) -> list[tuple[str, tuple[NodeTerm, ...]]]:
         """Return each claim that restricts the pod to certain nodes, with its node selector
         terms."""
         found = []
@@ -175,24 +175,24 @@ class Simulation:
         """Bind the pod to the least loaded feasible node, and return the node's name.
 
         Raises:
-            Refusal: No node is feasible. The message counts the nodes for each reason.
+            Unschedulable: No node is feasible. The message counts the nodes for each reason.
         """
         profile = self._topology.profile(pod)
-        volume_terms = self._reachable(pod)
+        volume_terms = self._volume_topologies(pod)
         attach = self._to_attach(pod)
         eligible = profile.eligible
         for _, i in self._order:
-            if eligible[i] and not self._objection(profile, i, volume_terms, attach):
-                self._put(key, pod, i)
+            if eligible[i] and not self._filter_reason(profile, i, volume_terms, attach):
+                self._bind(key, pod, i)
                 self._chosen.add(i)
                 return self.nodes[i].name
-        raise Refusal(self._why(pod, profile, volume_terms, attach))
+        raise Unschedulable(self._unschedulable_message(pod, profile, volume_terms, attach))
 
-    def _objection(
+    def _filter_reason(
         self,
-        profile: Profile,
+        profile: PodProfile,
         i: int,
-        tied: Sequence[tuple[str, tuple[NodeTerm, ...]]],
+        volume_terms: Sequence[tuple[str, tuple[NodeTerm, ...]]],
         attach: Sequence[tuple[str, str]],
     ) -> str:
         s, node = profile.shape, self.nodes[i]
@@ -209,7 +209,7 @@ class Simulation:
                 return f"have too little {name}"
         if s.host_ports and not self._ports[i].isdisjoint(s.host_ports):
             return "already use its host port"
-        for claim, terms in tied:
+        for claim, terms in volume_terms:
             if not any(t.matches(node) for t in terms):
                 return f"cannot reach the volume of claim {claim}"
         for driver, volume in attach:
@@ -217,18 +217,20 @@ class Simulation:
             held = self._attached[i].get(driver, ())
             if limit is not None and volume not in held and len(held) >= limit:
                 return f"have reached the volume attach limit of {driver}"
-        return self._topology.objection(profile, i)
+        return self._topology.filter_reason(profile, i)
 
-    def _why(
+    def _unschedulable_message(
         self,
         pod: Pod,
-        profile: Profile,
-        tied: Sequence[tuple[str, tuple[NodeTerm, ...]]],
+        profile: PodProfile,
+        volume_terms: Sequence[tuple[str, tuple[NodeTerm, ...]]],
         attach: Sequence[tuple[str, str]],
     ) -> str:
         counts: Counter[str] = Counter()
         for _, i in self._order:
-            reason = admits(self.nodes[i], pod.shape) or self._objection(profile, i, tied, attach)
+            reason = node_mismatch(self.nodes[i], pod.shape) or self._filter_reason(
+                profile, i, volume_terms, attach
+            )
             counts[reason] += 1
         reason = "; ".join(
             f"{count} {self._detail(what, pod.shape)}"
@@ -236,14 +238,20 @@ class Simulation:
         )
         return f"0 of {len(self._order)} schedulable nodes fit: {reason or 'no such node exists'}."
 
-    def _detail(self, what: str, s: Shape) -> str:
-        if what == "have too little CPU":
+    def _detail(self, reason: str, s: PodShape) -> str:
+        if reason == "have too little CPU":
             most_free = max(self.nodes[i].cpu - self._cpu[i] for _, i in self._order)
-            return f"{what} (requested: {cpu(s.cpu)}, most free on one node: {cpu(most_free)})"
-        if what == "have too little memory":
+            return (
+                f"{reason} (requested: {format_cpu(s.cpu)}, most free on one node: "
+                f"{format_cpu(most_free)})"
+            )
+        if reason == "have too little memory":
             most_free = max(self.nodes[i].memory - self._memory[i] for _, i in self._order)
-            return f"{what} (requested: {size(s.memory)}, most free on one node: {size(most_free)})"
-        return what
+            return (
+                f"{reason} (requested: {format_bytes(s.memory)}, most free on one node: "
+                f"{format_bytes(most_free)})"
+            )
+        return reason
 
     # -- self-check --------------------------------------------------------------------------
 

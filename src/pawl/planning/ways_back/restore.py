@@ -26,8 +26,8 @@ from typing import Literal
 
 import msgspec
 
-from pawl.model.actions import AddControlPlane, SwapApiServer
-from pawl.model.backup import Kept
+from pawl.model.actions import AddControlPlane, UpgradeApiServer
+from pawl.model.backup import BackupRecord
 from pawl.model.errors import Refused
 from pawl.model.facts import marks
 from pawl.model.facts.cluster import ClusterState
@@ -37,7 +37,7 @@ from pawl.model.settings.config import Config
 from pawl.model.version import Minor, Version
 from pawl.planning.api_stops import API_SERVER
 from pawl.planning.ways_back import pods
-from pawl.planning.ways_back.steps import Restored
+from pawl.planning.ways_back.steps import RestoredVersions
 
 _ADD_HOST = "Add the host under `hosts`."
 MEMBER_SCRIPT = resources.files("pawl.planning.ways_back").joinpath("restore.sh").read_text()
@@ -54,7 +54,7 @@ PLACE = 'cp -- "$1" "$2.pawl"; chmod 0755 "$2.pawl"; mv -f -- "$2.pawl" "$2"'
 """Replaces the binary $2, which may be running, with $1."""
 
 
-class Order(msgspec.Struct, frozen=True, kw_only=True):
+class RestoreStep(msgspec.Struct, frozen=True, kw_only=True):
     """One step of the etcd snapshot restore procedure on one host."""
 
     host: str
@@ -106,28 +106,30 @@ class Command(msgspec.Struct, frozen=True, kw_only=True):
     stdin: Literal["snapshot", "script", ""] = ""
 
 
-def restored(plan: Plan, state: ClusterState, made: Kept) -> Restored:
+def versions_after_restore(
+    plan: Plan, state: ClusterState, snapshot: BackupRecord
+) -> RestoredVersions:
     """Return the version that each (component, host) must run after this snapshot is restored.
 
     etcd returns to the version that took the snapshot. Control plane components return to the
     version that they ran before the snapshot's hop.
     """
-    versions = {("etcd", m.host): made.backup.etcd for m in state.members}
-    hop = f"{made.backup.step.rpartition('/')[0]}/"
+    versions = {("etcd", m.host): snapshot.backup.etcd for m in state.members}
+    hop = f"{snapshot.backup.step.rpartition('/')[0]}/"
     before = {
-        marks.base(_host(step.action)): step.action.source
+        marks.base_name(_host(step.action)): step.action.source
         for step in plan.steps
-        if step.id.startswith(hop) and isinstance(step.action, SwapApiServer | AddControlPlane)
+        if step.id.startswith(hop) and isinstance(step.action, UpgradeApiServer | AddControlPlane)
     }
     for server in state.api_servers:  # The original machine may have been replaced since.
-        if source := before.get(marks.base(server.host)):
+        if source := before.get(marks.base_name(server.host)):
             controllers = [c.component for c in state.controllers if c.host == server.host]
             versions |= {(c, server.host): source for c in (API_SERVER, *controllers)}
     return versions
 
 
-def _host(action: SwapApiServer | AddControlPlane) -> str:
-    return action.host if isinstance(action, SwapApiServer) else action.machine
+def _host(action: UpgradeApiServer | AddControlPlane) -> str:
+    return action.host if isinstance(action, UpgradeApiServer) else action.machine
 
 
 def bump_for(version: str, current_revision: int = 0) -> int:
@@ -201,9 +203,9 @@ def _member(host: str, state: ClusterState, config: Config) -> Member:
     )
 
 
-def orders(
-    state: ClusterState, versions: Restored, members: Sequence[str] = ()
-) -> tuple[Order, ...]:
+def restore_steps(
+    state: ClusterState, versions: RestoredVersions, members: Sequence[str] = ()
+) -> tuple[RestoreStep, ...]:
     """Return the steps of a restore.
 
     Args:
@@ -214,28 +216,30 @@ def orders(
     members = members or sorted(m.host for m in state.members)
     servers = sorted(a.host for a in state.api_servers)
     etcd = versions.get(("etcd", members[0]), "")
-    steps = [Order(host=h, do="lay", version=etcd) for h in members]
-    steps += [Order(host=h, do="stop", component=API_SERVER) for h in servers]
-    steps += [Order(host=h, do="stop") for h in members]
-    steps += [Order(host=h, do="put", version=etcd) for h in members]
+    steps = [RestoreStep(host=h, do="lay", version=etcd) for h in members]
+    steps += [RestoreStep(host=h, do="stop", component=API_SERVER) for h in servers]
+    steps += [RestoreStep(host=h, do="stop") for h in members]
+    steps += [RestoreStep(host=h, do="put", version=etcd) for h in members]
     steps += [
-        Order(host=host, do="choose", component=component, version=version)
+        RestoreStep(host=host, do="choose", component=component, version=version)
         for (component, host), version in versions.items()
     ]
-    steps += [Order(host=h, do="start") for h in members]
-    steps += [Order(host=members[0], do="verify")]
-    steps += [Order(host=h, do="start", component=API_SERVER) for h in servers]
-    steps += [Order(host=c.host, do="start", component=c.component) for c in state.controllers]
+    steps += [RestoreStep(host=h, do="start") for h in members]
+    steps += [RestoreStep(host=members[0], do="verify")]
+    steps += [RestoreStep(host=h, do="start", component=API_SERVER) for h in servers]
+    steps += [
+        RestoreStep(host=c.host, do="start", component=c.component) for c in state.controllers
+    ]
     nodes = {n.host or n.name: bool(n.kube_proxy) for n in state.nodes} or {
-        h.name: h.of("kube-proxy").up for h in state.hosts if h.of("kubelet").up
+        h.name: h.component("kube-proxy").up for h in state.hosts if h.component("kubelet").up
     }
     for host, has_proxy in nodes.items():
         parts = ("kubelet", "kube-proxy") if has_proxy else ("kubelet",)
-        steps += [Order(host=host, do="start", component=c) for c in parts]
+        steps += [RestoreStep(host=host, do="start", component=c) for c in parts]
     return tuple(steps)
 
 
-def describe(order: Order) -> str:
+def describe(order: RestoreStep) -> str:
     """Return a progress message for a step."""
     return {
         "lay": f"Restoring the snapshot next to the current data on {order.host}",
@@ -247,7 +251,9 @@ def describe(order: Order) -> str:
     }[order.do]
 
 
-def commands(order: Order, restore: Restore, config: Config, tools: str = "") -> Iterator[Command]:
+def commands(
+    order: RestoreStep, restore: Restore, config: Config, tools: str = ""
+) -> Iterator[Command]:
     """Yield the commands of a step. "verify" has none, because it runs on the workstation.
 
     `tools` is the host's directory with etcdutl; by default that of the staged `order.version`.
@@ -264,7 +270,7 @@ def commands(order: Order, restore: Restore, config: Config, tools: str = "") ->
             # A unit that crashed in a loop has reached its start limit.
             yield Command(argv=["sh", "-c", 'systemctl reset-failed "$1" || :', "sh", unit])
             yield Command(argv=["systemctl", "--no-block", "restart", unit])
-        case "choose" if file := layout.program_of(order.component):
+        case "choose" if file := layout.binary_path(order.component):
             binary = f"{root}/{order.version}/{order.component}"
             yield Command(argv=["sh", "-ec", PLACE, "sh", binary, file])
         case "choose":
@@ -297,22 +303,22 @@ def _identity(member: Member, restore: Restore) -> list[str]:
 def script(
     state: ClusterState,
     config: Config,
-    made: Kept,
-    versions: Restored,
+    snapshot: BackupRecord,
+    versions: RestoredVersions,
     verifier: Sequence[str] = ("pawl", "etcd", "verify"),
 ) -> str:
     """Return the restore as a shell script for the workstation.
 
     `verifier` is the command line of `pawl etcd verify` for this cluster.
     """
-    backup = made.backup
+    backup = snapshot.backup
     restore = Restore(
         sha256=backup.sha256,
-        at=made.at,
+        at=snapshot.at,
         bump=bump_for(backup.etcd),
         members=members_of(state, config),
     )
-    origin = " ".join(f"run {made.run} took at {restore.stamp} (step {backup.step})".split())
+    origin = " ".join(f"run {snapshot.run} took at {restore.stamp} (step {backup.step})".split())
     lines = [
         "#!/bin/sh",
         f"# Restores the etcd snapshot that {origin}.",
@@ -325,7 +331,7 @@ def script(
         f"echo {shlex.quote(f'{backup.sha256}  {backup.path}')} | sha256sum --check --quiet",
     ]
     sudo = [] if config.ssh.user == "root" else ["sudo", "-n", "--"]
-    for order in orders(state, versions, [m.host for m in restore.members]):
+    for order in restore_steps(state, versions, [m.host for m in restore.members]):
         host = state.host(order.host)
         if host is None:
             raise Refused([f"PAWL-P009 Host {order.host} is not in pawl.yaml. {_ADD_HOST}"])

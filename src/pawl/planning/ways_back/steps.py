@@ -16,21 +16,21 @@ from pawl.model.actions import (
     AddControlPlane,
     AddNode,
     AnyAction,
-    CloseNodes,
     EnableEtcdDowngrade,
     InstallAddOn,
-    Landed,
-    OpenNodes,
     ReplaceEtcdMachine,
     RetireControlPlane,
     RetireNode,
     StageBinaries,
-    SwapApiServer,
-    SwapController,
-    SwapControlPlaneNode,
-    SwapKubeProxy,
-    SwapNode,
+    TaintNodes,
+    UntaintNodes,
     UpgradeAddOns,
+    UpgradeApiServer,
+    UpgradeController,
+    UpgradeControlPlaneNode,
+    UpgradeKubeProxy,
+    UpgradeNode,
+    VerifyUpgrade,
 )
 from pawl.model.actions.etcd_member import SwapMember
 from pawl.model.errors import Refused
@@ -46,19 +46,19 @@ from pawl.planning import nodes as plan_nodes
 from pawl.planning.api_stops import API_SERVER
 from pawl.planning.draft import Draft
 from pawl.planning.planner import source_of
-from pawl.planning.ways_back.undo import Undo, pair
+from pawl.planning.ways_back.undo import StepRollback, old_and_new_machine
 from pawl.planning.ways_back.ways import NOTHING, steps_to_undo
 from pawl.rules import canary
-from pawl.rules.run_view import RunView
+from pawl.rules.run_view import RunState
 
 PREFIX = "back/"
 
-Restored = Mapping[tuple[str, str], str]
+RestoredVersions = Mapping[tuple[str, str], str]
 """The version that each (component, host) runs after a snapshot restore."""
 
 
-def plan_back(
-    plan: Plan, view: RunView, state: ClusterState, config: Config, kept: str = ""
+def plan_rollback(
+    plan: Plan, view: RunState, state: ClusterState, config: Config, kept: str = ""
 ) -> Plan:
     """Return a plan that rolls back the changes that `plan` made after step `kept`.
 
@@ -76,7 +76,7 @@ def plan_back(
                 for reason in dict.fromkeys(blockers)
             ]
         )
-    actions = [a for step, _ in changed for a in _apart(step.action)]
+    actions = [a for step, _ in changed for a in _split(step.action)]
     warnings = tuple(
         _best_effort_warning(step, rollback) for step, rollback in changed if rollback.best_effort
     )
@@ -94,19 +94,24 @@ def plan_back(
     return rollback_plan
 
 
-def _best_effort_warning(step: Step, back: Undo) -> Finding:
+def _best_effort_warning(step: Step, rollback: StepRollback) -> Finding:
     backup = f"{step.id.partition('/swap/')[0]}/{canary.BACKUP}"
     return Finding(
         code="PAWL-C029",
         severity=Severity.WARNING,
         subject="control plane",
-        message=back.exit.how,
+        message=rollback.exit.how,
         remedy=f"If the old binary fails, restore the etcd snapshot of step {backup}.",
     )
 
 
 def plan_before_restore(
-    plan: Plan, view: RunView, state: ClusterState, config: Config, kept: str, restored: Restored
+    plan: Plan,
+    view: RunState,
+    state: ClusterState,
+    config: Config,
+    kept: str,
+    restored: RestoredVersions,
 ) -> Plan | None:
     """Return the plan to run before restoring the snapshot of step `kept`, or None if not needed.
 
@@ -118,20 +123,24 @@ def plan_before_restore(
         action
         for step, rollback in changed
         if not (rollback.closed or rollback.best_effort) and step.phase != "etcd"
-        for action in _apart(step.action)
+        for action in _split(step.action)
         if not isinstance(action, SwapMember)
     ]
     return _plan(plan, Origin(run=view.run, kept=kept), actions, state, config, restored)
 
 
-def _apart(action: AnyAction) -> tuple[AnyAction, ...]:
+def _split(action: AnyAction) -> tuple[AnyAction, ...]:
     """Split a combined action into the parts that are rolled back separately."""
-    return action.apart if isinstance(action, SwapControlPlaneNode) else (action,)
+    return (
+        action.parts_without_api_server
+        if isinstance(action, UpgradeControlPlaneNode)
+        else (action,)
+    )
 
 
 def _changed_after(
-    plan: Plan, view: RunView, state: ClusterState, kept: str
-) -> list[tuple[Step, Undo]]:
+    plan: Plan, view: RunState, state: ClusterState, kept: str
+) -> list[tuple[Step, StepRollback]]:
     ids = [s.id for s in plan.steps]
     if kept and kept not in ids:
         raise Refused(
@@ -150,10 +159,10 @@ def _plan(
     actions: list[AnyAction],
     state: ClusterState,
     config: Config,
-    ready: Restored | None = None,
+    to_stage: RestoredVersions | None = None,
     warnings: tuple[Finding, ...] = (),
 ) -> Plan | None:
-    """Return a plan that reverts `actions` (newest first) and stages the binaries in `ready`.
+    """Return a plan that reverts `actions` (newest first) and stages the binaries in `to_stage`.
 
     Return None if the plan would have no steps.
     """
@@ -170,9 +179,9 @@ def _plan(
     _control_plane(draft, actions, best_effort=bool(warnings))
     _etcd(draft, actions)
     _add_ons(draft, actions, "before")
-    for (component, host), version in (ready or {}).items():
+    for (component, host), version in (to_stage or {}).items():
         facts = draft.state.host(host)
-        if facts is None or facts.of(component).chosen == version:
+        if facts is None or facts.component(component).chosen == version:
             continue  # The host is being retired, or already has this version.
         draft.add(
             f"restore/stage/{component}/{host}",
@@ -184,7 +193,9 @@ def _plan(
         raise Refused(draft.problems)
     if not draft.steps:
         return None
-    draft.add("landed", Landed(), why="Verifies that every component runs its previous version.")
+    draft.add(
+        "landed", VerifyUpgrade(), why="Verifies that every component runs its previous version."
+    )
     return Plan(
         cluster=plan.cluster,
         target=draft.target,
@@ -194,11 +205,11 @@ def _plan(
         pace=config.policy.pace,
         binaries=plan.binaries,
         graceful_stops=draft.graceful_stops,
-        steps=tuple(_named(s) for s in draft.steps),
-    ).sealed()
+        steps=tuple(_as_rollback_step(s) for s in draft.steps),
+    ).with_digest()
 
 
-def _named(step: Step) -> Step:
+def _as_rollback_step(step: Step) -> Step:
     """Return the step with prefixed IDs that distinguish it from the upgrade's steps."""
     no_rollback = replace(
         NOTHING, how="This is already a rollback. To upgrade again, make a new plan."
@@ -238,57 +249,57 @@ def _add_ons(draft: Draft, actions: list[AnyAction], when: str) -> None:
     """Roll back the add-ons that were upgraded `when` ("before" or "after") the control plane."""
     for action in actions:
         if isinstance(action, InstallAddOn) and action.when == when:
-            plan_add_ons.own_back(draft, action)
+            plan_add_ons.roll_back_configured_add_on(draft, action)
         elif isinstance(action, UpgradeAddOns) and when == "after":
-            plan_add_ons.kubeadms_back(draft, action)
+            plan_add_ons.roll_back_kubeadm_add_ons(draft, action)
 
 
 def _kube_proxies(draft: Draft, actions: list[AnyAction]) -> None:
-    sources = {a.host: a.source for a in actions if isinstance(a, SwapKubeProxy)}
+    sources = {a.host: a.source for a in actions if isinstance(a, UpgradeKubeProxy)}
     for node in draft.state.nodes:
         if source := sources.get(node.host or node.name):
-            plan_nodes.swap_proxy(draft, node, Version.parse(source))
+            plan_nodes.plan_kube_proxy(draft, node, Version.parse(source))
 
 
 def _nodes(draft: Draft, actions: list[AnyAction]) -> None:
-    in_place = {a.node: a.source for a in actions if isinstance(a, SwapNode)}
+    in_place = {a.node: a.source for a in actions if isinstance(a, UpgradeNode)}
     replaced = {}
     for action in actions:
         if isinstance(action, AddNode | RetireNode):
-            old, new = pair(action)
+            old, new = old_and_new_machine(action)
             replaced[new] = action.source
             for name in (old, new):
                 if draft.state.node(name) is None and draft.state.machine(name) is not None:
-                    plan_nodes.remove(draft, name, Version.parse(action.source))
-    cordoned = [n for a in actions if isinstance(a, CloseNodes) for n in a.nodes]
+                    plan_nodes.remove_orphaned_machine(draft, name, Version.parse(action.source))
+    cordoned = [n for a in actions if isinstance(a, TaintNodes) for n in a.nodes]
     if cordoned:
         draft.add(
             "nodes/open",
-            OpenNodes(nodes=tuple(n for n in cordoned if draft.state.node(n) is not None)),
+            UntaintNodes(nodes=tuple(n for n in cordoned if draft.state.node(n) is not None)),
             why="Uncordons the remaining old nodes, so that they can run pods again.",
         )
     for sources, replace_them in ((replaced, True), (in_place, False)):
         for source in dict.fromkeys(sources.values()):
             nodes = [n for n in draft.state.nodes if sources.get(n.name) == source]
-            plan_nodes.go_back(draft, nodes, Version.parse(source), replace=replace_them)
+            plan_nodes.roll_back_nodes(draft, nodes, Version.parse(source), replace=replace_them)
 
 
 def _control_plane(draft: Draft, actions: list[AnyAction], *, best_effort: bool) -> None:
     to: dict[tuple[str, str], Version] = {}
     for action in actions:
         match action:
-            case SwapApiServer():
+            case UpgradeApiServer():
                 to[API_SERVER, action.host] = Version.parse(action.source)
-            case SwapController():
+            case UpgradeController():
                 to[action.component, action.host] = Version.parse(action.source)
             case AddControlPlane() | RetireControlPlane():
-                _, new = pair(action)
+                _, new = old_and_new_machine(action)
                 for c in draft.state.controllers:
                     if c.host == new:
                         to[c.component, new] = Version.parse(action.source)
                 to[API_SERVER, new] = Version.parse(action.source)
     if to:
-        plan_control_plane.go_back(draft, to, best_effort=best_effort)
+        plan_control_plane.roll_back_control_plane(draft, to, best_effort=best_effort)
 
 
 def _etcd(draft: Draft, actions: list[AnyAction]) -> None:

@@ -15,22 +15,23 @@ from msgspec.structs import replace
 
 from pawl.model.actions import BackupEtcd
 from pawl.model.facts.cluster import ClusterState
-from pawl.model.plan import Exit, Plan, Step
-from pawl.planning.ways_back.undo import Undo, undo
+from pawl.model.plan import Plan, RollbackPath, Step
+from pawl.planning.ways_back.undo import StepRollback, rollback_of
 from pawl.rules import canary
-from pawl.rules.run_view import RunView
+from pawl.rules.run_view import RunState
 
-NOTHING = Exit(name="none", how="Nothing has changed yet, so no rollback is needed.")
+NOTHING = RollbackPath(name="none", how="Nothing has changed yet, so no rollback is needed.")
 SNAPSHOT = "snapshot"
 EVIDENCE = "way-back"
-"""The journal evidence name for the rollback advice (`told`) of a run that stops early."""
+"""The journal evidence name for the rollback advice (`rollback_advice`) of a run that stops
+early."""
 
 
-class Way(msgspec.Struct, frozen=True, kw_only=True):
+class RollbackOption(msgspec.Struct, frozen=True, kw_only=True):
     """An available rollback path. `kept` is the ID of the last step not reverted, or "" for
     none."""
 
-    exit: Exit
+    exit: RollbackPath
     kept: str
 
     @property
@@ -39,11 +40,11 @@ class Way(msgspec.Struct, frozen=True, kw_only=True):
         return self.exit.name == SNAPSHOT
 
 
-def with_exits(steps: Sequence[Step], state: ClusterState) -> tuple[Step, ...]:
+def with_rollback_paths(steps: Sequence[Step], state: ClusterState) -> tuple[Step, ...]:
     """Return the steps, each annotated with the rollback path that is available after it.
 
-    `state` is the cluster before the first step. Each path is the first that `open_ways` would
-    return.
+    `state` is the cluster before the first step. Each path is the first that `available_rollbacks`
+    would return.
     """
     path, annotated = NOTHING, []
     backups: list[str] = []
@@ -51,14 +52,14 @@ def with_exits(steps: Sequence[Step], state: ClusterState) -> tuple[Step, ...]:
         state = step.action.after(state)
         if isinstance(step.action, BackupEtcd):
             backups.append(step.id)
-        if rollback := undo(step.action, state):
+        if rollback := rollback_of(step.action, state):
             restores = _snapshots(rollback.exit.how, backups) if rollback.closed else []
             path = restores[0].exit if restores else rollback.exit
         annotated.append(replace(step, exit=path))
     return tuple(annotated)
 
 
-def _snapshots(why: str, backups: Sequence[str]) -> list[Way]:
+def _snapshots(why: str, backups: Sequence[str]) -> list[RollbackOption]:
     """Return the rollback paths that restore a snapshot, the newest snapshot first.
 
     Args:
@@ -79,25 +80,29 @@ def _snapshots(why: str, backups: Sequence[str]) -> list[Way]:
     return [_snapshot(why, last, caveat), _snapshot(why, before_canary)]
 
 
-def _snapshot(why: str, backup: str, caveat: str = "") -> Way:
+def _snapshot(why: str, backup: str, caveat: str = "") -> RollbackOption:
     how = (
         f"{why} The snapshot from step {backup} is restored: all later writes are lost, and the "
         f"API is down during the restore.{caveat}"
     )
-    return Way(exit=Exit(name=SNAPSHOT, how=how), kept=backup)
+    return RollbackOption(exit=RollbackPath(name=SNAPSHOT, how=how), kept=backup)
 
 
-def open_ways(plan: Plan, view: RunView, state: ClusterState) -> tuple[Way, ...]:
+def available_rollbacks(
+    plan: Plan, view: RunState, state: ClusterState
+) -> tuple[RollbackOption, ...]:
     """Return the rollback paths that are currently available for this run, cheapest first."""
-    paths: list[Way] = []
-    later_parts: list[Exit] = []
+    paths: list[RollbackOption] = []
+    later_parts: list[RollbackPath] = []
     blocker = ("", "")  # The first step that cannot be fully rolled back, and the reason.
     for kept, steps in _parts(plan):
-        newest: Exit | None = None
+        newest: RollbackPath | None = None
         for step, rollback in steps_to_undo(steps, view, state):
             if rollback.closed:
                 if newest:
-                    paths.append(Way(exit=_together([*later_parts, newest]), kept=step.id))
+                    paths.append(
+                        RollbackOption(exit=_combine([*later_parts, newest]), kept=step.id)
+                    )
                 blocker = blocker if blocker[0] else (step.id, rollback.exit.how)
                 return (*paths, *_restored(plan, view, *blocker))
             newest = newest or rollback.exit
@@ -109,11 +114,11 @@ def open_ways(plan: Plan, view: RunView, state: ClusterState) -> tuple[Way, ...]
                 )
         if newest:
             later_parts.append(newest)
-            paths.append(Way(exit=_together(later_parts), kept=kept))
+            paths.append(RollbackOption(exit=_combine(later_parts), kept=kept))
     return (*paths, *_restored(plan, view, *blocker))
 
 
-def _restored(plan: Plan, view: RunView, step_id: str, why: str) -> list[Way]:
+def _restored(plan: Plan, view: RunState, step_id: str, why: str) -> list[RollbackOption]:
     """Return the rollback paths that restore a snapshot from before this step ("" for no step)."""
     if not step_id:
         return []
@@ -122,9 +127,9 @@ def _restored(plan: Plan, view: RunView, step_id: str, why: str) -> list[Way]:
     return _snapshots(why, backups)
 
 
-def told(plan: Plan, view: RunView, state: ClusterState) -> str:
+def rollback_advice(plan: Plan, view: RunState, state: ClusterState) -> str:
     """Describe the cheapest rollback path of a stopped run, and the command that executes it."""
-    paths = open_ways(plan, view, state)
+    paths = available_rollbacks(plan, view, state)
     if not paths:
         return "No rollback is needed, or none is available. Run `pawl rollback` for details."
     how = paths[0].exit.how
@@ -134,12 +139,12 @@ def told(plan: Plan, view: RunView, state: ClusterState) -> str:
 
 
 def steps_to_undo(
-    steps: Sequence[Step], view: RunView, state: ClusterState
-) -> Iterator[tuple[Step, Undo]]:
+    steps: Sequence[Step], view: RunState, state: ClusterState
+) -> Iterator[tuple[Step, StepRollback]]:
     """Yield each step whose changes are still in effect, with its rollback, newest first."""
     for step in reversed(steps):
         progress = view.step(step.id)
-        if (progress.attempts or progress.done) and (rollback := undo(step.action, state)):
+        if (progress.attempts or progress.done) and (rollback := rollback_of(step.action, state)):
             yield step, rollback
 
 
@@ -160,6 +165,6 @@ def _parts(plan: Plan) -> Iterator[tuple[str, list[Step]]]:
     yield from reversed(parts)
 
 
-def _together(exits: Sequence[Exit]) -> Exit:
+def _combine(exits: Sequence[RollbackPath]) -> RollbackPath:
     """Combine consecutive rollback paths into a single path."""
-    return Exit(name=exits[-1].name, how=" ".join(e.how for e in exits))
+    return RollbackPath(name=exits[-1].name, how=" ".join(e.how for e in exits))

@@ -24,9 +24,9 @@ from pawl.rules.checks import (
     static_pods,
     workloads,
 )
-from pawl.rules.checks.facts import REGISTRY, Facts, FlagComplaint
+from pawl.rules.checks.facts import REGISTRY, Facts, FlagRejection
 
-__all__ = ["CODES", "Facts", "FlagComplaint", "run"]
+__all__ = ["CODES", "Facts", "FlagRejection", "run"]
 
 SUBJECTS = (
     hosts,

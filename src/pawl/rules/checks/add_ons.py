@@ -6,14 +6,14 @@ from collections.abc import Iterator
 
 from pawl.model.facts.add_ons import release_of
 from pawl.model.findings import Finding, finding
-from pawl.rules.add_ons import behind, going_along
+from pawl.rules.add_ons import add_ons_in_scope, is_outdated
 from pawl.rules.checks.facts import Facts, check
 
 
 @check(N011="an add-on's version is unknown", N012="an add-on is not rolled out")
 def upgradable(facts: Facts) -> Iterator[Finding]:
     """Report add-ons whose current version is unknown or whose rollout is incomplete."""
-    for add_on in going_along(facts.target, facts.config):
+    for add_on in add_ons_in_scope(facts.target, facts.config):
         installed, subject = facts.state.add_on(add_on.workload), f"add-on {add_on.workload}"
         if installed is None:
             if facts.state.complete:
@@ -32,5 +32,5 @@ def upgradable(facts: Facts) -> Iterator[Finding]:
                 subject,
                 f"is not rolled out ({installed.rolling.partition(': ')[2]}).",
                 "Wait for the rollout or fix its pods. Otherwise pawl cannot verify the upgrade.",
-                warn=not behind(add_on, facts.state),
+                warn=not is_outdated(add_on, facts.state),
             )

@@ -20,7 +20,7 @@ def shutdown_delay(facts: Facts) -> Iterator[Finding]:
         return
     for a in facts.state.api_servers:
         server = facts.state.installed(a.host, "kube-apiserver")
-        if problem := _why(server, facts.config.load_balancer):
+        if problem := _shutdown_problem(server, facts.config.load_balancer):
             yield finding(
                 "C012",
                 f"API server {a.host}",
@@ -51,18 +51,26 @@ def readiness_check(facts: Facts) -> Iterator[Finding]:
     )
 
 
-def _why(server: Installed, balancer: LoadBalancerConfig | None) -> tuple[str, str] | None:
+def _shutdown_problem(
+    server: Installed, balancer: LoadBalancerConfig | None
+) -> tuple[str, str] | None:
     """Return (message, remedy) for a problem with an API server's shutdown settings, or None.
 
     For a static pod, the plan itself adds settings that are unset (`planning.api_stops`).
     """
     configured = flags.value_of(server.flags, graceful_stop.DELAY)
-    delay, grace_period = graceful_stop.delay(server), graceful_stop.killed(server)
-    needed, recommended = graceful_stop.needed(balancer), graceful_stop.complete(server, balancer)
+    delay, grace_period = (
+        graceful_stop.delay_seconds(server),
+        graceful_stop.grace_period_seconds(server),
+    )
+    needed, recommended = (
+        graceful_stop.required_delay_seconds(balancer),
+        graceful_stop.recommended_settings(server, balancer),
+    )
     if not server.flags:
         return None
     if not configured:
-        fits = server.grace is None or needed + graceful_stop.ENDING <= server.grace
+        fits = server.grace is None or needed + graceful_stop.EXIT_SECONDS <= server.grace
         return (
             "has no --shutdown-delay-duration, so it refuses connections as soon as it receives "
             "SIGTERM.",
@@ -77,7 +85,7 @@ def _why(server: Installed, balancer: LoadBalancerConfig | None) -> tuple[str, s
             "the shutdown. New connections are refused in between.",
             f"Set {recommended}, or correct load_balancer.detection_time.",
         )
-    if delay + graceful_stop.ENDING > grace_period:
+    if delay + graceful_stop.EXIT_SECONDS > grace_period:
         grace = graceful_stop.grace_for(delay)
         return (
             f"is killed {grace_period:g} s after SIGTERM, but its shutdown delay alone is "

@@ -36,7 +36,7 @@ def servers_ready(facts: Facts) -> Iterator[Finding]:
     """
     blocks = _etcd_goes_first(facts) or not facts.touches_control_plane
     for a in facts.state.api_servers:
-        if interrupted.server(a, facts.state):
+        if interrupted.is_server_interrupted(a, facts.state):
             yield finding(
                 "C008",
                 f"API server {a.host}",
@@ -93,7 +93,11 @@ def balanced(facts: Facts) -> Iterator[Finding]:
                 warn=True,
             )
         return
-    serving = [a.host for a in servers if state.in_balancer(a.host) or interrupted.server(a, state)]
+    serving = [
+        a.host
+        for a in servers
+        if state.in_balancer(a.host) or interrupted.is_server_interrupted(a, state)
+    ]
     minimum = facts.config.policy.limits.min_api_servers
     if minimum == len(servers) == len(serving) == 2 and not replacing:
         yield finding(
@@ -129,8 +133,8 @@ def skew_now(facts: Facts) -> Iterator[Finding]:
     If the plan resolves all violations, they are only warnings, because completing a partial
     upgrade is the fix.
     """
-    resolved = not skew.breaches(_upgraded(facts))
-    for violation in skew.breaches(facts.state):
+    resolved = not skew.skew_violations(_upgraded(facts))
+    for violation in skew.skew_violations(facts.state):
         yield finding(
             "C004",
             "version skew",
@@ -232,7 +236,7 @@ def writable(facts: Facts) -> Iterator[Finding]:
     for server in facts.state.api_servers:
         for component in ("kube-apiserver", *(CONTROLLERS if replaces else ())):
             installed = facts.state.installed(server.host, component)
-            unsafe = next((f for f in installed.flags if not flags.plain(f)), "")
+            unsafe = next((f for f in installed.flags if not flags.is_safe_for_systemd(f)), "")
             if unsafe and not installed.pod and (emulates or flags.emulated_minor(installed.flags)):
                 yield finding(
                     "C021",
@@ -250,7 +254,7 @@ def controllers(facts: Facts) -> Iterator[Finding]:
     for c in facts.state.controllers:
         subject = f"{c.component} on {c.host}"
         installed = facts.state.installed(c.host, c.component)
-        if interrupted.controller(c, facts.state):
+        if interrupted.is_controller_interrupted(c, facts.state):
             yield finding(
                 "C008",
                 subject,
@@ -295,7 +299,11 @@ def endpoints(facts: Facts) -> Iterator[Finding]:
         in_use = facts.state.installed(a.host, "kube-apiserver").flags
         servers = flags.value_of(in_use, "--etcd-servers")
         local = facts.state.member(a.host)
-        if servers and "," not in servers and not (local and stacked.asks_only(local, facts.state)):
+        if (
+            servers
+            and "," not in servers
+            and not (local and stacked.is_only_etcd_endpoint(local, facts.state))
+        ):
             yield finding(
                 "C011",
                 f"API server {a.host}",
@@ -323,7 +331,7 @@ def direct(facts: Facts) -> Iterator[Finding]:
     for host in facts.state.hosts:
         server = servers.get(host_and_port(host.asks.get("kubelet", ""))[0], host.name)
         if server != host.name:
-            file = flags.value_of(host.of("kubelet").flags, "--kubeconfig")
+            file = flags.value_of(host.component("kubelet").flags, "--kubeconfig")
             yield finding(
                 "C017",
                 f"kubelet on {host.name}",
@@ -355,7 +363,7 @@ def manifests(facts: Facts) -> Iterator[Finding]:
     mover = balancer.mover if balancer else ""
     for host in facts.state.hosts:
         for pod, files in sorted(host.manifests.items()):
-            if len(files) > 1 and (host.of(pod).pod or mover in files):
+            if len(files) > 1 and (host.component(pod).pod or mover in files):
                 yield finding(
                     "C020",
                     f"{pod} on {host.name}",
@@ -376,7 +384,7 @@ def runtimes(facts: Facts) -> Iterator[Finding]:
         return
     for node in facts.state.nodes:
         known = not node.runtime or node.runtime.startswith(("containerd:", "cri-o:"))
-        if not known and stacked.pods_of(node.host, facts.state):
+        if not known and stacked.static_pods_of(node.host, facts.state):
             yield finding(
                 "C019",
                 f"node {node.name}",
@@ -406,7 +414,7 @@ def haproxy_rewrite(facts: Facts) -> Iterator[Finding]:
 def replaceable(facts: Facts) -> Iterator[Finding]:
     if not facts.touches_control_plane or facts.target.control_plane_strategy != "replace":
         return
-    if not facts.config.machines.adds:
+    if not facts.config.machines.can_add_machines:
         yield finding(
             "C013",
             "control plane",
@@ -451,7 +459,7 @@ def kubectl(facts: Facts) -> Iterator[Finding]:
         return
     target = Version.parse(facts.target.kubernetes).minor_line
     for host in facts.state.hosts:
-        minor = minor_of(host.of("kubectl").chosen)
+        minor = minor_of(host.component("kubectl").chosen)
         if minor is not None and abs(target - minor) > 1:
             yield finding(
                 "C014",

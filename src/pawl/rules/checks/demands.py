@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 from pawl.compat.inuse.facts import HostUse, place
 from pawl.compat.inuse.removed import gates
-from pawl.compat.knowledge.rows import Demand, key
+from pawl.compat.knowledge.rows import VersionRequirement, minor_sort_key
 from pawl.model.facts.cluster import Node
 from pawl.model.findings import Finding, finding
 from pawl.model.version import Minor
@@ -21,7 +21,7 @@ from pawl.model.version_table import (
     DOCKERSHIM_REMOVED,
 )
 from pawl.rules.checks.facts import Facts, check
-from pawl.rules.checks.in_use import judged, target_minor
+from pawl.rules.checks.in_use import target_minor, upgraded_components
 
 _RUNTIME = re.compile(r"^(?P<name>[\w-]+)(?:://| )v?(?P<version>\d+\.\d+(?:\.\d+)?)")
 
@@ -39,7 +39,11 @@ def runtimes(facts: Facts) -> Iterator[Finding]:
         subject = f"{name} {match['version']} on {node.name}"
         if name == "docker":
             # Newer kubelets reach Docker Engine through cri-dockerd.
-            if _numbers(node.kubelet or "")[:2] < key(str(DOCKERSHIM_REMOVED)) <= key(target):
+            if (
+                _numbers(node.kubelet or "")[:2]
+                < minor_sort_key(str(DOCKERSHIM_REMOVED))
+                <= minor_sort_key(target)
+            ):
                 yield finding(
                     "U008",
                     subject,
@@ -82,7 +86,7 @@ def _nodes(facts: Facts) -> Iterator[Node]:
 
 def _unmet(
     facts: Facts, name: str, version: tuple[int, ...], kubelet: str, target: str
-) -> Demand | None:
+) -> VersionRequirement | None:
     """Return a requirement that the runtime version does not meet, or None.
 
     Prefer the first requirement introduced after the kubelet's current minor. Otherwise return the
@@ -90,11 +94,13 @@ def _unmet(
     """
     rows = [
         row
-        for row in sorted(facts.knowledge.demands, key=lambda r: key(r.minor))
-        if row.on == name and key(row.minor) <= key(target) and not _meets(version, row.value)
+        for row in sorted(facts.knowledge.demands, key=lambda r: minor_sort_key(r.minor))
+        if row.on == name
+        and minor_sort_key(row.minor) <= minor_sort_key(target)
+        and not _meets(version, row.value)
     ]
     current = _numbers(kubelet)[:2]
-    ahead = [row for row in rows if key(row.minor) > current]
+    ahead = [row for row in rows if minor_sort_key(row.minor) > current]
     return ahead[0] if ahead else rows[-1] if rows else None
 
 
@@ -117,7 +123,7 @@ def cgroups(facts: Facts) -> Iterator[Finding]:
     target = target_minor(facts)
     if not target or Minor.parse(target) < CGROUP_V1_REJECTED_SINCE:
         return
-    for use, component in judged(facts):
+    for use, component in upgraded_components(facts):
         host = facts.state.host(use.host)
         if component != "kubelet" or host is None or host.cgroup_version != 1:
             continue
@@ -167,15 +173,19 @@ def kernels(facts: Facts) -> Iterator[Finding]:
     target = target_minor(facts)
     if not target:
         return
-    for use, component in judged(facts):
+    for use, component in upgraded_components(facts):
         host = facts.state.host(use.host)
         kernel = _numbers(host.kernel)[:2] if host else ()
         if not kernel:
             continue
         for row in facts.knowledge.demands:
-            if row.on != "kernel" or key(row.minor) > key(target) or kernel >= _numbers(row.value):
+            if (
+                row.on != "kernel"
+                or minor_sort_key(row.minor) > minor_sort_key(target)
+                or kernel >= _numbers(row.value)
+            ):
                 continue
-            if where := _wants(use, component, row.demand):
+            if where := _enabled_at(use, component, row.demand):
                 yield finding(
                     "U010",
                     f"kernel {host.kernel if host else ''} on {use.host}",
@@ -188,7 +198,7 @@ def kernels(facts: Facts) -> Iterator[Finding]:
                 )
 
 
-def _wants(use: HostUse, component: str, demand: str) -> str:
+def _enabled_at(use: HostUse, component: str, demand: str) -> str:
     """Return the file location that enables a kernel-dependent feature, or "" if it is off."""
     if demand == "nftables kube proxy" and component == "kube-proxy":
         for flag in use.of(component):
@@ -211,9 +221,9 @@ def providers(facts: Facts) -> Iterator[Finding]:
     removed = {
         row.name: row
         for row in facts.knowledge.in_tree
-        if row.what == "cloud provider" and key(row.removed) <= key(target)
+        if row.what == "cloud provider" and minor_sort_key(row.removed) <= minor_sort_key(target)
     }
-    for use, component in judged(facts):
+    for use, component in upgraded_components(facts):
         for flag in use.of(component):
             row = removed.get(flag.value) if flag.name == "cloud-provider" else None
             if row is not None:

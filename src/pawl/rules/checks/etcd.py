@@ -24,7 +24,7 @@ def _version(member: EtcdMember) -> Version | None:
     return Version.parse(member.version) if member.version else None
 
 
-def _on(member: EtcdMember) -> str:
+def _subject(member: EtcdMember) -> str:
     return f"etcd member {member.name}"
 
 
@@ -38,10 +38,10 @@ def members_up(facts: Facts) -> Iterator[Finding]:
     for m in facts.state.members:
         if m.learner:
             continue
-        if interrupted.member(m, facts.state, facts.target):
+        if interrupted.is_member_interrupted(m, facts.state, facts.target):
             yield finding(
                 "E019",
-                _on(m),
+                _subject(m),
                 "was left stopped by an interrupted upgrade step.",
                 interrupted.RESUMED_BY_PLAN,
                 warn=True,
@@ -49,7 +49,7 @@ def members_up(facts: Facts) -> Iterator[Finding]:
         elif not m.healthy:
             yield finding(
                 "E001",
-                _on(m),
+                _subject(m),
                 "does not respond to a linearizable read.",
                 f"Check {facts.state.installed(m.host, 'etcd').log_hint} on {m.host}, and repair "
                 "the member before upgrading.",
@@ -57,7 +57,7 @@ def members_up(facts: Facts) -> Iterator[Finding]:
         elif m.version is None:
             yield finding(
                 "E002",
-                _on(m),
+                _subject(m),
                 "is healthy, but its version could not be read.",
                 f"Check that {m.client_url} accepts the configured client certificate.",
             )
@@ -78,11 +78,11 @@ def clean(facts: Facts) -> Iterator[Finding]:
                 else "Compare the members with `etcdctl endpoint hashkv`, and rebuild the one that "
                 "differs."
             )
-            yield finding("E003", _on(m), f"has an active {alarm} alarm.", remedy)
+            yield finding("E003", _subject(m), f"has an active {alarm} alarm.", remedy)
         if m.learner:
             yield finding(
                 "E004",
-                _on(m),
+                _subject(m),
                 "is a learner.",
                 "Promote it, or remove it with `etcdctl member remove`; learners block the next "
                 "membership change.",
@@ -126,7 +126,7 @@ def caught_up(facts: Facts) -> Iterator[Finding]:
         if m.healthy and latest_index - m.applied_index > limit:
             yield finding(
                 "E006",
-                _on(m),
+                _subject(m),
                 f"is {latest_index - m.applied_index} entries behind the leader (limit {limit}).",
                 "Wait until the member has caught up. If it does not, check its disk.",
             )
@@ -141,7 +141,7 @@ def quota(facts: Facts) -> Iterator[Finding]:
         if settings.error is None and m.db_size > ratio * limit > 0:
             yield finding(
                 "E007",
-                _on(m),
+                _subject(m),
                 f"uses {m.db_size / 1e6:.0f} MB of {limit / 1e6:.0f} MB "
                 f"(limit {ratio:.0%}); {m.db_in_use / 1e6:.0f} MB are in use.",
                 "Compact and defragment, one member at a time, or raise --quota-backend-bytes.",
@@ -214,7 +214,7 @@ def releases(facts: Facts) -> Iterator[Finding]:
     if not facts.touches_etcd:
         return
     target = Version.parse(facts.target.etcd)
-    for row in etcd.bad(target):
+    for row in etcd.known_bugs(target):
         if row.never_target:
             yield finding(
                 "E011",
@@ -227,7 +227,7 @@ def releases(facts: Facts) -> Iterator[Finding]:
         if m.version is not None:
             running[m.host] = Version.parse(m.version)
     for version in sorted(set(running.values())):
-        for row in etcd.bad(version):
+        for row in etcd.known_bugs(version):
             if row.as_source and version.minor_line <= target.minor_line and version != target:
                 yield finding(
                     "E010",
@@ -256,11 +256,11 @@ def dropped(facts: Facts) -> Iterator[Finding]:
         return
     target = Version.parse(facts.target.etcd)
     for host in facts.state.hosts:
-        installed = host.of("etcd")
-        migrated = etcd_flags.taken_by(facts.target.etcd, installed.flags)
+        installed = host.component("etcd")
+        migrated = etcd_flags.for_version(facts.target.etcd, installed.flags)
         for flag, row in etcd.dropped_flags(installed.flags, target):
             if facts.target.etcd_strategy == "in-place" and flag not in migrated:
-                (replacement,) = etcd_flags.taken_by(facts.target.etcd, (flag,))
+                (replacement,) = etcd_flags.for_version(facts.target.etcd, (flag,))
                 yield finding(
                     "E012",
                     f"etcd on {host.name}",
@@ -287,10 +287,10 @@ def dropped(facts: Facts) -> Iterator[Finding]:
 
 
 def _refused(
-    host: str, it: Installed, setting: Setting, row: etcd.Dropped, remedy: str
+    host: str, installed: Installed, setting: Setting, row: etcd.RemovedEtcdFlag, remedy: str
 ) -> Iterator[Finding]:
     """Report a removed setting that the operator has to change."""
-    name, current = setting.name, minor_of(it.version)
+    name, current = setting.name, minor_of(installed.version)
     if "=" in row.name:  # etcd rejects this value from any source
         name = row.name
     elif setting.source != "flag":  # etcd ignores unknown variables and configuration keys
@@ -320,9 +320,9 @@ def _refused(
     )
 
 
-def _restarts_with_kubelet(facts: Facts, it: Installed) -> bool:
+def _restarts_with_kubelet(facts: Facts, installed: Installed) -> bool:
     """Return whether etcd is a static pod, which restarts when its kubelet is upgraded."""
-    return it.pod and facts.touches_nodes
+    return installed.pod and facts.touches_nodes
 
 
 @check(
@@ -336,7 +336,7 @@ def setting_sources(facts: Facts) -> Iterator[Finding]:
     These findings are blockers only if the plan restarts etcd.
     """
     for host in facts.state.hosts:
-        installed = host.of("etcd")
+        installed = host.component("etcd")
         settings = installed.etcd_settings
         restarts = facts.touches_etcd or _restarts_with_kubelet(facts, installed)
         if settings.error is not None:
@@ -359,7 +359,7 @@ def setting_sources(facts: Facts) -> Iterator[Finding]:
             )
         if facts.touches_etcd and facts.target.etcd_strategy == "in-place":
             upgraded = replace(
-                installed, flags=etcd_flags.taken_by(facts.target.etcd, installed.flags)
+                installed, flags=etcd_flags.for_version(facts.target.etcd, installed.flags)
             )
             written = replace(upgraded, settings=None).etcd_settings.given
             settings = replace(settings, given=(*written, *installed.fixed_settings))
@@ -380,7 +380,10 @@ def data_directory(facts: Facts) -> Iterator[Finding]:
     """Find running members whose data directory setting was changed after they started."""
     in_place = facts.touches_etcd and facts.target.etcd_strategy == "in-place"
     for host in facts.state.hosts:
-        member, directory = facts.state.member(host.name), host.of("etcd").etcd_settings.member_dir
+        member, directory = (
+            facts.state.member(host.name),
+            host.component("etcd").etcd_settings.member_dir,
+        )
         if member and member.healthy and directory and host.etcd_data == "":
             yield finding(
                 "E031",
@@ -388,12 +391,12 @@ def data_directory(facts: Facts) -> Iterator[Finding]:
                 f"is running, but {directory} does not exist. After a restart the member would "
                 "not find its data.",
                 "Set its data directory to the one that the running process uses.",
-                warn=not in_place and not _restarts_with_kubelet(facts, host.of("etcd")),
+                warn=not in_place and not _restarts_with_kubelet(facts, host.component("etcd")),
             )
 
 
 @check(E024="an etcd member that lost its data would bootstrap an empty cluster")
-def named_alone(facts: Facts) -> Iterator[Finding]:
+def initial_cluster(facts: Facts) -> Iterator[Finding]:
     """Report etcd members whose `--initial-cluster` lists no other member.
 
     `kubeadm upgrade` leaves members in this state. A plan that upgrades etcd rewrites the list.
@@ -403,10 +406,12 @@ def named_alone(facts: Facts) -> Iterator[Finding]:
     for m in facts.state.members:
         in_use = facts.state.installed(m.host, "etcd").etcd_settings.flags
         others = [o for o in facts.state.members if o is not m]
-        if others and etcd_flags.lacking(in_use, others) == tuple(o.name for o in others):
+        if others and etcd_flags.missing_from_initial_cluster(in_use, others) == tuple(
+            o.name for o in others
+        ):
             yield finding(
                 "E024",
-                _on(m),
+                _subject(m),
                 "lists no other member in --initial-cluster. If it lost its data, it would "
                 "bootstrap an empty cluster and report healthy, and the local API server would "
                 "serve that cluster.",
@@ -457,7 +462,7 @@ def known_hosts(facts: Facts) -> Iterator[Finding]:
         if facts.state.host(m.host) is None:
             yield finding(
                 "E016",
-                _on(m),
+                _subject(m),
                 f"({m.client_url}) does not match any host in pawl.yaml.",
                 "Add the host with the role etcd, or remove the member.",
             )
@@ -467,7 +472,7 @@ def known_hosts(facts: Facts) -> Iterator[Finding]:
 def replaceable(facts: Facts) -> Iterator[Finding]:
     if not facts.touches_etcd or facts.target.etcd_strategy != "replace":
         return
-    if not facts.config.machines.remakes:
+    if not facts.config.machines.can_recreate_machines:
         yield finding(
             "E021",
             "etcd",

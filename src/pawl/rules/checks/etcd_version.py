@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from pawl.compat.knowledge.rows import newest
+from pawl.compat.knowledge.rows import latest_patches_by_minor
 from pawl.model.findings import Finding, Severity, finding
 from pawl.model.version import Minor, Version
 from pawl.rules import etcd
@@ -30,7 +30,7 @@ def kubeadm_etcd(facts: Facts) -> Iterator[Finding]:
         origin = (
             "etcd.local.imageTag in kubeadm-config is" if pinned else f"kubeadm {minor} installs"
         )
-        bugs = ", a release with known bugs" if etcd.bad(default) else ""
+        bugs = ", a release with known bugs" if etcd.known_bugs(default) else ""
         explanation = finding(
             "E033",
             "etcd",
@@ -75,9 +75,9 @@ def outdated_etcd(facts: Facts) -> Iterator[Finding]:
         )
         needed = max(needed, default)
     if not facts.touches_etcd:  # otherwise E010 and E011 report the bugs
-        problems += [f"Known bug: {row.fault} ({row.source})." for row in etcd.bad(final)]
+        problems += [f"Known bug: {row.fault} ({row.source})." for row in etcd.known_bugs(final)]
     if problems:
-        latest = newest(r for r in facts.knowledge.releases if r.project == "etcd")
+        latest = latest_patches_by_minor(r for r in facts.knowledge.releases if r.project == "etcd")
         release = max(needed, latest.get(needed.minor_line, needed))
         yield finding(
             "E025",

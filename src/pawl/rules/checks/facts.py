@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 
-from pawl.compat.knowledge.store import Knowledge, shipped
+from pawl.compat.knowledge.store import ReleaseData, default_release_data
 from pawl.model.binaries import Binaries
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.findings import Finding
@@ -23,7 +23,7 @@ from pawl.rules.plan_evidence import PlanEvidence
 
 
 @dataclass(frozen=True, slots=True)
-class FlagComplaint:
+class FlagRejection:
     """An error that a target binary printed when it was tested with the flags in use on `host`.
 
     `where` is the location of the rejected setting, or "" if the error does not identify it.
@@ -46,9 +46,9 @@ class Facts:
     state: ClusterState
     target: Target
     config: Config
-    complaints: tuple[FlagComplaint, ...] = ()
+    complaints: tuple[FlagRejection, ...] = ()
     evidence: PlanEvidence | None = None
-    knowledge: Knowledge = field(default_factory=shipped)
+    knowledge: ReleaseData = field(default_factory=default_release_data)
     moves: DrainForecast | None = None
     """The predicted effects of draining the nodes, or None if workloads were not analyzed."""
     binaries: tuple[Binaries, ...] = ()

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from pawl.model.binaries import Place, approved, installed
+from pawl.model.binaries import HostComponent, approved_checksums, installed_checksums
 from pawl.model.facts import epochs
 from pawl.model.facts.cluster import INSPECTION_FAILED, NOT_ROOT, ClusterState, Host
 from pawl.model.findings import Finding, finding
@@ -41,10 +41,10 @@ def reachable(facts: Facts) -> Iterator[Finding]:
         if host.reachable:
             continue
         m = facts.state.member(host.name)
-        if m is not None and interrupted.member(m, facts.state, facts.target):
+        if m is not None and interrupted.is_member_interrupted(m, facts.state, facts.target):
             continue
         a = facts.state.api_server(host.name)
-        if a is not None and interrupted.server(a, facts.state):
+        if a is not None and interrupted.is_server_interrupted(a, facts.state):
             continue
         causes = [u.why for u in facts.state.unread if u.source == f"host {host.name}"]
         if any(INSPECTION_FAILED in why or NOT_ROOT in why for why in causes):
@@ -63,7 +63,7 @@ def disks(facts: Facts) -> Iterator[Finding]:
     limits = facts.config.policy.limits
     for host in facts.state.hosts:
         m = facts.state.member(host.name)
-        settings = host.of("etcd").etcd_settings
+        settings = host.component("etcd").etcd_settings
         database = f"{settings.snap_dir or facts.config.etcd.data_dir}/"
         parents = [path for path in host.disk_free if database.startswith(f"{path.rstrip('/')}/")]
         database_disk = max(parents, key=len, default=None)
@@ -140,7 +140,7 @@ def reboots(facts: Facts) -> Iterator[Finding]:
 
 
 @check(H007="a component would restart with a different version")
-def links(facts: Facts) -> Iterator[Finding]:
+def selected_versions(facts: Facts) -> Iterator[Finding]:
     """Report components whose installed version differs from the running version."""
     state = facts.state
     running: list[tuple[str, str, str]] = [
@@ -168,7 +168,7 @@ def fences(facts: Facts) -> Iterator[Finding]:
     reached = [h for h in facts.state.hosts if h.reachable]
     highest = epochs.highest(0, [h.epoch for h in reached])
     for host in reached:
-        if epochs.beyond(host.epoch, highest):
+        if epochs.is_implausible(host.epoch, highest):
             yield finding(
                 "H010",
                 f"host {host.name}",
@@ -180,7 +180,7 @@ def fences(facts: Facts) -> Iterator[Finding]:
 
 
 @check(H011="a running binary is no longer on disk", H012="a running binary is a different build")
-def programs(facts: Facts) -> Iterator[Finding]:
+def running_binaries(facts: Facts) -> Iterator[Finding]:
     """Report running binaries whose checksum differs from the file on disk or from the release.
 
     A rollback needs the running binary on disk, and a release must be identical on all hosts.
@@ -188,12 +188,12 @@ def programs(facts: Facts) -> Iterator[Finding]:
     for host in facts.state.hosts:
         for current in host.installed:
             component, version, running = current.component, current.version, current.program
-            place = Place(host=host.name, component=component, version=version)
-            expected = approved(facts.binaries, place).get(component, "")
+            place = HostComponent(host=host.name, component=component, version=version)
+            expected = approved_checksums(facts.binaries, place).get(component, "")
             if not running or running == expected:
                 continue
             subject = f"{component} on {host.name}"
-            if installed(facts.binaries, place):
+            if installed_checksums(facts.binaries, place):
                 yield finding(
                     "H012",
                     subject,

@@ -32,7 +32,7 @@ def target_minor(facts: Facts) -> str:
     return minor if facts.knowledge.covered_up_to(minor) else ""
 
 
-def judged(facts: Facts) -> Iterator[tuple[HostUse, str]]:
+def upgraded_components(facts: Facts) -> Iterator[tuple[HostUse, str]]:
     """Yield each (host, component) that the plan restarts at a new minor."""
     for use in facts.evidence.uses if facts.evidence else ():
         host = facts.state.host(use.host)
@@ -42,11 +42,13 @@ def judged(facts: Facts) -> Iterator[tuple[HostUse, str]]:
         yield from ((use, component) for component in use.components if component in parts)
 
 
-def _each(facts: Facts, rule: Callable[[removed.Used], Iterable[Finding]]) -> Iterator[Finding]:
+def _each(
+    facts: Facts, rule: Callable[[removed.ComponentUpgrade], Iterable[Finding]]
+) -> Iterator[Finding]:
     target = target_minor(facts)
     if target:
-        for use, component in judged(facts):
-            yield from rule(removed.Used(use, component, target, facts.knowledge))
+        for use, component in upgraded_components(facts):
+            yield from rule(removed.ComponentUpgrade(use, component, target, facts.knowledge))
 
 
 @check(

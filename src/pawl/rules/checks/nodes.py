@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 
-from pawl.measure.gates import due_after
+from pawl.measure.gates import first_sample_deadline
 from pawl.model.findings import Finding, finding
-from pawl.model.plural import counted, some
+from pawl.model.plural import abbreviate, counted
 from pawl.model.version import minor_of
 from pawl.moves.forecast import nodes_to_drain
 from pawl.rules import interrupted, skew
@@ -20,7 +20,7 @@ _PRESSURE = ("MemoryPressure", "DiskPressure", "PIDPressure", "NetworkUnavailabl
 @check(N001="a node is not Ready", N003="an interrupted step left a node partly upgraded")
 def ready(facts: Facts) -> Iterator[Finding]:
     for n in facts.state.nodes:
-        if interrupted.node(n, facts.state):
+        if interrupted.is_node_interrupted(n, facts.state):
             yield finding(
                 "N003",
                 f"node {n.name}",
@@ -41,7 +41,7 @@ def ready(facts: Facts) -> Iterator[Finding]:
 @check(N002="a node was cordoned outside pawl")
 def cordoned(facts: Facts) -> Iterator[Finding]:
     for n in facts.state.nodes:
-        if n.unschedulable and not interrupted.node(n, facts.state):
+        if n.unschedulable and not interrupted.is_node_interrupted(n, facts.state):
             yield finding(
                 "N002",
                 f"node {n.name}",
@@ -70,7 +70,7 @@ def versions(facts: Facts) -> Iterator[Finding]:
     if not facts.touches_nodes:
         return
     for n in facts.state.nodes:
-        if not n.kubelet and not interrupted.node(n, facts.state):
+        if not n.kubelet and not interrupted.is_node_interrupted(n, facts.state):
             yield finding(
                 "N005",
                 f"node {n.name}",
@@ -84,7 +84,7 @@ def replaceable(facts: Facts) -> Iterator[Finding]:
     if (
         facts.touches_nodes
         and facts.target.node_strategy == "replace"
-        and not facts.config.machines.adds
+        and not facts.config.machines.can_add_machines
     ):
         yield finding(
             "N006",
@@ -96,7 +96,7 @@ def replaceable(facts: Facts) -> Iterator[Finding]:
 
 
 @check(N007="no other node can run the evicted pods")
-def room(facts: Facts) -> Iterator[Finding]:
+def spare_capacity(facts: Facts) -> Iterator[Finding]:
     """Find clusters without a second schedulable node for the pods of a drained one."""
     if not facts.touches_nodes or facts.target.node_strategy != "in-place":
         return
@@ -113,7 +113,7 @@ def room(facts: Facts) -> Iterator[Finding]:
         ]
         pdb_note, pdb_remedy = (
             (
-                f", and these PodDisruptionBudgets block the drain: {some(pdbs, 5)}",
+                f", and these PodDisruptionBudgets block the drain: {abbreviate(pdbs, 5)}",
                 " and temporarily set these PDBs to minAvailable: 0",
             )
             if pdbs
@@ -148,7 +148,7 @@ def known_hosts(facts: Facts) -> Iterator[Finding]:
 
 
 @check(N010="a node is not a Linux machine")
-def apart(facts: Facts) -> Iterator[Finding]:
+def unsupported_nodes(facts: Facts) -> Iterator[Finding]:
     """Report the Windows and virtual nodes that the plan does not upgrade.
 
     A Windows kubelet that would be too old for the target API servers is a blocker. The version of
@@ -158,13 +158,13 @@ def apart(facts: Facts) -> Iterator[Finding]:
     found: dict[tuple[str, bool], list[str]] = defaultdict(list)
     for n in facts.state.left_alone:
         minor = minor_of(n.kubelet or "") if n.apart == "Windows" else None
-        too_old = bool(minor and target and target - minor > skew.node_may_lag(minor))
+        too_old = bool(minor and target and target - minor > skew.max_node_skew(minor))
         found[n.apart, too_old].append(n.name)
     for (kind, too_old), names in sorted(found.items()):
         yield finding(
             "N010",
             f"{kind} nodes",
-            f"are not upgraded by pawl: {some(names, 5)}."
+            f"are not upgraded by pawl: {abbreviate(names, 5)}."
             + (f" Their kubelets are too old for {target} API servers." if too_old else ""),
             "Upgrade them first, with their own tooling."
             if too_old
@@ -174,7 +174,7 @@ def apart(facts: Facts) -> Iterator[Finding]:
 
 
 @check(N008="a soak is too short to measure the pods on upgraded nodes")
-def judged(facts: Facts) -> Iterator[Finding]:
+def soak_lengths(facts: Facts) -> Iterator[Finding]:
     """Report soaks that end before metric checks can measure the pods on upgraded nodes.
 
     A final soak of 0 seconds is accepted, because that value disables the soak on purpose.
@@ -182,7 +182,7 @@ def judged(facts: Facts) -> Iterator[Finding]:
     metrics, policy = facts.config.metrics, facts.config.policy
     if metrics is None or policy.gates.mode in ("off", "watch") or not facts.touches_nodes:
         return
-    needs = due_after(metrics)
+    needs = first_sample_deadline(metrics)
     soaks = {
         "node": ("the canary", policy.soak.node),
         "final": ("the last nodes", policy.soak.final),

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 
 from pawl.model.facts.cluster import Unread
 from pawl.model.findings import Finding, finding
-from pawl.model.release_notes import Judged
+from pawl.model.release_notes import EvaluatedNote
 from pawl.model.version import Minor
 from pawl.rules.checks.facts import Facts, check
 from pawl.rules.plan_evidence import PlanEvidence
@@ -36,16 +36,18 @@ def notes_read(facts: Facts) -> Iterator[Finding]:
         yield finding("K002", "release notes", message, remedy, warn=True)
 
 
-def _not_read(code: str, look: str, unread: Unread) -> Finding:
+def _unreadable_source(code: str, command: str, unread: Unread) -> Finding:
     """Return the finding for a source that the scan or the inventory could not read.
 
-    `look` is "scan" or "inventory", which is also the name of its docs page and its --no- option.
+    `command` is "scan" or "inventory", which is also the name of its docs page and its --no-
+    option.
     """
     return finding(
         code,
-        f"{look} of {unread.source}",
+        f"{command} of {unread.source}",
         f"could not be read: {unread.why}",
-        f"Grant pawl read access (docs/{look}.md), waive this finding, or plan with --no-{look}, "
+        f"Grant pawl read access (docs/{command}.md), waive this finding, or plan with "
+        f"--no-{command}, "
         "which is recorded in the plan.",
         where=unread.source,
     )
@@ -55,7 +57,7 @@ def _not_read(code: str, look: str, unread: Unread) -> Finding:
 def scan_read(facts: Facts) -> Iterator[Finding]:
     """Find sources that the scan could not read."""
     for unread in facts.evidence.scan_unread if facts.evidence else ():
-        yield _not_read("S000", "scan", unread)
+        yield _unreadable_source("S000", "scan", unread)
 
 
 @check()
@@ -68,7 +70,7 @@ def scanned(facts: Facts) -> Iterator[Finding]:
 def inventory_read(facts: Facts) -> Iterator[Finding]:
     """Find sources that the inventory could not read: they may hide an add-on."""
     for unread in facts.evidence.inventory_unread if facts.evidence else ():
-        yield _not_read("A000", "inventory", unread)
+        yield _unreadable_source("A000", "inventory", unread)
 
 
 @check()
@@ -78,7 +80,7 @@ def inventoried(facts: Facts) -> Iterator[Finding]:
 
 
 @check(U013="a target binary could not be tested")
-def asked(facts: Facts) -> Iterator[Finding]:
+def untested_binaries(facts: Facts) -> Iterator[Finding]:
     for binary in facts.evidence.not_asked if facts.evidence else ():
         yield finding(
             "U013",
@@ -91,7 +93,7 @@ def asked(facts: Facts) -> Iterator[Finding]:
         )
 
 
-def note_findings(notes: Iterable[Judged]) -> Iterator[Finding]:
+def note_findings(notes: Iterable[EvaluatedNote]) -> Iterator[Finding]:
     """Yield a blocker for each note that needs an acknowledgement, and a warning for each advisory.
 
     A note is skipped if a preflight check reports the same cause with a more precise remedy.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from pawl.model.facts import stacked
-from pawl.model.facts.add_ons import OF_KUBEADM
+from pawl.model.facts.add_ons import KUBEADM_ADD_ONS
 from pawl.model.facts.images import FROZEN_REGISTRY, REGISTRY, registry_of
 from pawl.model.findings import Finding, finding
 from pawl.model.version import Minor
@@ -34,7 +34,7 @@ def frozen_registry(facts: Facts) -> Iterator[Finding]:
     """Warn if the upgrade moves the cluster's images from k8s.gcr.io to the current registry."""
     if facts.config.layout.kind != "kubeadm" or not facts.target.kubernetes:
         return
-    add_ons = (a for a in facts.state.add_ons if a.workload in OF_KUBEADM)
+    add_ons = (a for a in facts.state.add_ons if a.workload in KUBEADM_ADD_ONS)
     if any(registry_of(image) == FROZEN_REGISTRY for a in add_ons for _, image in a.images):
         yield finding(
             "H033",
@@ -55,7 +55,7 @@ def runtime_client(facts: Facts) -> Iterator[Finding]:
         host = facts.state.host(node.host)
         if host is None or "crictl" not in host.missing_tools or "ctr" in host.missing_tools:
             continue
-        static_pods = bool(stacked.pods_of(host.name, facts.state))
+        static_pods = bool(stacked.static_pods_of(host.name, facts.state))
         effect = "inspect its static pods" if static_pods else "pull images on it in advance"
         yield finding(
             "H030",
@@ -70,7 +70,9 @@ def runtime_client(facts: Facts) -> Iterator[Finding]:
 def required_tools(facts: Facts) -> Iterator[Finding]:
     """Find hosts without a tool that pawl's scripts run. Only static pods need `ctr`."""
     for host in facts.state.hosts:
-        optional = {"crictl"} if stacked.pods_of(host.name, facts.state) else {"crictl", "ctr"}
+        optional = (
+            {"crictl"} if stacked.static_pods_of(host.name, facts.state) else {"crictl", "ctr"}
+        )
         if tools := ", ".join(tool for tool in host.missing_tools if tool not in optional):
             yield finding(
                 "H031",

@@ -21,7 +21,7 @@ UNCHECKED = {
 def unknown_minors(facts: Facts) -> dict[str, Minor]:
     """Return the target minors that the release data does not cover, by project."""
     target, data, found = facts.target, facts.knowledge, {}
-    if target.kubernetes and not data.known(str(Minor.parse(target.kubernetes))):
+    if target.kubernetes and not data.covers(str(Minor.parse(target.kubernetes))):
         found["Kubernetes"] = Minor.parse(target.kubernetes)
     etcd_minors = {row.minor for row in data.releases if row.project == "etcd"}
     if facts.touches_etcd and str(Minor.parse(target.etcd)) not in etcd_minors:

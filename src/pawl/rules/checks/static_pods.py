@@ -9,8 +9,8 @@ from pawl.model.findings import Finding, finding
 from pawl.model.version import Version, minor_of
 from pawl.rules import etcd
 from pawl.rules.checks.facts import Facts, check
-from pawl.rules.graceful_stop import by_plan
-from pawl.rules.kubeadm_manifests import by_hand
+from pawl.rules.graceful_stop import managed_flags
+from pawl.rules.kubeadm_manifests import manual_flags
 
 
 @check(H017="static pod flags do not match kubeadm-config")
@@ -25,9 +25,9 @@ def unknown_to_kubeadm(facts: Facts) -> Iterator[Finding]:
     found: dict[tuple[str, tuple[str, ...]], list[str]] = {}
     for host in facts.state.hosts:
         for installed in host.installed:
-            managed = by_plan(installed, facts.config.load_balancer)
+            managed = managed_flags(installed, facts.config.load_balancer)
             others = [flag for flag in installed.flags if flag not in managed]
-            if installed.pod and (names := by_hand(installed.component, others, config)):
+            if installed.pod and (names := manual_flags(installed.component, others, config)):
                 found.setdefault((installed.component, names), []).append(host.name)
     if found:
         details = "; ".join(
@@ -53,7 +53,7 @@ def _old_flags(facts: Facts, extra: tuple[str, ...]) -> Iterator[Finding]:
     pawl migrates such flags in existing manifests, but not in the ConfigMap.
     """
     versions = [
-        installed.version for host in facts.state.hosts if (installed := host.of("etcd")).pod
+        installed.version for host in facts.state.hosts if (installed := host.component("etcd")).pod
     ]
     versions += [facts.target.etcd] if facts.touches_etcd else []
     newest = max((Version.parse(text) for text in versions if minor_of(text)), default=None)

@@ -6,13 +6,13 @@ from collections import Counter
 from collections.abc import Iterator
 
 from pawl.model.facts import marks
-from pawl.model.facts.add_ons import OF_KUBEADM
+from pawl.model.facts.add_ons import KUBEADM_ADD_ONS
 from pawl.model.facts.cluster import DisruptionBudget, Webhook
 from pawl.model.findings import Finding, finding
 from pawl.moves.forecast import DrainForecast, nodes_to_drain
 from pawl.moves.obstacles import DEGRADED_REMEDY, RESOLUTIONS, RETRY_REMEDY
 from pawl.rules import interrupted
-from pawl.rules.add_ons import going_along
+from pawl.rules.add_ons import add_ons_in_scope
 from pawl.rules.checks.facts import Facts, check
 from pawl.workloads.webhooks import DEADLOCK, DEADLOCK_REMEDY
 
@@ -51,10 +51,10 @@ def workloads_read(facts: Facts) -> Iterator[Finding]:
             f"workloads of {unread.source}",
             f"could not be read: {unread.why}",
             "Ask its owner to correct it. Until then, pods in its namespace move without a surge."
-            if moves.known
+            if moves.is_available
             else "Grant pawl read access, or waive this finding. With a waiver, pawl cannot detect "
             "node-local data and evicts pods in no particular order.",
-            warn=moves.known,
+            warn=moves.is_available,
             where=unread.source,
         )
 
@@ -68,7 +68,7 @@ def budgets(facts: Facts) -> Iterator[Finding]:
         return
     for b in facts.state.budgets:
         subject = f"PodDisruptionBudget {b.namespace}/{b.name}"
-        if facts.moves is not None and facts.moves.known:
+        if facts.moves is not None and facts.moves.is_available:
             yield from _forecast(facts.moves, b, subject)
         elif b.operator and never_allows(b):
             yield finding(
@@ -153,7 +153,7 @@ def overlapping(facts: Facts) -> Iterator[Finding]:
     counts = Counter(pod for b in facts.state.budgets for pod in set(b.selected))
     for pod, times in sorted(counts.items()):
         forecast = facts.moves.pods.get(pod) if facts.moves is not None else None
-        if facts.moves is not None and facts.moves.known and forecast is None:
+        if facts.moves is not None and facts.moves.is_available and forecast is None:
             continue  # The pod is not evicted.
         if times > 1:
             resolved = forecast is not None and bool(forecast.resolution)
@@ -177,13 +177,16 @@ def workloads(facts: Facts) -> Iterator[Finding]:
 
     def goes_down(key: str) -> bool:
         moves = facts.moves
-        if moves is None or not moves.known:
+        if moves is None or not moves.is_available:
             return True
         return key in moves.down and key not in moves.node_bound  # PAWL-W121 reports the latter
 
     # A node that is not Ready explains missing add-on pods, and PAWL-N001 reports it.
     nodes_ready = all(n.ready for n in facts.state.nodes)
-    draining = any(interrupted.node(n, facts.state) or marks.closed(n) for n in facts.state.nodes)
+    draining = any(
+        interrupted.is_node_interrupted(n, facts.state) or marks.has_upgrade_taint(n)
+        for n in facts.state.nodes
+    )
     for w in facts.state.workloads:
         key, subject = f"{w.namespace}/{w.kind}/{w.name}", f"{w.kind} {w.namespace}/{w.name}"
         if w.ready < w.desired:
@@ -208,7 +211,7 @@ def workloads(facts: Facts) -> Iterator[Finding]:
 
 def _kubeadm_upgrades(facts: Facts, workload: str) -> bool:
     """Return whether the plan lets kubeadm upgrade this workload (CoreDNS or kube-proxy)."""
-    if workload not in OF_KUBEADM or any(a.workload == workload for a in facts.config.add_ons):
+    if workload not in KUBEADM_ADD_ONS or any(a.workload == workload for a in facts.config.add_ons):
         return False
     add_on = facts.state.add_on(workload)
     return facts.touches_nodes and add_on is not None and not add_on.kept_by_others
@@ -216,7 +219,7 @@ def _kubeadm_upgrades(facts: Facts, workload: str) -> bool:
 
 def _reported_elsewhere(facts: Facts, workload: str) -> bool:
     """Return whether a more specific finding already reports this unhealthy workload."""
-    if any(a.workload == workload for a in going_along(facts.target, facts.config)):
+    if any(a.workload == workload for a in add_ons_in_scope(facts.target, facts.config)):
         return True  # PAWL-N012
     if facts.moves is None:
         return False

@@ -8,24 +8,24 @@ from pawl.model.facts.cluster import AddOn, Images
 from pawl.model.settings.add_ons import AddOnConfig
 from pawl.simulator.process import SimPort
 
-COMMAND = 3.0
+COMMAND_SECONDS = 3.0
 """The duration of an install command such as `helm upgrade`."""
 
 
 class SimAddOns(SimPort):
     async def read(self, workload: str) -> AddOn | None:
-        world = await self._called()
+        world = await self._call_api()
         found = world.add_ons.get(workload)
-        return found.seen(world.now, len(world.nodes)) if found else None
+        return found.observe(world.now, len(world.nodes)) if found else None
 
     async def set_images(self, workload: str, images: Images) -> None:
-        world = await self._called()
+        world = await self._call_api()
         if world.add_ons[workload].roll(images, world.now, len(world.nodes)):
             world.changed("set-images", workload)
 
     async def install(self, add_on: AddOnConfig, version: str, *, dry_run: bool = False) -> None:
-        await self._process.turn(COMMAND)
-        world = await self._called()
+        await self._process.spend(COMMAND_SECONDS)
+        world = await self._call_api()
         found, target = world.add_ons[add_on.workload], f"{add_on.workload} {version}"
         if version in found.unknown:
             raise StepFailed(f"the command that installs {target} did not succeed.")

@@ -15,11 +15,11 @@ from pawl.simulator.process import SimPort
 if TYPE_CHECKING:
     from pawl.simulator.world import World
 
-RUNS = 15.0
+LEASE_SECONDS = 15.0
 
 
 @dataclass
-class Held:
+class LeaseHolder:
     identity: str = ""
     host: str = ""
     seen: float = 0.0
@@ -30,14 +30,14 @@ class Leases:
         self._world = world
         self.writable = True
         """Whether pawl may write Leases in kube-system."""
-        self._held: dict[str, Held] = {}
+        self._held: dict[str, LeaseHolder] = {}
 
     def holder(self, component: str) -> str:
         """Return the current holder's identity. A free Lease is acquired immediately."""
-        world, held = self._world, self._held.setdefault(component, Held())
+        world, held = self._world, self._held.setdefault(component, LeaseHolder())
         if held.identity and self._identity(held.host, component) == held.identity:
             held.seen = world.now
-        elif not held.identity or world.now >= held.seen + RUNS:
+        elif not held.identity or world.now >= held.seen + LEASE_SECONDS:
             first = next((h for h in sorted(world.hosts) if world.runs(h, component)), "")
             held.host, held.seen = first, world.now
             held.identity = self._identity(first, component)
@@ -64,13 +64,13 @@ class Leases:
         return f"{machine.hostname or host}_{machine.units[component].since:.3f}"
 
 
-class SimHolders(SimPort):
+class SimLeaderLeases(SimPort):
     async def holder(self, component: str) -> str | None:
-        world = await self._called()
+        world = await self._call_api()
         return world.leases.holder(component)
 
     async def free(self, component: str, holder: str) -> bool:
-        world = await self._called()
+        world = await self._call_api()
         freed = world.leases.free(component, holder)
         if freed:
             world.changed("free-lease", f"{component} of {host_of(holder)}")

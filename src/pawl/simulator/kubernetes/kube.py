@@ -7,39 +7,39 @@ from collections.abc import Callable, Sequence
 from pawl.model.errors import Unreachable
 from pawl.model.facts import marks
 from pawl.model.facts.cluster import Taint
-from pawl.model.facts.flags import with_absent
+from pawl.model.facts.flags import with_defaults
 from pawl.model.version import Version
-from pawl.ports.kube import Evicted, Pod, ReplicaStatus
+from pawl.ports.kube import EvictionResult, Pod, ReplicaStatus
 from pawl.ports.watch import (
-    Change,
-    Gone,
-    Item,
+    Deleted,
     Listed,
-    Put,
+    Upserted,
     WatchedBudget,
     WatchedNode,
+    WatchedObject,
     WatchedVolume,
+    WatchEvent,
+    WatchKind,
     WatchLost,
-    What,
 )
 from pawl.simulator.kubernetes.pods import TEMPLATE, SimPod
 from pawl.simulator.process import SimPort
 from pawl.simulator.world import World
 
-SEES = 0.05
+WATCH_DELAY_SECONDS = 0.05
 """The delay until a watch reports a change."""
-ANYWAY = 1.0
+RESYNC_SECONDS = 1.0
 """The interval for rechecking an unchanged world, because a node becomes NotReady by timeout."""
 
 
 class SimKube(SimPort):
     async def pods_on(self, node: str) -> tuple[Pod, ...]:
-        world = await self._called()
+        world = await self._call_api()
         world.settle()
         return tuple(_pod(p, world) for p in world.pods.pods.values() if p.node == node)
 
     async def release(self, pod: Pod, owner: str) -> bool:
-        world = await self._called()
+        world = await self._call_api()
         found = world.pods.pods.get(pod.uid)
         if found is None or found.ends_at is not None:
             return False
@@ -49,8 +49,8 @@ class SimKube(SimPort):
         world.settle()
         return True
 
-    async def take_back(self, pod: Pod) -> None:
-        world = await self._called()
+    async def reattach(self, pod: Pod) -> None:
+        world = await self._call_api()
         found = world.pods.pods.get(pod.uid)
         if found is not None and found.released:
             found.released = False
@@ -58,17 +58,17 @@ class SimKube(SimPort):
         world.settle()
 
     async def released(self) -> tuple[Pod, ...]:
-        world = await self._called()
+        world = await self._call_api()
         return tuple(_pod(p, world) for p in world.pods.pods.values() if p.released)
 
     async def replica_status(self, namespace: str, owner: str) -> ReplicaStatus:
-        world = await self._called()
+        world = await self._call_api()
         ready, wanted = world.pods.replica_status(namespace, owner)
-        pending = world.pods.without_place(namespace, owner)
-        return ReplicaStatus(ready=ready, wanted=wanted, pending=pending)
+        pending = world.pods.scheduling_failure(namespace, owner)
+        return ReplicaStatus(ready=ready, desired=wanted, pending=pending)
 
     async def kubeadm_config(self) -> str:
-        world = await self._called()
+        world = await self._call_api()
         pairs = (flag.removeprefix("--").split("=", 1) for flag in world.kubeadm_flags)
         arguments = ", ".join(f"{{name: {name}, value: {value}}}" for name, value in pairs)
         return (
@@ -77,15 +77,15 @@ class SimKube(SimPort):
         )
 
     async def add_kubeadm_flags(self, flags: Sequence[str]) -> None:
-        world = await self._called()
-        world.kubeadm_flags = with_absent(world.kubeadm_flags, flags)
+        world = await self._call_api()
+        world.kubeadm_flags = with_defaults(world.kubeadm_flags, flags)
 
-    async def tell_kubeadm(self, version: str) -> None:
-        world = await self._called()
+    async def set_kubeadm_version(self, version: str) -> None:
+        world = await self._call_api()
         world.kubeadm_config = max(world.kubeadm_config, version, key=Version.parse)
 
     async def cordon(self, node: str, owner: str) -> bool:
-        world = await self._called()
+        world = await self._call_api()
         found = world.nodes[node]
         if found.unschedulable:
             return found.cordoned_by == owner
@@ -94,28 +94,28 @@ class SimKube(SimPort):
         return True
 
     async def uncordon(self, node: str, owner: str) -> None:
-        world = await self._called()
+        world = await self._call_api()
         found = world.nodes.get(node)
         if found is not None and found.cordoned_by == owner:
             found.unschedulable, found.cordoned_by = False, ""
             world.changed("uncordon", node)
 
     async def taint(self, node: str, taint: Taint) -> None:
-        world = await self._called()
+        world = await self._call_api()
         found = world.nodes[node]
         if taint not in found.taints:
             found.taints.append(taint)
             world.changed("taint", f"{node}/{taint.key}")
 
     async def untaint(self, node: str, taint: Taint) -> None:
-        world = await self._called()
+        world = await self._call_api()
         found = world.nodes[node]
         if taint in found.taints:
             found.taints.remove(taint)
             world.changed("untaint", f"{node}/{taint.key}")
 
-    async def evict(self, pod: Pod) -> Evicted:
-        world = await self._called()
+    async def evict(self, pod: Pod) -> EvictionResult:
+        world = await self._call_api()
         target = f"{pod.namespace}/{pod.name}"
         world.trigger("before", "evict", target)
         before = world.pods.pods.get(pod.uid)
@@ -126,56 +126,56 @@ class SimKube(SimPort):
             world.trigger("after", "evict", target)
         return result
 
-    async def watch(self, tell: Callable[[Change], None]) -> None:
+    async def watch(self, on_change: Callable[[WatchEvent], None]) -> None:
         """Report the changes of the world, and list everything again after an outage of the API."""
-        known: dict[What, dict[str, Item]] = {}
+        known: dict[WatchKind, dict[str, WatchedObject]] = {}
         is_disconnected = False
         settled, checked_at = -1, 0.0
         while True:
-            world = await self._process.turn(SEES)
-            if world.settled == settled and world.now < checked_at + ANYWAY:
+            world = await self._process.spend(WATCH_DELAY_SECONDS)
+            if world.settled == settled and world.now < checked_at + RESYNC_SECONDS:
                 continue
             settled, checked_at = world.settled, world.now
             try:
                 world.api()
             except Unreachable as lost:
                 if not is_disconnected:
-                    tell(WatchLost(what="pods", why=str(lost)))
+                    on_change(WatchLost(what="pods", why=str(lost)))
                 known, is_disconnected = {}, True
                 continue
             is_disconnected = False
-            current = _seen(world)
+            current = _watched_objects(world)
             for what, items in current.items():
                 before = known.get(what)
                 if before is None:
-                    tell(Listed(what=what, items=tuple(items.values())))
+                    on_change(Listed(what=what, items=tuple(items.values())))
                     continue
                 for key in before.keys() - items.keys():
-                    tell(Gone(what=what, item=before[key]))
+                    on_change(Deleted(what=what, item=before[key]))
                 for key, item in items.items():
                     if before.get(key) != item:
-                        tell(Put(what=what, item=item))
+                        on_change(Upserted(what=what, item=item))
             known = current
 
-    async def loads(self, namespace: str) -> dict[str, float]:
-        return dict((await self._called()).pods.loads)
+    async def cpu_utilization(self, namespace: str) -> dict[str, float]:
+        return dict((await self._call_api()).pods.loads)
 
     async def delete(self, pod: Pod) -> None:
-        world = await self._called()
+        world = await self._call_api()
         if world.pods.end(pod.uid):
             world.changed("delete", pod.uid)
 
-    async def allowances(self, pod: Pod) -> dict[str, int]:
-        world = await self._called()
+    async def allowed_disruptions(self, pod: Pod) -> dict[str, int]:
+        world = await self._call_api()
         return world.pods.allowances(pod.uid)
 
     async def delete_node(self, node: str) -> None:
-        world = await self._called()
+        world = await self._call_api()
         if world.nodes.pop(node, None) is not None:
             world.changed("delete-node", node)
 
     async def volumes_attached(self, node: str) -> int:
-        world = await self._called()
+        world = await self._call_api()
         found = world.nodes.get(node)
         return found.volumes if found else 0
 
@@ -195,12 +195,12 @@ def _pod(p: SimPod, world: World) -> Pod:
         template=TEMPLATE if p.owner.startswith("ReplicaSet/") else "",
         victim=p.victim,
         marked_by=p.marked_by,
-        tolerant=p.tolerant,
+        tolerates_cordon=p.tolerant,
         cpu=p.cpu,
     )
 
 
-def _seen(world: World) -> dict[What, dict[str, Item]]:
+def _watched_objects(world: World) -> dict[WatchKind, dict[str, WatchedObject]]:
     pods = world.pods
     return {
         "nodes": {
@@ -208,7 +208,7 @@ def _seen(world: World) -> dict[What, dict[str, Item]]:
                 name=n.name,
                 ready=pods.ready(n),
                 unschedulable=n.unschedulable,
-                closed=any(t.key == marks.CLOSED.key for t in n.taints),
+                closed=any(t.key == marks.UPGRADE_TAINT.key for t in n.taints),
                 cpu=n.cpu,
                 memory=1 << 40,
                 pods=110,

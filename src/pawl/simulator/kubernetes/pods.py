@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING
 
 from pawl.model.facts import marks
 from pawl.model.facts.cluster import Taint, Unread
-from pawl.ports.kube import Evicted
+from pawl.ports.kube import EvictionResult
 
 if TYPE_CHECKING:
     from pawl.simulator.machine import SimHost
     from pawl.simulator.world import World
 
-LOST_AFTER = 40.0
+NODE_GRACE_SECONDS = 40.0
 """The node monitor grace period, after which a node without status reports becomes NotReady."""
 TEMPLATE = "5d9c7b4f6"
 """The template hash of every simulated ReplicaSet."""
@@ -84,7 +84,7 @@ class Deployment:
         stiff: Whether its rolling update has maxSurge 0.
         by_hash: Whether a Service selects it by pod template hash, so no pod can be detached.
         budgets: The number of identical PDBs that select its pods.
-        most: The maxReplicas of its autoscaler, or 0 if it has none.
+        max_replicas: The maxReplicas of its autoscaler, or 0 if it has none.
         starts: The seconds that a pod takes to start.
         ends: The seconds that a pod takes to terminate.
         tolerant: Whether its pods tolerate cordons and pawl's taint.
@@ -101,7 +101,7 @@ class Deployment:
     stiff: bool = False
     by_hash: bool = False
     budgets: int = 1
-    most: int = 0
+    max_replicas: int = 0
     always_allow: bool = False
     starts: float = POD_START
     ends: float = POD_END
@@ -109,9 +109,9 @@ class Deployment:
     volume_node: str = ""
     node_name: str = ""
     revision: int = 0
-    lent: dict[str, str] = field(default_factory=dict)
+    temporary_changes: dict[str, str] = field(default_factory=dict)
     """The previous value for each kind of temporary change that pawl has made."""
-    lent_to: str = ""
+    changed_by: str = ""
 
     @property
     def owner(self) -> str:
@@ -123,7 +123,7 @@ class DaemonSet:
     """A simulated DaemonSet.
 
     Each pod is Ready `starts` seconds after its node appears, except on nodes whose name starts
-    with one of the prefixes in `broken`.
+    with one of the prefixes in `violations`.
     """
 
     namespace: str
@@ -161,7 +161,7 @@ class SimPods:
     webhook_denials: dict[str, int] = field(default_factory=dict)
     _numbers: itertools.count[int] = field(default_factory=lambda: itertools.count(1))
 
-    def reports(self, host: SimHost, component: str) -> None:
+    def register(self, host: SimHost, component: str) -> None:
         """Record the version of a kubelet or kube-proxy that has started."""
         version = host.units[component].version
         node = next((n for n in self.nodes.values() if n.host == host.name), None)
@@ -181,12 +181,12 @@ class SimPods:
     def ready(self, node: SimNode) -> bool:
         if self.alive(node):
             node.last_report = self.world.now
-        return self.world.now - node.last_report < LOST_AFTER
+        return self.world.now - node.last_report < NODE_GRACE_SECONDS
 
-    def open(self, node: SimNode) -> bool:
+    def is_schedulable(self, node: SimNode) -> bool:
         return (
             not node.unschedulable
-            and not any(t.key == marks.CLOSED.key for t in node.taints)
+            and not any(t.key == marks.UPGRADE_TAINT.key for t in node.taints)
             and self.alive(node)
         )
 
@@ -202,7 +202,7 @@ class SimPods:
         for deployment in self.deployments:
             existing = self._own(deployment)
             for _ in range(deployment.replicas - len(existing)):
-                self._make(deployment)
+                self._create_pod(deployment)
             self._roll(deployment)
             if self.world.changes:
                 ready = self.serving(deployment)
@@ -225,15 +225,15 @@ class SimPods:
                 float("inf") if broken else daemon.starts,
             )
 
-    def _surplus(self, deployment: Deployment, have: list[SimPod]) -> list[SimPod]:
+    def _surplus(self, deployment: Deployment, existing: list[SimPod]) -> list[SimPod]:
         """Return the surplus pods in the order in which a ReplicaSet deletes them.
 
         Pods that are not Ready come first, then those with the lowest deletion cost, then the
         youngest.
         """
         now = self.world.now
-        order = sorted(have, key=lambda p: (p.ready_at <= now, not p.victim, -p.ready_at))
-        return order[: max(0, len(have) - deployment.replicas)]
+        order = sorted(existing, key=lambda p: (p.ready_at <= now, not p.victim, -p.ready_at))
+        return order[: max(0, len(existing) - deployment.replicas)]
 
     def _roll(self, deployment: Deployment) -> None:
         """Advance a rolling update with maxSurge 1 and maxUnavailable 0 by one step."""
@@ -246,14 +246,16 @@ class SimPods:
             if all(p.ready_at <= self.world.now for p in new):
                 self.end(old[0].uid)
         elif all(p.ready_at <= self.world.now for p in new):
-            self._make(deployment)
+            self._create_pod(deployment)
 
-    def of(self, deployment: Deployment) -> list[SimPod]:
+    def pods_of(self, deployment: Deployment) -> list[SimPod]:
         owner, namespace = deployment.owner, deployment.namespace
         return [p for p in self.pods.values() if p.owner == owner and p.namespace == namespace]
 
-    def _make(self, deployment: Deployment) -> None:
-        accepts_pods = self.alive if deployment.tolerant or deployment.node_name else self.open
+    def _create_pod(self, deployment: Deployment) -> None:
+        accepts_pods = (
+            self.alive if deployment.tolerant or deployment.node_name else self.is_schedulable
+        )
         required = deployment.node_name or deployment.volume_node
         open_nodes = [
             n for n in self.nodes.values() if accepts_pods(n) and required in ("", n.name)
@@ -288,34 +290,36 @@ class SimPods:
         now = self.world.now
         return sum(
             p.ends_at is None and p.ready_at <= now and p.node in self.nodes
-            for p in self.of(deployment)
+            for p in self.pods_of(deployment)
         )
 
-    def evict(self, uid: str) -> Evicted:
+    def evict(self, uid: str) -> EvictionResult:
         """Evict a pod with the same checks and responses as the Eviction API."""
         pod = self.pods.get(uid)
         if pod is None or pod.ends_at is not None:
-            return Evicted(ok=True)
+            return EvictionResult(ok=True)
         if self.busy > 0:
             self.busy -= 1
-            return Evicted(ok=False, why="too many requests, please try again later.", busy=True)
+            return EvictionResult(
+                ok=False, why="too many requests, please try again later.", busy=True
+            )
         if self.webhook_denials.get(pod.name, 0) > 0:
             self.webhook_denials[pod.name] -= 1
-            return Evicted(ok=False, why="admission webhook denied the request.")
+            return EvictionResult(ok=False, why="admission webhook denied the request.")
         if (budget := pod.budget) is not None and not budget.allows():
             if budget.denial:
-                return Evicted(ok=False, why=budget.denial)
+                return EvictionResult(ok=False, why=budget.denial)
             why = f"The disruption budget {budget.name} needs 1 healthy pods and has 1 currently"
-            return Evicted(ok=False, why=why, budget=budget.name)
+            return EvictionResult(ok=False, why=why, budget=budget.name)
         d = self._of_pod(pod)
         if d is not None and d.minimum is not None:
             if d.budgets > 1:
                 message = "This pod has more than one PodDisruptionBudget, which is not supported."
-                return Evicted(ok=False, why=message, retry=False, overlapping=True)
+                return EvictionResult(ok=False, why=message, retry=False, overlapping=True)
             healthy = pod.ready_at <= self.world.now
             spares = self.serving(d) >= d.minimum
             if (healthy or not (d.always_allow or spares)) and self.allowed(d) < 1:
-                return Evicted(
+                return EvictionResult(
                     ok=False,
                     # The operator sees this text, which is the API server's own.
                     why=f"The disruption budget {d.name}-budget needs {d.minimum} healthy pods and "
@@ -323,7 +327,7 @@ class SimPods:
                     budget=f"{d.name}-budget",
                 )
         self.end(uid)
-        return Evicted(ok=True)
+        return EvictionResult(ok=True)
 
     def end(self, uid: str) -> bool:
         """Start terminating a pod. Returns False if it is already terminating or gone."""
@@ -360,7 +364,7 @@ class SimPods:
         ready = sum(p.ready_at <= self.world.now and p.node in self.nodes for p in self._own(d))
         return ready, d.replicas
 
-    def without_place(self, namespace: str, owner: str) -> str:
+    def scheduling_failure(self, namespace: str, owner: str) -> str:
         """Return the scheduler's message for a pod that cannot be placed, or "".
 
         The simulator does not create an object for such a pod.
@@ -382,16 +386,16 @@ class SimPods:
 
     def _own(self, d: Deployment) -> list[SimPod]:
         """Return the Deployment's pods that are neither terminating nor detached."""
-        return [p for p in self.of(d) if p.ends_at is None and not p.released]
+        return [p for p in self.pods_of(d) if p.ends_at is None and not p.released]
 
-    def broken(self) -> list[str]:
+    def violations(self) -> list[str]:
         """Return a message for each PDB that is violated although it can be satisfied."""
         return [
             f"{d.namespace}/{d.name} has {self.serving(d)} pods ready, its PDB needs {d.minimum}"
             for d in self.deployments
             if d.minimum is not None
             and d.minimum < d.replicas
-            and self.of(d)
+            and self.pods_of(d)
             and self.world.changes
             and self.serving(d) < d.minimum
         ]

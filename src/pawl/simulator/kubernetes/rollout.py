@@ -8,7 +8,7 @@ from math import ceil, inf
 from pawl.model.facts.cluster import AddOn, Images
 from pawl.model.facts.images import version_of
 
-EACH_POD = 12.0
+SECONDS_PER_POD = 12.0
 """The time to replace one pod, as measured for kube-proxy in the lab."""
 
 
@@ -24,18 +24,18 @@ class SimAddOn:
     unknown: set[str] = field(default_factory=set)
     """The releases for which the install command fails."""
 
-    def roll(self, images: Images, now: float, turns: int) -> bool:
-        """Start a rolling update of `turns` sequential pods. Returns False if nothing changes."""
+    def roll(self, images: Images, now: float, batches: int) -> bool:
+        """Start a rolling update of `batches` sequential pods. Returns False if nothing changes."""
         if images == self.images:
             return False
         self.images = images
         broken = version_of(images[0][1]) in self.broken
-        self.complete_at = inf if broken else now + EACH_POD * self._pods(turns)
+        self.complete_at = inf if broken else now + SECONDS_PER_POD * self._pods(batches)
         return True
 
-    def seen(self, now: float, nodes: int) -> AddOn:
+    def observe(self, now: float, nodes: int) -> AddOn:
         pods = self._pods(nodes)
-        remaining = ceil(min(pods, max(0.0, self.complete_at - now) / EACH_POD))
+        remaining = ceil(min(pods, max(0.0, self.complete_at - now) / SECONDS_PER_POD))
         status = f"{self.workload}: {pods - remaining} of {pods} new pods are available"
         return AddOn(
             workload=self.workload,

@@ -12,66 +12,66 @@ from pawl.simulator.world import World
 
 class SimTemporaryChanges(SimPort):
     async def scale(self, namespace: str, workload: str, owner: str) -> None:
-        world = await self._called()
-        d = _found(world, namespace, workload)
-        if "scale" not in d.lent or d.lent_to != owner:
-            d.lent_to = owner
-            d.lent["scale"] = str(d.replicas)
+        world = await self._call_api()
+        d = _deployment(world, namespace, workload)
+        if "scale" not in d.temporary_changes or d.changed_by != owner:
+            d.changed_by = owner
+            d.temporary_changes["scale"] = str(d.replicas)
             d.replicas += 1
-            if d.most and d.replicas > d.most:
+            if d.max_replicas and d.replicas > d.max_replicas:
                 world.violations.append(f"{d.name} was scaled past its autoscaler's maximum")
             world.changed("scale", d.name)
             world.trigger("after", "scale", d.name)
 
     async def allow_unhealthy(self, namespace: str, budget: str, owner: str) -> None:
-        world = await self._called()
-        d = _found(world, namespace, f"PodDisruptionBudget/{budget}")
-        if "always-allow" not in d.lent or d.lent_to != owner:
-            d.lent_to = owner
-            d.lent["always-allow"] = ""
+        world = await self._call_api()
+        d = _deployment(world, namespace, f"PodDisruptionBudget/{budget}")
+        if "always-allow" not in d.temporary_changes or d.changed_by != owner:
+            d.changed_by = owner
+            d.temporary_changes["always-allow"] = ""
             d.always_allow = True
             world.changed("allow-unhealthy", d.name)
             world.trigger("after", "allow-unhealthy", d.name)
 
     async def restart(self, namespace: str, workload: str, owner: str) -> None:
-        world = await self._called()
-        d = _found(world, namespace, workload)
-        if "restart" not in d.lent or d.lent_to != owner:
-            d.lent_to = owner
-            d.lent["restart"] = ""
+        world = await self._call_api()
+        d = _deployment(world, namespace, workload)
+        if "restart" not in d.temporary_changes or d.changed_by != owner:
+            d.changed_by = owner
+            d.temporary_changes["restart"] = ""
             d.revision += 1
             world.changed("restart", d.name)
             world.trigger("after", "restart", d.name)
 
-    async def rolled_out(self, namespace: str, workload: str) -> str:
-        world = await self._called()
-        d = _found(world, namespace, workload)
-        own = world.pods.of(d)
+    async def rollout_blocker(self, namespace: str, workload: str) -> str:
+        world = await self._call_api()
+        d = _deployment(world, namespace, workload)
+        own = world.pods.pods_of(d)
         new = [p for p in own if p.revision == d.revision and p.ready_at <= world.now]
         if len(new) < d.replicas:
             return f"{namespace}/{workload}: {len(new)} of {d.replicas} new pods are available"
         old = counted(len(own) - len(new), "old pod", "are")
         return f"{namespace}/{workload}: {old} still there" if len(own) > len(new) else ""
 
-    async def choose(self, pod: Pod, owner: str) -> None:
-        world = await self._called()
+    async def mark_for_scale_down(self, pod: Pod, owner: str) -> None:
+        world = await self._call_api()
         found = world.pods.pods.get(pod.uid)
         if found is not None and not found.victim:
             found.victim, found.marked_by = True, owner
             world.changed("choose", pod.uid)
 
     async def active(self) -> tuple[TemporaryChange, ...]:
-        world = await self._called()
+        world = await self._call_api()
         found = [
             TemporaryChange(
                 what=what,  # type: ignore[arg-type]
                 namespace=d.namespace,
                 object=_name(what, d),
                 previous=previous,
-                owner=d.lent_to,
+                owner=d.changed_by,
             )
             for d in world.pods.deployments
-            for what, previous in d.lent.items()
+            for what, previous in d.temporary_changes.items()
         ]
         found += [
             TemporaryChange(
@@ -86,21 +86,21 @@ class SimTemporaryChanges(SimPort):
         ]
         return tuple(sorted(found))
 
-    async def revert(self, lent: TemporaryChange) -> None:
-        world = await self._called()
-        if lent.what == "victim":
+    async def revert(self, change: TemporaryChange) -> None:
+        world = await self._call_api()
+        if change.what == "victim":
             for p in world.pods.pods.values():
-                p.victim = p.victim and f"Pod/{p.name}" != lent.object
+                p.victim = p.victim and f"Pod/{p.name}" != change.object
             return
-        d = _found(world, lent.namespace, lent.object)
-        previous = d.lent.pop(lent.what, None)
+        d = _deployment(world, change.namespace, change.object)
+        previous = d.temporary_changes.pop(change.what, None)
         if previous is None:
             return
-        if lent.what == "scale":
+        if change.what == "scale":
             d.replicas = int(previous) if d.replicas == int(previous) + 1 else d.replicas
-        elif lent.what == "always-allow":
+        elif change.what == "always-allow":
             d.always_allow = False
-        world.changed(f"give-back-{lent.what}", d.name)
+        world.changed(f"give-back-{change.what}", d.name)
         world.settle()
 
 
@@ -110,7 +110,7 @@ def _name(what: str, d: Deployment) -> str:
     return f"Deployment/{d.name}"
 
 
-def _found(world: World, namespace: str, name: str) -> Deployment:
+def _deployment(world: World, namespace: str, name: str) -> Deployment:
     _, _, own = name.partition("/")
     return next(
         d

@@ -15,10 +15,10 @@ from pawl.workloads.facts import (
     Node,
     NodeTerm,
     Pod,
+    PodShape,
     Requirement,
     Selector,
     Service,
-    Shape,
     Volume,
     Workloads,
 )
@@ -36,7 +36,7 @@ def _on_node(name: str) -> NodeTerm:
 
 def workload_facts(world: World) -> Workloads:
     pods = world.pods
-    shape = Shape(readiness=True)
+    shape = PodShape(has_readiness_probe=True)
     controllers = tuple(
         Controller(
             kind="Deployment",
@@ -153,9 +153,9 @@ def workload_facts(world: World) -> Workloads:
                 namespace=d.namespace,
                 name=d.name,
                 target=f"{d.namespace}/Deployment/{d.name}",
-                maximum=d.most,
+                maximum=d.max_replicas,
             )
             for d in pods.deployments
-            if d.most
+            if d.max_replicas
         ),
     )

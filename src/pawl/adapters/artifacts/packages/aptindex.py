@@ -32,7 +32,7 @@ class Package:
     sha256: str
 
 
-def sums_of(release: str) -> dict[str, str]:
+def release_checksums(release: str) -> dict[str, str]:
     """Return the SHA-256 digests that a Debian `Release` file lists, by file name."""
     _, _, rest = f"\n{release}".partition("\nSHA256:")
     found: dict[str, str] = {}
@@ -72,20 +72,22 @@ def packages_of(index: str) -> Iterator[Package]:
             )
 
 
-def named(files: Iterable[str], sums: dict[str, str]) -> Iterator[Package]:
+def packages_from_file_names(files: Iterable[str], checksums: dict[str, str]) -> Iterator[Package]:
     """Yield a package for each file name of the form "kubelet_1.37.0-1.1_amd64.deb"."""
     for file in files:
         if match := _FILE.fullmatch(file):
-            yield Package(match[1], match[2], match[3], file, sums.get(file, ""))
+            yield Package(match[1], match[2], match[3], file, checksums.get(file, ""))
 
 
 def newest(packages: Iterable[Package], release: Version) -> Package | None:
     """Return the newest package revision of a release, or None if no package matches."""
     matching = [p for p in packages if p.version.rpartition("-")[0] == str(release)]
-    return max(matching, key=lambda p: _order(p.version.rpartition("-")[2]), default=None)
+    return max(
+        matching, key=lambda p: _revision_sort_key(p.version.rpartition("-")[2]), default=None
+    )
 
 
-def _order(revision: str) -> list[tuple[list[int], int]]:
+def _revision_sort_key(revision: str) -> list[tuple[list[int], int]]:
     """Return a sort key that orders package revisions as dpkg does.
 
     Digits compare numerically, "~" sorts before the end of the string, and letters sort before

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import IO
 
 from pawl.adapters.artifacts.packages import packed
-from pawl.adapters.artifacts.packages.packed import CHUNK, BadPackage, Names, Reads
+from pawl.adapters.artifacts.packages.packed import CHUNK, BadPackage, MemberValidator, Readable
 
 _MAGIC = b"!<arch>\n"
 _PARTS = ["debian-binary", "control", "data"]
@@ -22,16 +22,18 @@ _HEADER = 60
 
 def unpack(
     package: Path,
-    wanted: Mapping[str, Path],
+    targets: Mapping[str, Path],
     *,
-    most: int = packed.MAX_UNPACKED,
-    memory: int = packed.MAX_MEMORY,
+    max_bytes: int = packed.MAX_UNPACKED,
+    max_memory: int = packed.MAX_MEMORY,
 ) -> None:
     """Extract files from a .deb package. See `packed.unpack` for the arguments and errors."""
-    packed.unpack(package, wanted, _data, _members, most=most, memory=memory)
+    packed.unpack(
+        package, targets, _seek_payload, _extract, max_bytes=max_bytes, max_memory=max_memory
+    )
 
 
-def _data(file: IO[bytes]) -> tuple[str, int]:
+def _seek_payload(file: IO[bytes]) -> tuple[str, int]:
     """Seek to `data.tar` in a .deb, and return its compression ("xz") and size in bytes."""
     if file.read(len(_MAGIC)) != _MAGIC:
         raise BadPackage("it is not a Debian package")
@@ -48,7 +50,7 @@ def _data(file: IO[bytes]) -> tuple[str, int]:
         raise BadPackage("its archive is truncated")
     name, start, size_of_data = members[-1]
     kind = name.removeprefix("data.tar").removeprefix(".")
-    if kind not in packed.KINDS:
+    if kind not in packed.COMPRESSIONS:
         raise BadPackage(
             f"it is compressed with {kind!r}, but pawl supports only xz and gz; repack it on a "
             "system with dpkg (dpkg-deb -R OLD.deb DIR; dpkg-deb -Zxz -b DIR NEW.deb)"
@@ -57,8 +59,8 @@ def _data(file: IO[bytes]) -> tuple[str, int]:
     return kind, size_of_data
 
 
-def _members(data: Reads, wanted: Mapping[str, Path]) -> set[str]:
-    names = Names(wanted)
+def _extract(data: Readable, targets: Mapping[str, Path]) -> set[str]:
+    names = MemberValidator(targets)
     with tarfile.open(fileobj=data, mode="r|") as tar:  # type: ignore[call-overload]
         for member in tar:
             plain = member.isreg() and not member.issparse()

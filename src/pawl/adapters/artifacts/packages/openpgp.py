@@ -17,7 +17,7 @@ _MESSAGE = re.compile(
     r"-----BEGIN PGP SIGNATURE-----\n(?:(?!-----)[^\n]*\n)*-----END PGP SIGNATURE-----\n*"
 )
 """Matches exactly one clear-signed message, so that gpgv verifies the text that pawl parses."""
-_ARMOUR = re.compile(
+_ARMOR = re.compile(
     rb"-----BEGIN PGP PUBLIC KEY BLOCK-----\r?\n(?:[^\r\n]+\r?\n)*\r?\n(.*?)\r?\n(?:=|-----END)",
     re.DOTALL,
 )
@@ -26,7 +26,7 @@ _DOCUMENT_SIGNATURE = re.compile(r"^\[GNUPG:\] VALIDSIG (?:\S+ ){8}0[01]\b", re.
 """Signature classes 0x00 and 0x01 are the only ones that cover a document (RFC 4880, 5.2.1)."""
 MAX_LINE = 16_000
 """Bytes per line. GnuPG does not hash the part of a text line after about 20,000 bytes."""
-SECONDS = 30.0
+GPGV_TIMEOUT_SECONDS = 30.0
 """The timeout for gpgv, which normally finishes in milliseconds."""
 
 
@@ -73,7 +73,7 @@ def verify(keyring: Path, signed: bytes, signature: bytes | None, scratch: Path)
             "unset artifacts.packages_key"
         )
     try:
-        keys = _binary(keyring.read_bytes())
+        keys = _dearmor(keyring.read_bytes())
     except (OSError, binascii.Error) as error:
         raise NotSigned(f"the keyring {keyring} cannot be read ({error})") from error
     files = {"keyring": keys, "signed": signed, "signature": signature or b""}
@@ -86,9 +86,9 @@ def verify(keyring: Path, signed: bytes, signature: bytes | None, scratch: Path)
     command += ["--output", str(output)] if signature is None else [str(scratch / "signature")]
     command += [str(scratch / "signed")]
     try:
-        done = run_logged(command, capture_output=True, check=False, timeout=SECONDS)
+        done = run_logged(command, capture_output=True, check=False, timeout=GPGV_TIMEOUT_SECONDS)
     except subprocess.TimeoutExpired as error:
-        raise NotSigned(f"gpgv did not finish within {SECONDS:g} s") from error
+        raise NotSigned(f"gpgv did not finish within {GPGV_TIMEOUT_SECONDS:g} s") from error
     if not _is_valid(done.stdout.decode(errors="replace")) or not (signature or output.exists()):
         stderr = "; ".join(done.stderr.decode(errors="replace").splitlines())
         raise NotSigned(
@@ -114,7 +114,7 @@ def _is_valid(status: str) -> bool:
     )
 
 
-def _binary(keys: bytes) -> bytes:
+def _dearmor(keys: bytes) -> bytes:
     """Convert ASCII-armored keys, such as `Release.key`, to the binary format that gpgv reads."""
-    blocks = _ARMOUR.findall(keys)
+    blocks = _ARMOR.findall(keys)
     return b"".join(base64.b64decode(block) for block in blocks) if blocks else keys

@@ -11,10 +11,10 @@ from functools import partial
 from pawl.adapters.artifacts.catalog import RELEASED_WITH, expand, parse_version
 from pawl.adapters.artifacts.packages.repository import KUBELET
 from pawl.model.version import Version
-from pawl.ports.artifacts import Artifact, Artifacts, Report, silent
+from pawl.ports.artifacts import Artifact, Artifacts, ProgressCallback, ignore_progress
 
 
-def _joined(component: str, version: Version | str, parts: Sequence[Artifact]) -> Artifact:
+def _merge(component: str, version: Version | str, parts: Sequence[Artifact]) -> Artifact:
     """Merge the files of several artifacts into one artifact."""
     return Artifact(
         component=component,
@@ -28,27 +28,27 @@ def _joined(component: str, version: Version | str, parts: Sequence[Artifact]) -
 class WithKubeadm:
     """An `Artifacts` provider that fetches standalone kubeadm and kubectl with every kubelet."""
 
-    def __init__(self, programs: Artifacts) -> None:
-        self._programs = programs
+    def __init__(self, binaries: Artifacts) -> None:
+        self._binaries = binaries
 
     async def fetch(
         self,
         component: str,
         version: Version | str,
         *,
-        processor: str = "",
-        progress: Report = silent,
+        architecture: str = "",
+        progress: ProgressCallback = ignore_progress,
     ) -> Artifact:
         fetch = partial(
-            self._programs.fetch, version=version, processor=processor, progress=progress
+            self._binaries.fetch, version=version, architecture=architecture, progress=progress
         )
         if KUBELET not in (part.name for part in expand(component)):
             return await fetch(component)
         names = dict.fromkeys((component, *RELEASED_WITH[KUBELET]))
-        return _joined(component, version, [await fetch(name) for name in names])
+        return _merge(component, version, [await fetch(name) for name in names])
 
-    async def held(self, component: str) -> tuple[Version, ...]:
-        return await self._programs.held(component)
+    async def local_versions(self, component: str) -> tuple[Version, ...]:
+        return await self._binaries.local_versions(component)
 
 
 class Packaged:
@@ -62,23 +62,27 @@ class Packaged:
         component: str,
         version: Version | str,
         *,
-        processor: str = "",
-        progress: Report = silent,
+        architecture: str = "",
+        progress: ProgressCallback = ignore_progress,
     ) -> Artifact:
         parts = [part.name for part in expand(component)]
         if KUBELET not in parts:
             return await self._others.fetch(
-                component, version, processor=processor, progress=progress
+                component, version, architecture=architecture, progress=progress
             )
         fetched = [
-            await self._of(part).fetch(part, version, processor=processor, progress=progress)
+            await self._provider_for(part).fetch(
+                part, version, architecture=architecture, progress=progress
+            )
             for part in parts
         ]
-        return _joined(component, version, fetched)
+        return _merge(component, version, fetched)
 
-    async def held(self, component: str) -> tuple[Version, ...]:
-        held = [set(await self._of(p.name).held(p.name)) for p in expand(component)]
+    async def local_versions(self, component: str) -> tuple[Version, ...]:
+        held = [
+            set(await self._provider_for(p.name).local_versions(p.name)) for p in expand(component)
+        ]
         return tuple(sorted(set.intersection(*held)))
 
-    def _of(self, component: str) -> Artifacts:
+    def _provider_for(self, component: str) -> Artifacts:
         return self._packages if component == KUBELET else self._others

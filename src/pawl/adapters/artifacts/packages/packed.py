@@ -1,7 +1,7 @@
 """Extract files from Debian and RPM packages safely, with limits on size and memory.
 
-Each package format provides one function that locates its compressed payload (`Find`) and another
-that extracts the requested files (`Extract`).
+Each package format provides one function that locates its compressed payload (`SeekPayload`) and
+another that extracts the requested files (`Extract`).
 """
 
 from __future__ import annotations
@@ -21,10 +21,10 @@ MAX_MEMBERS = 10_000
 """The maximum number of files and directories in a package. The kubelet package has about 12."""
 MAX_MEMORY = 1 << 28
 """The memory limit in bytes for xz decompression. The highest xz preset needs 65 MB."""
-KINDS = ("", "xz", "gz")
+COMPRESSIONS = ("", "xz", "gz")
 """The compression formats that Python's standard library supports. zstd needs Python 3.14."""
 CHUNK = 1 << 20
-_DAMAGE = (
+_CORRUPTION_ERRORS = (
     *(tarfile.TarError, lzma.LZMAError, zlib.error, gzip.BadGzipFile, EOFError),
     *(ValueError, RecursionError, struct.error),  # from invalid or truncated headers
 )
@@ -34,31 +34,31 @@ class BadPackage(Exception):
     """A package is invalid or unsafe. The message is a clause without a final period."""
 
 
-class Reads(Protocol):
+class Readable(Protocol):
     def read(self, size: int, /) -> bytes: ...
 
 
-Find = Callable[[IO[bytes]], tuple[str, int]]
+SeekPayload = Callable[[IO[bytes]], tuple[str, int]]
 """A function that seeks to a package's payload and returns its compression and size in bytes."""
-Extract = Callable[[Reads, Mapping[str, Path]], set[str]]
+Extract = Callable[[Readable, Mapping[str, Path]], set[str]]
 """A function that extracts the requested files and returns the names of all archive members."""
 
 
 def unpack(
     package: Path,
-    wanted: Mapping[str, Path],
-    find: Find,
+    targets: Mapping[str, Path],
+    find: SeekPayload,
     extract: Extract,
     *,
-    most: int = MAX_UNPACKED,
-    memory: int = MAX_MEMORY,
+    max_bytes: int = MAX_UNPACKED,
+    max_memory: int = MAX_MEMORY,
 ) -> None:
     """Extract the requested files from a package.
 
     Args:
-        wanted: The destination of each file, by its path in the package ("usr/bin/kubelet").
-        most: The maximum decompressed size in bytes.
-        memory: The memory limit in bytes for xz decompression.
+        targets: The destination of each file, by its path in the package ("usr/bin/kubelet").
+        max_bytes: The maximum decompressed size in bytes.
+        max_memory: The memory limit in bytes for xz decompression.
 
     Raises:
         BadPackage: The package is invalid or unsafe. No extracted files are left behind.
@@ -66,51 +66,53 @@ def unpack(
     try:
         with package.open("rb") as file:
             kind, size = find(file)
-            plain = _Bounded(_unpacked(kind, _Part(file, size), memory), most)
-            found = extract(plain, wanted)
+            plain = _LimitedReader(
+                _decompressor(kind, _FileSlice(file, size), max_memory), max_bytes
+            )
+            found = extract(plain, targets)
             while plain.read(CHUNK):
                 pass  # read to the end, where the checksum is verified
-        if missing := sorted(wanted.keys() - found):
+        if missing := sorted(targets.keys() - found):
             raise BadPackage(f"it does not contain {', '.join(missing)}")
-    except _DAMAGE as error:
-        _remove(wanted)
+    except _CORRUPTION_ERRORS as error:
+        _remove(targets)
         raise BadPackage(f"it cannot be unpacked ({error})") from error
     except BaseException:
-        _remove(wanted)
+        _remove(targets)
         raise
 
 
-def _remove(wanted: Mapping[str, Path]) -> None:
-    for path in wanted.values():
+def _remove(targets: Mapping[str, Path]) -> None:
+    for path in targets.values():
         path.unlink(missing_ok=True)
 
 
-class Names:
+class MemberValidator:
     """Tracks the member names of an archive, and rejects unsafe or ambiguous members."""
 
-    def __init__(self, wanted: Mapping[str, Path]) -> None:
+    def __init__(self, targets: Mapping[str, Path]) -> None:
         self.seen: set[str] = set()
-        self._wanted = wanted
-        self._parents = {str(parent) for path in wanted for parent in PurePosixPath(path).parents}
+        self._targets = targets
+        self._parents = {str(parent) for path in targets for parent in PurePosixPath(path).parents}
 
-    def admit(self, told: str, *, file: bool, directory: bool) -> Path | None:
+    def admit(self, member_name: str, *, file: bool, directory: bool) -> Path | None:
         """Validate an archive member and return its destination, or None if it was not
         requested."""
-        path = PurePosixPath(told)
-        name, shown = str(path), repr(told[:80])
+        path = PurePosixPath(member_name)
+        name, shown = str(path), repr(member_name[:80])
         if path.is_absolute() or ".." in path.parts:
             raise BadPackage(f"it contains a path outside the package root: {shown}")
         if name in self.seen:
             raise BadPackage(f"it contains {shown} twice")
-        if (name in self._wanted and not file) or (name in self._parents and not directory):
+        if (name in self._targets and not file) or (name in self._parents and not directory):
             raise BadPackage(f"its member {shown} is a link or has an unexpected file type")
         self.seen.add(name)
         if len(self.seen) > MAX_MEMBERS:
             raise BadPackage(f"it contains more than {MAX_MEMBERS} files")
-        return self._wanted.get(name)
+        return self._targets.get(name)
 
 
-class _Part:
+class _FileSlice:
     """A reader that is limited to the next `size` bytes of a file."""
 
     def __init__(self, file: IO[bytes], size: int) -> None:
@@ -122,26 +124,26 @@ class _Part:
         return data
 
 
-class _Bounded:
+class _LimitedReader:
     """A reader that raises BadPackage when its source returns more bytes than the limit."""
 
-    def __init__(self, source: Reads, most: int) -> None:
-        self._source, self._left, self._most = source, most, most
+    def __init__(self, source: Readable, max_bytes: int) -> None:
+        self._source, self._left, self._max_bytes = source, max_bytes, max_bytes
 
     def read(self, size: int, /) -> bytes:
         data = self._source.read(size)
         self._left -= len(data)
         if self._left < 0:
-            raise BadPackage(f"it unpacks to more than {self._most >> 20} MiB")
+            raise BadPackage(f"it unpacks to more than {self._max_bytes >> 20} MiB")
         return data
 
 
 class _Xz:
     """An xz reader with a memory limit. `lzma.LZMAFile` allocates whatever the header requests."""
 
-    def __init__(self, source: _Part, memory: int) -> None:
+    def __init__(self, source: _FileSlice, max_memory: int) -> None:
         self._source = source
-        self._unpacker = lzma.LZMADecompressor(lzma.FORMAT_XZ, memlimit=memory)
+        self._unpacker = lzma.LZMADecompressor(lzma.FORMAT_XZ, memlimit=max_memory)
 
     def read(self, size: int, /) -> bytes:
         while not self._unpacker.eof:
@@ -155,7 +157,7 @@ class _Xz:
         return b""
 
 
-def _unpacked(kind: str, source: _Part, memory: int) -> Reads:
+def _decompressor(kind: str, source: _FileSlice, max_memory: int) -> Readable:
     if kind == "xz":
-        return _Xz(source, memory)
+        return _Xz(source, max_memory)
     return gzip.GzipFile(fileobj=cast("IO[bytes]", source), mode="rb") if kind else source

@@ -24,39 +24,45 @@ import anyio
 import httpx2
 
 from pawl.adapters.artifacts.identity import check_identity
-from pawl.adapters.artifacts.local import Known, parse_sums
+from pawl.adapters.artifacts.local import ChecksumLookup, parse_checksums
 from pawl.adapters.artifacts.packages import aptindex, deb, openpgp, rpm, rpmindex
 from pawl.adapters.artifacts.packages.aptindex import Package
 from pawl.adapters.artifacts.packages.packed import BadPackage
-from pawl.adapters.artifacts.source import Files, GivesWay, Provided, Request
-from pawl.adapters.artifacts.transfer import Absent, Transfer, changed, connected
-from pawl.adapters.artifacts.unreachable import Reach
-from pawl.adapters.config.semantics import is_address, is_private
+from pawl.adapters.artifacts.source import Files, Provided, Request, SourceUnavailable
+from pawl.adapters.artifacts.transfer import (
+    FileMissing,
+    Transfer,
+    checksum_mismatch,
+    download_client,
+)
+from pawl.adapters.artifacts.unreachable import ReachabilityCache
+from pawl.adapters.config.semantics import is_private, is_url
 from pawl.adapters.files import copy_hashed
-from pawl.compat.knowledge.checksums import published
+from pawl.compat.knowledge.checksums import published_checksums
 from pawl.model.errors import ArtifactError
-from pawl.ports.artifacts import ArtifactProgress, Report
+from pawl.ports.artifacts import ArtifactProgress, ProgressCallback
 
 KUBELET = "kubelet"
 """The only component that is fetched from packages."""
 PACKAGES = ("kubelet", "kubeadm", "kubectl")
 """The packages to fetch. Each installs a binary of the same name in /usr/bin."""
-PROGRAMS = ("kubelet", "kubeadm")
+EXTRACTED_BINARIES = ("kubelet", "kubeadm")
 """The binaries that are extracted and returned along with their packages."""
 MAX_INDEX = 1 << 26
 """The maximum decompressed size of an index file in bytes. A typical index is about 100 KB."""
 
 
-class _Place(Protocol):
+class _Repository(Protocol):
     """A local or remote package repository. `Transfer` is the remote implementation."""
 
     base: str
 
-    async def small(self, where: str, most: int) -> bytes:
-        """Return the content of a file of up to `most` bytes; raise Absent if it does not exist."""
+    async def read(self, relative_path: str, max_bytes: int) -> bytes:
+        """Return the content of a file of up to `max_bytes` bytes; raise Absent if it does not
+        exist."""
         ...
 
-    async def file(self, where: str, expected: str, name: str) -> tuple[Path, str]:
+    async def fetch_file(self, relative_path: str, expected: str, name: str) -> tuple[Path, str]:
         """Return a private copy of a file and its SHA-256. `expected` is "" or "sha256:…"."""
         ...
 
@@ -76,47 +82,51 @@ class KubeletPackages:
 
     def __init__(
         self,
-        where: str,
-        reach: Reach,
+        location: str,
+        reachability: ReachabilityCache,
         *,
         key: str = "",
         online: bool = True,
         builds: bool = False,
-        known: Known = published,
+        checksums: ChecksumLookup = published_checksums,
     ) -> None:
-        self._builds, self._known = builds, known
-        self._where, self._reach, self._online = where, reach, online
+        self._allows_custom_builds, self._checksums = builds, checksums
+        self._location, self._reachability, self._online = location, reachability, online
         self._key = Path(key).expanduser() if key else None
 
     @property
     def place(self) -> str:
-        return self._where
+        return self._location
 
-    async def provide(self, request: Request, into: Path, report: Report) -> Provided:
-        location = self._where.replace("{minor}", str(request.version.minor_line)).rstrip("/")
-        if not is_address(location):
-            return await self._from(_Folder(location, into), request, into, report)
+    async def provide(self, request: Request, into: Path, report: ProgressCallback) -> Provided:
+        location = self._location.replace("{minor}", str(request.version.minor_line)).rstrip("/")
+        if not is_url(location):
+            return await self._fetch_packages(
+                _LocalRepository(location, into), request, into, report
+            )
         if not self._online:
-            raise GivesWay(
+            raise SourceUnavailable(
                 f"{location} was skipped because `download` is not among the sources "
                 "(artifacts.sources, or --source)"
             )
-        if self._reach.down_since(location) is not None:
-            raise GivesWay(f"{location} was skipped because it was recently unreachable")
-        async with connected(_is_protected) as client:
-            place = Transfer(client, self._reach, location, into, report)
-            return await self._from(place, request, into, report)
+        if self._reachability.down_since(location) is not None:
+            raise SourceUnavailable(f"{location} was skipped because it was recently unreachable")
+        async with download_client(_is_protected) as client:
+            place = Transfer(client, self._reachability, location, into, report)
+            return await self._fetch_packages(place, request, into, report)
 
-    async def _from(self, place: _Place, request: Request, into: Path, report: Report) -> Provided:
+    async def _fetch_packages(
+        self, place: _Repository, request: Request, into: Path, report: ProgressCallback
+    ) -> Provided:
         kind = request.platform.packages
         is_rpm = kind == "rpm"
-        listed = await (self._rpm_index if is_rpm else self._index)(place, into)
+        listed = await (self._rpm_index if is_rpm else self._deb_index)(place, into)
         available = [p for p in listed if p.architecture == request.platform.arch]
-        chosen = {name: self._chosen(name, available, place, request) for name in PACKAGES}
+        chosen = {name: self._select_package(name, available, place, request) for name in PACKAGES}
         files: dict[str, Path] = {}
         for name, package in chosen.items():
             expected = f"sha256:{package.sha256}" if package.sha256 else ""
-            path, _ = await place.file(package.path, expected, f"{name}.{kind}")
+            path, _ = await place.fetch_file(package.path, expected, f"{name}.{kind}")
             binary = into / name
             try:
                 unpack = partial(rpm.unpack if is_rpm else deb.unpack, path)
@@ -129,20 +139,20 @@ class KubeletPackages:
             check_identity(name, binary, request.version)
             await self._compare_with_upstream(place, binary, request, report)
             files[path.name] = path
-            if name in PROGRAMS:
+            if name in EXTRACTED_BINARIES:
                 files[name] = binary
         return {KUBELET: Files(files, self._verified_by(place))}
 
-    def _verified_by(self, place: _Place) -> str:
+    def _verified_by(self, place: _Repository) -> str:
         if self._key:
             return "the repository's signature, with artifacts.packages_key"
-        if isinstance(place, _Folder):
+        if isinstance(place, _LocalRepository):
             return "no signature; the packages come from a local directory"
         transport = "HTTPS" if place.base.startswith("https:") else "plain HTTP"
         return f"the repository's index over {transport}, without a signature check"
 
     async def _compare_with_upstream(
-        self, place: _Place, binary: Path, request: Request, report: Report
+        self, place: _Repository, binary: Path, request: Request, report: ProgressCallback
     ) -> None:
         """Reject a binary that differs from the upstream release, unless the operator trusts it.
 
@@ -150,7 +160,7 @@ class KubeletPackages:
         shows that the operator chose such a build; a TLS certificate alone does not.
         """
         platform = f"{request.platform.os}-{request.platform.arch}"
-        release = self._known(request.project, str(request.version), platform)
+        release = self._checksums(request.project, str(request.version), platform)
         if release is None or binary.name not in release.binaries:
             return
         with binary.open("rb") as file:
@@ -161,7 +171,7 @@ class KubeletPackages:
             f"{binary.name} {request.version} from {place.base} is not the upstream binary "
             f"(SHA-256 {digest.hexdigest()}, upstream {release.binaries[binary.name]})"
         )
-        if not (self._key or self._builds or isinstance(place, _Folder)):
+        if not (self._key or self._allows_custom_builds or isinstance(place, _LocalRepository)):
             raise ArtifactError(
                 f"{mismatch}. If this repository provides its own builds, set "
                 "artifacts.packages_key to its signing key. Otherwise, use another repository."
@@ -169,54 +179,56 @@ class KubeletPackages:
         report(ArtifactProgress(text=f"warning: {mismatch}"))
 
     @staticmethod
-    def _chosen(name: str, known: Iterable[Package], place: _Place, request: Request) -> Package:
-        candidates = [p for p in known if p.name == name]
+    def _select_package(
+        name: str, available: Iterable[Package], place: _Repository, request: Request
+    ) -> Package:
+        candidates = [p for p in available if p.name == name]
         if found := aptindex.newest(candidates, request.version):
             return found
         versions = ", ".join(sorted({p.version for p in candidates})[:20]) or "none"
-        raise GivesWay(
+        raise SourceUnavailable(
             f"{place.base} has no package {name} {request.version} for {request.platform.arch} "
             f"(available versions of {name}: {versions}); set artifacts.packages to a repository "
             "that has this version"
         )
 
-    async def _index(self, place: _Place, into: Path) -> list[Package]:
+    async def _deb_index(self, place: _Repository, into: Path) -> list[Package]:
         """Return the packages that a Debian repository lists, after verifying its index."""
-        checksums = await self._release(place, into)
+        checksums = await self._release_checksums(place, into)
         for name in ("Packages.gz", "Packages"):
             if checksums and name not in checksums:
                 continue
             try:
-                data = await place.small(name, MAX_INDEX)
-            except Absent:
+                data = await place.read(name, MAX_INDEX)
+            except FileMissing:
                 continue
             actual = hashlib.sha256(data).hexdigest()
             if checksums and actual != checksums[name]:
-                raise changed(
+                raise checksum_mismatch(
                     f"{place.base}/{name}",
                     f"its SHA-256 is {actual}, but the Release file lists {checksums[name]}",
                 )
             text = _unzipped(data, f"{place.base}/{name}") if name.endswith(".gz") else data
             return list(aptindex.packages_of(text.decode(errors="replace")))
-        if isinstance(place, _Folder) and not checksums:
-            return list(aptindex.named(*place.files()))
-        raise GivesWay(
+        if isinstance(place, _LocalRepository) and not checksums:
+            return list(aptindex.packages_from_file_names(*place.files()))
+        raise SourceUnavailable(
             f"{place.base} has no Packages.gz or Packages: the minor version is not published "
             "there, or it is not a Debian repository; correct artifacts.packages"
         )
 
-    async def _rpm_index(self, place: _Place, into: Path) -> list[Package]:
+    async def _rpm_index(self, place: _Repository, into: Path) -> list[Package]:
         """Return the packages that an RPM repository lists, after verifying its index."""
         try:
-            index = await place.small(rpmindex.REPOMD, MAX_INDEX)
+            index = await place.read(rpmindex.REPOMD, MAX_INDEX)
             if self._key:
-                signature = await place.small(rpmindex.SIGNATURE, MAX_INDEX)
+                signature = await place.read(rpmindex.SIGNATURE, MAX_INDEX)
                 check = partial(openpgp.verify, self._key, index, signature, into)
                 index = await anyio.to_thread.run_sync(check)
-        except Absent as error:
-            if isinstance(place, _Folder) and not self._key:
-                return list(rpmindex.named(*place.files()))
-            raise GivesWay(
+        except FileMissing as error:
+            if isinstance(place, _LocalRepository) and not self._key:
+                return list(rpmindex.packages_from_file_names(*place.files()))
+            raise SourceUnavailable(
                 f"{error}: the minor version is not published there, or it is not an RPM "
                 "repository, or it is not signed; correct artifacts.packages"
             ) from error
@@ -224,15 +236,17 @@ class KubeletPackages:
             raise ArtifactError(f"cannot verify the repository {place.base}: {error}.") from error
         path, sha256 = rpmindex.primary(index) or ("", "")
         if not path.endswith(".gz"):
-            raise GivesWay(f"{place.base}/{rpmindex.REPOMD} lists no gzip-compressed package index")
-        data = await place.small(path, MAX_INDEX)
+            raise SourceUnavailable(
+                f"{place.base}/{rpmindex.REPOMD} lists no gzip-compressed package index"
+            )
+        data = await place.read(path, MAX_INDEX)
         if (actual := hashlib.sha256(data).hexdigest()) != sha256:
-            raise changed(
+            raise checksum_mismatch(
                 f"{place.base}/{path}", f"its SHA-256 is {actual}, but the index lists {sha256}"
             )
         return list(rpmindex.packages_of(_unzipped(data, f"{place.base}/{path}")))
 
-    async def _release(self, place: _Place, into: Path) -> dict[str, str]:
+    async def _release_checksums(self, place: _Repository, into: Path) -> dict[str, str]:
         """Return the SHA-256 digests in the repository's Release file, by file name.
 
         The signature is verified if a key is configured. The result is empty if the repository has
@@ -240,9 +254,9 @@ class KubeletPackages:
         """
         try:
             text = await self._release_text(place, into)
-        except Absent as error:
+        except FileMissing as error:
             if self._key:
-                raise GivesWay(
+                raise SourceUnavailable(
                     f"{error}, so the repository is not signed, but artifacts.packages_key "
                     "requires a signature"
                 ) from error
@@ -250,24 +264,24 @@ class KubeletPackages:
         except openpgp.NotSigned as error:
             raise ArtifactError(f"cannot verify the repository {place.base}: {error}.") from error
         # An unsigned local copy may be old on purpose, as on an air-gapped site.
-        if self._key or not isinstance(place, _Folder):
+        if self._key or not isinstance(place, _LocalRepository):
             _check_not_expired(text, place.base)
-        if checksums := aptindex.sums_of(text):
+        if checksums := aptindex.release_checksums(text):
             return checksums
-        raise GivesWay(f"the Release file of {place.base} lists no SHA-256 checksums")
+        raise SourceUnavailable(f"the Release file of {place.base} lists no SHA-256 checksums")
 
-    async def _release_text(self, place: _Place, into: Path) -> str:
+    async def _release_text(self, place: _Repository, into: Path) -> str:
         """Return the text of `InRelease` or `Release`; with a key, only its verified part."""
         signature = None
         try:
-            data = await place.small("InRelease", MAX_INDEX)
+            data = await place.read("InRelease", MAX_INDEX)
             if not self._key:
                 return openpgp.text_of(data)
-        except Absent:
-            data = await place.small("Release", MAX_INDEX)
+        except FileMissing:
+            data = await place.read("Release", MAX_INDEX)
             if not self._key:
                 return data.decode(errors="replace")
-            signature = await place.small("Release.gpg", MAX_INDEX)
+            signature = await place.read("Release.gpg", MAX_INDEX)
         verified = await anyio.to_thread.run_sync(openpgp.verify, self._key, data, signature, into)
         return verified.decode(errors="replace")
 
@@ -292,52 +306,56 @@ def _check_not_expired(release: str, repository: str) -> None:
         )
 
 
-class _Folder:
+class _LocalRepository:
     """A local directory that contains a repository mirror, or package files without an index."""
 
-    def __init__(self, where: str, into: Path) -> None:
-        directory = Path(where).expanduser()
+    def __init__(self, location: str, into: Path) -> None:
+        directory = Path(location).expanduser()
         if not directory.is_dir():
-            raise GivesWay(f"{directory} is not a directory; correct artifacts.packages")
+            raise SourceUnavailable(f"{directory} is not a directory; correct artifacts.packages")
         self._directory, self._into = directory, into
         self.base = str(directory)
 
-    async def small(self, where: str, most: int) -> bytes:
-        path = self._directory / where
+    async def read(self, relative_path: str, max_bytes: int) -> bytes:
+        path = self._directory / relative_path
         if not path.is_file():
-            raise Absent(f"{path} does not exist")
+            raise FileMissing(f"{path} does not exist")
         with path.open("rb") as file:
-            data = file.read(most + 1)
-        if len(data) > most:
-            raise GivesWay(f"{path} is larger than {most} bytes")
+            data = file.read(max_bytes + 1)
+        if len(data) > max_bytes:
+            raise SourceUnavailable(f"{path} is larger than {max_bytes} bytes")
         return data
 
-    async def file(self, where: str, expected: str, name: str) -> tuple[Path, str]:
-        source, target = self._directory / where, self._into / name
+    async def fetch_file(self, relative_path: str, expected: str, name: str) -> tuple[Path, str]:
+        source, target = self._directory / relative_path, self._into / name
         if not source.is_file():
-            raise GivesWay(f"{source} does not exist")
+            raise SourceUnavailable(f"{source} does not exist")
         copy = partial(copy_hashed, source, target, mode=0o600)
         sha256, _ = await anyio.to_thread.run_sync(copy)
         if expected not in ("", f"sha256:{sha256}"):
             target.unlink()
-            raise changed(str(source), f"its SHA-256 is {sha256}, but the index lists {expected}")
+            raise checksum_mismatch(
+                str(source), f"its SHA-256 is {sha256}, but the index lists {expected}"
+            )
         return target, sha256
 
     def files(self) -> tuple[list[str], dict[str, str]]:
         """Return the file names in the directory and the checksums from its SHA256SUMS file."""
         checksum_file = self._directory / "SHA256SUMS"
         checksums = (
-            parse_sums(checksum_file.read_text(errors="replace")) if checksum_file.is_file() else {}
+            parse_checksums(checksum_file.read_text(errors="replace"))
+            if checksum_file.is_file()
+            else {}
         )
         return [p.name for p in self._directory.iterdir()], checksums
 
 
-def _unzipped(data: bytes, what: str) -> bytes:
+def _unzipped(data: bytes, url: str) -> bytes:
     try:
         with gzip.GzipFile(fileobj=io.BytesIO(data)) as file:
             text = file.read(MAX_INDEX + 1)
     except (OSError, EOFError, zlib.error) as error:
-        raise GivesWay(f"{what} cannot be unpacked ({error})") from error
+        raise SourceUnavailable(f"{url} cannot be unpacked ({error})") from error
     if len(text) > MAX_INDEX:
-        raise GivesWay(f"{what} unpacks to more than {MAX_INDEX} bytes")
+        raise SourceUnavailable(f"{url} unpacks to more than {MAX_INDEX} bytes")
     return text

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import IO
 
 from pawl.adapters.artifacts.packages import packed
-from pawl.adapters.artifacts.packages.packed import CHUNK, BadPackage, Names, Reads
+from pawl.adapters.artifacts.packages.packed import CHUNK, BadPackage, MemberValidator, Readable
 
 _LEAD, _LEAD_BYTES = b"\xed\xab\xee\xdb", 96
 _HEADER = b"\x8e\xad\xe8\x01"
@@ -27,12 +27,12 @@ _CPIO = b"070701"
 _END = "TRAILER!!!"
 
 
-def unpack(package: Path, wanted: Mapping[str, Path]) -> None:
+def unpack(package: Path, targets: Mapping[str, Path]) -> None:
     """Extract files from an .rpm package. See `packed.unpack` for the arguments and errors."""
-    packed.unpack(package, wanted, _data, _extract)
+    packed.unpack(package, targets, _seek_payload, _extract)
 
 
-def _data(file: IO[bytes]) -> tuple[str, int]:
+def _seek_payload(file: IO[bytes]) -> tuple[str, int]:
     if file.read(_LEAD_BYTES)[:4] != _LEAD:
         raise BadPackage("it is not an RPM package")
     _header(file)
@@ -63,28 +63,28 @@ def _header(file: IO[bytes]) -> dict[int, str]:
     return found
 
 
-def _extract(archive: Reads, wanted: Mapping[str, Path]) -> set[str]:
-    names = Names(wanted)
+def _extract(archive: Readable, targets: Mapping[str, Path]) -> set[str]:
+    names = MemberValidator(targets)
     while True:
-        header = _exactly(archive, 110)
+        header = _read_exactly(archive, 110)
         fields = [int(header[i : i + 8], 16) for i in range(6, 110, 8)]
         if header[:6] != _CPIO:
             raise BadPackage("its archive is damaged")
         mode, size, length = fields[1], fields[6], fields[11]
-        member_name = _exactly(archive, length + -(110 + length) % 4)[: length - 1].decode()
+        member_name = _read_exactly(archive, length + -(110 + length) % 4)[: length - 1].decode()
         if member_name == _END:
             return names.seen
         target = names.admit(member_name, file=stat.S_ISREG(mode), directory=stat.S_ISDIR(mode))
         _copy(archive, size, target)
-        _exactly(archive, -size % 4)
+        _read_exactly(archive, -size % 4)
 
 
-def _copy(archive: Reads, size: int, to: Path | None) -> None:
+def _copy(archive: Readable, size: int, to: Path | None) -> None:
     """Copy the next `size` bytes of the archive to a new file, or skip them if `to` is None."""
     out = to.open("xb") if to else None
     try:
         while size:
-            data = _exactly(archive, min(size, CHUNK))
+            data = _read_exactly(archive, min(size, CHUNK))
             size -= len(data)
             if out:
                 out.write(data)
@@ -93,7 +93,7 @@ def _copy(archive: Reads, size: int, to: Path | None) -> None:
             out.close()
 
 
-def _exactly(archive: Reads, size: int) -> bytes:
+def _read_exactly(archive: Readable, size: int) -> bytes:
     data = b""
     while len(data) < size:
         if not (more := archive.read(size - len(data))):

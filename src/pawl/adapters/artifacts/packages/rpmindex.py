@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 from xml.etree import ElementTree
 
 from pawl.adapters.artifacts.packages.aptindex import Package
-from pawl.model.processors import in_go
+from pawl.model.processors import to_goarch
 
 REPOMD = "repodata/repomd.xml"
 SIGNATURE = f"{REPOMD}.asc"
@@ -49,18 +49,18 @@ def packages_of(listed: bytes) -> Iterator[Package]:
             yield Package(
                 name=fields["name"].text or "",
                 version=f"{version.get('ver', '')}-{version.get('rel', '')}",
-                architecture=in_go(arch),
+                architecture=to_goarch(arch),
                 path=path,
                 sha256=sha256.lower(),
             )
 
 
-def named(files: Iterable[str], sums: dict[str, str]) -> Iterator[Package]:
+def packages_from_file_names(files: Iterable[str], checksums: dict[str, str]) -> Iterator[Package]:
     """Yield a package for each file name of the form "kubelet-1.37.0-150500.1.1.x86_64.rpm"."""
     for file in files:
         if match := _FILE.fullmatch(file):
-            arch = in_go(match[3])
-            yield Package(match[1], match[2], arch, file, sums.get(file, ""))
+            arch = to_goarch(match[3])
+            yield Package(match[1], match[2], arch, file, checksums.get(file, ""))
 
 
 def _parsed(text: bytes) -> ElementTree.Element:

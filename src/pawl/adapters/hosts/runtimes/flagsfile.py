@@ -20,7 +20,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from pawl.model.errors import StepFailed
-from pawl.model.facts.flags import normal, plain, split
+from pawl.model.facts.flags import is_safe_for_systemd, normalize, split
 
 
 def parse(text: str, variable: str) -> tuple[str, ...]:
@@ -28,22 +28,24 @@ def parse(text: str, variable: str) -> tuple[str, ...]:
 
     As in systemd, the last assignment wins.
     """
-    if apart(variable):
-        return tuple(f"{name}={value}" for name, value in _each(text, variable).items() if value)
+    if is_prefix(variable):
+        return tuple(
+            f"{name}={value}" for name, value in _prefixed_flags(text, variable).items() if value
+        )
     last = ""
     for line in _logical_lines(text):
         name, _, value = line.partition("=")
         if name.strip() == variable:
             last = value.strip()
-    return normal(_words(last))
+    return normalize(_words(last))
 
 
-def apart(variable: str) -> bool:
+def is_prefix(variable: str) -> bool:
     """Return whether `variable` is a prefix such as "ETCD_", with one variable for each flag."""
     return variable.endswith("_")
 
 
-def assigned(variable: str, flags: Iterable[str]) -> tuple[str, ...]:
+def to_assignments(variable: str, flags: Iterable[str]) -> tuple[str, ...]:
     """Convert flags to prefixed environment assignments, such as --name=a to ETCD_NAME=a."""
     pairs = [flag.lstrip("-").partition("=") for flag in flags]
     return tuple(
@@ -52,7 +54,7 @@ def assigned(variable: str, flags: Iterable[str]) -> tuple[str, ...]:
     )
 
 
-def _each(text: str, variable: str) -> dict[str, str]:
+def _prefixed_flags(text: str, variable: str) -> dict[str, str]:
     """Return the flag values that are set by environment variables with the given prefix."""
     return {
         "--" + name.removeprefix(variable).lower().replace("_", "-"): value
@@ -64,16 +66,16 @@ def _each(text: str, variable: str) -> dict[str, str]:
 def variables(text: str) -> dict[str, str]:
     """Return the variables that an environment file assigns. The last assignment wins."""
     pairs = (line.partition("=") for line in _logical_lines(text))
-    return {name.strip(): _bare(value.strip()) for name, equals, value in pairs if equals}
+    return {name.strip(): _unquote(value.strip()) for name, equals, value in pairs if equals}
 
 
-def _bare(value: str) -> str:
+def _unquote(value: str) -> str:
     quoted = len(value) >= 2 and value[0] == value[-1] and value[0] in "\"'"
     return value[1:-1] if quoted else value
 
 
 def _words(value: str) -> Sequence[str]:
-    value = _bare(value)
+    value = _unquote(value)
     try:
         return split(value)
     except ValueError:
@@ -87,14 +89,14 @@ def rewrite(text: str, variable: str, flags: Sequence[str]) -> str:
         StepFailed: A flag contains a character that systemd would split at or expand.
     """
     for flag in flags:
-        if not plain(flag):
+        if not is_safe_for_systemd(flag):
             raise StepFailed(
                 f"the flag {flag!r} contains whitespace, a quote, a backslash or a $, which "
                 f"systemd would split or expand in ${variable}; move this setting to a "
                 "configuration file"
             )
-    if apart(variable):
-        return _rewritten(text, variable, assigned(variable, flags))
+    if is_prefix(variable):
+        return _rewrite_prefixed(text, variable, to_assignments(variable, flags))
     line = f"{variable}={' '.join(flags)}"
     lines: list[str] = []
     replaced = False
@@ -109,9 +111,9 @@ def rewrite(text: str, variable: str, flags: Sequence[str]) -> str:
     return "\n".join(lines) + "\n"
 
 
-def _rewritten(text: str, variable: str, wanted: Sequence[str]) -> str:
+def _rewrite_prefixed(text: str, variable: str, assignments: Sequence[str]) -> str:
     """Replace all assignments that have the given prefix, keeping existing ones in position."""
-    remaining = {line.partition("=")[0]: line for line in wanted}
+    remaining = {line.partition("=")[0]: line for line in assignments}
     lines: list[str] = []
     for existing in _logical_lines(text):
         name = existing.partition("=")[0].strip()

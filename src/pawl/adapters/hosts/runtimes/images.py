@@ -15,7 +15,7 @@ from collections.abc import Iterable
 from importlib import resources
 
 from pawl.adapters.hosts import hashing
-from pawl.adapters.hosts.runtimes.pods import ENDPOINT
+from pawl.adapters.hosts.runtimes.pods import CRICTL_PRELUDE
 from pawl.adapters.hosts.ssh import SshHosts
 from pawl.model.errors import StepFailed
 from pawl.model.facts.images import (
@@ -28,11 +28,11 @@ from pawl.model.facts.images import (
 
 LIST_SECONDS = 60.0
 IDENTITY = f"""\
-{ENDPOINT}identity() {{ # IMAGE: print its ID; fails if the host does not have the image
+{CRICTL_PRELUDE}identity() {{ # IMAGE: print its ID; fails if the host does not have the image
 	crictl inspecti --output go-template --template '{{{{.status.id}}}}' "$1" 2>/dev/null
 }}
 """
-RECORD = ".image"
+IMAGE_ID_FILE = ".image"
 """The file that stores an image's ID next to the binaries that were extracted from it."""
 EXTRACT = (
     IDENTITY
@@ -42,9 +42,9 @@ EXTRACT = (
 PULL = IDENTITY + resources.files("pawl.adapters.hosts").joinpath("pull.sh").read_text()
 COMPARE = f"""\
 {IDENTITY}set -e
-[ -s "$2/{RECORD}" ] || exit 0
+[ -s "$2/{IMAGE_ID_FILE}" ] || exit 0
 identity "$1" >/dev/null || [ -z "$3" ] || crictl pull "$1" >/dev/null
-[ "$(identity "$1")" = "$(cat -- "$2/{RECORD}")" ] && echo same || echo other
+[ "$(identity "$1")" = "$(cat -- "$2/{IMAGE_ID_FILE}")" ] && echo same || echo other
 """
 
 
@@ -54,7 +54,7 @@ async def extract(
     image: str,
     component: str,
     directory: str,
-    programs: Iterable[str],
+    binaries: Iterable[str],
     seconds: float,
     *,
     pull: bool,
@@ -69,7 +69,7 @@ async def extract(
     Raises:
         StepFailed: The image lacks the `component` binary, or has a second file with that name.
     """
-    arguments = [image, component, directory, "pull" if pull else "", *programs]
+    arguments = [image, component, directory, "pull" if pull else "", *binaries]
     argv = ["/bin/sh", "-c", EXTRACT, "sh", *arguments]
     return (await hosts.run(host, argv, seconds=seconds)).split()
 
@@ -84,20 +84,20 @@ async def preferred_name(hosts: SshHosts, host: str, image: str) -> str:
         return image
     current, frozen = in_registry(image, REGISTRY), in_registry(image, FROZEN_REGISTRY)
     script = f'{IDENTITY}! identity "$2" >/dev/null || identity "$1" >/dev/null || echo frozen'
-    found = await hosts.ask(host, ["/bin/sh", "-c", script, "sh", current, frozen])
+    found = await hosts.query(host, ["/bin/sh", "-c", script, "sh", current, frozen])
     return frozen if found.strip() == "frozen" else current
 
 
-async def same(hosts: SshHosts, host: str, image: str, directory: str) -> bool | None:
+async def matches_staged(hosts: SshHosts, host: str, image: str, directory: str) -> bool | None:
     """Return whether an image tag still refers to the image that was extracted to `directory`.
 
     Returns None if the directory was not extracted from an image. Changes nothing on the host.
     """
-    output = await hosts.ask(host, ["/bin/sh", "-c", COMPARE, "sh", image, directory, ""])
+    output = await hosts.query(host, ["/bin/sh", "-c", COMPARE, "sh", image, directory, ""])
     return output.strip() == "same" if output.strip() else None
 
 
-async def demand_same(
+async def require_staged(
     hosts: SshHosts, host: str, image: str, directory: str, seconds: float
 ) -> None:
     """Raise `StepFailed` if an image tag no longer refers to the image extracted to `directory`.
@@ -143,7 +143,8 @@ async def list_with_kubeadm(hosts: SshHosts, host: str, kubeadm: str, config: st
     listed = ran.out.split()
     if ran.code != 0 or not listed or not all(map(is_image_name, listed)):
         raise StepFailed(
-            f"`kubeadm config images list` failed on {host}: {ran.said or 'unexpected output'}. "
+            f"`kubeadm config images list` failed on {host}: "
+            f"{ran.error_line or 'unexpected output'}. "
             "Check the kubeadm-config ConfigMap, then run `pawl resume`."
         )
     return listed

@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-ASK = """\
+DRY_RUN = """\
 cd -- "$1"
 LC_ALL=C
 export LC_ALL
@@ -36,24 +36,24 @@ esac
 Its arguments are the directory and the file name of one package. Repositories are ignored, so any
 dependency that is not installed is reported as missing.
 """
-_OF_RPM = re.compile(r"^error: (.*)", re.MULTILINE | re.DOTALL)
-_LACKS = re.compile(r"^ (\S+) : (\w+: .*)$|^ {2,}(\w+: .*)$")
+_RPM_ERROR = re.compile(r"^error: (.*)", re.MULTILINE | re.DOTALL)
+_UNMET_DEPENDENCY = re.compile(r"^ (\S+) : (\w+: .*)$|^ {2,}(\w+: .*)$")
 
 
-def lacking(said: str, packages: frozenset[str]) -> Iterator[str]:
-    """Yield the unmet dependencies of `packages` from the apt or rpm output of `ASK`.
+def unmet_dependencies(output: str, packages: frozenset[str]) -> Iterator[str]:
+    """Yield the unmet dependencies of `packages` from the apt or rpm output of `DRY_RUN`.
 
     Unmet dependencies of other packages on the host are ignored, because they do not block the
     installation.
     """
-    if errors := _OF_RPM.search(said):
+    if errors := _RPM_ERROR.search(output):
         lines = (line.strip() for line in errors[1].splitlines())
         yield from (line for line in lines if line not in ("", "Failed dependencies:"))
         return
-    _, _, details = said.partition("unmet dependencies:\n")
+    _, _, details = output.partition("unmet dependencies:\n")
     package = ""
     for line in details.splitlines():
-        found = _LACKS.match(line)
+        found = _UNMET_DEPENDENCY.match(line)
         if found is None:
             return
         package = found[1] or package

@@ -15,10 +15,10 @@ from typing import Any, cast
 
 import yaml
 
-from pawl.adapters.yaml_file import demand_shallow
+from pawl.adapters.yaml_file import check_nesting_depth
 from pawl.model.errors import StepFailed
-from pawl.model.facts.etcd_flags import GATES, OLD
-from pawl.model.facts.flags import EMULATED_VERSION, LONGEST, name_of, normal, split
+from pawl.model.facts.etcd_flags import EXPERIMENTAL_PREFIX, GATES
+from pawl.model.facts.flags import EMULATED_VERSION, MAX_COMMAND_LENGTH, name_of, normalize, split
 from pawl.model.facts.images import digest_of, image_of, version_of
 
 _LOADER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
@@ -66,7 +66,7 @@ class Manifest:
         self.component = component
         self._body = text.removeprefix(_BOM)  # the parser's indexes do not count the mark
         try:
-            demand_shallow(self._body)
+            check_nesting_depth(self._body)
             # The kubelet reads only the first document of a file.
             self._root: Any = next(yaml.compose_all(self._body, _LOADER), None)
         except yaml.YAMLError as error:
@@ -93,8 +93,10 @@ class Manifest:
                 words = split(" ".join(words).replace("\\\n", " "))
             except ValueError:
                 return ()
-            return tuple(f for f in normal(words[self._first_flag(words) :]) if f.startswith("--"))
-        return normal(words[self._first_flag(words) :])
+            return tuple(
+                f for f in normalize(words[self._first_flag(words) :]) if f.startswith("--")
+            )
+        return normalize(words[self._first_flag(words) :])
 
     @property
     def grace(self) -> float | None:
@@ -114,7 +116,7 @@ class Manifest:
 
     def rewrite_blocker(self) -> str | None:
         """Try every kind of edit that an upgrade makes, and return why one fails, if any does."""
-        edited = (EMULATED_VERSION, GATES, OLD)
+        edited = (EMULATED_VERSION, GATES, EXPERIMENTAL_PREFIX)
         try:
             changed = self.with_version("0.0.1") if self.version else self
             changed = changed.with_flags(
@@ -133,7 +135,7 @@ class Manifest:
     def with_image(self, image: str) -> Manifest:
         """Return the manifest with another image."""
         expected = self._document()
-        self._own(expected)["image"] = (_STRING, image)
+        self._container_in(expected)["image"] = (_STRING, image)
         # Keep double quotes: the kubelet parses a file that starts like JSON only as JSON.
         text = json.dumps(image) if self._image.style == '"' else _scalar(image)
         edit = (self._image.start_mark.index, self._end(self._image), text)
@@ -145,7 +147,7 @@ class Manifest:
         A changed flag stays in its list. New flags go to the end of `args`, or of `command` if
         there are no `args`.
         """
-        new_flags = normal(flags)
+        new_flags = normalize(flags)
         if new_flags == self.flags:
             return self
         if self._uses_shell():
@@ -160,7 +162,7 @@ class Manifest:
             appended = added if field == self._words[-1].field else []
             result = [value for _, value in items if value is not None] + appended
             edits += self._list_edits(field, items, appended, result)
-            self._own(expected)[field] = result
+            self._container_in(expected)[field] = result
         changed = self._edited(edits, expected, "its flags")
         if changed.flags != new_flags:
             raise self._error("its flags would be parsed differently after the edit")
@@ -196,11 +198,11 @@ class Manifest:
         first = self._first_flag(words)
         groups: list[list[str]] = []
         for word in words[first:]:
-            if groups and len(normal([*groups[-1], word])) == 1:
+            if groups and len(normalize([*groups[-1], word])) == 1:
                 groups[-1].append(word)
             else:
                 groups.append([word])
-        current = [normal(group)[0] for group in groups]
+        current = [normalize(group)[0] for group in groups]
         names = [name_of(flag) for flag in current]
         values: list[str | None] = [*words[:first]]
         for index, group in enumerate(groups):
@@ -260,12 +262,16 @@ class Manifest:
         start = self._body.rfind("\n", 0, node.start_mark.index) + 1
         return start, f"{self._body}\n".index("\n", self._end(node)) + 1
 
-    def _edited(self, edits: Sequence[_Edit], expected: dict[str, Any], what: str) -> Manifest:
+    def _edited(
+        self, edits: Sequence[_Edit], expected: dict[str, Any], description: str
+    ) -> Manifest:
         """Apply the edits, and raise `ManifestError` unless the result parses as `expected`."""
         body = self._body
         for start, end, text in sorted(edits, reverse=True):
             body = body[:start] + text + body[end:]
-        error = self._error(f"editing {what} would change other fields, as a YAML anchor does")
+        error = self._error(
+            f"editing {description} would change other fields, as a YAML anchor does"
+        )
         try:
             changed = Manifest(_BOM * self.text.startswith(_BOM) + body, self.component)
         except ManifestError as cause:
@@ -296,12 +302,12 @@ class Manifest:
             return node.tag, node.value
 
         document: dict[str, Any] = expand(self._root, 0)
-        container = self._own(document)
+        container = self._container_in(document)
         for field in ("command", "args"):  # absent, null and empty mean the same
             container[field] = [word.value for word in self._words if word.field == field]
         return document
 
-    def _own(self, document: dict[str, Any]) -> dict[str, Any]:
+    def _container_in(self, document: dict[str, Any]) -> dict[str, Any]:
         """Return the component's container in a result of `_document`."""
         return cast(dict[str, Any], document["spec"]["containers"][self._position])
 
@@ -318,8 +324,12 @@ class Manifest:
                 and isinstance(image, yaml.ScalarNode)
                 and 0 < len(words) == len(items)
             ):
-                if sum(len(word.value) + 1 for word in words) > LONGEST:  # possible with aliases
-                    raise self._error(f"its command has more than {LONGEST:,} characters")
+                if (
+                    sum(len(word.value) + 1 for word in words) > MAX_COMMAND_LENGTH
+                ):  # possible with aliases
+                    raise self._error(
+                        f"its command has more than {MAX_COMMAND_LENGTH:,} characters"
+                    )
                 return position, container, image, words
         raise self._error(f"it has no container {self.component} with an image and a command")
 

@@ -19,7 +19,7 @@ from pawl.adapters.hosts.runtimes.manifest import Manifest
 from pawl.model.errors import StepFailed
 from pawl.model.facts.images import digest_of, version_of
 
-ENDPOINT = resources.files("pawl.adapters.hosts").joinpath("crictl.sh").read_text()
+CRICTL_PRELUDE = resources.files("pawl.adapters.hosts").joinpath("crictl.sh").read_text()
 """The prologue of every script that calls `crictl`."""
 RUNNING = "CONTAINER_RUNNING"
 _T = TypeVar("_T")
@@ -61,7 +61,7 @@ class _Images(msgspec.Struct):
     images: list[Image] = []
 
 
-class Seen:
+class RuntimeState:
     """The containers and images that the container runtime reported; empty if the query failed."""
 
     def __init__(self, containers: str, images: str, *, queried: bool = True) -> None:
@@ -79,18 +79,19 @@ class Seen:
         ]
         return sorted(matching, key=lambda c: c.since, reverse=True)
 
-    def version(self, container: Container, wanted: str) -> str:
+    def version(self, container: Container, manifest_image: str) -> str:
         """Return the version that a container runs, based on its image's tags; "" if unknown.
 
-        If the image has several tags, the manifest's reference `wanted` takes precedence. That
-        reference is also the only source of the version for an image that was pulled by digest.
+        If the image has several tags, the manifest's reference `manifest_image` takes precedence.
+        That reference is also the only source of the version for an image that was pulled by
+        digest.
         """
-        digest = digest_of(wanted)
+        digest = digest_of(manifest_image)
         for image in self.images:
             if container.image_ref in (image.id, *image.repo_tags, *image.repo_digests):
-                tags = sorted(image.repo_tags, key=lambda tag: tag != wanted)
+                tags = sorted(image.repo_tags, key=lambda tag: tag != manifest_image)
                 if digest and digest in map(digest_of, image.repo_digests):
-                    tags = [wanted, *tags]
+                    tags = [manifest_image, *tags]
                 return next((v for tag in tags if (v := version_of(tag))), "")
         return ""
 
@@ -103,7 +104,7 @@ def _decoded(text: str, kind: type[_T]) -> _T:
 
 
 def facts_of(
-    component: str, node: str, text: str, placed: Mapping[str, float], seen: Seen
+    component: str, node: str, text: str, placed: Mapping[str, float], runtime: RuntimeState
 ) -> dict[str, Any]:
     """Return the fields of `Installed` for a static pod.
 
@@ -112,7 +113,7 @@ def facts_of(
         placed: The time of the last change of each manifest in the kubelet's directory, by
             component. The kubelet stops pods whose manifest is not there.
     """
-    found = seen.of(component, node)
+    found = runtime.of(component, node)
     running = next((c for c in found if c.state == RUNNING), None)
     facts: dict[str, Any] = {
         "pod": True,
@@ -128,11 +129,11 @@ def facts_of(
         facts |= {"chosen": manifest.version, "flags": manifest.flags, "grace": manifest.grace}
         facts["pulls"] = manifest.pulls
     if running:
-        facts["runs"] = seen.version(running, image)
-    elif not seen.queried and component in placed:
+        facts["runs"] = runtime.version(running, image)
+    elif not runtime.queried and component in placed:
         facts["runs"] = facts.get("chosen", "")  # the manifest is the only evidence (PAWL-H030)
     if component in placed:
-        facts["state"] = "up" if running or not seen.queried else "starting"
+        facts["state"] = "up" if running or not runtime.queried else "starting"
         facts["restarts"] = _restarts(found, placed[component])
     else:
         facts["state"] = "stopping" if running else "down"

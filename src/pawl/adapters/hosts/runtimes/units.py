@@ -17,15 +17,15 @@ from pawl.adapters.artifacts.catalog import RELEASED_WITH
 from pawl.adapters.hosts import flagcheck, hashing
 from pawl.adapters.hosts.runtimes import flagsfile
 from pawl.adapters.hosts.ssh import SshHosts
-from pawl.model.binaries import holds
+from pawl.model.binaries import contains_files
 from pawl.model.errors import Fenced, StepFailed, Temporary, Unreachable
-from pawl.model.facts.cluster import Sums
+from pawl.model.facts.cluster import FileChecksums
 from pawl.model.facts.flags import name_of
 from pawl.model.settings.layout import LayoutConfig
 from pawl.model.settings.policy import TimeoutConfig
-from pawl.model.text import line
-from pawl.model.version import reported
-from pawl.ports.hosts import Delivery, Release, StagedFile
+from pawl.model.text import single_line
+from pawl.model.version import parse_reported_version
+from pawl.ports.hosts import Delivery, HostRelease, StagedFile
 
 POLL_SECONDS = 0.1
 PROBE_SECONDS = 60.0
@@ -39,7 +39,7 @@ shift 2
 mkdir -p -- "$into"
 for name; do cp -- "$place/$name" "$into/$name"; done
 """
-PLACED = f"""\
+INSPECT_INSTALLED = f"""\
 {hashing.DIGEST}[ -x "$1" ] || exit 0
 said=$(timeout 10 "$1" --version 2>&1 </dev/null | head -n 1)
 echo "${{said:-nothing}}"
@@ -49,7 +49,7 @@ for name; do
 	[ ! -f "$name" ] || printf '%s  %s\\n' "$(digest <"$name")" "$name"
 done
 """
-ENDS = """\
+WAIT_FOR_EXIT = """\
 pid=$(systemctl show -p MainPID -- "$1") turns=0
 pid=${pid#*=}
 [ "${pid:-0}" -gt 0 ] || exit 0
@@ -86,42 +86,44 @@ class Units:
         self._layout = layout
         self._timeouts = timeouts
 
-    def comes_as(self, component: str) -> Delivery:
-        return "file" if self._layout.program_of(component) else "files"
+    def delivery(self, component: str) -> Delivery:
+        return "file" if self._layout.binary_path(component) else "files"
 
     async def stage(
         self, host: str, component: str, version: str, files: Sequence[StagedFile], epoch: int
     ) -> None:
         async def upload(directory: str) -> None:
-            await self.bring(host, component, directory, files)
+            await self.upload_files(host, component, directory, files)
 
-        await self.lay(host, component, version, files, epoch, upload)
+        await self.stage_with(host, component, version, files, epoch, upload)
 
-    async def lay(
+    async def stage_with(
         self,
         host: str,
         component: str,
         version: str,
         files: Sequence[StagedFile],
         epoch: int,
-        bring: Callable[[str], Awaitable[None]],
+        populate: Callable[[str], Awaitable[None]],
         *,
-        anew: bool = False,
+        force: bool = False,
     ) -> None:
         """Stage a release under `layout.root` on a host, unless it is already staged.
 
         Args:
-            bring: Puts the files in the given temporary directory on the host. They are verified
+            populate: Puts the files in the given temporary directory on the host. They are verified
                 before they are moved to their final location.
-            anew: Stage the release even if it is already there.
+            force: Stage the release even if it is already there.
         """
         final = self._directory(component, version)
         directory = posixpath.dirname(final)
         expected = {f.name: f.sha256 for f in files}
-        checksums = hashing.listed(expected)
+        checksums = hashing.format_checksums(expected)
         await self._hosts.guarded(host, epoch, "sweep", posixpath.join(directory, ".pawl-"))
-        if not anew and holds(await self._laid(host, component, version), expected):
-            seconds = hashing.SECONDS
+        if not force and contains_files(
+            await self._staged_checksums(host, component, version), expected
+        ):
+            seconds = hashing.TIMEOUT_SECONDS
             await self._hosts.guarded(
                 host, epoch, "commit", "", final, stdin=checksums, timeout=seconds
             )
@@ -129,7 +131,7 @@ class Units:
         # The epoch makes the path unique to this process, and a retry reuses the same disk space.
         upload = posixpath.join(directory, f".pawl-{version}-{epoch}")
         try:
-            await bring(upload)
+            await populate(upload)
             await self._hosts.guarded(
                 host, epoch, "commit", upload, final, stdin=checksums, timeout=self._timeouts.stage
             )
@@ -139,11 +141,11 @@ class Units:
             await self._hosts.guarded(host, epoch, "remove", upload)
             raise
 
-    async def bring(
+    async def upload_files(
         self, host: str, component: str, directory: str, files: Sequence[StagedFile]
     ) -> None:
         """Upload files to a new directory on a host, or copy them from their installed location."""
-        binary = self._layout.program_of(component)
+        binary = self._layout.binary_path(component)
         if binary and all(f.path is None for f in files):
             names = [f.name for f in files]
             argv = ["/bin/sh", "-c", COPY, "sh", posixpath.dirname(binary), directory, *names]
@@ -156,11 +158,11 @@ class Units:
                 )
             await self._hosts.send(host, file.path, posixpath.join(directory, file.name))
 
-    async def sums(self, host: str, component: str, version: str) -> Sums:
-        staged = await self._laid(host, component, version)
-        if not self._layout.program_of(component):
+    async def checksums(self, host: str, component: str, version: str) -> FileChecksums:
+        staged = await self._staged_checksums(host, component, version)
+        if not self._layout.binary_path(component):
             return staged
-        installed_version, installed = await self._placed(host, component)
+        installed_version, installed = await self._installed_release(host, component)
         return staged | installed if installed_version == version else staged
 
     def _directory(self, component: str, version: str) -> str:
@@ -169,53 +171,55 @@ class Units:
             raise StepFailed(f"{component!r} {version!r} is not a valid component and version.")
         return posixpath.join(self._layout.root, component, version)
 
-    async def _laid(self, host: str, component: str, version: str) -> Sums:
+    async def _staged_checksums(self, host: str, component: str, version: str) -> FileChecksums:
         """Return the checksums of a version's files under `layout.root` on a host."""
-        return await self.listed(host, self._directory(component, version))
+        return await self.directory_checksums(host, self._directory(component, version))
 
-    async def listed(self, host: str, directory: str) -> Sums:
+    async def directory_checksums(self, host: str, directory: str) -> FileChecksums:
         """Return the checksums of the files in a directory on a host."""
         argv = ["/bin/sh", "-c", hashing.LISTING, "sh", directory]
-        return hashing.parsed(await self._hosts.ask(host, argv, seconds=hashing.SECONDS))
+        return hashing.parse_checksums(
+            await self._hosts.query(host, argv, seconds=hashing.TIMEOUT_SECONDS)
+        )
 
-    async def _placed(self, host: str, component: str) -> tuple[str, Sums]:
+    async def _installed_release(self, host: str, component: str) -> tuple[str, FileChecksums]:
         """Return the version of the regular file that a unit starts, and its release's checksums.
 
         The checksums cover the release's binaries in the same directory. Returns ("", {}) if the
         file does not exist.
         """
-        file = self._layout.program_of(component)
+        file = self._layout.binary_path(component)
         names = RELEASED_WITH.get(component, (component,))
-        argv = ["/bin/sh", "-c", PLACED, "sh", file, *names]
+        argv = ["/bin/sh", "-c", INSPECT_INSTALLED, "sh", file, *names]
         version_output, _, checksums = (
-            await self._hosts.ask(host, argv, seconds=hashing.SECONDS)
+            await self._hosts.query(host, argv, seconds=hashing.TIMEOUT_SECONDS)
         ).partition("\n")
-        version = reported(version_output.rpartition(" ")[2]) or ""
+        version = parse_reported_version(version_output.rpartition(" ")[2]) or ""
         if version_output and not version:
             raise StepFailed(
                 f"cannot determine the version of {file} on {host}, so pawl could not roll it "
-                f"back: `{file} --version` printed {line(version_output)!r}"
+                f"back: `{file} --version` printed {single_line(version_output)!r}"
             )
-        return version, hashing.parsed(checksums)
+        return version, hashing.parse_checksums(checksums)
 
     async def has_image(self, host: str, component: str, version: str) -> bool:
         return True
 
-    async def program(self, host: str, component: str) -> str:
-        argv = ["/bin/sh", "-c", hashing.PROGRAM, "sh", self._layout.unit_of(component)]
-        return (await self._hosts.ask(host, argv, seconds=hashing.SECONDS)).strip()
+    async def running_checksum(self, host: str, component: str) -> str:
+        argv = ["/bin/sh", "-c", hashing.HASH_RUNNING_BINARY, "sh", self._layout.unit_of(component)]
+        return (await self._hosts.query(host, argv, seconds=hashing.TIMEOUT_SECONDS)).strip()
 
-    async def accepts_flags(
+    async def flag_errors(
         self, host: str, component: str, version: str, flags: Sequence[str]
     ) -> tuple[str, ...]:
         binary = posixpath.join(self._directory(component, version), component)
         argv = ["env", "-i", "PATH=/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/nonexistent"]
-        stop_flags, given = flagcheck.probe_of(component, flags).poison, flags
-        if flagsfile.apart(variable := self._layout.variable_of(component)):
+        stop_flags, given = flagcheck.probe_of(component, flags).stop_flags, flags
+        if flagsfile.is_prefix(variable := self._layout.variable_of(component)):
             # etcd exits immediately if a setting is passed as both a flag and an environment
             # variable.
             others = [f for f in flags if name_of(f) not in map(name_of, stop_flags)]
-            argv, given = [*argv, *flagsfile.assigned(variable, others)], ()
+            argv, given = [*argv, *flagsfile.to_assignments(variable, others)], ()
         argv += ["timeout", "-s", "KILL", str(int(self._probe_seconds))]
         argv += [binary, *given, *stop_flags]
         result = await self._hosts.connections.run(host, argv, timeout=self._probe_seconds + 5)
@@ -226,19 +230,26 @@ class Units:
             )
         if result.code in (126, 127):
             return (
-                f"{binary} cannot be run on {host}: {result.said}. Check whether `layout.root` is "
+                f"{binary} cannot be run on {host}: {result.error_line}. Check whether "
+                "`layout.root` is "
                 "mounted noexec or blocked by fapolicyd.",
             )
-        return flagcheck.complaints(component, flags, result.code, f"{result.out}\n{result.err}")
+        return flagcheck.validation_errors(
+            component, flags, result.code, f"{result.out}\n{result.err}"
+        )
 
-    async def switch(self, host: str, release: Release, epoch: int) -> None:
+    async def switch(self, host: str, release: HostRelease, epoch: int) -> None:
         directory = posixpath.join(self._layout.root, release.component)
         command = ["switch", directory, release.version]
-        if file := self._layout.program_of(release.component):
-            installed_version, _ = await self._placed(host, release.component)
+        if file := self._layout.binary_path(release.component):
+            installed_version, _ = await self._installed_release(host, release.component)
             command = ["replace", *command[1:], posixpath.dirname(file), installed_version]
         await self._hosts.guarded(
-            host, epoch, *command, stdin=hashing.listed(release.files), timeout=hashing.SECONDS
+            host,
+            epoch,
+            *command,
+            stdin=hashing.format_checksums(release.files),
+            timeout=hashing.TIMEOUT_SECONDS,
         )
 
     async def set_flags(
@@ -259,21 +270,27 @@ class Units:
         timeout: float,
         epoch: int,
         *,
-        back_to: Release | None = None,
-        since: float | None = None,
+        restart_release: HostRelease | None = None,
+        checked_at_uptime: float | None = None,
     ) -> None:
         unit = self._layout.unit_of(component)
         command = ["stop", component, unit]
-        checksums = hashing.listed(back_to.files) if back_to is not None else ""
-        if back_to is not None:
-            directory = posixpath.join(self._layout.root, back_to.component)
-            command += [directory, back_to.version, self._layout.flags_file(back_to.component)]
-            command.append(posixpath.dirname(self._layout.program_of(back_to.component)))
-        await self._hosts.guarded(host, epoch, *command, stdin=checksums, since=since)
+        checksums = (
+            hashing.format_checksums(restart_release.files) if restart_release is not None else ""
+        )
+        if restart_release is not None:
+            directory = posixpath.join(self._layout.root, restart_release.component)
+            command += [
+                directory,
+                restart_release.version,
+                self._layout.flags_file(restart_release.component),
+            ]
+            command.append(posixpath.dirname(self._layout.binary_path(restart_release.component)))
+        await self._hosts.guarded(host, epoch, *command, stdin=checksums, since=checked_at_uptime)
         end = time.monotonic() + timeout
         while True:
-            wait_argv = ["/bin/sh", "-c", ENDS, "sh", unit]
-            await self._hosts.connections.ask(host, wait_argv, timeout=self._hosts.call_seconds)
+            wait_argv = ["/bin/sh", "-c", WAIT_FOR_EXIT, "sh", unit]
+            await self._hosts.connections.query(host, wait_argv, timeout=self._hosts.call_seconds)
             state = await self._active_state(host, unit)
             if state in ("inactive", "failed"):
                 return
@@ -315,5 +332,5 @@ class Units:
 
     async def _active_state(self, host: str, unit: str) -> str:
         argv = ["systemctl", "show", "-p", "ActiveState", "--", unit]
-        result = await self._hosts.connections.ask(host, argv, timeout=self._hosts.call_seconds)
+        result = await self._hosts.connections.query(host, argv, timeout=self._hosts.call_seconds)
         return result.out.strip().partition("=")[2] or "unknown"

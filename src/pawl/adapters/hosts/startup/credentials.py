@@ -15,11 +15,11 @@ from cryptography.hazmat.primitives.serialization import load_pem_public_key
 from cryptography.utils import CryptographyDeprecationWarning
 
 from pawl.adapters.hosts.startup.files import EMPTY, File, Files, Mode
-from pawl.compat.inuse.static_pod import on_the_host
+from pawl.compat.inuse.static_pod import to_host_path
 from pawl.compat.lint.node import Node
 from pawl.model.facts.cluster import Certificate, Expiry
 from pawl.model.facts.startup import ProblemKind, StartupProblem
-from pawl.model.text import line
+from pawl.model.text import single_line
 
 _BLOCK = re.compile(rb"-----BEGIN CERTIFICATE-----([^-]*)-----END CERTIFICATE-----")
 _SEVERITY: tuple[Expiry, ...] = ("harmless", "degraded", "fatal")
@@ -64,8 +64,8 @@ class Inspector:
         problem = StartupProblem(
             component=self.component,
             kind=kind,
-            path=line(path),
-            detail=line(detail),
+            path=single_line(path),
+            detail=single_line(detail),
             warning=warning,
         )
         self.problems.append(problem)
@@ -76,7 +76,7 @@ class Inspector:
         `path` is the path that the component uses. A file in a pod's image is not inspected.
         """
         if self.mounts is not None and path:
-            path = on_the_host(path, self.mounts)
+            path = to_host_path(path, self.mounts)
         file = self.files.get(mode, path)
         if file.status == "missing":
             self.report("missing", path, "does not exist")
@@ -192,8 +192,8 @@ def _fact(
     rotated: bool = False,
 ) -> Certificate:
     return Certificate(
-        where=line(where),
-        subject=line(certificate.subject.rfc4514_string()),
+        where=single_line(where),
+        subject=single_line(certificate.subject.rfc4514_string()),
         not_after=certificate.not_valid_after_utc.timestamp(),
         not_before=certificate.not_valid_before_utc.timestamp(),
         component=component,

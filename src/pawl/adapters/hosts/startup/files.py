@@ -67,13 +67,13 @@ class Files:
     """
 
     def __init__(self) -> None:
-        self._answers: dict[tuple[str, str], File] = {}
+        self._files: dict[tuple[str, str], File] = {}
         self._pending: dict[tuple[str, str], None] = {}
 
     def get(self, mode: Mode, path: str) -> File:
         """Return a file. Its status is "unknown" if it was not read yet or cannot be read."""
-        if (mode, path) in self._answers:
-            return self._answers[mode, path]
+        if (mode, path) in self._files:
+            return self._files[mode, path]
         # systemd and the kubelet expand $ and %, so the real path is not known.
         literal = path.isprintable() and not {"$", "%"} & set(path)
         if literal and (mode == "unit" or path.startswith("/")):
@@ -84,7 +84,7 @@ class Files:
         """Return the arguments of `read.sh` for the pending files, and mark them as requested."""
         requests = list(self._pending)[:_MAX_REQUESTS]
         self._pending.clear()
-        self._answers |= {(mode, path): File(path) for mode, path in requests}
+        self._files |= {(mode, path): File(path) for mode, path in requests}
         return [word for request in requests for word in request]
 
     def add(self, output: str) -> None:
@@ -92,4 +92,4 @@ class Files:
         for row in output.split("\n"):
             match row.split("\t"):
                 case [mode, path, status, data, key]:
-                    self._answers[mode, path] = File(path, status, base64.b64decode(data), key)
+                    self._files[mode, path] = File(path, status, base64.b64decode(data), key)

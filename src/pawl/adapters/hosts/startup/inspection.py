@@ -7,19 +7,19 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
-from pawl.adapters.hosts.answers import answer_of
+from pawl.adapters.hosts.answers import parsing_output_of
 from pawl.adapters.hosts.connection import Connections
 from pawl.adapters.hosts.runtimes.manifest import Manifest, ManifestError
 from pawl.adapters.hosts.startup import kubelet, trust
 from pawl.adapters.hosts.startup.credentials import Inspector, certificate_facts, relative_to
 from pawl.adapters.hosts.startup.files import EMPTY, SCRIPT, File, Files
 from pawl.adapters.hosts.startup.launch import Launch, from_flags, of_pod, of_unit
-from pawl.compat.inuse.static_pod import on_the_host
+from pawl.compat.inuse.static_pod import to_host_path
 from pawl.model.errors import Unreachable
 from pawl.model.facts.cluster import Host, Installed
 from pawl.model.facts.startup import ApiServerTrust
 from pawl.model.settings.layout import LayoutConfig
-from pawl.model.text import line
+from pawl.model.text import single_line
 
 ADMIN_KUBECONFIG = "/etc/kubernetes/admin.conf"
 _MAX_ROUNDS = 6
@@ -61,20 +61,20 @@ async def read(connections: Connections, host: Host, layout: LayoutConfig, timeo
     """
     files, output, result = Files(), "", host
     for _ in range(_MAX_ROUNDS):
-        with answer_of(host.name):
+        with parsing_output_of(host.name):
             files.add(output)
             result = await asyncio.to_thread(inspect, host, layout, files)
         if not (requests := files.take_requests()):
             break
         argv = ["/bin/sh", "-s", "--", *requests]
         # One round runs openssl for each key, which takes longer than a poll on a busy host.
-        response, _, _ = await connections.ask_timed(
-            host.name, argv, timeout=3 * timeout, stdin=SCRIPT, most=_MAX_OUTPUT
+        response, _, _ = await connections.query_timed(
+            host.name, argv, timeout=3 * timeout, stdin=SCRIPT, max_bytes=_MAX_OUTPUT
         )
         if not f"\n{response.out}".rstrip().endswith("\nend"):
             raise Unreachable(
                 f"Reading the startup files on {host.name} failed with exit code {response.code}: "
-                f"{response.said[-300:]}"
+                f"{response.error_line[-300:]}"
             )
         output = response.out
     return result
@@ -102,8 +102,10 @@ def inspect(host: Host, layout: LayoutConfig, files: Files) -> Host:
             api_trust = _api_server_trust(inspector, launch)
             _check_nested_files(inspector, launch)
             if inspector.mounts is not None and launch.text("audit-log-path").startswith("/"):
-                audit_log = line(on_the_host(launch.text("audit-log-path"), inspector.mounts))
-    if host.of("kube-apiserver").pod:
+                audit_log = single_line(
+                    to_host_path(launch.text("audit-log-path"), inspector.mounts)
+                )
+    if host.component("kube-apiserver").pod:
         inspectors.append(Inspector("kubeadm", files))
         inspectors[-1].kubeconfig(ADMIN_KUBECONFIG)
     problems = dict.fromkeys(problem for each in inspectors for problem in each.problems)
@@ -112,7 +114,7 @@ def inspect(host: Host, layout: LayoutConfig, files: Files) -> Host:
         host,
         certificates=certificate_facts(inspectors),
         asks={
-            each.component: line(each.server)
+            each.component: single_line(each.server)
             for each in inspectors
             if each.component in _CLIENTS and each.server is not None
         },
@@ -126,26 +128,26 @@ def inspect(host: Host, layout: LayoutConfig, files: Files) -> Host:
     )
 
 
-def _launch(inspector: Inspector, it: Installed, layout: LayoutConfig) -> Launch:
-    where = layout.flags_file(it.component)
-    if it.pod:
+def _launch(inspector: Inspector, installed: Installed, layout: LayoutConfig) -> Launch:
+    where = layout.flags_file(installed.component)
+    if installed.pod:
         manifest = inspector.files.get("text", where)
         if manifest.status == "missing":  # pawl has stopped the pod; see guard.sh
             manifest = inspector.files.get(
-                "text", f"{layout.epoch}.stopped/{it.component}/pod.yaml"
+                "text", f"{layout.epoch}.stopped/{installed.component}/pod.yaml"
             )
         _check_rewrite(inspector, manifest)
         launch = of_pod(inspector, manifest)
-    if it.settings is not None:  # etcd's paths are already translated to the host
+    if installed.settings is not None:  # etcd's paths are already translated to the host
         inspector.mounts = None
-        flags = (f"{name}={path}" for name, path in it.settings.files.items())
-        return from_flags(it.component, flags, where)
-    if it.pod:
+        flags = (f"{name}={path}" for name, path in installed.settings.files.items())
+        return from_flags(installed.component, flags, where)
+    if installed.pod:
         return launch
-    unit = layout.unit_of(it.component)
+    unit = layout.unit_of(installed.component)
     if inspector.files.get("unit", unit).status == "unknown":
         return Launch(())
-    return of_unit(inspector, unit) or from_flags(it.component, it.flags, where)
+    return of_unit(inspector, unit) or from_flags(installed.component, installed.flags, where)
 
 
 def _check_rewrite(inspector: Inspector, file: File) -> None:
@@ -243,6 +245,8 @@ def _manifests(files: Files, directory: str) -> dict[str, tuple[str, ...]]:
         pod = files.get("text", path).document
         name, namespace = pod.text("metadata", "name"), pod.text("metadata", "namespace")
         if name and pod.text("kind") == "Pod":
-            key = line(name if namespace == "kube-system" else f"{namespace or 'default'}/{name}")
-            found[key] = (*found.get(key, ()), line(path))
+            key = single_line(
+                name if namespace == "kube-system" else f"{namespace or 'default'}/{name}"
+            )
+            found[key] = (*found.get(key, ()), single_line(path))
     return found

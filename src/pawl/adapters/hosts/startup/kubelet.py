@@ -18,7 +18,7 @@ from pawl.adapters.hosts.startup.credentials import Inspector, Kubeconfig, relat
 from pawl.adapters.hosts.startup.files import File
 from pawl.adapters.hosts.startup.launch import Launch, Value
 from pawl.model.facts.startup import KubeletIdentity
-from pawl.model.text import line
+from pawl.model.text import single_line
 
 _NODE_USER = "system:node:"
 _KERNEL_DEFAULTS = {
@@ -266,12 +266,14 @@ def _identity(
     names = client.chain[0].subject.get_attributes_for_oid(NameOID.COMMON_NAME) if client else []
     user = str(names[0].value) if names else ""
     return KubeletIdentity(
-        node_name=line(name),
-        override_file=line(override.where) if override.text else "",
-        certificate_node=line(user.removeprefix(_NODE_USER)) if user.startswith(_NODE_USER) else "",
-        certificate_file=line(client.where) if client else "",
+        node_name=single_line(name),
+        override_file=single_line(override.where) if override.text else "",
+        certificate_node=single_line(user.removeprefix(_NODE_USER))
+        if user.startswith(_NODE_USER)
+        else "",
+        certificate_file=single_line(client.where) if client else "",
         unknown_issuers=trust.unknown_issuers(inspector, client) if client else (),
-        kubeconfig=line(launch.text("kubeconfig")),
+        kubeconfig=single_line(launch.text("kubeconfig")),
         # Without a client certificate, a load balancer may terminate TLS with its own certificate.
         server_cas=tuple(map(trust.fingerprint, credentials.cas)) if client else (),
     )

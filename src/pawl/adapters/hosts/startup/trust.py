@@ -11,7 +11,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from pawl.adapters.hosts.startup.credentials import Inspector, Leaf, issuer_of
 from pawl.model.facts.startup import Authority
-from pawl.model.text import line
+from pawl.model.text import single_line
 
 
 def fingerprint(certificate: x509.Certificate) -> str:
@@ -26,7 +26,7 @@ def authority(certificate: x509.Certificate) -> Authority:
     with suppress(x509.ExtensionNotFound, ValueError):
         extension = certificate.extensions.get_extension_for_class(x509.SubjectKeyIdentifier)
         key_id = extension.value.digest
-    return Authority(name=line(certificate.subject.rfc4514_string()), key_id=key_id.hex())
+    return Authority(name=single_line(certificate.subject.rfc4514_string()), key_id=key_id.hex())
 
 
 def unknown_issuers(inspector: Inspector, client: Leaf) -> tuple[Authority, ...]:
@@ -39,7 +39,7 @@ def unknown_issuers(inspector: Inspector, client: Leaf) -> tuple[Authority, ...]
         with suppress(x509.ExtensionNotFound, ValueError):
             extension = certificate.extensions.get_extension_for_class(x509.AuthorityKeyIdentifier)
             key_id = extension.value.key_identifier or b""
-        name = line(certificate.issuer.rfc4514_string())
+        name = single_line(certificate.issuer.rfc4514_string())
         found.append(Authority(name=name, key_id=key_id.hex()))
     return tuple(found)
 

@@ -14,15 +14,15 @@ import msgspec
 
 from pawl.adapters.kube.client import KubeClient
 from pawl.compat.adapters.scan import metrics
-from pawl.compat.adapters.scan.audit import Logs
+from pawl.compat.adapters.scan.audit import AuditLogReader
 from pawl.compat.inventory.facts import Call
 from pawl.compat.scan.facts import Audited, Missed, Requested, ScanFact
 from pawl.compat.scan.facts import Call as ApiCall
-from pawl.compat.scan.requests import OWN_AGENT
+from pawl.compat.scan.requests import PAWL_USER_AGENT_PREFIX
 from pawl.model.facts.cluster import Unread
 
 
-class Called(msgspec.Struct, frozen=True, kw_only=True):
+class CallerSummary(msgspec.Struct, frozen=True, kw_only=True):
     """The API clients and deprecated API requests found in audit logs and metrics.
 
     Attributes:
@@ -36,7 +36,9 @@ class Called(msgspec.Struct, frozen=True, kw_only=True):
     unread: tuple[Unread, ...]
 
 
-async def read(client: KubeClient, logs: Logs, servers: Sequence[tuple[str, str]]) -> Called:
+async def read(
+    client: KubeClient, logs: AuditLogReader, servers: Sequence[tuple[str, str]]
+) -> CallerSummary:
     """Read the audit logs and the deprecated API metric of each API server.
 
     Args:
@@ -46,13 +48,13 @@ async def read(client: KubeClient, logs: Logs, servers: Sequence[tuple[str, str]
     found = [fact async for facts in logs.read() for fact in facts]
     for facts in await asyncio.gather(*(metrics.read(client, host, url) for host, url in servers)):
         found += facts
-    return told(found)
+    return summarize_calls(found)
 
 
-def told(found: Sequence[ScanFact]) -> Called:
+def summarize_calls(found: Sequence[ScanFact]) -> CallerSummary:
     """Aggregate the facts from an API usage scan into the summary that the inventory needs."""
     calls = [f for f in found if isinstance(f, ApiCall)]
-    return Called(
+    return CallerSummary(
         calls=_by_client(calls),
         logged=bool(calls) or any(isinstance(f, Audited) for f in found),
         requested=tuple(
@@ -66,7 +68,7 @@ def _by_client(calls: Sequence[ApiCall]) -> tuple[Call, ...]:
     """Return one `Call` for each user and user agent, aggregated over all hosts and APIs."""
     clients: dict[tuple[str, str], list[ApiCall]] = defaultdict(list)
     for call in calls:
-        if not call.agent.startswith(OWN_AGENT):
+        if not call.agent.startswith(PAWL_USER_AGENT_PREFIX):
             clients[call.user, call.agent].append(call)
     return tuple(
         Call(

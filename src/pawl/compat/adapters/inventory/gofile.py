@@ -26,12 +26,12 @@ def binaries(path: Path) -> tuple[Binary, ...]:
         with path.open("rb") as file:
             if tarfile.is_tarfile(file):
                 file.seek(0)
-                found = tuple(_archive(file, str(path)))
+                found = tuple(_archive_binaries(file, str(path)))
                 if found:
                     return found
                 raise ConfigError(str(path), ["the archive contains no Go binary"])
             file.seek(0)
-            return (fact(pull(file), str(path)),)
+            return (binary_fact(read_build_info(file), str(path)),)
     except OSError as error:
         raise ConfigError(str(path), [f"cannot be read: {error.strerror or error}"]) from error
     except tarfile.TarError as error:
@@ -40,7 +40,7 @@ def binaries(path: Path) -> tuple[Binary, ...]:
         raise ConfigError(str(path), [f"{error}"]) from error
 
 
-def pull(file: BinaryIO) -> gobuild.BuildInfo:
+def read_build_info(file: BinaryIO) -> gobuild.BuildInfo:
     """Read Go build information from a seekable file. Raises `NotGo` if the file has none."""
     parser = gobuild.read()
     byte_range = next(parser)
@@ -54,7 +54,7 @@ def pull(file: BinaryIO) -> gobuild.BuildInfo:
             return info
 
 
-def fact(info: gobuild.BuildInfo, path: str, workload: str = "", where: str = "") -> Binary:
+def binary_fact(info: gobuild.BuildInfo, path: str, workload: str = "", where: str = "") -> Binary:
     return Binary(
         workload=workload,
         path=path,
@@ -67,7 +67,7 @@ def fact(info: gobuild.BuildInfo, path: str, workload: str = "", where: str = ""
     )
 
 
-def _archive(file: BinaryIO, name: str, depth: int = 0) -> Iterator[Binary]:
+def _archive_binaries(file: BinaryIO, name: str, depth: int = 0) -> Iterator[Binary]:
     with tarfile.open(fileobj=file, mode="r:*") as archive:
         for member in archive:
             if not member.isfile() or member.size < 64:
@@ -82,15 +82,15 @@ def _archive(file: BinaryIO, name: str, depth: int = 0) -> Iterator[Binary]:
                 # Seeking in a compressed archive decompresses it again, so buffer this file in
                 # memory.
                 try:
-                    yield fact(pull(io.BytesIO(inner.read())), where)
+                    yield binary_fact(read_build_info(io.BytesIO(inner.read())), where)
                 except gobuild.NotGo:
                     continue
-            elif depth == 0 and _layer(member.name):
+            elif depth == 0 and _is_layer(member.name):
                 layer = io.BytesIO(inner.read())
                 if tarfile.is_tarfile(layer):
                     layer.seek(0)
-                    yield from _archive(layer, where, depth + 1)
+                    yield from _archive_binaries(layer, where, depth + 1)
 
 
-def _layer(name: str) -> bool:
+def _is_layer(name: str) -> bool:
     return name.endswith((".tar", ".tar.gz", ".tgz")) or name.startswith("blobs/")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pawl.adapters.kube.client import KubeClient
 from pawl.adapters.kube.helm import chart_of
-from pawl.compat.adapters.scan.helm import each
+from pawl.compat.adapters.scan.helm import read_revisions
 from pawl.compat.inventory.facts import Release
 from pawl.compat.scan.facts import Missed
 from pawl.model.facts.cluster import Unread
@@ -14,7 +14,7 @@ async def read(client: KubeClient) -> tuple[tuple[Release, ...], tuple[Unread, .
     """Return the latest revision of every Helm release, and the sources that could not be read."""
     found: dict[str, Release] = {}
     unread: list[Unread] = []
-    async for result in each(client, chart_of):
+    async for result in read_revisions(client, chart_of):
         if isinstance(result, Missed):
             unread.append(Unread(source=result.where, why=result.why))
         elif isinstance(result, tuple):

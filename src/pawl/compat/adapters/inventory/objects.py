@@ -5,33 +5,33 @@ from __future__ import annotations
 from msgspec import field
 
 from pawl.compat.inventory.facts import Rule, Subject
-from pawl.workloads.object_parts import Api, MetaPart, NameRef, SelectorPart
-from pawl.workloads.pod_objects import PhasePart, PlacePart
+from pawl.workloads.object_parts import ApiStruct, MetaPart, NameRef, SelectorPart
+from pawl.workloads.pod_objects import NodeNamePart, PhasePart
 
 
-class ContainerPart(Api, frozen=True, kw_only=True):
+class ContainerPart(ApiStruct, frozen=True, kw_only=True):
     name: str = ""
     image: str = ""
 
 
-class TokenSource(Api, frozen=True, kw_only=True):
+class TokenSource(ApiStruct, frozen=True, kw_only=True):
     path: str = ""
 
 
-class ProjectedSource(Api, frozen=True, kw_only=True):
+class ProjectedSource(ApiStruct, frozen=True, kw_only=True):
     service_account_token: TokenSource | None = None
 
 
-class Projected(Api, frozen=True, kw_only=True):
+class Projected(ApiStruct, frozen=True, kw_only=True):
     sources: tuple[ProjectedSource, ...] | None = None
 
 
-class VolumePart(Api, frozen=True, kw_only=True):
+class VolumePart(ApiStruct, frozen=True, kw_only=True):
     config_map: NameRef | None = None
     projected: Projected | None = None
 
 
-class PodSpecPart(PlacePart, frozen=True, kw_only=True):
+class PodSpecPart(NodeNamePart, frozen=True, kw_only=True):
     service_account: str = field(name="serviceAccountName", default="")
     automount: bool | None = field(name="automountServiceAccountToken", default=None)
     containers: tuple[ContainerPart, ...] = ()
@@ -52,25 +52,25 @@ class PodSpecPart(PlacePart, frozen=True, kw_only=True):
         return self.automount
 
 
-class TemplateMeta(Api, frozen=True, kw_only=True):
+class TemplateMeta(ApiStruct, frozen=True, kw_only=True):
     labels: dict[str, str] | None = None
     annotations: dict[str, str] | None = None
 
 
-class Template(Api, frozen=True, kw_only=True):
+class Template(ApiStruct, frozen=True, kw_only=True):
     metadata: TemplateMeta = TemplateMeta()
     spec: PodSpecPart = PodSpecPart()
 
 
-class JobSpec(Api, frozen=True, kw_only=True):
+class JobSpec(ApiStruct, frozen=True, kw_only=True):
     template: Template = Template()
 
 
-class JobTemplate(Api, frozen=True, kw_only=True):
+class JobTemplate(ApiStruct, frozen=True, kw_only=True):
     spec: JobSpec = JobSpec()
 
 
-class ControllerSpec(Api, frozen=True, kw_only=True):
+class ControllerSpec(ApiStruct, frozen=True, kw_only=True):
     template: Template = Template()
     job_template: JobTemplate | None = None
 
@@ -79,38 +79,38 @@ class ControllerSpec(Api, frozen=True, kw_only=True):
         return self.job_template.spec.template if self.job_template else self.template
 
 
-class Controller(Api, frozen=True, kw_only=True):
+class Controller(ApiStruct, frozen=True, kw_only=True):
     metadata: MetaPart
     spec: ControllerSpec = ControllerSpec()
 
 
-class PodPart(Api, frozen=True, kw_only=True):
+class PodPart(ApiStruct, frozen=True, kw_only=True):
     metadata: MetaPart
     spec: PodSpecPart = PodSpecPart()
     status: PhasePart = PhasePart()
 
 
-class Account(Api, frozen=True, kw_only=True):
+class Account(ApiStruct, frozen=True, kw_only=True):
     metadata: MetaPart
     automount: bool | None = field(name="automountServiceAccountToken", default=None)
 
 
-class AggregationRule(Api, frozen=True, kw_only=True):
+class AggregationRule(ApiStruct, frozen=True, kw_only=True):
     selectors: tuple[SelectorPart, ...] | None = field(name="clusterRoleSelectors", default=None)
 
 
-class RoleObject(Api, frozen=True, kw_only=True):
+class RoleObject(ApiStruct, frozen=True, kw_only=True):
     metadata: MetaPart
     rules: tuple[Rule, ...] | None = None
     aggregation_rule: AggregationRule | None = None
 
 
-class RoleRef(Api, frozen=True, kw_only=True):
+class RoleRef(ApiStruct, frozen=True, kw_only=True):
     kind: str = ""
     name: str = ""
 
 
-class BindingObject(Api, frozen=True, kw_only=True):
+class BindingObject(ApiStruct, frozen=True, kw_only=True):
     metadata: MetaPart
     role_ref: RoleRef = RoleRef()
     subjects: tuple[Subject, ...] | None = None

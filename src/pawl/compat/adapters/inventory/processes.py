@@ -2,8 +2,8 @@
 
 This needs no access to an image registry. One command per host lists the processes whose cgroup
 belongs to a selected pod. pawl then reads the few kilobytes of /proc/PID/exe that contain the Go
-build information. It inspects at most one pod per workload and `MOST` processes per host, and never
-reads process memory or environment variables.
+build information. It inspects at most one pod per workload and `MAX_PROCESSES` processes per host,
+and never reads process memory or environment variables.
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ from importlib import resources
 
 import asyncssh
 
-from pawl.adapters.hosts.answers import answer_of
+from pawl.adapters.hosts.answers import parsing_output_of
 from pawl.adapters.hosts.connection import Connections
-from pawl.compat.adapters.inventory.gofile import fact
+from pawl.compat.adapters.inventory.gofile import binary_fact
 from pawl.compat.inventory import gobuild
 from pawl.compat.inventory.facts import WorkloadFact
 from pawl.compat.inventory.gobuild import Binary
@@ -27,10 +27,10 @@ from pawl.model.facts.cluster import Unread
 
 SCRIPT = resources.files("pawl.compat.adapters.inventory").joinpath("processes.sh").read_text()
 RANGES = resources.files("pawl.compat.adapters.inventory").joinpath("ranges.sh").read_text()
-MOST = 400
-SECONDS = 60.0
-Answer = tuple[tuple[Binary, ...], tuple[Unread, ...]]
-NOT_IT = ("/pause", "/sh", "/bash", "/busybox", "/tini", "/dumb-init", "/catatonit")
+MAX_PROCESSES = 400
+TIMEOUT_SECONDS = 60.0
+BinariesResult = tuple[tuple[Binary, ...], tuple[Unread, ...]]
+IGNORED_BINARIES = ("/pause", "/sh", "/bash", "/busybox", "/tini", "/dumb-init", "/catatonit")
 
 
 async def read(
@@ -39,7 +39,7 @@ async def read(
     workloads: Sequence[WorkloadFact],
     *,
     proc: str = "/proc",
-) -> Answer:
+) -> BinariesResult:
     """Return the main Go binary of each workload, and the sources that could not be read.
 
     Args:
@@ -53,7 +53,10 @@ async def read(
                 pods_by_host[hosts[node]][uid] = workload.ref
                 break
     results = await asyncio.gather(
-        *(_host(connections, host, pods, proc) for host, pods in sorted(pods_by_host.items()))
+        *(
+            _inspect_host(connections, host, pods, proc)
+            for host, pods in sorted(pods_by_host.items())
+        )
     )
     found: dict[str, Binary] = {}
     for binaries, _ in results:
@@ -64,26 +67,28 @@ async def read(
     return tuple(found.values()), tuple(u for _, unread in results for u in unread)
 
 
-async def _host(
+async def _inspect_host(
     connections: Connections, host: str, pods: Mapping[str, str], proc: str
 ) -> tuple[list[Binary], list[Unread]]:
     source = f"binaries of pods on {host}"
-    argv = ["/bin/sh", "-s", "--", proc, str(MOST), *pods]
+    argv = ["/bin/sh", "-s", "--", proc, str(MAX_PROCESSES), *pods]
     try:
-        result = await connections.run(host, argv, timeout=SECONDS, stdin=SCRIPT)
+        result = await connections.run(host, argv, timeout=TIMEOUT_SECONDS, stdin=SCRIPT)
         if result.code != 0:
-            reason = result.said or f"listing the processes failed with exit code {result.code}"
+            reason = (
+                result.error_line or f"listing the processes failed with exit code {result.code}"
+            )
             return [], [Unread(source=source, why=reason)]
         lines = [line.split("\t") for line in result.out.split("\n")]
         rows = [(p, u, x) for p, u, x in (li for li in lines if len(li) == 3)]
         processes = [(p, u, x) for p, u, x in rows if p.isdecimal() and u in pods]
-        with answer_of(host):
-            return await _programs(connections, host, pods, processes, proc)
+        with parsing_output_of(host):
+            return await _read_binaries(connections, host, pods, processes, proc)
     except PawlError as error:
         return [], [Unread(source=source, why=str(error))]
 
 
-async def _programs(
+async def _read_binaries(
     connections: Connections,
     host: str,
     pods: Mapping[str, str],
@@ -93,25 +98,25 @@ async def _programs(
     found: list[Binary] = []
     denied = 0
     argv = ["/bin/sh", "-c", RANGES, "sh", proc]
-    async with connections.process(host, argv, timeout=SECONDS) as reader:
+    async with connections.process(host, argv, timeout=TIMEOUT_SECONDS) as reader:
         for pid, uid, executable in processes:
-            if executable.removesuffix(" (deleted)").endswith(NOT_IT):
+            if executable.removesuffix(" (deleted)").endswith(IGNORED_BINARIES):
                 continue
             try:
-                info = await _pull(reader, pid)
+                info = await _read_build_info(reader, pid)
             except (gobuild.NotGo, ProcessLookupError):  # the process may have exited
                 continue
             except PermissionError:
                 denied += 1
                 continue
-            found.append(fact(info, executable, workload=pods[uid], where=host))
+            found.append(binary_fact(info, executable, workload=pods[uid], where=host))
     if denied:
         why = f"{denied} binaries are not readable, even as root"
         return found, [Unread(source=f"binaries of pods on {host}", why=why)]
     return found, []
 
 
-async def _pull(reader: asyncssh.SSHClientProcess[bytes], pid: str) -> gobuild.BuildInfo:
+async def _read_build_info(reader: asyncssh.SSHClientProcess[bytes], pid: str) -> gobuild.BuildInfo:
     """Read the Go build information of a process through the remote range reader.
 
     Raises:

@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING
 from pawl.adapters.kube.client import KubeClient
 from pawl.adapters.kube.objects import VersionInfo
 from pawl.adapters.kube.paths import object_path
-from pawl.adapters.kube.reader import parts
-from pawl.compat.adapters.definitions import FEW, CrdObject
+from pawl.adapters.kube.reader import source_reader
+from pawl.compat.adapters.definitions import CRD_PAGE_QUERY, CrdObject
 from pawl.compat.adapters.inventory import callers, helm, workloads
 from pawl.compat.adapters.inventory.objects import Account, BindingObject, RoleObject
-from pawl.compat.adapters.scan.audit import NO_LOGS, Logs
+from pawl.compat.adapters.scan.audit import NO_LOGS, AuditLogReader
 from pawl.compat.inventory.facts import (
     Binding,
     CorefileText,
@@ -38,7 +38,7 @@ from pawl.workloads.objects import ConfigMapPart, NamespacePart
 if TYPE_CHECKING:
     from pawl.compat.adapters.inventory import processes
 
-DEFAULTS = ("kubernetes.io/bootstrapping", "rbac-defaults")
+DEFAULT_RBAC_LABEL = ("kubernetes.io/bootstrapping", "rbac-defaults")
 
 
 class LiveInventory:
@@ -56,29 +56,30 @@ class LiveInventory:
         client: KubeClient,
         *,
         servers: Sequence[str] = (),
-        logs: Logs = NO_LOGS,
-        binaries: Callable[[Sequence[WorkloadFact]], Awaitable[processes.Answer]] | None = None,
-        counting: Sequence[tuple[str, str]] = (),
+        logs: AuditLogReader = NO_LOGS,
+        binaries: Callable[[Sequence[WorkloadFact]], Awaitable[processes.BinariesResult]]
+        | None = None,
+        metrics_servers: Sequence[tuple[str, str]] = (),
     ) -> None:
         self._client = client
         self._servers = servers
-        self._logs, self._binaries, self._counting = logs, binaries, counting
+        self._logs, self._binaries, self._metrics_servers = logs, binaries, metrics_servers
 
     async def read(self) -> InventoryFacts:
         unread: list[Unread] = []
-        part = parts(unread)
+        part = source_reader(unread)
         server = await self._version(unread)
         kinds = [
             part(kind, workloads.controllers(self._client, kind), ([], []))
             for kind in workloads.CONTROLLERS
         ]
-        list_all = self._client.every
+        list_all = self._client.list_all
         accounts, namespaces, crds = await asyncio.gather(
             part("service accounts", list_all(PATHS["ServiceAccount"], Account), []),
             part("namespaces", list_all(PATHS["Namespace"], NamespacePart), []),
             part(
                 "custom resource definitions",
-                list_all(PATHS["CustomResourceDefinition"], CrdObject, FEW),
+                list_all(PATHS["CustomResourceDefinition"], CrdObject, CRD_PAGE_QUERY),
                 [],
             ),
         )
@@ -92,7 +93,7 @@ class LiveInventory:
         running, others = await part("pods", workloads.pods(self._client), ({}, []))
         every_workload = workloads.with_pods([*found, *others], running)
         releases, helm_unread = await helm.read(self._client)
-        caller_summary = await callers.read(self._client, self._logs, self._counting)
+        caller_summary = await callers.read(self._client, self._logs, self._metrics_servers)
         binaries, binaries_unread = (
             await self._binaries(every_workload) if self._binaries else ((), ())
         )
@@ -146,23 +147,23 @@ class LiveInventory:
 
     async def _roles(self) -> tuple[Role, ...]:
         cluster, namespaced = await asyncio.gather(
-            self._client.every(PATHS["ClusterRole"], RoleObject),
-            self._client.every(PATHS["Role"], RoleObject),
+            self._client.list_all(PATHS["ClusterRole"], RoleObject),
+            self._client.list_all(PATHS["Role"], RoleObject),
         )
         return tuple(_role(r) for r in (*cluster, *namespaced))
 
     async def _bindings(self) -> tuple[Binding, ...]:
         cluster, namespaced = await asyncio.gather(
-            self._client.every(PATHS["ClusterRoleBinding"], BindingObject),
-            self._client.every(PATHS["RoleBinding"], BindingObject),
+            self._client.list_all(PATHS["ClusterRoleBinding"], BindingObject),
+            self._client.list_all(PATHS["RoleBinding"], BindingObject),
         )
         return tuple(_binding(b) for b in (*cluster, *namespaced))
 
     async def _corefiles(
-        self, wanted: Sequence[tuple[str, str]], unread: list[Unread]
+        self, config_maps: Sequence[tuple[str, str]], unread: list[Unread]
     ) -> tuple[CorefileText, ...]:
         found = []
-        for namespace, name in wanted:
+        for namespace, name in config_maps:
             try:
                 path = object_path(namespace, "ConfigMap", name)
                 config_map = await self._client.get(path, ConfigMapPart)
@@ -186,7 +187,7 @@ def _role(role: RoleObject) -> Role:
 
 
 def _binding(binding: BindingObject) -> Binding:
-    key, value = DEFAULTS
+    key, value = DEFAULT_RBAC_LABEL
     return Binding(
         namespace=binding.metadata.namespace,
         name=binding.metadata.name,

@@ -15,7 +15,7 @@ from pawl.compat.inventory.facts import Container, WorkloadFact
 from pawl.compat.ownership import owner_of
 from pawl.workloads.kinds import PATHS
 from pawl.workloads.object_parts import MetaPart
-from pawl.workloads.owners import above
+from pawl.workloads.owners import top_level_owner
 
 CONTROLLERS = ("Deployment", "StatefulSet", "DaemonSet", "CronJob")
 RELEASE = "meta.helm.sh/release-name"
@@ -53,7 +53,7 @@ async def pods(client: KubeClient) -> tuple[dict[Key, list[tuple[str, str]]], li
     others: dict[Key, WorkloadFact] = {}
     async for page in client.pages(PATHS["Pod"], PodPart):
         for pod in page:
-            key = _top(pod)
+            key = _top_level_owner(pod)
             if not pod.status.finished:
                 running[key].append((pod.metadata.uid, sys.intern(pod.spec.node_name)))
             if key[0] not in CONTROLLERS and key not in others:
@@ -78,7 +78,7 @@ def release_of(annotations: dict[str, str] | None) -> str:
     return f"{notes.get(RELEASE_NAMESPACE, '')}/{name}" if name else ""
 
 
-def _top(pod: PodPart) -> Key:
+def _top_level_owner(pod: PodPart) -> Key:
     """Return the workload that owns a pod, or the pod itself if it has no controller.
 
     A ReplicaSet resolves to its Deployment, and a Job to its CronJob. The node name suffix is
@@ -90,7 +90,7 @@ def _top(pod: PodPart) -> Key:
         return ("Pod", meta.namespace, meta.name)
     if owner.kind == "Node":
         return ("Pod", meta.namespace, meta.name.removesuffix(f"-{owner.name}"))
-    kind, name = above(owner.kind, owner.name, meta.labels)
+    kind, name = top_level_owner(owner.kind, owner.name, meta.labels)
     stem, dash, number = name.rpartition("-")
     if kind == "Job" and dash and number.isdigit() and len(number) >= 8:
         return ("CronJob", meta.namespace, stem)
@@ -123,6 +123,6 @@ def _fact(
 
 
 def _corefiles(namespace: str, spec: PodSpecPart) -> list[tuple[str, str]]:
-    if not any(images.parse(c.image).is_of(end) for c in spec.containers for end in DNS):
+    if not any(images.parse(c.image).has_suffix(end) for c in spec.containers for end in DNS):
         return []
     return [(namespace, v.config_map.name) for v in spec.volumes or () if v.config_map]

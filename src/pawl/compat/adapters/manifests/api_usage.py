@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from pawl.compat.adapters.manifests.streams import Streams, documents_in
+from pawl.compat.adapters.manifests.streams import ManifestReader, documents_in
 from pawl.compat.changelog.judge import Use
-from pawl.compat.knowledge.store import shipped
+from pawl.compat.knowledge.store import default_release_data
 from pawl.compat.lint import embedded, references
-from pawl.compat.lint.judge import listed
+from pawl.compat.lint.judge import flatten_list
 from pawl.compat.lint.node import Node
 from pawl.compat.lint.versions import Versions
 
@@ -27,16 +27,21 @@ def uses(paths: Sequence[str], target: str = "") -> tuple[tuple[Use, ...], tuple
         ConfigError: A path does not exist.
     """
     minor = ".".join(target.removeprefix("v").split(".")[:2])
-    reader = _Uses(Versions(shipped(), minor if shipped().known(minor) else shipped().newest))
+    reader = _ApiUseCollector(
+        Versions(
+            default_release_data(),
+            minor if default_release_data().covers(minor) else default_release_data().newest,
+        )
+    )
     reader.named(*paths)
     unread = [f"{n.path}{f':{n.line}' * bool(n.line)}: {n.why}" for n in reader.not_read]
-    return tuple(reader.uses), (*unread, *reader.elsewhere, *reader.unbuilt)
+    return tuple(reader.uses), (*unread, *reader.remote_chart_notices, *reader.kustomize_notices)
 
 
-class _Uses(Streams):
+class _ApiUseCollector(ManifestReader):
     """Collects the apiVersion and kind of every object and of the objects that it references."""
 
-    pipe = "pawl changelog … --manifests -"
+    stdin_command = "pawl changelog … --manifests -"
     live = "pawl changelog … --config pawl.yaml"
 
     def __init__(self, versions: Versions) -> None:
@@ -44,21 +49,25 @@ class _Uses(Streams):
         self._versions = versions
         self.uses: list[Use] = []
 
-    def _wanted(self, api_version: str, kind: str, text: bytes) -> bool:
+    def _should_parse(self, api_version: str, kind: str, text: bytes) -> bool:
         return (
-            kind.endswith("List") or kind in references.NAMING or bool(embedded.names(kind, text))
+            kind.endswith("List")
+            or kind in references.REFERRING_KINDS
+            or bool(embedded.api_versions_in(kind, text))
         )
 
-    def _passed(self, api_version: str, kind: str, path: str, line: int) -> None:
+    def _handle_unparsed(self, api_version: str, kind: str, path: str, line: int) -> None:
         self.uses.append(Use(api_version, kind, f"{path}:{line}"))
 
-    def _object(self, node: Node, path: str) -> None:
-        for item in listed(node):
+    def _handle_object(self, node: Node, path: str) -> None:
+        for item in flatten_list(node):
             embedded_nodes = [found.node for found in embedded.objects(item, documents_in)]
             for candidate in (item, *embedded_nodes):
                 if candidate.text("apiVersion") and candidate.text("kind"):
-                    self._passed(
+                    self._handle_unparsed(
                         candidate.text("apiVersion"), candidate.text("kind"), path, candidate.line
                     )
-                for api_version, kind, line in references.named(candidate, self._versions):
-                    self._passed(api_version, kind, path, line)
+                for api_version, kind, line in references.referenced_apis(
+                    candidate, self._versions
+                ):
+                    self._handle_unparsed(api_version, kind, path, line)

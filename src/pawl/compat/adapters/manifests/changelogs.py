@@ -7,12 +7,12 @@ from contextlib import suppress
 from pathlib import Path
 
 from pawl.adapters.files import cache_home, write_atomic
-from pawl.adapters.pages import page
+from pawl.adapters.pages import fetch_page
 from pawl.model.errors import Unreachable
 
 OFFICIAL = "https://raw.githubusercontent.com/kubernetes/kubernetes/master/CHANGELOG"
-SECONDS = 20.0
-LARGEST = 8_000_000
+TIMEOUT_SECONDS = 20.0
+MAX_BYTES = 8_000_000
 """The download size limit. The largest CHANGELOG so far (1.20) is about 0.5 MB."""
 
 
@@ -35,7 +35,7 @@ def read(minor: str, source: str = "", *, refresh: bool = False) -> tuple[str, s
     if source and not source.startswith(("https://", "http://")):
         path = Path(source)
         path = path / name if path.is_dir() else path
-        if not path.is_dir() and path.name != name and not _holds(path, minor):
+        if not path.is_dir() and path.name != name and not _has_notes_for(path, minor):
             raise Unreachable(f"{path} contains no release notes for Kubernetes {minor}")
         return _text(path), str(path)
     cached = cache_directory() / name
@@ -44,7 +44,7 @@ def read(minor: str, source: str = "", *, refresh: bool = False) -> tuple[str, s
     base = source or OFFICIAL
     url = base if base.endswith(".md") else f"{base.rstrip('/')}/{name}"
     try:
-        data = page(url, most=LARGEST, seconds=SECONDS)
+        data = fetch_page(url, max_bytes=MAX_BYTES, seconds=TIMEOUT_SECONDS)
     except Unreachable as error:
         raise Unreachable(f"{error}; use --source to read a local file or directory") from error
     if data is None:
@@ -69,5 +69,5 @@ def _decoded(data: bytes, where: str) -> str:
         raise Unreachable(f"{where} is not UTF-8") from error
 
 
-def _holds(path: Path, minor: str) -> bool:
+def _has_notes_for(path: Path, minor: str) -> bool:
     return path.is_file() and bool(re.search(rf"^# v{re.escape(minor)}\.", _text(path), re.M))

@@ -20,9 +20,9 @@ import msgspec
 
 from pawl.adapters.files import cache_home, write_atomic
 
-DAYS = 30.0
+MAX_AGE_DAYS = 30.0
 """Cached chart output is deleted after it has been unused for this many days."""
-_OWN = re.compile(r"[0-9a-f]{64}|\.[0-9a-f]{64}\.[0-9a-f]{12}")
+_ENTRY_NAME = re.compile(r"[0-9a-f]{64}|\.[0-9a-f]{64}\.[0-9a-f]{12}")
 """Matches the file names of complete and partially written cache entries.
 
 PAWL_CACHE may point to a directory in which other tools store charts, so pawl never deletes files
@@ -63,20 +63,20 @@ class ChartCache:
         if self._wrote:
             self._wrote = False
             for file in self._path("").iterdir():
-                if not _OWN.fullmatch(file.name):
+                if not _ENTRY_NAME.fullmatch(file.name):
                     continue
                 with contextlib.suppress(OSError):
-                    if time.time() - file.stat().st_mtime > DAYS * 86_400.0:
+                    if time.time() - file.stat().st_mtime > MAX_AGE_DAYS * 86_400.0:
                         file.unlink()
 
     def _path(self, key: str) -> Path:
         return cache_home() / "charts" / key
 
 
-def key_of(chart: str, program: str, argv: Sequence[str]) -> str:
+def cache_key(chart: str, helm_binary: str, argv: Sequence[str]) -> str:
     """Return a chart's cache key, or "" if the chart contains anything but regular files."""
-    helm = os.stat(program)
-    inputs = (os.path.realpath(program), helm.st_size, helm.st_mtime_ns, *argv)
+    helm = os.stat(helm_binary)
+    inputs = (os.path.realpath(helm_binary), helm.st_size, helm.st_mtime_ns, *argv)
     digest = hashlib.sha256(repr(inputs).encode(errors="surrogateescape"))
     try:
         for name in _files(chart):

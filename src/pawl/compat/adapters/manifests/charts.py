@@ -8,10 +8,12 @@ import zlib
 from collections.abc import Iterator
 from pathlib import Path
 
-PACKED = ".tgz"
-OWN = re.compile(r"templates|charts|crds|files|tests|ci|(?:Chart|requirements|.*values.*)\.ya?ml")
+PACKAGE_SUFFIX = ".tgz"
+CHART_ENTRIES = re.compile(
+    r"templates|charts|crds|files|tests|ci|(?:Chart|requirements|.*values.*)\.ya?ml"
+)
 """Directory entries that belong to a chart, in the layouts of Helm, helm-unittest and ct."""
-_ASKS = re.compile(rb"""Capabilities\.APIVersions\.Has\s+["`]([^"`]+)["`]""")
+_CAPABILITY_CHECK = re.compile(rb"""Capabilities\.APIVersions\.Has\s+["`]([^"`]+)["`]""")
 MAY_DIFFER = (
     "the chart checks which APIs the cluster serves, and offline helm reports removed APIs as "
     "available, so the chart may use a different API in a real cluster"
@@ -20,15 +22,15 @@ _CHART = re.compile(r"[^/]+/Chart\.yaml")
 _LIBRARY = re.compile(rb"^type:\s*[\"']?library\b", re.M)
 
 
-def is_chart(path: str, *, unsure: bool = False) -> bool:
+def is_chart(path: str, *, if_unreadable: bool = False) -> bool:
     """Return whether the path is a chart directory or a packaged chart.
 
     Args:
-        unsure: The result to return for an archive that cannot be read.
+        if_unreadable: The result to return for an archive that cannot be read.
     """
     if os.path.isdir(path):
         return os.path.exists(os.path.join(path, "Chart.yaml"))
-    if not path.endswith(PACKED) or not os.path.isfile(path):
+    if not path.endswith(PACKAGE_SUFFIX) or not os.path.isfile(path):
         return False
     import tarfile  # imported lazily because most repositories have no packaged charts
 
@@ -36,7 +38,7 @@ def is_chart(path: str, *, unsure: bool = False) -> bool:
         with tarfile.open(path) as archive:
             return any(_CHART.fullmatch(m.name) for m in archive)
     except (OSError, EOFError, tarfile.TarError, zlib.error):
-        return unsure
+        return if_unreadable
 
 
 def is_library(path: str) -> bool:
@@ -45,7 +47,7 @@ def is_library(path: str) -> bool:
     return chart_yaml.is_file() and bool(_LIBRARY.search(chart_yaml.read_bytes()))
 
 
-def asked(path: str) -> frozenset[str]:
+def checked_api_versions(path: str) -> frozenset[str]:
     """Return the API versions that a chart's templates check with `Capabilities.APIVersions.Has`.
 
     The versions have the form "policy/v1beta1". Subcharts are included.
@@ -53,7 +55,7 @@ def asked(path: str) -> frozenset[str]:
     found = {
         match.decode(errors="replace")
         for file in _in_templates(path)
-        for match in _ASKS.findall(file.read_bytes())
+        for match in _CAPABILITY_CHECK.findall(file.read_bytes())
     }
     return frozenset("/".join(name.split("/")[:2]) for name in found)
 

@@ -17,25 +17,25 @@ from pawl.compat.lint.finding import NotRead
 from pawl.compat.lint.paths import matches
 from pawl.compat.lint.versions import Versions
 from pawl.model.errors import ConfigError
-from pawl.model.plural import counted, some
+from pawl.model.plural import abbreviate, counted
 
 if TYPE_CHECKING:
     from pawl.compat.adapters.manifests.renderer import Renderer
 
 SUFFIXES = (".yaml", ".yml", ".json")
-AHEAD = 200
+READ_AHEAD = 200
 """The number of files and charts to queue ahead, so that charts render in the background."""
 SKIPPED = (".git", "node_modules", ".terraform", "__pycache__", ".venv", "vendor")
 
 
-class Files(ABC):
+class ManifestFinder(ABC):
     """Finds manifest files and passes their content to `data`, which a subclass implements.
 
     Paths are reported as the user specified them. Helm charts are rendered for the target version
     of `versions`. Paths that match an `exclude` pattern are skipped.
     """
 
-    pipe: str
+    stdin_command: str
     """The pawl command to suggest for reading manifests from standard input."""
     live: str
     """The pawl command to suggest for reading objects from the cluster instead of from files."""
@@ -67,15 +67,15 @@ class Files(ABC):
         """
         self._roots += [os.path.realpath(path) for path in paths if path != "-"]
         for path in paths:
-            before = self._found()
+            before = self._input_count()
             if path == "-":
                 self.standard_input(sys.stdin.buffer.read())
             else:
                 self.path(os.path.normpath(path))
-            if before == self._found() and not charts.is_chart(path):
-                self._unread(path, self.nothing)
+            if before == self._input_count() and not charts.is_chart(path):
+                self._report_unreadable(path, self.nothing)
 
-    def _found(self) -> int:
+    def _input_count(self) -> int:
         """Return the number of inputs that have been read, excluded or reported as unreadable."""
         return self.files + len(self.not_read) + self._excluded
 
@@ -86,11 +86,11 @@ class Files(ABC):
         """
         pending: deque[tuple[Callable[[str], object], str]] = deque()
         try:
-            for read, entry_path in self._below(path):
+            for read, entry_path in self._walk(path):
                 if read == self._chart:
                     self._renderer.begin(entry_path)
                 pending.append((read, entry_path))
-                if len(pending) > AHEAD:
+                if len(pending) > READ_AHEAD:
                     read, entry_path = pending.popleft()
                     read(entry_path)
             for read, entry_path in pending:
@@ -106,54 +106,59 @@ class Files(ABC):
 
         return Renderer(self._helm, self._versions.target, self._versions.served)
 
-    def _below(self, path: str) -> Iterator[tuple[Callable[[str], object], str]]:
+    def _walk(self, path: str) -> Iterator[tuple[Callable[[str], object], str]]:
         """Yield a (handler, path) pair for each input at or below `path`, in order."""
-        if any(matches(pattern, shown(path)) for pattern in self._exclude):
+        if any(matches(pattern, display_path(path)) for pattern in self._exclude):
             self._excluded += 1
         elif charts.is_chart(path):
             yield self._chart, path
             # a chart at the repository root can have other manifests next to it
             if os.path.isdir(path):
-                yield from self._directory(path, charts.OWN)
+                yield from self._directory(path, charts.CHART_ENTRIES)
         elif os.path.isdir(path):
             yield from self._directory(path)
-        elif path.endswith(charts.PACKED) and os.path.exists(path):
-            yield self._not_read("is not a readable packaged chart"), path
+        elif path.endswith(charts.PACKAGE_SUFFIX) and os.path.exists(path):
+            yield self._unreadable_handler("is not a readable packaged chart"), path
         elif os.path.exists(path):
             yield self.file, path
         else:
             raise ConfigError(path, ["no such file or directory"])
 
-    def _not_read(self, why: str) -> Callable[[str], None]:
-        return lambda path: self._unread(path, why)
+    def _unreadable_handler(self, why: str) -> Callable[[str], None]:
+        return lambda path: self._report_unreadable(path, why)
 
     def _directory(
-        self, directory: str, but: re.Pattern[str] | None = None
+        self, directory: str, skip: re.Pattern[str] | None = None
     ) -> Iterator[tuple[Callable[[str], object], str]]:
-        """Yield (handler, path) pairs for a directory, skipping names that match `but`."""
+        """Yield (handler, path) pairs for a directory, skipping names that match `skip`."""
         try:
             entries = sorted(os.scandir(directory), key=lambda e: e.name)
         except OSError as error:
-            yield self._not_read(f"cannot be listed: {error.strerror}"), directory
+            yield self._unreadable_handler(f"cannot be listed: {error.strerror}"), directory
             return
         for entry in entries:
             path = entry.path.removeprefix("./")
-            if but and but.fullmatch(entry.name):
+            if skip and skip.fullmatch(entry.name):
                 continue
             if entry.is_dir(follow_symlinks=False):
                 if entry.name not in SKIPPED:
-                    yield from self._below(path)
+                    yield from self._walk(path)
             elif entry.is_dir():
-                yield self._link, path
-            elif entry.name.endswith((*SUFFIXES, charts.PACKED)) or entry.name in kustomize.NAMES:
+                yield self._report_symlink, path
+            elif (
+                entry.name.endswith((*SUFFIXES, charts.PACKAGE_SUFFIX))
+                or entry.name in kustomize.NAMES
+            ):
                 if not os.path.exists(path):
-                    yield self._not_read("is a broken symlink"), path
+                    yield self._unreadable_handler("is a broken symlink"), path
                 elif not os.path.isfile(path):  # reading a pipe would block
-                    yield self._not_read("is not a regular file"), path
-                elif not path.endswith(charts.PACKED) or charts.is_chart(path, unsure=True):
-                    yield from self._below(path)
+                    yield self._unreadable_handler("is not a regular file"), path
+                elif not path.endswith(charts.PACKAGE_SUFFIX) or charts.is_chart(
+                    path, if_unreadable=True
+                ):
+                    yield from self._walk(path)
 
-    def _link(self, path: str) -> None:
+    def _report_symlink(self, path: str) -> None:
         """Report a symlink to a directory outside the paths that the user specified.
 
         Such symlinks are not followed, because they could form a loop and would let the author of
@@ -161,7 +166,7 @@ class Files(ABC):
         """
         real = os.path.realpath(path)
         if not any(os.path.commonpath([real, root]) == root for root in self._roots):
-            self._unread(
+            self._report_unreadable(
                 path, "is a symlink to a directory and was not followed; pass it as an argument"
             )
 
@@ -173,7 +178,7 @@ class Files(ABC):
         if data.strip():
             self.data(data, "-")
         else:
-            self._unread(
+            self._report_unreadable(
                 "-", "standard input is empty; the command before the pipe may have failed"
             )
 
@@ -182,10 +187,10 @@ class Files(ABC):
             with open(path, "rb") as handle:
                 data = handle.read()
         except OSError as error:
-            self._unread(path, f"cannot be read: {error.strerror}")
+            self._report_unreadable(path, f"cannot be read: {error.strerror}")
             return
         self._opened.append(path)
-        if kustomize.builds(path, data):
+        if kustomize.requires_build(path, data):
             self._kustomizations.append(path)
         self.data(data, path)
 
@@ -203,15 +208,15 @@ class Files(ABC):
             rendered.add(source)
             self.data(part, source)
         if why:
-            self._unread(path, why)
+            self._report_unreadable(path, why)
             return frozenset(rendered) or None
         return frozenset(rendered)
 
-    def _unread(self, path: str, why: str, line: int = 0) -> None:
-        self.not_read.append(NotRead(path=shown(path), line=line, why=why))
+    def _report_unreadable(self, path: str, why: str, line: int = 0) -> None:
+        self.not_read.append(NotRead(path=display_path(path), line=line, why=why))
 
     @property
-    def elsewhere(self) -> tuple[str, ...]:
+    def remote_chart_notices(self) -> tuple[str, ...]:
         """Return a message about charts that Flux, k3s or Argo CD install from these manifests.
 
         The objects of those charts are not in any file, so they cannot be checked here.
@@ -219,22 +224,22 @@ class Files(ABC):
         if not self._installers:
             return ()
         files = counted(len(self._installers), "file", "install")
-        first = shown(next(iter(self._installers)))
+        first = display_path(next(iter(self._installers)))
         return (
             f"charts that {files} ({first}): their objects exist only in the cluster; run "
             f"`{self.live}` to check them",
         )
 
     @property
-    def unbuilt(self) -> tuple[str, ...]:
+    def kustomize_notices(self) -> tuple[str, ...]:
         """Return a message for each kustomization that includes objects that were not read."""
         read = frozenset(map(os.path.realpath, self._opened))
         return tuple(
-            f"{shown(path)}: the objects from {source} exist only in the build output; run "
-            f"kustomize build {_quoted(os.path.dirname(path) or '.')} | {self.pipe}"
+            f"{display_path(path)}: the objects from {source} exist only in the build output; run "
+            f"kustomize build {_quoted(os.path.dirname(path) or '.')} | {self.stdin_command}"
             for path in self._opened
             if os.path.basename(path) in kustomize.NAMES
-            and (source := kustomize.beyond(path, read))
+            and (source := kustomize.first_unread_source(path, read))
         )
 
     @property
@@ -242,27 +247,28 @@ class Files(ABC):
         """Return informational messages about skipped content. They do not affect the exit code."""
         out = []
         if self._kustomizations:
-            names = some([shown(path) for path in self._kustomizations], 1)
+            names = abbreviate([display_path(path) for path in self._kustomizations], 1)
             directory = _quoted(os.path.dirname(self._kustomizations[0]) or ".")
             out.append(
                 f"{names}: patches, charts and remote resources are applied only in the build "
-                f"output; run kustomize build {directory} | {self.pipe}"
+                f"output; run kustomize build {directory} | {self.stdin_command}"
             )
         unread = {entry.path for entry in self.not_read}
-        if encrypted := [p for p in map(shown, self._partly_encrypted) if p not in unread]:
+        if encrypted := [p for p in map(display_path, self._partly_encrypted) if p not in unread]:
             out.append(
-                f"{some(encrypted, 3)}: encrypted with SOPS; encrypted values were not checked"
+                f"{abbreviate(encrypted, 3)}: encrypted with SOPS; encrypted values were not "
+                "checked"
             )
         if self._excluded:
             out.append(f"{self._excluded} files and directories were skipped by --exclude")
         return tuple(out)
 
 
-def shown(path: str) -> str:
+def display_path(path: str) -> str:
     """Return a printable path, escaping bytes that are not valid UTF-8."""
     return os.fsencode(path).decode(errors="backslashreplace")
 
 
 def _quoted(path: str) -> str:
     """Quote a path for a suggested command, so that it cannot act as shell syntax or as a flag."""
-    return shlex.quote(f"./{shown(path)}" if path.startswith("-") else shown(path))
+    return shlex.quote(f"./{display_path(path)}" if path.startswith("-") else display_path(path))

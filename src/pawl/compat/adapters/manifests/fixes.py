@@ -13,7 +13,7 @@ from pathlib import Path
 
 import msgspec
 
-from pawl.compat.adapters.manifests.files import shown
+from pawl.compat.adapters.manifests.files import display_path
 from pawl.compat.adapters.manifests.version_selectors import Selection, Selections
 from pawl.compat.lint import fix
 from pawl.compat.lint.finding import LintFinding
@@ -23,10 +23,12 @@ _NOT_PLAIN = (
     "(YAML alias, escape sequence, several objects on one line, or UTF-16)"
 )
 _NO_FILE = "not fixed: standard input"
-_ELSEWHERE = "not fixed: the file is a symlink to another directory; lint that directory instead"
+_EXTERNAL_SYMLINK = (
+    "not fixed: the file is a symlink to another directory; lint that directory instead"
+)
 
 
-class Fixing:
+class ManifestFixer:
     """Rewrites apiVersions in manifest files, unless that would break a kustomization.
 
     The fixer searches each file's Git repository for kustomizations that select its objects by
@@ -43,35 +45,37 @@ class Fixing:
     def __init__(
         self,
         files: Mapping[str, str],
-        named: Iterable[str],
+        roots: Iterable[str],
         skipped: Sequence[str],
-        differ: Callable[[LintFinding], bool],
+        versions_differ: Callable[[LintFinding], bool],
     ) -> None:
-        self._files, self._skipped, self._differ = files, skipped, differ
-        self._named = [os.path.realpath(path) for path in named if os.path.isdir(path)]
+        self._files, self._skipped, self._versions_differ = files, skipped, versions_differ
+        self._roots = [os.path.realpath(path) for path in roots if os.path.isdir(path)]
 
     def fixed(self, findings: Sequence[LintFinding]) -> list[LintFinding]:
         """Rewrite the files and return the findings in the same order, with their fix status."""
-        out = [left(f, why) if (why := self._foreign(f.path)) else f for f in findings]
+        out = [
+            mark_unfixable(f, why) if (why := self._write_blocker(f.path)) else f for f in findings
+        ]
         while any(f.fixable for f in out):
             before = list(out)
-            self._held(out)
+            self._block_unsafe_fixes(out)
             for path, numbers in self._by_file(out):
-                self._try(path, numbers, out)
+                self._fix_file(path, numbers, out)
             if out == before:  # no further fixes were blocked in this pass
                 break
         for path, numbers in self._by_file(out):
-            self._try(path, numbers, out, write=True)
+            self._fix_file(path, numbers, out, write=True)
         return out
 
-    def _foreign(self, path: str) -> str:
+    def _write_blocker(self, path: str) -> str:
         """Return the reason why the file must not be rewritten, or "" if it can be."""
         if path not in self._files:
             return _NO_FILE
-        is_external = os.path.islink(self._files[path]) and not self._holder(
+        is_external = os.path.islink(self._files[path]) and not self._enclosing_root(
             os.path.dirname(os.path.realpath(self._files[path]))
         )
-        return _ELSEWHERE if is_external and self._named else ""
+        return _EXTERNAL_SYMLINK if is_external and self._roots else ""
 
     def _by_file(self, findings: Sequence[LintFinding]) -> list[tuple[str, list[int]]]:
         """Return each file that has a fixable finding, with the indexes of all its findings."""
@@ -80,7 +84,7 @@ class Fixing:
             indexes_by_path[finding.path].append(number)
         return [(p, n) for p, n in indexes_by_path.items() if any(findings[i].fixable for i in n)]
 
-    def _try(
+    def _fix_file(
         self, path: str, numbers: list[int], findings: list[LintFinding], write: bool = False
     ) -> None:
         """Rewrite a file, or do a dry run unless `write` is set, and update its findings."""
@@ -99,11 +103,11 @@ class Fixing:
         for number in numbers:
             found = findings[number]
             if not (found.fixable and (found.line, found.api_version) in places):
-                findings[number] = left(found, why)
+                findings[number] = mark_unfixable(found, why)
             elif write:
                 findings[number] = msgspec.structs.replace(found, fixed=True)
 
-    def _held(self, findings: list[LintFinding]) -> None:
+    def _block_unsafe_fixes(self, findings: list[LintFinding]) -> None:
         """Mark findings as unfixable if a kustomization selects their object by its old version.
 
         This repeats until nothing changes, so that an object and its patches are either all fixed
@@ -111,7 +115,7 @@ class Fixing:
         """
         todo = {n: f for n, f in enumerate(findings) if f.fixable}
         selections = self._selections
-        patches = {s.path for s in selections.every if s.patch}
+        patches = {s.path for s in selections.selectors if s.patch}
         while todo:
             places: dict[tuple[str, str, str], set[str]] = defaultdict(set)
             for f in todo.values():
@@ -120,7 +124,7 @@ class Fixing:
                 n: reason
                 for n, f in todo.items()
                 if (
-                    reason := self._why_held(
+                    reason := self._fix_blocker(
                         f, places[f.api_version, f.kind, f.name], selections, patches
                     )
                 )
@@ -128,23 +132,23 @@ class Fixing:
             if not reasons:
                 break
             for number, reason in reasons.items():
-                findings[number] = left(todo.pop(number), reason)
+                findings[number] = mark_unfixable(todo.pop(number), reason)
 
     @functools.cached_property
     def _selections(self) -> Selections:
         trees, alone = set(), set()
         for directory in {os.path.dirname(os.path.realpath(f)) for f in self._files.values()}:
-            if tree := _repository(directory) or self._holder(directory):
+            if tree := _repository(directory) or self._enclosing_root(directory):
                 trees.add(tree)
             else:
                 alone.add(directory)
         return Selections(trees, alone, self._skipped)
 
-    def _holder(self, directory: str) -> str:
-        return next((n for n in self._named if os.path.commonpath([n, directory]) == n), "")
+    def _enclosing_root(self, directory: str) -> str:
+        return next((n for n in self._roots if os.path.commonpath([n, directory]) == n), "")
 
-    def _why_held(
-        self, f: LintFinding, places: set[str], named: Selections, patches: set[str]
+    def _fix_blocker(
+        self, f: LintFinding, places: set[str], selections: Selections, patches: set[str]
     ) -> str:
         """Return the reason why an object's apiVersion must not be changed, or "" if it can be.
 
@@ -152,31 +156,33 @@ class Fixing:
             places: The files in which the object or its patches would be fixed.
         """
         real = self._real(f)
-        for s in named.naming(f.api_version, f.kind, f.name):
+        for s in selections.matching_name(f.api_version, f.kind, f.name):
             if s.patch and (s.path, s.name) == (real, f.name):
                 continue  # the selector is the patch being fixed
-            if why := self._harm(s, f, along=s.patch and s.path in places and s.name == f.name):
-                return f"not fixed: {shown(os.path.relpath(s.path))}:{s.line} {why}"
+            if why := self._selector_conflict(
+                s, f, fixed_together=s.patch and s.path in places and s.name == f.name
+            ):
+                return f"not fixed: {display_path(os.path.relpath(s.path))}:{s.line} {why}"
         if real in patches and places <= patches:
             return "not fixed: the object that this patch applies to is not being changed"
         return ""
 
-    def _harm(self, s: Selection, f: LintFinding, *, along: bool) -> str:
+    def _selector_conflict(self, s: Selection, f: LintFinding, *, fixed_together: bool) -> str:
         """Describe how the fix would change the effect of a kustomize selector, or return "".
 
         The content of a patch is not analyzed, so any patch is assumed to set a field that differs
         between the two API versions.
 
         Args:
-            along: Whether the selector is a patch that is fixed together with the object.
+            fixed_together: Whether the selector is a patch that is fixed together with the object.
         """
         old, new = f.api_version, f.replacement
-        if s.loses(old, f.kind, new) and not along:
+        if s.loses(old, f.kind, new) and not fixed_together:
             return f"selects the object as {old} and would no longer match it"
-        if s.takes(old, f.kind) is False:
-            gains = not s.patch and s.takes(new, f.kind) is not False
+        if s.matches_type(old, f.kind) is False:
+            gains = not s.patch and s.matches_type(new, f.kind) is not False
             return f"does not select the object as {old}, but would as {new}" if gains else ""
-        if s.writes and self._differ(f):
+        if s.writes and self._versions_differ(f):
             return f"may patch the object, and some fields differ between {old} and {new}"
         return ""
 
@@ -189,7 +195,7 @@ def _repository(directory: str) -> str:
     return next((str(d) for d in (here, *here.parents) if (d / ".git").exists()), "")
 
 
-def left(finding: LintFinding, why: str) -> LintFinding:
+def mark_unfixable(finding: LintFinding, why: str) -> LintFinding:
     """Return the finding marked as not fixable, with `why` as its note."""
     if not finding.fixable:
         return finding

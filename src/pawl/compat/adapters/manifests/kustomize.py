@@ -7,7 +7,7 @@ import os
 import re
 
 from pawl.compat.adapters.manifests.trees import Unparsable, from_yaml
-from pawl.compat.lint.node import reach
+from pawl.compat.lint.node import nodes_at
 
 NAMES = ("kustomization.yaml", "kustomization.yml", "Kustomization")
 _BUILDS = re.compile(
@@ -19,14 +19,14 @@ _LOGIN = re.compile(r"(?<=://)[^/]*@")
 """Matches credentials in a remote resource URL. The query string can also contain a token."""
 _PATCHES = ("patches[].path", "patchesStrategicMerge[]", "patchesJson6902[].path")
 _SELECT = ("transformers[]", "replacements[].path")
-_HOLD = ("resources[]", "bases[]", "components[]")
-_MAKE = ("helmCharts", "helmChartInflationGenerator", "generators")
+_RESOURCE_FIELDS = ("resources[]", "bases[]", "components[]")
+_GENERATOR_FIELDS = ("helmCharts", "helmChartInflationGenerator", "generators")
 """Kustomization fields that generate objects (kustomize, api/types/kustomization.go)."""
-_ABOVE = 3
+_SEARCH_DEPTH = 3
 """The number of directory levels to search for a patch's kustomization, including its own."""
 
 
-def builds(path: str, data: bytes) -> bool:
+def requires_build(path: str, data: bytes) -> bool:
     """Return whether the file is a kustomization that uses patches, charts or remote resources.
 
     In that case no file contains the objects in the form in which they are applied.
@@ -34,7 +34,7 @@ def builds(path: str, data: bytes) -> bool:
     return os.path.basename(path) in NAMES and bool(_BUILDS.search(_COMMENT.sub(b"", data)))
 
 
-def beyond(path: str, read: frozenset[str]) -> str:
+def first_unread_source(path: str, read: frozenset[str]) -> str:
     """Return the first source of objects in a kustomization that was not read, or "" if none.
 
     The source can be a Helm chart, a remote resource or another directory.
@@ -47,10 +47,10 @@ def beyond(path: str, read: frozenset[str]) -> str:
     except Unparsable:
         return "its resources"
     for document in documents:
-        for key in _MAKE:
-            if (found := document.get(key)) and not found.hollow:
+        for key in _GENERATOR_FIELDS:
+            if (found := document.get(key)) and not found.is_empty:
                 return f"its {key}"
-        for name in (n.text() for place in _HOLD for n in reach(document, place)):
+        for name in (n.text() for place in _RESOURCE_FIELDS for n in nodes_at(document, place)):
             if not name.isprintable():
                 return "its resources"
             real = os.path.realpath(os.path.join(os.path.dirname(path), name))
@@ -63,19 +63,19 @@ def is_patch(path: str) -> bool:
     """Return whether a kustomization lists the file as a patch, which is only a partial object."""
     real = os.path.realpath(path)
     directory = os.path.dirname(real)
-    for _ in range(_ABOVE):
+    for _ in range(_SEARCH_DEPTH):
         if real in _files(directory):
             return True
         directory = os.path.dirname(directory)
     return False
 
 
-def merged(directory: str) -> frozenset[str]:
+def merge_patches(directory: str) -> frozenset[str]:
     """Return the patch files that the kustomization matches by apiVersion, kind and name."""
     return _files(directory, without_target=True)
 
 
-def selecting(directory: str) -> frozenset[str]:
+def transformer_files(directory: str) -> frozenset[str]:
     """Return the files that define the kustomization's transformers and replacements."""
     return _files(directory, _SELECT)
 
@@ -93,7 +93,7 @@ def _files(
         for place in places:
             holder, _, key = place.rpartition("[]")
             for document in documents:
-                for node in reach(document, f"{holder}[]"):
+                for node in nodes_at(document, f"{holder}[]"):
                     file = node.get(key[1:]) if key else node
                     if without_target and node.get("target"):
                         continue

@@ -9,13 +9,13 @@ from pathlib import Path
 import msgspec
 
 from pawl.adapters.files import cache_home, write_atomic
-from pawl.adapters.pages import page
-from pawl.compat.knowledge.rows import Release, key
+from pawl.adapters.pages import fetch_page
+from pawl.compat.knowledge.rows import Release, minor_sort_key
 from pawl.model.errors import Unreachable
 from pawl.model.version import Version
 
 OFFICIAL = "https://dl.k8s.io/release"
-SECONDS = 5.0
+TIMEOUT_SECONDS = 5.0
 
 
 class Refreshed(msgspec.Struct, frozen=True, kw_only=True):
@@ -29,7 +29,7 @@ def cache_file() -> Path:
     return cache_home() / "releases.json"
 
 
-def kept() -> Refreshed | None:
+def load_cached() -> Refreshed | None:
     """Return the cached latest patch versions, or None if the cache is missing or unreadable."""
     try:
         return msgspec.json.decode(cache_file().read_bytes(), type=Refreshed)
@@ -46,7 +46,7 @@ def refresh(rows: Sequence[Release], today: str, base: str = OFFICIAL) -> Refres
     Raises:
         Unreachable: A request failed. The existing cache is left unchanged.
     """
-    before = kept()
+    before = load_cached()
     cached = {row.minor: row for row in before.rows} if before else {}
 
     def first_seen(minor: str, version: str) -> str:
@@ -66,7 +66,7 @@ def refresh(rows: Sequence[Release], today: str, base: str = OFFICIAL) -> Refres
                     row, latest=version, latest_released=day, source=f"{base}, {day}"
                 )
             )
-    minor = f"1.{key(kubernetes[-1].minor)[1] + 1}"
+    minor = f"1.{minor_sort_key(kubernetes[-1].minor)[1] + 1}"
     if version := _stable(base, minor):
         released = cached[minor].released if minor in cached else today
         found.append(
@@ -87,7 +87,7 @@ def refresh(rows: Sequence[Release], today: str, base: str = OFFICIAL) -> Refres
 def _stable(base: str, minor: str) -> str:
     url = f"{base}/stable-{minor}.txt"
     try:
-        data = page(url, most=1000, seconds=SECONDS)
+        data = fetch_page(url, max_bytes=1000, seconds=TIMEOUT_SECONDS)
     except Unreachable as error:
         raise Unreachable(f"{error}; using the built-in release data") from error
     if data is None:

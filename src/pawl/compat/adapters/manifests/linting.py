@@ -9,28 +9,28 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from pawl.compat.adapters.manifests import charts, kustomize
-from pawl.compat.adapters.manifests.files import SKIPPED, shown
-from pawl.compat.adapters.manifests.streams import Streams, documents_in
+from pawl.compat.adapters.manifests.files import SKIPPED, display_path
+from pawl.compat.adapters.manifests.streams import ManifestReader, documents_in
 from pawl.compat.lint.finding import LintFinding
-from pawl.compat.lint.judge import Judge
-from pawl.compat.lint.node import Node, plain
+from pawl.compat.lint.judge import ManifestChecker
+from pawl.compat.lint.node import Node, from_python
 from pawl.compat.lint.owners import Owners
 from pawl.compat.lint.peek import Lines, Peek, peek, split
 from pawl.model.findings import Severity
 
-_MAYBE = "found in a template that was not rendered, so it may not appear in the output"
-_OFF = (
+_UNRENDERED_NOTE = "found in a template that was not rendered, so it may not appear in the output"
+_DISABLED_TEMPLATE_NOTE = (
     "the chart's default values disable this template; lint the output for your own values "
     "(helm template -f values.yaml … | pawl lint … -)"
 )
 
 
-class Linter(Streams):
+class Linter(ManifestReader):
     """Collects findings over any number of inputs."""
 
     def __init__(
         self,
-        judge: Judge,
+        checker: ManifestChecker,
         owners: Owners | None = None,
         *,
         root: Path = Path(),
@@ -43,11 +43,11 @@ class Linter(Streams):
             root: The directory that the CODEOWNERS patterns in `owners` are relative to.
             exclude: Patterns of paths to skip.
         """
-        super().__init__(judge.versions, exclude=exclude, helm=helm)
-        target = judge.versions.target
-        self.pipe = f"pawl lint --kube-version {target} -"
+        super().__init__(checker.versions, exclude=exclude, helm=helm)
+        target = checker.versions.target
+        self.stdin_command = f"pawl lint --kube-version {target} -"
         self.live = f"pawl scan --to {target}"
-        self._judge = judge
+        self._checker = checker
         self._owners, self._root = owners or Owners(), root.resolve()
         self.findings: list[LintFinding] = []
         self._read: dict[str, str] = {}
@@ -55,45 +55,49 @@ class Linter(Streams):
 
     def fix(self) -> None:
         """Fix the files that were read, and note the reason on findings that cannot be fixed."""
-        from pawl.compat.adapters.manifests.fixes import Fixing  # imported lazily
+        from pawl.compat.adapters.manifests.fixes import ManifestFixer  # imported lazily
 
-        self.findings = Fixing(self._read, self._roots, SKIPPED, self._differ).fixed(self.findings)
+        self.findings = ManifestFixer(
+            self._read, self._roots, SKIPPED, self._versions_differ
+        ).fixed(self.findings)
 
-    def _differ(self, f: LintFinding) -> bool:
+    def _versions_differ(self, f: LintFinding) -> bool:
         pair = f"{f.api_version}/{f.kind}", f.replacement
-        return bool(self._judge.knowledge.conversions.get(pair))
+        return bool(self._checker.knowledge.conversions.get(pair))
 
     def file(self, path: str) -> None:
         before, self._file = len(self.findings), path
         super().file(path)
         self._file = ""
         if len(self.findings) > before:
-            self._read[shown(path)] = path
+            self._read[display_path(path)] = path
 
-    def _wanted(self, api_version: str, kind: str, text: bytes) -> bool:
-        return self._judge.interest(api_version, kind, text)
+    def _should_parse(self, api_version: str, kind: str, text: bytes) -> bool:
+        return self._checker.needs_parsing(api_version, kind, text)
 
-    def _object(self, node: Node, path: str) -> None:
+    def _handle_object(self, node: Node, path: str) -> None:
         """Lint one object. Missing fields are not reported for a kustomize patch."""
         part = bool(self._file) and kustomize.is_patch(self._file)
-        self.findings += self._judged(node, path, part=part)
+        self.findings += self._lint_object(node, path, part=part)
 
-    def _judged(self, node: Node, path: str, *, part: bool) -> list[LintFinding]:
+    def _lint_object(self, node: Node, path: str, *, part: bool) -> list[LintFinding]:
         owner = self._owners.of(os.path.relpath(os.path.realpath(path), self._root))
-        return [*self._judge.judge(node, shown(path), owner, part=part, read=documents_in)]
+        return [*self._checker.check(node, display_path(path), owner, part=part, read=documents_in)]
 
-    def _unrendered(self, seen: Peek, path: str, line: int, note: str = _MAYBE) -> None:
+    def _handle_template(
+        self, seen: Peek, path: str, line: int, note: str = _UNRENDERED_NOTE
+    ) -> None:
         """Check the literal apiVersion in an unrendered template.
 
         Templates that use `.Capabilities` are skipped, because they may choose the API version at
         install time.
         """
         if seen.api_version and b".Capabilities" not in seen.chunk.data:
-            node = plain({"apiVersion": seen.api_version, "kind": seen.kind}, line)
-            severity = Severity.BLOCKER if note is _MAYBE else Severity.WARNING
+            node = from_python({"apiVersion": seen.api_version, "kind": seen.kind}, line)
+            severity = Severity.BLOCKER if note is _UNRENDERED_NOTE else Severity.WARNING
             self.findings += [
                 replace(f, severity=severity, fixable=False, note=note)
-                for f in self._judged(node, path, part=True)
+                for f in self._lint_object(node, path, part=True)
                 if f.severity is Severity.BLOCKER
             ]
 
@@ -103,7 +107,7 @@ class Linter(Streams):
         rendered = super()._chart(path)
         found = self.findings[before:]
         removed = any(f.rule == "api-removed" for f in found)
-        checked_apis = charts.asked(path) if removed else frozenset()
+        checked_apis = charts.checked_api_versions(path) if removed else frozenset()
         name = os.path.basename(os.path.normpath(path))
         self.findings[before:] = [
             replace(
@@ -123,8 +127,8 @@ class Linter(Streams):
                 lines = Lines(data)
                 for chunk in split(data):
                     seen = peek(chunk)
-                    note = _MAYBE if rendered is None else _OFF
-                    self._unrendered(seen, template, lines.at(seen.at), note)
+                    note = _UNRENDERED_NOTE if rendered is None else _DISABLED_TEMPLATE_NOTE
+                    self._handle_template(seen, template, lines.at(seen.at), note)
         return rendered
 
 

@@ -23,27 +23,27 @@ from pathlib import Path
 from typing import Any
 
 from pawl.adapters.call_log import run_logged
-from pawl.compat.adapters.manifests.chart_cache import ChartCache, Rendered, key_of
-from pawl.compat.adapters.manifests.charts import PACKED, is_library
+from pawl.compat.adapters.manifests.chart_cache import ChartCache, Rendered, cache_key
+from pawl.compat.adapters.manifests.charts import PACKAGE_SUFFIX, is_library
 from pawl.compat.adapters.manifests.trees import Unparsable
 from pawl.compat.adapters.manifests.values import documents
 from pawl.compat.lint.peek import split
 
-SECONDS = 60.0
+TIMEOUT_SECONDS = 60.0
 WITHOUT_GC = {"GOGC": "off", "GOMEMLIMIT": "256MiB"}
 """Disables Go garbage collection, which takes a quarter of the run time of `helm template`."""
-LONGEST = 53
+MAX_RELEASE_NAME_LENGTH = 53
 """Helm's limit on the number of characters in a release name."""
 _SOURCE = re.compile(rb"^# Source: [^/\n]+/(\S+)", re.M)
 _MISSING = re.compile(r"missing in charts/ directory: (.+)")
-_SAYS_NOTHING = "Use --debug flag"
+_DEBUG_HINT = "Use --debug flag"
 
 
-class Unrendered(Exception):
+class RenderError(Exception):
     """Helm could not render the chart. The message contains the reason."""
 
 
-class NotRun(Unrendered):
+class HelmExecutionError(RenderError):
     """Helm failed to start, timed out or was killed. A retry may succeed, so this is not cached."""
 
 
@@ -56,7 +56,7 @@ class Renderer:
         self._options = ["--include-crds", "--kube-version", f"{target}.0"]
         self._options += [word for name in served for word in ("--api-versions", name)]
         self._pool: ThreadPoolExecutor | None = None
-        self._begun: dict[str, Future[Rendered]] = {}
+        self._pending: dict[str, Future[Rendered]] = {}
 
     def begin(self, chart: str) -> None:
         """Start rendering a chart in the background; `rendered` returns the result."""
@@ -65,11 +65,11 @@ class Renderer:
         # Only Linux reports which CPUs this process may use.
         usable = getattr(os, "sched_getaffinity", lambda _: range(os.cpu_count() or 1))(0)
         self._pool = self._pool or ThreadPoolExecutor(len(usable))
-        self._begun[chart] = self._pool.submit(self._render, chart)
+        self._pending[chart] = self._pool.submit(self._render, chart)
 
     def rendered(self, chart: str) -> Rendered:
         """Wait for a chart to render and return its documents with their template paths."""
-        output, why = self._begun.pop(chart).result()
+        output, why = self._pending.pop(chart).result()
         return [(os.path.join(chart, source), text) for source, text in output], why
 
     def end(self) -> None:
@@ -83,58 +83,60 @@ class Renderer:
         helm_binary = shutil.which(self._helm)
         if helm_binary is None:
             return [], "is a Helm chart, but helm is not installed to render it"
-        key = key_of(chart, helm_binary, (_release(chart), *self._options))
+        key = cache_key(chart, helm_binary, (_release_name(chart), *self._options))
         if cached := self._cache.get(key):
             return cached
         try:
-            output = self._made(helm_binary, chart)
-        except NotRun as error:
+            output = self._render_uncached(helm_binary, chart)
+        except HelmExecutionError as error:
             return [], str(error)
-        except Unrendered as error:
+        except RenderError as error:
             output = [], str(error)
         self._cache.put(key, output)
         return output
 
-    def _made(self, program: str, chart: str) -> Rendered:
-        absent = _absent(chart)
+    def _render_uncached(self, helm_binary: str, chart: str) -> Rendered:
+        absent = _missing_dependencies(chart)
         if not absent:
             try:
-                return self._template(program, chart, _release(chart)), ""
-            except Unrendered as error:
+                return self._template(helm_binary, chart, _release_name(chart)), ""
+            except RenderError as error:
                 if not (missing := _MISSING.search(str(error))):
                     raise
                 absent = missing[1].replace(",", " ").split()
         missing_message = f"missing from charts/: {', '.join(absent)} (run helm dependency build)"
         with tempfile.TemporaryDirectory(prefix="pawl-chart-") as scratch:
             try:
-                output = self._template(program, _alone(chart, absent, scratch), _release(chart))
-            except NotRun:
+                output = self._template(
+                    helm_binary, _without_dependencies(chart, absent, scratch), _release_name(chart)
+                )
+            except HelmExecutionError:
                 raise
-            except Unrendered as error:  # helm only reports a missing template, not the dependency
-                raise Unrendered(
+            except RenderError as error:  # helm only reports a missing template, not the dependency
+                raise RenderError(
                     f"helm needs the chart's dependencies, which are {missing_message}"
                 ) from error
         return output, f"its dependencies were not checked because they are {missing_message}"
 
-    def _template(self, program: str, chart: str, release: str) -> list[tuple[str, bytes]]:
+    def _template(self, helm_binary: str, chart: str, release: str) -> list[tuple[str, bytes]]:
         # Use an absolute path, so that a directory named `--post-renderer=sh` is not parsed as a
         # flag.
-        argv = [program, "template", release, os.path.abspath(chart), *self._options]
+        argv = [helm_binary, "template", release, os.path.abspath(chart), *self._options]
         try:
             result = run_logged(
                 argv,
                 capture_output=True,
-                timeout=SECONDS,
+                timeout=TIMEOUT_SECONDS,
                 check=False,
                 stdin=subprocess.DEVNULL,
                 env=WITHOUT_GC | os.environ,
             )
         except (OSError, subprocess.TimeoutExpired) as error:
-            raise NotRun(f"helm template failed: {error}") from error
+            raise HelmExecutionError(f"helm template failed: {error}") from error
         if result.returncode < 0:
-            raise NotRun(f"helm template was terminated by signal {-result.returncode}")
+            raise HelmExecutionError(f"helm template was terminated by signal {-result.returncode}")
         if result.returncode:
-            raise Unrendered(f"helm template failed: {_reason(result.stderr)}")
+            raise RenderError(f"helm template failed: {_reason(result.stderr)}")
         output = []
         for chunk in split(result.stdout):
             found = _SOURCE.search(chunk.text)
@@ -142,7 +144,7 @@ class Renderer:
         return output
 
 
-def _absent(chart: str) -> list[str]:
+def _missing_dependencies(chart: str) -> list[str]:
     """Return a chart's dependencies if none has been downloaded, as in a fresh checkout, else [].
 
     This avoids starting helm only to get an error about the missing dependencies.
@@ -154,13 +156,13 @@ def _absent(chart: str) -> list[str]:
     if has_dependencies or not chart_yaml.is_file():
         return []
     try:
-        dependencies = _named(chart_yaml).get("dependencies") or ()
+        dependencies = _load_mapping(chart_yaml).get("dependencies") or ()
         return [d["name"] for d in dependencies]
-    except (Unrendered, TypeError, KeyError):
+    except (RenderError, TypeError, KeyError):
         return []  # let helm report the error
 
 
-def _alone(chart: str, without: Sequence[str], scratch: str) -> str:
+def _without_dependencies(chart: str, without: Sequence[str], scratch: str) -> str:
     """Create a copy of the chart that omits its missing dependencies, and return its path.
 
     The copy consists of symlinks to the chart's files, plus edited versions of Chart.yaml and
@@ -176,7 +178,7 @@ def _alone(chart: str, without: Sequence[str], scratch: str) -> str:
     copy.mkdir()
     for part in Path(chart).resolve().iterdir():
         if part.name in ("Chart.yaml", "requirements.yaml"):
-            metadata = _named(part)
+            metadata = _load_mapping(part)
             metadata["dependencies"] = [
                 d for d in metadata.get("dependencies") or () if d.get("name") not in without
             ]
@@ -186,28 +188,28 @@ def _alone(chart: str, without: Sequence[str], scratch: str) -> str:
     return str(copy)
 
 
-def _named(file: Path) -> dict[str, Any]:
+def _load_mapping(file: Path) -> dict[str, Any]:
     try:
         found = next((value for _, value in documents(file.read_bytes())), None)
     except Unparsable as error:
-        raise Unrendered(f"{file.name} is not valid YAML: {error}") from error
+        raise RenderError(f"{file.name} is not valid YAML: {error}") from error
     return found if isinstance(found, dict) else {}
 
 
-def _release(chart: str) -> str:
+def _release_name(chart: str) -> str:
     """Derive a Helm release name from the chart's name.
 
     Most objects are named after the release, so objects from different charts would collide if all
     charts used the same release name.
     """
-    name = os.path.basename(os.path.abspath(chart)).removesuffix(PACKED).lower()
-    return re.sub(r"[^a-z0-9]+", "-", name)[:LONGEST].strip("-") or "chart"
+    name = os.path.basename(os.path.abspath(chart)).removesuffix(PACKAGE_SUFFIX).lower()
+    return re.sub(r"[^a-z0-9]+", "-", name)[:MAX_RELEASE_NAME_LENGTH].strip("-") or "chart"
 
 
-def _reason(said: bytes) -> str:
+def _reason(stderr: bytes) -> str:
     """Return the text after "Error:", which may span several lines and follow warnings."""
-    text = said.decode(errors="replace")
+    text = stderr.decode(errors="replace")
     _, error, after = text.rpartition("Error: ")
     lines = (after if error else text).splitlines()
-    details = [line.strip() for line in lines if line.strip() and _SAYS_NOTHING not in line]
+    details = [line.strip() for line in lines if line.strip() and _DEBUG_HINT not in line]
     return " ".join(details) or "no error message"

@@ -10,9 +10,9 @@ from typing import TypeVar
 import msgspec
 import yaml
 
-from pawl.adapters.yaml_file import no_text
+from pawl.adapters.yaml_file import describe_encoding_error
 from pawl.compat.adapters.manifests.yaml_tree import Tree, UnknownAlias
-from pawl.compat.lint.node import Node, extent, plain
+from pawl.compat.lint.node import Node, extent, from_python
 from pawl.compat.lint.peek import Lines
 from pawl.model.encrypted import SOPS_NOTICE, encryption_notice
 
@@ -64,7 +64,7 @@ def is_text(data: bytes) -> bool:
         return False
 
 
-def closed(node: Node) -> str:
+def unknown_type_reason(node: Node) -> str:
     """Return the reason why an object's apiVersion or kind is unusable, or "" if both are usable.
 
     They can be encrypted, or be template placeholders. YAML parses a bare `{{ x }}` as an empty
@@ -90,7 +90,7 @@ def from_yaml(text: bytes, first_line: int = 1) -> Iterator[Node]:
         for event in yaml.parse(text, Loader=_Loader):
             if (document := tree.add(event)) is not None and document.value is not None:
                 if tree.aliases:
-                    _demand_few(document, first_line)
+                    _check_alias_limit(document, first_line)
                 yield document
     except UnknownAlias as error:
         raise Unparsable(str(error), error.line - first_line + 1) from error
@@ -99,12 +99,12 @@ def from_yaml(text: bytes, first_line: int = 1) -> Iterator[Node]:
         raise Unparsable(error.problem or str(error), (mark.line if mark else 0) + 1) from error
     except yaml.reader.ReaderError as error:
         line = text.count(b"\n", 0, error.position) + 1
-        raise Unparsable(no_text(error), line) from error
+        raise Unparsable(describe_encoding_error(error), line) from error
     except yaml.YAMLError as error:
         raise Unparsable(str(error).splitlines()[0], 1) from error
 
 
-MOST = 400_000
+MAX_ALIASED_VALUES = 400_000
 """The maximum number of values that YAML aliases may add to a document.
 
 This follows goyaml.v2, which kubectl uses. It restricts the share of aliased values in documents
@@ -112,11 +112,11 @@ with more than 400,000 values (decode.go).
 """
 
 
-def _demand_few(document: Node, first_line: int) -> None:
+def _check_alias_limit(document: Node, first_line: int) -> None:
     expanded, _, distinct = extent(document)
-    if expanded - distinct > MOST:
+    if expanded - distinct > MAX_ALIASED_VALUES:
         line = document.line - first_line + 1
-        raise Unparsable(f"YAML aliases expand to more than {MOST:,} values", line)
+        raise Unparsable(f"YAML aliases expand to more than {MAX_ALIASED_VALUES:,} values", line)
 
 
 def from_json(data: bytes) -> Iterator[tuple[int, str, str, bytes]]:
@@ -144,11 +144,11 @@ def from_json(data: bytes) -> Iterator[tuple[int, str, str, bytes]]:
             yield line, api, inner.kind or head.kind.removesuffix("List"), item
 
 
-def whole(raw: bytes, api_version: str, kind: str, line: int) -> Node:
+def parse_json_object(raw: bytes, api_version: str, kind: str, line: int) -> Node:
     """Fully parse an object from `from_json`, with every node on `line`. May raise `Unparsable`."""
     try:
         value = json.loads(raw)  # accepts numbers that are too large for msgspec
-        return plain({**value, "apiVersion": api_version, "kind": kind}, line)
+        return from_python({**value, "apiVersion": api_version, "kind": kind}, line)
     except UnicodeDecodeError as error:
         raise Unparsable("not UTF-8", line) from error
     except ValueError as error:
@@ -160,9 +160,9 @@ def whole(raw: bytes, api_version: str, kind: str, line: int) -> Node:
 _DEEP = "nested too deeply"
 
 
-def _decoded(data: bytes, what: type[T], line: int) -> T:
+def _decoded(data: bytes, schema: type[T], line: int) -> T:
     try:
-        return msgspec.json.decode(data, type=what)
+        return msgspec.json.decode(data, type=schema)
     except msgspec.ValidationError as error:
         raise Unparsable(f"not a Kubernetes object: {error}", line) from error
     except msgspec.DecodeError as error:
@@ -180,7 +180,7 @@ def stream(data: bytes) -> Iterator[tuple[bytes, int]]:
     except UnicodeDecodeError as error:
         raise Unparsable("not UTF-8", 1) from error
     decoder, offset, line = json.JSONDecoder(), 0, 1
-    while found := _SOMETHING.search(text, offset):
+    while found := _NON_WHITESPACE.search(text, offset):
         line += text.count("\n", offset, found.start())
         try:
             _, end = decoder.raw_decode(text, found.start())
@@ -193,7 +193,7 @@ def stream(data: bytes) -> Iterator[tuple[bytes, int]]:
         offset = end
 
 
-_SOMETHING = re.compile(r"\S")
+_NON_WHITESPACE = re.compile(r"\S")
 
 
 class _Head(msgspec.Struct):

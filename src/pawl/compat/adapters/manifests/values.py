@@ -68,23 +68,23 @@ def documents(data: bytes) -> Iterator[tuple[int, Any]]:
 def value_of(node: Node) -> Any:
     """Convert a node to dicts, lists and scalars. Raises `Unparsable` if nested too deeply."""
     try:
-        return _made(node, {})
+        return _convert(node, {})
     except RecursionError as error:
         raise Unparsable("nested too deeply", node.line) from error
 
 
-def _made(node: Node, made: dict[int, Any]) -> Any:
-    if id(node) in made:
-        return made[id(node)]
+def _convert(node: Node, converted: dict[int, Any]) -> Any:
+    if id(node) in converted:
+        return converted[id(node)]
     value: Any = node.value
     if isinstance(node.value, str):
         value = node.value if node.quoted else scalar(node.value)
     elif isinstance(node.value, dict):
-        pairs = ((key, _made(child, made)) for key, child in node.value.items())
+        pairs = ((key, _convert(child, converted)) for key, child in node.value.items())
         value = {key: item for key, item in pairs if item is not None}
     elif isinstance(node.value, list):
-        value = [_made(child, made) for child in node.value]
-    made[id(node)] = value
+        value = [_convert(child, converted) for child in node.value]
+    converted[id(node)] = value
     return value
 
 

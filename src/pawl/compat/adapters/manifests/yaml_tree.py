@@ -30,7 +30,7 @@ class Tree:
     def _begin(self) -> None:
         self.aliases = False
         self._root = Node(None, self._first)
-        self._open: list[_Open] = []
+        self._open: list[_OpenCollection] = []
         self._anchors: dict[str, Node] = {}
 
     def add(self, event: yaml.Event) -> Node | None:
@@ -61,7 +61,7 @@ class Tree:
         return (event.start_mark.line if event.start_mark else 0) + self._first
 
     def _start(self, node: Node, anchor: str | None) -> None:
-        self._open.append(_Open(node, anchor))
+        self._open.append(_OpenCollection(node, anchor))
         if anchor:  # a recursive alias resolves to null
             self._anchors[anchor] = Node(None, node.line)
 
@@ -84,7 +84,7 @@ class Tree:
             self._root = node
 
 
-class _Open:
+class _OpenCollection:
     """A YAML mapping or sequence that is still being parsed."""
 
     __slots__ = ("_key", "_merge", "anchor", "node", "wants_key")

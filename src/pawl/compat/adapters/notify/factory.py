@@ -7,13 +7,13 @@ from collections.abc import Mapping, Sequence
 
 from pawl.compat.adapters.notify.email import EmailNotifier
 from pawl.compat.adapters.notify.http import SlackNotifier, WebhookNotifier
-from pawl.compat.adapters.notify.secrets import secret
+from pawl.compat.adapters.notify.secrets import load_secret
 from pawl.compat.ports.notifier import Notifier
 from pawl.model.errors import ConfigError
 from pawl.model.settings.watch import NotifierConfig
 
 
-def notifiers(
+def build_notifiers(
     configured: Sequence[NotifierConfig],
     *,
     agent: str,
@@ -32,7 +32,9 @@ def notifiers(
     problems: list[str] = []
     for config in configured:
         try:
-            notifier = _one(config, agent, os.environ if environment is None else environment)
+            notifier = _build_notifier(
+                config, agent, os.environ if environment is None else environment
+            )
         except ConfigError as error:
             problems += [f"{config.name}: {problem}" for problem in error.problems]
         except OSError as error:
@@ -46,20 +48,22 @@ def notifiers(
     return by_name
 
 
-def _one(one: NotifierConfig, agent: str, environment: Mapping[str, str]) -> Notifier:
-    where = f"watch.notifiers: {one.name}"
-    if one.kind == "email":
-        missing = [k for k in ("server", "sender") if not getattr(one, k)]
+def _build_notifier(config: NotifierConfig, agent: str, environment: Mapping[str, str]) -> Notifier:
+    where = f"watch.notifiers: {config.name}"
+    if config.kind == "email":
+        missing = [k for k in ("server", "sender") if not getattr(config, k)]
         if missing:
             raise ConfigError(where, [f"{key} is missing" for key in missing])
-        password = secret(one.name, "password", one.password_file, one.password_env, environment)
-        if bool(one.user) != bool(password):
+        password = load_secret(
+            config.name, "password", config.password_file, config.password_env, environment
+        )
+        if bool(config.user) != bool(password):
             raise ConfigError(
                 where, ["user and password_file (or password_env) must be set together"]
             )
-        return EmailNotifier(one, password)
-    url = secret(one.name, "url", one.url_file, one.url_env, environment)
+        return EmailNotifier(config, password)
+    url = load_secret(config.name, "url", config.url_file, config.url_env, environment)
     if url is None:
         raise ConfigError(where, ["the webhook URL is missing; set url_file or url_env"])
-    notifier_class = SlackNotifier if one.kind == "slack" else WebhookNotifier
-    return notifier_class(one.name, url, timeout=one.timeout, ca=one.ca, agent=agent)
+    notifier_class = SlackNotifier if config.kind == "slack" else WebhookNotifier
+    return notifier_class(config.name, url, timeout=config.timeout, ca=config.ca, agent=agent)

@@ -20,7 +20,7 @@ from pawl.model.endpoints import LOOPBACK
 from pawl.model.errors import ConfigError
 from pawl.model.notification import Notification
 
-MOST_TEXT = 3_500
+MAX_SLACK_CHARACTERS = 3_500
 """Slack truncates messages at 4,000 characters (docs.slack.dev, chat.postMessage). pawl truncates
 earlier, at a line break, and marks the message as truncated."""
 
@@ -88,7 +88,7 @@ class SlackNotifier(WebhookNotifier):
 
     def body(self, notification: Notification) -> Any:
         text = f"{notification.subject}\n{notification.text}"
-        if len(text) > MOST_TEXT:
-            text = text[:MOST_TEXT].rpartition("\n")[0] + "\n… and more."
+        if len(text) > MAX_SLACK_CHARACTERS:
+            text = text[:MAX_SLACK_CHARACTERS].rpartition("\n")[0] + "\n… and more."
         escaped = text.replace("&", "&amp;").replace("<", "&lt;").replace(">", "&gt;")
         return {"text": escaped}

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from pawl.model.errors import ConfigError
 
-_OTHERS = stat.S_IRWXG | stat.S_IRWXO
+_GROUP_AND_OTHER_BITS = stat.S_IRWXG | stat.S_IRWXO
 
 
 class Secret:
@@ -29,13 +29,13 @@ class Secret:
     __str__ = __repr__
 
 
-def secret(
-    notifier: str, what: str, file: str, variable: str, environment: Mapping[str, str]
+def load_secret(
+    notifier: str, setting: str, file: str, variable: str, environment: Mapping[str, str]
 ) -> Secret | None:
     """Load a notifier's secret from a file or an environment variable.
 
     Args:
-        what: The prefix of the two settings, such as "url" for `url_file` and `url_env`.
+        setting: The prefix of the two settings, such as "url" for `url_file` and `url_env`.
 
     Returns:
         The secret, or None if neither setting is set.
@@ -46,7 +46,7 @@ def secret(
     """
     where = f"watch.notifiers: {notifier}"
     if file and variable:
-        raise ConfigError(where, [f"set either {what}_file or {what}_env, not both"])
+        raise ConfigError(where, [f"set either {setting}_file or {setting}_env, not both"])
     if variable:
         value = environment.get(variable, "").strip()
         if not value:
@@ -60,11 +60,11 @@ def secret(
         value = path.read_text(encoding="utf-8-sig").strip()
     except (OSError, UnicodeDecodeError) as error:
         reason = getattr(error, "strerror", None) or "the file is not UTF-8 text"
-        raise ConfigError(where, [f"{what}_file {path} cannot be read: {reason}"]) from None
-    if mode & _OTHERS:
+        raise ConfigError(where, [f"{setting}_file {path} cannot be read: {reason}"]) from None
+    if mode & _GROUP_AND_OTHER_BITS:
         raise ConfigError(
-            where, [f"{what}_file {path} is accessible to other users; run chmod 600 {path}"]
+            where, [f"{setting}_file {path} is accessible to other users; run chmod 600 {path}"]
         )
     if not value:
-        raise ConfigError(where, [f"{what}_file {path} is empty"])
+        raise ConfigError(where, [f"{setting}_file {path} is empty"])
     return Secret(value)

@@ -19,8 +19,8 @@ from typing import TYPE_CHECKING, BinaryIO
 
 import msgspec
 
-from pawl.adapters.bounded import LONGEST, Lines
-from pawl.compat.scan.auditlog import Calls, matching, time_of
+from pawl.adapters.bounded import MAX_LINE_BYTES, LineSplitter
+from pawl.compat.scan.auditlog import CallAggregator, first_timestamp_in, matching_lines
 from pawl.compat.scan.facts import Audited, Missed, Note, ScanFact
 from pawl.model.errors import PawlError, Unreachable
 
@@ -28,13 +28,13 @@ if TYPE_CHECKING:
     from pawl.adapters.hosts.connection import Connections
 
 SCRIPT = resources.files("pawl.compat.adapters.scan").joinpath("audit.sh").read_text()
-BLOCK = 4 << 20
-MOST = 200_000
+BLOCK_BYTES = 4 << 20
+MAX_RECORDS = 200_000
 """Maximum number of records to read per file: about 200 MB, which is ample to identify clients."""
-SECONDS = 480.0
-FILE_SECONDS = 120
+HOST_TIMEOUT_SECONDS = 480.0
+FILE_TIMEOUT_SECONDS = 120
 """Timeout for reading one audit log file on a host. mawk aggregates 1 GB in about 20 seconds."""
-FLAG = "--audit-log-path="
+LOG_PATH_FLAG = "--audit-log-path="
 UNKNOWN = "?"
 IN_CONTAINER = "(container)"
 
@@ -46,7 +46,7 @@ class AuditLog(msgspec.Struct, frozen=True, kw_only=True):
     path: str
 
 
-def of_flags(host: str, flags: Sequence[str], host_path: str | None = None) -> AuditLog:
+def audit_log_from_flags(host: str, flags: Sequence[str], host_path: str | None = None) -> AuditLog:
     """Return the audit log location that an API server's flags configure. "-" means stdout.
 
     Args:
@@ -58,12 +58,14 @@ def of_flags(host: str, flags: Sequence[str], host_path: str | None = None) -> A
         return AuditLog(host=host, path=host_path or IN_CONTAINER)
     if not flags:
         return AuditLog(host=host, path=UNKNOWN)
-    paths = [f.removeprefix(FLAG).strip("\"'") for f in flags if f.startswith(FLAG)]
+    paths = [
+        f.removeprefix(LOG_PATH_FLAG).strip("\"'") for f in flags if f.startswith(LOG_PATH_FLAG)
+    ]
     return AuditLog(host=host, path=paths[-1] if paths else "")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Logs:
+class AuditLogReader:
     """Reads a cluster's audit logs from local `files` and from `hosts`.
 
     On hosts, rotated files from the last `days` days are included.
@@ -74,7 +76,7 @@ class Logs:
     connections: Connections | None = None
     days: float = 7.0
 
-    async def read(self, wanted: Sequence[bytes] = ()) -> AsyncIterator[tuple[ScanFact, ...]]:
+    async def read(self, patterns: Sequence[bytes] = ()) -> AsyncIterator[tuple[ScanFact, ...]]:
         """Yield the API calls whose audit records contain one of the search strings.
 
         If there are no search strings, all calls are included.
@@ -82,18 +84,20 @@ class Logs:
         if not self.files and not self.hosts:
             yield (Note(text="no audit log was read, so API clients cannot be identified"),)
         for path in self.files:
-            yield await asyncio.to_thread(local, path, wanted)
+            yield await asyncio.to_thread(read_local_log, path, patterns)
         if self.connections is not None:
-            readers = [remote(self.connections, log, wanted, self.days) for log in self.hosts]
+            readers = [
+                read_remote_log(self.connections, log, patterns, self.days) for log in self.hosts
+            ]
             for facts in await asyncio.gather(*readers):
                 yield facts
 
 
-NO_LOGS = Logs()
+NO_LOGS = AuditLogReader()
 
 
-async def remote(
-    connections: Connections, log: AuditLog, wanted: Sequence[bytes], days: float
+async def read_remote_log(
+    connections: Connections, log: AuditLog, patterns: Sequence[bytes], days: float
 ) -> tuple[ScanFact, ...]:
     """Read the API calls in a host's audit log, including rotated files of the last `days` days."""
     where = f"hosts/{log.host}{log.path}"
@@ -111,19 +115,19 @@ async def remote(
                 "Metadata)"
             ),
         )
-    limits = (int(days) + 1, FILE_SECONDS, MOST)
+    limits = (int(days) + 1, FILE_TIMEOUT_SECONDS, MAX_RECORDS)
     argv = ["/bin/sh", "-s", "--", log.path, *map(str, limits)]
-    for pattern in wanted:
+    for pattern in patterns:
         argv += ["-e", pattern.decode()]
-    parser = _Reading(log.host)
+    parser = _OutputParser(log.host)
     try:
-        async with connections.process(log.host, argv, timeout=SECONDS) as process:
+        async with connections.process(log.host, argv, timeout=HOST_TIMEOUT_SECONDS) as process:
             process.stdin.write(SCRIPT.encode())
             process.stdin.write_eof()
-            lines = Lines(log.host)
-            while chunk := await process.stdout.read(BLOCK):
-                for line in lines.of(chunk):
-                    parser.line(line)
+            lines = LineSplitter(log.host)
+            while chunk := await process.stdout.read(BLOCK_BYTES):
+                for line in lines.feed(chunk):
+                    parser.parse_line(line)
             await process.wait_closed()
     except PawlError as error:
         return (Missed(where=where, why=str(error)), *parser.facts())
@@ -132,27 +136,33 @@ async def remote(
     return parser.facts()
 
 
-class _Reading:
+class _OutputParser:
     """Parses the output of audit.sh from one host."""
 
     def __init__(self, host: str) -> None:
         self.host, self.ended = host, False
         self.missed: list[Missed] = []
-        self._calls = Calls(host)
+        self._calls = CallAggregator(host)
         self._files: list[Audited] = []
         self._records = 0
 
-    def line(self, line: bytes) -> None:
+    def parse_line(self, line: bytes) -> None:
         if not line.startswith(b"#"):
             self._records += 1
             self._calls.add(line)
-            if self._records == MOST:
+            if self._records == MAX_RECORDS:
                 file = self._files[-1].file if self._files else ""
                 self.missed.append(
                     Missed(
                         where=f"hosts/{self.host}{file}",
-                        why=f"the audit log has more than {MOST:,} calls to deprecated APIs; the "
-                        "rest of the file was skipped",
+                        why=(
+                            f"the audit log has more than {MAX_RECORDS:,} calls to deprecated "
+                            "APIs; the "
+                            "rest of the "
+                            "file "
+                            "was "
+                            "skipped"
+                        ),
                     )
                 )
             return
@@ -163,12 +173,15 @@ class _Reading:
                 self._files.append(Audited(host=self.host, file=value.decode(errors="replace")))
             case b"#first" if self._files:
                 file = self._files.pop().file
-                self._files.append(Audited(host=self.host, file=file, first=time_of(value)))
+                self._files.append(
+                    Audited(host=self.host, file=file, first=first_timestamp_in(value))
+                )
             case b"#unread":
                 file = value.decode(errors="replace")
                 self._files = [f for f in self._files if f.file != file]
                 why = (
-                    f"the audit log is unreadable or took longer than {FILE_SECONDS} s to read; "
+                    f"the audit log is unreadable or took longer than {FILE_TIMEOUT_SECONDS} s to "
+                    "read; "
                     "check the path and that it is readable with sudo"
                 )
                 self.missed.append(Missed(where=f"hosts/{self.host}{file}", why=why))
@@ -186,18 +199,18 @@ class _Reading:
         return (*self._calls.facts(), *self._files, *self.missed)
 
 
-def local(path: Path, wanted: Sequence[bytes]) -> tuple[ScanFact, ...]:
+def read_local_log(path: Path, patterns: Sequence[bytes]) -> tuple[ScanFact, ...]:
     """Read the API calls in a local audit log, which is decompressed if its name ends in .gz.
 
     The file's path is used as the host name in the results.
     """
-    calls = Calls(str(path))
+    calls = CallAggregator(str(path))
     first_timestamp = ""
     try:
         with gzip.open(path) if path.suffix == ".gz" else path.open("rb") as file:
-            for block in blocks(file):
-                first_timestamp = first_timestamp or time_of(block)
-                for line in matching(block, wanted):
+            for block in read_blocks(file):
+                first_timestamp = first_timestamp or first_timestamp_in(block)
+                for line in matching_lines(block, patterns):
                     calls.add(line)
     except (OSError, EOFError, zlib.error, Unreachable) as error:
         why = getattr(error, "strerror", None) or str(error)
@@ -214,20 +227,20 @@ def local(path: Path, wanted: Sequence[bytes]) -> tuple[ScanFact, ...]:
     return (*calls.facts(), Audited(host=str(path), file=str(path), first=first_timestamp))
 
 
-def blocks(file: BinaryIO | gzip.GzipFile, size: int = BLOCK) -> Iterator[bytes]:
+def read_blocks(file: BinaryIO | gzip.GzipFile, size: int = BLOCK_BYTES) -> Iterator[bytes]:
     """Read a file in blocks of about `size` bytes that end on line boundaries.
 
     Raises:
-        Unreachable: A line is longer than `LONGEST` bytes. The limit is needed because a compressed
-            log can expand to any size.
+        Unreachable: A line is longer than `MAX_LINE_BYTES` bytes. The limit is needed because a
+            compressed log can expand to any size.
     """
     rest = b""
     while block := file.read(size):
         cut = block.rfind(b"\n") + 1
         if not cut:
             rest += block
-            if len(rest) > LONGEST:
-                raise Unreachable(f"a line is longer than {LONGEST >> 20} MB")
+            if len(rest) > MAX_LINE_BYTES:
+                raise Unreachable(f"a line is longer than {MAX_LINE_BYTES >> 20} MB")
             continue
         yield rest + block[:cut] if rest else block[:cut]
         rest = block[cut:]

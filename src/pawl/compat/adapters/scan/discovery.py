@@ -22,7 +22,7 @@ ACCEPT = (
     "application/json"
 )
 
-SKIPPED = ("events", "componentstatuses")
+SKIPPED_RESOURCES = ("events", "componentstatuses")
 """Resources that are not scanned. Events are numerous and expire; ComponentStatus is not stored."""
 SKIPPED_GROUPS = ("metrics.k8s.io", "custom.metrics.k8s.io", "external.metrics.k8s.io")
 """API groups that are not scanned, because a metrics adapter computes their objects on request."""
@@ -103,7 +103,9 @@ async def discover(client: KubeClient) -> tuple[tuple[Resource, ...], tuple[Miss
     Raises:
         PawlError: The request for /api or /apis failed.
     """
-    core, named_groups = await asyncio.gather(*(_ask(client, path) for path in ("/api", "/apis")))
+    core, named_groups = await asyncio.gather(
+        *(_get_discovery(client, path) for path in ("/api", "/apis"))
+    )
     resources: list[Resource] = []
     failures: list[Missed] = []
     unaggregated: list[tuple[str, str, int]] = []
@@ -112,7 +114,9 @@ async def discover(client: KubeClient) -> tuple[tuple[Resource, ...], tuple[Miss
             for order, version in enumerate(group.versions):
                 if version.freshness == "Stale":
                     failures.append(
-                        _missed(group.metadata.name, version.version, "its backend is unavailable")
+                        _discovery_failure(
+                            group.metadata.name, version.version, "its backend is unavailable"
+                        )
                     )
                 resources += _resources(
                     group.metadata.name, version.version, version.resources, order
@@ -128,7 +132,7 @@ async def discover(client: KubeClient) -> tuple[tuple[Resource, ...], tuple[Miss
         try:
             response = await client.get(root, _Resources)
         except PawlError as error:
-            failures.append(_missed(group, version, str(error)))
+            failures.append(_discovery_failure(group, version, str(error)))
             return
         plain = [r for r in response.resources if "/" not in r.name]
         resources.extend(_resources(group, version, plain, order))
@@ -137,7 +141,7 @@ async def discover(client: KubeClient) -> tuple[tuple[Resource, ...], tuple[Miss
     return tuple(resources), tuple(failures)
 
 
-async def _ask(client: KubeClient, path: str) -> _Discovery:
+async def _get_discovery(client: KubeClient, path: str) -> _Discovery:
     body = await client.raw(path, accept=ACCEPT)
     try:
         return msgspec.json.decode(body, type=_Discovery)
@@ -161,12 +165,12 @@ def _resources(
     ]
 
 
-def _missed(group: str, version: str, why: str) -> Missed:
+def _discovery_failure(group: str, version: str, why: str) -> Missed:
     name = f"{group}/{version}" if group else version
     return Missed(where=f"live/{name}", why=f"API discovery failed for {name}: {why}")
 
 
-def served(resources: Iterable[Resource]) -> list[Served]:
+def to_served_facts(resources: Iterable[Resource]) -> list[Served]:
     """Convert discovered API resources to scan facts, marking the preferred version of each."""
     listed = list(resources)
     best_order: dict[tuple[str, str], int] = {}
@@ -184,8 +188,8 @@ def served(resources: Iterable[Resource]) -> list[Served]:
     ]
 
 
-def to_list(
-    resources: Iterable[Resource], deprecated: Callable[[Resource], bool]
+def select_versions_to_list(
+    resources: Iterable[Resource], is_deprecated: Callable[[Resource], bool]
 ) -> tuple[tuple[Resource, ...], tuple[Resource, ...]]:
     """Choose one API version in which to list each stored resource.
 
@@ -195,11 +199,11 @@ def to_list(
     """
     by_name: dict[tuple[str, str], list[Resource]] = {}
     for r in resources:
-        if r.listable and r.resource not in SKIPPED and r.group not in SKIPPED_GROUPS:
+        if r.listable and r.resource not in SKIPPED_RESOURCES and r.group not in SKIPPED_GROUPS:
             by_name.setdefault((r.group, r.resource), []).append(r)
     chosen, skipped = [], []
     for versions in by_name.values():
-        current = sorted((r for r in versions if not deprecated(r)), key=lambda r: r.order)
+        current = sorted((r for r in versions if not is_deprecated(r)), key=lambda r: r.order)
         if current:
             chosen.append(current[0])
         else:

@@ -15,9 +15,9 @@ from cryptography import x509
 from msgspec import field
 
 from pawl.adapters.kube.client import KubeClient, KubeRefused
-from pawl.adapters.kube.objects import Anything, Slice
+from pawl.adapters.kube.objects import EndpointSlice, IgnoredResponse
 from pawl.adapters.kube.paths import object_path, segment
-from pawl.compat.adapters.definitions import FEW, CrdObject
+from pawl.compat.adapters.definitions import CRD_PAGE_QUERY, CrdObject
 from pawl.compat.ownership import owner_of
 from pawl.compat.scan.facts import (
     ApiServiceFact,
@@ -30,28 +30,28 @@ from pawl.compat.scan.facts import (
 )
 from pawl.model.errors import PawlError
 from pawl.workloads.kinds import PATHS
-from pawl.workloads.object_parts import Api, BriefMeta, Condition
+from pawl.workloads.object_parts import ApiStruct, BriefMeta, Condition
 from pawl.workloads.objects import HookServicePart, HooksPart
 
-KINDS = ("ValidatingWebhookConfiguration", "MutatingWebhookConfiguration")
+WEBHOOK_KINDS = ("ValidatingWebhookConfiguration", "MutatingWebhookConfiguration")
 
 
-class _ApiSpec(Api, frozen=True, kw_only=True):
+class _ApiSpec(ApiStruct, frozen=True, kw_only=True):
     service: HookServicePart | None = None
     ca: str | None = field(name="caBundle", default="")
 
 
-class _ApiStatus(Api, frozen=True, kw_only=True):
+class _ApiStatus(ApiStruct, frozen=True, kw_only=True):
     conditions: tuple[Condition, ...] | None = None
 
 
-class _ApiService(Api, frozen=True, kw_only=True):
+class _ApiService(ApiStruct, frozen=True, kw_only=True):
     metadata: BriefMeta
     spec: _ApiSpec = _ApiSpec()
     status: _ApiStatus = _ApiStatus()
 
 
-async def definitions(
+async def read_crds(
     client: KubeClient,
 ) -> tuple[tuple[ScanFact, ...], frozenset[tuple[str, str]]]:
     """Read all CustomResourceDefinitions.
@@ -63,7 +63,7 @@ async def definitions(
     Raises:
         PawlError: An API request failed.
     """
-    crds = await client.every(PATHS["CustomResourceDefinition"], CrdObject, FEW)
+    crds = await client.list_all(PATHS["CustomResourceDefinition"], CrdObject, CRD_PAGE_QUERY)
     deprecated: set[tuple[str, str]] = set()
     backends: dict[str, Backend] = {}  # cached, because a thousand CRDs can share one webhook
     facts: list[ScanFact] = [Counted(what="CRDs", objects=len(crds))]
@@ -78,10 +78,12 @@ async def definitions(
         backend: Backend | None = None
         if conversion.strategy == "Webhook" and client_config:
             webhook = (
-                client_config.service.full if client_config.service else client_config.url or ""
+                client_config.service.key if client_config.service else client_config.url or ""
             )
             if client_config.service:
-                backend = backends.get(webhook) or await _backend(client, client_config.service)
+                backend = backends.get(webhook) or await _read_backend(
+                    client, client_config.service
+                )
                 backends[webhook] = backend
         facts.append(
             Definition(
@@ -91,17 +93,19 @@ async def definitions(
                 stored=crd.status.stored_versions or (),
                 webhook=webhook,
                 backend=backend,
-                ca_expires=expires(client_config.ca) if webhook and client_config else None,
+                ca_expires=ca_bundle_expiry(client_config.ca)
+                if webhook and client_config
+                else None,
                 owner=owner_of(crd.metadata.annotations, crd.metadata.labels),
             )
         )
     return tuple(facts), frozenset(deprecated)
 
 
-async def api_services(client: KubeClient) -> tuple[ScanFact, ...]:
+async def read_api_services(client: KubeClient) -> tuple[ScanFact, ...]:
     """Read the APIServices that are backed by a Service, with their availability."""
     facts: list[ScanFact] = []
-    for api_service in await client.every(PATHS["APIService"], _ApiService):
+    for api_service in await client.list_all(PATHS["APIService"], _ApiService):
         if api_service.spec.service is None:
             continue
         condition = next(
@@ -110,20 +114,20 @@ async def api_services(client: KubeClient) -> tuple[ScanFact, ...]:
         facts.append(
             ApiServiceFact(
                 name=api_service.metadata.name,
-                service=api_service.spec.service.full,
+                service=api_service.spec.service.key,
                 available=condition.status == "True",
                 why=": ".join(p for p in (condition.reason, condition.message[:200]) if p),
-                ca_expires=expires(api_service.spec.ca or ""),
+                ca_expires=ca_bundle_expiry(api_service.spec.ca or ""),
             )
         )
     return tuple(facts)
 
 
-async def hooks(client: KubeClient) -> tuple[ScanFact, ...]:
+async def read_admission_webhooks(client: KubeClient) -> tuple[ScanFact, ...]:
     """Read all validating and mutating admission webhooks."""
     facts: list[ScanFact] = []
-    for kind in KINDS:
-        for configuration in await client.every(PATHS[kind], HooksPart):
+    for kind in WEBHOOK_KINDS:
+        for configuration in await client.list_all(PATHS[kind], HooksPart):
             metadata = configuration.metadata
             for hook in configuration.webhooks or ():
                 facts.append(
@@ -133,31 +137,31 @@ async def hooks(client: KubeClient) -> tuple[ScanFact, ...]:
                         name=hook.name,
                         rules=hook.rules or (),
                         fails_closed=hook.failure_policy == "Fail",
-                        ca_expires=expires(hook.client_config.ca),
+                        ca_expires=ca_bundle_expiry(hook.client_config.ca),
                         owner=owner_of(metadata.annotations, metadata.labels),
                     )
                 )
     return tuple(facts)
 
 
-async def _backend(client: KubeClient, service: HookServicePart) -> Backend:
+async def _read_backend(client: KubeClient, service: HookServicePart) -> Backend:
     """Check whether a webhook's Service exists, and count its ready endpoints."""
     try:
-        await client.get(object_path(service.namespace, "Service", service.name), Anything)
+        await client.get(object_path(service.namespace, "Service", service.name), IgnoredResponse)
     except KubeRefused as error:
         if error.code == 404:
-            return Backend(service=service.full, exists=False)
+            return Backend(service=service.key, exists=False)
         raise
-    slices = await client.every(
+    slices = await client.list_all(
         f"/apis/discovery.k8s.io/v1/namespaces/{segment(service.namespace)}/endpointslices",
-        Slice,
+        EndpointSlice,
         {"labelSelector": f"kubernetes.io/service-name={service.name}"},
     )
     ready = sum(e.conditions.ready is not False for s in slices for e in s.endpoints or ())
-    return Backend(service=service.full, ready=ready)
+    return Backend(service=service.key, ready=ready)
 
 
-def expires(bundle: str) -> float | None:
+def ca_bundle_expiry(bundle: str) -> float | None:
     """Return when a base64-encoded CA bundle expires, in seconds since the epoch.
 
     The latest expiry counts, because a renewed bundle also contains the old certificate. Returns
@@ -170,10 +174,10 @@ def expires(bundle: str) -> float | None:
     return max((c.not_valid_after_utc.timestamp() for c in certificates), default=None)
 
 
-Part = Callable[[], Awaitable[tuple[ScanFact, ...]]]
+FactReader = Callable[[], Awaitable[tuple[ScanFact, ...]]]
 
 
-async def guarded(where: str, part: Part) -> tuple[ScanFact, ...]:
+async def read_or_report(where: str, part: FactReader) -> tuple[ScanFact, ...]:
     """Read one data source and return its facts, or a `Missed` fact if the read fails."""
     try:
         return await part()
@@ -184,7 +188,9 @@ async def guarded(where: str, part: Part) -> tuple[ScanFact, ...]:
 async def read(client: KubeClient) -> tuple[ScanFact, ...]:
     """Read the scan facts for aggregated APIs and admission webhooks."""
     parts = await asyncio.gather(
-        guarded("live/apiservices.apiregistration.k8s.io", lambda: api_services(client)),
-        guarded("live/webhookconfigurations", lambda: hooks(client)),
+        read_or_report(
+            "live/apiservices.apiregistration.k8s.io", lambda: read_api_services(client)
+        ),
+        read_or_report("live/webhookconfigurations", lambda: read_admission_webhooks(client)),
     )
     return tuple(fact for part in parts for fact in part)

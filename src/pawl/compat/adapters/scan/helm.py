@@ -13,17 +13,17 @@ from pawl.adapters.kube.client import KubeClient, KubeRefused
 from pawl.adapters.kube.helm import PATHS, STORAGES, Revision, fetch, in_use, revisions
 from pawl.compat.adapters.manifests.linting import Linter
 from pawl.compat.lint.finding import LintFinding, NotRead
-from pawl.compat.lint.judge import Judge
+from pawl.compat.lint.judge import ManifestChecker
 from pawl.compat.scan.facts import Missed, Note, Release, ScanFact
 from pawl.model.errors import PawlError
 
 T = TypeVar("T")
-LARGEST = 3 << 20
+MAX_OBJECT_BYTES = 3 << 20
 """The largest object that an API server accepts. A release crafted by a tenant can decompress to
 twenty times this size, and parsing it would take gigabytes of memory."""
 
 
-async def each(
+async def read_revisions(
     client: KubeClient, read: Callable[[KubeClient, Revision], Awaitable[T]]
 ) -> AsyncIterator[tuple[Revision, T] | Missed | Note]:
     """Call `read` for each Helm revision in use, and yield the result or the reason it failed."""
@@ -46,17 +46,17 @@ async def each(
                     yield Missed(where=where, why=str(error))
 
 
-async def read(client: KubeClient, judge: Judge) -> AsyncIterator[tuple[ScanFact, ...]]:
+async def read(client: KubeClient, judge: ManifestChecker) -> AsyncIterator[tuple[ScanFact, ...]]:
     """Lint each Helm release and yield its scan facts. Errors are yielded as facts, not raised."""
-    async for result in each(client, fetch):
+    async for result in read_revisions(client, fetch):
         if not isinstance(result, tuple):
             yield (result,)
             continue
         revision, release = result
         where, chart = f"helm/{revision.namespace}/{revision.release}", release.chart
-        findings, unread = _linted(judge, release.manifest, where)
+        findings, unread = _lint_manifest(judge, release.manifest, where)
         hooks = "\n---\n".join(h.manifest for h in release.hooks or ())
-        hook_findings, hooks_unread = _linted(judge, hooks, where)
+        hook_findings, hooks_unread = _lint_manifest(judge, hooks, where)
         fact = Release(
             namespace=revision.namespace,
             name=revision.release,
@@ -73,10 +73,10 @@ async def read(client: KubeClient, judge: Judge) -> AsyncIterator[tuple[ScanFact
         yield (fact, *(Missed(where=where, why=why) for why in reasons))
 
 
-def _linted(
-    judge: Judge, manifest: str, where: str
+def _lint_manifest(
+    judge: ManifestChecker, manifest: str, where: str
 ) -> tuple[tuple[LintFinding, ...], tuple[NotRead, ...]]:
-    if any(len(text) > LARGEST for text in manifest.split("\n---")):
+    if any(len(text) > MAX_OBJECT_BYTES for text in manifest.split("\n---")):
         return (), (NotRead(path=where, why="contains an object too large for the API server"),)
     linter = Linter(judge, helm="")
     linter.data(manifest.encode(), where)

@@ -7,33 +7,38 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 
 import msgspec
 
-from pawl.adapters.kube.apiserver import announced
+from pawl.adapters.kube.apiserver import advertised_api_servers
 from pawl.adapters.kube.client import KubeClient, KubeRefused
 from pawl.adapters.kube.objects import VersionInfo
 from pawl.compat.adapters.scan import extensions, helm, metadata, metrics, whole
-from pawl.compat.adapters.scan.audit import NO_LOGS, Logs
-from pawl.compat.adapters.scan.discovery import Resource, discover, served, to_list
-from pawl.compat.knowledge.rows import key
-from pawl.compat.ports.scan import Take
+from pawl.compat.adapters.scan.audit import NO_LOGS, AuditLogReader
+from pawl.compat.adapters.scan.discovery import (
+    Resource,
+    discover,
+    select_versions_to_list,
+    to_served_facts,
+)
+from pawl.compat.knowledge.rows import minor_sort_key
+from pawl.compat.ports.scan import FactSink
 from pawl.compat.scan.api_verdicts import ApiVerdicts
-from pawl.compat.scan.auditlog import needles
-from pawl.compat.scan.encoded import Suspect, suspects
+from pawl.compat.scan.auditlog import search_patterns
+from pawl.compat.scan.encoded import AtRiskResource, at_risk_resources
 from pawl.compat.scan.facts import Counted, Missed, Note, Running, ScanFact
 from pawl.model.endpoints import with_port
 from pawl.model.errors import PawlError
-from pawl.model.version import minor_of, reported
+from pawl.model.version import minor_of, parse_reported_version
 
-AT_ONCE = 4
+MAX_CONCURRENT_LISTS = 4
 """The number of concurrent list requests. It is low because each uses API server memory."""
 
-QUIET = ("endpoints",)
+SILENTLY_SKIPPED = ("endpoints",)
 """Resources that are skipped without a note. Endpoints are deprecated with no planned removal, and
 EndpointSlices mirror them."""
 
-InEtcd = Callable[[Sequence[Suspect]], Awaitable[tuple[ScanFact, ...]]]
+StorageVersionReader = Callable[[Sequence[AtRiskResource]], Awaitable[tuple[ScanFact, ...]]]
 
 
-class Server(msgspec.Struct, frozen=True, kw_only=True):
+class ApiServerAddress(msgspec.Struct, frozen=True, kw_only=True):
     """The direct URL of one API server, which bypasses the load balancer."""
 
     host: str
@@ -54,47 +59,49 @@ class LiveScan:
         client: KubeClient,
         verdicts: ApiVerdicts,
         *,
-        servers: Sequence[Server] | None = None,
-        logs: Logs = NO_LOGS,
-        stored: InEtcd | None = None,
+        servers: Sequence[ApiServerAddress] | None = None,
+        logs: AuditLogReader = NO_LOGS,
+        stored: StorageVersionReader | None = None,
     ) -> None:
-        self._client, self._lens = client, verdicts
-        self._servers, self._logs, self._stored = servers, logs, stored
+        self._client, self._verdicts = client, verdicts
+        self._servers, self._logs, self._read_storage_versions = servers, logs, stored
 
-    async def read(self, take: Take) -> None:
+    async def read(self, take: FactSink) -> None:
         running = ""
         resources: tuple[Resource, ...] = ()
         try:
-            running = _minor(await self._client.get("/version", VersionInfo))
+            running = _effective_minor(await self._client.get("/version", VersionInfo))
             take([Running(minor=running)])
             resources, missed = await discover(self._client)
-            take(served(resources))
+            take(to_served_facts(resources))
             take(missed)
         except PawlError as error:
             take([Missed(where="live", why=str(error))])
         parts = (
-            self._objects(resources, running, take),
-            _all(helm.read(self._client, self._lens.judge), take),
-            _all(whole.read(self._client, self._lens.judge), take),
-            self._metrics(take),
-            _all(self._logs.read(needles(self._lens, running)), take),
-            self._extensions(take),
-            self._encoded(resources, take),
+            self._read_objects(resources, running, take),
+            _forward_batches(helm.read(self._client, self._verdicts.judge), take),
+            _forward_batches(whole.read(self._client, self._verdicts.judge), take),
+            self._read_metrics(take),
+            _forward_batches(self._logs.read(search_patterns(self._verdicts, running)), take),
+            self._read_extensions(take),
+            self._check_storage_versions(resources, take),
         )
         async with asyncio.TaskGroup() as group:
             for part in parts:
                 group.create_task(part)
 
-    async def _extensions(self, take: Take) -> None:
+    async def _read_extensions(self, take: FactSink) -> None:
         take(await extensions.read(self._client))
 
-    async def _encoded(self, resources: tuple[Resource, ...], take: Take) -> None:
-        judge = self._lens.judge
+    async def _check_storage_versions(
+        self, resources: tuple[Resource, ...], take: FactSink
+    ) -> None:
+        judge = self._verdicts.judge
         served = {(r.group, r.resource) for r in resources}
-        candidates = suspects(judge.knowledge, judge.target, served)
+        candidates = at_risk_resources(judge.knowledge, judge.target, served)
         if not candidates:
             return
-        if self._stored is None:
+        if self._read_storage_versions is None:
             names = ", ".join(s.name for s in candidates)
             text = (
                 "etcd was not checked, because that needs the etcd certificates from pawl.yaml; "
@@ -103,16 +110,18 @@ class LiveScan:
             )
             take([Note(text=text)])
             return
-        take(await self._stored(candidates))
+        take(await self._read_storage_versions(candidates))
 
-    async def _objects(self, resources: tuple[Resource, ...], running: str, take: Take) -> None:
+    async def _read_objects(
+        self, resources: tuple[Resource, ...], running: str, take: FactSink
+    ) -> None:
         deprecated_crds: frozenset[tuple[str, str]] = frozenset()
         try:
-            facts, deprecated_crds = await extensions.definitions(self._client)
+            facts, deprecated_crds = await extensions.read_crds(self._client)
             take(facts)
         except PawlError as error:
             take([Missed(where="live/customresourcedefinitions", why=str(error))])
-        known = self._lens.judge.knowledge.by_api
+        known = self._verdicts.judge.knowledge.by_api
 
         def is_deprecated(r: Resource) -> bool:
             if (r.api_version, r.kind) in deprecated_crds:
@@ -120,10 +129,10 @@ class LiveScan:
             row = known.get((r.api_version, r.kind))
             if row is None or not row.deprecated:
                 return False
-            return not running or key(row.deprecated) <= key(running)
+            return not running or minor_sort_key(row.deprecated) <= minor_sort_key(running)
 
-        chosen, skipped = to_list(resources, is_deprecated)
-        names = sorted(r.name for r in skipped if r.name not in QUIET)
+        chosen, skipped = select_versions_to_list(resources, is_deprecated)
+        names = sorted(r.name for r in skipped if r.name not in SILENTLY_SKIPPED)
         if names:
             take(
                 [
@@ -133,7 +142,7 @@ class LiveScan:
                     )
                 ]
             )
-        semaphore = asyncio.Semaphore(AT_ONCE)
+        semaphore = asyncio.Semaphore(MAX_CONCURRENT_LISTS)
 
         async def list_resource(resource: Resource) -> None:
             async with semaphore:
@@ -143,9 +152,9 @@ class LiveScan:
             for resource in chosen:
                 group.create_task(list_resource(resource))
 
-    async def _list(self, resource: Resource, take: Take) -> None:
+    async def _list(self, resource: Resource, take: FactSink) -> None:
         try:
-            async for count, objects in metadata.pages(self._client, resource, self._lens):
+            async for count, objects in metadata.list_pages(self._client, resource, self._verdicts):
                 take([Counted(what="objects", objects=count), *objects])
         except KubeRefused as error:
             if error.code in (404, 405):  # removed since discovery, or not listable
@@ -154,13 +163,13 @@ class LiveScan:
         except PawlError as error:
             take([Missed(where=f"live/{resource.name}", why=str(error))])
 
-    async def _metrics(self, take: Take) -> None:
+    async def _read_metrics(self, take: FactSink) -> None:
         servers = self._servers
         if servers is None:
             try:
                 servers = [
-                    Server(host=address, url=f"https://{with_port(address, port)}")
-                    for address, port in await announced(self._client)
+                    ApiServerAddress(host=address, url=f"https://{with_port(address, port)}")
+                    for address, port in await advertised_api_servers(self._client)
                 ]
             except PawlError as error:
                 why = f"cannot determine the API server addresses: {error}"
@@ -172,12 +181,14 @@ class LiveScan:
             take(facts)
 
 
-async def _all(found: AsyncIterator[tuple[ScanFact, ...]], take: Take) -> None:
-    async for facts in found:
+async def _forward_batches(batches: AsyncIterator[tuple[ScanFact, ...]], take: FactSink) -> None:
+    async for facts in batches:
         take(facts)
 
 
-def _minor(version: VersionInfo) -> str:
+def _effective_minor(version: VersionInfo) -> str:
     """Return the API server's emulated minor version, else its binary's, or "" if unknown."""
     emulated = f"{version.emulation_major}.{version.emulation_minor}"
-    return str(minor_of(emulated) or minor_of(reported(version.git_version) or "") or "")
+    return str(
+        minor_of(emulated) or minor_of(parse_reported_version(version.git_version) or "") or ""
+    )

@@ -15,16 +15,16 @@ from pawl.adapters.kube.client import GONE, KubeClient, KubeRefused
 from pawl.adapters.kube.objects import METADATA_LIST, ListMeta
 from pawl.compat.adapters.scan.discovery import Resource
 from pawl.compat.scan.api_verdicts import ApiVerdicts
-from pawl.compat.scan.facts import Applied, Seen, Write
+from pawl.compat.scan.facts import AppliedManifest, ManagedFieldsEntry, Seen
 from pawl.compat.scan.objects import ANNOTATIONS, LAST_APPLIED
 from pawl.model.errors import Unreachable
 
-FIRST, LARGEST, SMALLEST = 100, 1000, 10
+FIRST_PAGE_LIMIT, MAX_PAGE_LIMIT, MIN_PAGE_LIMIT = 100, 1000, 10
 PAGE_BYTES = 2_000_000
 """Target size of a list response. The page limit adapts to the object size in the previous page, so
 that large annotations do not increase memory use."""
 
-_OWNS_APPLIED = f'"f:{LAST_APPLIED}"'.encode()
+_LAST_APPLIED_FIELD_KEY = f'"f:{LAST_APPLIED}"'.encode()
 
 
 class _Part(msgspec.Struct, frozen=True, gc=False, rename="camel"):
@@ -81,7 +81,7 @@ class _Page(_Part, frozen=True, gc=False):
 _PAGE = msgspec.json.Decoder(_Page)
 
 
-async def pages(
+async def list_pages(
     client: KubeClient, resource: Resource, verdicts: ApiVerdicts
 ) -> AsyncIterator[tuple[int, list[Seen]]]:
     """List a resource, and yield each page's object count and the objects relevant to the scan.
@@ -92,7 +92,7 @@ async def pages(
     Raises:
         PawlError: A request failed, or its response could not be decoded.
     """
-    query, renewed = {"limit": str(FIRST)}, False
+    query, renewed = {"limit": str(FIRST_PAGE_LIMIT)}, False
     while True:
         try:
             body = await client.raw(resource.path, query, accept=METADATA_LIST)
@@ -108,21 +108,24 @@ async def pages(
         except msgspec.DecodeError as error:
             raise Unreachable(f"cannot decode the list of {resource.name}: {error}") from error
         items = page.items or ()
-        yield len(items), [s for o in items if (s := _seen(o.metadata, resource, verdicts))]
+        yield len(items), [s for o in items if (s := _to_fact(o.metadata, resource, verdicts))]
         if not page.metadata.more:
             return
         limit = PAGE_BYTES * max(len(items), 1) // max(len(body), 1)
-        query = {"limit": str(min(max(limit, SMALLEST), LARGEST)), "continue": page.metadata.more}
+        query = {
+            "limit": str(min(max(limit, MIN_PAGE_LIMIT), MAX_PAGE_LIMIT)),
+            "continue": page.metadata.more,
+        }
 
 
-def _seen(meta: _Meta, resource: Resource, verdicts: ApiVerdicts) -> Seen | None:
+def _to_fact(meta: _Meta, resource: Resource, verdicts: ApiVerdicts) -> Seen | None:
     """Convert object metadata to a scan fact, or return None if it cannot cause a finding.
 
     Almost all objects return None.
     """
     object_annotations = meta.annotations or _Annotations()
     managed = meta.managed or ()
-    is_unaffected = verdicts.dull
+    is_unaffected = verdicts.is_unaffected
     kind = resource.kind
     if not (
         object_annotations.last_applied
@@ -147,16 +150,17 @@ def _seen(meta: _Meta, resource: Resource, verdicts: ApiVerdicts) -> Seen | None
         or labels.pawl_owner
         or labels.owner
         or labels.team,
-        source=_source(object_annotations, labels),
-        applied=tuple(Applied(annotation=a, text=t) for a, t in texts if t),
+        source=_manifest_source(object_annotations, labels),
+        applied=tuple(AppliedManifest(annotation=a, text=t) for a, t in texts if t),
         writes=tuple(
-            Write(
+            ManagedFieldsEntry(
                 manager=m.manager,
                 operation=m.operation,
                 api_version=m.api_version,
                 time=m.time,
                 subresource=m.subresource,
-                applied=bool(object_annotations.last_applied) and _OWNS_APPLIED in bytes(m.fields),
+                applied=bool(object_annotations.last_applied)
+                and _LAST_APPLIED_FIELD_KEY in bytes(m.fields),
             )
             for m in managed
         ),
@@ -165,12 +169,12 @@ def _seen(meta: _Meta, resource: Resource, verdicts: ApiVerdicts) -> Seen | None
     )
 
 
-def _source(notes: _Annotations, labels: _Labels) -> str:
+def _manifest_source(object_annotations: _Annotations, labels: _Labels) -> str:
     """Return the Argo CD, Flux or Helm resource that manages an object, or "" if there is none."""
-    if notes.argo:
-        return f"Argo CD application {notes.argo.partition(':')[0]}"
+    if object_annotations.argo:
+        return f"Argo CD application {object_annotations.argo.partition(':')[0]}"
     if labels.flux:
         return f"Flux kustomization {labels.flux_namespace}/{labels.flux}"
-    if notes.helm:
-        return f"Helm release {notes.helm_namespace}/{notes.helm}"
+    if object_annotations.helm:
+        return f"Helm release {object_annotations.helm_namespace}/{object_annotations.helm}"
     return ""

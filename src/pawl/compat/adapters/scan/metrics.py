@@ -14,10 +14,10 @@ from pawl.adapters.kube.client import KubeClient
 from pawl.compat.scan.facts import Counted, Missed, Requested, ScanFact, Stored
 from pawl.model.errors import PawlError
 
-REQUESTED = "apiserver_requested_deprecated_apis"
-STORED = ("apiserver_resource_objects", "apiserver_storage_objects")
+DEPRECATED_REQUESTS_METRIC = "apiserver_requested_deprecated_apis"
+OBJECT_COUNT_METRICS = ("apiserver_resource_objects", "apiserver_storage_objects")
 """The object count metric's name since Kubernetes 1.34, and its older name. Both may be present."""
-_LAST = STORED[1]
+_LAST_METRIC = OBJECT_COUNT_METRICS[1]
 _LABEL = re.compile(r'(\w+)="((?:[^"\\]|\\.)*)"')
 
 
@@ -28,13 +28,15 @@ async def read(client: KubeClient, host: str, url: str) -> tuple[ScanFact, ...]:
         async with aclosing(client.lines("/metrics", url)) as lines:
             async for line in lines:
                 if line.startswith("#"):
-                    if line.startswith("# HELP ") and line[7:] > f"{_LAST} ~":
+                    if line.startswith("# HELP ") and line[7:] > f"{_LAST_METRIC} ~":
                         break
                     continue
-                if line.startswith(REQUESTED) and not line.endswith(" 0"):
-                    fact = _requested(host, line)
+                if line.startswith(DEPRECATED_REQUESTS_METRIC) and not line.endswith(" 0"):
+                    fact = _parse_deprecated_request(host, line)
                     facts[fact.api_version, fact.resource] = fact
-                elif line.startswith(STORED) and (stored := _stored(line)):
+                elif line.startswith(OBJECT_COUNT_METRICS) and (
+                    stored := _parse_object_count(line)
+                ):
                     facts["stored", stored.resource, stored.group] = stored
     except PawlError as error:
         return (
@@ -46,7 +48,7 @@ async def read(client: KubeClient, host: str, url: str) -> tuple[ScanFact, ...]:
     return (Counted(what="API servers", objects=1), *facts.values())
 
 
-def _requested(host: str, line: str) -> Requested:
+def _parse_deprecated_request(host: str, line: str) -> Requested:
     labels = dict(_LABEL.findall(line))
     group, version = labels.get("group", ""), labels.get("version", "")
     return Requested(
@@ -57,7 +59,7 @@ def _requested(host: str, line: str) -> Requested:
     )
 
 
-def _stored(line: str) -> Stored | None:
+def _parse_object_count(line: str) -> Stored | None:
     labels = dict(_LABEL.findall(line))
     name, group_label = labels.get("resource", ""), labels.get("group")
     if group_label is None:

@@ -11,51 +11,54 @@ from collections.abc import Sequence
 
 import msgspec
 
-from pawl.adapters.etcd.gateway import Gateway, Values
-from pawl.compat.scan.encoded import Suspect
+from pawl.adapters.etcd.gateway import Gateway, RangePage
+from pawl.compat.scan.encoded import AtRiskResource
 from pawl.compat.scan.facts import Counted, Encoded, Missed, ScanFact
 from pawl.model.errors import PawlError, Unreachable
 from pawl.model.facts.flags import value_of
 
-PAGE = 200
-EXAMPLES = 3
+PAGE_LIMIT = 200
+MAX_EXAMPLES = 3
 PROTOBUF, ENCRYPTED = b"k8s\x00", b"k8s:enc:"
 """Prefixes of stored values, from apimachinery's runtime/serializer/protobuf and apiserver's
 storage/value/encrypt. Custom resources and very old objects are JSON and start with "{"."""
-PREFIX = "/registry"
+DEFAULT_PREFIX = "/registry"
 
 
-class NotSeen(Exception):
+class UnknownStorageVersion(Exception):
     """The apiVersion of a value in etcd cannot be determined. The message gives the reason."""
 
 
-class Store(msgspec.Struct, frozen=True, kw_only=True):
+class StorageLayout(msgspec.Struct, frozen=True, kw_only=True):
     """Where an API server stores its objects in etcd.
 
     Attributes:
         prefix: The etcd key prefix.
-        elsewhere: The resources ("group/resource") that are stored in a separate etcd cluster.
+        overridden_resources: The resources ("group/resource") that are stored in a separate etcd
+            cluster.
     """
 
-    prefix: str = PREFIX
-    elsewhere: tuple[str, ...] = ()
+    prefix: str = DEFAULT_PREFIX
+    overridden_resources: tuple[str, ...] = ()
 
 
-def of_flags(flags: Sequence[str]) -> Store:
+def layout_from_flags(flags: Sequence[str]) -> StorageLayout:
     """Return the etcd storage layout that an API server's flags configure."""
     overrides = value_of(flags, "--etcd-servers-overrides") or ""
-    return Store(
-        prefix="/" + (value_of(flags, "--etcd-prefix") or PREFIX).strip("/"),
-        elsewhere=tuple(o.partition("#")[0].strip("/") for o in overrides.split(",") if o),
+    return StorageLayout(
+        prefix="/" + (value_of(flags, "--etcd-prefix") or DEFAULT_PREFIX).strip("/"),
+        overridden_resources=tuple(
+            o.partition("#")[0].strip("/") for o in overrides.split(",") if o
+        ),
     )
 
 
 async def read(
     gateway: Gateway,
     urls: Sequence[str],
-    store: Store,
-    suspects: Sequence[Suspect],
-    limit: int = PAGE,
+    store: StorageLayout,
+    suspects: Sequence[AtRiskResource],
+    limit: int = PAGE_LIMIT,
 ) -> tuple[ScanFact, ...]:
     """Find objects that etcd stores in a version that the target Kubernetes release cannot read.
 
@@ -65,12 +68,12 @@ async def read(
     facts: list[ScanFact] = []
     unchecked: dict[str, list[str]] = {}
     for suspect in suspects:
-        if f"{suspect.group}/{suspect.resource}" in store.elsewhere:
+        if f"{suspect.group}/{suspect.resource}" in store.overridden_resources:
             reason = "the data is in a separate etcd cluster (--etcd-servers-overrides)"
             unchecked.setdefault(reason, []).append(suspect.name)
             continue
         try:
-            found, why = await _resource(gateway, urls, store, suspect, limit)
+            found, why = await _scan_resource(gateway, urls, store, suspect, limit)
         except PawlError as error:
             facts.append(Missed(where=f"etcd/{suspect.name}", why=str(error)))
             if isinstance(error, Unreachable):
@@ -88,8 +91,8 @@ async def read(
     return tuple(facts)
 
 
-async def _resource(
-    gateway: Gateway, urls: Sequence[str], store: Store, suspect: Suspect, limit: int
+async def _scan_resource(
+    gateway: Gateway, urls: Sequence[str], store: StorageLayout, suspect: AtRiskResource, limit: int
 ) -> tuple[list[ScanFact], str]:
     """Return the facts for one resource, and the reason if any value could not be decoded."""
     root = f"{store.prefix}/{suspect.resource}/".encode()
@@ -98,17 +101,17 @@ async def _resource(
     examples: dict[str, list[str]] = {}
     total, decode_error = 0, ""
     while True:
-        page = await _page(gateway, urls, start, end, limit)
+        page = await _read_page(gateway, urls, start, end, limit)
         for pair in page.kvs:
             total += 1
             try:
-                version = api_version(pair.value)
-            except NotSeen as error:
+                version = stored_api_version(pair.value)
+            except UnknownStorageVersion as error:
                 decode_error = str(error)
                 continue
             if version in suspect.versions:
                 counts[version] = counts.get(version, 0) + 1
-                if len(keys := examples.setdefault(version, [])) < EXAMPLES:
+                if len(keys := examples.setdefault(version, [])) < MAX_EXAMPLES:
                     keys.append(pair.key[len(root) :].decode(errors="replace"))
         if not page.more or not page.kvs:
             break
@@ -127,9 +130,9 @@ async def _resource(
     return facts, decode_error
 
 
-async def _page(
+async def _read_page(
     gateway: Gateway, urls: Sequence[str], start: bytes, end: bytes, limit: int
-) -> Values:
+) -> RangePage:
     error = Unreachable("no etcd member is known")
     for url in urls:
         try:
@@ -139,29 +142,30 @@ async def _page(
     raise error
 
 
-def api_version(value: bytes) -> str:
-    """Return the apiVersion of a value in etcd. Raises `NotSeen` if it cannot be decoded."""
+def stored_api_version(value: bytes) -> str:
+    """Return the apiVersion of a value in etcd. Raises `UnknownStorageVersion` if it cannot be
+    decoded."""
     if value.startswith(PROTOBUF):
         # Field 1 of runtime.Unknown is the TypeMeta, and field 1 of TypeMeta is the apiVersion.
         try:
-            return _field(_field(value[len(PROTOBUF) :])).decode()
+            return _first_field(_first_field(value[len(PROTOBUF) :])).decode()
         except (IndexError, ValueError) as error:
-            raise NotSeen("the value is not valid protobuf") from error
+            raise UnknownStorageVersion("the value is not valid protobuf") from error
     if value.startswith(b"{"):
         try:
             return msgspec.json.decode(value, type=_TypeMeta).api_version
         except msgspec.DecodeError as error:
-            raise NotSeen("the value is not valid JSON") from error
+            raise UnknownStorageVersion("the value is not valid JSON") from error
     if value.startswith(ENCRYPTED):
-        raise NotSeen("the value is encrypted at rest")
-    raise NotSeen("the value has an unsupported encoding")
+        raise UnknownStorageVersion("the value is encrypted at rest")
+    raise UnknownStorageVersion("the value has an unsupported encoding")
 
 
 class _TypeMeta(msgspec.Struct, rename="camel"):
     api_version: str = ""
 
 
-def _field(message: bytes) -> bytes:
+def _first_field(message: bytes) -> bytes:
     """Return field 1 of a protobuf message. The field must be first and length-delimited."""
     if message[0] != 0x0A:
         raise ValueError("field 1 does not come first")
@@ -171,11 +175,11 @@ def _field(message: bytes) -> bytes:
     return message[offset : offset + length]
 
 
-def _varint(message: bytes, at: int) -> tuple[int, int]:
+def _varint(message: bytes, offset: int) -> tuple[int, int]:
     number = shift = 0
     while True:
-        byte = message[at]
+        byte = message[offset]
         number |= (byte & 0x7F) << shift
-        at, shift = at + 1, shift + 7
+        offset, shift = offset + 1, shift + 7
         if byte < 0x80:
-            return number, at
+            return number, offset

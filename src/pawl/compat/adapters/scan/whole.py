@@ -13,20 +13,27 @@ import msgspec
 from pawl.adapters.kube.client import KubeClient
 from pawl.adapters.kube.objects import ListMeta
 from pawl.compat.adapters.manifests.streams import documents_in
-from pawl.compat.adapters.manifests.trees import Unparsable, from_json, whole
-from pawl.compat.knowledge.rows import key
+from pawl.compat.adapters.manifests.trees import Unparsable, from_json, parse_json_object
+from pawl.compat.knowledge.rows import minor_sort_key
 from pawl.compat.lint.finding import LintFinding
-from pawl.compat.lint.judge import Judge
+from pawl.compat.lint.judge import ManifestChecker
 from pawl.compat.scan.facts import Judged, Missed, ScanFact
 from pawl.model.errors import PawlError
 from pawl.workloads.kinds import PATHS
 
-VOLUMES = ("PersistentVolume", "StorageClass", "Deployment", "StatefulSet", "DaemonSet", "CronJob",
-           "ReplicationController")  # fmt: skip
+VOLUME_KINDS = (
+    "PersistentVolume",
+    "StorageClass",
+    "Deployment",
+    "StatefulSet",
+    "DaemonSet",
+    "CronJob",
+    "ReplicationController",
+)
 """Kinds that can reference a volume plugin. Pods, ReplicaSets and Jobs are omitted, because they
 would duplicate the findings of their owners."""
 RULES = {
-    **{PATHS[kind]: ("volume-removed",) for kind in VOLUMES},
+    **{PATHS[kind]: ("volume-removed",) for kind in VOLUME_KINDS},
     PATHS["HorizontalPodAutoscaler"]: ("reference-gone",),
     "/api/v1/namespaces/kube-system/configmaps": (
         "configuration-removed",
@@ -38,8 +45,8 @@ RULES = {
 }
 """Maps each API path to the lint rules to apply. The scan has its own checks for the other rules.
 """
-PAGE = "200"
-_LEFT_OVER = re.compile(r"live/kube-system/ConfigMap/kubelet-config-1\.\d+")
+PAGE_LIMIT = "200"
+_LEGACY_KUBELET_CONFIG = re.compile(r"live/kube-system/ConfigMap/kubelet-config-1\.\d+")
 """kubeadm used to create one kubelet ConfigMap per minor version and never deletes them. Since 1.25
 it only reads `kubelet-config` (kubernetes/kubernetes#110327)."""
 
@@ -48,14 +55,14 @@ class _Page(msgspec.Struct):
     metadata: ListMeta = ListMeta()
 
 
-async def read(client: KubeClient, judge: Judge) -> AsyncIterator[tuple[ScanFact, ...]]:
+async def read(client: KubeClient, judge: ManifestChecker) -> AsyncIterator[tuple[ScanFact, ...]]:
     """Yield the lint findings for each page of objects, or a `Missed` fact if a list fails."""
     for path, rules in RULES.items():
-        query = {"limit": PAGE}
+        query = {"limit": PAGE_LIMIT}
         while True:
             try:
                 body = await client.raw(path, query)
-                findings = tuple(f for f in _judged(body, judge) if f.rule in rules)
+                findings = tuple(f for f in _lint_page(body, judge) if f.rule in rules)
                 yield (Judged(findings=findings),)
                 token = msgspec.json.decode(body, type=_Page).metadata.more
             except (PawlError, Unparsable, msgspec.DecodeError) as error:
@@ -67,11 +74,14 @@ async def read(client: KubeClient, judge: Judge) -> AsyncIterator[tuple[ScanFact
             query["continue"] = token
 
 
-def _judged(body: bytes, judge: Judge) -> Iterator[LintFinding]:
+def _lint_page(body: bytes, judge: ManifestChecker) -> Iterator[LintFinding]:
     for _, api, kind, raw in from_json(body):
-        if judge.interest(api, kind, raw):
-            node = whole(raw, api, kind, 0)
+        if judge.needs_parsing(api, kind, raw):
+            node = parse_json_object(raw, api, kind, 0)
             segments = (node.text("metadata", "namespace"), kind, node.text("metadata", "name"))
             path = "/".join(("live", *filter(None, segments)))
-            if not _LEFT_OVER.fullmatch(path) or key(judge.target) <= (1, 25):
-                yield from judge.judge(node, path, read=documents_in)
+            if not _LEGACY_KUBELET_CONFIG.fullmatch(path) or minor_sort_key(judge.target) <= (
+                1,
+                25,
+            ):
+                yield from judge.check(node, path, read=documents_in)
