@@ -18,8 +18,8 @@ from pathlib import Path
 
 from roll import ssh_of
 
-from pawl.adapters.config import load_config
-from pawl.model.settings.machines import HostConfig
+from pawl.core.adapters.config import load_config
+from pawl.core.model.settings.machines import HostConfig
 
 KUBECTL = "kubectl --kubeconfig=/etc/kubernetes/admin.conf"
 IGNORE_PREFLIGHT_FLAG = "--ignore-preflight-errors=SystemVerification"

@@ -12,7 +12,7 @@ from contextlib import suppress
 from itertools import count
 from time import sleep
 
-from pawl.model.events import AnyEvent, EffectDone, StepDone
+from pawl.core.model.events import AnyEvent, EffectDone, StepDone
 
 REPEATABLE_EFFECTS = ("snapshot", "drain-balancer", "enable-balancer")
 

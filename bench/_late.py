@@ -6,8 +6,8 @@ from bisect import bisect_right
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from pawl.report.evidence import AnyRecord, Request
-from pawl.report.measured import INTERNAL_LANES
+from pawl.core.report.evidence import AnyRecord, Request
+from pawl.core.report.measured import INTERNAL_LANES
 
 SLOW = 300.0
 """Latency in milliseconds above which a request is reported as slow."""

@@ -19,10 +19,10 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from pawl.core.model.settings.config import Config
+from pawl.core.model.settings.machines import HostConfig
+from pawl.core.verify.prober import kubeconfig
 from pawl.lab.versions import FETCH
-from pawl.model.settings.config import Config
-from pawl.model.settings.machines import HostConfig
-from pawl.probes import kubeconfig
 
 Command = Callable[[HostConfig, str], list[str]]
 POLL = 0.02

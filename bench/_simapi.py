@@ -18,11 +18,11 @@ from typing import Any
 import httpx2
 from status import certificate, kubeconfig_of
 
-from pawl.adapters.kube import ApiKube, KubeClient, KubeReader
-from pawl.adapters.kube.pods import CORDONED_BY
-from pawl.adapters.kube.workloads import ApiWorkloads
-from pawl.model.facts.marks import RELEASED, RELEASED_BY, RELEASED_FROM
-from pawl.ports.kube import Pod, ReplicaStatus
+from pawl.core.adapters.kube import ApiKube, KubeClient, KubeReader
+from pawl.core.adapters.kube.pods import CORDONED_BY
+from pawl.core.adapters.kube.workloads import ApiWorkloads
+from pawl.core.model.facts.markers import RELEASED, RELEASED_BY, RELEASED_FROM
+from pawl.core.ports.kube import Pod, ReplicaStatus
 from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.kubernetes.kube import SimKube
 from pawl.simulator.kubernetes.pods import TEMPLATE, Deployment, SimNode, SimPod

@@ -22,21 +22,21 @@ import yaml
 from anyio import to_thread
 from msgspec.structs import replace
 
-from pawl.adapters.config.load import load_config
-from pawl.app.drive import StopListener
+from pawl.app.execution import StopListener
+from pawl.app.factories.store import open_journal, shared_database
 from pawl.app.fleet.worker import Worker, hand_over
-from pawl.app.orders import approve
+from pawl.app.operator_commands import approve
 from pawl.app.progress import Progress, RunResult
 from pawl.app.run import run
-from pawl.app.wired.store import open_journal, shared_database
 from pawl.cli.screen import stop_on_signals
-from pawl.engine.effects import Effect
-from pawl.engine.runner import TICK_SECONDS, StopRequest
-from pawl.model.errors import Fenced
-from pawl.model.events import AnyEvent
-from pawl.model.plan import Target
-from pawl.model.settings.config import Config
-from pawl.ports.journal import Journal
+from pawl.core.adapters.config.load import load_config
+from pawl.core.engine.effects import Effect
+from pawl.core.engine.runner import TICK_SECONDS, StopRequest
+from pawl.core.model.errors import Fenced
+from pawl.core.model.events import AnyEvent
+from pawl.core.model.plan import Target
+from pawl.core.model.settings.config import Config
+from pawl.core.ports.journal import Journal
 from pawl.simulator.checksums import plan_with_checksums
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.virtual import run_virtual

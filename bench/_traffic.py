@@ -19,8 +19,8 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
-from pawl.probes.http1 import Http1Connection
-from pawl.probes.transport import AttemptFailed, DialFailed, HttpRequest, NotProcessed
+from pawl.core.verify.prober.http1 import Http1Connection
+from pawl.core.verify.prober.transport import AttemptFailed, DialFailed, HttpRequest, NotProcessed
 
 DEADLINE = 10.0
 """Request timeout in seconds. The backend itself waits up to 8 s for Redis."""

@@ -18,10 +18,10 @@ from pathlib import Path
 from _simapi import session_over_api
 from status import pod
 
-import pawl.steps
-from pawl.engine.runner import Runner
-from pawl.model.plan import Target
-from pawl.model.settings.policy import PolicyConfig, SoakConfig
+import pawl.core.steps
+from pawl.core.engine.runner import Runner
+from pawl.core.model.plan import Target
+from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
 from pawl.simulator.checksums import plan_with_checksums
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.virtual import run_virtual
@@ -70,7 +70,7 @@ async def measure_api_load(nodes: int, around: dict[str, list[bytes]]) -> tuple[
         session, api = session_over_api(cluster, Path(directory), around)
         session.journal.save_plan(plan)
         runner = Runner(
-            executor=pawl.steps,
+            executor=pawl.core.steps,
             tools=session, plan=plan, run="r", holder="bench", known_dead=lambda _: True,
             lock=cluster.lock,
         )  # fmt: skip

@@ -22,15 +22,15 @@ from statistics import median
 import _simfleet
 from _simfleet import ASKS
 
-from pawl.adapters.config import load_config
-from pawl.app.fleet.told import JournalSummary
-from pawl.app.wired.store import open_journal
+from pawl.app.factories.store import open_journal
+from pawl.app.fleet.journal_summary import JournalSummary
+from pawl.core.adapters.config import load_config
+from pawl.core.model.events import AnyEvent, Approved, RunEnded, RunStarted, StepStarted
+from pawl.core.model.settings.fleet import Wave
+from pawl.core.model.settings.schedule import Freeze, Schedule, Window
+from pawl.core.scheduling.windows import DAY
 from pawl.fleet.calendar import predict_calendar
-from pawl.fleet.decide import RolloutMember
-from pawl.model.events import AnyEvent, Approved, RunEnded, RunStarted, StepStarted
-from pawl.model.settings.fleet import Wave
-from pawl.model.settings.schedule import Freeze, Schedule, Window
-from pawl.rules.windows import DAY
+from pawl.fleet.scheduler import RolloutMember
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests"))
 

@@ -39,14 +39,14 @@ from _forge import Forge
 from _kills import repeated_work, run_with_kills
 from roll import PAWL, call, figures
 
-from pawl.adapters.config import load_config
-from pawl.adapters.store import SqliteJournal
-from pawl.engine.run_journal import read_run_state
+from pawl.core.adapters.config import load_config
+from pawl.core.adapters.store import SqliteJournal
+from pawl.core.engine.run_journal import read_run_state
+from pawl.core.model.events import AnyEvent
+from pawl.core.report import evidence
+from pawl.core.report.measured import measure
+from pawl.core.verify.prober import process
 from pawl.lab.machines import cgroups
-from pawl.model.events import AnyEvent
-from pawl.probes import process
-from pawl.report import evidence
-from pawl.report.measured import measure
 
 RELEASES = ("3.5.33", "3.6.14", "3.7.0")
 MEMBERS = 3

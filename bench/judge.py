@@ -21,13 +21,13 @@ import random
 import time
 from collections.abc import Callable, Iterator, Sequence
 
-from pawl.measure.catalog import CATALOG
-from pawl.measure.gates import MetricCheck
-from pawl.measure.hypothesis import ALPHA
-from pawl.measure.judge import evaluate_checks
-from pawl.measure.mann_whitney import mann_whitney
-from pawl.measure.reading import MetricResult, summarize_results
-from pawl.measure.series import TREND_WARM_UP_FACTOR, WARM_UP, Line, MetricComparison
+from pawl.core.verify.analysis.catalog import CATALOG
+from pawl.core.verify.analysis.checks import MetricCheck
+from pawl.core.verify.analysis.evaluation import evaluate_checks
+from pawl.core.verify.analysis.hypothesis import ALPHA
+from pawl.core.verify.analysis.mann_whitney import mann_whitney
+from pawl.core.verify.analysis.results import MetricResult, summarize_results
+from pawl.core.verify.analysis.series import TREND_WARM_UP_FACTOR, WARM_UP, Line, MetricComparison
 
 STEP, SOAK, LOOK = 15.0, 1800.0, 30.0
 RATE = 4

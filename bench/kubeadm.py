@@ -42,15 +42,15 @@ import msgspec
 from _kills import repeated_work, run_with_kills
 from roll import PAWL, call, cell, ssh_of
 
-from pawl.adapters.config import load_config
-from pawl.adapters.store import SqliteJournal
+from pawl.core.adapters.config import load_config
+from pawl.core.adapters.store import SqliteJournal
+from pawl.core.model.events import AnyEvent, EffectIntended
+from pawl.core.model.settings.config import Config
+from pawl.core.model.settings.layout import STATIC_PODS
+from pawl.core.report.evidence import Request, write_gaps
+from pawl.core.report.report import Report
+from pawl.core.verify.prober import process
 from pawl.lab.versions import intermediate_releases
-from pawl.model.events import AnyEvent, EffectIntended
-from pawl.model.settings.config import Config
-from pawl.model.settings.layout import STATIC_PODS
-from pawl.probes import process
-from pawl.report.evidence import Request, write_gaps
-from pawl.report.report import Report
 
 BOOK = Path(__file__).with_name("_by_the_book.py")
 WAYS = ("pawl", "book", "killed")

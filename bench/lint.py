@@ -21,9 +21,9 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from pawl.compat.adapters.manifests.linting import Linter
-from pawl.compat.knowledge.store import ReleaseData
-from pawl.compat.lint.judge import ManifestChecker
+from pawl.check.adapters.manifests.linting import Linter
+from pawl.check.lint.manifest_checker import ManifestChecker
+from pawl.core.release_data.store import ReleaseData
 
 SIZE = 2048
 GONE = {"apiVersion": "policy/v1beta1", "kind": "PodDisruptionBudget"}

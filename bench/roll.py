@@ -36,13 +36,13 @@ from typing import Any
 
 import _needs
 
-from pawl.adapters.config import load_config
+from pawl.core.adapters.config import load_config
+from pawl.core.model.settings.config import Config
+from pawl.core.model.settings.machines import HostConfig
+from pawl.core.report import evidence
+from pawl.core.report.measured import ProbeResults, measure
+from pawl.core.verify.prober import process
 from pawl.lab.versions import FETCH, intermediate_releases
-from pawl.model.settings.config import Config
-from pawl.model.settings.machines import HostConfig
-from pawl.probes import process
-from pawl.report import evidence
-from pawl.report.measured import ProbeResults, measure
 
 PAWL = (sys.executable, "-m", "pawl")
 CONTROL_PLANE = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")

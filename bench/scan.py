@@ -83,12 +83,12 @@ def write_log(path: Path, megabytes: int) -> tuple[int, int]:
 
 
 def way_local(path: str) -> dict[str, float]:
-    from pawl.compat.adapters.scan.audit import read_local_log
-    from pawl.compat.knowledge.store import default_release_data
-    from pawl.compat.lint.judge import ManifestChecker
-    from pawl.compat.scan.api_verdicts import ApiVerdicts
-    from pawl.compat.scan.auditlog import search_patterns
-    from pawl.compat.scan.facts import Call
+    from pawl.check.adapters.scan.audit import read_local_log
+    from pawl.check.lint.manifest_checker import ManifestChecker
+    from pawl.check.scan.api_verdicts import ApiVerdicts
+    from pawl.check.scan.auditlog import search_patterns
+    from pawl.check.scan.facts import Call
+    from pawl.core.release_data.store import default_release_data
 
     lens = ApiVerdicts(ManifestChecker(default_release_data(), "1.37"))
     started, busy = time.perf_counter(), time.process_time()
@@ -104,8 +104,8 @@ def way_local(path: str) -> dict[str, float]:
 
 
 def way_grep(path: str) -> dict[str, float]:
-    from pawl.compat.adapters.scan.audit import MAX_RECORDS
-    from pawl.compat.scan.auditlog import DEPRECATED
+    from pawl.check.adapters.scan.audit import MAX_RECORDS
+    from pawl.check.scan.auditlog import DEPRECATED
 
     argv = ["grep", "-aF", "-c", "-m", str(MAX_RECORDS), "-e", DEPRECATED.decode(), "--", path]
     started = time.perf_counter()
@@ -151,12 +151,12 @@ def live_object(number: int) -> dict[str, object]:
 
 
 def way_live(kubeconfig: str, objects: str) -> dict[str, float]:
-    from pawl.adapters.kube import KubeClient
-    from pawl.compat.adapters.scan import LiveScan
-    from pawl.compat.app.scanning import scan
-    from pawl.compat.knowledge.store import default_release_data
-    from pawl.compat.lint.judge import ManifestChecker
-    from pawl.compat.scan.collect import Collector
+    from pawl.app.check.scanning import scan
+    from pawl.check.adapters.scan import LiveScan
+    from pawl.check.lint.manifest_checker import ManifestChecker
+    from pawl.check.scan.collect import Collector
+    from pawl.core.adapters.kube import KubeClient
+    from pawl.core.release_data.store import default_release_data
 
     async def run() -> int:
         client = KubeClient(Path(kubeconfig), "", 60.0)

@@ -174,7 +174,7 @@ def serve_bodies(
 
 def way_pawl(kubeconfig: Path, url: str) -> int:
     """pawl's reader as `pawl status` uses it."""
-    from pawl.adapters.kube import KubeClient, KubeReader
+    from pawl.core.adapters.kube import KubeClient, KubeReader
 
     async def read() -> int:
         client = KubeClient(kubeconfig, url, 30.0)
@@ -187,10 +187,10 @@ def way_pawl(kubeconfig: Path, url: str) -> int:
 
 def way_plan(kubeconfig: Path, url: str) -> int:
     """Read the pods as `pawl plan` does, for the cluster state, add-ons and workload moves."""
-    from pawl.adapters.kube import KubeClient, KubeReader
-    from pawl.compat.adapters.inventory import workloads
-    from pawl.workloads.gather import KIND_SCHEMAS, WorkloadCollector
-    from pawl.workloads.kinds import PATHS
+    from pawl.check.adapters.inventory import workloads
+    from pawl.core.adapters.kube import KubeClient, KubeReader
+    from pawl.core.drain.inventory.collector import KIND_SCHEMAS, WorkloadCollector
+    from pawl.core.drain.inventory.kinds import PATHS
 
     async def read() -> int:
         client = KubeClient(kubeconfig, url, 30.0)

@@ -33,13 +33,13 @@ from roll import PAWL, call
 
 from pawl import open_session, status
 from pawl.app.rollback import RollbackSelection, find_rollback
-from pawl.model.actions import UpgradeAddOns
-from pawl.model.actions.action import Swap
-from pawl.model.facts import marks
-from pawl.model.facts.cluster import ClusterState
-from pawl.model.plan import Plan, decode
-from pawl.planning.etcd import pending_cluster_minor
-from pawl.report.report import Report
+from pawl.core.model.actions import UpgradeAddOns
+from pawl.core.model.actions.action import Swap
+from pawl.core.model.facts import markers
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.plan import Plan, decode
+from pawl.core.planning.etcd import pending_cluster_minor
+from pawl.core.report.report import Report
 
 SETTLES = 330.0
 """Seconds to wait for recovery. The kubelet's restart backoff can reach five minutes.
@@ -70,7 +70,7 @@ def runs(state: ClusterState) -> Runs:
         **{("kubelet", n.name): str(n.kubelet) for n in state.nodes},
         **{("kube-proxy", n.name): str(n.kube_proxy) for n in state.nodes},
         **{
-            ("closed", n.name): str(marks.is_tainted_or_cordoned(n) or n.unschedulable)
+            ("closed", n.name): str(markers.is_tainted_or_cordoned(n) or n.unschedulable)
             for n in state.nodes
         },
         **{("add-on", a.workload): str(a.images) for a in state.add_ons},

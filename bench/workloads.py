@@ -222,9 +222,9 @@ class Made:
 def measure(nodes: int, pods: int, surge: int) -> dict[str, Any]:
     import msgspec
 
-    from pawl.moves.planner import plan_pod_moves
-    from pawl.moves.scenario import replace_all
-    from pawl.workloads.gather import KIND_SCHEMAS, WorkloadCollector
+    from pawl.core.drain.inventory.collector import KIND_SCHEMAS, WorkloadCollector
+    from pawl.core.drain.planning.planner import plan_pod_moves
+    from pawl.core.drain.planning.scenario import replace_all
 
     made, gatherer = Made(nodes, pods), WorkloadCollector()
     decoding = 0.0

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 from hypothesis import HealthCheck, settings
 
-from pawl.app.output.suggested import reset_options
+from pawl.output.suggested import reset_options
 from support_postgres import SERVER, Postgres
 
 # Release data that the developer has installed must not affect the tests.

@@ -1,12 +1,12 @@
 """Builds cluster states for tests. `cluster()` returns a healthy, complete and consistent state.
 
 Derive other states from it with `msgspec.structs.replace`, or by projecting steps with
-`pawl.rules.invariants`.
+`pawl.core.preflight.invariants`.
 """
 
 from __future__ import annotations
 
-from pawl.model.facts.cluster import (
+from pawl.core.model.facts.cluster import (
     ApiServer,
     BalancerMember,
     ClusterState,
@@ -17,12 +17,12 @@ from pawl.model.facts.cluster import (
     Machine,
     Node,
 )
-from pawl.model.settings.access import ApiConfig, EtcdConfig, SshConfig
-from pawl.model.settings.config import Config
-from pawl.model.settings.load_balancer import LoadBalancerConfig
-from pawl.model.settings.machines import HostConfig, MachinesConfig, Role
-from pawl.model.settings.policy import BackupConfig, PolicyConfig
-from pawl.model.version import Minor
+from pawl.core.model.settings.access import ApiConfig, EtcdConfig, SshConfig
+from pawl.core.model.settings.config import Config
+from pawl.core.model.settings.load_balancer import LoadBalancerConfig
+from pawl.core.model.settings.machines import HostConfig, MachinesConfig, Role
+from pawl.core.model.settings.policy import BackupConfig, PolicyConfig
+from pawl.core.model.version import Minor
 from pawl.simulator.machine import release_checksums
 
 TAKEN_AT = 1_790_000_000.0

@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from pawl.report.lanes import BUCKETS, RequestSample
-from pawl.report.measured import ProbeResults
+from pawl.core.report.lanes import BUCKETS, RequestSample
+from pawl.core.report.measured import ProbeResults
 
 LEADER_DETECTION_SECONDS = 2.0
 """Maximum time for the prober to detect an etcd leader change on a heavily loaded host."""

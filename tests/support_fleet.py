@@ -16,19 +16,27 @@ import msgspec
 import yaml
 from msgspec.structs import replace
 
-from pawl.adapters.config import load_config
-from pawl.adapters.config.fleet import load_fleet
-from pawl.adapters.store import FileLock, SqliteJournal
 from pawl.app.fleet.launch import Launcher
-from pawl.engine.identity import holder_identity
-from pawl.fleet.decide import StartDecision
-from pawl.model.events import Approved, Paused, RunEnded, RunStarted, StepDone, StepStarted, Waiting
-from pawl.model.plan import SCHEMA, Plan, Target, digest_of
-from pawl.model.settings.policy import PolicyConfig
-from pawl.planning.planner import plan as make_plan
-from pawl.ports.lock import LockRecord
-from pawl.report.evidence import Request, Started
-from pawl.web.board import Dashboard
+from pawl.core.adapters.config import load_config
+from pawl.core.adapters.config.fleet import load_fleet
+from pawl.core.adapters.store import FileLock, SqliteJournal
+from pawl.core.engine.identity import holder_identity
+from pawl.core.model.events import (
+    Approved,
+    Paused,
+    RunEnded,
+    RunStarted,
+    StepDone,
+    StepStarted,
+    Waiting,
+)
+from pawl.core.model.plan import SCHEMA, Plan, Target, digest_of
+from pawl.core.model.settings.policy import PolicyConfig
+from pawl.core.planning.planner import plan as make_plan
+from pawl.core.ports.lock import LockRecord
+from pawl.core.report.evidence import Request, Started
+from pawl.fleet.scheduler import StartDecision
+from pawl.web.dashboard import Dashboard
 from pawl.web.server import application
 from support_clusters import cluster, config
 

@@ -17,7 +17,7 @@ from moto.autoscaling.responses import AutoScalingResponse
 from moto.core.responses import ActionResult
 from moto.server import ThreadedMotoServer
 
-from pawl.model.settings.aws import AwsGroupConfig
+from pawl.core.model.settings.aws import AwsGroupConfig
 
 REGION = "eu-central-1"
 FAKE_AWS_ENV = {

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from pawl.model.events import AnyEvent, EffectIntended, StepDone, StepFailed, StepStarted
-from pawl.model.plan import Plan
+from pawl.core.model.events import AnyEvent, EffectIntended, StepDone, StepFailed, StepStarted
+from pawl.core.model.plan import Plan
 
 
 def out_of_order(plan: Plan, events: Iterable[AnyEvent]) -> list[str]:

@@ -13,7 +13,7 @@ import tarfile
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
-from pawl.compat.knowledge.checksums import ReleaseChecksums
+from pawl.core.release_data.checksums import ReleaseChecksums
 from support_releases import program
 
 NAMES = ("kubelet", "kubeadm", "kubectl")

@@ -21,8 +21,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from pawl.terraform.plan import TerraformPlan, parse_plan
-from pawl.terraform.policy import only_completes_replacement, replacement_blockers
+from pawl.infra.terraform.plan import TerraformPlan, parse_plan
+from pawl.infra.terraform.policy import only_completes_replacement, replacement_blockers
 from support_terraform import CORE
 
 HERE = Path(__file__).parent

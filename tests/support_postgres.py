@@ -10,7 +10,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from pawl.ports.journal import Journal
+from pawl.core.ports.journal import Journal
 from support_ports import free_port
 
 SERVER = max(Path("/usr/lib/postgresql").glob("*/bin/postgres"), default=None)
@@ -63,7 +63,7 @@ class Postgres:
 
 def journal_in(server: Postgres, cluster: str) -> Journal:
     """Return a cluster's journal, using a new database connection."""
-    from pawl.adapters.store.postgres import Database
-    from pawl.adapters.store.postgres_journal import PostgresJournal
+    from pawl.fleet.store.postgres import Database
+    from pawl.fleet.store.postgres_journal import PostgresJournal
 
     return PostgresJournal(Database(server.url, cache_seconds=0.0), cluster)

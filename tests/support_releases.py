@@ -18,9 +18,9 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from pawl.adapters.artifacts.catalog import GO_PACKAGES, expand
-from pawl.adapters.artifacts.local import ChecksumLookup
-from pawl.compat.knowledge.checksums import ReleaseChecksums
+from pawl.core.adapters.artifacts.catalog import GO_PACKAGES, expand
+from pawl.core.adapters.artifacts.local import ChecksumLookup
+from pawl.core.release_data.checksums import ReleaseChecksums
 from support_go_programs import elf, inline
 
 

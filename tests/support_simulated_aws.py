@@ -15,19 +15,19 @@ from typing import Any
 
 import msgspec
 
-from pawl.adapters.aws import groups
-from pawl.adapters.aws.api import classify_error
-from pawl.adapters.aws.balancer import AwsBalancer
-from pawl.adapters.aws.machines import AwsMachines
-from pawl.adapters.aws.targets import TargetGroup
-from pawl.adapters.hosts.inventory import Inventory
-from pawl.model.errors import PawlError
-from pawl.model.facts.cluster import BalancerMember, ClusterState, Machine, Unread
-from pawl.model.settings.aws import AwsConfig, AwsGroupConfig
-from pawl.model.settings.load_balancer import LoadBalancerConfig
-from pawl.model.settings.machines import HostConfig
-from pawl.ports.machines import MachineImage
-from pawl.ports.observer import ALL_PARTS, StatePart
+from pawl.core.adapters.hosts.inventory import Inventory
+from pawl.core.model.errors import PawlError
+from pawl.core.model.facts.cluster import BalancerMember, ClusterState, Machine, Unread
+from pawl.core.model.settings.aws import AwsConfig, AwsGroupConfig
+from pawl.core.model.settings.load_balancer import LoadBalancerConfig
+from pawl.core.model.settings.machines import HostConfig
+from pawl.core.ports.machines import MachineImage
+from pawl.core.ports.observer import ALL_PARTS, StatePart
+from pawl.infra.aws import groups
+from pawl.infra.aws.api import classify_error
+from pawl.infra.aws.balancer import AwsBalancer
+from pawl.infra.aws.machines import AwsMachines
+from pawl.infra.aws.targets import TargetGroup
 from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.hosts import BALANCER
 from pawl.simulator.ports import SimObserver, create_machine
@@ -80,7 +80,7 @@ class SimGroup:
 
 
 class SimAws:
-    """A simulated backend for `pawl.adapters.aws.api.Aws`.
+    """A simulated backend for `pawl.infra.aws.api.Aws`.
 
     `refuses` is the fraction of calls that are throttled. `calls` records every call.
     """

@@ -12,9 +12,9 @@ from pathlib import Path
 import anyio
 from _forge import LAB, TERRAFORM
 
-from pawl.adapters.machines.command import Terraform
-from pawl.adapters.machines.terraform import TerraformMachines
-from pawl.model.settings.machines import TerraformConfig
+from pawl.core.model.settings.machines import TerraformConfig
+from pawl.infra.terraform_cli.command import Terraform
+from pawl.infra.terraform_cli.terraform import TerraformMachines
 
 HERE = Path(__file__).parent
 CORE = tuple(shlex.split(TERRAFORM))

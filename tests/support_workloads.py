@@ -16,12 +16,10 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.app import workloads as app
-from pawl.compat.adapters.manifests.trees import Unparsable
-from pawl.compat.adapters.manifests.values import documents
-from pawl.model.integers import parse_int
-from pawl.model.settings.policy import PolicyConfig
-from pawl.workloads.admission import DAEMON_TOLERATIONS, node_mismatch
-from pawl.workloads.facts import (
+from pawl.core.adapters.documents.trees import Unparsable
+from pawl.core.adapters.documents.values import documents
+from pawl.core.drain.inventory.collector import KIND_SCHEMAS, WorkloadCollector
+from pawl.core.drain.inventory.facts import (
     HOSTNAME,
     ZONE,
     Claim,
@@ -32,8 +30,10 @@ from pawl.workloads.facts import (
     Requirement,
     Workloads,
 )
-from pawl.workloads.gather import KIND_SCHEMAS, WorkloadCollector
-from pawl.workloads.owners import HASH, ROLLOUT_HASH
+from pawl.core.drain.inventory.node_filters import DAEMON_TOLERATIONS, node_mismatch
+from pawl.core.drain.inventory.owners import HASH, ROLLOUT_HASH
+from pawl.core.model.integers import parse_int
+from pawl.core.model.settings.policy import PolicyConfig
 
 CLUSTER_SCOPED = (
     "Namespace", "Node", "CSINode", "CSIDriver", "StorageClass", "PersistentVolume",

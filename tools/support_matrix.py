@@ -14,10 +14,10 @@ from typing import NamedTuple
 
 import msgspec
 
-from pawl.compat.knowledge.rows import latest_patches_by_minor
-from pawl.compat.knowledge.store import default_release_data
-from pawl.model.version import Minor
-from pawl.model.version_table import EMULATION_FLOOR, OLDEST_SUPPORTED
+from pawl.core.model.version import Minor
+from pawl.core.model.version_table import EMULATION_FLOOR, OLDEST_SUPPORTED
+from pawl.core.release_data.rows import latest_patches_by_minor
+from pawl.core.release_data.store import default_release_data
 
 RESULTS = Path(__file__).resolve().parents[1] / "tests/lab/results"
 LAYOUTS = ("kubeadm", "kubespray", "systemd")

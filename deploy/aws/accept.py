@@ -15,9 +15,9 @@ from pathlib import Path
 import anyio
 
 from pawl.app.wiring import open_session
-from pawl.model.settings.balancing import BalancerTiming
-from pawl.ports.balancer import Balancer
-from pawl.ports.machines import MachineImage, Machines
+from pawl.core.model.settings.balancing import BalancerTiming
+from pawl.core.ports.balancer import Balancer
+from pawl.core.ports.machines import MachineImage, Machines
 
 LOOK_EVERY = 2.0
 MOST = 900.0

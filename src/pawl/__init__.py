@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 __version__ = "0.1.0"
 
 if TYPE_CHECKING:
-    from pawl.app.orders import approve as approve
+    from pawl.app.operator_commands import approve as approve
     from pawl.app.plan import Goal as Goal
     from pawl.app.plan import plan as plan
     from pawl.app.progress import Progress as Progress

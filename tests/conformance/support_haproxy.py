@@ -11,13 +11,13 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from pawl.adapters.balancer import HaproxyBalancer
-from pawl.adapters.hosts import Connections, Inventory, SshHosts
-from pawl.model.settings.access import SshConfig
-from pawl.model.settings.layout import LayoutConfig
-from pawl.model.settings.load_balancer import LoadBalancerConfig
-from pawl.model.settings.machines import HostConfig
-from pawl.model.settings.policy import TimeoutConfig
+from pawl.core.adapters.balancer import HaproxyBalancer
+from pawl.core.adapters.hosts import Connections, Inventory, SshHosts
+from pawl.core.model.settings.access import SshConfig
+from pawl.core.model.settings.layout import LayoutConfig
+from pawl.core.model.settings.load_balancer import LoadBalancerConfig
+from pawl.core.model.settings.machines import HostConfig
+from pawl.core.model.settings.policy import TimeoutConfig
 from support_pki import Authority
 from support_ports import free_port
 

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from pawl.model.settings.access import SshConfig
+from pawl.core.model.settings.access import SshConfig
 
 CRICTL = """\
 #!/bin/sh

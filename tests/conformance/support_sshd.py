@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from pawl.model.settings.access import SshConfig
+from pawl.core.model.settings.access import SshConfig
 from support_ports import free_port
 
 SSHD = shutil.which("sshd") or "/usr/sbin/sshd"

@@ -9,14 +9,14 @@ import msgspec
 import pytest
 from support_kube import fake_api
 
-from pawl.adapters.clock import SystemClock
-from pawl.adapters.hosts import Inventory
-from pawl.adapters.kube.client import KubeClient
-from pawl.adapters.observer.live import LiveObserver
+from pawl.app.check.api_only import open_kubeconfig
 from pawl.app.watched import config_for_kubeconfig, open_watched
-from pawl.compat.app.api_only import open_kubeconfig
-from pawl.model.errors import Unreachable
-from pawl.probes.prober import read_config
+from pawl.core.adapters.clock import SystemClock
+from pawl.core.adapters.hosts import Inventory
+from pawl.core.adapters.kube.client import KubeClient
+from pawl.core.adapters.observer.live import LiveObserver
+from pawl.core.model.errors import Unreachable
+from pawl.core.verify.prober.prober import read_config
 from pawl.simulator.cluster import SimCluster
 
 pytestmark = pytest.mark.anyio

@@ -13,15 +13,15 @@ from typing import Any
 import anyio
 import pytest
 
-from pawl.adapters.artifacts.catalog import Platform
-from pawl.adapters.artifacts.factory import artifact_store
-from pawl.adapters.artifacts.local import ChecksumLookup
-from pawl.adapters.artifacts.packages import aptindex, openpgp, rpmindex
-from pawl.compat.knowledge.checksums import published_checksums
-from pawl.model.errors import ArtifactError
-from pawl.model.settings.artifacts import LAB_ARTIFACTS, ArtifactsConfig
-from pawl.model.version import Version
-from pawl.ports.artifacts import Artifact
+from pawl.core.adapters.artifacts.catalog import Platform
+from pawl.core.adapters.artifacts.factory import artifact_store
+from pawl.core.adapters.artifacts.local import ChecksumLookup
+from pawl.core.adapters.artifacts.packages import aptindex, openpgp, rpmindex
+from pawl.core.model.errors import ArtifactError
+from pawl.core.model.settings.artifacts import LAB_ARTIFACTS, ArtifactsConfig
+from pawl.core.model.version import Version
+from pawl.core.ports.artifacts import Artifact
+from pawl.core.release_data.checksums import published_checksums
 from support_packages import NAMES, index, publish_packages, stand_in_checksums
 from support_releases import QuietHandler, closed_port, program, release_server, serving
 

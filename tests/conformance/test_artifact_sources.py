@@ -1,4 +1,4 @@
-"""Every artefact source keeps the contract of pawl.adapters.artifacts.source.
+"""Every artefact source keeps the contract of pawl.core.adapters.artifacts.source.
 
 A new source gets a harness here, and passes without a change to the tests.
 """
@@ -16,18 +16,18 @@ from pathlib import Path
 import anyio
 import pytest
 
-from pawl.adapters.artifacts.catalog import Platform, expand
-from pawl.adapters.artifacts.conda import PACKAGES, CondaForge
-from pawl.adapters.artifacts.download import OfficialRelease
-from pawl.adapters.artifacts.gobuild import GoModules
-from pawl.adapters.artifacts.identity import check_identity
-from pawl.adapters.artifacts.local import LocalDirectory
-from pawl.adapters.artifacts.source import Provided, Request, Source, SourceUnavailable
-from pawl.adapters.artifacts.unreachable import ReachabilityCache
-from pawl.compat.knowledge.checksums import published_releases
-from pawl.model.errors import ArtifactError
-from pawl.model.version import Version
-from pawl.ports.artifacts import ignore_progress
+from pawl.core.adapters.artifacts.catalog import Platform, expand
+from pawl.core.adapters.artifacts.conda import PACKAGES, CondaForge
+from pawl.core.adapters.artifacts.download import OfficialRelease
+from pawl.core.adapters.artifacts.gobuild import GoModules
+from pawl.core.adapters.artifacts.identity import check_identity
+from pawl.core.adapters.artifacts.local import LocalDirectory
+from pawl.core.adapters.artifacts.source import Provided, Request, Source, SourceUnavailable
+from pawl.core.adapters.artifacts.unreachable import ReachabilityCache
+from pawl.core.model.errors import ArtifactError
+from pawl.core.model.version import Version
+from pawl.core.ports.artifacts import ignore_progress
+from pawl.core.release_data.checksums import published_releases
 from support_releases import (
     closed_port,
     known,

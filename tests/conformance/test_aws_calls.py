@@ -7,14 +7,14 @@ from collections.abc import Iterator
 import anyio
 import pytest
 
-from pawl.adapters.aws.api import AwsError, BotoClient
-from pawl.adapters.aws.balancer import AwsBalancer
-from pawl.adapters.aws.groups import INTERFERING_PROCESSES
-from pawl.adapters.aws.machines import AwsMachines
-from pawl.adapters.aws.targets import ClassicBalancer, TargetGroup, Targets
-from pawl.model.errors import Unreachable
-from pawl.model.settings.machines import HostConfig
-from pawl.ports.machines import MachineImage
+from pawl.core.model.errors import Unreachable
+from pawl.core.model.settings.machines import HostConfig
+from pawl.core.ports.machines import MachineImage
+from pawl.infra.aws.api import AwsError, BotoClient
+from pawl.infra.aws.balancer import AwsBalancer
+from pawl.infra.aws.groups import INTERFERING_PROCESSES
+from pawl.infra.aws.machines import AwsMachines
+from pawl.infra.aws.targets import ClassicBalancer, TargetGroup, Targets
 from support_moto import GROUPS, REGION, Account, StubHosts, moto
 
 

@@ -14,14 +14,14 @@ import anyio
 import pytest
 from support_sshd import SSHD, sshd
 
-from pawl.adapters.balancer import VirtualIpBalancer
-from pawl.adapters.balancer.address import STATUS_SCRIPT
-from pawl.adapters.hosts import Connections, Inventory, SshHosts
-from pawl.model.settings.layout import LayoutConfig
-from pawl.model.settings.load_balancer import LoadBalancerConfig
-from pawl.model.settings.machines import HostConfig
-from pawl.model.settings.policy import TimeoutConfig
-from pawl.ports.hosts import OutOfServiceRecord
+from pawl.core.adapters.balancer import VirtualIpBalancer
+from pawl.core.adapters.balancer.virtual_ip import STATUS_SCRIPT
+from pawl.core.adapters.hosts import Connections, Inventory, SshHosts
+from pawl.core.model.settings.layout import LayoutConfig
+from pawl.core.model.settings.load_balancer import LoadBalancerConfig
+from pawl.core.model.settings.machines import HostConfig
+from pawl.core.model.settings.policy import TimeoutConfig
+from pawl.core.ports.hosts import OutOfServiceRecord
 
 pytestmark = pytest.mark.skipif(
     not Path(SSHD).exists() or os.geteuid() != 0, reason="needs sshd, and root for its logins"

@@ -14,10 +14,10 @@ import pytest
 from support_haproxy import HAPROXY, Rig, running
 from support_sshd import SSHD, USERS, sshd
 
-from pawl.adapters.hosts import SshHosts
-from pawl.model.errors import Fenced, StepFailed, Temporary, Unreachable
-from pawl.model.settings.access import SshConfig
-from pawl.model.settings.load_balancer import LoadBalancerConfig
+from pawl.core.adapters.hosts import SshHosts
+from pawl.core.model.errors import Fenced, StepFailed, Temporary, Unreachable
+from pawl.core.model.settings.access import SshConfig
+from pawl.core.model.settings.load_balancer import LoadBalancerConfig
 
 pytestmark = [
     pytest.mark.skipif(not HAPROXY, reason="needs haproxy"),

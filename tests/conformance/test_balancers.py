@@ -17,15 +17,15 @@ import pytest
 import support_haproxy
 from support_sshd import SSHD, sshd
 
-from pawl.adapters.balancer import VirtualIpBalancer
-from pawl.adapters.hosts import Connections, Inventory, SshHosts
-from pawl.model.errors import Fenced
-from pawl.model.settings.layout import LayoutConfig
-from pawl.model.settings.load_balancer import LoadBalancerConfig
-from pawl.model.settings.machines import HostConfig
-from pawl.model.settings.policy import TimeoutConfig
-from pawl.ports.balancer import Balancer
-from pawl.ports.hosts import OutOfServiceRecord
+from pawl.core.adapters.balancer import VirtualIpBalancer
+from pawl.core.adapters.hosts import Connections, Inventory, SshHosts
+from pawl.core.model.errors import Fenced
+from pawl.core.model.settings.layout import LayoutConfig
+from pawl.core.model.settings.load_balancer import LoadBalancerConfig
+from pawl.core.model.settings.machines import HostConfig
+from pawl.core.model.settings.policy import TimeoutConfig
+from pawl.core.ports.balancer import Balancer
+from pawl.core.ports.hosts import OutOfServiceRecord
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.virtual import run_virtual
 from support_simulated_aws import AwsCluster

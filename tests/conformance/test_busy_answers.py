@@ -7,15 +7,15 @@ from pathlib import Path
 import pytest
 from support_kube import fake_api
 
-from pawl.adapters.clock import SystemClock
-from pawl.adapters.etcd import Gateway, GatewayEtcd
-from pawl.adapters.etcd.gateway import EtcdRefused
-from pawl.adapters.kube import ApiKube, ApiLease, KubeClient
-from pawl.adapters.kube.client import KubeRefused
-from pawl.model.errors import Temporary, Unreachable
-from pawl.model.settings.access import EtcdConfig
-from pawl.model.settings.machines import HostConfig
-from pawl.ports.kube import Pod
+from pawl.core.adapters.clock import SystemClock
+from pawl.core.adapters.etcd import Gateway, GatewayEtcd
+from pawl.core.adapters.etcd.gateway import EtcdRefused
+from pawl.core.adapters.kube import ApiKube, ApiLease, KubeClient
+from pawl.core.adapters.kube.client import KubeRefused
+from pawl.core.model.errors import Temporary, Unreachable
+from pawl.core.model.settings.access import EtcdConfig
+from pawl.core.model.settings.machines import HostConfig
+from pawl.core.ports.kube import Pod
 
 pytestmark = pytest.mark.anyio
 POD = Pod(namespace="shop", name="web", uid="u1", node="n1", owner="ReplicaSet/web-1")

@@ -12,15 +12,15 @@ import pytest
 from support_kube import fake_api
 from support_sshd import SSHD, sshd
 
-from pawl.adapters.hosts import Connections, Inventory, SshHosts
-from pawl.adapters.kube import KubeClient
-from pawl.adapters.kube.apiserver import read_api_server
-from pawl.app.output.logs import log_to_file
-from pawl.model.errors import Unreachable
-from pawl.model.settings.access import SshConfig
-from pawl.model.settings.layout import LayoutConfig
-from pawl.model.settings.machines import HostConfig
-from pawl.model.settings.policy import TimeoutConfig
+from pawl.core.adapters.hosts import Connections, Inventory, SshHosts
+from pawl.core.adapters.kube import KubeClient
+from pawl.core.adapters.kube.apiserver import read_api_server
+from pawl.core.model.errors import Unreachable
+from pawl.core.model.settings.access import SshConfig
+from pawl.core.model.settings.layout import LayoutConfig
+from pawl.core.model.settings.machines import HostConfig
+from pawl.core.model.settings.policy import TimeoutConfig
+from pawl.output.logs import log_to_file
 
 pytestmark = pytest.mark.anyio
 HOST = HostConfig(name="cp-1", address="127.0.0.1", roles=("control-plane",))

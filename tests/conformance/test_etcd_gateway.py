@@ -13,15 +13,15 @@ from pathlib import Path
 
 import pytest
 
-from pawl.adapters.etcd import EtcdReader, Gateway, GatewayEtcd
-from pawl.adapters.etcd.gateway import Range, RangePage
-from pawl.compat.adapters.scan import stored
-from pawl.compat.scan.encoded import AtRiskResource
-from pawl.compat.scan.facts import Counted, Encoded, Missed
-from pawl.model.errors import StepFailed, Temporary, Unreachable
-from pawl.model.facts.cluster import EtcdMember
-from pawl.model.settings.access import EtcdConfig
-from pawl.model.settings.machines import HostConfig
+from pawl.check.adapters.scan import storage_versions
+from pawl.check.scan.facts import Counted, Encoded, Missed
+from pawl.check.scan.storage_versions import AtRiskResource
+from pawl.core.adapters.etcd import EtcdReader, Gateway, GatewayEtcd
+from pawl.core.adapters.etcd.gateway import Range, RangePage
+from pawl.core.model.errors import StepFailed, Temporary, Unreachable
+from pawl.core.model.facts.cluster import EtcdMember
+from pawl.core.model.settings.access import EtcdConfig
+from pawl.core.model.settings.machines import HostConfig
 from support_binaries import binaries
 from support_pki import Authority
 from support_ports import free_ports
@@ -329,7 +329,9 @@ async def test_the_versions_in_which_objects_lie_are_read_page_by_page(
     await put("/registry/servicecidrs0", old)
     await put("/registry/rules/r", "k8s:enc:kms:v2:key:…")
 
-    facts = await stored.read(gateway, [dead, url], stored.StorageLayout(), [CIDRS, RULES], limit=2)
+    facts = await storage_versions.read(
+        gateway, [dead, url], storage_versions.StorageLayout(), [CIDRS, RULES], limit=2
+    )
     assert facts == (
         Counted(what="values in etcd", objects=7),
         Encoded(
@@ -346,10 +348,12 @@ async def test_the_versions_in_which_objects_lie_are_read_page_by_page(
             "at rest",
         ),
     )
-    own = stored.StorageLayout(overridden_resources=("networking.k8s.io/servicecidrs",))
-    (missed,) = await stored.read(gateway, [url], own, [CIDRS])
+    own = storage_versions.StorageLayout(overridden_resources=("networking.k8s.io/servicecidrs",))
+    (missed,) = await storage_versions.read(gateway, [url], own, [CIDRS])
     assert isinstance(missed, Missed)
     assert "a separate etcd cluster" in missed.why
-    (missed,) = await stored.read(gateway, [dead], stored.StorageLayout(), [CIDRS, RULES])
+    (missed,) = await storage_versions.read(
+        gateway, [dead], storage_versions.StorageLayout(), [CIDRS, RULES]
+    )
     assert isinstance(missed, Missed)
     assert missed.where == "etcd/servicecidrs.networking.k8s.io"

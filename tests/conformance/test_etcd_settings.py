@@ -13,17 +13,17 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
-from pawl.adapters.hosts.connection import Connections
-from pawl.adapters.hosts.etcd_settings import EtcdSettingsReader
 from pawl.app.discovery.hosts import DiscoveredHost
 from pawl.app.discovery.layout import detect_layout
-from pawl.model.facts import edits, etcd_flags
-from pawl.model.facts.etcd_settings import EtcdSettings
-from pawl.model.facts.survey import SurveyedComponent, SurveyedHost
-from pawl.model.plan import Target
-from pawl.rules.checks import etcd as checks
-from pawl.rules.checks.facts import Check, Facts
-from pawl.rules.checks.startup import restart_blockers
+from pawl.core.adapters.hosts.connection import Connections
+from pawl.core.adapters.hosts.etcd_settings import EtcdSettingsReader
+from pawl.core.model.facts import edits, etcd_flags
+from pawl.core.model.facts.etcd_settings import EtcdSettings
+from pawl.core.model.facts.survey import SurveyedComponent, SurveyedHost
+from pawl.core.model.plan import Target
+from pawl.core.preflight.checks import etcd as checks
+from pawl.core.preflight.checks.facts import Check, Facts
+from pawl.core.preflight.checks.startup import restart_blockers
 from support_clusters import cluster, config
 
 pytestmark = pytest.mark.anyio

@@ -1,4 +1,4 @@
-"""What `pawl.model.facts.etcd_flags` says of etcd's flags, against etcd itself."""
+"""What `pawl.core.model.facts.etcd_flags` says of etcd's flags, against etcd itself."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from pathlib import Path
 
 import pytest
 
-from pawl.adapters.hosts import flagcheck
-from pawl.model.facts import etcd_flags
-from pawl.model.facts.cluster import EtcdMember
-from pawl.model.version import Version
-from pawl.rules import etcd
+from pawl.core.adapters.hosts import flagcheck
+from pawl.core.model.facts import etcd_flags
+from pawl.core.model.facts.cluster import EtcdMember
+from pawl.core.model.version import Version
+from pawl.core.preflight import etcd
 from support_binaries import binaries
 from support_ports import free_ports
 

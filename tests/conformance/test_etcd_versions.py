@@ -12,12 +12,12 @@ from typing import Any
 import pytest
 from test_etcd_gateway import HOSTS, Cluster
 
-from pawl.adapters.etcd import EtcdReader, Gateway, GatewayEtcd
-from pawl.adapters.etcd.gateway import EtcdBusy, Range, RangePage
-from pawl.adapters.hosts.forwarded import SshTunnelTransport
-from pawl.model.facts.cluster import EtcdMember
-from pawl.model.settings.machines import HostConfig
-from pawl.model.version import Minor
+from pawl.core.adapters.etcd import EtcdReader, Gateway, GatewayEtcd
+from pawl.core.adapters.etcd.gateway import EtcdBusy, Range, RangePage
+from pawl.core.adapters.hosts.forwarded import SshTunnelTransport
+from pawl.core.model.facts.cluster import EtcdMember
+from pawl.core.model.settings.machines import HostConfig
+from pawl.core.model.version import Minor
 from support_binaries import binaries
 
 pytestmark = pytest.mark.anyio

@@ -13,12 +13,12 @@ import pytest
 from support_kube import Answer, FakeApi, RecordedRequest, fake_api
 from test_kube_watch import PODS, Script, bookmark, event, expired, listing, pod, quiet, until
 
-from pawl.adapters.kube import ApiKube, KubeClient
-from pawl.adapters.kube.client import PAGE_SIZE
-from pawl.adapters.kube.watch import FIRST_WAIT, WATCHED
-from pawl.adapters.kube.workloads import ApiWorkloads
-from pawl.ports.watch import WatchEvent
-from pawl.workloads.pod_objects import MovingPod
+from pawl.core.adapters.kube import ApiKube, KubeClient
+from pawl.core.adapters.kube.client import PAGE_SIZE
+from pawl.core.adapters.kube.watch import FIRST_WAIT, WATCHED
+from pawl.core.adapters.kube.workloads import ApiWorkloads
+from pawl.core.drain.inventory.api_pods import MovingPod
+from pawl.core.ports.watch import WatchEvent
 
 pytestmark = pytest.mark.anyio
 ROLLOUTS = "/apis/argoproj.io/v1alpha1/rollouts"

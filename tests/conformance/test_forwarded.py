@@ -12,12 +12,12 @@ from msgspec.structs import replace
 from support_kube import fake_api
 from support_sshd import SSHD, sshd
 
-from pawl.adapters.hosts import Connections, Inventory
-from pawl.adapters.hosts.forwarded import SshTunnelTransport
-from pawl.adapters.kube.client import KubeClient
-from pawl.model.errors import Unreachable
-from pawl.model.settings.access import SshConfig
-from pawl.model.settings.machines import HostConfig
+from pawl.core.adapters.hosts import Connections, Inventory
+from pawl.core.adapters.hosts.forwarded import SshTunnelTransport
+from pawl.core.adapters.kube.client import KubeClient
+from pawl.core.model.errors import Unreachable
+from pawl.core.model.settings.access import SshConfig
+from pawl.core.model.settings.machines import HostConfig
 
 pytestmark = [
     pytest.mark.skipif(not Path(SSHD).exists(), reason="needs sshd"),

@@ -17,15 +17,15 @@ import pytest
 from support_kubelet import kubelet
 from support_sshd import SSHD, USERS, Systemd, sshd
 
-from pawl.adapters.artifacts.catalog import Platform
-from pawl.adapters.hosts import Connections, HostReader, Inventory, SshHosts, Units
-from pawl.adapters.hosts.ssh import GUARD, INSTALL
-from pawl.model.errors import Fenced, StepFailed, Temporary, Unreachable
-from pawl.model.settings.access import SshConfig
-from pawl.model.settings.layout import LayoutConfig
-from pawl.model.settings.machines import HostConfig
-from pawl.model.settings.policy import TimeoutConfig
-from pawl.ports.hosts import HostRelease, OutOfServiceRecord, StagedFile
+from pawl.core.adapters.artifacts.catalog import Platform
+from pawl.core.adapters.hosts import Connections, HostReader, Inventory, SshHosts, Units
+from pawl.core.adapters.hosts.ssh import GUARD, INSTALL
+from pawl.core.model.errors import Fenced, StepFailed, Temporary, Unreachable
+from pawl.core.model.settings.access import SshConfig
+from pawl.core.model.settings.layout import LayoutConfig
+from pawl.core.model.settings.machines import HostConfig
+from pawl.core.model.settings.policy import TimeoutConfig
+from pawl.core.ports.hosts import HostRelease, OutOfServiceRecord, StagedFile
 from support_ports import free_port
 
 pytestmark = [

@@ -10,12 +10,12 @@ from pathlib import Path
 import pytest
 from support_sshd import SSHD, Systemd, sshd
 
-from pawl.adapters.hosts import Connections, Inventory
-from pawl.adapters.hosts.inuse import UseReader
-from pawl.compat.ports.inuse import HostConfigSnapshot
-from pawl.model.settings.access import SshConfig
-from pawl.model.settings.layout import LayoutConfig
-from pawl.model.settings.machines import HostConfig
+from pawl.core.adapters.hosts import Connections, Inventory
+from pawl.core.adapters.hosts.inuse import UseReader
+from pawl.core.model.settings.access import SshConfig
+from pawl.core.model.settings.layout import LayoutConfig
+from pawl.core.model.settings.machines import HostConfig
+from pawl.core.ports.inuse import HostConfigSnapshot
 
 pytestmark = [
     pytest.mark.skipif(not Path(SSHD).exists(), reason="needs sshd"),

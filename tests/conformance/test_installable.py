@@ -14,13 +14,13 @@ import anyio
 import pytest
 from support_sshd import SSHD, sshd
 
-from pawl.adapters.hosts import Connections, Inventory, SshHosts, StaticPods
-from pawl.model.errors import StepFailed
-from pawl.model.settings.access import SshConfig
-from pawl.model.settings.layout import LayoutConfig
-from pawl.model.settings.machines import HostConfig
-from pawl.model.settings.policy import TimeoutConfig
-from pawl.ports.hosts import StagedFile
+from pawl.core.adapters.hosts import Connections, Inventory, SshHosts, StaticPods
+from pawl.core.model.errors import StepFailed
+from pawl.core.model.settings.access import SshConfig
+from pawl.core.model.settings.layout import LayoutConfig
+from pawl.core.model.settings.machines import HostConfig
+from pawl.core.model.settings.policy import TimeoutConfig
+from pawl.core.ports.hosts import StagedFile
 
 CONTROL = """\
 Package: {}

@@ -11,13 +11,13 @@ from pathlib import Path
 import pytest
 from support_sshd import SSHD, sshd
 
-from pawl.adapters.hosts import Connections, Inventory
-from pawl.compat.adapters.inventory import processes
-from pawl.compat.adapters.inventory.callers import CallerSummary, summarize_calls
-from pawl.compat.adapters.scan.audit import AuditLogReader, audit_log_from_flags
-from pawl.compat.inventory.facts import WorkloadFact
-from pawl.model.settings.access import SshConfig
-from pawl.model.settings.machines import HostConfig
+from pawl.check.adapters.inventory import processes
+from pawl.check.adapters.inventory.callers import CallerSummary, summarize_calls
+from pawl.check.adapters.scan.audit import AuditLogReader, audit_log_from_flags
+from pawl.check.inventory.facts import WorkloadFact
+from pawl.core.adapters.hosts import Connections, Inventory
+from pawl.core.model.settings.access import SshConfig
+from pawl.core.model.settings.machines import HostConfig
 
 pytestmark = [pytest.mark.anyio, pytest.mark.skipif(not Path(SSHD).exists(), reason="no sshd")]
 UID = "0f9c1c1e-7b1d-4a0e-8a3d-6f5f3a1c2b3d"

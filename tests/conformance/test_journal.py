@@ -17,13 +17,13 @@ from typing import Any
 
 import pytest
 
-from pawl.adapters.store import FileLock, SqliteJournal
-from pawl.adapters.store.append_only import _enable_wal
-from pawl.model.errors import PawlError, Refused
-from pawl.model.events import Approved, Evidence, Paused, RunStarted, StepDone
-from pawl.model.plan import Plan, Source, Target, encode
-from pawl.ports.journal import Journal
-from pawl.ports.lock import LockRecord
+from pawl.core.adapters.store import FileLock, SqliteJournal
+from pawl.core.adapters.store.append_only import _enable_wal
+from pawl.core.model.errors import PawlError, Refused
+from pawl.core.model.events import Approved, Evidence, Paused, RunStarted, StepDone
+from pawl.core.model.plan import Plan, Source, Target, encode
+from pawl.core.ports.journal import Journal
+from pawl.core.ports.lock import LockRecord
 from pawl.simulator.journal import MemoryJournal
 from support_postgres import journal_in
 
@@ -158,8 +158,8 @@ def test_another_process_sees_each_event_at_once(tmp_path: Path) -> None:
 def in_another_process(file: Path, does: str) -> str:
     """Open the journal `j`, do this with it, and return what that has printed."""
     lines = (
-        "from pathlib import Path; from pawl.adapters.store import SqliteJournal",
-        "from pawl.model.events import Paused",
+        "from pathlib import Path; from pawl.core.adapters.store import SqliteJournal",
+        "from pawl.core.model.events import Paused",
         f"j = SqliteJournal(Path({str(file)!r})); {does}; j.close()",
     )
     words = [sys.executable, "-c", "\n".join(lines)]

@@ -13,10 +13,10 @@ import anyio
 import pytest
 from support_sshd import SSHD, USERS, sshd
 
-from pawl.adapters.hosts import Connections, Inventory
-from pawl.model.errors import Unreachable
-from pawl.model.settings.access import SshConfig
-from pawl.model.settings.machines import HostConfig
+from pawl.core.adapters.hosts import Connections, Inventory
+from pawl.core.model.errors import Unreachable
+from pawl.core.model.settings.access import SshConfig
+from pawl.core.model.settings.machines import HostConfig
 
 pytestmark = [
     pytest.mark.skipif(not Path(SSHD).exists(), reason="needs sshd"),

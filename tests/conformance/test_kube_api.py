@@ -16,22 +16,22 @@ import msgspec
 import pytest
 from support_apiserver import Api, api_server
 
-from pawl.adapters.add_ons import LiveAddOns
-from pawl.adapters.clock import SystemClock
-from pawl.adapters.kube import ApiHolders, ApiKube, ApiLease, KubeClient, KubeReader
-from pawl.adapters.kube.apiserver import read_api_server
-from pawl.adapters.kube.objects import IgnoredResponse, LeaseObject
-from pawl.adapters.kube.temporary_changes import ApiTemporaryChanges
-from pawl.engine.election import Election, LeaseHeld
-from pawl.engine.lease_watch import LeaseWatch
-from pawl.model.errors import ConfigError, Unreachable
-from pawl.model.facts.add_ons import KUBE_PROXY, KUBEADM_ADD_ONS
-from pawl.model.facts.cluster import Taint
-from pawl.model.facts.marks import TEMPORARY_CHANGE_WAS
-from pawl.model.settings.machines import HostConfig
-from pawl.ports.kube import Pod
-from pawl.ports.lease import LEASES, LeaseRecord
-from pawl.ports.watch import Deleted, Upserted, WatchEvent, WatchLost
+from pawl.core.adapters.add_ons import LiveAddOns
+from pawl.core.adapters.clock import SystemClock
+from pawl.core.adapters.kube import ApiHolders, ApiKube, ApiLease, KubeClient, KubeReader
+from pawl.core.adapters.kube.apiserver import read_api_server
+from pawl.core.adapters.kube.objects import IgnoredResponse, LeaseObject
+from pawl.core.adapters.kube.temporary_changes import ApiTemporaryChanges
+from pawl.core.engine.election import Election, LeaseHeld
+from pawl.core.engine.lease_watch import LeaseWatch
+from pawl.core.model.errors import ConfigError, Unreachable
+from pawl.core.model.facts.add_ons import KUBE_PROXY, KUBEADM_ADD_ONS
+from pawl.core.model.facts.cluster import Taint
+from pawl.core.model.facts.markers import TEMPORARY_CHANGE_WAS
+from pawl.core.model.settings.machines import HostConfig
+from pawl.core.ports.kube import Pod
+from pawl.core.ports.lease import LEASES, LeaseRecord
+from pawl.core.ports.watch import Deleted, Upserted, WatchEvent, WatchLost
 from support_binaries import binaries
 from support_versions import OLD, OLD_MINOR
 

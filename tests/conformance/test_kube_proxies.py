@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 from support_kube import fake_api
 
-from pawl.adapters.kube.access import api_facts
-from pawl.adapters.kube.client import KubeClient
-from pawl.compat.changelog.facts import Facts
+from pawl.check.adapters.api_facts import api_facts
+from pawl.check.changelog.facts import Facts
+from pawl.core.adapters.kube.client import KubeClient
 
 pytestmark = pytest.mark.anyio
 

@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 from support_kube import RecordedRequest, fake_api
 
-from pawl.adapters.kube import ApiKube, KubeClient
-from pawl.adapters.kube.watch import FIRST_WAIT
-from pawl.model.errors import Unreachable
-from pawl.ports.kube import Pod
-from pawl.ports.watch import Deleted, Listed, Upserted, WatchedNode, WatchEvent, WatchLost
+from pawl.core.adapters.kube import ApiKube, KubeClient
+from pawl.core.adapters.kube.watch import FIRST_WAIT
+from pawl.core.model.errors import Unreachable
+from pawl.core.ports.kube import Pod
+from pawl.core.ports.watch import Deleted, Listed, Upserted, WatchedNode, WatchEvent, WatchLost
 
 pytestmark = pytest.mark.anyio
 PODS = "/api/v1/pods"

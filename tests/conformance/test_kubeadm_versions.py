@@ -15,17 +15,17 @@ import yaml
 from support_apiserver import Api, api_server
 from support_sshd import SSHD, sshd
 
-from pawl.adapters.hosts import Connections, Inventory, SshHosts
-from pawl.adapters.kube.client import KubeClient
-from pawl.adapters.kube.objects import IgnoredResponse
-from pawl.adapters.kube.port import ApiKube
-from pawl.adapters.kubeadm.port import LiveKubeadm
-from pawl.model.errors import StepFailed
-from pawl.model.facts import kubeadm_flags
-from pawl.model.settings.layout import KUBELET_CONFIG, LayoutConfig
-from pawl.model.settings.machines import HostConfig
-from pawl.model.settings.policy import TimeoutConfig
-from pawl.ports.hosts import HostRelease
+from pawl.core.adapters.hosts import Connections, Inventory, SshHosts
+from pawl.core.adapters.kube.client import KubeClient
+from pawl.core.adapters.kube.objects import IgnoredResponse
+from pawl.core.adapters.kube.port import ApiKube
+from pawl.core.adapters.kubeadm.port import LiveKubeadm
+from pawl.core.model.errors import StepFailed
+from pawl.core.model.facts import kubeadm_flags
+from pawl.core.model.settings.layout import KUBELET_CONFIG, LayoutConfig
+from pawl.core.model.settings.machines import HostConfig
+from pawl.core.model.settings.policy import TimeoutConfig
+from pawl.core.ports.hosts import HostRelease
 from support_binaries import binaries
 from support_versions import NEW, OLD
 

@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 from support_kube import fake_api
 
-from pawl.adapters.kube.client import KubeClient
-from pawl.model.errors import Unreachable
+from pawl.core.adapters.kube.client import KubeClient
+from pawl.core.model.errors import Unreachable
 
 pytestmark = pytest.mark.anyio
 ROUTES = {"/version": (200, {"major": "1"}), "/watch": (200, b"{}\n")}

@@ -9,9 +9,9 @@ import anyio
 import pytest
 from support_sshd import SSHD, Systemd, sshd
 
-from pawl.adapters.hosts import Connections, HostReader, Inventory
-from pawl.model.settings.layout import BinaryConfig, LayoutConfig
-from pawl.model.settings.machines import HostConfig
+from pawl.core.adapters.hosts import Connections, HostReader, Inventory
+from pawl.core.model.settings.layout import BinaryConfig, LayoutConfig
+from pawl.core.model.settings.machines import HostConfig
 
 pytestmark = pytest.mark.skipif(
     not Path(SSHD).exists() or os.geteuid() != 0, reason="needs sshd, and root for its logins"

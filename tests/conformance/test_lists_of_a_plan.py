@@ -11,15 +11,15 @@ from typing import Any
 import pytest
 from support_kube import Answer, FakeApi, RecordedRequest, fake_api
 
-from pawl.adapters.kube.objects import METADATA_LIST, IgnoredResponse
+from pawl.app.check.watch import make_scanner
 from pawl.app.plan import Goal, plan
 from pawl.app.status import status
 from pawl.app.wiring import Session
-from pawl.compat.app.watch import make_scanner
-from pawl.model.errors import Refused
-from pawl.model.settings.access import ApiConfig, EtcdConfig, SshConfig
-from pawl.model.settings.config import Config
-from pawl.workloads.kinds import OPTIONAL, PATHS
+from pawl.core.adapters.kube.objects import METADATA_LIST, IgnoredResponse
+from pawl.core.drain.inventory.kinds import OPTIONAL, PATHS
+from pawl.core.model.errors import Refused
+from pawl.core.model.settings.access import ApiConfig, EtcdConfig, SshConfig
+from pawl.core.model.settings.config import Config
 from support_pki import Authority
 
 pytestmark = pytest.mark.anyio

@@ -12,11 +12,11 @@ from pathlib import Path
 import anyio
 import pytest
 
-from pawl.adapters.aws.api import BotoClient
-from pawl.adapters.aws.machines import AwsMachines
-from pawl.model.errors import Refused
-from pawl.model.facts.cluster import Machine
-from pawl.ports.machines import MachineImage, Machines
+from pawl.core.model.errors import Refused
+from pawl.core.model.facts.cluster import Machine
+from pawl.core.ports.machines import MachineImage, Machines
+from pawl.infra.aws.api import BotoClient
+from pawl.infra.aws.machines import AwsMachines
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.virtual import run_virtual
 from support_moto import GROUPS, REGION, Account, StubHosts, moto

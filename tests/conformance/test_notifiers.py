@@ -10,23 +10,23 @@ import pytest
 from msgspec.structs import replace
 from support_receivers import Mailbox, Posts, https, smtp
 
-from pawl.app.fleet.followed import TrackedCluster
 from pawl.app.fleet.notifications import notify_status, run_notifications
+from pawl.app.fleet.tracked_cluster import TrackedCluster
 from pawl.app.wiring import open_session
-from pawl.compat.adapters.notify import (
+from pawl.check.adapters.notify import (
     EmailNotifier,
     SlackNotifier,
     WebhookNotifier,
     build_notifiers,
 )
-from pawl.compat.adapters.notify.secrets import Secret
-from pawl.compat.ports.notifier import Undeliverable
-from pawl.compat.watch.notifications import FindingsNotification
-from pawl.compat.watch.sighting import TrackedFinding
-from pawl.model.errors import ConfigError
-from pawl.model.events import Resumed
-from pawl.model.findings import Severity
-from pawl.model.settings.watch import NotifierConfig
+from pawl.check.adapters.notify.secrets import Secret
+from pawl.check.ports.notifier import Undeliverable
+from pawl.check.watch.notifications import FindingsNotification
+from pawl.check.watch.tracked_finding import TrackedFinding
+from pawl.core.model.errors import ConfigError
+from pawl.core.model.events import Resumed
+from pawl.core.model.findings import Severity
+from pawl.core.model.settings.watch import NotifierConfig
 from support_fleet import Site
 from support_pki import Authority
 

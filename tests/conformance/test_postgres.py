@@ -14,10 +14,10 @@ from typing import Any
 import anyio
 import pytest
 
-from pawl.engine.run_journal import RunJournal, RunListener
-from pawl.model.errors import JournalLost, PawlError
-from pawl.model.events import StepDone
-from pawl.report.evidence import Note
+from pawl.core.engine.run_journal import RunJournal, RunListener
+from pawl.core.model.errors import JournalLost, PawlError
+from pawl.core.model.events import StepDone
+from pawl.core.report.evidence import Note
 from support_postgres import Postgres, journal_in
 
 FIRST, SECOND = (StepDone(at=1.0, run="a", step=step) for step in ("first", "second"))
@@ -52,7 +52,7 @@ def test_the_mark_on_a_pod_may_name_a_run_that_no_database_could_hold(
 
 
 def test_who_ends_or_falls_silent_lets_go_of_its_clusters(postgres: Postgres) -> None:
-    from pawl.adapters.store.postgres import Database
+    from pawl.fleet.store.postgres import Database
 
     one, other = Database(postgres.url), Database(postgres.url)
     assert one.claim("eu-1")
@@ -99,7 +99,7 @@ def test_what_is_written_after_a_failover_that_lost_entries_is_read(
 
 
 def test_a_worker_that_hangs_is_missed_soon(postgres: Postgres) -> None:
-    from pawl.adapters.store.postgres import WORKER_IDLE_SESSION_TIMEOUT, Database
+    from pawl.fleet.store.postgres import WORKER_IDLE_SESSION_TIMEOUT, Database
 
     worker = Database(postgres.url)
     worker.use_worker_timeout()
@@ -112,8 +112,8 @@ def test_a_standby_that_is_not_promoted_yet_is_waited_for(
     """It answers, and takes no entries: a run had ended there, in the middle of its step."""
     import psycopg
 
-    from pawl.adapters.store.postgres import Database
-    from pawl.adapters.store.postgres_journal import PostgresJournal
+    from pawl.fleet.store.postgres import Database
+    from pawl.fleet.store.postgres_journal import PostgresJournal
 
     with psycopg.connect(postgres.url, autocommit=True) as admin:
         admin.execute("CREATE ROLE worker SUPERUSER LOGIN")
@@ -137,7 +137,7 @@ def test_what_others_took_during_an_outage_is_taken_back_once_it_is_free(
 ) -> None:
     import psycopg
 
-    from pawl.adapters.store.postgres import Database
+    from pawl.fleet.store.postgres import Database
 
     one, other, third = (Database(postgres.url) for _ in range(3))
     assert one.claim("eu-3")
@@ -157,8 +157,8 @@ def test_a_lock_of_somebody_else_is_waited_for_as_a_database_that_is_away(
 ) -> None:
     import psycopg
 
-    from pawl.adapters.store.postgres import Database, advisory_lock_key
-    from pawl.adapters.store.postgres_journal import PostgresJournal
+    from pawl.fleet.store.postgres import Database, advisory_lock_key
+    from pawl.fleet.store.postgres_journal import PostgresJournal
 
     patient, hasty = (
         Database(postgres.url, patience, lock_timeout=0.1) for patience in (60.0, 0.0)
@@ -177,7 +177,7 @@ def test_a_lock_of_somebody_else_is_waited_for_as_a_database_that_is_away(
 
 
 def test_a_statement_that_takes_too_long_is_ended(postgres: Postgres) -> None:
-    from pawl.adapters.store.postgres import Database
+    from pawl.fleet.store.postgres import Database
 
     database = Database(postgres.url, reconnect_timeout=0.0, statement_timeout=1.0)
     with pytest.raises(JournalLost, match="statement timeout"):
@@ -187,7 +187,7 @@ def test_a_statement_that_takes_too_long_is_ended(postgres: Postgres) -> None:
 
 def test_a_server_that_hangs_is_left_for_a_new_connection(postgres: Postgres) -> None:
     """Its kernel still answers, so neither TCP nor the server's own timeouts end the wait."""
-    from pawl.adapters.store.postgres import Database
+    from pawl.fleet.store.postgres import Database
 
     database = Database(postgres.url, lock_timeout=0.1, statement_timeout=1.0)
     assert database.claim("eu-6")
@@ -206,7 +206,7 @@ def test_a_server_that_hangs_is_left_for_a_new_connection(postgres: Postgres) ->
 def test_who_makes_the_tables_is_not_waited_for_without_end(postgres: Postgres) -> None:
     import psycopg
 
-    from pawl.adapters.store.postgres import Database, advisory_lock_key
+    from pawl.fleet.store.postgres import Database, advisory_lock_key
 
     url = f"{postgres.url.rpartition('/')[0]}/empty"
     with psycopg.connect(postgres.url, autocommit=True) as admin:
@@ -222,22 +222,23 @@ def test_who_makes_the_tables_is_not_waited_for_without_end(postgres: Postgres) 
 def test_old_measurements_are_deleted_however_many_they_are(
     postgres: Postgres, tmp_path: Path
 ) -> None:
-    from pawl.adapters.store.fleet_prober import DELETE_BATCH_ROWS, FleetProber
-    from pawl.adapters.store.postgres import Database
+    from pawl.fleet.store.fleet_prober import DELETE_BATCH_ROWS, FleetProber
+    from pawl.fleet.store.postgres import Database
 
     database, cluster = Database(postgres.url), str(tmp_path)
     database.execute(
-        "INSERT INTO pawl.probes SELECT %s, 'old', n, n, 0, 0, '' FROM generate_series(0, %s) n",
+        "INSERT INTO pawl.core.verify.prober SELECT %s, 'old', n, n, 0, 0, '' FROM "
+        "generate_series(0, %s) n",
         cluster,
         DELETE_BATCH_ROWS,
     )
     anyio.run(FleetProber(tmp_path, tmp_path, database, cluster).keep)
-    assert not database.execute("SELECT 1 FROM pawl.probes WHERE cluster = %s", cluster)
+    assert not database.execute("SELECT 1 FROM pawl.core.verify.prober WHERE cluster = %s", cluster)
 
 
 def test_a_database_that_is_not_there_is_a_sentence() -> None:
     pytest.importorskip("psycopg")
-    from pawl.adapters.store.postgres import shared_database
+    from pawl.fleet.store.postgres import shared_database
 
     for _ in range(2):
         with pytest.raises(PawlError, match=r"pawl@127.0.0.1 cannot be opened.*not affected"):
@@ -248,7 +249,7 @@ def test_a_database_that_stays_away_is_waited_for_once() -> None:
     """Runs that had given up could not start again what they had stopped: each question of another
     run held them up for as long again."""
     pytest.importorskip("psycopg")
-    from pawl.adapters.store.postgres import Database
+    from pawl.fleet.store.postgres import Database
 
     database = Database("postgresql://127.0.0.1:1/pawl", reconnect_timeout=60.0)
     database._held[1] = 1
@@ -262,8 +263,8 @@ def test_a_database_that_stays_away_is_waited_for_once() -> None:
 def test_a_clock_that_is_off_is_told_and_deletes_nothing(
     postgres: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    from pawl.adapters.store.fleet_prober import RETENTION_SECONDS, FleetProber
-    from pawl.adapters.store.postgres import Database
+    from pawl.fleet.store.fleet_prober import RETENTION_SECONDS, FleetProber
+    from pawl.fleet.store.postgres import Database
 
     database, now = Database(postgres.url), time.time()
     prober = FleetProber(tmp_path, tmp_path, database, str(tmp_path))
@@ -281,8 +282,8 @@ def test_what_a_prober_has_measured_is_found_on_every_machine(
 ) -> None:
     """Each line once, also one that was half written when it was copied; of probers that were alive
     at the time alone."""
-    from pawl.adapters.store.fleet_prober import RETENTION_SECONDS, FleetProber
-    from pawl.adapters.store.postgres import Database
+    from pawl.fleet.store.fleet_prober import RETENTION_SECONDS, FleetProber
+    from pawl.fleet.store.postgres import Database
 
     def prober(machine: str) -> FleetProber:
         return FleetProber(tmp_path, tmp_path / machine, Database(postgres.url), str(tmp_path))

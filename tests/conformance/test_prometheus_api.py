@@ -21,12 +21,12 @@ from urllib.parse import parse_qs
 import msgspec
 import pytest
 
-from pawl.adapters.prometheus import PrometheusMetrics
-from pawl.adapters.prometheus.http import Http
-from pawl.adapters.prometheus.rulefiles import load_rules, parse_duration
-from pawl.model.errors import ConfigError, Unreachable
-from pawl.model.settings.metrics import MetricsConfig
-from pawl.ports.metrics import MetricsRefused
+from pawl.core.adapters.prometheus import PrometheusMetrics
+from pawl.core.adapters.prometheus.http import Http
+from pawl.core.adapters.prometheus.rulefiles import load_rules, parse_duration
+from pawl.core.model.errors import ConfigError, Unreachable
+from pawl.core.model.settings.metrics import MetricsConfig
+from pawl.core.ports.metrics import MetricsRefused
 from support_pki import Authority
 
 VECTOR = {

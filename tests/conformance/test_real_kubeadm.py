@@ -9,12 +9,12 @@ from pathlib import Path
 import pytest
 import yaml
 
-from pawl.adapters.hosts.runtimes.manifest import Manifest
-from pawl.adapters.kube.kubeadm_config import for_listing_images, with_api_server_flags
-from pawl.compat.app.kubeadm_config import parse_config
-from pawl.model.version import Minor
-from pawl.model.version_table import KUBEADM_COREDNS
-from pawl.rules.kubeadm_manifests import manual_flags
+from pawl.app.check.kubeadm_config import parse_config
+from pawl.core.adapters.hosts.runtimes.manifest import Manifest
+from pawl.core.adapters.kube.kubeadm_config import for_listing_images, with_api_server_flags
+from pawl.core.model.version import Minor
+from pawl.core.model.version_table import KUBEADM_COREDNS
+from pawl.core.preflight.kubeadm_manifests import manual_flags
 from support_binaries import binaries
 from support_versions import NEW, OLD
 

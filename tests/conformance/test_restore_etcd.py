@@ -26,9 +26,9 @@ import yaml
 from support_sshd import sshd
 
 from pawl.app.wiring import open_session
-from pawl.model.backup import Backup, BackupRecord
-from pawl.model.settings.access import SshConfig
-from pawl.planning.ways_back import restore
+from pawl.core.model.backup import Backup, BackupRecord
+from pawl.core.model.settings.access import SshConfig
+from pawl.core.planning.rollback import restore
 from support_binaries import binaries
 from support_pki import credentials
 from support_ports import free_ports

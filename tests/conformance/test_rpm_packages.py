@@ -14,18 +14,18 @@ from pathlib import Path
 import anyio
 import pytest
 
-from pawl.adapters.artifacts.catalog import Platform
-from pawl.adapters.artifacts.factory import artifact_store
-from pawl.adapters.hosts.runtimes import installable
-from pawl.model.errors import ArtifactError
-from pawl.model.settings.artifacts import ArtifactsConfig
-from pawl.ports.artifacts import Artifact
+from pawl.core.adapters.artifacts.catalog import Platform
+from pawl.core.adapters.artifacts.factory import artifact_store
+from pawl.core.adapters.hosts.runtimes import installable
+from pawl.core.model.errors import ArtifactError
+from pawl.core.model.settings.artifacts import ArtifactsConfig
+from pawl.core.ports.artifacts import Artifact
 from support_packages import NAMES, stand_in_checksums
 from support_releases import program, release_server
 
 OLD, NEW = "1.36.0", "1.37.0"
 PROCESSOR = {"amd64": "x86_64", "arm64": "aarch64"}[Platform.here().arch]
-GUARD = str(resources.files("pawl.adapters.hosts").joinpath("guard.sh"))
+GUARD = str(resources.files("pawl.core.adapters.hosts").joinpath("guard.sh"))
 SPEC = """\
 %global debug_package %{{nil}}
 %global __os_install_post %{{nil}}

@@ -18,14 +18,14 @@ import pytest
 from support_kubelet import kubelet
 from support_sshd import SSHD, Systemd, sshd
 
-from pawl.adapters.hosts import Connections, HostReader, Inventory, SshHosts, StaticPods, Units
-from pawl.model.errors import Fenced, StepFailed, Temporary
-from pawl.model.facts.cluster import Installed
-from pawl.model.settings.access import SshConfig
-from pawl.model.settings.layout import BinaryConfig, LayoutConfig
-from pawl.model.settings.machines import HostConfig
-from pawl.model.settings.policy import TimeoutConfig
-from pawl.ports.hosts import HostRelease, Hosts, OutOfServiceRecord, Runtime, StagedFile
+from pawl.core.adapters.hosts import Connections, HostReader, Inventory, SshHosts, StaticPods, Units
+from pawl.core.model.errors import Fenced, StepFailed, Temporary
+from pawl.core.model.facts.cluster import Installed
+from pawl.core.model.settings.access import SshConfig
+from pawl.core.model.settings.layout import BinaryConfig, LayoutConfig
+from pawl.core.model.settings.machines import HostConfig
+from pawl.core.model.settings.policy import TimeoutConfig
+from pawl.core.ports.hosts import HostRelease, Hosts, OutOfServiceRecord, Runtime, StagedFile
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.virtual import run_virtual
 

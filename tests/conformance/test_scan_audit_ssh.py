@@ -12,12 +12,12 @@ from pathlib import Path
 import pytest
 from support_sshd import SSHD, sshd
 
-from pawl.adapters.hosts import Connections, Inventory
-from pawl.compat.adapters.scan.audit import AuditLog, read_remote_log
-from pawl.compat.scan.auditlog import DEPRECATED
-from pawl.compat.scan.facts import Audited, Call, Missed, Note, ScanFact
-from pawl.model.settings.access import SshConfig
-from pawl.model.settings.machines import HostConfig
+from pawl.check.adapters.scan.audit import AuditLog, read_remote_log
+from pawl.check.scan.auditlog import DEPRECATED
+from pawl.check.scan.facts import Audited, Call, Missed, Note, ScanFact
+from pawl.core.adapters.hosts import Connections, Inventory
+from pawl.core.model.settings.access import SshConfig
+from pawl.core.model.settings.machines import HostConfig
 
 pytestmark = [
     pytest.mark.anyio,

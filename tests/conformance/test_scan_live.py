@@ -14,16 +14,16 @@ import msgspec
 import pytest
 from support_kube import Answer, FakeApi, RecordedRequest, fake_api
 
-from pawl.adapters.kube import KubeClient
-from pawl.adapters.kube.helm import MAX_RELEASE_BYTES, Revision, in_use, unpack
-from pawl.compat.adapters.scan import ApiServerAddress, LiveScan
-from pawl.compat.app.scanning import scan
-from pawl.compat.knowledge.store import default_release_data
-from pawl.compat.lint.finding import Report
-from pawl.compat.lint.judge import ManifestChecker
-from pawl.compat.scan.collect import Collector
-from pawl.compat.scan.objects import LAST_APPLIED, epoch_seconds
-from pawl.compat.scan.rules import plan_findings
+from pawl.app.check.scanning import scan
+from pawl.check.adapters.scan import ApiServerAddress, LiveScan
+from pawl.check.lint.finding import Report
+from pawl.check.lint.manifest_checker import ManifestChecker
+from pawl.check.scan.collect import Collector
+from pawl.check.scan.objects import LAST_APPLIED, epoch_seconds
+from pawl.check.scan.rules import plan_findings
+from pawl.core.adapters.kube import KubeClient
+from pawl.core.adapters.kube.helm import MAX_RELEASE_BYTES, Revision, in_use, unpack
+from pawl.core.release_data.store import default_release_data
 
 pytestmark = pytest.mark.anyio
 NOW = epoch_seconds("2026-11-24T00:00:00Z")

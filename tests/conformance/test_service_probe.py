@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from pawl.model.settings.probes import ServiceProbe
-from pawl.probes.services import NodeList, ServiceLane
+from pawl.core.model.settings.probes import ServiceProbe
+from pawl.core.verify.prober.services import NodeList, ServiceLane
 from support_pki import Authority
 
 

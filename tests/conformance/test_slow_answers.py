@@ -15,11 +15,11 @@ import httpx2
 import pytest
 from support_kube import fake_api
 
-from pawl.adapters.bounded import MIN_BYTES_PER_SECOND, stream_body, stream_request
-from pawl.adapters.etcd import Gateway
-from pawl.adapters.kube import KubeClient
-from pawl.model.errors import Unreachable
-from pawl.model.settings.access import EtcdConfig
+from pawl.core.adapters.bounded import MIN_BYTES_PER_SECOND, stream_body, stream_request
+from pawl.core.adapters.etcd import Gateway
+from pawl.core.adapters.kube import KubeClient
+from pawl.core.model.errors import Unreachable
+from pawl.core.model.settings.access import EtcdConfig
 
 pytestmark = pytest.mark.anyio
 SECONDS = 1.0

@@ -13,12 +13,12 @@ import pytest
 from msgspec.structs import replace
 from support_sshd import SSHD, keygen, sshd
 
-from pawl.adapters.hosts import Connections, Inventory
-from pawl.adapters.hosts.login import NotTrusted
-from pawl.model.errors import Unreachable
-from pawl.model.settings import openssh
-from pawl.model.settings.access import SshConfig
-from pawl.model.settings.machines import HostConfig
+from pawl.core.adapters.hosts import Connections, Inventory
+from pawl.core.adapters.hosts.login import NotTrusted
+from pawl.core.model.errors import Unreachable
+from pawl.core.model.settings import openssh
+from pawl.core.model.settings.access import SshConfig
+from pawl.core.model.settings.machines import HostConfig
 
 pytestmark = [
     pytest.mark.skipif(not Path(SSHD).exists(), reason="needs sshd"),

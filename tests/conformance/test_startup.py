@@ -16,13 +16,13 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
-from pawl.adapters.hosts.startup.files import SCRIPT, Files
-from pawl.adapters.hosts.startup.inspection import inspect
-from pawl.model.facts.cluster import ClusterState, Host, Installed, Node
-from pawl.model.findings import Finding
-from pawl.model.plan import Target
-from pawl.model.settings.layout import LayoutConfig
-from pawl.rules.checks import Facts, startup
+from pawl.core.adapters.hosts.startup.files import SCRIPT, Files
+from pawl.core.adapters.hosts.startup.inspection import inspect
+from pawl.core.model.facts.cluster import ClusterState, Host, Installed, Node
+from pawl.core.model.findings import Finding
+from pawl.core.model.plan import Target
+from pawl.core.model.settings.layout import LayoutConfig
+from pawl.core.preflight.checks import Facts, startup
 from support_clusters import cluster, config
 from support_pki import Credential, encoded
 

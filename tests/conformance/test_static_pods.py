@@ -15,13 +15,13 @@ from msgspec.structs import replace
 from support_kubelet import kubelet
 from support_sshd import SSHD, sshd
 
-from pawl.adapters.hosts import Connections, HostReader, Inventory, SshHosts, StaticPods
-from pawl.model.errors import StepFailed, Unreachable
-from pawl.model.settings.access import SshConfig
-from pawl.model.settings.layout import LayoutConfig
-from pawl.model.settings.machines import HostConfig
-from pawl.model.settings.policy import TimeoutConfig
-from pawl.ports.hosts import HostRelease, StagedFile
+from pawl.core.adapters.hosts import Connections, HostReader, Inventory, SshHosts, StaticPods
+from pawl.core.model.errors import StepFailed, Unreachable
+from pawl.core.model.settings.access import SshConfig
+from pawl.core.model.settings.layout import LayoutConfig
+from pawl.core.model.settings.machines import HostConfig
+from pawl.core.model.settings.policy import TimeoutConfig
+from pawl.core.ports.hosts import HostRelease, StagedFile
 
 pytestmark = [
     pytest.mark.skipif(not Path(SSHD).exists(), reason="needs sshd"),

@@ -13,13 +13,13 @@ from msgspec.structs import replace
 from support_kube import fake_api
 from support_sshd import SSHD, sshd
 
-from pawl.adapters.hosts import Connections, Inventory
-from pawl.adapters.hosts.survey import survey
-from pawl.adapters.kube.apiserver import DEFAULT_ENDPOINT_SLICES
 from pawl.app.discovery.read import discover
-from pawl.model.errors import ConfigError, Refused
-from pawl.model.settings.access import SshConfig
-from pawl.model.settings.machines import HostConfig
+from pawl.core.adapters.hosts import Connections, Inventory
+from pawl.core.adapters.hosts.survey import survey
+from pawl.core.adapters.kube.apiserver import DEFAULT_ENDPOINT_SLICES
+from pawl.core.model.errors import ConfigError, Refused
+from pawl.core.model.settings.access import SshConfig
+from pawl.core.model.settings.machines import HostConfig
 
 pytestmark = [
     pytest.mark.skipif(not Path(SSHD).exists(), reason="needs sshd"),

@@ -13,8 +13,8 @@ from pathlib import Path
 import anyio
 import pytest
 
-from pawl.model.errors import Refused, StepFailed, Unreachable
-from pawl.ports.machines import MachineImage
+from pawl.core.model.errors import Refused, StepFailed, Unreachable
+from pawl.core.ports.machines import MachineImage
 from support_terraform import Rig
 
 OLD, NEW = "3.5.33", "3.6.14"
@@ -143,7 +143,7 @@ def test_what_terraform_complains_of_is_told(rig: Rig) -> None:
 REPLACE = """
 import sys, anyio
 from pathlib import Path
-from pawl.ports.machines import Image
+from pawl.core.ports.machines import Image
 from support_terraform import Rig
 image = Image(versions={"etcd": sys.argv[2]}, epoch=7)
 anyio.run(Rig(Path(sys.argv[1])).machines().replace, "etcd-1", image)

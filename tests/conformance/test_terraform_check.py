@@ -6,7 +6,7 @@ import anyio
 import pytest
 
 from pawl.app.terraform_check import check
-from pawl.terraform.advice import Advice
+from pawl.infra.terraform.advice import Advice
 from support_terraform import Rig
 
 IGNORED = "  lifecycle { ignore_changes = [input] }\n"

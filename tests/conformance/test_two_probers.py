@@ -17,16 +17,16 @@ import msgspec
 import pytest
 from support_apiserver import Api, api_server
 
-from pawl.adapters.clock import SystemClock
-from pawl.adapters.kube import ApiLease, KubeClient
-from pawl.model.settings.config import Config
-from pawl.ports.lease import LeaseRecord
-from pawl.probes import process
-from pawl.probes.api import NAMESPACE
-from pawl.probes.etcdclient import PREFIX, b64
-from pawl.probes.moved import POLL_SECONDS
-from pawl.report.evidence import AnyRecord, ReadBack, Request, Stopped, parse
-from pawl.report.measured import measure
+from pawl.core.adapters.clock import SystemClock
+from pawl.core.adapters.kube import ApiLease, KubeClient
+from pawl.core.model.settings.config import Config
+from pawl.core.ports.lease import LeaseRecord
+from pawl.core.report.evidence import AnyRecord, ReadBack, Request, Stopped, parse
+from pawl.core.report.measured import measure
+from pawl.core.verify.prober import process
+from pawl.core.verify.prober.api import NAMESPACE
+from pawl.core.verify.prober.etcdclient import PREFIX, b64
+from pawl.core.verify.prober.takeover import POLL_SECONDS
 
 LOST, ONE, TWO = "lost/boot/1/7/70", "one/boot/1/7/70", "two/boot/1/7/70"
 

@@ -13,13 +13,13 @@ from pathlib import Path
 import _simfleet
 import msgspec
 
-from pawl.adapters.config import load_config
-from pawl.app.wired.store import open_journal, shared_database
-from pawl.engine.identity import holder_identity
-from pawl.engine.run_journal import read_run_state
-from pawl.model.events import RunStarted, StepFailed
-from pawl.ports.journal import Journal
-from pawl.probes.process import PID_FILE, Handle, directory
+from pawl.app.factories.store import open_journal, shared_database
+from pawl.core.adapters.config import load_config
+from pawl.core.engine.identity import holder_identity
+from pawl.core.engine.run_journal import read_run_state
+from pawl.core.model.events import RunStarted, StepFailed
+from pawl.core.ports.journal import Journal
+from pawl.core.verify.prober.process import PID_FILE, Handle, directory
 from support_postgres import Postgres
 
 
@@ -127,7 +127,7 @@ def test_what_the_prober_of_a_killed_worker_measures_on_is_kept(
     out = directory(Path(config.state))
     out.mkdir(parents=True)
     measured = out / "probe-1.ndjson"
-    from pawl.adapters.store.fleet_prober import FleetProber
+    from pawl.fleet.store.fleet_prober import FleetProber
 
     elsewhere = FleetProber(file, tmp_path / "none", shared_database(postgres.url), config.cluster)
     with subprocess.Popen(["sleep", "600"]) as left, worker(fleet) as restarted:

@@ -10,24 +10,24 @@ import pytest
 from msgspec.structs import replace
 from support_kube import fake_api
 
-from pawl.adapters.kube import KubeClient
-from pawl.adapters.kube.reader import KubeReader
-from pawl.adapters.kube.workloads import ApiWorkloads
-from pawl.compat.knowledge.store import default_release_data
-from pawl.compat.lint.judge import ManifestChecker
-from pawl.compat.scan import plan_checks
-from pawl.compat.scan.collect import Collector
-from pawl.compat.scan.facts import ApiServiceFact, Missed
-from pawl.compat.scan.rules import plan_findings, plan_unread
-from pawl.model.facts.cluster import Workload
-from pawl.model.findings import Finding
-from pawl.model.plan import Target
-from pawl.moves.forecast import forecast_drains
-from pawl.moves.planner import plan_pod_moves
-from pawl.moves.scenario import replace_all
-from pawl.rules import checks
-from pawl.rules.plan_evidence import PlanEvidence
-from pawl.workloads.kinds import PATHS
+from pawl.check.lint.manifest_checker import ManifestChecker
+from pawl.check.scan import plan_checks
+from pawl.check.scan.collect import Collector
+from pawl.check.scan.facts import ApiServiceFact, Missed
+from pawl.check.scan.rules import plan_findings, plan_unread
+from pawl.core.adapters.kube import KubeClient
+from pawl.core.adapters.kube.reader import KubeReader
+from pawl.core.adapters.kube.workloads import ApiWorkloads
+from pawl.core.drain.inventory.kinds import PATHS
+from pawl.core.drain.planning.forecast import forecast_drains
+from pawl.core.drain.planning.planner import plan_pod_moves
+from pawl.core.drain.planning.scenario import replace_all
+from pawl.core.model.facts.cluster import Workload
+from pawl.core.model.findings import Finding
+from pawl.core.model.plan import Target
+from pawl.core.preflight import checks
+from pawl.core.preflight.plan_evidence import PlanEvidence
+from pawl.core.release_data.store import default_release_data
 from support_clusters import cluster, config
 
 pytestmark = pytest.mark.anyio

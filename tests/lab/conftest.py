@@ -18,6 +18,7 @@ import pytest
 from faulty import Cluster
 from pawl_process import end_all
 
+from pawl.core.model.errors import Refused
 from pawl.lab.cluster import Lab
 from pawl.lab.kubeadm.releases import by_kubeadm, default_etcd
 from pawl.lab.labs import open_lab
@@ -25,7 +26,6 @@ from pawl.lab.machines import host
 from pawl.lab.spec import LabSpec
 from pawl.lab.store import default_root
 from pawl.lab.versions import resolve
-from pawl.model.errors import Refused
 from support_versions import OLD
 
 LabMaker = Callable[..., Lab]

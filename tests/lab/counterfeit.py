@@ -13,7 +13,7 @@ import subprocess
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from pawl.adapters.artifacts.catalog import COMPONENTS
+from pawl.core.adapters.artifacts.catalog import COMPONENTS
 
 _SOURCE = """package main
 

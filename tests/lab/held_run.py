@@ -18,14 +18,14 @@ from pathlib import Path
 import anyio
 import anyio.to_thread
 
-from pawl.adapters.clock import SystemClock
 from pawl.app.run import run
 from pawl.app.wiring import open_session
 from pawl.cli.main import exit_code
 from pawl.cli.screen import RunScreen, stop_on_signals
 from pawl.cli.screen import exit_code as code_of
-from pawl.engine.effects import Effect
-from pawl.model.errors import PawlError
+from pawl.core.adapters.clock import SystemClock
+from pawl.core.engine.effects import Effect
+from pawl.core.model.errors import PawlError
 
 
 class MovableClock(SystemClock):

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import yaml
 
-from pawl.adapters.store import SqliteJournal
-from pawl.rules.run_view import fold
+from pawl.core.adapters.store import SqliteJournal
+from pawl.core.model.run_state import fold
 from support_order import failures, out_of_order
 
 CONFIGS: set[Path] = set()

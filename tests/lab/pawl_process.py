@@ -29,8 +29,8 @@ import pytest
 
 from pawl import open_session, status
 from pawl.cli.main import main
-from pawl.model.facts.cluster import ClusterState
-from pawl.report.measured import ProbeResults
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.report.measured import ProbeResults
 from support_versions import NEWEST, OLD_MINOR
 
 Event = dict[str, Any]

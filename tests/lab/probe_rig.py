@@ -23,9 +23,9 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
-from pawl.adapters.artifacts.factory import artifact_store
-from pawl.model.settings.artifacts import LAB_ARTIFACTS
-from pawl.model.settings.config import Config
+from pawl.core.adapters.artifacts.factory import artifact_store
+from pawl.core.model.settings.artifacts import LAB_ARTIFACTS
+from pawl.core.model.settings.config import Config
 from support_ports import free_ports
 
 ETCD_ADDRESSES = tuple(f"127.0.1.{i + 1}" for i in range(7))

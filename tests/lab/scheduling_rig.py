@@ -23,9 +23,9 @@ from typing import Any
 import yaml
 from probe_rig import Authority
 
-from pawl.adapters.kube.client import KubeClient, KubeRefused
-from pawl.model.errors import Unreachable
-from pawl.workloads.gather import KIND_SCHEMAS
+from pawl.core.adapters.kube.client import KubeClient, KubeRefused
+from pawl.core.drain.inventory.collector import KIND_SCHEMAS
+from pawl.core.model.errors import Unreachable
 from support_ports import free_ports
 
 VERSION, ETCD = "1.36.0", "3.5.33"
@@ -39,8 +39,8 @@ STARTUP_TIMEOUT_SECONDS = 300.0
 
 
 def binary(component: str, version: str, into: Path) -> Path:
-    from pawl.adapters.artifacts.factory import artifact_store
-    from pawl.model.settings.artifacts import LAB_ARTIFACTS
+    from pawl.core.adapters.artifacts.factory import artifact_store
+    from pawl.core.model.settings.artifacts import LAB_ARTIFACTS
 
     async def fetch() -> Path:
         artifact = await artifact_store(LAB_ARTIFACTS).resolver.fetch(component, version)

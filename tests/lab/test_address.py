@@ -8,15 +8,15 @@ import anyio
 import pytest
 from test_lab import ssh
 
-from pawl.adapters.balancer import VirtualIpBalancer
-from pawl.adapters.config import load_config
-from pawl.adapters.hosts import Connections, Inventory, SshHosts
+from pawl.core.adapters.balancer import VirtualIpBalancer
+from pawl.core.adapters.config import load_config
+from pawl.core.adapters.hosts import Connections, Inventory, SshHosts
+from pawl.core.model.errors import StepFailed
+from pawl.core.model.facts.cluster import BalancerMember
+from pawl.core.model.settings.layout import LayoutConfig
+from pawl.core.model.settings.load_balancer import LoadBalancerConfig
+from pawl.core.ports.hosts import OutOfServiceRecord
 from pawl.lab.cluster import Lab
-from pawl.model.errors import StepFailed
-from pawl.model.facts.cluster import BalancerMember
-from pawl.model.settings.layout import LayoutConfig
-from pawl.model.settings.load_balancer import LoadBalancerConfig
-from pawl.ports.hosts import OutOfServiceRecord
 
 HOSTS = ("cp-1", "worker-1")
 CONFIG = """\

@@ -9,12 +9,12 @@ from collections.abc import Callable
 
 import pytest
 
+from pawl.core.model.errors import PawlError, Refused
+from pawl.core.verify.analysis.pack import Check
 from pawl.lab import workloads
 from pawl.lab.chaos import Chaos
 from pawl.lab.cluster import Lab
 from pawl.lab.probe import Prober, wait
-from pawl.measure.pack import Check
-from pawl.model.errors import PawlError, Refused
 
 
 def during(lab: Lab, look: Callable[[], object], **check: object) -> tuple[object, str]:

@@ -11,7 +11,7 @@ from journals import may_fail
 from pawl_process import PawlRun
 
 from pawl.app.wiring import open_session
-from pawl.model.errors import Fenced
+from pawl.core.model.errors import Fenced
 
 
 async def claim(config: Path, host: str, epoch: int) -> None:

@@ -23,11 +23,11 @@ import httpx2
 import pytest
 import yaml
 
-from pawl.compat.knowledge.rows import Api, minor_sort_key
-from pawl.compat.knowledge.store import default_release_data
+from pawl.core.release_data.rows import Api, minor_sort_key
+from pawl.core.release_data.store import default_release_data
 from support_api_server import api_server
 from support_binaries import binaries
-from support_mending import lint_conversion
+from support_conversions import lint_conversion
 
 Object = dict[str, Any]
 Pair = tuple[Api, Api]

@@ -21,10 +21,10 @@ import yaml
 from pawl_process import Event, Pawl, PawlRun
 
 from conftest import wanted
+from pawl.core.verify.analysis.catalog import CATALOG
 from pawl.lab import workloads
 from pawl.lab.cluster import Lab
 from pawl.lab.probe import Prober, wait
-from pawl.measure.catalog import CATALOG
 
 OLD, NEW = "1.36.0", "1.37.0"
 PORT = 30090

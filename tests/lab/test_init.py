@@ -10,9 +10,9 @@ from typing import Any
 import yaml
 from faulty import eventually
 
-from pawl.adapters.config import load_config
+from pawl.core.adapters.config import load_config
+from pawl.core.model.settings.config import Config
 from pawl.lab.cluster import Lab
-from pawl.model.settings.config import Config
 
 
 def pawl(at: Path, *argv: str) -> str:

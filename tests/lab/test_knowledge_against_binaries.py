@@ -19,8 +19,8 @@ import yaml
 from pawl_process import RECOVERY_TIMEOUT_SECONDS
 
 from conftest import LabMaker
-from pawl.compat.knowledge.rows import minor_sort_key
-from pawl.compat.knowledge.store import default_release_data
+from pawl.core.release_data.rows import minor_sort_key
+from pawl.core.release_data.store import default_release_data
 from pawl.lab.cluster import Lab
 
 MINOR, ETCD = "1.37", "3.6"

@@ -11,9 +11,9 @@ from pawl_process import Pawl
 from test_init import found
 from test_lab import ssh
 
+from pawl.core.model.settings.layout import LayoutConfig
 from pawl.lab.cluster import Lab
 from pawl.lab.kubeadm.kubespray import PROGRAMS
-from pawl.model.settings.layout import LayoutConfig
 
 MANIFEST = "/etc/kubernetes/manifests/kube-apiserver.yaml"
 

@@ -14,11 +14,11 @@ import httpx2
 import pytest
 
 from conftest import LabMaker
+from pawl.core.model.errors import Refused
 from pawl.lab.cluster import Lab
 from pawl.lab.machines import cgroups, network
 from pawl.lab.probe import READY_TIMEOUT, NotReady, Prober, wait
 from pawl.lab.roles.load_balancer import NODE_PORTS
-from pawl.model.errors import Refused
 
 ETCDCTL = (
     "etcdctl --endpoints=https://127.0.0.1:2379 --cacert=/etc/etcd/pki/ca.crt "

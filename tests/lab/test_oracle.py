@@ -9,16 +9,16 @@ from pathlib import Path
 
 import pytest
 
-from pawl.adapters.artifacts.factory import artifact_store
-from pawl.adapters.hosts.oracle import CachedOracle
-from pawl.compat.inuse.documents import document
-from pawl.compat.inuse.facts import FlagUse, HostUse
-from pawl.compat.lint.node import Node
-from pawl.compat.ports.inuse import HostConfigSnapshot
-from pawl.model.settings.artifacts import LAB_ARTIFACTS
-from pawl.model.settings.machines import HostConfig
-from pawl.model.version import Version
-from pawl.rules.checks import FlagRejection
+from pawl.core.adapters.artifacts.factory import artifact_store
+from pawl.core.adapters.hosts.oracle import CachedOracle
+from pawl.core.model.settings.artifacts import LAB_ARTIFACTS
+from pawl.core.model.settings.machines import HostConfig
+from pawl.core.model.version import Version
+from pawl.core.model.yaml_node import Node
+from pawl.core.ports.inuse import HostConfigSnapshot
+from pawl.core.preflight.checks import FlagRejection
+from pawl.core.preflight.host_config.documents import document
+from pawl.core.preflight.host_config.facts import FlagUse, HostUse
 
 VERSION = "1.37.0"
 HOSTS = [

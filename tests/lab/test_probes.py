@@ -13,10 +13,10 @@ import pytest
 from failed_requests import failed_requests
 from probe_rig import STARTUP_TIMEOUT_SECONDS, Rig
 
-from pawl.probes import process
-from pawl.report import evidence as ev
-from pawl.report.measured import measure
-from pawl.report.report import Report
+from pawl.core.report import evidence as ev
+from pawl.core.report.measured import measure
+from pawl.core.report.report import Report
+from pawl.core.verify.prober import process
 
 pytestmark = pytest.mark.alone
 

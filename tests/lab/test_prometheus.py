@@ -27,22 +27,22 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
-from pawl.adapters.clock import SystemClock
-from pawl.adapters.prometheus import AlertmanagerSilences, PrometheusMetrics
-from pawl.adapters.prometheus.http import Http
-from pawl.adapters.prometheus.rulefiles import load_rules
-from pawl.adapters.store import SqliteJournal
-from pawl.adapters.store.proofs import Proofs
-from pawl.gates.measurements import ComparisonScope, MetricsCollector
-from pawl.gates.silencing import Silencer, SilenceSetup
-from pawl.measure.catalog import CATALOG
-from pawl.measure.judge import evaluate_checks
-from pawl.measure.reading import MetricResult
-from pawl.measure.replay import BacktestResult
-from pawl.measure.rules import Rule
-from pawl.model.settings.metrics import MetricsConfig
-from pawl.ports.metrics import MetricsRefused
-from pawl.ports.silences import Matcher, Silence
+from pawl.core.adapters.clock import SystemClock
+from pawl.core.adapters.prometheus import AlertmanagerSilences, PrometheusMetrics
+from pawl.core.adapters.prometheus.http import Http
+from pawl.core.adapters.prometheus.rulefiles import load_rules
+from pawl.core.adapters.store import SqliteJournal
+from pawl.core.adapters.store.proofs import Proofs
+from pawl.core.model.settings.metrics import MetricsConfig
+from pawl.core.ports.metrics import MetricsRefused
+from pawl.core.ports.silences import Matcher, Silence
+from pawl.core.verify.analysis.catalog import CATALOG
+from pawl.core.verify.analysis.evaluation import evaluate_checks
+from pawl.core.verify.analysis.replay import BacktestResult
+from pawl.core.verify.analysis.results import MetricResult
+from pawl.core.verify.analysis.rules import Rule
+from pawl.core.verify.checks.collector import ComparisonScope, MetricsCollector
+from pawl.core.verify.checks.silencing import Silencer, SilenceSetup
 from support_fleet import Site
 from support_pki import credentials
 from support_ports import free_port
@@ -52,7 +52,7 @@ DAY = 86400.0
 STARTS = 180.0
 """Seconds until a program answers, or something comes about: a few on an idle machine."""
 WEEK = 7 * DAY
-SHIPPED_RULES = Path(__file__).parents[2] / "deploy" / "monitoring" / "pawl.rules.yml"
+SHIPPED_RULES = Path(__file__).parents[2] / "deploy" / "monitoring" / "pawl.core.preflight.yml"
 DASHBOARD = SHIPPED_RULES.with_name("pawl-dashboard.json")
 
 

@@ -19,11 +19,11 @@ from typing import Any
 import pytest
 from test_prometheus import ask, binary, prometheus
 
-from pawl.gates.measurements import ComparisonScope, MetricsCollector
-from pawl.measure.catalog import CATALOG
-from pawl.measure.judge import evaluate_checks
-from pawl.measure.reading import MetricResult
-from pawl.model.settings.metrics import MetricsConfig
+from pawl.core.model.settings.metrics import MetricsConfig
+from pawl.core.verify.analysis.catalog import CATALOG
+from pawl.core.verify.analysis.evaluation import evaluate_checks
+from pawl.core.verify.analysis.results import MetricResult
+from pawl.core.verify.checks.collector import ComparisonScope, MetricsCollector
 
 RECORDED = Path(__file__).parents[1] / "fixtures" / "series"
 STEP = 5

@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 from scan_rig import STARTUP_TIMEOUT_SECONDS, Rig, rig
 
-from pawl.compat.scan.objects import LAST_APPLIED
+from pawl.check.scan.objects import LAST_APPLIED
 
 pytestmark = pytest.mark.lab
 ROOT = Path(__file__).parents[2]

@@ -13,13 +13,13 @@ import yaml
 from faulty import NEW, Cluster, eventually
 from pawl_process import COMMAND_TIMEOUT_SECONDS, Pawl
 
-from pawl.adapters.config import load_config
-from pawl.app.wired.store import open_journal
+from pawl.app.factories.store import open_journal
+from pawl.core.adapters.config import load_config
+from pawl.core.model.events import AnyEvent, EffectDone, RunStarted
+from pawl.core.model.run_state import fold
+from pawl.core.ports.journal import Journal
+from pawl.core.verify.prober import process
 from pawl.lab.cluster import Lab
-from pawl.model.events import AnyEvent, EffectDone, RunStarted
-from pawl.ports.journal import Journal
-from pawl.probes import process
-from pawl.rules.run_view import fold
 from support_failed_requests import failed_requests
 from support_order import failures, out_of_order
 from support_postgres import Postgres

@@ -18,10 +18,10 @@ from pawl_process import PawlRun
 from test_kubeadm import KUBECTL, PROBES, images, kubeadm_config
 from version_results import assert_no_user_impact, record
 
+from pawl.core.model.version import Minor
 from pawl.lab.cluster import Lab
 from pawl.lab.kubeadm.releases import plan_options
 from pawl.lab.versions import resolve
-from pawl.model.version import Minor
 
 pytestmark = pytest.mark.alone
 

@@ -13,21 +13,21 @@ from typing import Any
 import pytest
 from scheduling_rig import Cluster, control_plane
 
-from pawl.adapters.clock import SystemClock
-from pawl.adapters.kube import ApiKube
-from pawl.adapters.kube.temporary_changes import DELETION_COST, ApiTemporaryChanges
-from pawl.adapters.kube.workloads import gather_workloads
-from pawl.drain.order import workload_of
-from pawl.model.errors import PawlError
-from pawl.model.facts import marks
-from pawl.moves.planner import plan_pod_moves
-from pawl.moves.scenario import Scenario
-from pawl.ports.kube import Pod, ReplicaStatus
-from pawl.workloads.budgets import analyze_pdbs
-from pawl.workloads.facts import Workloads
-from pawl.workloads.gather import KIND_SCHEMAS
-from pawl.workloads.objects import BudgetPart
-from pawl.workloads.owners import HASH
+from pawl.core.adapters.clock import SystemClock
+from pawl.core.adapters.kube import ApiKube
+from pawl.core.adapters.kube.temporary_changes import DELETION_COST, ApiTemporaryChanges
+from pawl.core.adapters.kube.workloads import gather_workloads
+from pawl.core.drain.execution.drain_order import workload_of
+from pawl.core.drain.inventory.api_objects import BudgetPart
+from pawl.core.drain.inventory.collector import KIND_SCHEMAS
+from pawl.core.drain.inventory.facts import Workloads
+from pawl.core.drain.inventory.owners import HASH
+from pawl.core.drain.inventory.pdb_analysis import analyze_pdbs
+from pawl.core.drain.planning.planner import plan_pod_moves
+from pawl.core.drain.planning.scenario import Scenario
+from pawl.core.model.errors import PawlError
+from pawl.core.model.facts import markers as marks
+from pawl.core.ports.kube import Pod, ReplicaStatus
 
 pytestmark = pytest.mark.anyio
 OF_BUDGETS = "/apis/policy/v1/namespaces/default/poddisruptionbudgets"

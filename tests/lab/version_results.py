@@ -12,8 +12,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from pawl.model.version import Version
-from pawl.report.measured import ProbeResults
+from pawl.core.model.version import Version
+from pawl.core.report.measured import ProbeResults
 
 RESULTS = Path(__file__).with_name("results")
 API_LANES = ("api new", "api reused")

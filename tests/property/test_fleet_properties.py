@@ -7,11 +7,11 @@ from collections.abc import Sequence
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from pawl.core.model.settings.fleet import Wave
+from pawl.core.model.settings.schedule import Schedule, Window
+from pawl.core.scheduling.windows import openings
 from pawl.fleet.calendar import CalendarEntry, predict_calendar
-from pawl.fleet.decide import RolloutMember, StartNow, decide
-from pawl.model.settings.fleet import Wave
-from pawl.model.settings.schedule import Schedule, Window
-from pawl.rules.windows import openings
+from pawl.fleet.scheduler import RolloutMember, StartNow, decide
 
 HOUR = 3600.0
 NAMES = ("dev", "staging", "prod")

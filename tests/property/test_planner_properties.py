@@ -10,15 +10,16 @@ from hypothesis import HealthCheck, assume, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from pawl.model.actions import (
+from pawl.core.decision.decide import Done, Halt, Start, Wait, decide
+from pawl.core.model.actions import (
     AnyAction,
     BackupEtcd,
     PointOfNoReturn,
     RetireControlPlane,
     RetireNode,
 )
-from pawl.model.errors import Refused
-from pawl.model.events import (
+from pawl.core.model.errors import Refused
+from pawl.core.model.events import (
     AnyEvent,
     Approved,
     Paused,
@@ -28,16 +29,15 @@ from pawl.model.events import (
     StepFailed,
     StepStarted,
 )
-from pawl.model.facts import edits
-from pawl.model.facts.cluster import ClusterState
-from pawl.model.plan import Plan, Target, decode, encode
-from pawl.model.settings.config import Config
-from pawl.model.settings.policy import LimitConfig, PolicyConfig
-from pawl.model.version import Version
-from pawl.planning.planner import plan
-from pawl.rules import invariants
-from pawl.rules.decide import Done, Halt, Start, Wait, decide
-from pawl.rules.run_view import fold
+from pawl.core.model.facts import edits
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.plan import Plan, Target, decode, encode
+from pawl.core.model.run_state import fold
+from pawl.core.model.settings.config import Config
+from pawl.core.model.settings.policy import LimitConfig, PolicyConfig
+from pawl.core.model.version import Version
+from pawl.core.planning.planner import plan
+from pawl.core.preflight import invariants
 from support_clusters import cluster, config
 
 EXAMPLES = int(os.environ.get("PAWL_EXAMPLES", "15"))

@@ -7,14 +7,8 @@ from collections import Counter, defaultdict
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pawl.model.settings.pace import Pace
-from pawl.moves.moves import MovePlan
-from pawl.moves.order import order_workloads
-from pawl.moves.planner import plan_pod_moves
-from pawl.moves.scenario import replace_all
-from pawl.moves.schedule import MoveBatch, schedule
-from pawl.moves.scheduler.placement import SchedulerSimulation, Unschedulable
-from pawl.workloads.facts import (
+from pawl.core.drain.inventory.dependency_graph import Edge, Evidence
+from pawl.core.drain.inventory.facts import (
     HOSTNAME,
     ZONE,
     Claim,
@@ -29,7 +23,13 @@ from pawl.workloads.facts import (
     Volume,
     Workloads,
 )
-from pawl.workloads.graph import Edge, Evidence
+from pawl.core.drain.planning.move_plan import MovePlan
+from pawl.core.drain.planning.planner import plan_pod_moves
+from pawl.core.drain.planning.scenario import replace_all
+from pawl.core.drain.planning.schedule import MoveBatch, schedule
+from pawl.core.drain.planning.scheduler.placement import SchedulerSimulation, Unschedulable
+from pawl.core.drain.planning.workload_order import order_workloads
+from pawl.core.model.settings.pace import Pace
 
 NAMES = [f"w{i}" for i in range(9)]
 

@@ -20,17 +20,17 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID, ObjectIdentifier
 
-from pawl.adapters.artifacts import signature
-from pawl.adapters.artifacts.cache import Cache
-from pawl.adapters.artifacts.catalog import Platform, expand
-from pawl.adapters.artifacts.download import OfficialRelease
-from pawl.adapters.artifacts.local import LocalDirectory
-from pawl.adapters.artifacts.resolver import CACHE, Resolver
-from pawl.adapters.artifacts.source import Files, Provided, Source
-from pawl.adapters.artifacts.unreachable import ReachabilityCache
-from pawl.compat.knowledge.checksums import ReleaseChecksums
-from pawl.model.errors import ArtifactError
-from pawl.model.settings.artifacts import LAB_ARTIFACTS, ArtifactsConfig
+from pawl.core.adapters.artifacts import signature
+from pawl.core.adapters.artifacts.cache import Cache
+from pawl.core.adapters.artifacts.catalog import Platform, expand
+from pawl.core.adapters.artifacts.download import OfficialRelease
+from pawl.core.adapters.artifacts.local import LocalDirectory
+from pawl.core.adapters.artifacts.resolver import CACHE, Resolver
+from pawl.core.adapters.artifacts.source import Files, Provided, Source
+from pawl.core.adapters.artifacts.unreachable import ReachabilityCache
+from pawl.core.model.errors import ArtifactError
+from pawl.core.model.settings.artifacts import LAB_ARTIFACTS, ArtifactsConfig
+from pawl.core.release_data.checksums import ReleaseChecksums
 from support_releases import (
     QuietHandler,
     closed_port,

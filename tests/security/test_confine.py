@@ -14,12 +14,12 @@ from pathlib import Path
 
 import pytest
 
-from pawl.adapters import confine
-from pawl.adapters.hosts.oracle import CachedOracle
-from pawl.compat.inuse.facts import FlagUse, HostUse
-from pawl.compat.ports.inuse import HostConfigSnapshot
-from pawl.model.errors import Unreachable
-from pawl.model.version import Version
+from pawl.core.adapters import confine
+from pawl.core.adapters.hosts.oracle import CachedOracle
+from pawl.core.model.errors import Unreachable
+from pawl.core.model.version import Version
+from pawl.core.ports.inuse import HostConfigSnapshot
+from pawl.core.preflight.host_config.facts import FlagUse, HostUse
 
 confined = pytest.mark.skipif(bool(confine.sandbox_blocker()), reason=confine.sandbox_blocker())
 

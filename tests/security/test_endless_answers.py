@@ -11,16 +11,16 @@ from typing import Any
 import httpx2
 import pytest
 
-from pawl.adapters.bounded import LineSplitter, request_bounded
-from pawl.adapters.prometheus.http import Http
-from pawl.compat.adapters.scan.audit import AuditLog, read_blocks, read_remote_log
-from pawl.compat.scan.facts import Missed
-from pawl.model.errors import Unreachable
-from pawl.model.settings.metrics import MetricsConfig
-from pawl.model.settings.probes import ServiceProbe
-from pawl.probes.http1 import Http1Connection
-from pawl.probes.services import NodeList, ServiceLane
-from pawl.probes.transport import AttemptFailed, HttpRequest
+from pawl.check.adapters.scan.audit import AuditLog, read_blocks, read_remote_log
+from pawl.check.scan.facts import Missed
+from pawl.core.adapters.bounded import LineSplitter, request_bounded
+from pawl.core.adapters.prometheus.http import Http
+from pawl.core.model.errors import Unreachable
+from pawl.core.model.settings.metrics import MetricsConfig
+from pawl.core.model.settings.probes import ServiceProbe
+from pawl.core.verify.prober.http1 import Http1Connection
+from pawl.core.verify.prober.services import NodeList, ServiceLane
+from pawl.core.verify.prober.transport import AttemptFailed, HttpRequest
 
 MB = 1 << 20
 ENDLESS = 320 * MB

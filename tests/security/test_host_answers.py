@@ -12,11 +12,11 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 from support_hostile import TEXTS, soon, texts
 
-from pawl.adapters.balancer import runtime
-from pawl.adapters.hosts import RemoteResult, inuse, reader, survey
-from pawl.model.errors import PawlError, Unreachable
-from pawl.model.settings.layout import LayoutConfig
-from pawl.model.settings.machines import HostConfig
+from pawl.core.adapters.balancer import runtime
+from pawl.core.adapters.hosts import RemoteResult, inuse, reader, survey
+from pawl.core.model.errors import PawlError, Unreachable
+from pawl.core.model.settings.layout import LayoutConfig
+from pawl.core.model.settings.machines import HostConfig
 
 HOST = HostConfig(name="w-1", address="198.18.0.1", roles=("worker",))
 NUMBERS = st.sampled_from(["0", "-1", "1e999", "nan", "inf", "9" * 30, "²", "0x10", "1_000", ""])

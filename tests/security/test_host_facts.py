@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pawl.adapters.hosts.reader import parse
-from pawl.model.settings.layout import LayoutConfig
-from pawl.model.settings.machines import HostConfig
+from pawl.core.adapters.hosts.reader import parse
+from pawl.core.model.settings.layout import LayoutConfig
+from pawl.core.model.settings.machines import HostConfig
 
 H1 = HostConfig(name="h1", address="198.18.0.1", roles=("etcd",))
 KEYS = ("clock", "epoch", "cgroup", "disk", "unit", "staged", "current", "certificate", "boot-id")

@@ -20,7 +20,7 @@ from conformance.support_kube import fake_api
 from pawl.app.watched import open_watched
 from pawl.cli.commands.report import write_report
 from pawl.cli.main import main
-from pawl.report.command import ExternalCommand, build_external_report
+from pawl.core.report.external_upgrade import ExternalCommand, build_external_report
 from support_pki import Authority
 
 COMMANDS = (

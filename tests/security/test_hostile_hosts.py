@@ -13,15 +13,15 @@ from msgspec.structs import replace
 from support_hostile import TEXTS, soon
 from test_shown import STEERS
 
-from pawl.adapters.config.draft import render_config
-from pawl.adapters.kube.reader import hosts_of
 from pawl.app.discovery.draft import draft_config
-from pawl.model.errors import PawlError, Refused
-from pawl.model.facts.survey import Survey, SurveyedNode
-from pawl.model.settings.machines import HostConfig
-from pawl.probes.services import eligible_address
-from pawl.workloads.facts import CONTROL_PLANE
-from pawl.workloads.objects import NodePart
+from pawl.core.adapters.config.draft import render_config
+from pawl.core.adapters.kube.reader import hosts_of
+from pawl.core.drain.inventory.api_objects import NodePart
+from pawl.core.drain.inventory.facts import CONTROL_PLANE
+from pawl.core.model.errors import PawlError, Refused
+from pawl.core.model.facts.survey import Survey, SurveyedNode
+from pawl.core.model.settings.machines import HostConfig
+from pawl.core.verify.prober.services import eligible_address
 from unit.test_discover import BALANCER, STACKED, cluster, kubespray, own_layout, pod
 
 SEEN = {"kubeadm": cluster(STACKED, BALANCER), "kubespray": kubespray(), "units": own_layout()}

@@ -8,7 +8,7 @@ import struct
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pawl.compat.inventory import gobuild
+from pawl.core.model import go_build_info
 
 HEAD = b"\x7fELF"
 
@@ -31,11 +31,11 @@ def headers(draw: st.DrawFn) -> bytes:
 def test_nothing_that_it_says_is_asked_for_beyond_a_megabyte(
     head: bytes, answers: list[bytes], magic: bytes
 ) -> None:
-    reading = gobuild.read()
-    data = iter([head, *answers, gobuild.MAGIC + magic])
-    with contextlib.suppress(gobuild.NotGo, StopIteration):
+    reading = go_build_info.read()
+    data = iter([head, *answers, go_build_info.MAGIC + magic])
+    with contextlib.suppress(go_build_info.NotGo, StopIteration):
         at, length = next(reading)
         while True:
             assert 0 <= at < 2**62
-            assert 0 <= length <= gobuild.MAX_READ_BYTES
+            assert 0 <= length <= go_build_info.MAX_READ_BYTES
             at, length = reading.send(next(data, b"")[:length])

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from pawl.adapters.hosts.ssh import GUARD, INSTALLING
+from pawl.core.adapters.hosts.ssh import GUARD, INSTALLING
 
 HOLDS = """
 import fcntl, os, sys

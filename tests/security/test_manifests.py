@@ -14,16 +14,16 @@ from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 from support_hostile import TEXTS, texts
 
-from pawl.adapters import yaml_file
-from pawl.compat.adapters.manifests.linting import Linter
-from pawl.compat.adapters.manifests.trees import Unparsable
-from pawl.compat.adapters.manifests.values import documents
-from pawl.compat.knowledge.store import default_release_data
-from pawl.compat.lint.judge import ManifestChecker
-from pawl.model.errors import ConfigError
-from pawl.moves.planner import plan_pod_moves
-from pawl.moves.scenario import replace_all
-from pawl.moves.views import document
+from pawl.check.adapters.manifests.linting import Linter
+from pawl.check.lint.manifest_checker import ManifestChecker
+from pawl.core.adapters import yaml_file
+from pawl.core.adapters.documents.trees import Unparsable
+from pawl.core.adapters.documents.values import documents
+from pawl.core.drain.planning.output import document
+from pawl.core.drain.planning.planner import plan_pod_moves
+from pawl.core.drain.planning.scenario import replace_all
+from pawl.core.model.errors import ConfigError
+from pawl.core.release_data.store import default_release_data
 from support_workloads import cluster_of
 
 

@@ -10,10 +10,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support_hostile import TEXTS, Outside, changes_only, texts
 
-from pawl.adapters.hosts.oracle import probe_input_for, stage_probe_input
-from pawl.compat.inuse.documents import FILES
-from pawl.compat.inuse.facts import FlagUse, HostUse
-from pawl.compat.ports.inuse import HostConfigSnapshot
+from pawl.core.adapters.hosts.oracle import probe_input_for, stage_probe_input
+from pawl.core.ports.inuse import HostConfigSnapshot
+from pawl.core.preflight.host_config.documents import FILES
+from pawl.core.preflight.host_config.facts import FlagUse, HostUse
 
 COMPONENTS = ("kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet")
 NAMES = (*FILES, "config-dir", "cert-dir", "service-account-signing-key-file", "v", "")

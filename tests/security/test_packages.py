@@ -13,13 +13,13 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from pawl.adapters.artifacts.catalog import Platform
-from pawl.adapters.artifacts.factory import artifact_store
-from pawl.adapters.artifacts.packages import rpm
-from pawl.adapters.artifacts.packages.aptindex import packages_of
-from pawl.adapters.artifacts.packages.deb import BadPackage, unpack
-from pawl.model.errors import ArtifactError
-from pawl.model.settings.artifacts import ArtifactsConfig
+from pawl.core.adapters.artifacts.catalog import Platform
+from pawl.core.adapters.artifacts.factory import artifact_store
+from pawl.core.adapters.artifacts.packages import rpm
+from pawl.core.adapters.artifacts.packages.aptindex import packages_of
+from pawl.core.adapters.artifacts.packages.deb import BadPackage, unpack
+from pawl.core.model.errors import ArtifactError
+from pawl.core.model.settings.artifacts import ArtifactsConfig
 from support_packages import ar, index, package, publish_packages, tar
 
 KUBELET = "usr/bin/kubelet"

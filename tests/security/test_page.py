@@ -13,9 +13,9 @@ from msgspec.structs import replace
 from starlette.datastructures import Headers
 from support_hostile import TEXTS
 
-from pawl.model.events import RunStarted
-from pawl.model.findings import Finding, Severity
-from pawl.model.settings.page import WebUiConfig
+from pawl.core.model.events import RunStarted
+from pawl.core.model.findings import Finding, Severity
+from pawl.core.model.settings.page import WebUiConfig
 from pawl.web.access import Forbidden, authenticate
 from support_fleet import RecordingLauncher, Site, client_with_decisions
 

@@ -16,10 +16,10 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from pawl.app.release_data import TRUSTED_KEY, status, update
-from pawl.compat.knowledge import bundle
-from pawl.compat.knowledge.checksums import published_checksums
-from pawl.compat.knowledge.store import default_release_data
-from pawl.model.errors import ArtifactError, ConfigError, Refused, Unreachable
+from pawl.core.model.errors import ArtifactError, ConfigError, Refused, Unreachable
+from pawl.core.release_data import bundle
+from pawl.core.release_data.checksums import published_checksums
+from pawl.core.release_data.store import default_release_data
 from support_releases import release_server
 
 BUILT_IN = bundle.built_in().version
@@ -149,9 +149,9 @@ def test_status_reports_outdated_data() -> None:
 
 PROBE = """
 from pawl.app.release_data import status
-from pawl.compat.knowledge.checksums import published
-from pawl.model.version import Version
-from pawl.rules import etcd
+from pawl.core.release_data.checksums import published
+from pawl.core.model.version import Version
+from pawl.core.preflight import etcd
 
 print(status("2030-01-01").etcd, etcd.bad(Version(3, 7, 98))[0].fault)
 for version in ("3.7.99", "3.6.14"):

@@ -8,11 +8,11 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from pawl.model.backup import Backup, BackupRecord
-from pawl.model.facts import edits
-from pawl.model.plan import Target
-from pawl.planning.planner import plan
-from pawl.planning.ways_back import restore
+from pawl.core.model.backup import Backup, BackupRecord
+from pawl.core.model.facts import edits
+from pawl.core.model.plan import Target
+from pawl.core.planning.planner import plan
+from pawl.core.planning.rollback import restore
 from support_clusters import cluster, config
 
 PLAN = plan(STATE := cluster(), Target(kubernetes="1.37.0"), config(STATE))

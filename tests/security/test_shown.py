@@ -14,23 +14,23 @@ from hypothesis import given
 from rich.table import Table
 from support_hostile import TEXTS, soon, texts
 
-from pawl.adapters.hosts import flagcheck
-from pawl.app.output import terminal
-from pawl.app.output.log_stream import LogStream
-from pawl.cli import live, tabular
+from pawl.check.inventory import images
+from pawl.cli import tabular
 from pawl.cli.main import main
-from pawl.compat.inventory import images
-from pawl.model import text
-from pawl.model.errors import StepFailed
-from pawl.model.events import RunStarted
-from pawl.model.events import StepFailed as Failed
-from pawl.model.facts.cluster import Unread
-from pawl.model.facts.images import version_of
-from pawl.model.findings import Finding, Severity
-from pawl.model.plan import Plan, Source, Target
-from pawl.model.similar_findings import merge_similar
-from pawl.workloads import quantity
-from pawl.workloads.mentions import ServiceIndex
+from pawl.core.adapters.hosts import flagcheck
+from pawl.core.drain.inventory import quantity
+from pawl.core.drain.inventory.service_references import ServiceIndex
+from pawl.core.model import text
+from pawl.core.model.errors import StepFailed
+from pawl.core.model.events import RunStarted
+from pawl.core.model.events import StepFailed as Failed
+from pawl.core.model.facts.cluster import Unread
+from pawl.core.model.facts.images import version_of
+from pawl.core.model.findings import Finding, Severity
+from pawl.core.model.plan import Plan, Source, Target
+from pawl.core.model.similar_findings import merge_similar
+from pawl.output import live, terminal
+from pawl.output.log_stream import LogStream
 
 STEERS = re.compile(
     r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u200e\u200f\u202a-\u202e\u2066-\u2069\ud800-\udfff]"

@@ -8,9 +8,9 @@ from pathlib import Path
 import asyncssh
 import pytest
 
-from pawl.adapters.hosts.login import log_in
-from pawl.model.errors import Unreachable
-from pawl.model.settings.access import SshConfig
+from pawl.core.adapters.hosts.login import log_in
+from pawl.core.model.errors import Unreachable
+from pawl.core.model.settings.access import SshConfig
 
 
 @pytest.mark.anyio

@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
-from pawl.adapters.store.fleet_prober import CHUNK_BYTES, FleetProber
-from pawl.adapters.store.postgres import Database
-from pawl.model.errors import PawlError
-from pawl.web.noticed import UserImpact
+from pawl.core.model.errors import PawlError
+from pawl.fleet.store.fleet_prober import CHUNK_BYTES, FleetProber
+from pawl.fleet.store.postgres import Database
+from pawl.web.user_impact import UserImpact
 from support_clusters import cluster, config
 
 NO_TLS = b"N"

@@ -9,10 +9,10 @@ import pytest
 from support_cluster import Hostile
 
 from conformance.support_kube import fake_api
-from pawl.adapters.kube import KubeClient
-from pawl.adapters.kube.workloads import ApiWorkloads
-from pawl.model.plan import Target
-from pawl.moves.forecast import forecast_drains
+from pawl.core.adapters.kube import KubeClient
+from pawl.core.adapters.kube.workloads import ApiWorkloads
+from pawl.core.drain.planning.forecast import forecast_drains
+from pawl.core.model.plan import Target
 from support_clusters import cluster
 
 pytestmark = pytest.mark.anyio

@@ -5,20 +5,14 @@ from __future__ import annotations
 import pytest
 from support_hostile import soon
 
-from pawl.compat.adapters.scan import helm
-from pawl.compat.inventory import gobuild
-from pawl.compat.knowledge.store import default_release_data
-from pawl.compat.lint.judge import ManifestChecker
-from pawl.compat.ownership import Ownership
-from pawl.compat.watch.notifications import contacts_for
-from pawl.measure.series import finite
-from pawl.model.settings.pace import Pace
-from pawl.moves.planner import plan_pod_moves
-from pawl.moves.predicted_times import at_best, predict_move_times
-from pawl.moves.scenario import Scenario
-from pawl.rules.windows import format_local_time
-from pawl.workloads import graph
-from pawl.workloads.facts import (
+from pawl.check.adapters.scan import helm
+from pawl.check.lint.manifest_checker import ManifestChecker
+from pawl.check.ownership import Ownership
+from pawl.check.watch.notifications import contacts_for
+from pawl.core.drain.inventory import dependency_graph
+from pawl.core.drain.inventory.constraints import Method
+from pawl.core.drain.inventory.dependency_graph import DEPENDS_ON, SYNC_WAVE, TRACKING
+from pawl.core.drain.inventory.facts import (
     Controller,
     NetworkPolicy,
     Peer,
@@ -27,8 +21,14 @@ from pawl.workloads.facts import (
     Service,
     Workloads,
 )
-from pawl.workloads.graph import DEPENDS_ON, SYNC_WAVE, TRACKING
-from pawl.workloads.surroundings import Method
+from pawl.core.drain.planning.planner import plan_pod_moves
+from pawl.core.drain.planning.predicted_times import at_best, predict_move_times
+from pawl.core.drain.planning.scenario import Scenario
+from pawl.core.model import go_build_info
+from pawl.core.model.settings.pace import Pace
+from pawl.core.release_data.store import default_release_data
+from pawl.core.scheduling.windows import format_local_time
+from pawl.core.verify.analysis.series import finite
 
 
 @pytest.mark.parametrize(
@@ -86,7 +86,7 @@ def test_a_long_list_of_dependencies_costs_no_more_in_a_large_cluster() -> None:
     others = (deployment("shop", f"d{i}", {}) for i in range(2000))
     names = ",".join(f"shop/{i}" for i in range(20_000))
     with soon():
-        graph.build_graph(
+        dependency_graph.build_graph(
             Workloads(controllers=(deployment("eve", "e", {DEPENDS_ON: names}), *others))
         )
 
@@ -133,8 +133,8 @@ def test_a_sample_whose_square_is_infinite_is_none() -> None:
 
 
 def test_a_program_that_is_made_to_be_read_for_ever() -> None:
-    assert gobuild.client_go_minor(f"v{'9' * 5000}.0.0") == ""
-    reading = gobuild.read()
+    assert go_build_info.client_go_minor(f"v{'9' * 5000}.0.0") == ""
+    reading = go_build_info.read()
     next(reading)
-    with pytest.raises(gobuild.NotGo, match="tables exceed the size limit"):
+    with pytest.raises(go_build_info.NotGo, match="tables exceed the size limit"):
         reading.send(b"\x7fELF\x02\x01" + b"\xff" * 58)

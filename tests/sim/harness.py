@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
-import pawl.steps
-from pawl.engine.effects import Effect, EffectHook
-from pawl.engine.run_journal import RunListener
-from pawl.engine.runner import Runner, StopRequest
-from pawl.model.events import Approved, Paused, Resumed, RunEnded
-from pawl.model.plan import Plan, Target
-from pawl.moves.forecast import forecast_drains
-from pawl.rules.plan_evidence import PlanEvidence
+import pawl.core.steps
+from pawl.core.drain.planning.forecast import forecast_drains
+from pawl.core.engine.effects import Effect, EffectHook
+from pawl.core.engine.run_journal import RunListener
+from pawl.core.engine.runner import Runner, StopRequest
+from pawl.core.model.events import Approved, Paused, Resumed, RunEnded
+from pawl.core.model.plan import Plan, Target
+from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.simulator.checksums import plan_with_checksums
 from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.kubernetes.workloads import workload_facts
@@ -115,7 +115,7 @@ async def drive(
     session = session or cluster.session(holder)
     session.journal.save_plan(plan)
     runner = Runner(
-        executor=pawl.steps,
+        executor=pawl.core.steps,
         tools=session,
         plan=plan,
         run=run,

@@ -15,8 +15,8 @@ from functools import lru_cache, partial
 
 import anyio
 
-from pawl.measure.series import Series
-from pawl.model.errors import Unreachable
+from pawl.core.model.errors import Unreachable
+from pawl.core.verify.analysis.series import Series
 from pawl.simulator.world import World
 
 LATENCY = 0.1

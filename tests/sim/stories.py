@@ -16,19 +16,19 @@ from pathlib import Path
 from harness import RUN, UP, Crash, approve, drive, plan_with_drain_forecast, planned, resume
 from msgspec.structs import replace
 
-from pawl.cli.live import PlainLines
-from pawl.engine.effects import Effect
-from pawl.engine.run_journal import read_run_state
-from pawl.model.errors import Refused
-from pawl.model.events import Aborted, Approved, Paused
-from pawl.model.facts.cluster import Certificate, ClusterState, DisruptionBudget, Webhook
-from pawl.model.plan import Plan, Target, encode
-from pawl.model.settings.policy import PolicyConfig, SoakConfig
-from pawl.planning import render
-from pawl.planning.planner import plan as make_plan
-from pawl.planning.ways_back.steps import plan_rollback
-from pawl.report import markdown
-from pawl.report import report as report_model
+from pawl.core.engine.effects import Effect
+from pawl.core.engine.run_journal import read_run_state
+from pawl.core.model.errors import Refused
+from pawl.core.model.events import Aborted, Approved, Paused
+from pawl.core.model.facts.cluster import Certificate, ClusterState, DisruptionBudget, Webhook
+from pawl.core.model.plan import Plan, Target, encode
+from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
+from pawl.core.planning import render
+from pawl.core.planning.planner import plan as make_plan
+from pawl.core.planning.rollback.steps import plan_rollback
+from pawl.core.report import markdown
+from pawl.core.report import report as report_model
+from pawl.output.live import PlainLines
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.virtual import run_virtual
 from support_clusters import cluster as facts

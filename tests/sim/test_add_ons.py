@@ -11,15 +11,15 @@ from msgspec.structs import replace
 
 from pawl.app.plan import Goal
 from pawl.app.plan import plan as compute_plan
-from pawl.app.ways_back import find_rollback_options, plan_node_rollback, prepare_rollback
-from pawl.model.errors import Refused
-from pawl.model.facts.add_ons import KUBE_PROXY, at_release, name_of, release_of
-from pawl.model.facts.cluster import ClusterState
-from pawl.model.plan import Plan, Target
-from pawl.model.settings.add_ons import AddOnConfig
-from pawl.model.settings.config import Config
-from pawl.planning import render
-from pawl.simulator import twin
+from pawl.app.rollback_paths import find_rollback_options, plan_node_rollback, prepare_rollback
+from pawl.core.model.errors import Refused
+from pawl.core.model.facts.add_ons import KUBE_PROXY, at_release, name_of, release_of
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.plan import Plan, Target
+from pawl.core.model.settings.add_ons import AddOnConfig
+from pawl.core.model.settings.config import Config
+from pawl.core.planning import render
+from pawl.simulator import dry_run
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.rollout import SimAddOn
 from pawl.simulator.virtual import run_virtual
@@ -237,7 +237,7 @@ def test_a_dry_run_lists_the_installation() -> None:
         cluster = small(CILIUM)
         return planned(cluster, UP), cluster.state(), cluster.config
 
-    ended, changes, _ = twin.simulate_run(*run_virtual(seen()))
+    ended, changes, _ = dry_run.simulate_run(*run_virtual(seen()))
     assert ended.outcome == "done", ended.why
     first = next(change for change in changes if change.verb != "stage")
     assert first.identity == ("install-add-on", f"{CILIUM.workload} 1.18.3")

@@ -21,16 +21,16 @@ from harness import (
     virtual,
 )
 
-from pawl.adapters.aws.api import classify_error
-from pawl.adapters.aws.groups import INTERFERING_PROCESSES
-from pawl.adapters.aws.machines import AwsMachines
-from pawl.engine.effects import Effect
-from pawl.model.errors import StepFailed
-from pawl.model.events import Aborted, EffectDone, EffectIntended, StepDone
-from pawl.model.plan import Plan, Target
-from pawl.model.settings.layout import CONTROL_PLANE
-from pawl.ports.machines import MachineImage
-from pawl.rules import predict
+from pawl.core.engine.effects import Effect
+from pawl.core.model.errors import StepFailed
+from pawl.core.model.events import Aborted, EffectDone, EffectIntended, StepDone
+from pawl.core.model.plan import Plan, Target
+from pawl.core.model.settings.layout import CONTROL_PLANE
+from pawl.core.ports.machines import MachineImage
+from pawl.core.scheduling import predict
+from pawl.infra.aws.api import classify_error
+from pawl.infra.aws.groups import INTERFERING_PROCESSES
+from pawl.infra.aws.machines import AwsMachines
 from support_simulated_aws import (
     BOOT,
     DEREGISTRATION_LAG_SECONDS,

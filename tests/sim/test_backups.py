@@ -6,15 +6,15 @@ import pytest
 from harness import RUN, approve, drive, planned, virtual
 from msgspec.structs import replace
 
-from pawl.app.ways_back import find_rollback_options
-from pawl.engine.run_journal import RunListener, read_run_state
-from pawl.engine.runner import StopRequest
-from pawl.model import backup
-from pawl.model.actions import BackupEtcd
-from pawl.model.events import AnyEvent, StepDone
-from pawl.model.plan import Plan, Target
-from pawl.model.settings.policy import BackupConfig, PolicyConfig, SoakConfig
-from pawl.model.version import Minor
+from pawl.app.rollback_paths import find_rollback_options
+from pawl.core.engine.run_journal import RunListener, read_run_state
+from pawl.core.engine.runner import StopRequest
+from pawl.core.model import backup
+from pawl.core.model.actions import BackupEtcd
+from pawl.core.model.events import AnyEvent, StepDone
+from pawl.core.model.plan import Plan, Target
+from pawl.core.model.settings.policy import BackupConfig, PolicyConfig, SoakConfig
+from pawl.core.model.version import Minor
 from pawl.simulator.cluster import SimCluster
 
 SOAK = SoakConfig(etcd=20.0, control_plane=20.0, node=10.0)

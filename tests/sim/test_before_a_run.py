@@ -7,7 +7,7 @@ from harness import UP, drive, plan_with_drain_forecast, planned, virtual
 from test_faults import nodes_only
 from test_settling import running
 
-from pawl.model.settings.pace import Pace
+from pawl.core.model.settings.pace import Pace
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import Deployment
 

@@ -13,11 +13,11 @@ from msgspec.structs import replace
 from test_rollback import QUICK, killed
 from test_ways_back import led_to, runs
 
-from pawl.app.ways_back import find_rollback_options, prepare_rollback
-from pawl.engine.effects import Effect
-from pawl.model.errors import Refused
-from pawl.model.plan import Plan, Target
-from pawl.report.report import build
+from pawl.app.rollback_paths import find_rollback_options, prepare_rollback
+from pawl.core.engine.effects import Effect
+from pawl.core.model.errors import Refused
+from pawl.core.model.plan import Plan, Target
+from pawl.core.report.report import build
 from pawl.simulator.cluster import SimCluster
 
 TARGET = Target(kubernetes="1.31.0", only=("control-plane",))

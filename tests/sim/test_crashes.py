@@ -16,9 +16,9 @@ from harness import UP, Crash, CrashAtEachEffect, EffectRecorder, drive, planned
 from msgspec.structs import replace
 from test_whole_runs import NEW
 
-from pawl.engine.effects import Effect
-from pawl.model.events import RunStarted, StepStarted
-from pawl.report.ledger import list_temporary_changes
+from pawl.core.engine.effects import Effect
+from pawl.core.model.events import RunStarted, StepStarted
+from pawl.core.report.temporary_changes import list_temporary_changes
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.journal import MemoryJournal
 

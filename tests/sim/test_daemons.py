@@ -7,9 +7,9 @@ from harness import RUN, drive, plan_with_drain_forecast, resume, virtual
 from msgspec.structs import replace
 from test_faults import QUICK, nodes_only, quick
 
-from pawl.model.events import RunEnded, StepDone, Waiting
-from pawl.model.facts.cluster import Unread
-from pawl.model.plan import Plan
+from pawl.core.model.events import RunEnded, StepDone, Waiting
+from pawl.core.model.facts.cluster import Unread
+from pawl.core.model.plan import Plan
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import DaemonSet
 

@@ -9,17 +9,17 @@ from harness import drive, virtual
 from harness import planned as simulated_plan
 from msgspec.structs import replace
 
-from pawl.app.gitops import bundle
-from pawl.app.gitops.planned import plan_for_versions
+from pawl.app.gitops import versions_file
+from pawl.app.gitops.desired_plan import plan_for_versions
 from pawl.app.plan import Goal, compute_plan, plan, plan_with_state
 from pawl.app.plan_verification import verified_plan
 from pawl.app.progress import SILENT
-from pawl.compat.knowledge.rows import latest_patches_by_minor
-from pawl.compat.knowledge.store import default_release_data
-from pawl.model.errors import ArtifactError, ConfigError, Refused
-from pawl.model.plan import Plan
-from pawl.model.version import Minor, Version
-from pawl.rules.default_etcd import DEFAULT, required
+from pawl.core.model.errors import ArtifactError, ConfigError, Refused
+from pawl.core.model.plan import Plan
+from pawl.core.model.version import Minor, Version
+from pawl.core.preflight.default_etcd import DEFAULT, required
+from pawl.core.release_data.rows import latest_patches_by_minor
+from pawl.core.release_data.store import default_release_data
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.virtual import run_virtual
 
@@ -138,7 +138,7 @@ def test_plan_from_another_machine_passes_verification(etcd: str) -> None:
 
 @pytest.mark.parametrize(("entry", "expected"), [("", "3.7.0"), (', "etcd": "keep"', "")])
 def test_gitops_file_can_opt_out(entry: str, expected: str) -> None:
-    wanted = bundle.parse(f'{{"kubernetes": "1.37.0"{entry}}}', "versions.json")
+    wanted = versions_file.parse(f'{{"kubernetes": "1.37.0"{entry}}}', "versions.json")
 
     async def make() -> Plan:
         return await plan_for_versions(cluster().session(), wanted)
@@ -149,7 +149,7 @@ def test_gitops_file_can_opt_out(entry: str, expected: str) -> None:
 
 def test_gitops_file_needs_a_version_besides_keep() -> None:
     with pytest.raises(ConfigError, match="specifies no version"):
-        bundle.parse('{"etcd": "keep"}', "versions.json")
+        versions_file.parse('{"etcd": "keep"}', "versions.json")
 
 
 @pytest.mark.parametrize("minor", range(24, 37))

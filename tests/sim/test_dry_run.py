@@ -5,11 +5,11 @@ from __future__ import annotations
 from harness import drive, planned
 from test_crashes import UNCOUNTED, changes
 
-from pawl.model.facts.cluster import ClusterState
-from pawl.model.plan import Plan
-from pawl.model.settings.policy import PolicyConfig
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.plan import Plan
+from pawl.core.model.settings.policy import PolicyConfig
 from pawl.simulator.cluster import SimCluster
-from pawl.simulator.twin import simulate_run
+from pawl.simulator.dry_run import simulate_run
 from pawl.simulator.virtual import run_virtual
 
 

@@ -12,17 +12,17 @@ from harness import RUN, Crash, EffectRecorder, drive, pause, planned, resume, v
 from msgspec.structs import replace
 from test_whole_runs import NEW
 
-from pawl.adapters.store import SqliteJournal
-from pawl.engine.effects import Effect
-from pawl.engine.runner import StopRequest
-from pawl.model import errors
-from pawl.model.errors import Fenced, PawlError, Refused
-from pawl.model.events import Aborted, Approved, StepDone, StepFailed
-from pawl.model.facts.cluster import Machine
-from pawl.model.plan import Target
-from pawl.model.settings.policy import PolicyConfig, SoakConfig, TimeoutConfig
-from pawl.ports.machines import MachineImage
-from pawl.report import report
+from pawl.core.adapters.store import SqliteJournal
+from pawl.core.engine.effects import Effect
+from pawl.core.engine.runner import StopRequest
+from pawl.core.model import errors
+from pawl.core.model.errors import Fenced, PawlError, Refused
+from pawl.core.model.events import Aborted, Approved, StepDone, StepFailed
+from pawl.core.model.facts.cluster import Machine
+from pawl.core.model.plan import Target
+from pawl.core.model.settings.policy import PolicyConfig, SoakConfig, TimeoutConfig
+from pawl.core.ports.machines import MachineImage
+from pawl.core.report import report
 from pawl.simulator.cluster import SimCluster, SimLock, SimSession
 from pawl.simulator.journal import MemoryJournal
 from pawl.simulator.world import World
@@ -167,7 +167,7 @@ def test_ssh_drops_after_the_command_ran(verb: str) -> None:
         name, _, target = verb.partition(" ")
 
         def drops(world: World) -> None:
-            from pawl.model.errors import Unreachable
+            from pawl.core.model.errors import Unreachable
 
             raise Unreachable("the connection to etcd-2 was lost.")
 

@@ -8,7 +8,7 @@ from contextlib import suppress
 import pytest
 from harness import Crash, CrashAtEachEffect, drive, planned, virtual
 
-from pawl.model.plan import Target
+from pawl.core.model.plan import Target
 from pawl.simulator.cluster import SimCluster
 
 OLD = (

@@ -6,10 +6,10 @@ from harness import RUN, drive, planned, virtual
 from msgspec.structs import replace
 from test_faults import nodes_only, quick
 
-from pawl.model.findings import Finding, Severity
-from pawl.model.plan import Plan
-from pawl.ports.kube import Pod
-from pawl.ports.temporary_changes import TemporaryChange
+from pawl.core.model.findings import Finding, Severity
+from pawl.core.model.plan import Plan
+from pawl.core.ports.kube import Pod
+from pawl.core.ports.temporary_changes import TemporaryChange
 from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.kubernetes.kube import SimKube
 from pawl.simulator.kubernetes.pods import SimPod

@@ -13,21 +13,21 @@ import pytest
 from harness import Crash, EffectRecorder, planned, versions, virtual
 from msgspec.structs import replace
 
-from pawl.app.orders import approve
+from pawl.app.operator_commands import approve
 from pawl.app.plan import Goal, plan
 from pawl.app.progress import RunResult
 from pawl.app.rollback import find_rollback, run_rollback
 from pawl.app.run import abort, run
-from pawl.model import backup
-from pawl.model.accept import Waiver
-from pawl.model.actions import BackupEtcd, Preflight, Soak, UpgradeEtcdMember
-from pawl.model.errors import Refused
-from pawl.model.events import Evidence, RunStarted, StepStarted
-from pawl.model.findings import finding
-from pawl.model.graceful_stop import GracefulStop
-from pawl.model.plan import Plan, Step, Target
-from pawl.model.settings.policy import PolicyConfig, SoakConfig
-from pawl.rules.approvals import approval_names
+from pawl.core.decision.approvals import approval_names
+from pawl.core.model import backup
+from pawl.core.model.actions import BackupEtcd, Preflight, Soak, UpgradeEtcdMember
+from pawl.core.model.errors import Refused
+from pawl.core.model.events import Evidence, RunStarted, StepStarted
+from pawl.core.model.findings import finding
+from pawl.core.model.graceful_stop import GracefulStop
+from pawl.core.model.plan import Plan, Step, Target
+from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
+from pawl.core.model.waivers import Waiver
 from pawl.simulator.cluster import SimCluster
 
 POLICY = PolicyConfig(soak=SoakConfig(etcd=10.0, control_plane=10.0, node=10.0))

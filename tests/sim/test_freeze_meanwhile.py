@@ -13,16 +13,16 @@ from harness import EffectRecorder
 from msgspec.structs import replace
 from test_windows_of_runs import QUICK, approved
 
-from pawl.app.orders import approve, run_now
+from pawl.app.operator_commands import approve, run_now
 from pawl.app.plan import Goal, plan
 from pawl.app.progress import Progress
 from pawl.app.run import run
 from pawl.app.wiring import Session, open_session
-from pawl.engine.effects import Effect
-from pawl.engine.run_journal import read_run_state
-from pawl.model.errors import ConfigError
-from pawl.model.settings.config import Config
-from pawl.model.settings.schedule import Freeze
+from pawl.core.engine.effects import Effect
+from pawl.core.engine.run_journal import read_run_state
+from pawl.core.model.errors import ConfigError
+from pawl.core.model.settings.config import Config
+from pawl.core.model.settings.schedule import Freeze
 from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.virtual import EPOCH, run_virtual
 from support_fleet import Site, fleet_yaml

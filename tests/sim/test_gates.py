@@ -12,18 +12,12 @@ from metrics_server import SimMetrics
 from msgspec.structs import replace
 from test_faults import nodes_only
 
-from pawl.app.ways_back import RollbackOptions, find_rollback_options, plan_node_rollback
-from pawl.engine.effects import Effect, EffectHook, NoHook
-from pawl.engine.run_journal import read_run_state
-from pawl.gates.gate_watch import MetricCheckSetup
-from pawl.gates.measurements import MetricsCollector
-from pawl.measure.catalog import CATALOG
-from pawl.measure.judge import evaluate_checks
-from pawl.measure.reading import MetricResult
-from pawl.measure.series import MetricComparison
-from pawl.model.actions import Soak
-from pawl.model.errors import Refused
-from pawl.model.events import (
+from pawl.app.rollback_paths import RollbackOptions, find_rollback_options, plan_node_rollback
+from pawl.core.engine.effects import Effect, EffectHook, NoHook
+from pawl.core.engine.run_journal import read_run_state
+from pawl.core.model.actions import Soak
+from pawl.core.model.errors import Refused
+from pawl.core.model.events import (
     AnyEvent,
     Evidence,
     HealthChecksEvaluated,
@@ -33,9 +27,15 @@ from pawl.model.events import (
     StepDone,
     StepStarted,
 )
-from pawl.model.settings.metrics import MetricsConfig
-from pawl.model.settings.policy import GatesConfig, LimitConfig, PolicyConfig, SoakConfig
-from pawl.report import html, markdown, report
+from pawl.core.model.settings.metrics import MetricsConfig
+from pawl.core.model.settings.policy import GatesConfig, LimitConfig, PolicyConfig, SoakConfig
+from pawl.core.report import html, markdown, report
+from pawl.core.verify.analysis.catalog import CATALOG
+from pawl.core.verify.analysis.evaluation import evaluate_checks
+from pawl.core.verify.analysis.results import MetricResult
+from pawl.core.verify.analysis.series import MetricComparison
+from pawl.core.verify.checks.collector import MetricsCollector
+from pawl.core.verify.checks.monitor import MetricCheckSetup
 from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.journal import MemoryJournal
 

@@ -10,20 +10,20 @@ import pytest
 from harness import Crash, virtual
 from msgspec.structs import replace
 
-from pawl.adapters.git import Git
-from pawl.app.gitops.landing import apply_merged
+from pawl.app.gitops.applying import apply_merged
 from pawl.app.gitops.promotion import promote, revert
 from pawl.app.gitops.proposing import describe_checkout, propose
 from pawl.app.packs import record_outcomes, run_checks
 from pawl.app.progress import RunResult
-from pawl.measure.pack import Check, Outcome, Pack, Phase
-from pawl.model.errors import ConfigError, Refused
-from pawl.model.settings.gitops import GitopsConfig
-from pawl.report import evidence
-from pawl.report.figures import WRITES_LOST
-from pawl.report.proposal import render_comment
+from pawl.core.model.errors import ConfigError, Refused
+from pawl.core.model.settings.gitops import GitopsConfig
+from pawl.core.report import evidence
+from pawl.core.report.indicators import WRITES_LOST
+from pawl.core.report.proposal import render_comment
+from pawl.core.verify.analysis.pack import Check, Outcome, Pack, Phase
+from pawl.infra.git import Git
+from pawl.infra.terraform.plan import TerraformPlan, parse_plan
 from pawl.simulator.cluster import SimCluster, SimSession
-from pawl.terraform.plan import TerraformPlan, parse_plan
 from support_plans import file_of
 
 OLD, NEW = {"etcd": "3.5.33"}, {"etcd": "3.6.14"}

@@ -13,20 +13,20 @@ import pytest
 from harness import Crash, virtual
 from test_gitops import NEW, OLD, Repo, beside_dev
 
-from pawl.adapters.git import Git
-from pawl.app import orders
-from pawl.app.gitops.landing import apply_merged
-from pawl.app.gitops.planned import plan_for_versions
+from pawl.app import operator_commands
+from pawl.app.gitops.applying import apply_merged
+from pawl.app.gitops.desired_plan import plan_for_versions
 from pawl.app.gitops.proposing import propose
 from pawl.app.rollback import find_rollback, run_rollback
 from pawl.app.run import abort, run
-from pawl.model.errors import Refused
-from pawl.model.events import Approved, StepDone
-from pawl.ports.lock import Locked
-from pawl.report.proposal import render_comment
+from pawl.core.model.errors import Refused
+from pawl.core.model.events import Approved, StepDone
+from pawl.core.ports.lock import Locked
+from pawl.core.report.proposal import render_comment
+from pawl.infra.git import Git
+from pawl.infra.terraform.plan import TerraformPlan, parse_plan
 from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.world import World
-from pawl.terraform.plan import TerraformPlan, parse_plan
 
 
 class Beside:
@@ -209,7 +209,9 @@ async def test_nor_after_that_person_has_run_something_else(tmp_path: Path) -> N
     await given_up(jobs)
     session = jobs.session()
     made = await plan_for_versions(session, {"kubernetes": "1.37.0"})
-    orders.approve(session, made, "plan", *{s.approval for s in made.steps if s.approval}, by="ana")
+    operator_commands.approve(
+        session, made, "plan", *{s.approval for s in made.steps if s.approval}, by="ana"
+    )
     assert (await run(session, made)).done
     with pytest.raises(Refused, match="ana aborted run"):
         await jobs.land()
@@ -224,7 +226,9 @@ async def test_what_a_person_has_upgraded_further_is_not_taken_back_by_the_next_
     session, git = repo.session("dev", cluster), Git(repo.at)
     assert await apply_merged(session, git, repo.at / "dev") is None
     made = await plan_for_versions(session, NEW)
-    orders.approve(session, made, "plan", *{s.approval for s in made.steps if s.approval}, by="ana")
+    operator_commands.approve(
+        session, made, "plan", *{s.approval for s in made.steps if s.approval}, by="ana"
+    )
     assert (await run(session, made)).done
     repo.commit("prod: etcd 3.6.14", prod=NEW)
     with pytest.raises(
@@ -276,7 +280,7 @@ async def test_the_comment_on_a_large_cluster_is_short_enough_for_a_forge(tmp_pa
     assert found.plan
     assert len(found.plan.steps) > 500
     assert len(render_comment(found)) < 65_536
-    assert "more steps are not shown here" in render_comment(found)
+    assert "more steps are not shown" in render_comment(found)
 
 
 @virtual
@@ -284,5 +288,9 @@ async def test_approver_is_the_actor_of_the_job_and_not_the_commit_author(tmp_pa
     jobs = Jobs(tmp_path)
     assert await jobs.land() == "done"
     (merge,) = Git(jobs.repo.at).changes(jobs.repo.at / "dev")[:1]
-    approved = [e for e in jobs.cluster.journal.events(orders.APPROVALS) if isinstance(e, Approved)]
+    approved = [
+        e
+        for e in jobs.cluster.journal.events(operator_commands.APPROVALS)
+        if isinstance(e, Approved)
+    ]
     assert {(e.by, e.why) for e in approved} == {("ben", f"merge {merge.id}")}

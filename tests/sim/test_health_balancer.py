@@ -8,10 +8,10 @@ import pytest
 from harness import UP, drive, planned, virtual
 from msgspec.structs import replace
 
-from pawl.model.facts import edits
-from pawl.model.plan import Target
-from pawl.model.settings.load_balancer import LoadBalancerConfig
-from pawl.planning import render
+from pawl.core.model.facts import edits
+from pawl.core.model.plan import Target
+from pawl.core.model.settings.load_balancer import LoadBalancerConfig
+from pawl.core.planning import render
 from pawl.simulator.checksums import plan_with_checksums
 from pawl.simulator.cluster import SimCluster
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 from harness import RUN, drive, planned, virtual
 
-from pawl.model.events import StepDone
-from pawl.model.plan import Target
+from pawl.core.model.events import StepDone
+from pawl.core.model.plan import Target
 from pawl.simulator.cluster import SimCluster
-from pawl.simulator.kubernetes.holders import LEASE_SECONDS
+from pawl.simulator.kubernetes.leader_leases import LEASE_SECONDS
 
 NAMES = ("kube-controller-manager", "kube-scheduler")
 CONTROL_PLANE = Target(kubernetes="1.37.0", only=("control-plane",))

@@ -19,13 +19,13 @@ from harness import (
 from msgspec.structs import replace
 
 from pawl.cli.tabular import document
-from pawl.model.events import Paused, Resumed, StepFailed, StepStarted, Waiting
-from pawl.model.plan import Plan, Target
-from pawl.model.settings.policy import PolicyConfig, SoakConfig
-from pawl.report import evidence, html, markdown
-from pawl.report.incidents import incidents
-from pawl.report.measured import measure
-from pawl.report.report import Report, build, measurement_window
+from pawl.core.model.events import Paused, Resumed, StepFailed, StepStarted, Waiting
+from pawl.core.model.plan import Plan, Target
+from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
+from pawl.core.report import evidence, html, markdown
+from pawl.core.report.incidents import incidents
+from pawl.core.report.measured import measure
+from pawl.core.report.report import Report, build, measurement_window
 from pawl.simulator.cluster import SimCluster
 
 ETCD = Target(etcd="3.6.14", only=("etcd",))

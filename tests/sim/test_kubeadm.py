@@ -7,16 +7,16 @@ from harness import UP, Crash, EffectRecorder, drive, pause, planned, resume, ve
 from msgspec.structs import replace
 from test_takeover import Dies, elsewhere, running
 
-from pawl.engine.effects import Effect
-from pawl.engine.runner import StopRequest
-from pawl.model.actions import UpgradeNode
-from pawl.model.errors import Refused, StepFailed
-from pawl.model.events import StepDone, StepStarted, Waiting
-from pawl.model.facts.add_ons import KUBE_PROXY
-from pawl.model.facts.cluster import CONTROL_PLANE_POOL
-from pawl.model.plan import Target
-from pawl.model.settings.load_balancer import LoadBalancerConfig
-from pawl.model.settings.policy import PolicyConfig, SoakConfig
+from pawl.core.engine.effects import Effect
+from pawl.core.engine.runner import StopRequest
+from pawl.core.model.actions import UpgradeNode
+from pawl.core.model.errors import Refused, StepFailed
+from pawl.core.model.events import StepDone, StepStarted, Waiting
+from pawl.core.model.facts.add_ons import KUBE_PROXY
+from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL
+from pawl.core.model.plan import Target
+from pawl.core.model.settings.load_balancer import LoadBalancerConfig
+from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.world import World
 

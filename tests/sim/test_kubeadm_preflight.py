@@ -6,14 +6,14 @@ import pytest
 from harness import UP, drive, planned, resume, virtual
 from msgspec.structs import replace
 
-from pawl.compat.app.kubeadm_config import parse_config
-from pawl.model.actions import StageImages, UpdateKubeadmConfig, UpgradeAddOns
-from pawl.model.errors import Temporary
-from pawl.model.facts.add_ons import KUBE_PROXY
-from pawl.model.plan import Plan
-from pawl.rules import checks
-from pawl.rules.coredns import WORKLOAD as COREDNS
-from pawl.rules.plan_evidence import PlanEvidence
+from pawl.app.check.kubeadm_config import parse_config
+from pawl.core.model.actions import StageImages, UpdateKubeadmConfig, UpgradeAddOns
+from pawl.core.model.errors import Temporary
+from pawl.core.model.facts.add_ons import KUBE_PROXY
+from pawl.core.model.plan import Plan
+from pawl.core.preflight import checks
+from pawl.core.preflight.coredns import WORKLOAD as COREDNS
+from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.world import World
 

@@ -8,13 +8,13 @@ import pytest
 from harness import UP, drive, planned, virtual
 from msgspec.structs import replace
 
-from pawl.engine.cluster_view import FULL_INTERVAL_SECONDS
-from pawl.engine.effects import Effect, NoHook
-from pawl.model.errors import Fenced, Refused
-from pawl.model.facts import edits
-from pawl.model.facts.cluster import ClusterState
-from pawl.planning.planner import plan
-from pawl.ports.hosts import OutOfServiceRecord
+from pawl.core.engine.effects import Effect, NoHook
+from pawl.core.engine.state_cache import FULL_INTERVAL_SECONDS
+from pawl.core.model.errors import Fenced, Refused
+from pawl.core.model.facts import edits
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.planning.planner import plan
+from pawl.core.ports.hosts import OutOfServiceRecord
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.hosts import SimHosts
 from pawl.simulator.ports import SimObserver

@@ -9,14 +9,14 @@ import pytest
 from harness import Crash, drive, planned, virtual
 from msgspec.structs import replace
 
-from pawl.engine.effects import Effect
-from pawl.engine.run_journal import read_run_state
-from pawl.model.errors import Refused
-from pawl.model.facts import edits
-from pawl.model.facts.cluster import ClusterState
-from pawl.model.plan import Target
-from pawl.planning import planner
-from pawl.planning.ways_back.steps import plan_rollback
+from pawl.core.engine.effects import Effect
+from pawl.core.engine.run_journal import read_run_state
+from pawl.core.model.errors import Refused
+from pawl.core.model.facts import edits
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.plan import Target
+from pawl.core.planning import planner
+from pawl.core.planning.rollback.steps import plan_rollback
 from pawl.simulator.cluster import SimCluster
 
 REPLACE = Target(kubernetes="1.37.0", node_strategy="replace", control_plane_strategy="replace")

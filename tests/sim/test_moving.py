@@ -11,13 +11,13 @@ from harness import RUN, Crash, drive, plan_with_drain_forecast, planned, virtua
 from msgspec.structs import replace
 from test_faults import QUICK, nodes_only, quick
 
-from pawl.engine.effects import Effect
-from pawl.model.actions import AddNode, RetireNode, TaintNodes
-from pawl.model.events import Aborted, StepDone, Waiting
-from pawl.model.facts.cluster import ClusterState, Unread
-from pawl.model.plan import digest_of
-from pawl.model.settings.pace import Pace
-from pawl.report.drain_times import drain_times
+from pawl.core.engine.effects import Effect
+from pawl.core.model.actions import AddNode, RetireNode, TaintNodes
+from pawl.core.model.events import Aborted, StepDone, Waiting
+from pawl.core.model.facts.cluster import ClusterState, Unread
+from pawl.core.model.plan import digest_of
+from pawl.core.model.settings.pace import Pace
+from pawl.core.report.drain_times import drain_times
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import POD_START, Deployment
 from pawl.simulator.world import PROXY_HEALTH, World

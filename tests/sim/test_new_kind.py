@@ -15,14 +15,14 @@ from harness import approve, drive, planned, virtual
 from msgspec.structs import replace
 
 import pawl
-from pawl.engine.context import Context
-from pawl.model.actions import KINDS
-from pawl.model.actions.action import Action
-from pawl.model.plan import Plan, Step, Target, digest_of
-from pawl.planning import render
-from pawl.rules.experience import measured_durations
+from pawl.core.engine.context import Context
+from pawl.core.model.actions import KINDS
+from pawl.core.model.actions.action import Action
+from pawl.core.model.plan import Plan, Step, Target, digest_of
+from pawl.core.planning import render
+from pawl.core.scheduling.step_durations import measured_durations
+from pawl.core.steps.executors import EXECUTORS, performs
 from pawl.simulator.cluster import SimCluster
-from pawl.steps.executors import EXECUTORS, performs
 
 SOURCE = Path(pawl.__file__).parent
 ITS_OWN = ("model/actions/", "steps/", "planning/")

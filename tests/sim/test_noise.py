@@ -10,12 +10,12 @@ from test_faults import CONTROL_PLANE, ETCD, QUICK, nodes_only, quick
 from test_moving import with_chain
 from test_watching import replaced
 
-from pawl.engine.run_journal import RunListener
-from pawl.model.actions import CancelEtcdDowngrade, RetireControlPlane, RetireNode
-from pawl.model.events import AnyEvent, StepStarted
-from pawl.model.facts.cluster import Unread
-from pawl.model.plan import Target
-from pawl.model.settings.policy import PolicyConfig, SoakConfig
+from pawl.core.engine.run_journal import RunListener
+from pawl.core.model.actions import CancelEtcdDowngrade, RetireControlPlane, RetireNode
+from pawl.core.model.events import AnyEvent, StepStarted
+from pawl.core.model.facts.cluster import Unread
+from pawl.core.model.plan import Target
+from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.world import World
 

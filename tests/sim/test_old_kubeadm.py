@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 from harness import drive, planned, versions, virtual
 
-from pawl.model.actions import UpgradeAddOns, UpgradeNode
-from pawl.model.errors import Refused
-from pawl.model.facts.add_ons import KUBE_PROXY, release_of
-from pawl.model.plan import Target
-from pawl.rules.kubeadm_migrations import CONTROL_PLANE_TAINT, MASTER_TAINT
+from pawl.core.model.actions import UpgradeAddOns, UpgradeNode
+from pawl.core.model.errors import Refused
+from pawl.core.model.facts.add_ons import KUBE_PROXY, release_of
+from pawl.core.model.plan import Target
+from pawl.core.preflight.kubeadm_migrations import CONTROL_PLANE_TAINT, MASTER_TAINT
 from pawl.simulator.cluster import SimCluster
 
 RELEASES = {f"1.{minor}": f"1.{minor}.3" for minor in range(25, 37)}

@@ -9,7 +9,7 @@ from harness import drive, plan_with_drain_forecast, virtual
 from test_faults import goes_on, nodes_only
 from test_moving import with_chain
 
-from pawl.model.findings import Severity
+from pawl.core.model.findings import Severity
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import OperatorBudget, SimPod
 from pawl.simulator.world import World

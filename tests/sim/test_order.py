@@ -15,19 +15,19 @@ from msgspec.structs import replace
 from test_faults import ETCD, QUICK, goes_on
 from test_noise import Begins
 
-from pawl.engine.effects import Effect
-from pawl.engine.runner import StopRequest
-from pawl.model.actions import (
+from pawl.core.engine.effects import Effect
+from pawl.core.engine.runner import StopRequest
+from pawl.core.model.actions import (
     UpgradeApiServer,
     UpgradeController,
     UpgradeEtcdMember,
     UpgradeKubeProxy,
     UpgradeNode,
 )
-from pawl.model.errors import Refused
-from pawl.model.events import StepDone
-from pawl.model.plan import Plan, Target
-from pawl.model.settings.policy import TimeoutConfig
+from pawl.core.model.errors import Refused
+from pawl.core.model.events import StepDone
+from pawl.core.model.plan import Plan, Target
+from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.machine import SimHost
 from pawl.simulator.world import World

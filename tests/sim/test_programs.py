@@ -7,20 +7,20 @@ from collections.abc import Sequence
 import pytest
 from harness import drive, planned, virtual
 
-from pawl.engine.checksums import collect_checksums
-from pawl.model.binaries import HostComponent, approved_checksums
-from pawl.model.errors import ArtifactError, Unreachable
-from pawl.model.facts.cluster import ClusterState
-from pawl.model.plan import Plan, Target, decode, encode
-from pawl.model.settings.config import Config
-from pawl.model.settings.policy import PolicyConfig, SoakConfig
-from pawl.planning import render
-from pawl.planning.planner import plan as make_plan
-from pawl.ports.hosts import Delivery, StagedFile
+from pawl.core.engine.checksums import collect_checksums
+from pawl.core.model.binaries import HostComponent, approved_checksums
+from pawl.core.model.errors import ArtifactError, Unreachable
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.plan import Plan, Target, decode, encode
+from pawl.core.model.settings.config import Config
+from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
+from pawl.core.planning import render
+from pawl.core.planning.planner import plan as make_plan
+from pawl.core.ports.hosts import Delivery, StagedFile
 from pawl.simulator.cluster import SimCluster
+from pawl.simulator.dry_run import simulate_run
 from pawl.simulator.hosts import SimRuntime
 from pawl.simulator.machine import release_checksums
-from pawl.simulator.twin import simulate_run
 from pawl.simulator.world import World
 
 ETCD = Target(etcd="3.6.14", only=("etcd",))

@@ -13,15 +13,15 @@ from harness import RUN, drive, pause, planned, resume, versions, virtual
 from msgspec.structs import replace
 from test_faults import QUICK, nodes_only
 
-from pawl.drain import watch_cache
-from pawl.drain.evicting import evict
-from pawl.engine import cluster_view
-from pawl.model.errors import Unreachable
-from pawl.model.events import Aborted, Evidence, StepDone, StepStarted
-from pawl.model.plan import Plan
-from pawl.model.settings.policy import LimitConfig, PolicyConfig
-from pawl.ports.kube import EvictionResult, Pod
-from pawl.report.drain_times import drain_times
+from pawl.core.drain.execution.eviction import evict
+from pawl.core.drain.state import watch_cache
+from pawl.core.engine import state_cache
+from pawl.core.model.errors import Unreachable
+from pawl.core.model.events import Aborted, Evidence, StepDone, StepStarted
+from pawl.core.model.plan import Plan
+from pawl.core.model.settings.policy import LimitConfig, PolicyConfig
+from pawl.core.ports.kube import EvictionResult, Pod
+from pawl.core.report.drain_times import drain_times
 from pawl.simulator import ports
 from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.kubernetes.pods import Deployment
@@ -144,7 +144,7 @@ async def test_an_abort_gives_back_what_it_can_though_a_step_cannot_be_finished(
 async def test_what_was_read_before_a_step_ended_begins_nothing() -> None:
     """A full reading of a thousand machines takes seconds, and a step ends in the middle of it."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(cluster_view, "FULL_INTERVAL_SECONDS", 0.0)
+        patch.setattr(state_cache, "FULL_INTERVAL_SECONDS", 0.0)
         patch.setattr(ports, "OBSERVE", 4.0)
         cluster, plan = five()
         cluster.world.slow_reads = True

@@ -8,16 +8,16 @@ import pytest
 from harness import RUN, UP, Crash, EffectRecorder, drive, planned, versions, virtual
 from msgspec.structs import replace
 
-from pawl.app.ways_back import find_rollback_options, prepare_rollback
-from pawl.engine.effects import Effect
-from pawl.engine.run_journal import read_run_state
-from pawl.model.errors import Refused
-from pawl.model.events import Aborted
-from pawl.model.facts import edits, marks
-from pawl.model.plan import Plan, Target
-from pawl.model.settings.policy import PolicyConfig, SoakConfig
-from pawl.planning.ways_back.steps import plan_rollback
-from pawl.planning.ways_back.ways import available_rollbacks
+from pawl.app.rollback_paths import find_rollback_options, prepare_rollback
+from pawl.core.engine.effects import Effect
+from pawl.core.engine.run_journal import read_run_state
+from pawl.core.model.errors import Refused
+from pawl.core.model.events import Aborted
+from pawl.core.model.facts import edits, markers
+from pawl.core.model.plan import Plan, Target
+from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
+from pawl.core.planning.rollback.paths import available_rollbacks
+from pawl.core.planning.rollback.steps import plan_rollback
 from pawl.simulator.cluster import SimCluster
 
 OLD = {
@@ -214,7 +214,7 @@ def test_a_node_that_is_half_replaced_goes_back(effect: str) -> None:
         await back(cluster, plan)
         assert versions(cluster)["kubelet"] == {"1.36.0"}
         nodes = cluster.state().nodes
-        assert sorted(marks.base_name(n.name) for n in nodes) == [
+        assert sorted(markers.base_name(n.name) for n in nodes) == [
             "worker-1",
             "worker-2",
             "worker-3",

@@ -6,8 +6,8 @@ from harness import drive, plan_with_drain_forecast, virtual
 from msgspec.structs import replace
 from test_faults import QUICK, nodes_only, quick
 
-from pawl.model.settings.pace import Pace
-from pawl.model.settings.policy import LimitConfig
+from pawl.core.model.settings.pace import Pace
+from pawl.core.model.settings.policy import LimitConfig
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import POD_START, Deployment
 

@@ -7,7 +7,7 @@ from harness import UP, drive, planned, resume, virtual
 from test_noise import Begins
 from test_rollback import QUICK, back, killed
 
-from pawl.model.plan import Target
+from pawl.core.model.plan import Target
 from pawl.simulator.cluster import SimCluster
 
 FILE = "/etc/kubernetes/kubelet.conf"

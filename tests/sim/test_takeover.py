@@ -14,17 +14,17 @@ from msgspec.structs import replace
 from test_faults import CONTROL_PLANE, ETCD, QUICK, SleepBefore, nodes_only, quick
 from test_races import aborts
 
-from pawl.engine.effects import Effect
-from pawl.engine.election import LEASE_SECONDS
-from pawl.engine.run_journal import read_run_state
-from pawl.model.actions.action import Swap
-from pawl.model.errors import Fenced, PawlError, StepFailed
-from pawl.model.events import Waiting
-from pawl.model.plan import Plan, Target
-from pawl.model.settings.layout import LayoutConfig
-from pawl.model.settings.load_balancer import LoadBalancerConfig
-from pawl.model.settings.policy import LimitConfig
-from pawl.planning.ways_back.steps import plan_rollback
+from pawl.core.engine.effects import Effect
+from pawl.core.engine.election import LEASE_SECONDS
+from pawl.core.engine.run_journal import read_run_state
+from pawl.core.model.actions.action import Swap
+from pawl.core.model.errors import Fenced, PawlError, StepFailed
+from pawl.core.model.events import Waiting
+from pawl.core.model.plan import Plan, Target
+from pawl.core.model.settings.layout import LayoutConfig
+from pawl.core.model.settings.load_balancer import LoadBalancerConfig
+from pawl.core.model.settings.policy import LimitConfig
+from pawl.core.planning.rollback.steps import plan_rollback
 from pawl.simulator.cluster import SimCluster, SimLock, SimSession
 from pawl.simulator.world import World
 

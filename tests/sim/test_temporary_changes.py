@@ -14,15 +14,15 @@ from msgspec.structs import replace
 from test_crashes import CrashAtEachEffect
 from test_faults import nodes_only, quick
 
-from pawl.engine.effects import Effect
-from pawl.model.errors import Refused, Unreachable
-from pawl.model.events import Aborted
-from pawl.model.facts import marks
-from pawl.model.findings import Severity
-from pawl.model.plan import Target
-from pawl.model.planned_change import PlannedChange
-from pawl.moves.forecast import forecast_drains
-from pawl.ports.kube import Pod
+from pawl.core.drain.planning.forecast import forecast_drains
+from pawl.core.engine.effects import Effect
+from pawl.core.model.errors import Refused, Unreachable
+from pawl.core.model.events import Aborted
+from pawl.core.model.facts import markers
+from pawl.core.model.findings import Severity
+from pawl.core.model.plan import Target
+from pawl.core.model.planned_change import PlannedChange
+from pawl.core.ports.kube import Pod
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import Deployment
 from pawl.simulator.kubernetes.workloads import workload_facts
@@ -51,7 +51,7 @@ def clean(cluster: SimCluster) -> None:
         assert (d.temporary_changes, d.always_allow) == ({}, False)
         assert pods.serving(d) == d.replicas == 3
     assert not [p for p in pods.pods.values() if p.released or p.victim]
-    assert not [n for n in cluster.state().nodes if n.unschedulable or marks.has_upgrade_taint(n)]
+    assert not [n for n in cluster.state().nodes if n.unschedulable or markers.has_upgrade_taint(n)]
 
 
 def done(cluster: SimCluster, verb: str) -> int:

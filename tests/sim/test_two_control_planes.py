@@ -7,8 +7,8 @@ from harness import UP, Crash, drive, planned, versions, virtual
 from msgspec.structs import replace
 from test_takeover import Dies, running
 
-from pawl.model.errors import Refused
-from pawl.model.plan import Target
+from pawl.core.model.errors import Refused
+from pawl.core.model.plan import Target
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.world import World
 

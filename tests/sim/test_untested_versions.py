@@ -6,19 +6,19 @@ import pytest
 from harness import virtual
 from msgspec.structs import replace
 
-from pawl.app.gitops.planned import plan_for_versions
-from pawl.app.orders import approve
+from pawl.app.gitops.desired_plan import plan_for_versions
+from pawl.app.operator_commands import approve
 from pawl.app.plan import Goal, plan
 from pawl.app.run import run
-from pawl.compat.knowledge import bundle
-from pawl.compat.knowledge.store import default_release_data
-from pawl.model.errors import Refused
-from pawl.model.plan import Plan
-from pawl.model.settings.gitops import GitopsConfig
-from pawl.model.settings.policy import PolicyConfig, SoakConfig
-from pawl.model.version import Minor
-from pawl.planning import render
-from pawl.rules.approvals import approval_names
+from pawl.core.decision.approvals import approval_names
+from pawl.core.model.errors import Refused
+from pawl.core.model.plan import Plan
+from pawl.core.model.settings.gitops import GitopsConfig
+from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
+from pawl.core.model.version import Minor
+from pawl.core.planning import render
+from pawl.core.release_data import bundle
+from pawl.core.release_data.store import default_release_data
 from pawl.simulator.cluster import SimCluster
 
 POLICY = PolicyConfig(soak=SoakConfig(etcd=10.0, control_plane=10.0, node=10.0))

@@ -8,9 +8,9 @@ import pytest
 from harness import drive, plan_with_drain_forecast, virtual
 from test_faults import nodes_only, quick
 
-from pawl.model.accept import Waiver
-from pawl.model.errors import Refused
-from pawl.model.findings import Severity
+from pawl.core.model.errors import Refused
+from pawl.core.model.findings import Severity
+from pawl.core.model.waivers import Waiver
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import Deployment, SimPod
 from pawl.simulator.world import World

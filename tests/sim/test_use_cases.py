@@ -8,19 +8,19 @@ import anyio
 import pytest
 from harness import virtual
 
-from pawl.app.orders import approve, pause
+from pawl.app.operator_commands import approve, pause
 from pawl.app.plan import Goal, plan
 from pawl.app.progress import Progress, RunResult
 from pawl.app.rollback import find_rollback, run_rollback
 from pawl.app.run import abort, resume, run
-from pawl.engine.effects import Effect
-from pawl.engine.runner import StopRequest
-from pawl.model.errors import JournalLost, Refused
-from pawl.model.events import AnyEvent, StepDone
-from pawl.model.plan import Plan
-from pawl.model.settings.policy import PolicyConfig
-from pawl.planning import render
-from pawl.ports.lock import Locked
+from pawl.core.engine.effects import Effect
+from pawl.core.engine.runner import StopRequest
+from pawl.core.model.errors import JournalLost, Refused
+from pawl.core.model.events import AnyEvent, StepDone
+from pawl.core.model.plan import Plan
+from pawl.core.model.settings.policy import PolicyConfig
+from pawl.core.planning import render
+from pawl.core.ports.lock import Locked
 from pawl.simulator.cluster import SimCluster, SimSession
 
 ETCD = Goal(etcd="3.6.14", only=("etcd",))

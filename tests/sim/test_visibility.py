@@ -14,20 +14,20 @@ import pytest
 from harness import planned, virtual
 from msgspec.structs import replace
 
-from pawl.app.output.logs import log_to_file
 from pawl.app.progress import RunResult
 from pawl.app.run import abort, run
 from pawl.app.support_bundle import collect
-from pawl.cli.live import PlainLines
 from pawl.cli.screen import RunScreen
-from pawl.engine.run_journal import read_run_state
-from pawl.model.errors import StepFailed
-from pawl.model.events import EffectIntended, Evidence, Waiting
-from pawl.model.events import StepFailed as StepFailedEvent
-from pawl.model.plan import Target
-from pawl.model.settings.policy import PolicyConfig, SoakConfig
-from pawl.rules.activity import current_activity
-from pawl.rules.run_view import fold
+from pawl.core.decision.activity import current_activity
+from pawl.core.engine.run_journal import read_run_state
+from pawl.core.model.errors import StepFailed
+from pawl.core.model.events import EffectIntended, Evidence, Waiting
+from pawl.core.model.events import StepFailed as StepFailedEvent
+from pawl.core.model.plan import Target
+from pawl.core.model.run_state import fold
+from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
+from pawl.output.live import PlainLines
+from pawl.output.logs import log_to_file
 from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.hosts import SimRuntime
 

@@ -14,13 +14,13 @@ from msgspec.structs import replace
 from test_faults import QUICK, nodes_only, quick
 from test_moving import with_chain
 
-from pawl.drain.invariants import WATCH_SKEW_SECONDS
-from pawl.model.events import EffectIntended, Paused, Quarantined, Resumed, Waiting
-from pawl.model.facts import marks
-from pawl.model.facts.cluster import Unread
-from pawl.model.plan import Target
-from pawl.model.settings.pace import Pace
-from pawl.model.settings.policy import LimitConfig, TimeoutConfig
+from pawl.core.drain.state.invariants import WATCH_SKEW_SECONDS
+from pawl.core.model.events import EffectIntended, Paused, Quarantined, Resumed, Waiting
+from pawl.core.model.facts import markers
+from pawl.core.model.facts.cluster import Unread
+from pawl.core.model.plan import Target
+from pawl.core.model.settings.pace import Pace
+from pawl.core.model.settings.policy import LimitConfig, TimeoutConfig
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import Deployment, SimPod
 from pawl.simulator.world import World
@@ -478,7 +478,7 @@ async def test_a_stubborn_node_stays_behind_and_the_rest_goes_on(way: str) -> No
     assert nodes["worker-2"].unschedulable
     others = [n for n in nodes.values() if n.name != "worker-2"]
     assert {n.kubelet for n in others} == {"1.37.0"}
-    assert not [n.name for n in others if n.unschedulable or marks.has_upgrade_taint(n)]
+    assert not [n.name for n in others if n.unschedulable or markers.has_upgrade_taint(n)]
     assert cluster.world.violations == []
 
 

@@ -10,21 +10,21 @@ import pytest
 from harness import RUN, drive, virtual
 from test_add_ons import CILIUM, INGRESS, with_add_ons
 
-from pawl.app.ways_back import RollbackOptions, find_rollback_options, prepare_rollback
-from pawl.engine.checksums import collect_checksums
-from pawl.engine.run_journal import RunListener, read_run_state
-from pawl.engine.runner import StopRequest
-from pawl.model.events import AnyEvent, StepDone
-from pawl.model.facts import marks
-from pawl.model.facts.cluster import ClusterState
-from pawl.model.plan import Plan, Target
-from pawl.model.settings.policy import PolicyConfig, SoakConfig
-from pawl.planning.planner import plan as make_plan
-from pawl.planning.ways_back import restore
-from pawl.planning.ways_back.ways import NOTHING, RollbackOption
+from pawl.app.rollback_paths import RollbackOptions, find_rollback_options, prepare_rollback
+from pawl.core.engine.checksums import collect_checksums
+from pawl.core.engine.run_journal import RunListener, read_run_state
+from pawl.core.engine.runner import StopRequest
+from pawl.core.model.events import AnyEvent, StepDone
+from pawl.core.model.facts import markers
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.plan import Plan, Target
+from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
+from pawl.core.planning.planner import plan as make_plan
+from pawl.core.planning.rollback import restore
+from pawl.core.planning.rollback.paths import NOTHING, RollbackOption
 from pawl.simulator.cluster import SimCluster
+from pawl.simulator.dry_run import simulate_cluster
 from pawl.simulator.machine import SimHost
-from pawl.simulator.twin import simulate_cluster
 from support_clusters import cluster as facts
 from support_clusters import config
 
@@ -140,17 +140,17 @@ def runs(state: ClusterState) -> Runs:
     return {
         *(("etcd", m.host, f"{m.version} in {m.cluster_version}") for m in state.members),
         *(
-            ("kube-apiserver", marks.base_name(a.host), f"{a.version} as {a.emulation_version}")
+            ("kube-apiserver", markers.base_name(a.host), f"{a.version} as {a.emulation_version}")
             for a in state.api_servers
         ),
-        *((c.component, marks.base_name(c.host), str(c.version)) for c in state.controllers),
-        *(("kubelet", marks.base_name(n.name), str(n.kubelet)) for n in state.nodes),
-        *(("kube-proxy", marks.base_name(n.name), str(n.kube_proxy)) for n in state.nodes),
+        *((c.component, markers.base_name(c.host), str(c.version)) for c in state.controllers),
+        *(("kubelet", markers.base_name(n.name), str(n.kubelet)) for n in state.nodes),
+        *(("kube-proxy", markers.base_name(n.name), str(n.kube_proxy)) for n in state.nodes),
         *(("add-on", a.workload, str(a.images)) for a in state.add_ons),
         *(
             ("closed", n.name, "")
             for n in state.nodes
-            if marks.is_tainted_or_cordoned(n) or n.unschedulable
+            if markers.is_tainted_or_cordoned(n) or n.unschedulable
         ),
     }
 

@@ -9,10 +9,10 @@ import pytest
 from harness import UP, drive, planned, versions, virtual
 from msgspec.structs import replace
 
-from pawl.cli.live import JsonLines, PlainLines
-from pawl.model.accept import Waiver
-from pawl.model.dates import iso_date
-from pawl.model.plan import Target
+from pawl.core.model.dates import iso_date
+from pawl.core.model.plan import Target
+from pawl.core.model.waivers import Waiver
+from pawl.output.live import JsonLines, PlainLines
 from pawl.simulator.cluster import SimCluster
 
 NEW = {

@@ -9,18 +9,18 @@ from stories import KillBefore
 from test_use_cases import Prober
 
 from pawl.app.fleet.launch import has_live_runner
-from pawl.app.orders import approve, run_now
+from pawl.app.operator_commands import approve, run_now
 from pawl.app.plan import Goal, plan
 from pawl.app.report import report_on
 from pawl.app.run import abort, resume, run
 from pawl.app.selection import run_reference
-from pawl.engine.effects import Effect
-from pawl.engine.run_journal import read_run_state
-from pawl.model.events import RunEnded, RunStarted, StepFailed, StepStarted
-from pawl.model.plan import Target
-from pawl.model.settings.policy import PolicyConfig, SoakConfig
-from pawl.model.settings.schedule import Freeze, Window
-from pawl.rules.windows import openings
+from pawl.core.engine.effects import Effect
+from pawl.core.engine.run_journal import read_run_state
+from pawl.core.model.events import RunEnded, RunStarted, StepFailed, StepStarted
+from pawl.core.model.plan import Target
+from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
+from pawl.core.model.settings.schedule import Freeze, Window
+from pawl.core.scheduling.windows import openings
 from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.virtual import EPOCH
 

@@ -11,10 +11,10 @@ from pathlib import Path
 import anyio
 import pytest
 
-from pawl.adapters.artifacts.factory import artifact_store
-from pawl.model.errors import ArtifactError
-from pawl.model.settings.artifacts import ArtifactsConfig
-from pawl.ports.artifacts import Artifact, ArtifactProgress
+from pawl.core.adapters.artifacts.factory import artifact_store
+from pawl.core.model.errors import ArtifactError
+from pawl.core.model.settings.artifacts import ArtifactsConfig
+from pawl.core.ports.artifacts import Artifact, ArtifactProgress
 
 pytestmark = [pytest.mark.lab, pytest.mark.full]
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from support_mending import verdicts
+from support_conversions import verdicts
 
 ROOT = Path(__file__).parents[2]
 sys.path.insert(0, str(ROOT))
@@ -59,7 +59,7 @@ def test_removed_kinds_are_absent_from_the_release_and_present_in_the_one_before
         before, after = set(extract.load(minor - 1)["kinds"]), kinds(minor)
     else:
         before, after = kinds(minor - 1), kinds(minor)
-    from pawl.compat.knowledge.store import default_release_data
+    from pawl.core.release_data.store import default_release_data
 
     rows = [
         r

@@ -8,7 +8,7 @@ from pathlib import Path
 import anyio
 import pytest
 
-from pawl.ports.machines import MachineImage
+from pawl.core.ports.machines import MachineImage
 from support_plans import CASES, mismatched_cases
 from support_terraform import Rig
 

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 import support_aws
-from pawl.terraform.plan import parse_plan
-from pawl.terraform.policy import apply_blockers, replacement_blockers
+from pawl.infra.terraform.plan import parse_plan
+from pawl.infra.terraform.policy import apply_blockers, replacement_blockers
 from support_plans import (
     ATTACHED,
     IGNORED,

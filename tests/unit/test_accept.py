@@ -7,17 +7,17 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from pawl.adapters.yaml_file import read
-from pawl.compat.inuse.facts import FlagUse, HostUse
-from pawl.model import accept
-from pawl.model.dates import iso_date
-from pawl.model.errors import ConfigError, Refused
-from pawl.model.findings import Finding, Severity
-from pawl.model.plan import Plan, SkippedCheck, Target, decode, encode
-from pawl.model.release_notes import EvaluatedNote, ReleaseNote
-from pawl.planning.planner import plan
-from pawl.rules import checks
-from pawl.rules.plan_evidence import PlanEvidence
+from pawl.core.adapters.yaml_file import read
+from pawl.core.model import waivers as accept
+from pawl.core.model.dates import iso_date
+from pawl.core.model.errors import ConfigError, Refused
+from pawl.core.model.findings import Finding, Severity
+from pawl.core.model.plan import Plan, SkippedCheck, Target, decode, encode
+from pawl.core.model.release_notes import EvaluatedNote, ReleaseNote
+from pawl.core.planning.planner import plan
+from pawl.core.preflight import checks
+from pawl.core.preflight.host_config.facts import FlagUse, HostUse
+from pawl.core.preflight.plan_evidence import PlanEvidence
 from support_clusters import TAKEN_AT, cluster, config
 
 TODAY = iso_date(TAKEN_AT)

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from pawl.model.actions import KINDS
-from pawl.model.actions.action import Action
-from pawl.steps.executors import EXECUTORS
+from pawl.core.model.actions import KINDS
+from pawl.core.model.actions.action import Action
+from pawl.core.steps.executors import EXECUTORS
 
 
 @pytest.mark.parametrize("kind", KINDS.values(), ids=KINDS)

@@ -8,10 +8,10 @@ from typing import cast
 
 import pytest
 
-from pawl.adapters.add_ons import LiveAddOns
-from pawl.adapters.kube import KubeClient
-from pawl.model.errors import StepFailed
-from pawl.model.settings.add_ons import AddOnConfig
+from pawl.core.adapters.add_ons import LiveAddOns
+from pawl.core.adapters.kube import KubeClient
+from pawl.core.model.errors import StepFailed
+from pawl.core.model.settings.add_ons import AddOnConfig
 
 pytestmark = pytest.mark.anyio
 

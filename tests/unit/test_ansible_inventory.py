@@ -8,10 +8,10 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import ed25519
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
-from pawl.adapters.config import login
-from pawl.adapters.config.ansible import InventoryHost, read
 from pawl.cli.commands.init import init
-from pawl.model.errors import ConfigError, Unreachable
+from pawl.core.adapters.config import login
+from pawl.core.adapters.config.ansible import InventoryHost, read
+from pawl.core.model.errors import ConfigError, Unreachable
 
 KUBECONFIG = """\
 current-context: c

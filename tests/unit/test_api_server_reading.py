@@ -6,9 +6,9 @@ import asyncio
 from collections.abc import AsyncIterator
 from typing import Any
 
-from pawl.adapters.kube.apiserver import read_api_server
-from pawl.adapters.kube.objects import VersionInfo
-from pawl.model.settings.machines import HostConfig
+from pawl.core.adapters.kube.apiserver import read_api_server
+from pawl.core.adapters.kube.objects import VersionInfo
+from pawl.core.model.settings.machines import HostConfig
 from pawl.simulator.virtual import run_virtual
 
 HOST = HostConfig(name="cp-1", address="198.18.0.51", roles=("control-plane",))

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from pawl.adapters.artifacts.packages.aptindex import (
+from pawl.core.adapters.artifacts.packages.aptindex import (
     Package,
     newest,
     packages_from_file_names,
     packages_of,
     release_checksums,
 )
-from pawl.model.version import Version
+from pawl.core.model.version import Version
 
 SUM = "a" * 64
 

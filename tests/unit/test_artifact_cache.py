@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from pawl.adapters.artifacts.cache import PRUNE_GRACE_SECONDS, Cache, CacheMiss
-from pawl.adapters.artifacts.catalog import Platform
-from pawl.model.version import Version
-from pawl.ports.artifacts import Artifact
+from pawl.core.adapters.artifacts.cache import PRUNE_GRACE_SECONDS, Cache, CacheMiss
+from pawl.core.adapters.artifacts.catalog import Platform
+from pawl.core.model.version import Version
+from pawl.core.ports.artifacts import Artifact
 
 V = Version(1, 37, 0)
 LINUX = Platform("linux", "amd64")

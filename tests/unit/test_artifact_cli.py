@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from pawl.adapters.artifacts.catalog import Platform
+from pawl.core.adapters.artifacts.catalog import Platform
 from support_packages import index, publish_packages
 from support_releases import closed_port, write_programs, write_sums
 

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from pawl.adapters.artifacts import plugins
-from pawl.adapters.artifacts.catalog import expand
-from pawl.adapters.artifacts.gomodule import (
+from pawl.core.adapters.artifacts import plugins
+from pawl.core.adapters.artifacts.catalog import expand
+from pawl.core.adapters.artifacts.gomodule import (
     KUBERNETES_MODULE,
     go_at_least,
     go_directive,
@@ -16,10 +16,10 @@ from pawl.adapters.artifacts.gomodule import (
     throwaway_go_mod,
     upstream_modules,
 )
-from pawl.adapters.artifacts.gorun import PackageCounter
-from pawl.adapters.artifacts.local import parse_checksums
-from pawl.model.version import Version
-from pawl.ports.artifacts import ArtifactProgress
+from pawl.core.adapters.artifacts.gorun import PackageCounter
+from pawl.core.adapters.artifacts.local import parse_checksums
+from pawl.core.model.version import Version
+from pawl.core.ports.artifacts import ArtifactProgress
 
 UPSTREAM = """\
 module k8s.io/kubernetes

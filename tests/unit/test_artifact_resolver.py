@@ -8,20 +8,20 @@ from pathlib import Path
 import anyio
 import pytest
 
-from pawl.adapters.artifacts.cache import Cache
-from pawl.adapters.artifacts.catalog import COMPONENTS, Platform, expand, parse_version
-from pawl.adapters.artifacts.download import OfficialRelease
-from pawl.adapters.artifacts.factory import artifact_store, cache_home
-from pawl.adapters.artifacts.gobuild import GoModules
-from pawl.adapters.artifacts.local import LocalDirectory
-from pawl.adapters.artifacts.resolver import CACHE, Resolver
-from pawl.adapters.artifacts.source import Files, Provided, Request, Source, SourceUnavailable
-from pawl.adapters.artifacts.transfer import RESPONSE_TIMEOUT_SECONDS
-from pawl.adapters.artifacts.unreachable import RETRY_AFTER_SECONDS, ReachabilityCache
-from pawl.model.errors import ArtifactError, ConfigError
-from pawl.model.settings.artifacts import ArtifactsConfig
-from pawl.model.version import Version
-from pawl.ports.artifacts import Artifact, ArtifactProgress, ProgressCallback
+from pawl.core.adapters.artifacts.cache import Cache
+from pawl.core.adapters.artifacts.catalog import COMPONENTS, Platform, expand, parse_version
+from pawl.core.adapters.artifacts.download import OfficialRelease
+from pawl.core.adapters.artifacts.factory import artifact_store, cache_home
+from pawl.core.adapters.artifacts.gobuild import GoModules
+from pawl.core.adapters.artifacts.local import LocalDirectory
+from pawl.core.adapters.artifacts.resolver import CACHE, Resolver
+from pawl.core.adapters.artifacts.source import Files, Provided, Request, Source, SourceUnavailable
+from pawl.core.adapters.artifacts.transfer import RESPONSE_TIMEOUT_SECONDS
+from pawl.core.adapters.artifacts.unreachable import RETRY_AFTER_SECONDS, ReachabilityCache
+from pawl.core.model.errors import ArtifactError, ConfigError
+from pawl.core.model.settings.artifacts import ArtifactsConfig
+from pawl.core.model.version import Version
+from pawl.core.ports.artifacts import Artifact, ArtifactProgress, ProgressCallback
 from support_releases import (
     closed_port,
     known,

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from pawl.adapters.aws.groups import checksum_tags
+from pawl.infra.aws.groups import checksum_tags
 
 BOOT = Path(__file__).parents[2] / "deploy" / "aws" / "boot"
 CURL = """\

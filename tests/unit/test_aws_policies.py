@@ -13,9 +13,9 @@ import pytest
 from botocore import xform_name
 from botocore.session import get_session
 
-from pawl.adapters.aws.api import AwsError, classify_error
-from pawl.adapters.aws.host_keys import KnownHosts, parse_host_keys
-from pawl.model.errors import StepFailed, Temporary, Unreachable
+from pawl.core.model.errors import StepFailed, Temporary, Unreachable
+from pawl.infra.aws.api import AwsError, classify_error
+from pawl.infra.aws.host_keys import KnownHosts, parse_host_keys
 
 HERE = Path(__file__).parents[2]
 SERVICES = {"ec2": "ec2", "autoscaling": "autoscaling"}
@@ -26,7 +26,7 @@ KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJqkJ4cQ1b1m0D8vB2m2m0m4m3f9l6eY2qk9y
 
 def calls() -> Iterator[tuple[str, str]]:
     """Yield each (service, operation) that the adapters name."""
-    for file in (HERE / "src/pawl/adapters/aws").glob("*.py"):
+    for file in (HERE / "src/pawl/infra/aws").glob("*.py"):
         for node in ast.walk(ast.parse(file.read_text())):
             if isinstance(node, ast.Call) and ast.unparse(node.func) in ("aws", "self._aws"):
                 service, operation = node.args[:2]

@@ -10,10 +10,10 @@ from typing import Any
 import anyio
 import pytest
 
-from pawl.adapters.aws.api import BotoClient
-from pawl.adapters.aws.targets import TargetGroup, instance_ids
-from pawl.model.errors import Unreachable
-from pawl.model.settings.machines import HostConfig
+from pawl.core.model.errors import Unreachable
+from pawl.core.model.settings.machines import HostConfig
+from pawl.infra.aws.api import BotoClient
+from pawl.infra.aws.targets import TargetGroup, instance_ids
 
 
 def test_a_target_is_named_with_the_port_that_it_was_registered_with() -> None:

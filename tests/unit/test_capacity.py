@@ -7,9 +7,9 @@ import itertools
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pawl.drain.capacity import CapacityTracker
-from pawl.ports.kube import Pod
-from pawl.ports.watch import Deleted, Listed, Upserted, WatchedBudget, WatchedNode
+from pawl.core.drain.state.capacity import CapacityTracker
+from pawl.core.ports.kube import Pod
+from pawl.core.ports.watch import Deleted, Listed, Upserted, WatchedBudget, WatchedNode
 
 
 def node(name: str, cpu: int = 1000, **more: object) -> WatchedNode:

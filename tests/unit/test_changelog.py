@@ -9,23 +9,23 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from pawl.compat.adapters.manifests import changelogs
-from pawl.compat.adapters.manifests.api_usage import uses
-from pawl.compat.changelog.facts import ApiFacts
-from pawl.compat.changelog.judge import Facts, Use, evaluate_note, evaluate_notes
-from pawl.compat.changelog.parse import between, missing_release
-from pawl.compat.changelog.render import markdown, page
-from pawl.compat.changelog.shipped import urgent
-from pawl.compat.cli.changelog import changelog as command
-from pawl.compat.inuse.facts import FlagUse, HostUse
-from pawl.compat.knowledge.store import default_release_data
-from pawl.model.errors import ConfigError, Unreachable
-from pawl.model.facts.cluster import ClusterState, Host, Installed, Node, Unread
-from pawl.model.findings import Severity
-from pawl.model.release_notes import Acknowledgement, Checklist, EvaluatedNote, ReleaseNote
-from pawl.model.settings.layout import CONTROL_PLANE, WORKER
-from pawl.model.version import Minor, Version
-from pawl.rules.checks.notes import note_findings
+from pawl.check.adapters.manifests import changelogs
+from pawl.check.adapters.manifests.api_usage import uses
+from pawl.check.changelog.applicability import Facts, Use, evaluate_note, evaluate_notes
+from pawl.check.changelog.facts import ApiFacts
+from pawl.check.changelog.parse import between, missing_release
+from pawl.check.changelog.render import markdown, page
+from pawl.check.changelog.shipped import urgent
+from pawl.cli.check.changelog import changelog as command
+from pawl.core.model.errors import ConfigError, Unreachable
+from pawl.core.model.facts.cluster import ClusterState, Host, Installed, Node, Unread
+from pawl.core.model.findings import Severity
+from pawl.core.model.release_notes import Acknowledgement, Checklist, EvaluatedNote, ReleaseNote
+from pawl.core.model.settings.layout import CONTROL_PLANE, WORKER
+from pawl.core.model.version import Minor, Version
+from pawl.core.preflight.checks.notes import note_findings
+from pawl.core.preflight.host_config.facts import FlagUse, HostUse
+from pawl.core.release_data.store import default_release_data
 from support_clusters import cluster
 
 NOTES = """\

@@ -10,11 +10,12 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from pawl.compat.scan.rules import CODES as SCAN_CODES
-from pawl.model.binaries import Binaries
-from pawl.model.errors import Refused
-from pawl.model.facts import edits
-from pawl.model.facts.cluster import (
+from pawl.check.scan.rules import CODES as SCAN_CODES
+from pawl.core.drain.planning.forecast import DrainForecast
+from pawl.core.model.binaries import Binaries
+from pawl.core.model.errors import Refused
+from pawl.core.model.facts import edits
+from pawl.core.model.facts.cluster import (
     INSPECTION_FAILED,
     AddOn,
     BalancerMember,
@@ -29,23 +30,27 @@ from pawl.model.facts.cluster import (
     Webhook,
     Workload,
 )
-from pawl.model.facts.etcd_settings import EtcdSettings, Setting
-from pawl.model.facts.startup import ApiServerTrust, KubeletIdentity, ProblemKind, StartupProblem
-from pawl.model.findings import Severity
-from pawl.model.plan import Target
-from pawl.model.settings.add_ons import AddOnConfig
-from pawl.model.settings.layout import LayoutConfig
-from pawl.model.settings.load_balancer import LoadBalancerConfig
-from pawl.model.settings.machines import MachinesConfig
-from pawl.model.settings.metrics import MetricsConfig
-from pawl.model.settings.policy import BackupConfig, SoakConfig
-from pawl.moves.forecast import DrainForecast
-from pawl.planning import api_stops
-from pawl.planning.planner import plan
-from pawl.rules import checks
-from pawl.rules.checks import CODES, Facts, FlagRejection
-from pawl.rules.kubeadm_manifests import KubeadmConfig
-from pawl.rules.plan_evidence import PlanEvidence
+from pawl.core.model.facts.etcd_settings import EtcdSettings, Setting
+from pawl.core.model.facts.startup import (
+    ApiServerTrust,
+    KubeletIdentity,
+    ProblemKind,
+    StartupProblem,
+)
+from pawl.core.model.findings import Severity
+from pawl.core.model.plan import Target
+from pawl.core.model.settings.add_ons import AddOnConfig
+from pawl.core.model.settings.layout import LayoutConfig
+from pawl.core.model.settings.load_balancer import LoadBalancerConfig
+from pawl.core.model.settings.machines import MachinesConfig
+from pawl.core.model.settings.metrics import MetricsConfig
+from pawl.core.model.settings.policy import BackupConfig, SoakConfig
+from pawl.core.planning import api_server_stops
+from pawl.core.planning.planner import plan
+from pawl.core.preflight import checks
+from pawl.core.preflight.checks import CODES, Facts, FlagRejection
+from pawl.core.preflight.kubeadm_manifests import KubeadmConfig
+from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.simulator.machine import release_checksums
 from support_clusters import TAKEN_AT, cluster, config
 
@@ -649,9 +654,11 @@ def test_plan_does_not_rely_on_a_delay_that_the_load_balancer_cannot_detect() ->
     state = part("cp-1", "kube-apiserver", flags=("--shutdown-delay-duration=30s",))()
     balancer = LoadBalancerConfig(kind="health", detection_time=6.0)
     conf = replace(config(state), load_balancer=balancer)
-    assert api_stops.disruption("cp-1", state, conf).startswith("none")
+    assert api_server_stops.disruption("cp-1", state, conf).startswith("none")
     conf = replace(conf, load_balancer=replace(balancer, health_check="/healthz"))
-    assert "refused for up to 6 s after it exits" in api_stops.disruption("cp-1", state, conf)
+    assert "refused for up to 6 s after it exits" in api_server_stops.disruption(
+        "cp-1", state, conf
+    )
 
 
 def test_every_code_is_proven_here() -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pawl.model.facts.compaction import COMPACTIONS_METRIC, REVISION_METRIC, hashed_revision
+from pawl.core.model.facts.compaction import COMPACTIONS_METRIC, REVISION_METRIC, hashed_revision
 
 
 @pytest.mark.parametrize(

@@ -9,12 +9,12 @@ import asyncssh
 import pytest
 import yaml
 
-from pawl.adapters.config import find_config, load_config
-from pawl.adapters.kube import KubeClient
-from pawl.model.errors import ConfigError
-from pawl.model.settings.balancing import DEFAULT_TIMING
-from pawl.model.settings.load_balancer import LoadBalancerConfig
-from pawl.model.settings.pace import Pace
+from pawl.core.adapters.config import find_config, load_config
+from pawl.core.adapters.kube import KubeClient
+from pawl.core.model.errors import ConfigError
+from pawl.core.model.settings.balancing import DEFAULT_TIMING
+from pawl.core.model.settings.load_balancer import LoadBalancerConfig
+from pawl.core.model.settings.pace import Pace
 from support_pki import Authority, credentials
 
 

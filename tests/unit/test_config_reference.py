@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 import yaml
 
-from pawl.adapters.config import draft, structure
-from pawl.adapters.config.reference import json_schema, reference
-from pawl.model.errors import ConfigError
-from pawl.model.settings.config import Config
+from pawl.core.adapters.config import draft, structure
+from pawl.core.adapters.config.reference import json_schema, reference
+from pawl.core.model.errors import ConfigError
+from pawl.core.model.settings.config import Config
 
 ROOT = Path(__file__).parents[2]
 

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from pawl.model.facts.cluster import Taint
-from pawl.workloads.daemons import DaemonSetGap, daemonset_gaps
-from pawl.workloads.facts import Controller, Node, Pod, PodShape, Toleration, Workloads
+from pawl.core.drain.inventory.daemonset_gaps import DaemonSetGap, daemonset_gaps
+from pawl.core.drain.inventory.facts import Controller, Node, Pod, PodShape, Toleration, Workloads
+from pawl.core.model.facts.cluster import Taint
 
 FRESH = Taint(key="cni.example/not-ready", value="", effect="NoExecute")
 NEW = Node(name="new", labels={"gpu": "no"}, taints=(FRESH,))

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from pawl.model.events import (
+from pawl.core.decision.decide import Decision, Done, Halt, Start, Wait, completed_steps, decide
+from pawl.core.model.events import (
     Aborted,
     AnyEvent,
     Approved,
@@ -19,12 +20,11 @@ from pawl.model.events import (
     StepStarted,
     Waiting,
 )
-from pawl.model.facts.cluster import ClusterState, Unread
-from pawl.model.plan import Target
-from pawl.model.settings.policy import PolicyConfig
-from pawl.planning.planner import plan
-from pawl.rules.decide import Decision, Done, Halt, Start, Wait, completed_steps, decide
-from pawl.rules.run_view import fold
+from pawl.core.model.facts.cluster import ClusterState, Unread
+from pawl.core.model.plan import Target
+from pawl.core.model.run_state import fold
+from pawl.core.model.settings.policy import PolicyConfig
+from pawl.core.planning.planner import plan
 from support_clusters import TAKEN_AT, cluster, config
 
 STATE = cluster()

@@ -10,16 +10,22 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
-from pawl.adapters.config import semantics, structure
-from pawl.adapters.config.draft import render_config
-from pawl.adapters.kube.survey import control_plane_endpoint
 from pawl.app.discovery.balancer import endpoint_of
 from pawl.app.discovery.draft import draft_config
 from pawl.app.discovery.owners import OWNERS, detect_managing_tool
-from pawl.model.errors import Refused, Unreachable
-from pawl.model.facts.survey import ApiSurvey, Survey, SurveyedComponent, SurveyedHost, SurveyedNode
-from pawl.model.settings.config import Config
-from pawl.model.settings.layout import LayoutConfig
+from pawl.core.adapters.config import semantics, structure
+from pawl.core.adapters.config.draft import render_config
+from pawl.core.adapters.kube.survey import control_plane_endpoint
+from pawl.core.model.errors import Refused, Unreachable
+from pawl.core.model.facts.survey import (
+    ApiSurvey,
+    Survey,
+    SurveyedComponent,
+    SurveyedHost,
+    SurveyedNode,
+)
+from pawl.core.model.settings.config import Config
+from pawl.core.model.settings.layout import LayoutConfig
 
 CONTROL = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
 PKI = "/etc/kubernetes/pki"

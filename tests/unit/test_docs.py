@@ -18,8 +18,8 @@ from pawl.cli.application import app
 from pawl.cli.command_list import COMMANDS
 from pawl.cli.commands.completion import scripts
 from pawl.cli.main import split_verbosity
-from pawl.measure.catalog import CATALOG
-from pawl.model.settings.config import Config
+from pawl.core.model.settings.config import Config
+from pawl.core.verify.analysis.catalog import CATALOG
 
 ROOT = Path(__file__).parents[2]
 DOCS = "\n".join(p.read_text() for p in sorted((ROOT / "docs").glob("*.md")))

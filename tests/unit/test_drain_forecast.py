@@ -5,27 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from pawl.model.actions import RetireNode
-from pawl.model.errors import Refused
-from pawl.model.facts import edits
-from pawl.model.facts.cluster import (
-    CONTROL_PLANE_POOL,
-    ClusterState,
-    DisruptionBudget,
-    Unread,
-    Workload,
-)
-from pawl.model.findings import Severity
-from pawl.model.plan import Target
-from pawl.model.planned_change import PlannedChange
-from pawl.moves import planner
-from pawl.moves.forecast import DrainForecast, forecast_drains, nodes_to_drain, unplanned_changes
-from pawl.moves.methods import HASH
-from pawl.moves.scenario import Scenario
-from pawl.planning.planner import plan
-from pawl.rules import checks
-from pawl.rules.plan_evidence import PlanEvidence
-from pawl.workloads.facts import (
+from pawl.core.drain.inventory.facts import (
     HOSTNAME,
     ZONE,
     Budget,
@@ -41,6 +21,31 @@ from pawl.workloads.facts import (
     Volume,
     Workloads,
 )
+from pawl.core.drain.planning import planner
+from pawl.core.drain.planning.forecast import (
+    DrainForecast,
+    forecast_drains,
+    nodes_to_drain,
+    unplanned_changes,
+)
+from pawl.core.drain.planning.methods import HASH
+from pawl.core.drain.planning.scenario import Scenario
+from pawl.core.model.actions import RetireNode
+from pawl.core.model.errors import Refused
+from pawl.core.model.facts import edits
+from pawl.core.model.facts.cluster import (
+    CONTROL_PLANE_POOL,
+    ClusterState,
+    DisruptionBudget,
+    Unread,
+    Workload,
+)
+from pawl.core.model.findings import Severity
+from pawl.core.model.plan import Target
+from pawl.core.model.planned_change import PlannedChange
+from pawl.core.planning.planner import plan
+from pawl.core.preflight import checks
+from pawl.core.preflight.plan_evidence import PlanEvidence
 from support_clusters import cluster, config
 
 KEY = "shop/Deployment/web"
@@ -231,7 +236,7 @@ def test_a_long_grace_is_warned_of_and_refuses_nothing() -> None:
 
 
 def test_what_is_lost_with_a_pod_is_a_persons_and_can_be_waived() -> None:
-    from pawl.model.accept import Waiver
+    from pawl.core.model.waivers import Waiver
 
     s = replace(state(), budgets=())
     kept = {"kept": "cluster-autoscaler.kubernetes.io/safe-to-evict"}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pawl.model.durations import format_duration, parse_go_duration
+from pawl.core.model.durations import format_duration, parse_go_duration
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pawl.model.facts.epochs import MAX_EPOCH, MAX_JUMP, highest, is_implausible
+from pawl.core.model.facts.epochs import MAX_EPOCH, MAX_JUMP, highest, is_implausible
 
 numbers = st.integers(min_value=0, max_value=1 << 40)
 

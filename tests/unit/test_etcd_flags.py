@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pawl.model.facts import etcd_flags
+from pawl.core.model.facts import etcd_flags
 from support_clusters import cluster
 
 OLD = "--experimental-initial-corrupt-check"

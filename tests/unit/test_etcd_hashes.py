@@ -5,9 +5,9 @@ from __future__ import annotations
 import anyio
 import pytest
 
-from pawl.adapters.etcd import GatewayEtcd, grpc_hash
-from pawl.adapters.etcd.gateway import HashKV, Header, Status
-from pawl.model.settings.machines import HostConfig
+from pawl.core.adapters.etcd import GatewayEtcd, grpc_hash
+from pawl.core.adapters.etcd.gateway import HashKV, Header, Status
+from pawl.core.model.settings.machines import HostConfig
 
 HOSTS = tuple(HostConfig(name=f"e{n}", address=f"10.0.0.{n}", roles=("etcd",)) for n in (1, 2, 3))
 

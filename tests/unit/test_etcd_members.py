@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from pawl.adapters.etcd.gateway import MemberEntry
-from pawl.adapters.etcd.members import hosts_of
-from pawl.model.settings.machines import HostConfig
+from pawl.core.adapters.etcd.gateway import MemberEntry
+from pawl.core.adapters.etcd.members import hosts_of
+from pawl.core.model.settings.machines import HostConfig
 
 HOSTS = tuple(
     HostConfig(name=f"etcd-{i}", address=f"198.18.0.{i}", roles=("etcd",)) for i in (1, 2, 3)

@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from pawl.model.actions import PointOfNoReturn
-from pawl.model.errors import Refused
-from pawl.model.plan import Target
-from pawl.planning.planner import plan
-from pawl.rules import checks
+from pawl.core.model.actions import PointOfNoReturn
+from pawl.core.model.errors import Refused
+from pawl.core.model.plan import Target
+from pawl.core.planning.planner import plan
+from pawl.core.preflight import checks
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.virtual import run_virtual
 

@@ -8,10 +8,10 @@ from typing import Any
 import msgspec
 import pytest
 
-from pawl.probes.process import ProberProcess
-from pawl.report import evidence as ev
-from pawl.report.figures import WRITES_LOST, Indicator, evaluate_indicators
-from pawl.report.measured import measure
+from pawl.core.report import evidence as ev
+from pawl.core.report.indicators import WRITES_LOST, Indicator, evaluate_indicators
+from pawl.core.report.measured import measure
+from pawl.core.verify.prober.process import ProberProcess
 
 
 def test_a_torn_last_line_is_counted_and_the_rest_is_read() -> None:

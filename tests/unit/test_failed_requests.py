@@ -6,9 +6,9 @@ from collections.abc import Iterable
 
 import pytest
 
-from pawl.report.evidence import Request
-from pawl.report.lanes import LaneAggregator
-from pawl.report.measured import ProbeResults
+from pawl.core.report.evidence import Request
+from pawl.core.report.lanes import LaneAggregator
+from pawl.core.report.measured import ProbeResults
 from support_failed_requests import balancer_outages, failed_requests
 
 LOG = """\

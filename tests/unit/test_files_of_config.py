@@ -9,8 +9,8 @@ import pytest
 import yaml
 
 from pawl.cli.main import main
-from pawl.model.errors import ConfigError
-from pawl.probes.kubeconfig import current_context, etcd_context
+from pawl.core.model.errors import ConfigError
+from pawl.core.verify.prober.kubeconfig import current_context, etcd_context
 from support_pki import KUBECONFIG, Authority, credentials
 
 CONFIG = """\

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pawl.model.facts import flags
+from pawl.core.model.facts import flags
 
 
 def test_emulation_is_set_in_place_and_taken_away() -> None:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from pawl.adapters.hosts.runtimes.flagsfile import parse, rewrite
-from pawl.model.errors import StepFailed
-from pawl.model.facts.flags import emulated_minor, with_emulation
+from pawl.core.adapters.hosts.runtimes.flagsfile import parse, rewrite
+from pawl.core.model.errors import StepFailed
+from pawl.core.model.facts.flags import emulated_minor, with_emulation
 
 
 @pytest.mark.parametrize(

@@ -18,10 +18,6 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
-from pawl.adapters.clock import SystemClock
-from pawl.adapters.config.fleet import load_fleet, load_merged_fleet
-from pawl.adapters.store import FileLock
-from pawl.app.fleet.followed import TrackedCluster
 from pawl.app.fleet.launch import LAUNCH_FILE, Launcher
 from pawl.app.fleet.members import (
     open_tracked_clusters,
@@ -29,15 +25,35 @@ from pawl.app.fleet.members import (
     rollout_members,
     start_ready_runs,
 )
-from pawl.app.orders import accept
+from pawl.app.fleet.tracked_cluster import TrackedCluster
+from pawl.app.operator_commands import accept
 from pawl.app.report import IMPACT_EVIDENCE, promotion_blocker, record_user_impact
 from pawl.app.wiring import open_session
 from pawl.cli import exit_codes
 from pawl.cli.commands.fleet import plan
 from pawl.cli.main import main
-from pawl.engine.identity import holder_identity
+from pawl.core.adapters.clock import SystemClock
+from pawl.core.adapters.config.fleet import load_fleet, load_merged_fleet
+from pawl.core.adapters.store import FileLock
+from pawl.core.engine.identity import holder_identity
+from pawl.core.model import run_state
+from pawl.core.model.errors import ConfigError, Refused
+from pawl.core.model.events import Evidence, Resumed
+from pawl.core.model.run_state import RunState
+from pawl.core.model.settings.fleet import Fleet, Wave
+from pawl.core.model.settings.layout import LayoutConfig
+from pawl.core.model.settings.schedule import Schedule, Window
+from pawl.core.report.indicators import (
+    DATA_INTEGRITY_INDICATORS,
+    evaluate_indicators,
+    is_data_integrity_failure,
+)
+from pawl.core.report.measured import EtcdStats, ProbeResults
+from pawl.core.scheduling import scheduling
+from pawl.core.verify.analysis.pack import Outcome
 from pawl.fleet.calendar import predict_calendar, to_icalendar
-from pawl.fleet.decide import (
+from pawl.fleet.canary_selection import select_canaries
+from pawl.fleet.scheduler import (
     RolloutMember,
     StartDecision,
     StartNow,
@@ -45,21 +61,6 @@ from pawl.fleet.decide import (
     decide,
     is_canary_candidate,
 )
-from pawl.fleet.lessons import select_canaries
-from pawl.measure.pack import Outcome
-from pawl.model.errors import ConfigError, Refused
-from pawl.model.events import Evidence, Resumed
-from pawl.model.settings.fleet import Fleet, Wave
-from pawl.model.settings.layout import LayoutConfig
-from pawl.model.settings.schedule import Schedule, Window
-from pawl.report.figures import (
-    DATA_INTEGRITY_INDICATORS,
-    evaluate_indicators,
-    is_data_integrity_failure,
-)
-from pawl.report.measured import EtcdStats, ProbeResults
-from pawl.rules import hours, run_view
-from pawl.rules.run_view import RunState
 from pawl.simulator.journal import MemoryJournal
 from support_fleet import RecordingLauncher, Site, client_with_decisions
 
@@ -722,9 +723,9 @@ def test_workers_go_on_with_what_no_person_holds(
 ) -> None:
     plan = Site(tmp_path, "dev-1").plan
     view = RunState(run="a", plan=plan.digest, outcome=outcome)
-    assert hours.should_resume(plan, view, 0.0, Schedule()) == goes_on
-    ordered = run_view.apply(view, Resumed(at=1.0, run="a", by="ana"))
-    assert hours.should_resume(plan, ordered, 0.0, Schedule()), "an order lifts it"
+    assert scheduling.should_resume(plan, view, 0.0, Schedule()) == goes_on
+    ordered = run_state.apply(view, Resumed(at=1.0, run="a", by="ana"))
+    assert scheduling.should_resume(plan, ordered, 0.0, Schedule()), "an order lifts it"
 
 
 def test_a_plan_names_clusters_whose_file_has_a_mistake(

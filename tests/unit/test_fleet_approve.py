@@ -12,11 +12,11 @@ from msgspec.structs import replace
 
 from pawl.cli import exit_codes
 from pawl.cli.main import main
-from pawl.engine.run_journal import APPROVALS, read_run_state
-from pawl.fleet.alike import group_plans
-from pawl.model.findings import Finding, Severity
-from pawl.model.graceful_stop import GracefulStop
-from pawl.model.plan import Plan
+from pawl.core.engine.run_journal import APPROVALS, read_run_state
+from pawl.core.model.findings import Finding, Severity
+from pawl.core.model.graceful_stop import GracefulStop
+from pawl.core.model.plan import Plan
+from pawl.fleet.plan_groups import group_plans
 from support_fleet import Site, fleet_yaml, healthy_cluster_plan
 
 

@@ -10,9 +10,9 @@ import pytest
 import yaml
 
 from pawl import __version__
-from pawl.adapters.config import load_config
-from pawl.adapters.config.fleet import load_fleet
 from pawl.cli.application import app
+from pawl.core.adapters.config import load_config
+from pawl.core.adapters.config.fleet import load_fleet
 from support_fleet import Site
 
 ROOT = Path(__file__).parents[2]

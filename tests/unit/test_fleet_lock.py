@@ -7,9 +7,9 @@ from typing import cast
 
 import pytest
 
-from pawl.adapters.store.fleet_lock import FleetLock
-from pawl.adapters.store.postgres import Database
-from pawl.model.errors import PawlError
+from pawl.core.model.errors import PawlError
+from pawl.fleet.store.fleet_lock import FleetLock
+from pawl.fleet.store.postgres import Database
 from pawl.simulator.journal import MemoryJournal
 
 

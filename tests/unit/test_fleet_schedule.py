@@ -11,15 +11,15 @@ import anyio
 import pytest
 import yaml
 
-from pawl.adapters.config.fleet import load_fleet
 from pawl.app.wiring import open_session
 from pawl.cli.main import main
-from pawl.fleet.decide import RolloutMember, Wait, decide
-from pawl.model.settings.fleet import Fleet, Wave
-from pawl.model.settings.policy import PolicyConfig
-from pawl.model.settings.schedule import Freeze, Schedule, Window
-from pawl.rules.hours import delay_for
-from pawl.rules.windows import bounds, openings
+from pawl.core.adapters.config.fleet import load_fleet
+from pawl.core.model.settings.fleet import Fleet, Wave
+from pawl.core.model.settings.policy import PolicyConfig
+from pawl.core.model.settings.schedule import Freeze, Schedule, Window
+from pawl.core.scheduling.scheduling import delay_for
+from pawl.core.scheduling.windows import bounds, openings
+from pawl.fleet.scheduler import RolloutMember, Wait, decide
 from support_fleet import Site
 
 HOUR = 3600.0

@@ -11,16 +11,16 @@ import anyio
 import pytest
 import yaml
 
-from pawl.adapters.config.fleet import load_fleet
 from pawl.app.fleet.approve import pending_approvals
 from pawl.app.fleet.members import open_tracked_clusters, rollout_members
 from pawl.cli.main import main
+from pawl.core.adapters.config.fleet import load_fleet
+from pawl.core.model.errors import ConfigError, JournalLost
+from pawl.core.model.settings.fleet import Fleet, Wave
+from pawl.core.model.settings.schedule import Schedule
 from pawl.fleet.calendar import predict_calendar
-from pawl.fleet.decide import RolloutMember, StartNow, Wait, decide
-from pawl.model.errors import ConfigError, JournalLost
-from pawl.model.settings.fleet import Fleet, Wave
-from pawl.model.settings.schedule import Schedule
-from pawl.web.board import Dashboard
+from pawl.fleet.scheduler import RolloutMember, StartNow, Wait, decide
+from pawl.web.dashboard import Dashboard
 from support_fleet import ROLES, Site, client_with_running_board
 
 DEV = Wave(name="dev", clusters=("dev-*",), first=1)

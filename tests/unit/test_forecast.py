@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from pawl.model.settings.policy import PolicyConfig
-from pawl.model.settings.schedule import Window
-from pawl.rules import hours
-from pawl.rules.forecast import Forecast, forecast
-from pawl.rules.predict import wall_seconds
-from pawl.rules.run_view import RunState, StepState
-from pawl.rules.windows import FOREVER
+from pawl.core.model.run_state import RunState, StepState
+from pawl.core.model.settings.policy import PolicyConfig
+from pawl.core.model.settings.schedule import Window
+from pawl.core.scheduling import scheduling
+from pawl.core.scheduling.forecast import Forecast, forecast
+from pawl.core.scheduling.predict import wall_seconds
+from pawl.core.scheduling.windows import FOREVER
 from support_fleet import healthy_cluster_plan
 
 PLAN = healthy_cluster_plan()
@@ -52,7 +52,7 @@ def test_what_only_watches_outlasts_the_window() -> None:
     number = next(n for n, s in enumerate(PLAN.steps) if s.action.NON_DISRUPTIVE and s.seconds > 60)
     rest = replace(PLAN, steps=PLAN.steps[: number + 1])
     now = OPENS + HOUR - 60
-    assert hours.run_delay(rest, begun(number), now, NIGHTS.schedule) is None
+    assert scheduling.run_delay(rest, begun(number), now, NIGHTS.schedule) is None
     found = forecast(rest, begun(number), now, NIGHTS)
     assert found
     assert found == Forecast(begins=now, ends=now + PLAN.steps[number].seconds), "nothing stops it"

@@ -12,12 +12,12 @@ from pathlib import Path
 import anyio
 import pytest
 
-from pawl.adapters.foreground import Foreground
-from pawl.model.errors import ConfigError
+from pawl.core.adapters.foreground import Foreground
+from pawl.core.model.errors import ConfigError
 
 PARENT = """
 import signal, sys, anyio
-from pawl.adapters.foreground import Foreground
+from pawl.core.adapters.foreground import Foreground
 signal.signal(signal.SIGINT, signal.default_int_handler)  # a job in the background ignores it
 async def main():
     command = Foreground(sys.argv[1:])

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from pawl.model.events import HealthChecksEvaluated, HealthChecksStarted, Paused, Resumed
-from pawl.rules.run_view import GATES, fold
+from pawl.core.model.events import HealthChecksEvaluated, HealthChecksStarted, Paused, Resumed
+from pawl.core.model.run_state import GATES, fold
 
 AT = {"at": 1.0, "run": "r", "epoch": 1}
 

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from pawl.adapters.git import Git
-from pawl.model.errors import Refused
+from pawl.core.model.errors import Refused
+from pawl.infra.git import Git
 
 
 def git(at: Path, *words: str, by: str = "ana") -> None:

@@ -10,17 +10,17 @@ import anyio
 import msgspec
 import pytest
 
-from pawl.engine import guard as guarding
-from pawl.engine.effects import Effects, NoHook
-from pawl.engine.election import LEASE_SECONDS, MAX_LEASE_SECONDS, Election, LeaseHeld
-from pawl.engine.guard import MAX_RENEWAL_AGE_SECONDS, RENEW_INTERVAL_SECONDS, Fence
-from pawl.engine.lease_watch import LeaseWatch
-from pawl.engine.run_journal import RunJournal, RunListener
-from pawl.model.errors import Fenced, PawlError, Refused, StepFailed, Temporary, Unreachable
-from pawl.model.facts import epochs
-from pawl.ports.hosts import OutOfServiceRecord
-from pawl.ports.lease import LeaseRecord
-from pawl.ports.lock import LockRecord
+from pawl.core.engine import fence as guarding
+from pawl.core.engine.effects import Effects, NoHook
+from pawl.core.engine.election import LEASE_SECONDS, MAX_LEASE_SECONDS, Election, LeaseHeld
+from pawl.core.engine.fence import MAX_RENEWAL_AGE_SECONDS, RENEW_INTERVAL_SECONDS, Fence
+from pawl.core.engine.lease_watch import LeaseWatch
+from pawl.core.engine.run_journal import RunJournal, RunListener
+from pawl.core.model.errors import Fenced, PawlError, Refused, StepFailed, Temporary, Unreachable
+from pawl.core.model.facts import epochs
+from pawl.core.ports.hosts import OutOfServiceRecord
+from pawl.core.ports.lease import LeaseRecord
+from pawl.core.ports.lock import LockRecord
 from pawl.simulator.journal import MemoryJournal
 from pawl.simulator.virtual import VirtualClock, run_virtual
 

@@ -13,11 +13,11 @@ from pathlib import Path
 import pytest
 import yaml
 
-from pawl.adapters.kubeadm import commands
-from pawl.model.facts.kubeadm_flags import without_removed_flags
-from pawl.ports.hosts import KubeadmPart
+from pawl.core.adapters.kubeadm import commands
+from pawl.core.model.facts.kubeadm_flags import without_removed_flags
+from pawl.core.ports.hosts import KubeadmPart
 
-GUARD = Path(str(resources.files("pawl.adapters.hosts").joinpath("guard.sh")))
+GUARD = Path(str(resources.files("pawl.core.adapters.hosts").joinpath("guard.sh")))
 KUBEADM = """\
 #!/bin/sh
 echo "arguments: $* ${HTTPS_PROXY-}"

@@ -14,10 +14,10 @@ from pathlib import Path
 
 import pytest
 
-from pawl.adapters.hosts import reader
-from pawl.adapters.hosts.ssh import INSTALLING
+from pawl.core.adapters.hosts import reader
+from pawl.core.adapters.hosts.ssh import INSTALLING
 
-GUARD = str(resources.files("pawl.adapters.hosts").joinpath("guard.sh"))
+GUARD = str(resources.files("pawl.core.adapters.hosts").joinpath("guard.sh"))
 CONTROL = """\
 Package: {}
 Version: {}

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-GUARD = str(resources.files("pawl.adapters.hosts").joinpath("guard.sh"))
+GUARD = str(resources.files("pawl.core.adapters.hosts").joinpath("guard.sh"))
 WHOLE = "kind: Pod\n" + "# a flag\n" * 200
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pawl.adapters.balancer import configfile, runtime
+from pawl.core.adapters.balancer import configfile, runtime
 
 ANSWER = """\
 1

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pawl.adapters.hosts import flagcheck
+from pawl.core.adapters.hosts import flagcheck
 
 E = 'E1124 00:01:53.662616   13633 run.go:72] "command failed" err="'
 

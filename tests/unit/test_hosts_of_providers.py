@@ -6,10 +6,10 @@ from typing import cast
 
 import anyio
 
-from pawl.adapters.hosts import Inventory
-from pawl.model.facts.cluster import Machine
-from pawl.model.settings.machines import HostConfig
-from pawl.ports.machines import Machines
+from pawl.core.adapters.hosts import Inventory
+from pawl.core.model.facts.cluster import Machine
+from pawl.core.model.settings.machines import HostConfig
+from pawl.core.ports.machines import Machines
 
 
 class Provider:

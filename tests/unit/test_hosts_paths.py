@@ -6,8 +6,8 @@ import subprocess
 
 import pytest
 
-from pawl.adapters.hosts.runtimes.pods import CRICTL_PRELUDE
-from pawl.planning.ways_back.pods import LIST
+from pawl.core.adapters.hosts.runtimes.pods import CRICTL_PRELUDE
+from pawl.core.planning.rollback.pods import LIST
 
 
 @pytest.mark.parametrize("script", [CRICTL_PRELUDE, LIST], ids=["run", "restore"])

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 
-from pawl.engine.identity import holder_identity, is_alive_locally, known_dead
+from pawl.core.engine.identity import holder_identity, is_alive_locally, known_dead
 
 
 def test_who_has_ended_is_dead_though_its_parent_has_not_heard_it() -> None:

@@ -7,15 +7,15 @@ from collections.abc import Callable
 import pytest
 from msgspec.structs import replace
 
-from pawl.compat.inuse.facts import Document, FlagUse, HostUse, Setting, Variable
-from pawl.model.facts import kubeadm_flags
-from pawl.model.facts.cluster import ClusterState, Unread
-from pawl.model.findings import Finding, Severity
-from pawl.model.plan import Target
-from pawl.model.release_notes import EvaluatedNote, ReleaseNote
-from pawl.rules import checks
-from pawl.rules.checks import CODES, Facts
-from pawl.rules.plan_evidence import PlanEvidence
+from pawl.core.model.facts import kubeadm_flags
+from pawl.core.model.facts.cluster import ClusterState, Unread
+from pawl.core.model.findings import Finding, Severity
+from pawl.core.model.plan import Target
+from pawl.core.model.release_notes import EvaluatedNote, ReleaseNote
+from pawl.core.preflight import checks
+from pawl.core.preflight.checks import CODES, Facts
+from pawl.core.preflight.host_config.facts import Document, FlagUse, HostUse, Setting, Variable
+from pawl.core.preflight.plan_evidence import PlanEvidence
 from support_clusters import cluster, config
 
 GOAL = Target(kubernetes="1.37.0")

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from pawl.cli.commands.init import certificate_files, init
-from pawl.model.errors import ConfigError
+from pawl.core.model.errors import ConfigError
 from support_pki import credentials
 
 ETCD = {"ca": "pki/etcd-ca.crt", "cert": "pki/etcd-client.crt", "key": "pki/etcd-client.key"}

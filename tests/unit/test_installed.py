@@ -6,13 +6,13 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from pawl.adapters.hosts.reader import parse
-from pawl.adapters.observer.controllers import controllers_of
-from pawl.model.actions.controllers import CONTROLLERS
-from pawl.model.facts.cluster import Host, Installed, Node, ProcessState
-from pawl.model.plan import Target
-from pawl.model.settings.layout import LayoutConfig
-from pawl.model.settings.machines import HostConfig
+from pawl.core.adapters.hosts.reader import parse
+from pawl.core.adapters.observer.controllers import controllers_of
+from pawl.core.model.actions.controllers import CONTROLLERS
+from pawl.core.model.facts.cluster import Host, Installed, Node, ProcessState
+from pawl.core.model.plan import Target
+from pawl.core.model.settings.layout import LayoutConfig
+from pawl.core.model.settings.machines import HostConfig
 from pawl.simulator.checksums import plan_with_checksums
 from support_clusters import cluster, config
 

@@ -10,9 +10,8 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from pawl.compat.cli.inventory import print_table
-from pawl.compat.inventory import compat, images, inventory, judge, render
-from pawl.compat.inventory.facts import (
+from pawl.check.inventory import compat, images, inventory, inventory_checks, render
+from pawl.check.inventory.facts import (
     Binding,
     Call,
     Container,
@@ -25,14 +24,15 @@ from pawl.compat.inventory.facts import (
     Subject,
     WorkloadFact,
 )
-from pawl.compat.inventory.gobuild import Binary
-from pawl.compat.inventory.report import Client, Inventory
-from pawl.compat.knowledge.store import default_release_data
-from pawl.compat.ownership import Ownership, decode
-from pawl.model.errors import ConfigError
-from pawl.model.facts.cluster import Unread
-from pawl.model.findings import Severity, finding
-from pawl.model.version import Minor
+from pawl.check.inventory.report import Client, Inventory
+from pawl.check.ownership import Ownership, decode
+from pawl.cli.check.inventory import print_table
+from pawl.core.model.errors import ConfigError
+from pawl.core.model.facts.cluster import Unread
+from pawl.core.model.findings import Severity, finding
+from pawl.core.model.go_build_info import Binary
+from pawl.core.model.version import Minor
+from pawl.core.release_data.store import default_release_data
 
 ROOT = Path(__file__).parents[2]
 
@@ -391,11 +391,11 @@ def test_the_json_round_trips() -> None:
 
 def test_every_code_is_documented_and_shown_by_an_example() -> None:
     page = (ROOT / "docs" / "inventory.md").read_text()
-    for code in judge.CODES:
+    for code in inventory_checks.CODES:
         assert f"### {code}:" in page, code
     shown = {f.code for f in taken().findings}
     shown |= {f.code for f in taken(facts=msgspec.structs.replace(FACTS, workloads=(
         workload("x", "cert-manager", "cert-manager-controller:v1.4.0"),
         workload("x", "flannel", "flannel/flannel:v0.27.0"),
     ), server="1.36.0")).findings}  # fmt: skip
-    assert shown == set(judge.CODES)
+    assert shown == set(inventory_checks.CODES)

@@ -8,11 +8,13 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pawl.compat.inventory import corefile, gobuild, images, rbac
-from pawl.compat.inventory.constraint import Constraint
-from pawl.compat.inventory.facts import Binding, InventoryFacts, Role, Rule, Subject
-from pawl.compat.ownership import owner_of
-from pawl.model.version import Version
+from pawl.check.inventory import images, rbac
+from pawl.check.inventory.constraint import Constraint
+from pawl.check.inventory.facts import Binding, InventoryFacts, Role, Rule, Subject
+from pawl.check.ownership import owner_of
+from pawl.core.model import go_build_info
+from pawl.core.model.version import Version
+from pawl.core.release_data import corefile
 from support_go_programs import MODULES, elf, inline, pointer_build_info
 
 # -- images ----------------------------------------------------------------------------------
@@ -182,9 +184,9 @@ def test_an_owner_by_annotation_comes_before_a_label() -> None:
 # -- Go build information --------------------------------------------------------------------
 
 
-def pull(data: bytes) -> tuple[gobuild.BuildInfo, int]:
+def pull(data: bytes) -> tuple[go_build_info.BuildInfo, int]:
     """Drive the reader over `data`; the answer and how many bytes it took."""
-    reading, taken = gobuild.read(), 0
+    reading, taken = go_build_info.read(), 0
     wanted = next(reading)
     while True:
         at, length = wanted
@@ -217,9 +219,9 @@ def test_a_long_module_list_is_read_whole() -> None:
 
 def test_a_component_of_kubernetes_has_the_client_go_of_its_release() -> None:
     text = "path\tk8s.io/kubernetes/cmd/kubelet\nmod\tk8s.io/kubernetes\tv1.36.2\t\n"
-    info = gobuild.parse("go1.25.0", text.encode())
+    info = go_build_info.parse("go1.25.0", text.encode())
     assert info.client_go == "v0.36.2"
-    assert gobuild.client_go_minor(info.client_go) == "1.36"
+    assert go_build_info.client_go_minor(info.client_go) == "1.36"
 
 
 @pytest.mark.parametrize(
@@ -227,7 +229,7 @@ def test_a_component_of_kubernetes_has_the_client_go_of_its_release() -> None:
     [("v0.34.1", "1.34"), ("v12.0.0+incompatible", "1.15"), ("v8.0.0", "1.11"), ("v2.0.0", "")],
 )
 def test_minor_of_a_client_go(version: str, minor: str) -> None:
-    assert gobuild.client_go_minor(version) == minor
+    assert go_build_info.client_go_minor(version) == minor
 
 
 @pytest.mark.parametrize(
@@ -242,7 +244,7 @@ def test_minor_of_a_client_go(version: str, minor: str) -> None:
     ],
 )
 def test_what_is_not_go_is_said_to_be_so(data: bytes) -> None:
-    with pytest.raises(gobuild.NotGo):
+    with pytest.raises(go_build_info.NotGo):
         pull(data)
 
 
@@ -252,7 +254,7 @@ def test_a_damaged_file_never_crashes_the_reader(data: st.DataObject) -> None:
     good = bytearray(elf(inline("go1.25.1", MODULES), pad=64))
     for _ in range(data.draw(st.integers(1, 8))):
         good[data.draw(st.integers(0, len(good) - 1))] = data.draw(st.integers(0, 255))
-    with contextlib.suppress(gobuild.NotGo):
+    with contextlib.suppress(go_build_info.NotGo):
         pull(bytes(good))
 
 

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from pawl.compat.adapters.inventory import gofile
-from pawl.compat.cli.inventory import print_build_info
-from pawl.model.errors import ConfigError
+from pawl.cli.check.inventory import print_build_info
+from pawl.core.adapters import go_binary
+from pawl.core.model.errors import ConfigError
 from support_go_programs import MODULES, elf, inline
 
 
@@ -30,13 +30,13 @@ def test_binaries_in_an_image_archive(tmp_path: Path) -> None:
         info = tarfile.TarInfo("blobs/sha256/ab")
         info.size = len(layer.getvalue())
         outer.addfile(info, io.BytesIO(layer.getvalue()))
-    (found,) = gofile.binaries(image)
+    (found,) = go_binary.binaries(image)
     assert found.path == f"{image}:blobs/sha256/ab:app/controller"
     assert (found.client_go, found.main_version) == ("v0.34.1", "v1.2.3")
     script = tmp_path / "script"
     script.write_text("#!/bin/sh\n" * 20)
     with pytest.raises(ConfigError, match="not an ELF"):
-        gofile.binaries(script)
+        go_binary.binaries(script)
 
 
 def test_one_program_that_is_not_go_hides_no_other(

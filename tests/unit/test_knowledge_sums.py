@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from pawl.adapters.artifacts.catalog import expand
-from pawl.compat.knowledge.checksums import ReleaseChecksums, published_checksums
-from pawl.compat.knowledge.store import default_release_data
-from pawl.compat.knowledge.table import table
-from pawl.model.version import Version
-from pawl.rules import etcd
+from pawl.core.adapters.artifacts.catalog import expand
+from pawl.core.model.version import Version
+from pawl.core.preflight import etcd
+from pawl.core.release_data.checksums import ReleaseChecksums, published_checksums
+from pawl.core.release_data.store import default_release_data
+from pawl.core.release_data.table import table
 
 
 @pytest.mark.parametrize("platform", ["linux-amd64", "linux-arm64"])

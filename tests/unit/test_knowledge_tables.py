@@ -9,12 +9,12 @@ from typing import Any
 
 import pytest
 
-from pawl.compat.cli.knowledge import gates
-from pawl.compat.knowledge import queries
-from pawl.compat.knowledge.corrections import decode_corrections
-from pawl.compat.knowledge.rows import minor_sort_key
-from pawl.compat.knowledge.store import ReleaseData, default_release_data
-from pawl.model.errors import ConfigError
+from pawl.cli.check.knowledge import gates
+from pawl.core.model.errors import ConfigError
+from pawl.core.release_data import queries
+from pawl.core.release_data.corrections import decode_corrections
+from pawl.core.release_data.rows import minor_sort_key
+from pawl.core.release_data.store import ReleaseData, default_release_data
 
 EXTRACTS = Path(__file__).parents[2] / "tools" / "knowledge" / "extracts"
 

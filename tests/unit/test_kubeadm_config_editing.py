@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 import yaml
 
-from pawl.adapters.kube.kubeadm_config import with_api_server_flags
-from pawl.compat.app.kubeadm_config import parse_config
-from pawl.model.errors import StepFailed
-from pawl.model.facts.images import is_image_name
+from pawl.app.check.kubeadm_config import parse_config
+from pawl.core.adapters.kube.kubeadm_config import with_api_server_flags
+from pawl.core.model.errors import StepFailed
+from pawl.core.model.facts.images import is_image_name
 
 FLAGS = ("--shutdown-delay-duration=5s", "--shutdown-watch-termination-grace-period=2s")
 

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import pytest
 
-from pawl.compat.app.kubeadm_config import parse_config
-from pawl.model.facts import edits
-from pawl.model.facts.cluster import ClusterState
-from pawl.model.findings import Finding
-from pawl.model.plan import Target
-from pawl.rules import checks
-from pawl.rules.checks import Facts
-from pawl.rules.kubeadm_manifests import KubeadmConfig, manual_flags
-from pawl.rules.plan_evidence import PlanEvidence
+from pawl.app.check.kubeadm_config import parse_config
+from pawl.core.model.facts import edits
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.findings import Finding
+from pawl.core.model.plan import Target
+from pawl.core.preflight import checks
+from pawl.core.preflight.checks import Facts
+from pawl.core.preflight.kubeadm_manifests import KubeadmConfig, manual_flags
+from pawl.core.preflight.plan_evidence import PlanEvidence
 from support_clusters import cluster, config
 
 EXTRA = {

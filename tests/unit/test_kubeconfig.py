@@ -11,10 +11,10 @@ import httpx2
 import pytest
 import yaml
 
-from pawl.adapters.kube.client import KubeClient
-from pawl.adapters.kube.credentials import ExecAuth, auth_of
-from pawl.model.errors import ConfigError
-from pawl.probes.kubeconfig import current_context, load
+from pawl.core.adapters.kube.client import KubeClient
+from pawl.core.adapters.kube.credentials import ExecAuth, auth_of
+from pawl.core.model.errors import ConfigError
+from pawl.core.verify.prober.kubeconfig import current_context, load
 from support_pki import Authority
 
 SERVER = "https://198.18.0.9:6443"

@@ -11,6 +11,7 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
+from pawl.core.model.errors import Refused
 from pawl.lab import config
 from pawl.lab.kubeadm import mirror, registry
 from pawl.lab.kubeadm.releases import by_kubeadm, default_etcd, plan_options
@@ -19,7 +20,6 @@ from pawl.lab.pki import Pki
 from pawl.lab.spec import LabSpec
 from pawl.lab.store import LabDir
 from pawl.lab.workloads import is_rolled_out
-from pawl.model.errors import Refused
 
 PLAIN = LabSpec(
     name="k",

@@ -6,16 +6,16 @@ import json
 import re
 from pathlib import Path
 
-from pawl.adapters.prometheus.rulefiles import load_rules
+from pawl.core.adapters.prometheus.rulefiles import load_rules
+from pawl.core.model.plan import Target
+from pawl.core.model.settings.metrics import MetricsConfig
+from pawl.core.preflight.checks import Facts
+from pawl.core.preflight.checks.nodes import soak_lengths
+from pawl.core.verify.analysis.catalog import CATALOG
+from pawl.core.verify.analysis.checks import first_sample_deadline
 from pawl.lab import config, monitoring
 from pawl.lab.spec import LabSpec
 from pawl.lab.store import LabDir
-from pawl.measure.catalog import CATALOG
-from pawl.measure.gates import first_sample_deadline
-from pawl.model.plan import Target
-from pawl.model.settings.metrics import MetricsConfig
-from pawl.rules.checks import Facts
-from pawl.rules.checks.nodes import soak_lengths
 from support_clusters import cluster
 
 VERSIONS = {"kubernetes": "1.36.0", "etcd": "3.5.33"}

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from pawl.core.model.errors import Refused
 from pawl.lab.spec import MachineSpec
 from pawl.lab.store import LabDir, MachineDir
-from pawl.model.errors import Refused
 
 
 class Removed(MachineDir):

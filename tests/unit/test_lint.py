@@ -12,19 +12,19 @@ from xml.etree import ElementTree
 import pytest
 import yaml
 
-from pawl.compat.adapters.manifests.linting import Linter
-from pawl.compat.adapters.manifests.trees import Unparsable, from_yaml
-from pawl.compat.cli.lint import lint as command
-from pawl.compat.knowledge.corrections import Corrections, decode_corrections
-from pawl.compat.knowledge.store import ReleaseData, default_release_data
-from pawl.compat.lint import render, waive
-from pawl.compat.lint.finding import RULES, LintFinding, Report
-from pawl.compat.lint.judge import ManifestChecker
-from pawl.compat.lint.node import Node
-from pawl.compat.lint.owners import parse
-from pawl.compat.lint.peek import peek, split
-from pawl.model.errors import ConfigError
-from pawl.model.findings import Severity
+from pawl.check.adapters.manifests.linting import Linter
+from pawl.check.lint import render, waive
+from pawl.check.lint.finding import RULES, LintFinding, Report
+from pawl.check.lint.manifest_checker import ManifestChecker
+from pawl.check.lint.owners import parse
+from pawl.cli.check.lint import lint as command
+from pawl.core.adapters.documents.trees import Unparsable, from_yaml
+from pawl.core.model.errors import ConfigError
+from pawl.core.model.findings import Severity
+from pawl.core.model.yaml_header import peek, split
+from pawl.core.model.yaml_node import Node
+from pawl.core.release_data.corrections import Corrections, decode_corrections
+from pawl.core.release_data.store import ReleaseData, default_release_data
 from support_cases import Case, cases, content
 
 CRONJOB = "apiVersion: batch/v1beta1\nkind: CronJob\nmetadata:\n  name: nightly\n"

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from pawl.compat.adapters.manifests.linting import Linter
-from pawl.compat.knowledge.store import default_release_data
-from pawl.compat.lint.judge import ManifestChecker
+from pawl.check.adapters.manifests.linting import Linter
+from pawl.check.lint.manifest_checker import ManifestChecker
+from pawl.core.release_data.store import default_release_data
 
 CRONJOB = "apiVersion: batch/v1beta1\nkind: CronJob\nmetadata: {name: nightly}\n"
 RENDERED = f"---\n# Source: shop/templates/cron.yaml\n{CRONJOB}"

@@ -11,12 +11,12 @@ from pathlib import Path
 import anyio
 import pytest
 
-from pawl.adapters.call_log import logged, run_logged
-from pawl.adapters.packs import commands
-from pawl.app.output.logs import ROTATED_FILES, log_to_file
 from pawl.cli.main import main, split_verbosity
-from pawl.model.log_excerpt import relevant_lines
-from pawl.model.redaction import redact, redact_arguments, redact_document
+from pawl.core.adapters.call_log import logged, run_logged
+from pawl.core.adapters.packs import commands
+from pawl.core.model.log_excerpt import relevant_lines
+from pawl.core.model.redaction import redact, redact_arguments, redact_document
+from pawl.output.logs import ROTATED_FILES, log_to_file
 
 SECRET = "s3cr3tvalue"
 LOG = logging.getLogger("pawl.test")

@@ -10,10 +10,10 @@ import yaml
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pawl.adapters.hosts.runtimes.manifest import Manifest
-from pawl.adapters.hosts.runtimes.pods import Container, RuntimeState, facts_of
-from pawl.model.errors import StepFailed
-from pawl.model.facts.images import image_of, version_of
+from pawl.core.adapters.hosts.runtimes.manifest import Manifest
+from pawl.core.adapters.hosts.runtimes.pods import Container, RuntimeState, facts_of
+from pawl.core.model.errors import StepFailed
+from pawl.core.model.facts.images import image_of, version_of
 
 API_SERVER = """\
 apiVersion: v1

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from pawl.compat.adapters.manifests.trees import Unparsable
-from pawl.compat.adapters.manifests.values import documents, scalar
+from pawl.core.adapters.documents.trees import Unparsable
+from pawl.core.adapters.documents.values import documents, scalar
 
 
 @pytest.mark.parametrize(

@@ -8,15 +8,15 @@ from collections.abc import Mapping, Sequence
 
 import msgspec
 
-from pawl.gates.gate_watch import alert_grace_deadlines, split_by_plan
-from pawl.gates.measurements import CollectedMetrics, ComparisonScope, MetricsCollector
-from pawl.measure.catalog import CATALOG
-from pawl.measure.judge import evaluate_checks
-from pawl.measure.reading import MetricResult, summarize_results
-from pawl.measure.series import Series
-from pawl.model.actions import RetireNode
-from pawl.model.plan import Plan, Source, Step, Target
-from pawl.model.settings.metrics import MetricsConfig
+from pawl.core.model.actions import RetireNode
+from pawl.core.model.plan import Plan, Source, Step, Target
+from pawl.core.model.settings.metrics import MetricsConfig
+from pawl.core.verify.analysis.catalog import CATALOG
+from pawl.core.verify.analysis.evaluation import evaluate_checks
+from pawl.core.verify.analysis.results import MetricResult, summarize_results
+from pawl.core.verify.analysis.series import Series
+from pawl.core.verify.checks.collector import CollectedMetrics, ComparisonScope, MetricsCollector
+from pawl.core.verify.checks.monitor import alert_grace_deadlines, split_by_plan
 from support_clusters import cluster
 
 STEP, WINDOW, WARM_UP = 15.0, 60.0, 120.0

@@ -15,16 +15,16 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
-from pawl.probes.process import ProberProcess
-from pawl.report.evidence import Request
-from pawl.rules.predict import worked_seconds
-from pawl.rules.run_view import RunState, StepState
+from pawl.core.model.run_state import RunState, StepState
+from pawl.core.report.evidence import Request
+from pawl.core.scheduling.predict import worked_seconds
+from pawl.core.verify.prober.process import ProberProcess
 from pawl.web.metrics import PATH
-from pawl.web.noticed import UserImpact
+from pawl.web.user_impact import UserImpact
 from support_fleet import RecordingLauncher, Site, client_with_decisions
 
 SHIPPED = Path(__file__).parents[2] / "deploy" / "monitoring"
-RULES = SHIPPED / "pawl.rules.yml"
+RULES = SHIPPED / "pawl.core.preflight.yml"
 SAMPLE = re.compile(r'^(pawl_\w+)(?:\{((?:\w+="(?:[^"\\\n]|\\.)*",?)+)\})? [-+.\de]+$')
 
 

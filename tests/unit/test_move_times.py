@@ -5,15 +5,15 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from pawl.model.settings.pace import Pace
-from pawl.moves.planner import plan_pod_moves
-from pawl.moves.predicted_times import MoveTimes, predict_move_times
-from pawl.moves.scenario import replace_all
-from pawl.moves.schedule import MoveBatch, dependency_levels
-from pawl.workloads.facts import HOSTNAME, Controller, Node, Pod, PodShape, Workloads
-from pawl.workloads.pod_objects import PodPart
-from pawl.workloads.shapes import pod_shape_of
-from pawl.workloads.surroundings import Method
+from pawl.core.drain.inventory.api_pods import PodPart
+from pawl.core.drain.inventory.constraints import Method
+from pawl.core.drain.inventory.facts import HOSTNAME, Controller, Node, Pod, PodShape, Workloads
+from pawl.core.drain.inventory.pod_spec import pod_shape_of
+from pawl.core.drain.planning.planner import plan_pod_moves
+from pawl.core.drain.planning.predicted_times import MoveTimes, predict_move_times
+from pawl.core.drain.planning.scenario import replace_all
+from pawl.core.drain.planning.schedule import MoveBatch, dependency_levels
+from pawl.core.model.settings.pace import Pace
 
 PACE = Pace()
 

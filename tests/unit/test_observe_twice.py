@@ -8,12 +8,12 @@ import anyio
 import pytest
 from msgspec.structs import replace
 
+from pawl.app.check.plan_evidence import validate_flags_on_hosts
 from pawl.app.observe import observe_with_retry
-from pawl.compat.app.plan_evidence import validate_flags_on_hosts
-from pawl.model.errors import Unreachable
-from pawl.model.facts import edits
-from pawl.model.facts.cluster import Unread
-from pawl.model.plan import Target
+from pawl.core.model.errors import Unreachable
+from pawl.core.model.facts import edits
+from pawl.core.model.facts.cluster import Unread
+from pawl.core.model.plan import Target
 from support_clusters import cluster
 
 WHOLE = cluster()

@@ -7,13 +7,13 @@ import resource
 from contextlib import AsyncExitStack
 from typing import Any
 
-from pawl.adapters.hosts import Inventory
-from pawl.adapters.observer import live
-from pawl.adapters.observer.live import LiveObserver
 from pawl.app.wiring import Session
-from pawl.model.facts.cluster import ClusterState, Host
-from pawl.model.settings.machines import HostConfig
-from pawl.ports.observer import ALL_PARTS
+from pawl.core.adapters.hosts import Inventory
+from pawl.core.adapters.observer import live
+from pawl.core.adapters.observer.live import LiveObserver
+from pawl.core.model.facts.cluster import ClusterState, Host
+from pawl.core.model.settings.machines import HostConfig
+from pawl.core.ports.observer import ALL_PARTS
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.virtual import VirtualClock, run_virtual
 

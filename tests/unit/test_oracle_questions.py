@@ -7,16 +7,16 @@ from pathlib import Path
 
 import pytest
 
-from pawl.adapters.hosts.flagcheck import strip_environment_errors
-from pawl.adapters.hosts.oracle import (
+from pawl.core.adapters.hosts.flagcheck import strip_environment_errors
+from pawl.core.adapters.hosts.oracle import (
     grouping_key,
     probe_input_for,
     stage_probe_input,
     without_removed_flags,
 )
-from pawl.compat.inuse.complaint_source import locate_error
-from pawl.compat.inuse.facts import Document, FlagUse, HostUse, Setting
-from pawl.compat.ports.inuse import HostConfigSnapshot
+from pawl.core.ports.inuse import HostConfigSnapshot
+from pawl.core.preflight.host_config.error_location import locate_error
+from pawl.core.preflight.host_config.facts import Document, FlagUse, HostUse, Setting
 
 SERVER = (
     "--advertise-address=198.18.0.51",

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from pawl.adapters.pages import fetch_page, is_secure_url
-from pawl.model.errors import Unreachable
+from pawl.core.adapters.pages import fetch_page, is_secure_url
+from pawl.core.model.errors import Unreachable
 from support_releases import QuietHandler, serving
 
 

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pawl.cli.application import app
-from pawl.compat.cli.plain_lint import parse_arguments
+from pawl.cli.check.plain_lint import parse_arguments
 
 OPTIONS = "--kube-version 1.37 -o --output json xml --fail-on blockers --fix --no-fix --fix=yes"
 REST = "deploy/ - -- -x --help --waivers w.yaml"
@@ -40,6 +40,6 @@ def test_a_hook_over_one_file_loads_nothing_for_charts_fixes_or_clusters(tmp_pat
     ran = subprocess.run([*argv, str(file)], capture_output=True, text=True, timeout=600)
     loaded = {line.rpartition("|")[2].strip() for line in ran.stderr.splitlines()}
     assert "PodDisruptionBudget" in ran.stdout
-    assert "pawl.compat.lint.judge" in loaded
+    assert "pawl.check.lint.manifest_checker" in loaded
     unwanted = {"cyclopts", "rich", "anyio", "subprocess", "tarfile", "tempfile", "zipfile"}
-    assert not loaded & {*unwanted, "pawl.model.facts.cluster"}
+    assert not loaded & {*unwanted, "pawl.core.model.facts.cluster"}

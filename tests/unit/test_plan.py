@@ -7,9 +7,9 @@ import json
 import pytest
 from msgspec.structs import replace
 
-from pawl.model.graceful_stop import GracefulStop
-from pawl.model.plan import Target, decode, encode
-from pawl.planning.planner import plan
+from pawl.core.model.graceful_stop import GracefulStop
+from pawl.core.model.plan import Target, decode, encode
+from pawl.core.planning.planner import plan
 from support_clusters import cluster, config
 
 STATE = cluster()

@@ -12,7 +12,6 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from pawl.adapters.files import write_atomic
 from pawl.app.plan import Goal, compute_plan, past_step_durations, resolve_target
 from pawl.app.releases import releases_by_minor
 from pawl.cli.application import app
@@ -20,16 +19,17 @@ from pawl.cli.commands.plan import format_plan, refusal_code
 from pawl.cli.commands.plan import plan as command
 from pawl.cli.facts import saved_state
 from pawl.cli.goal import parse_goal
-from pawl.compat.knowledge.rows import latest_patches_by_minor
-from pawl.compat.knowledge.store import default_release_data
-from pawl.model.errors import ConfigError, Refused
-from pawl.model.events import AnyEvent, RunEnded, RunStarted, StepDone, StepStarted
-from pawl.model.facts import edits
-from pawl.model.facts.cluster import ClusterState, Unread
-from pawl.model.plan import Plan, decode, encode
-from pawl.model.settings.policy import PolicyConfig
-from pawl.model.version import Minor, Version
-from pawl.planning import planner, render
+from pawl.core.adapters.files import write_atomic
+from pawl.core.model.errors import ConfigError, Refused
+from pawl.core.model.events import AnyEvent, RunEnded, RunStarted, StepDone, StepStarted
+from pawl.core.model.facts import edits
+from pawl.core.model.facts.cluster import ClusterState, Unread
+from pawl.core.model.plan import Plan, decode, encode
+from pawl.core.model.settings.policy import PolicyConfig
+from pawl.core.model.version import Minor, Version
+from pawl.core.planning import planner, render
+from pawl.core.release_data.rows import latest_patches_by_minor
+from pawl.core.release_data.store import default_release_data
 from support_clusters import cluster, config
 
 KNOWN = {Minor(1, 37): Version.parse("1.37.2"), Minor(3, 6): Version.parse("3.6.12")}

@@ -13,39 +13,39 @@ import anyio
 import pytest
 from msgspec.structs import replace
 
-from pawl.adapters.store.acknowledgements import JournalAcknowledgements
-from pawl.app.plan import ChecksumPinner, compute_plan, skipped_checks
-from pawl.cli.commands.plan import refusal_code
-from pawl.cli.goal import parse_goal
-from pawl.compat.adapters.manifests import changelogs
-from pawl.compat.app import waivers
-from pawl.compat.app.plan_evidence import (
+from pawl.app.check import waivers
+from pawl.app.check.plan_evidence import (
     PreflightCollector,
     PreflightResult,
     components_to_upgrade,
     upgrade_path,
 )
-from pawl.compat.changelog.facts import ApiFacts
-from pawl.compat.inuse.facts import FlagUse, HostUse
-from pawl.compat.inventory.facts import Container, InventoryFacts, WorkloadFact
-from pawl.compat.knowledge.store import default_release_data
-from pawl.compat.ports.inuse import HostConfigSnapshot
-from pawl.compat.ports.scan import FactSink
-from pawl.compat.scan.facts import Call, Missed, Running, ScanFact, Served
-from pawl.model.binaries import Binaries
-from pawl.model.errors import ConfigError, Refused, Unreachable
-from pawl.model.facts.cluster import AddOn, ClusterState, Unread
-from pawl.model.plan import Plan, Target
-from pawl.model.release_notes import Acknowledgement
-from pawl.model.settings.add_ons import AddOnConfig
-from pawl.model.settings.config import Config, FindingsConfig
-from pawl.model.settings.layout import LayoutConfig
-from pawl.model.version import Minor
-from pawl.rules import checks
-from pawl.rules.checks import FlagRejection
-from pawl.rules.plan_evidence import PlanEvidence
+from pawl.app.plan import ChecksumPinner, compute_plan, skipped_checks
+from pawl.check.adapters.manifests import changelogs
+from pawl.check.changelog.facts import ApiFacts
+from pawl.check.inventory.facts import Container, InventoryFacts, WorkloadFact
+from pawl.check.ports.scan import FactSink
+from pawl.check.scan.facts import Call, Missed, Running, ScanFact, Served
+from pawl.cli.commands.plan import refusal_code
+from pawl.cli.goal import parse_goal
+from pawl.core.adapters.store.acknowledgements import JournalAcknowledgements
+from pawl.core.drain.inventory.facts import Workloads
+from pawl.core.model.binaries import Binaries
+from pawl.core.model.errors import ConfigError, Refused, Unreachable
+from pawl.core.model.facts.cluster import AddOn, ClusterState, Unread
+from pawl.core.model.plan import Plan, Target
+from pawl.core.model.release_notes import Acknowledgement
+from pawl.core.model.settings.add_ons import AddOnConfig
+from pawl.core.model.settings.config import Config, FindingsConfig
+from pawl.core.model.settings.layout import LayoutConfig
+from pawl.core.model.version import Minor
+from pawl.core.ports.inuse import HostConfigSnapshot
+from pawl.core.preflight import checks
+from pawl.core.preflight.checks import FlagRejection
+from pawl.core.preflight.host_config.facts import FlagUse, HostUse
+from pawl.core.preflight.plan_evidence import PlanEvidence
+from pawl.core.release_data.store import default_release_data
 from pawl.simulator.journal import MemoryJournal
-from pawl.workloads.facts import Workloads
 from support_clusters import cluster, config
 
 GOAL = Target(kubernetes="1.37.0")

@@ -8,8 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.app.selection import load_plan
-from pawl.model.plan import Target, encode
-from pawl.planning.planner import plan
+from pawl.core.model.plan import Target, encode
+from pawl.core.planning.planner import plan
 from pawl.simulator.journal import MemoryJournal
 from support_clusters import cluster, config
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from pawl.model.actions import (
+from pawl.core.model.actions import (
     BackupEtcd,
     MoveEtcdLeader,
     PointOfNoReturn,
@@ -14,14 +14,14 @@ from pawl.model.actions import (
     UpgradeApiServer,
     UpgradeController,
 )
-from pawl.model.errors import Refused
-from pawl.model.facts import edits
-from pawl.model.facts.cluster import ClusterState
-from pawl.model.plan import Plan, Target
-from pawl.model.settings.load_balancer import LoadBalancerConfig
-from pawl.model.settings.policy import BackupConfig, LimitConfig, PolicyConfig
-from pawl.planning import api_stops
-from pawl.planning.planner import plan
+from pawl.core.model.errors import Refused
+from pawl.core.model.facts import edits
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.plan import Plan, Target
+from pawl.core.model.settings.load_balancer import LoadBalancerConfig
+from pawl.core.model.settings.policy import BackupConfig, LimitConfig, PolicyConfig
+from pawl.core.planning import api_server_stops
+from pawl.core.planning.planner import plan
 from support_clusters import cluster, config
 
 WHOLE = Target(kubernetes="1.37.0", etcd="3.6.14")
@@ -221,9 +221,9 @@ def test_every_restart_of_an_api_server_says_what_a_moving_address_costs() -> No
     state = cluster()
     balancer = LoadBalancerConfig(kind="address", address="198.18.0.10")
     moving = replace(config(state), load_balancer=balancer)
-    alone = api_stops.disruption("cp-1", state, moving)
+    alone = api_server_stops.disruption("cp-1", state, moving)
     assert "in-flight writes fail" in alone
-    assert alone in api_stops.with_api_server_impact(
+    assert alone in api_server_stops.with_api_server_impact(
         "it restarts with the kubelet", "cp-1", state, moving
     )
 

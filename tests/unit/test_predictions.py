@@ -10,17 +10,17 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 from test_render_plan import PLAN
 
-from pawl.model.actions import KINDS, Soak, UpgradeNode
-from pawl.model.events import AnyEvent, RunStarted, StepDone, StepStarted
-from pawl.rules.experience import (
+from pawl.core.model.actions import KINDS, Soak, UpgradeNode
+from pawl.core.model.events import AnyEvent, RunStarted, StepDone, StepStarted
+from pawl.core.scheduling.predict import predict_step_seconds, wall_seconds
+from pawl.core.scheduling.remaining import RemainingTime
+from pawl.core.scheduling.step_durations import (
     MAX_SAMPLES,
     blend_duration,
     history_of_runs,
     measured_durations,
     rounded,
 )
-from pawl.rules.predict import predict_step_seconds, wall_seconds
-from pawl.rules.remaining import RemainingTime
 from support_clusters import cluster
 
 TIMES = st.floats(0.1, 10_000.0)

@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
-from pawl.probes import api
-from pawl.probes.apiclient import ApiClient, RequestOutcome
-from pawl.probes.transport import HttpRequest, HttpResponse
-from pawl.report.evidence import Request
+from pawl.core.report.evidence import Request
+from pawl.core.verify.prober import api
+from pawl.core.verify.prober.apiclient import ApiClient, RequestOutcome
+from pawl.core.verify.prober.transport import HttpRequest, HttpResponse
 
 
 class Server(ApiClient):

@@ -6,9 +6,9 @@ import asyncio
 
 import pytest
 
-from pawl.probes.http2 import Http2Connection
-from pawl.probes.retries import Retry, after_failure, after_response
-from pawl.probes.transport import (
+from pawl.core.verify.prober.http2 import Http2Connection
+from pawl.core.verify.prober.retries import Retry, after_failure, after_response
+from pawl.core.verify.prober.transport import (
     AttemptFailed,
     ConnectionLost,
     DialFailed,

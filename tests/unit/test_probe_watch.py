@@ -9,13 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from pawl.probes.api import Watch, WatchTracker, remove_namespace
-from pawl.probes.apiclient import ApiClient, Pool, RequestOutcome
-from pawl.probes.http2 import Http2Connection
-from pawl.probes.kubeconfig import ApiAccess
-from pawl.probes.sink import Sink
-from pawl.probes.transport import DialFailed, HttpRequest, HttpResponse
-from pawl.report.evidence import Request
+from pawl.core.report.evidence import Request
+from pawl.core.verify.prober.api import Watch, WatchTracker, remove_namespace
+from pawl.core.verify.prober.apiclient import ApiClient, Pool, RequestOutcome
+from pawl.core.verify.prober.http2 import Http2Connection
+from pawl.core.verify.prober.kubeconfig import ApiAccess
+from pawl.core.verify.prober.sink import Sink
+from pawl.core.verify.prober.transport import DialFailed, HttpRequest, HttpResponse
 from pawl.simulator.virtual import run_virtual
 
 

@@ -11,15 +11,15 @@ import anyio
 import msgspec
 import pytest
 
-from pawl.adapters.config import load_config
 from pawl.cli.commands import probe
-from pawl.model.errors import PawlError
-from pawl.model.settings.config import Config
-from pawl.model.settings.fleet import Fleet
-from pawl.probes import process
-from pawl.probes.prober import Prober
-from pawl.probes.sink import Sink
-from pawl.report.evidence import AnyRecord, Request, Started, Stopped
+from pawl.core.adapters.config import load_config
+from pawl.core.model.errors import PawlError
+from pawl.core.model.settings.config import Config
+from pawl.core.model.settings.fleet import Fleet
+from pawl.core.report.evidence import AnyRecord, Request, Started, Stopped
+from pawl.core.verify.prober import process
+from pawl.core.verify.prober.prober import Prober
+from pawl.core.verify.prober.sink import Sink
 from support_pki import credentials
 
 NOBODY = """\

@@ -7,9 +7,9 @@ import itertools
 import resource
 from pathlib import Path
 
-from pawl.probes.pacing import every, restart_on_error
-from pawl.probes.sink import Sink
-from pawl.report.evidence import Tick, parse
+from pawl.core.report.evidence import Tick, parse
+from pawl.core.verify.prober.pacing import every, restart_on_error
+from pawl.core.verify.prober.sink import Sink
 from pawl.simulator.virtual import run_virtual
 
 

@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from pawl.probes.api import WatchTracker
-from pawl.probes.apiclient import ApiClient, RequestOutcome
-from pawl.probes.moved import wait_for_takeover
-from pawl.probes.sink import Sink
-from pawl.probes.transport import HttpRequest, HttpResponse
-from pawl.report.evidence import Request
+from pawl.core.report.evidence import Request
+from pawl.core.verify.prober.api import WatchTracker
+from pawl.core.verify.prober.apiclient import ApiClient, RequestOutcome
+from pawl.core.verify.prober.sink import Sink
+from pawl.core.verify.prober.takeover import wait_for_takeover
+from pawl.core.verify.prober.transport import HttpRequest, HttpResponse
 from pawl.simulator.virtual import run_virtual
 
 HERE, AFTER_IT, ELSEWHERE = "one/boot/1/7/70", "one/boot/1/8/80", "two/boot/1/7/70"

@@ -7,10 +7,10 @@ import ssl
 from pathlib import Path
 from typing import Any
 
-from pawl.probes.etcd import PAGE_SIZE, delete_keys, read_back
-from pawl.probes.etcdclient import PREFIX, Gateway, b64, key_of, unb64, value_of
-from pawl.probes.sink import Sink
-from pawl.report.evidence import ReadBack, parse
+from pawl.core.report.evidence import ReadBack, parse
+from pawl.core.verify.prober.etcd import PAGE_SIZE, delete_keys, read_back
+from pawl.core.verify.prober.etcdclient import PREFIX, Gateway, b64, key_of, unb64, value_of
+from pawl.core.verify.prober.sink import Sink
 
 RUN = "upgrade-1-2-3"
 

@@ -10,9 +10,9 @@ from pathlib import Path
 import anyio
 import pytest
 
-from pawl.adapters.artifacts.gorun import Go
-from pawl.adapters.machines.command import Terraform
-from pawl.model.settings.machines import TerraformConfig
+from pawl.core.adapters.artifacts.gorun import Go
+from pawl.core.model.settings.machines import TerraformConfig
+from pawl.infra.terraform_cli.command import Terraform
 
 pytestmark = pytest.mark.anyio
 Start = Callable[[Path, float], Awaitable[object]]

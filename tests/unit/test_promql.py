@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pawl.measure.promql import add_matchers
+from pawl.core.verify.analysis.promql import add_matchers
 
 
 @pytest.mark.parametrize(

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from pawl.engine.readings import ObservationHistory
-from pawl.model.facts.cluster import ClusterState
-from pawl.ports.observer import ALL_PARTS
-from pawl.rules.quorum import stop_blocker
+from pawl.core.engine.observation_history import ObservationHistory
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.ports.observer import ALL_PARTS
+from pawl.core.preflight.quorum import stop_blocker
 from support_clusters import cluster
 
 ETCD = frozenset({"etcd"})

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from pawl.compat.knowledge import bundle
+from pawl.core.release_data import bundle
 from support_releases import release_server
 
 sys.path.insert(0, str(Path(__file__).parents[2]))

@@ -5,21 +5,21 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from pawl.compat.adapters.manifests.trees import from_yaml
-from pawl.compat.changelog.decisions import RULES, decide
-from pawl.compat.changelog.facts import ApiFacts, Facts
-from pawl.compat.changelog.judge import evaluate_note, evaluate_notes
-from pawl.compat.changelog.shipped import urgent
-from pawl.compat.inuse.documents import api_references
-from pawl.compat.inuse.facts import Document, FlagUse, HostUse, Setting, Variable
-from pawl.compat.knowledge.rows import minor_sort_key
-from pawl.compat.knowledge.store import default_release_data
-from pawl.compat.knowledge.table import table
-from pawl.model.facts import kubeadm_flags
-from pawl.model.facts.cluster import Unread
-from pawl.model.release_notes import URGENT, ReleaseNote, Verdict
-from pawl.model.version import Version
-from pawl.rules.checks.notes import note_findings
+from pawl.check.changelog.applicability import evaluate_note, evaluate_notes
+from pawl.check.changelog.decisions import RULES, decide
+from pawl.check.changelog.facts import ApiFacts, Facts
+from pawl.check.changelog.shipped import urgent
+from pawl.core.adapters.documents.trees import from_yaml
+from pawl.core.model.facts import kubeadm_flags
+from pawl.core.model.facts.cluster import Unread
+from pawl.core.model.release_notes import URGENT, ReleaseNote, Verdict
+from pawl.core.model.version import Version
+from pawl.core.preflight.checks.notes import note_findings
+from pawl.core.preflight.host_config.documents import api_references
+from pawl.core.preflight.host_config.facts import Document, FlagUse, HostUse, Setting, Variable
+from pawl.core.release_data.rows import minor_sort_key
+from pawl.core.release_data.store import default_release_data
+from pawl.core.release_data.table import table
 from support_clusters import cluster
 
 TABLES = default_release_data()

@@ -18,8 +18,8 @@ from cyclopts import CoercionError, CycloptsError, MissingArgumentError
 
 from pawl.cli.application import app
 from pawl.cli.command_list import COMMANDS
-from pawl.model import accept
-from pawl.model.settings.config import Config
+from pawl.core.model import waivers
+from pawl.core.model.settings.config import Config
 
 SOURCE = Path(__file__).parents[2] / "src" / "pawl"
 VALUE = "\N{OBJECT REPLACEMENT CHARACTER}"
@@ -114,7 +114,7 @@ def test_remedy_offers_a_waiver_only_for_findings_that_can_be_waived() -> None:
             if any(re.search(r"\bwaive", text, re.I) for text in texts):
                 offers.update(f"PAWL-{code}" for code in codes)
     assert offers
-    assert [code for code in sorted(offers) if not accept.is_waivable(code)] == []
+    assert [code for code in sorted(offers) if not waivers.is_waivable(code)] == []
 
 
 def test_findings_reference_states_the_harm_of_every_blocker() -> None:

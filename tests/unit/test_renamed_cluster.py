@@ -9,11 +9,11 @@ from shutil import copytree
 import anyio
 import pytest
 
-from pawl.adapters.config import load_config
-from pawl.adapters.config.fleet import clusters_of, load_fleet
 from pawl.app.fleet.members import open_tracked_clusters, rollout_members
-from pawl.fleet.decide import Wait, decide
-from pawl.model.errors import ConfigError
+from pawl.core.adapters.config import load_config
+from pawl.core.adapters.config.fleet import clusters_of, load_fleet
+from pawl.core.model.errors import ConfigError
+from pawl.fleet.scheduler import Wait, decide
 from support_fleet import Site, fleet_yaml
 
 

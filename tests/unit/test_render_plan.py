@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from pawl.model.durations import format_duration
-from pawl.model.facts.cluster import Workload
-from pawl.model.plan import Target
-from pawl.planning import render
-from pawl.planning.planner import plan
-from pawl.rules import predict
+from pawl.core.model.durations import format_duration
+from pawl.core.model.facts.cluster import Workload
+from pawl.core.model.plan import Target
+from pawl.core.planning import render
+from pawl.core.planning.planner import plan
+from pawl.core.scheduling import predict
 from support_clusters import cluster, config
 
 STATE = replace(

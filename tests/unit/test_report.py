@@ -7,14 +7,14 @@ from xml.etree import ElementTree
 import msgspec
 import pytest
 
-from pawl.measure.reading import MetricEvaluation
-from pawl.model import events as e
-from pawl.model.actions import PointOfNoReturn, Preflight, UpgradeEtcdMember
-from pawl.model.plan import Plan, Source, Step, Target
-from pawl.report import evidence as ev
-from pawl.report import html, markdown
-from pawl.report import report as model
-from pawl.report.measured import measure
+from pawl.core.model import events as e
+from pawl.core.model.actions import PointOfNoReturn, Preflight, UpgradeEtcdMember
+from pawl.core.model.plan import Plan, Source, Step, Target
+from pawl.core.report import evidence as ev
+from pawl.core.report import html, markdown
+from pawl.core.report import report as model
+from pawl.core.report.measured import measure
+from pawl.core.verify.analysis.results import MetricEvaluation
 
 PLAN = Plan(
     cluster="small",

@@ -9,14 +9,14 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from pawl.compat.inuse.etcd import Launch, resolve
-from pawl.model.backup import Backup, BackupRecord
-from pawl.model.errors import Refused
-from pawl.model.facts import edits
-from pawl.model.facts.etcd_settings import Setting
-from pawl.model.facts.images import image_of
-from pawl.model.settings.layout import BinaryConfig, LayoutConfig
-from pawl.planning.ways_back import pods, restore
+from pawl.core.model.backup import Backup, BackupRecord
+from pawl.core.model.errors import Refused
+from pawl.core.model.facts import edits
+from pawl.core.model.facts.etcd_settings import Setting
+from pawl.core.model.facts.images import image_of
+from pawl.core.model.settings.layout import BinaryConfig, LayoutConfig
+from pawl.core.planning.rollback import pods, restore
+from pawl.core.preflight.host_config.etcd import Launch, resolve
 from support_clusters import cluster, config
 
 

@@ -9,17 +9,17 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.cli.commands.plan import refusal_code
-from pawl.compat.inuse.facts import HostUse
-from pawl.model.accept import Waiver
-from pawl.model.errors import Refused
-from pawl.model.facts.cluster import Certificate, ClusterState, Unread, Workload
-from pawl.model.findings import finding
-from pawl.model.plan import Target
-from pawl.model.release_notes import EvaluatedNote, ReleaseNote
-from pawl.model.settings.config import Config
-from pawl.planning.planner import plan
-from pawl.rules.plan_evidence import PlanEvidence
-from pawl.rules.root_causes import root_causes
+from pawl.core.model.errors import Refused
+from pawl.core.model.facts.cluster import Certificate, ClusterState, Unread, Workload
+from pawl.core.model.findings import finding
+from pawl.core.model.plan import Target
+from pawl.core.model.release_notes import EvaluatedNote, ReleaseNote
+from pawl.core.model.settings.config import Config
+from pawl.core.model.waivers import Waiver
+from pawl.core.planning.planner import plan
+from pawl.core.preflight.host_config.facts import HostUse
+from pawl.core.preflight.plan_evidence import PlanEvidence
+from pawl.core.preflight.root_causes import root_causes
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.virtual import run_virtual
 from support_clusters import cluster, config

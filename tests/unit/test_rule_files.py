@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from pawl.adapters.prometheus.rulefiles import load_rules
-from pawl.model.errors import ConfigError
+from pawl.core.adapters.prometheus.rulefiles import load_rules
+from pawl.core.model.errors import ConfigError
 
 RULES = Path(__file__).parents[1] / "fixtures" / "rules"
 

@@ -42,5 +42,5 @@ def test_a_run_imports_no_package_of_the_fleet_or_the_page(tmp_path: Path) -> No
     argv = [sys.executable, "-c", RUNS, "run", "--no-wait", "--no-probe", "-c", str(site.file)]
     ran = subprocess.run(argv, capture_output=True, text=True, timeout=600)
     imported = set(ran.stdout.splitlines()[-1].split())
-    assert {"pawl.engine.runner", "pawl.adapters.observer.live"} <= imported, ran.stderr
+    assert {"pawl.core.engine.runner", "pawl.core.adapters.observer.live"} <= imported, ran.stderr
     assert not EXTRAS & imported

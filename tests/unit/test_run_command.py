@@ -17,26 +17,25 @@ import yaml
 from msgspec.structs import replace
 from rich.console import Console
 
-from pawl.adapters.store import FileLock, SqliteJournal
-from pawl.app.drive import run_with_prober
+from pawl.app.dry_run import DryRunResult
+from pawl.app.execution import run_with_prober
 from pawl.app.fleet.launch import active_run_notice
 from pawl.app.progress import Progress, RunResult
-from pawl.app.rehearsal import DryRunResult
 from pawl.app.rollback import RollbackSelection
+from pawl.app.rollback_paths import RollbackProcedure
 from pawl.app.selection import select_run
-from pawl.app.ways_back import RollbackProcedure
 from pawl.cli import exit_codes
 from pawl.cli.commands.rollback import _print_restore_script
 from pawl.cli.commands.run import print_dry_run
-from pawl.cli.live import LiveView, PlainLines, screen_for
+from pawl.cli.identity import current_operator, current_user
 from pawl.cli.main import exit_code as code_of
 from pawl.cli.main import main
 from pawl.cli.screen import RunScreen, abort_code, exit_code, stop_on_signals
-from pawl.cli.who import current_operator, current_user
-from pawl.engine.identity import holder_identity
-from pawl.engine.runner import StopRequest
-from pawl.model.errors import Fenced, PawlError, Refused
-from pawl.model.events import (
+from pawl.core.adapters.store import FileLock, SqliteJournal
+from pawl.core.engine.identity import holder_identity
+from pawl.core.engine.runner import StopRequest
+from pawl.core.model.errors import Fenced, PawlError, Refused
+from pawl.core.model.events import (
     Aborted,
     Approved,
     Paused,
@@ -47,12 +46,13 @@ from pawl.model.events import (
     StepStarted,
     Waiting,
 )
-from pawl.model.plan import Plan, RollbackPath, Step, Target, encode
-from pawl.model.settings.probes import ProbesConfig
-from pawl.planning.planner import plan as planned
-from pawl.planning.ways_back.ways import RollbackOption
-from pawl.ports.lock import Locked, LockRecord
-from pawl.simulator import twin
+from pawl.core.model.plan import Plan, RollbackPath, Step, Target, encode
+from pawl.core.model.settings.probes import ProbesConfig
+from pawl.core.planning.planner import plan as planned
+from pawl.core.planning.rollback.paths import RollbackOption
+from pawl.core.ports.lock import Locked, LockRecord
+from pawl.output.live import LiveView, PlainLines, screen_for
+from pawl.simulator import dry_run
 from pawl.simulator.checksums import plan_with_checksums
 from support_clusters import cluster, config
 from support_pki import CONFIG, credentials
@@ -531,7 +531,7 @@ def test_a_dry_run_as_json_is_one_effect_a_line(capsys: pytest.CaptureFixture[st
     state = cluster()
     etcd = plan_with_checksums(state, Target(etcd="3.6.14", only=("etcd",)), config(state))
 
-    ended, changes, broken = twin.simulate_run(etcd, state, config(state))
+    ended, changes, broken = dry_run.simulate_run(etcd, state, config(state))
     tried = DryRunResult(ended=ended, changes=changes, broken=broken)
     assert print_dry_run(tried, "json") == 0
     *effects, end = [json.loads(line) for line in capsys.readouterr().out.splitlines()]

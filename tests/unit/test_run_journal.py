@@ -5,9 +5,9 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any
 
-from pawl.engine.run_journal import RunJournal, RunListener
-from pawl.model.events import AnyEvent, RunEnded, RunStarted, StepDone, StepFailed, Waiting
-from pawl.rules import run_view
+from pawl.core.engine.run_journal import RunJournal, RunListener
+from pawl.core.model import run_state
+from pawl.core.model.events import AnyEvent, RunEnded, RunStarted, StepDone, StepFailed, Waiting
 from pawl.simulator.journal import MemoryJournal
 
 GUARD: Any = SimpleNamespace(epoch=1)
@@ -66,5 +66,5 @@ def test_who_slept_while_another_took_over_does_not_end_the_run_of_that_one() ->
         RunEnded(at=9.0, run="r", epoch=1, outcome="failed", why="It took too long."),
     ]
     done = RunEnded(at=8.0, run="r", epoch=2, outcome="done", why="")
-    assert run_view.fold([first, second, *late]) == run_view.fold([first, second])
-    assert run_view.fold([first, done, *late]).outcome == "done", "as a list reads it"
+    assert run_state.fold([first, second, *late]) == run_state.fold([first, second])
+    assert run_state.fold([first, done, *late]).outcome == "done", "as a list reads it"

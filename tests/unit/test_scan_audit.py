@@ -10,24 +10,24 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pawl.compat.adapters.scan import audit
-from pawl.compat.adapters.scan.audit import (
+from pawl.check.adapters.scan import audit
+from pawl.check.adapters.scan.audit import (
     AuditLog,
     audit_log_from_flags,
     read_blocks,
     read_local_log,
 )
-from pawl.compat.knowledge.store import default_release_data
-from pawl.compat.lint.judge import ManifestChecker
-from pawl.compat.scan.api_verdicts import ApiVerdicts
-from pawl.compat.scan.auditlog import (
+from pawl.check.lint.manifest_checker import ManifestChecker
+from pawl.check.scan.api_verdicts import ApiVerdicts
+from pawl.check.scan.auditlog import (
     DEPRECATED,
     CallAggregator,
     first_timestamp_in,
     matching_lines,
     search_patterns,
 )
-from pawl.compat.scan.facts import Audited, Call, Missed, Served
+from pawl.check.scan.facts import Audited, Call, Missed, Served
+from pawl.core.release_data.store import default_release_data
 
 SERVED = (
     Served(api_version="batch/v1beta1", kind="CronJob", resource="cronjobs"),

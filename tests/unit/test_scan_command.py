@@ -8,21 +8,21 @@ import anyio
 import pytest
 from msgspec.structs import replace
 
-from pawl.adapters.clock import SystemClock
+from pawl.app.check.release_data import release_data_for
+from pawl.app.check.scanning import scan_live
+from pawl.app.check.watch import build_watcher, load_watch_waivers
 from pawl.app.releases import known_releases
-from pawl.compat.app.scanning import scan_live
-from pawl.compat.app.tables import release_data_for
-from pawl.compat.app.watch import build_watcher, load_watch_waivers
-from pawl.compat.cli import inventory, scan, watch
-from pawl.compat.lint.finding import Report
-from pawl.compat.lint.node import from_python
-from pawl.compat.ports.scan import FactSink
-from pawl.compat.scan.api_verdicts import ApiVerdicts
-from pawl.compat.scan.facts import Judged, Missed
-from pawl.compat.versions import advise
-from pawl.model.errors import ConfigError
-from pawl.model.facts.cluster import ClusterState
-from pawl.model.settings.config import Config
+from pawl.check.lint.finding import Report
+from pawl.check.ports.scan import FactSink
+from pawl.check.scan.api_verdicts import ApiVerdicts
+from pawl.check.scan.facts import Judged, Missed
+from pawl.check.versions import advise
+from pawl.cli.check import inventory, scan, watch
+from pawl.core.adapters.clock import SystemClock
+from pawl.core.model.errors import ConfigError
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.settings.config import Config
+from pawl.core.model.yaml_node import from_python
 from support_clusters import cluster, config
 
 WIDGET = {"apiVersion": "acme.example/v1alpha1", "kind": "Widget", "metadata": {"name": "w"}}

@@ -9,11 +9,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pawl.compat.knowledge.store import default_release_data
-from pawl.compat.lint.finding import LintFinding
-from pawl.compat.lint.judge import ManifestChecker
-from pawl.compat.scan.collect import MAX_LISTED_OBJECTS, Collector
-from pawl.compat.scan.facts import (
+from pawl.check.lint.finding import LintFinding
+from pawl.check.lint.manifest_checker import ManifestChecker
+from pawl.check.scan.collect import MAX_LISTED_OBJECTS, Collector
+from pawl.check.scan.facts import (
     ApiServiceFact,
     AppliedManifest,
     Audited,
@@ -34,10 +33,11 @@ from pawl.compat.scan.facts import (
     Served,
     Stored,
 )
-from pawl.compat.scan.objects import LAST_APPLIED, epoch_seconds
-from pawl.compat.scan.rules import CODES, RULES, SCAN_ONLY_RULES, plan_findings
-from pawl.model.findings import Severity
-from pawl.workloads.objects import HookRulePart
+from pawl.check.scan.objects import LAST_APPLIED, epoch_seconds
+from pawl.check.scan.rules import CODES, RULES, SCAN_ONLY_RULES, plan_findings
+from pawl.core.drain.inventory.api_objects import HookRulePart
+from pawl.core.model.findings import Severity
+from pawl.core.release_data.store import default_release_data
 
 NOW = epoch_seconds("2026-11-24T00:00:00Z")
 OLD, GONE, LIVE = "2024-01-01T00:00:00Z", "batch/v1beta1", "batch/v1"

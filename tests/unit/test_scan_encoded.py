@@ -6,19 +6,19 @@ import json
 
 import pytest
 
-from pawl.compat.adapters.scan.stored import (
+from pawl.check.adapters.scan.storage_versions import (
     UnknownStorageVersion,
     layout_from_flags,
     stored_api_version,
 )
-from pawl.compat.knowledge.queries import unreadable_storage_versions
-from pawl.compat.knowledge.rows import minor_sort_key
-from pawl.compat.knowledge.store import default_release_data
-from pawl.compat.lint.judge import ManifestChecker
-from pawl.compat.scan.collect import Collector
-from pawl.compat.scan.encoded import at_risk_resources
-from pawl.compat.scan.facts import Encoded, Running
-from pawl.compat.scan.rules import plan_findings
+from pawl.check.lint.manifest_checker import ManifestChecker
+from pawl.check.scan.collect import Collector
+from pawl.check.scan.facts import Encoded, Running
+from pawl.check.scan.rules import plan_findings
+from pawl.check.scan.storage_versions import at_risk_resources
+from pawl.core.release_data.queries import unreadable_storage_versions
+from pawl.core.release_data.rows import minor_sort_key
+from pawl.core.release_data.store import default_release_data
 
 
 def names(target: str, *served: tuple[str, str]) -> dict[str, list[str]]:

@@ -7,10 +7,10 @@ import asyncio
 import anyio
 from msgspec.structs import replace
 
-from pawl.gates.silencing import Silencer, SilenceSetup
-from pawl.measure.silence import TTL
-from pawl.model.errors import Unreachable
-from pawl.ports.silences import Matcher, Silence
+from pawl.core.model.errors import Unreachable
+from pawl.core.ports.silences import Matcher, Silence
+from pawl.core.verify.analysis.silence import TTL
+from pawl.core.verify.checks.silencing import Silencer, SilenceSetup
 
 WORK = {"w-1": frozenset({"w-1"})}
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from pawl.model.errors import Refused
-from pawl.model.similar_findings import merge_reasons
+from pawl.core.model.errors import Refused
+from pawl.core.model.similar_findings import merge_reasons
 
 
 def test_a_hundred_nodes_make_one_line() -> None:

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from pawl.model.facts import edits
-from pawl.model.facts.cluster import ClusterState
-from pawl.model.version import Minor, Version
-from pawl.rules import skew
+from pawl.core.model.facts import edits
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.version import Minor, Version
+from pawl.core.preflight import skew
 from support_clusters import cluster
 
 

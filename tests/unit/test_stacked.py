@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from pawl.model.actions import UpgradeControlPlaneNode
-from pawl.model.facts import edits, stacked
+from pawl.core.model.actions import UpgradeControlPlaneNode
+from pawl.core.model.facts import edits, stacked
 from support_clusters import cluster
 
 

@@ -7,9 +7,8 @@ import io
 import msgspec
 from rich.console import Group
 
-from pawl.app.output.plain_console import PlainConsole
 from pawl.cli import status_tables
-from pawl.model.facts.cluster import (
+from pawl.core.model.facts.cluster import (
     AddOn,
     BalancerMember,
     Certificate,
@@ -19,7 +18,8 @@ from pawl.model.facts.cluster import (
     Node,
     Unread,
 )
-from pawl.model.settings.policy import LimitConfig
+from pawl.core.model.settings.policy import LimitConfig
+from pawl.output.plain_console import PlainConsole
 
 GOOD = ClusterState(
     cluster="shop",

@@ -8,14 +8,14 @@ from pathlib import Path
 
 import pytest
 
-from pawl.adapters.store import SqliteJournal
-from pawl.app.output import suggested
 from pawl.cli.application import app
 from pawl.cli.command_list import COMMANDS
 from pawl.cli.main import main
-from pawl.model.events import Approved, RunEnded, RunStarted
-from pawl.model.plan import Plan, Target
-from pawl.planning.planner import plan as planned
+from pawl.core.adapters.store import SqliteJournal
+from pawl.core.model.events import Approved, RunEnded, RunStarted
+from pawl.core.model.plan import Plan, Target
+from pawl.core.planning.planner import plan as planned
+from pawl.output import suggested
 from support_clusters import cluster, config
 from support_pki import CONFIG, credentials
 

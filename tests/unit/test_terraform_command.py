@@ -9,9 +9,9 @@ from pathlib import Path
 import anyio
 import pytest
 
-from pawl.adapters.machines.command import Terraform
-from pawl.model.errors import StepFailed
-from pawl.model.settings.machines import TerraformConfig
+from pawl.core.model.errors import StepFailed
+from pawl.core.model.settings.machines import TerraformConfig
+from pawl.infra.terraform_cli.command import Terraform
 
 TOFU = """#!/bin/sh
 echo "$@" >>{at}/calls

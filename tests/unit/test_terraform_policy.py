@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from pawl.terraform.plan import parse_plan
-from pawl.terraform.policy import apply_blockers, only_completes_replacement
+from pawl.infra.terraform.plan import parse_plan
+from pawl.infra.terraform.policy import apply_blockers, only_completes_replacement
 from support_plans import CASES, PLANS, file_of, rejection_reasons
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pawl.model.settings.pace import Pace
-from pawl.moves.throttle import PodStart, Throttle
+from pawl.core.drain.planning.throttle import PodStart, Throttle
+from pawl.core.model.settings.pace import Pace
 
 PACE = Pace()
 

@@ -8,7 +8,7 @@ import ssl
 import httpx2
 import pytest
 
-from pawl.adapters.deadlines import describe_request_failure
+from pawl.core.adapters.deadlines import describe_request_failure
 
 
 def _said(url: str) -> str:

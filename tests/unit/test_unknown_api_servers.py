@@ -8,9 +8,9 @@ import anyio
 import msgspec
 import pytest
 
-from pawl.adapters.kube.apiserver import unlisted_api_servers
-from pawl.adapters.kube.client import KubeBusy, KubeClient
-from pawl.adapters.kube.objects import EndpointSlice, Failure
+from pawl.core.adapters.kube.apiserver import unlisted_api_servers
+from pawl.core.adapters.kube.client import KubeBusy, KubeClient
+from pawl.core.adapters.kube.objects import EndpointSlice, Failure
 
 
 class Client:

@@ -10,12 +10,12 @@ import anyio
 import pytest
 from msgspec.structs import replace
 
+from pawl.app.factories.measuring import MetricsWiring
 from pawl.app.verify import split_nodes
-from pawl.app.wired.measuring import MetricsWiring
 from pawl.cli.main import exit_code
-from pawl.model.errors import ConfigError, Unreachable
-from pawl.model.facts.cluster import ClusterState, Unread
-from pawl.model.settings.metrics import MetricsConfig
+from pawl.core.model.errors import ConfigError, Unreachable
+from pawl.core.model.facts.cluster import ClusterState, Unread
+from pawl.core.model.settings.metrics import MetricsConfig
 from support_clusters import cluster, config
 
 

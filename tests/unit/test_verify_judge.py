@@ -7,11 +7,12 @@ from collections.abc import Callable, Sequence
 
 import pytest
 
-from pawl.measure.catalog import CATALOG
-from pawl.measure.gates import MetricCheck, effective_checks, format_value
-from pawl.measure.judge import evaluate_checks
-from pawl.measure.reading import MetricResult, summarize_results
-from pawl.measure.series import (
+from pawl.core.model.settings.metrics import GateConfig
+from pawl.core.verify.analysis.catalog import CATALOG
+from pawl.core.verify.analysis.checks import MetricCheck, effective_checks, format_value
+from pawl.core.verify.analysis.evaluation import evaluate_checks
+from pawl.core.verify.analysis.results import MetricResult, summarize_results
+from pawl.core.verify.analysis.series import (
     Line,
     MetricComparison,
     NodeSplit,
@@ -21,7 +22,6 @@ from pawl.measure.series import (
     growth_factor,
     weekly_control,
 )
-from pawl.model.settings.metrics import GateConfig
 
 GATES = {g.name: g for g in CATALOG}
 STEP = 15.0

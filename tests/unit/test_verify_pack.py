@@ -11,11 +11,19 @@ from pathlib import Path
 import anyio
 import pytest
 
-from pawl.adapters.packs import commands
-from pawl.adapters.packs.load import load_pack
-from pawl.gates.pack_runner import PackRunner
-from pawl.measure.pack import Check, CommandResult, Outcome, Pack, final_outcomes, to_outcome, worst
-from pawl.model.errors import ConfigError, PawlError
+from pawl.core.adapters.packs import commands
+from pawl.core.adapters.packs.load import load_pack
+from pawl.core.model.errors import ConfigError, PawlError
+from pawl.core.verify.analysis.pack import (
+    Check,
+    CommandResult,
+    Outcome,
+    Pack,
+    final_outcomes,
+    to_outcome,
+    worst,
+)
+from pawl.core.verify.checks.pack_runner import PackRunner
 from support_pki import credentials
 
 

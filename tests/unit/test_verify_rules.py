@@ -7,13 +7,13 @@ import re
 
 import pytest
 
-from pawl.measure import picture, replay, silence
-from pawl.measure.catalog import CATALOG
-from pawl.measure.curve import Curve
-from pawl.measure.placement import pod_placements, workload_of
-from pawl.measure.reading import MetricResult
-from pawl.measure.rules import Rule, evaluate_rule
-from pawl.measure.series import Line, MetricComparison, Series
+from pawl.core.verify.analysis import charts, replay, silence
+from pawl.core.verify.analysis.catalog import CATALOG
+from pawl.core.verify.analysis.curve import Curve
+from pawl.core.verify.analysis.placement import pod_placements, workload_of
+from pawl.core.verify.analysis.results import MetricResult
+from pawl.core.verify.analysis.rules import Rule, evaluate_rule
+from pawl.core.verify.analysis.series import Line, MetricComparison, Series
 
 STEP = 15.0
 RULE = Rule(name="KubePodCrashLooping", expr="x", hold=900.0, labels={"severity": "warning"})
@@ -130,17 +130,17 @@ def test_pictures() -> None:
 
     new = Curve(subject="new", at=(0.0, 1.0, 2.0), values=(0.0, 1.0, 2.0))
     old = Curve(subject="old", at=(0.0, 1.0, 2.0), values=(0.0, 0.0, 0.0))
-    assert picture.text(reading(new=new, old=old)) == "▁▅█ / ▁▁▁" or picture.text(
+    assert charts.text(reading(new=new, old=old)) == "▁▅█ / ▁▁▁" or charts.text(
         reading(new=new, old=old)
     ).startswith("▁")
-    assert picture.text(reading()) == ""
-    drawn = picture.svg(reading(new=new, old=old, limit=1.5))
+    assert charts.text(reading()) == ""
+    drawn = charts.svg(reading(new=new, old=old, limit=1.5))
     assert drawn.count("<polyline") == 2
     assert 'class="bound"' in drawn
     assert "&lt;x&gt;" in drawn
     assert "<x>" not in drawn
     flat = Curve(subject="new", at=(0.0, 1.0), values=(5.0, 5.0))
-    assert len(picture.text(reading(new=flat))) == 2
+    assert len(charts.text(reading(new=flat))) == 2
 
 
 def test_silences_name_alerts_and_one_machine() -> None:

@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pawl.measure import hypothesis, node_variance, robust
-from pawl.measure.mann_whitney import EXACT_UP_TO, mann_whitney
+from pawl.core.verify.analysis import hypothesis, node_variance, robust
+from pawl.core.verify.analysis.mann_whitney import EXACT_UP_TO, mann_whitney
 
 # R: wilcox.test(x, y, alternative = "greater"); Hollander and Wolfe 1973, placental permeability.
 PERMEABILITY = (

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pawl.model.version import Minor, Version, parse_reported_version
+from pawl.core.model.version import Minor, Version, parse_reported_version
 
 NUMBERS = st.integers(min_value=0, max_value=60)
 PRE = st.sampled_from(["", "alpha.0", "alpha.1", "beta.0", "rc.1", "rc.10"])

@@ -7,16 +7,16 @@ from pathlib import Path
 
 import pytest
 
-from pawl.compat.adapters.manifests import latest_patches
-from pawl.compat.cli.versions import render_text
-from pawl.compat.cli.versions import versions as command
-from pawl.compat.knowledge.rows import Release
-from pawl.compat.knowledge.store import default_release_data
-from pawl.compat.versions import MinimumAges, VersionAdvice, advise, to_icalendar
-from pawl.model.errors import ConfigError
-from pawl.model.facts.cluster import ApiServer, ClusterState, EtcdMember, Node
-from pawl.model.settings.schedule import Freeze, Schedule, Window
-from pawl.rules.versions import running
+from pawl.check.adapters.manifests import latest_patches
+from pawl.check.versions import MinimumAges, VersionAdvice, advise, to_icalendar
+from pawl.cli.check.versions import render_text
+from pawl.cli.check.versions import versions as command
+from pawl.core.model.errors import ConfigError
+from pawl.core.model.facts.cluster import ApiServer, ClusterState, EtcdMember, Node
+from pawl.core.model.settings.schedule import Freeze, Schedule, Window
+from pawl.core.preflight.versions import running
+from pawl.core.release_data.rows import Release
+from pawl.core.release_data.store import default_release_data
 from support_releases import release_server
 
 

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
+from pawl.app.check import waivers
 from pawl.cli.main import main
-from pawl.compat.app import waivers
-from pawl.model import accept
-from pawl.model.findings import finding
+from pawl.core.model import waivers as accept
+from pawl.core.model.findings import finding
 from support_pki import CONFIG
 
 EXISTING = "code: PAWL-U003, owner: ada, expires: 2099-01-01, reason: rebuilt"

@@ -13,26 +13,26 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pawl.adapters.store.sqlite_history import SqliteHistory
-from pawl.compat.adapters.metrics import MetricsServer
-from pawl.compat.app.watching import Watcher, WatcherSettings
-from pawl.compat.inventory.report import Client, Inventory
-from pawl.compat.lint.finding import LintFinding
-from pawl.compat.ownership import Ownership, decode
-from pawl.compat.ports.notifier import Undeliverable
-from pawl.compat.watch.events import AnyEvent, Appeared, Gone, Looked, Told
-from pawl.compat.watch.metrics import exposition
-from pawl.compat.watch.notifications import (
+from pawl.app.check.watch_loop import Watcher, WatcherSettings
+from pawl.check.adapters.metrics import MetricsServer
+from pawl.check.adapters.sqlite_history import SqliteHistory
+from pawl.check.inventory.report import Client, Inventory
+from pawl.check.lint.finding import LintFinding
+from pawl.check.ownership import Ownership, decode
+from pawl.check.ports.notifier import Undeliverable
+from pawl.check.watch.events import AnyEvent, Appeared, Gone, Looked, Told
+from pawl.check.watch.metrics import exposition
+from pawl.check.watch.notifications import (
     FindingsNotification,
     contacts_for,
     days_left,
     due_notifications,
 )
-from pawl.compat.watch.sighting import RoundResult, TrackedFinding, from_inventory, from_scan
-from pawl.compat.watch.state import WatchState, compare, replay_history
-from pawl.model.errors import ConfigError, PawlError, Unreachable
-from pawl.model.facts.cluster import Unread
-from pawl.model.findings import Finding, Severity
+from pawl.check.watch.state import WatchState, compare, replay_history
+from pawl.check.watch.tracked_finding import RoundResult, TrackedFinding, from_inventory, from_scan
+from pawl.core.model.errors import ConfigError, PawlError, Unreachable
+from pawl.core.model.facts.cluster import Unread
+from pawl.core.model.findings import Finding, Severity
 
 DAY = 86_400.0
 NOW = 1_795_000_000.0  # 2026-11-18

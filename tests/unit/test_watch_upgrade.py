@@ -13,18 +13,18 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from pawl.adapters.clock import SystemClock
-from pawl.adapters.foreground import Foreground
 from pawl.app.watch_upgrade import WatchedCluster, _reuse_unchanged_nodes, watch
-from pawl.gates.around import upgraded_nodes
-from pawl.model.errors import PawlError, Unreachable
-from pawl.model.facts.cluster import ApiServer, ClusterState, Node
-from pawl.ports.observer import ALL_PARTS, StatePart
-from pawl.report import evidence as ev
-from pawl.report import html, markdown
-from pawl.report.command import ExternalCommand, build_external_report
-from pawl.report.measured import measure
-from pawl.report.report import Report
+from pawl.core.adapters.clock import SystemClock
+from pawl.core.adapters.foreground import Foreground
+from pawl.core.model.errors import PawlError, Unreachable
+from pawl.core.model.facts.cluster import ApiServer, ClusterState, Node
+from pawl.core.ports.observer import ALL_PARTS, StatePart
+from pawl.core.report import evidence as ev
+from pawl.core.report import html, markdown
+from pawl.core.report.external_upgrade import ExternalCommand, build_external_report
+from pawl.core.report.measured import measure
+from pawl.core.report.report import Report
+from pawl.core.verify.checks.external_upgrade import upgraded_nodes
 
 
 def state(at: float, **kubelets: str) -> ClusterState:

@@ -10,9 +10,9 @@ import pytest
 from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 
-from pawl.model.settings.schedule import Freeze, Schedule, Window
-from pawl.rules.hours import delay_for
-from pawl.rules.windows import (
+from pawl.core.model.settings.schedule import Freeze, Schedule, Window
+from pawl.core.scheduling.scheduling import delay_for
+from pawl.core.scheduling.windows import (
     FOREVER,
     Opening,
     bounds,

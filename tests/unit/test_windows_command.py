@@ -12,13 +12,13 @@ from pathlib import Path
 import anyio
 import pytest
 
-from pawl.adapters.store import FileLock
 from pawl.app.fleet.launch import LOG_FILE, Launcher
-from pawl.app.output.suggested import with_user_options
 from pawl.cli.commands.run import run_in_windows
 from pawl.cli.main import main
 from pawl.cli.screen import RunScreen
-from pawl.model.events import StepFailed
+from pawl.core.adapters.store import FileLock
+from pawl.core.model.events import StepFailed
+from pawl.output.suggested import with_user_options
 from support_fleet import Site, fleet_yaml
 from support_pki import credentials
 

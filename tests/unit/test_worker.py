@@ -14,24 +14,24 @@ import pytest
 from anyio import to_thread
 from msgspec.structs import replace
 
-from pawl.adapters.config import load_config
-from pawl.app.drive import StopListener
+from pawl.app.execution import StopListener
 from pawl.app.fleet.worker import SCHEDULER_LOCK, Worker, hand_over
 from pawl.app.progress import RunResult
 from pawl.app.wiring import open_session
 from pawl.cli.main import main
-from pawl.engine.run_journal import read_run_state
-from pawl.engine.runner import StopRequest
-from pawl.model.errors import ConfigError, Fenced, JournalLost, PawlError
-from pawl.model.events import HealthChecksEvaluated, HealthChecksStarted, Paused, RunEnded
-from pawl.model.settings.schedule import Schedule
-from pawl.rules import hours
+from pawl.core.adapters.config import load_config
+from pawl.core.engine.run_journal import read_run_state
+from pawl.core.engine.runner import StopRequest
+from pawl.core.model.errors import ConfigError, Fenced, JournalLost, PawlError
+from pawl.core.model.events import HealthChecksEvaluated, HealthChecksStarted, Paused, RunEnded
+from pawl.core.model.settings.schedule import Schedule
+from pawl.core.scheduling import scheduling
 from support_fleet import Site, fleet_yaml
 from support_pki import credentials
 
 
 class Alone(Counter[str]):
-    """`pawl.ports.turns.WorkClaims` of the only worker."""
+    """`pawl.fleet.work_claims.WorkClaims` of the only worker."""
 
     def claim(self, name: str) -> bool:
         self[name] += 1
@@ -297,7 +297,7 @@ def test_a_plan_that_was_approved_after_the_campaign_was_asked_waits_for_its_ans
 
 def test_an_order_to_run_now_begins_no_plan_that_nobody_has_approved(tmp_path: Path) -> None:
     """Who began it would wait for the approval, and hold the cluster and its own end meanwhile."""
-    site = Site(tmp_path, "dev-1").planned().approved(hours.OVERRIDE_APPROVAL)
+    site = Site(tmp_path, "dev-1").planned().approved(scheduling.OVERRIDE_APPROVAL)
     assert taken_up(tmp_path, Looks()) == []
     site.approved()
     assert set(taken_up(tmp_path, Looks())) == {site.plan.digest}
@@ -346,7 +346,7 @@ def test_to_hand_a_run_on_is_no_order_of_a_person(tmp_path: Path) -> None:
 
     anyio.run(hands_on)
     view = read_run_state(site.journal, site.run)
-    assert hours.should_resume(site.plan, view, 0.0, Schedule())
+    assert scheduling.should_resume(site.plan, view, 0.0, Schedule())
     assert view.gates
     assert (view.paused, view.resumes, view.gates.open) == ("Lunch.", 0, False)
     assert site.journal.events("a") == ()

@@ -11,12 +11,12 @@ from pathlib import Path
 import pytest
 import yaml
 
-from pawl.adapters.git import Git
-from pawl.app.gitops.landing import require_merged
+from pawl.app.gitops.applying import require_merged
 from pawl.cli import exit_codes
+from pawl.cli.identity import ci_actor, current_operator
 from pawl.cli.main import main
-from pawl.cli.who import ci_actor, current_operator
-from pawl.model.errors import Refused
+from pawl.core.model.errors import Refused
+from pawl.infra.git import Git
 from support_fleet import Site
 from support_pki import credentials
 

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from pawl.moves.moves import MovePlan
-from pawl.moves.obstacles import CODES
-from pawl.moves.planner import plan_pod_moves
-from pawl.moves.scenario import replace_all
+from pawl.core.drain.planning.move_plan import MovePlan
+from pawl.core.drain.planning.obstacles import CODES
+from pawl.core.drain.planning.planner import plan_pod_moves
+from pawl.core.drain.planning.scenario import replace_all
 from support_cases import Case, cases
 from support_workloads import cluster_of
 

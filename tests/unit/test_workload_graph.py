@@ -6,13 +6,13 @@ import msgspec
 import pytest
 import yaml
 
-from pawl.moves.tiers import strongly_connected_components
-from pawl.workloads import graph
-from pawl.workloads.classify import Category, category_of, class_of
-from pawl.workloads.facts import Budget, Controller, Pod, Selector, Workloads
-from pawl.workloads.gather import KIND_SCHEMAS, WorkloadCollector
-from pawl.workloads.graph import DependencyGraph
-from pawl.workloads.quantity import parse as quantity
+from pawl.core.drain.inventory import dependency_graph
+from pawl.core.drain.inventory.classify import Category, category_of, class_of
+from pawl.core.drain.inventory.collector import KIND_SCHEMAS, WorkloadCollector
+from pawl.core.drain.inventory.dependency_graph import DependencyGraph
+from pawl.core.drain.inventory.facts import Budget, Controller, Pod, Selector, Workloads
+from pawl.core.drain.inventory.quantity import parse as quantity
+from pawl.core.drain.planning.graph_algorithms import strongly_connected_components
 
 BASE = """
 {apiVersion: v1, kind: Namespace, metadata: {name: shop, labels: {team: a}}}
@@ -110,7 +110,7 @@ CONFIG = """
     ],
 )  # fmt: skip
 def test_a_template_names_its_provider(text: str, provider: str, source: str) -> None:
-    assert edges(graph.build_graph(facts(text))) == {("app", provider): (source,)}
+    assert edges(dependency_graph.build_graph(facts(text))) == {("app", provider): (source,)}
 
 
 @pytest.mark.parametrize(
@@ -135,7 +135,7 @@ def test_a_template_names_its_provider(text: str, provider: str, source: str) ->
     ],
 )
 def test_what_names_nothing_makes_no_edge(text: str) -> None:
-    assert edges(graph.build_graph(facts(text))) == {}
+    assert edges(dependency_graph.build_graph(facts(text))) == {}
 
 
 def test_waves_of_one_application_and_flux_units() -> None:
@@ -145,7 +145,7 @@ def test_waves_of_one_application_and_flux_units() -> None:
     text = "---".join(
         app(meta=argo % wave).replace("name: app, n", f"name: w{wave}, n") for wave in "012"
     )
-    assert edges(graph.build_graph(facts(text))) == {
+    assert edges(dependency_graph.build_graph(facts(text))) == {
         ("w1", "w0"): ("sync wave",),
         ("w2", "w1"): ("sync wave",),
     }
@@ -162,7 +162,7 @@ def test_waves_of_one_application_and_flux_units() -> None:
  metadata: {name: front, namespace: f}, spec: {dependsOn: [{name: base}]}}
 """
     )
-    assert edges(graph.build_graph(facts(text))) == {("front", "base"): ("sync wave",)}
+    assert edges(dependency_graph.build_graph(facts(text))) == {("front", "base"): ("sync wave",)}
 
 
 POLICY = """
@@ -188,7 +188,7 @@ POLICY = """
     ],
 )
 def test_a_policy_tells_who_reaches_whom(subject: str, rule: str, found: str | None) -> None:
-    made = edges(graph.build_graph(facts(app() + POLICY % (subject, rule))))
+    made = edges(dependency_graph.build_graph(facts(app() + POLICY % (subject, rule))))
     assert made == ({("app", found): ("policy",)} if found else {})
 
 
@@ -199,13 +199,13 @@ def test_a_store_of_the_same_application_is_a_hint_where_nothing_is_known() -> N
         + "---"
         + app(meta=labels % "redis").replace("name: app, n", "name: store, n")
     )
-    assert edges(graph.build_graph(facts(text))) == {("app", "store"): ("label",)}
+    assert edges(dependency_graph.build_graph(facts(text))) == {("app", "store"): ("label",)}
     known = text.replace("image: x", "image: x, env: [{name: REDIS_HOST, value: redis}]", 1)
-    assert edges(graph.build_graph(facts(known)))["app", "redis"] == ("host",)
+    assert edges(dependency_graph.build_graph(facts(known)))["app", "redis"] == ("host",)
 
 
 def test_evidence_adds_up_strongest_first() -> None:
-    made = graph.build_graph(
+    made = dependency_graph.build_graph(
         facts(app(env("REDIS_HOST", "redis"), meta=", annotations: {pawl.dev/depends-on: redis}"))
     )
     (edge,) = made.edges
@@ -266,7 +266,7 @@ def test_cycles_are_found_in_any_order() -> None:
 
 
 def test_what_a_budget_can_reach() -> None:
-    from pawl.workloads.budgets import analyze_pdb
+    from pawl.core.drain.inventory.pdb_analysis import analyze_pdb
 
     c = Controller(kind="Deployment", namespace="n", name="d", replicas=7)
     own = [Pod(namespace="n", name=f"p{i}", owner=c.key, ready=i > 1) for i in range(7)]

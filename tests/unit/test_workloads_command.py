@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from pawl.cli.commands.workloads import workloads
-from pawl.model.errors import ConfigError
+from pawl.core.model.errors import ConfigError
 from support_workloads import cluster_of, serve
 
 CASES = Path(__file__).parents[1] / "cases" / "workloads"

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from pawl.adapters.config import load_config
-from pawl.adapters.yaml_file import read
-from pawl.model.errors import ConfigError
+from pawl.core.adapters.config import load_config
+from pawl.core.adapters.yaml_file import read
+from pawl.core.model.errors import ConfigError
 
 CONFIG = """\
 cluster: shop

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from starlette.datastructures import Headers
 
-from pawl.model.settings.fleet import Wave
-from pawl.model.settings.page import WebUiConfig
+from pawl.core.model.settings.fleet import Wave
+from pawl.core.model.settings.page import WebUiConfig
 from pawl.web import access
 from pawl.web.access import Forbidden, WebUser, check_origin, permissions_for
 

@@ -16,7 +16,7 @@ import httpx2
 import pytest
 from support_browser import HERE, Browser, answers, driver
 
-from pawl.engine.run_journal import read_run_state
+from pawl.core.engine.run_journal import read_run_state
 from support_fleet import ROLES, Site, fleet_yaml
 from support_ports import free_port
 

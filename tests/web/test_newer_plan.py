@@ -8,15 +8,15 @@ from pathlib import Path
 import anyio
 from msgspec.structs import replace
 
-from pawl.adapters.config.fleet import load_fleet
 from pawl.app.fleet.approve import pending_approvals
 from pawl.app.fleet.members import open_tracked_clusters, rollout_members
-from pawl.app.orders import record_plan_author
+from pawl.app.operator_commands import record_plan_author
 from pawl.app.selection import select_run
 from pawl.app.wiring import open_session
-from pawl.fleet.decide import StartNow, decide
-from pawl.model.plan import Plan
-from pawl.web.board import Dashboard
+from pawl.core.adapters.config.fleet import load_fleet
+from pawl.core.model.plan import Plan
+from pawl.fleet.scheduler import StartNow, decide
+from pawl.web.dashboard import Dashboard
 from support_fleet import RecordingLauncher, Site, browser, client_with_decisions, fleet_yaml
 
 

@@ -9,14 +9,14 @@ import anyio
 import pytest
 from msgspec.structs import replace
 
-from pawl.fleet.decide import StartDecision, StartNow, Wait
-from pawl.model.settings.policy import PolicyConfig
-from pawl.rules import approvals
-from pawl.rules.forecast import Forecast
-from pawl.rules.run_view import RunState, StepState
-from pawl.rules.standing import status_of_plan
-from pawl.rules.windows import format_time_short
-from pawl.web.offers import ActionContext, action_buttons, describe_approval
+from pawl.core.decision import approvals
+from pawl.core.decision.cluster_status import status_of_plan
+from pawl.core.model.run_state import RunState, StepState
+from pawl.core.model.settings.policy import PolicyConfig
+from pawl.core.scheduling.forecast import Forecast
+from pawl.core.scheduling.windows import format_time_short
+from pawl.fleet.scheduler import StartDecision, StartNow, Wait
+from pawl.web.available_actions import ActionContext, action_buttons, describe_approval
 from support_fleet import (
     RecordingLauncher,
     Site,

@@ -23,21 +23,21 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
-from pawl.adapters.config.fleet import load_fleet
-from pawl.adapters.store import SqliteJournal
 from pawl.app.fleet.launch import LAUNCH_FILE, Launcher, backoff_until
-from pawl.app.orders import record_plan_author
+from pawl.app.operator_commands import record_plan_author
 from pawl.app.report import IMPACT_EVIDENCE
 from pawl.app.wiring import open_session
-from pawl.engine.identity import holder_identity
-from pawl.engine.run_journal import read_run_state
-from pawl.fleet.decide import StartDecision, StartNow, Wait
-from pawl.model.errors import ConfigError
-from pawl.model.events import Approved, Evidence
+from pawl.core.adapters.config.fleet import load_fleet
+from pawl.core.adapters.store import SqliteJournal
+from pawl.core.engine.identity import holder_identity
+from pawl.core.engine.run_journal import read_run_state
+from pawl.core.model.errors import ConfigError
+from pawl.core.model.events import Approved, Evidence
+from pawl.fleet.scheduler import StartDecision, StartNow, Wait
 from pawl.web import pages
-from pawl.web.board import NOT_SCHEDULED_YET, SCHEDULE_INTERVAL, Dashboard
+from pawl.web.dashboard import NOT_SCHEDULED_YET, SCHEDULE_INTERVAL, Dashboard
+from pawl.web.dashboard_cluster import DashboardCluster
 from pawl.web.server import MAX_STREAMS_PER_USER, application
-from pawl.web.watched import DashboardCluster
 from support_fleet import (
     LEA,
     RecordingLauncher,

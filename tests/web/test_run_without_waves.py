@@ -8,9 +8,9 @@ from pathlib import Path
 import anyio
 import pytest
 
-from pawl.adapters.config.fleet import load_merged_fleet
-from pawl.model.settings.fleet import Fleet
-from pawl.web.board import Dashboard
+from pawl.core.adapters.config.fleet import load_merged_fleet
+from pawl.core.model.settings.fleet import Fleet
+from pawl.web.dashboard import Dashboard
 from support_fleet import RecordingLauncher, Site, client_with_running_board
 
 pytestmark = pytest.mark.anyio

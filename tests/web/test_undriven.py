@@ -9,13 +9,13 @@ from pathlib import Path
 import anyio
 import pytest
 
-from pawl.adapters.config.fleet import load_fleet
-from pawl.app.fleet.followed import START_TIMEOUT, TrackedCluster
 from pawl.app.fleet.launch import LAUNCH_FILE
 from pawl.app.fleet.members import open_tracked_clusters, rollout_members
-from pawl.engine.identity import holder_identity
-from pawl.model.events import Aborted, Paused
-from pawl.rules.run_notifications import alert_for
+from pawl.app.fleet.tracked_cluster import START_TIMEOUT, TrackedCluster
+from pawl.core.adapters.config.fleet import load_fleet
+from pawl.core.decision.run_notifications import alert_for
+from pawl.core.engine.identity import holder_identity
+from pawl.core.model.events import Aborted, Paused
 from support_fleet import RecordingLauncher, Site, board_of, client_with_decisions, fleet_yaml
 
 ALL_DAY = {"window": [{"rule": "FREQ=DAILY", "lasts": 86_400}]}

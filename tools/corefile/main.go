@@ -1,6 +1,6 @@
 // Writes the plugin and option table of github.com/coredns/corefile-migration as rows.
 //
-//	cd tools/corefile && go run . > ../../src/pawl/compat/knowledge/data/corefile.json
+//	cd tools/corefile && go run . > ../../src/pawl/core/release_data/data/corefile.json
 //
 // The module keeps one map per CoreDNS release in unexported structs; reflection reads them. A row
 // holds for the releases `since` up to `last` in which the same thing is true of a plugin or option.

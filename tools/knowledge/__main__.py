@@ -17,7 +17,7 @@ import json
 import sys
 import time
 
-from pawl.model.dates import iso_date
+from pawl.core.model.dates import iso_date
 
 from . import (
     conversions,

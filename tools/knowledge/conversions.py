@@ -17,8 +17,8 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
-from pawl.adapters.artifacts.gomodule import KUBERNETES_MODULE, throwaway_go_mod
-from pawl.model.version import Version
+from pawl.core.adapters.artifacts.gomodule import KUBERNETES_MODULE, throwaway_go_mod
+from pawl.core.model.version import Version
 
 from . import extract, sources
 from .kept import kept

@@ -12,7 +12,7 @@ import json
 from collections.abc import Callable
 from pathlib import Path
 
-from pawl.adapters.files import cache_home, write_atomic
+from pawl.core.adapters.files import cache_home, write_atomic
 
 from . import sources
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import json
 
-from pawl.compat.knowledge import bundle
+from pawl.core.release_data import bundle
 
 
 def digest() -> str:

@@ -1,7 +1,7 @@
 """Urgent release notes, from the CHANGELOG files in the newest sources.
 
 Only what can block a plan is shipped: "urgent", "action required", and breaking notes that have a
-rule of their own (`pawl.compat.changelog.decisions`). `pawl changelog` reads the files themselves.
+rule of their own (`pawl.check.changelog.decisions`). `pawl changelog` reads the files themselves.
 """
 
 from __future__ import annotations
@@ -10,10 +10,10 @@ from typing import Any
 
 import msgspec
 
-from pawl.compat.changelog.decisions import RULES
-from pawl.compat.changelog.parse import between, releases
-from pawl.model.release_notes import URGENT
-from pawl.model.version import Version
+from pawl.check.changelog.decisions import RULES
+from pawl.check.changelog.parse import between, releases
+from pawl.core.model.release_notes import URGENT
+from pawl.core.model.version import Version
 
 from . import sources
 from .releases import FIRST

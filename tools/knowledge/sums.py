@@ -17,7 +17,7 @@ from typing import Any
 
 import yaml
 
-from pawl.compat.changelog.parse import releases
+from pawl.check.changelog.parse import releases
 
 from . import sources
 from .releases import FIRST

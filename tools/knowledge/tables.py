@@ -17,7 +17,7 @@ from . import conversions, extract, history, openapi, scheme, shapes
 from .sources import ETCD, FIRST_MINOR, LAST_MINOR
 
 Row = dict[str, Any]
-DATA = Path(__file__).resolve().parents[2] / "src/pawl/compat/knowledge/data"
+DATA = Path(__file__).resolve().parents[2] / "src/pawl/core/release_data/data"
 CURATED = Path(__file__).resolve().parent / "curated"
 MINORS = range(FIRST_MINOR, LAST_MINOR + 1)
 

@@ -10,8 +10,8 @@ import sys
 import time
 from pathlib import Path
 
-from pawl.compat.knowledge import bundle
-from pawl.model.version import Version
+from pawl.core.model.version import Version
+from pawl.core.release_data import bundle
 
 from . import sources
 

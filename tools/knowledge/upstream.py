@@ -6,9 +6,9 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
-from pawl.adapters.artifacts.download import ORIGINS
-from pawl.adapters.artifacts.local import parse_checksums
-from pawl.adapters.pages import fetch_page
+from pawl.core.adapters.artifacts.download import ORIGINS
+from pawl.core.adapters.artifacts.local import parse_checksums
+from pawl.core.adapters.pages import fetch_page
 
 from .sums import BINARIES
 

@@ -10,11 +10,11 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Protocol
 
-from pawl.compat.app.plan_evidence import PreflightCluster
-from pawl.gates.pack_runner import PackRunner
-from pawl.ports.journal import OwnPlans
-from pawl.ports.lock import LocalLock
-from pawl.ports.prober import Prober
+from pawl.app.check.plan_evidence import PreflightCluster
+from pawl.core.ports.journal import OwnPlans
+from pawl.core.ports.lock import LocalLock
+from pawl.core.ports.prober import Prober
+from pawl.core.verify.checks.pack_runner import PackRunner
 
 
 class Cluster(PreflightCluster, Protocol):

@@ -12,18 +12,18 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from pawl.engine.guard import Fence
-from pawl.engine.identity import holder_identity, known_dead
-from pawl.model import backup
-from pawl.model.errors import ConfigError, Refused, StepFailed, Unreachable
-from pawl.model.facts.cluster import ClusterState
-from pawl.model.settings.layout import WORKER
-from pawl.model.version import Version, minor_of
-from pawl.planning.ways_back import restore as procedure
-from pawl.planning.ways_back.restore import Command, Restore, RestoreStep
-from pawl.ports.etcd import MemberRevision, Snapshot
-from pawl.ports.lock import LockRecord
-from pawl.rules.etcd import snapshot_tools
+from pawl.core.engine.fence import Fence
+from pawl.core.engine.identity import holder_identity, known_dead
+from pawl.core.model import backup
+from pawl.core.model.errors import ConfigError, Refused, StepFailed, Unreachable
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.settings.layout import WORKER
+from pawl.core.model.version import Version, minor_of
+from pawl.core.planning.rollback import restore as procedure
+from pawl.core.planning.rollback.restore import Command, Restore, RestoreStep
+from pawl.core.ports.etcd import MemberRevision, Snapshot
+from pawl.core.ports.lock import LockRecord
+from pawl.core.preflight.etcd import snapshot_tools
 
 if TYPE_CHECKING:
     from pawl.app.wiring import Session

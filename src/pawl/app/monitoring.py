@@ -13,15 +13,15 @@ import msgspec
 from pawl import __version__
 from pawl.app.cluster import Cluster
 from pawl.app.progress import Progress, RunResult
-from pawl.engine.concurrent import with_background_task
-from pawl.model.durations import format_duration
-from pawl.model.errors import Busy, PawlError
-from pawl.model.events import AnyEvent, Evidence
-from pawl.model.plan import Plan
-from pawl.model.redaction import redact_document
-from pawl.ports.clock import Clock
-from pawl.rules import run_view
-from pawl.rules.activity import current_activity
+from pawl.core.decision.activity import current_activity
+from pawl.core.engine.concurrent import with_background_task
+from pawl.core.model import run_state
+from pawl.core.model.durations import format_duration
+from pawl.core.model.errors import Busy, PawlError
+from pawl.core.model.events import AnyEvent, Evidence
+from pawl.core.model.plan import Plan
+from pawl.core.model.redaction import redact_document
+from pawl.core.ports.clock import Clock
 
 T = TypeVar("T")
 HEARTBEAT_SECONDS = 2.0
@@ -37,16 +37,16 @@ class _Monitor(Progress):
 
     def __init__(self, progress: Progress, clock: Clock, phase: str) -> None:
         self._progress, self._clock = progress, clock
-        self._view = run_view.RunState()
+        self._view = run_state.RunState()
         self._phase, self._phase_started = phase, clock.now()
 
     def on_start(self, plan: Plan, done: frozenset[str]) -> None:
-        self._view = run_view.RunState()
+        self._view = run_state.RunState()
         self.enter("reading the cluster state", self._clock.now())
         self._progress.on_start(plan, done)
 
     def event(self, event: AnyEvent) -> None:
-        self._view = run_view.apply(self._view, event)
+        self._view = run_state.apply(self._view, event)
         self.enter("reading the cluster state", event.at)
         if _log.isEnabledFor(logging.INFO):
             _log.info("%s", _describe(event))
@@ -56,7 +56,7 @@ class _Monitor(Progress):
         self._progress.progress(step, why)
 
     def on_end(self, result: RunResult | None) -> None:
-        self._view = run_view.RunState()
+        self._view = run_state.RunState()
         self.enter("running the final checks and stopping the prober", self._clock.now())
         self._progress.on_end(result)
 

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from pawl.model.facts.cluster import ClusterState
-from pawl.ports.clock import Clock
-from pawl.ports.observer import Observer
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.ports.clock import Clock
+from pawl.core.ports.observer import Observer
 
 RETRY_DELAY_SECONDS = 3.0
 """Delay before observing again, long enough for a lost or slow response to recover."""

@@ -8,12 +8,12 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import asdict
 
+from pawl.app.check import waivers
 from pawl.app.cluster import Cluster
-from pawl.compat.app import waivers
-from pawl.compat.knowledge import bundle
-from pawl.model.plan import Plan, digest_of
-from pawl.model.settings.config import Config
-from pawl.model.settings.policy import PolicyConfig
+from pawl.core.model.plan import Plan, digest_of
+from pawl.core.model.settings.config import Config
+from pawl.core.model.settings.policy import PolicyConfig
+from pawl.core.release_data import bundle
 
 
 def remember(cluster: Cluster, plan: Plan) -> None:

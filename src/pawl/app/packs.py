@@ -12,10 +12,10 @@ from collections.abc import Callable, Sequence
 import msgspec
 
 from pawl.app.cluster import Cluster
-from pawl.engine.run_journal import read_run_state
-from pawl.measure.pack import Outcome, Phase, worst
-from pawl.model.errors import Refused
-from pawl.model.events import Evidence, Paused
+from pawl.core.engine.run_journal import read_run_state
+from pawl.core.model.errors import Refused
+from pawl.core.model.events import Evidence, Paused
+from pawl.core.verify.analysis.pack import Outcome, Phase, worst
 
 
 def record_outcomes(cluster: Cluster, run: str, outcomes: Sequence[Outcome]) -> None:

@@ -1,6 +1,6 @@
 """Create an upgrade plan: observe the cluster, run compatibility checks, and call the planner.
 
-Planning does not change the cluster. `pawl.planning.planner` computes the plan. This module
+Planning does not change the cluster. `pawl.core.planning.planner` computes the plan. This module
 supplies its inputs: exact releases, compatibility findings, waivers, and the checksums of the files
 to install.
 """
@@ -18,38 +18,38 @@ import msgspec
 from msgspec.structs import replace
 
 from pawl.app import own_plans
-from pawl.app.cluster import Cluster
-from pawl.app.observe import observe_with_retry
-from pawl.app.releases import NewestReleases, known_releases, releases_by_minor, resolve_release
-from pawl.compat.app import kubeadm_config, waivers
-from pawl.compat.app.plan_evidence import (
+from pawl.app.check import kubeadm_config, waivers
+from pawl.app.check.plan_evidence import (
     BINARY_UNAVAILABLE,
     PREFLIGHT_CHECKS,
     PreflightCollector,
     PreflightResult,
     validate_flags_on_hosts,
 )
-from pawl.compat.app.tables import release_data_for
-from pawl.compat.knowledge.rows import latest_patches_by_minor
-from pawl.compat.knowledge.store import ReleaseData, default_release_data
-from pawl.engine.checksums import collect_checksums
-from pawl.model.accept import Waiver
-from pawl.model.binaries import Binaries
-from pawl.model.errors import ArtifactError, PawlError, Refused, StepFailed, Unreachable
-from pawl.model.facts.cluster import ClusterState
-from pawl.model.plan import KEEP, Plan, SkippedCheck, Source, Target
-from pawl.model.settings.config import Config
-from pawl.model.version import Minor, minor_of
-from pawl.planning import planner
-from pawl.ports.artifacts import ProgressCallback, ignore_progress
-from pawl.ports.hosts import Runtime
-from pawl.ports.journal import Journal
-from pawl.rules import versions
-from pawl.rules.default_etcd import with_default
-from pawl.rules.experience import DurationHistory, history_of_runs
-from pawl.rules.kubeadm_manifests import KubeadmConfig
-from pawl.rules.plan_evidence import PlanEvidence
-from pawl.rules.run_view import fold
+from pawl.app.check.release_data import release_data_for
+from pawl.app.cluster import Cluster
+from pawl.app.observe import observe_with_retry
+from pawl.app.releases import NewestReleases, known_releases, releases_by_minor, resolve_release
+from pawl.core.engine.checksums import collect_checksums
+from pawl.core.model.binaries import Binaries
+from pawl.core.model.errors import ArtifactError, PawlError, Refused, StepFailed, Unreachable
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.plan import KEEP, Plan, SkippedCheck, Source, Target
+from pawl.core.model.run_state import fold
+from pawl.core.model.settings.config import Config
+from pawl.core.model.version import Minor, minor_of
+from pawl.core.model.waivers import Waiver
+from pawl.core.planning import planner
+from pawl.core.ports.artifacts import ProgressCallback, ignore_progress
+from pawl.core.ports.hosts import Runtime
+from pawl.core.ports.journal import Journal
+from pawl.core.preflight import versions
+from pawl.core.preflight.default_etcd import with_default
+from pawl.core.preflight.kubeadm_manifests import KubeadmConfig
+from pawl.core.preflight.plan_evidence import PlanEvidence
+from pawl.core.release_data.rows import latest_patches_by_minor
+from pawl.core.release_data.store import ReleaseData, default_release_data
+from pawl.core.scheduling.step_durations import DurationHistory, history_of_runs
 
 Part = Literal["etcd", "control-plane", "nodes"]
 Strategy = Literal["in-place", "replace"]
@@ -67,7 +67,8 @@ class Goal(msgspec.Struct, frozen=True, kw_only=True):
     """The requested versions: `kubernetes` and `etcd` as a minor ("1.37") or a release ("1.37.0").
 
     An empty version leaves the product unchanged, except that an etcd that kubeadm manages is
-    upgraded along with Kubernetes (`pawl.rules.default_etcd`). `etcd="keep"` prevents that.
+    upgraded along with Kubernetes (`pawl.core.preflight.default_etcd`). `etcd="keep"` prevents
+    that.
 
     Attributes:
         strategies: The upgrade strategy for each part of the cluster. The default is in-place.

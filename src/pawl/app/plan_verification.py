@@ -13,20 +13,20 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from pawl.app import own_plans
+from pawl.app.check import waivers
 from pawl.app.cluster import Cluster
 from pawl.app.plan import Goal, plan_with_state
 from pawl.app.progress import Progress
-from pawl.app.ways_back import find_rollback_options, prepare_rollback
-from pawl.compat.app import waivers
-from pawl.compat.knowledge import bundle
-from pawl.engine import plan_records
-from pawl.model.errors import Refused
-from pawl.model.facts.cluster import ClusterState
-from pawl.model.plan import KEEP, Plan
-from pawl.model.text import single_line
-from pawl.model.version import Version
-from pawl.planning.as_planned import as_planned
-from pawl.rules.plan_comparison import differences
+from pawl.app.rollback_paths import find_rollback_options, prepare_rollback
+from pawl.core.engine import plan_records
+from pawl.core.model.errors import Refused
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.plan import KEEP, Plan
+from pawl.core.model.text import single_line
+from pawl.core.model.version import Version
+from pawl.core.planning.as_planned import as_planned
+from pawl.core.planning.plan_comparison import differences
+from pawl.core.release_data import bundle
 
 CODE = "PAWL-P006"
 MAX_LISTED_DIFFERENCES = 3

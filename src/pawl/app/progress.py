@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import msgspec
 
-from pawl.engine.run_journal import RunListener
-from pawl.measure.pack import Outcome
-from pawl.model.events import RunEnded
-from pawl.model.plan import Plan
+from pawl.core.engine.run_journal import RunListener
+from pawl.core.model.events import RunEnded
+from pawl.core.model.plan import Plan
+from pawl.core.verify.analysis.pack import Outcome
 
 
 class RunResult(msgspec.Struct, frozen=True, kw_only=True):

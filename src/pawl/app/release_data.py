@@ -8,16 +8,16 @@ from typing import Any
 
 import msgspec
 
-from pawl.adapters.files import lock_for_update, write_atomic
-from pawl.adapters.release_data import fetch_verified
-from pawl.compat.inventory import compat, corefile
-from pawl.compat.knowledge import bundle, etcd_rules, rows
-from pawl.compat.knowledge.checksums import ReleaseChecksums
-from pawl.compat.knowledge.store import MAX_AGE_DAYS, ReleaseData
-from pawl.model.dates import is_iso_date
-from pawl.model.errors import ArtifactError, Refused
-from pawl.model.release_notes import ReleaseNote
-from pawl.model.version import Minor, Version
+from pawl.check.inventory import compat
+from pawl.core.adapters.files import lock_for_update, write_atomic
+from pawl.core.adapters.release_data import fetch_verified
+from pawl.core.model.dates import is_iso_date
+from pawl.core.model.errors import ArtifactError, Refused
+from pawl.core.model.release_notes import ReleaseNote
+from pawl.core.model.version import Minor, Version
+from pawl.core.release_data import bundle, corefile, etcd_rules, rows
+from pawl.core.release_data.checksums import ReleaseChecksums
+from pawl.core.release_data.store import MAX_AGE_DAYS, ReleaseData
 
 TRUSTED_KEY = "trusted-key.pem"
 """The default public key, in the directory of the installed bundle."""

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from pawl.compat.knowledge.rows import Release
-from pawl.compat.knowledge.store import ReleaseData
-from pawl.model.errors import ConfigError
-from pawl.model.version import Minor, Version
+from pawl.core.model.errors import ConfigError
+from pawl.core.model.version import Minor, Version
+from pawl.core.release_data.rows import Release
+from pawl.core.release_data.store import ReleaseData
 
 NewestReleases = Mapping[Minor, Version]
 """The newest patch release of each Kubernetes and etcd minor version."""
@@ -18,7 +18,7 @@ def known_releases(tables: ReleaseData) -> tuple[tuple[Release, ...], str]:
 
     The result of the last `pawl versions --refresh` overrides the release data unless it is older.
     """
-    from pawl.compat.adapters.manifests import latest_patches
+    from pawl.check.adapters.manifests import latest_patches
 
     refreshed = latest_patches.load_cached()
     if refreshed is None or refreshed.day < tables.as_of:

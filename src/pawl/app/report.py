@@ -10,16 +10,16 @@ import msgspec
 from anyio import to_thread
 
 from pawl.app.selection import run_or_latest
-from pawl.engine.run_journal import APPROVALS
-from pawl.measure.pack import Outcome, not_passed
-from pawl.model.errors import PawlError
-from pawl.model.events import Approved, Evidence, RunStarted, decode_evidence
-from pawl.ports.journal import Journal
-from pawl.report.figures import is_data_integrity_failure
-from pawl.report.measured import measure
-from pawl.report.report import Report, baseline_interval, build, measurement_window
-from pawl.rules.run_view import fold
-from pawl.rules.standing import accept_command
+from pawl.core.decision.cluster_status import accept_command
+from pawl.core.engine.run_journal import APPROVALS
+from pawl.core.model.errors import PawlError
+from pawl.core.model.events import Approved, Evidence, RunStarted, decode_evidence
+from pawl.core.model.run_state import fold
+from pawl.core.ports.journal import Journal
+from pawl.core.report.indicators import is_data_integrity_failure
+from pawl.core.report.measured import measure
+from pawl.core.report.report import Report, baseline_interval, build, measurement_window
+from pawl.core.verify.analysis.pack import Outcome, not_passed
 
 if TYPE_CHECKING:  # importing this at runtime would load the whole upgrade engine
     from pawl.app.cluster import Cluster

@@ -8,24 +8,24 @@ import msgspec
 
 from pawl.app import own_plans
 from pawl.app.cluster import Cluster
-from pawl.app.drive import StopListener, execute_plan, no_stop_listener, run_with_prober
+from pawl.app.execution import StopListener, execute_plan, no_stop_listener, run_with_prober
 from pawl.app.monitoring import monitored
-from pawl.app.orders import approve
+from pawl.app.operator_commands import approve
 from pawl.app.progress import SILENT, Progress, RunResult
-from pawl.app.selection import new_run_id, run_or_latest
-from pawl.app.ways_back import (
+from pawl.app.rollback_paths import (
     RollbackProcedure,
     find_rollback_options,
     plan_node_rollback,
     prepare_rollback,
 )
-from pawl.engine.run_journal import expired_approvals, read_run_state
-from pawl.model.errors import Refused
-from pawl.model.events import Aborted, RunEnded
-from pawl.model.plan import Plan
-from pawl.planning.ways_back.ways import RollbackOption
-from pawl.ports.lock import check_free
-from pawl.rules.run_view import ENDED
+from pawl.app.selection import new_run_id, run_or_latest
+from pawl.core.engine.run_journal import expired_approvals, read_run_state
+from pawl.core.model.errors import Refused
+from pawl.core.model.events import Aborted, RunEnded
+from pawl.core.model.plan import Plan
+from pawl.core.model.run_state import ENDED
+from pawl.core.planning.rollback.paths import RollbackOption
+from pawl.core.ports.lock import check_free
 
 AUTOMATIC_ROLLBACK_ACTOR = "policy.gates.on_fail"
 """The name recorded as the approver of an automatic rollback."""

@@ -7,9 +7,9 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from pawl.app import orders as given
+from pawl.app import operator_commands as given
 from pawl.app.cluster import Cluster
-from pawl.app.drive import (
+from pawl.app.execution import (
     StopListener,
     execute_plan,
     no_stop_listener,
@@ -22,17 +22,18 @@ from pawl.app.progress import SILENT, Progress, RunResult
 from pawl.app.report import record_user_impact
 from pawl.app.rollback import roll_back_if_checks_failed
 from pawl.app.selection import require_same_cluster, require_unfinished, select_run
-from pawl.engine.concurrent import with_background_task
-from pawl.engine.effects import EffectHook
-from pawl.engine.identity import holder_identity
-from pawl.engine.run_journal import read_run_state
-from pawl.engine.runner import TICK_SECONDS
-from pawl.model.errors import ConfigError, JournalLost, PawlError
-from pawl.model.events import RunEnded
-from pawl.model.plan import Plan
-from pawl.ports.lock import check_free
-from pawl.rules import approvals, hours
-from pawl.rules.run_view import ENDED, WAITING, RunState
+from pawl.core.decision import approvals
+from pawl.core.engine.concurrent import with_background_task
+from pawl.core.engine.effects import EffectHook
+from pawl.core.engine.identity import holder_identity
+from pawl.core.engine.run_journal import read_run_state
+from pawl.core.engine.runner import TICK_SECONDS
+from pawl.core.model.errors import ConfigError, JournalLost, PawlError
+from pawl.core.model.events import RunEnded
+from pawl.core.model.plan import Plan
+from pawl.core.model.run_state import ENDED, WAITING, RunState
+from pawl.core.ports.lock import check_free
+from pawl.core.scheduling import scheduling
 
 SCHEDULE_RELOAD_SECONDS = 2.0
 """Interval at which a run reloads the maintenance windows and change freezes."""
@@ -220,8 +221,8 @@ async def _wait_for_approval(
     return why
 
 
-def _schedule_hold(cluster: Cluster, plan: Plan, view: RunState) -> hours.ScheduleDelay | None:
-    return hours.run_delay(plan, view, cluster.clock.now(), cluster.config.policy.schedule)
+def _schedule_hold(cluster: Cluster, plan: Plan, view: RunState) -> scheduling.ScheduleDelay | None:
+    return scheduling.run_delay(plan, view, cluster.clock.now(), cluster.config.policy.schedule)
 
 
 def _record_window_wait(cluster: Cluster, view: RunState, ended: RunEnded, *, wait: bool) -> None:

@@ -5,12 +5,12 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
-from pawl.engine.run_journal import APPROVALS, read_run_state
-from pawl.model.errors import PawlError, Refused
-from pawl.model.plan import Plan, decode
-from pawl.ports.journal import Journal
-from pawl.rules import approvals
-from pawl.rules.run_view import ENDED
+from pawl.core.decision import approvals
+from pawl.core.engine.run_journal import APPROVALS, read_run_state
+from pawl.core.model.errors import PawlError, Refused
+from pawl.core.model.plan import Plan, decode
+from pawl.core.model.run_state import ENDED
+from pawl.core.ports.journal import Journal
 
 
 def load_plan(journal: Journal, reference: str) -> Plan:

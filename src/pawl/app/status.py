@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from pawl.engine.tools import ClusterPorts
-from pawl.model.facts.cluster import ClusterState
+from pawl.core.engine.cluster_ports import ClusterPorts
+from pawl.core.model.facts.cluster import ClusterState
 
 
 async def status(cluster: ClusterPorts) -> ClusterState:

@@ -15,17 +15,17 @@ import msgspec
 
 from pawl import __version__
 from pawl.app.cluster import Cluster
-from pawl.app.output.logs import DIRECTORY, log_path
 from pawl.app.report import report_on
 from pawl.app.selection import run_or_latest
-from pawl.engine.concurrent import gather
-from pawl.engine.run_journal import read_run_state
-from pawl.model.events import AnyEvent, Evidence
-from pawl.model.facts.cluster import ClusterState
-from pawl.model.redaction import redact, redact_document
-from pawl.model.settings.layout import COMPONENTS
-from pawl.model.text import escape_controls, single_line
-from pawl.report import markdown
+from pawl.core.engine.concurrent import gather
+from pawl.core.engine.run_journal import read_run_state
+from pawl.core.model.events import AnyEvent, Evidence
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.redaction import redact, redact_document
+from pawl.core.model.settings.layout import COMPONENTS
+from pawl.core.model.text import escape_controls, single_line
+from pawl.core.report import markdown
+from pawl.output.logs import DIRECTORY, log_path
 
 DEADLINE_SECONDS = 60.0
 """Deadline for reading the cluster state, and for reading the logs of each host."""

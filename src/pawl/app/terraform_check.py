@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from pawl.adapters.machines.command import Terraform
-from pawl.model.errors import StepFailed
-from pawl.terraform import advice
-from pawl.terraform.advice import Advice
-from pawl.terraform.plan import OUTPUT, DeclaredMachine, TerraformPlan, parse_machines
+from pawl.core.model.errors import StepFailed
+from pawl.infra.terraform import advice
+from pawl.infra.terraform.advice import Advice
+from pawl.infra.terraform.plan import OUTPUT, DeclaredMachine, TerraformPlan, parse_machines
+from pawl.infra.terraform_cli.command import Terraform
 
 PLACEHOLDER_VERSION = "0.0.1"
 """A version that no machine runs, so every resource that depends on it changes in a plan."""

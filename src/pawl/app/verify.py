@@ -5,25 +5,25 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
-from pawl.engine.run_journal import read_run_state
-from pawl.gates.backtest import backtest
-from pawl.gates.gate_watch import (
+from pawl.core.engine.run_journal import read_run_state
+from pawl.core.model.errors import ConfigError, Unreachable
+from pawl.core.model.events import RunEnded, RunStarted
+from pawl.core.model.run_state import ENDED
+from pawl.core.model.similar_findings import describe_unread
+from pawl.core.ports.journal import Journal
+from pawl.core.ports.observer import Observer
+from pawl.core.verify.analysis import replay
+from pawl.core.verify.analysis.evaluation import evaluate_checks
+from pawl.core.verify.analysis.replay import BacktestResult, BacktestWindow
+from pawl.core.verify.analysis.results import MetricEvaluation, summarize_results
+from pawl.core.verify.checks.backtest import backtest
+from pawl.core.verify.checks.collector import ComparisonScope, MetricsCollector
+from pawl.core.verify.checks.monitor import (
     first_upgrade_time,
     in_place_upgrade_times,
     split_by_plan,
     split_by_version,
 )
-from pawl.gates.measurements import ComparisonScope, MetricsCollector
-from pawl.measure import replay
-from pawl.measure.judge import evaluate_checks
-from pawl.measure.reading import MetricEvaluation, summarize_results
-from pawl.measure.replay import BacktestResult, BacktestWindow
-from pawl.model.errors import ConfigError, Unreachable
-from pawl.model.events import RunEnded, RunStarted
-from pawl.model.similar_findings import describe_unread
-from pawl.ports.journal import Journal
-from pawl.ports.observer import Observer
-from pawl.rules.run_view import ENDED
 
 if TYPE_CHECKING:
     from pawl.app.wiring import Session

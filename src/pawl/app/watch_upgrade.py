@@ -12,17 +12,17 @@ from typing import Protocol
 import anyio
 from msgspec.structs import replace
 
-from pawl.engine.concurrent import first_exception
-from pawl.gates.around import evaluate_external_upgrade
-from pawl.gates.gate_watch import MetricCheckSetup
-from pawl.measure.reading import MetricEvaluation
-from pawl.model.facts.cluster import ClusterState
-from pawl.ports.clock import Clock
-from pawl.ports.observer import Observer, StatePart
-from pawl.ports.prober import Prober
-from pawl.report.command import ExternalCommand, build_external_report
-from pawl.report.measured import measure
-from pawl.report.report import Report
+from pawl.core.engine.concurrent import first_exception
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.ports.clock import Clock
+from pawl.core.ports.observer import Observer, StatePart
+from pawl.core.ports.prober import Prober
+from pawl.core.report.external_upgrade import ExternalCommand, build_external_report
+from pawl.core.report.measured import measure
+from pawl.core.report.report import Report
+from pawl.core.verify.analysis.results import MetricEvaluation
+from pawl.core.verify.checks.external_upgrade import evaluate_external_upgrade
+from pawl.core.verify.checks.monitor import MetricCheckSetup
 
 POLL_SECONDS = 10.0
 """Interval between polls of the cluster state."""

@@ -8,15 +8,15 @@ from pathlib import Path
 
 import msgspec
 
-from pawl.adapters.observer.by_api import ApiObserver
+from pawl.app.check.api_only import KubeconfigCluster, open_cluster
 from pawl.app.watch_upgrade import WatchedCluster
 from pawl.app.wiring import Session
-from pawl.compat.app.api_only import KubeconfigCluster, open_cluster
-from pawl.model.settings.access import ApiConfig
-from pawl.model.settings.config import Config
-from pawl.ports.lock import check_free
-from pawl.probes import process
-from pawl.probes.kubeconfig import current_context
+from pawl.core.adapters.observer.by_api import ApiObserver
+from pawl.core.model.settings.access import ApiConfig
+from pawl.core.model.settings.config import Config
+from pawl.core.ports.lock import check_free
+from pawl.core.verify.prober import process
+from pawl.core.verify.prober.kubeconfig import current_context
 
 
 @asynccontextmanager

@@ -15,45 +15,45 @@ from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from pawl.model.errors import ConfigError
-from pawl.model.settings.config import Config
+from pawl.core.model.errors import ConfigError
+from pawl.core.model.settings.config import Config
 
 if TYPE_CHECKING:
-    from pawl.adapters.aws.api import Aws
-    from pawl.adapters.config.schedule_files import ScheduleFiles
-    from pawl.adapters.etcd.gateway import Gateway
-    from pawl.adapters.hosts import Connections, Inventory, SshHosts
-    from pawl.adapters.kube import KubeClient
-    from pawl.adapters.kube.list_cache import ListCache
-    from pawl.adapters.machines.command import Terraform
-    from pawl.adapters.ways import TransportFactory
-    from pawl.app.wired.measuring import MetricsWiring
-    from pawl.compat.changelog.facts import ApiFacts
-    from pawl.compat.inuse.facts import HostUse
-    from pawl.compat.ports.inuse import FlagValidator, HostConfigSnapshot
-    from pawl.compat.ports.inventory import InventorySource
-    from pawl.compat.ports.scan import AuditLogs, ScanSource
-    from pawl.compat.scan.api_verdicts import ApiVerdicts
-    from pawl.engine.lease_watch import LeaseWatch
-    from pawl.gates.gate_watch import MetricCheckSetup
-    from pawl.gates.pack_runner import PackRunner
-    from pawl.gates.silencing import SilenceSetup
-    from pawl.model.facts.cluster import ClusterState
-    from pawl.ports.add_ons import AddOns
-    from pawl.ports.artifacts import Artifacts
-    from pawl.ports.balancer import Balancer
-    from pawl.ports.clock import Clock
-    from pawl.ports.etcd import Etcd
-    from pawl.ports.hosts import Kubeadm, Runtime
-    from pawl.ports.journal import Journal, OwnPlans
-    from pawl.ports.kube import Kube, LeaderLeases
-    from pawl.ports.lock import LocalLock
-    from pawl.ports.machines import Machines
-    from pawl.ports.observer import Observer
-    from pawl.ports.prober import Prober
-    from pawl.ports.repository import Repository
-    from pawl.ports.temporary_changes import TemporaryChanges
-    from pawl.ports.workloads import WorkloadReader
+    from pawl.app.factories.measuring import MetricsWiring
+    from pawl.check.changelog.facts import ApiFacts
+    from pawl.check.ports.inventory import InventorySource
+    from pawl.check.ports.scan import AuditLogs, ScanSource
+    from pawl.check.scan.api_verdicts import ApiVerdicts
+    from pawl.core.adapters.config.schedule_files import ScheduleFiles
+    from pawl.core.adapters.etcd.gateway import Gateway
+    from pawl.core.adapters.hosts import Connections, Inventory, SshHosts
+    from pawl.core.adapters.kube import KubeClient
+    from pawl.core.adapters.kube.list_cache import ListCache
+    from pawl.core.adapters.transports import TransportFactory
+    from pawl.core.engine.lease_watch import LeaseWatch
+    from pawl.core.model.facts.cluster import ClusterState
+    from pawl.core.ports.add_ons import AddOns
+    from pawl.core.ports.artifacts import Artifacts
+    from pawl.core.ports.balancer import Balancer
+    from pawl.core.ports.clock import Clock
+    from pawl.core.ports.etcd import Etcd
+    from pawl.core.ports.hosts import Kubeadm, Runtime
+    from pawl.core.ports.inuse import FlagValidator, HostConfigSnapshot
+    from pawl.core.ports.journal import Journal, OwnPlans
+    from pawl.core.ports.kube import Kube, LeaderLeases
+    from pawl.core.ports.lock import LocalLock
+    from pawl.core.ports.machines import Machines
+    from pawl.core.ports.observer import Observer
+    from pawl.core.ports.prober import Prober
+    from pawl.core.ports.temporary_changes import TemporaryChanges
+    from pawl.core.ports.workloads import WorkloadReader
+    from pawl.core.preflight.host_config.facts import HostUse
+    from pawl.core.verify.checks.monitor import MetricCheckSetup
+    from pawl.core.verify.checks.pack_runner import PackRunner
+    from pawl.core.verify.checks.silencing import SilenceSetup
+    from pawl.infra.aws.api import Aws
+    from pawl.infra.ports.repository import Repository
+    from pawl.infra.terraform_cli.command import Terraform
 
 LIST_TIMEOUT_SECONDS = 30.0
 """Timeout for one list request in a scan. A page of a long list is slow on a busy API server."""
@@ -93,20 +93,20 @@ class Session:
 
     def debug_log(self, run: str) -> AbstractContextManager[Path]:
         """Write the run's debug log during the block, and yield its path."""
-        from pawl.app.output.logs import log_to_file
+        from pawl.output.logs import log_to_file
 
         return log_to_file(self.state_dir, run)
 
     @cached_property
     def clock(self) -> Clock:
-        from pawl.adapters.clock import SystemClock
+        from pawl.core.adapters.clock import SystemClock
 
         return SystemClock()
 
     @cached_property
     def journal(self) -> Journal:
-        from pawl.adapters.store import SqliteJournal
-        from pawl.app.wired.store import open_journal
+        from pawl.app.factories.store import open_journal
+        from pawl.core.adapters.store import SqliteJournal
 
         journal = open_journal(self.config)
         if isinstance(journal, SqliteJournal):
@@ -115,31 +115,31 @@ class Session:
 
     @cached_property
     def own_plans(self) -> OwnPlans:
-        from pawl.adapters.store.own_plans import OwnPlanFiles
+        from pawl.core.adapters.store.own_plans import OwnPlanFiles
 
         return OwnPlanFiles(self.state_dir / "own-plans")
 
     @cached_property
     def lock(self) -> LocalLock:
-        from pawl.app.wired.store import create_lock
+        from pawl.app.factories.store import create_lock
 
         return create_lock(self.config, self.journal)
 
     @cached_property
     def prober(self) -> Prober:
-        from pawl.app.wired.store import create_prober
+        from pawl.app.factories.store import create_prober
 
         return create_prober(self.config)
 
     @cached_property
     def repository(self) -> Repository:
-        from pawl.adapters.git import Git
+        from pawl.infra.git import Git
 
         return Git(self.path.parent)
 
     @cached_property
     def artifacts(self) -> Artifacts:
-        from pawl.adapters.artifacts.factory import artifact_store
+        from pawl.core.adapters.artifacts.factory import artifact_store
 
         kubelet = self.config.layout.kubelet
         return artifact_store(self.config.artifacts, kubelet=kubelet).artifacts
@@ -149,7 +149,7 @@ class Session:
         return tuple(self.load_pack_runner(Path(p)) for p in self.config.policy.packs)
 
     def load_pack_runner(self, path: Path) -> PackRunner:
-        from pawl.app.wired.packs import pack_runner
+        from pawl.app.factories.packs import pack_runner
 
         return pack_runner(path, self.config.machines)
 
@@ -157,13 +157,13 @@ class Session:
 
     @cached_property
     def machines(self) -> Machines | None:
-        from pawl.app.wired.machines import create_provider
+        from pawl.app.factories.machines import create_provider
 
         return create_provider(self)
 
     @cached_property
     def terraform(self) -> Terraform:
-        from pawl.adapters.machines.command import Terraform
+        from pawl.infra.terraform_cli.command import Terraform
 
         config = self.config.machines.terraform
         if config is None:
@@ -182,20 +182,20 @@ class Session:
 
     @cached_property
     def aws(self) -> Aws:
-        from pawl.adapters.aws.api import BotoClient
+        from pawl.infra.aws.api import BotoClient
 
         return BotoClient(self.config.aws.region)
 
     @cached_property
     def inventory(self) -> Inventory:
-        from pawl.adapters.hosts import Inventory
+        from pawl.core.adapters.hosts import Inventory
 
         return Inventory(self.config.hosts, self.machines)
 
     @cached_property
     def connections(self) -> Connections:
-        from pawl.adapters.hosts import Connections
-        from pawl.adapters.hosts.login import LOGIN_SECONDS
+        from pawl.core.adapters.hosts import Connections
+        from pawl.core.adapters.hosts.login import LOGIN_SECONDS
 
         raise_open_file_limit()
         seconds = max(LOGIN_SECONDS, self.config.policy.timeouts.read)
@@ -210,20 +210,20 @@ class Session:
 
     @cached_property
     def hosts(self) -> SshHosts:
-        from pawl.adapters.hosts import SshHosts
+        from pawl.core.adapters.hosts import SshHosts
 
         return SshHosts(self.connections, self.config.layout, self.config.policy.timeouts)
 
     @cached_property
     def runtime(self) -> Runtime:
-        from pawl.adapters.hosts import StaticPods, Units
+        from pawl.core.adapters.hosts import StaticPods, Units
 
         kind = StaticPods if self.config.layout.kind == "kubeadm" else Units
         return kind(self.hosts, self.config.layout, self.config.policy.timeouts)
 
     @cached_property
     def kubeadm(self) -> Kubeadm | None:
-        from pawl.adapters.kubeadm.port import LiveKubeadm
+        from pawl.core.adapters.kubeadm.port import LiveKubeadm
 
         layout, timeouts = self.config.layout, self.config.policy.timeouts
         if layout.kind != "kubeadm":
@@ -233,7 +233,7 @@ class Session:
     async def read_host_usage(self) -> tuple[HostConfigSnapshot, ...]:
         """Return the features in use on each host, with the config files for testing new
         binaries."""
-        from pawl.adapters.hosts.inuse import UseReader
+        from pawl.core.adapters.hosts.inuse import UseReader
 
         # Reading systemd units, files and processes takes longer than reading basic host facts.
         seconds = 3 * self.config.policy.timeouts.read
@@ -246,7 +246,7 @@ class Session:
 
     @cached_property
     def oracle(self) -> FlagValidator:
-        from pawl.adapters.hosts.oracle import CachedOracle
+        from pawl.core.adapters.hosts.oracle import CachedOracle
 
         return CachedOracle(self.artifacts, self.inventory.all())
 
@@ -256,17 +256,17 @@ class Session:
     def _transport(self) -> TransportFactory:
         """Return the transport for etcd and Kubernetes API requests: direct or tunneled over
         SSH."""
-        from pawl.adapters.ways import default_transport
+        from pawl.core.adapters.transports import default_transport
 
         if not self.config.ssh.forward:
             return default_transport
-        from pawl.adapters.hosts.forwarded import SshTunnelTransport
+        from pawl.core.adapters.hosts.forwarded import SshTunnelTransport
 
         return partial(SshTunnelTransport, self.connections)
 
     @cached_property
     def gateway(self) -> Gateway:
-        from pawl.adapters.etcd import Gateway
+        from pawl.core.adapters.etcd import Gateway
 
         gateway = Gateway(self.config.etcd, self.config.policy.timeouts.read, self._transport)
         self._stack.push_async_callback(gateway.aclose)
@@ -274,14 +274,14 @@ class Session:
 
     @cached_property
     def etcd(self) -> Etcd:
-        from pawl.adapters.etcd import GatewayEtcd
+        from pawl.core.adapters.etcd import GatewayEtcd
 
         port = self.config.etcd.client_port
         return GatewayEtcd(self.gateway, lambda: self.inventory.with_role("etcd"), port)
 
     @cached_property
     def _list_cache(self) -> ListCache:
-        from pawl.adapters.kube.list_cache import ListCache
+        from pawl.core.adapters.kube.list_cache import ListCache
 
         return ListCache()
 
@@ -300,8 +300,8 @@ class Session:
 
     def _client(self, seconds: float) -> KubeClient:
         """Return a new Kubernetes API client with a per-request timeout of `seconds`."""
-        from pawl.adapters.kube import KubeClient
-        from pawl.adapters.observer.live import api_urls
+        from pawl.core.adapters.kube import KubeClient
+        from pawl.core.adapters.observer.live import api_urls
 
         api = self.config.api
         client = KubeClient(
@@ -317,13 +317,13 @@ class Session:
 
     @cached_property
     def kube(self) -> Kube:
-        from pawl.adapters.kube import ApiKube
+        from pawl.core.adapters.kube import ApiKube
 
         return ApiKube(self.kube_client)
 
     @cached_property
     def add_ons(self) -> AddOns:
-        from pawl.adapters.add_ons import LiveAddOns
+        from pawl.core.adapters.add_ons import LiveAddOns
 
         return LiveAddOns(
             self.kube_client,
@@ -334,32 +334,32 @@ class Session:
 
     @cached_property
     def holders(self) -> LeaderLeases:
-        from pawl.adapters.kube import ApiHolders
+        from pawl.core.adapters.kube import ApiHolders
 
         return ApiHolders(self.kube_client, self.clock)
 
     @cached_property
     def lease(self) -> LeaseWatch:
-        from pawl.adapters.kube import ApiLease
-        from pawl.engine.lease_watch import LeaseWatch
+        from pawl.core.adapters.kube import ApiLease
+        from pawl.core.engine.lease_watch import LeaseWatch
 
         return LeaseWatch(ApiLease(self.kube_client, self.clock))
 
     @cached_property
     def temporary_changes(self) -> TemporaryChanges:
-        from pawl.adapters.kube.temporary_changes import ApiTemporaryChanges
+        from pawl.core.adapters.kube.temporary_changes import ApiTemporaryChanges
 
         return ApiTemporaryChanges(self.kube_client, self.clock)
 
     @cached_property
     def workloads(self) -> WorkloadReader:
-        from pawl.adapters.kube.workloads import ApiWorkloads
+        from pawl.core.adapters.kube.workloads import ApiWorkloads
 
         return ApiWorkloads(self.kube_client)
 
     async def api_facts(self) -> ApiFacts:
         """Return the facts from the Kubernetes API that determine which release notes apply."""
-        from pawl.adapters.kube.access import api_facts
+        from pawl.check.adapters.api_facts import api_facts
 
         return await api_facts(self.kube_client)
 
@@ -368,13 +368,13 @@ class Session:
     @cached_property
     def balancer(self) -> Balancer | None:
         """Return the load balancer adapter, or None if pawl does not control a load balancer."""
-        from pawl.app.wired.balancer import create_load_balancer
+        from pawl.app.factories.balancer import create_load_balancer
 
         return create_load_balancer(self)
 
     @cached_property
     def measuring(self) -> MetricsWiring:
-        from pawl.app.wired.measuring import MetricsWiring
+        from pawl.app.factories.measuring import MetricsWiring
 
         return MetricsWiring(self.config, self.journal, self.clock, self._stack)
 
@@ -388,9 +388,9 @@ class Session:
 
     @cached_property
     def observer(self) -> Observer:
-        from pawl.adapters.etcd import EtcdReader
-        from pawl.adapters.hosts import HostReader
-        from pawl.adapters.observer import LiveObserver
+        from pawl.core.adapters.etcd import EtcdReader
+        from pawl.core.adapters.hosts import HostReader
+        from pawl.core.adapters.observer import LiveObserver
 
         config, seconds = self.config, self.config.policy.timeouts.read
         data, now = config.etcd.data_dir, self.clock.now
@@ -410,14 +410,14 @@ class Session:
     def scan_source(
         self, verdicts: ApiVerdicts, state: ClusterState, logs: AuditLogs
     ) -> ScanSource:
-        from pawl.app.wired import sources
+        from pawl.app.factories import sources
 
         return sources.scan_source(self, verdicts, state, logs)
 
     def inventory_source(
         self, state: ClusterState | None, logs: AuditLogs, *, clients: bool = True
     ) -> InventorySource:
-        from pawl.app.wired import sources
+        from pawl.app.factories import sources
 
         return sources.inventory_source(self, state, logs, clients=clients)
 
@@ -438,8 +438,8 @@ async def open_session(
     Raises:
         ConfigError: The configuration is invalid. The error lists every problem.
     """
-    from pawl.adapters.config import find_config
-    from pawl.adapters.config.schedule_files import ScheduleFiles, load_with_fleet
+    from pawl.core.adapters.config import find_config
+    from pawl.core.adapters.config.schedule_files import ScheduleFiles, load_with_fleet
 
     found = find_config(path)
     config = load_with_fleet(found, fleet, offline=offline)

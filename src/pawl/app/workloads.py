@@ -6,12 +6,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from pawl.model.errors import ConfigError
-from pawl.model.settings.policy import PolicyConfig
-from pawl.moves.moves import MovePlan
-from pawl.moves.planner import plan_pod_moves
-from pawl.moves.scenario import replace_all
-from pawl.workloads.facts import Workloads
+from pawl.core.drain.inventory.facts import Workloads
+from pawl.core.drain.planning.move_plan import MovePlan
+from pawl.core.drain.planning.planner import plan_pod_moves
+from pawl.core.drain.planning.scenario import replace_all
+from pawl.core.model.errors import ConfigError
+from pawl.core.model.settings.policy import PolicyConfig
 
 
 @dataclass(frozen=True, slots=True)

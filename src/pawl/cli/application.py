@@ -12,10 +12,10 @@ from pathlib import Path
 from cyclopts import App, ArgumentCollection, Group, Parameter
 
 from pawl import __version__
-from pawl.app.output import suggested, terminal
 from pawl.cli.command_list import COMMANDS, GROUPS, INTRO
 from pawl.cli.options import format_default
-from pawl.model.errors import ConfigError
+from pawl.core.model.errors import ConfigError
+from pawl.output import suggested, terminal
 
 HUMAN_READABLE_FORMATS = ("table", "text", "md", "markdown")
 """The `--output` formats in which the user's options are added to suggested commands."""

@@ -7,13 +7,13 @@ from pathlib import Path
 
 import msgspec
 
-from pawl.compat.changelog.facts import NO_API_FACTS, ApiFacts
-from pawl.compat.inuse.facts import HostUse
-from pawl.model.dates import iso_date
-from pawl.model.errors import ConfigError
-from pawl.model.facts.cluster import ClusterState
-from pawl.model.settings.config import Config
-from pawl.model.version import parse_reported_version
+from pawl.check.changelog.facts import NO_API_FACTS, ApiFacts
+from pawl.core.model.dates import iso_date
+from pawl.core.model.errors import ConfigError
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.settings.config import Config
+from pawl.core.model.version import parse_reported_version
+from pawl.core.preflight.host_config.facts import HostUse
 
 
 @dataclass(frozen=True, slots=True)

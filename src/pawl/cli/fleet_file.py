@@ -7,11 +7,11 @@ from typing import Annotated
 
 from cyclopts import Parameter
 
-from pawl.adapters.config.fleet import load_fleet
-from pawl.app.output.suggested import remember_options
 from pawl.app.wiring import raise_open_file_limit
-from pawl.model.errors import ConfigError
-from pawl.model.settings.fleet import Fleet
+from pawl.core.adapters.config.fleet import load_fleet
+from pawl.core.model.errors import ConfigError
+from pawl.core.model.settings.fleet import Fleet
+from pawl.output.suggested import remember_options
 
 FleetFile = Annotated[
     Path, Parameter(name=["--fleet", "-f"], help="The file that defines the clusters and waves.")

@@ -6,9 +6,9 @@ from collections.abc import Sequence
 
 from pawl.app.plan import PARTS, STRATEGIES, Goal, Part, Strategy
 from pawl.app.releases import is_release
-from pawl.model.errors import ConfigError
-from pawl.model.plan import KEEP
-from pawl.model.version import Minor, Version
+from pawl.core.model.errors import ConfigError
+from pawl.core.model.plan import KEEP
+from pawl.core.model.version import Minor, Version
 
 
 def parse_goal(

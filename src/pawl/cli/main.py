@@ -17,12 +17,12 @@ from contextlib import AbstractContextManager, nullcontext, suppress
 from typing import TYPE_CHECKING
 
 from pawl import __version__
-from pawl.app.output import terminal
 from pawl.cli import exit_codes
+from pawl.cli.check import plain_lint
+from pawl.cli.check.lint_files import lint_files
 from pawl.cli.command_list import overview
-from pawl.compat.cli import plain_lint
-from pawl.compat.cli.lint_files import lint_files
-from pawl.model.errors import Busy, ConfigError, Fenced, PawlError, Refused, Unreachable
+from pawl.core.model.errors import Busy, ConfigError, Fenced, PawlError, Refused, Unreachable
+from pawl.output import terminal
 
 if TYPE_CHECKING:
     from cyclopts import CycloptsError
@@ -109,7 +109,7 @@ def _logging(verbosity: int) -> AbstractContextManager[None]:
     """Log to standard error if requested. Otherwise `logging` is not even imported."""
     if not verbosity:
         return nullcontext()
-    from pawl.app.output.logs import log_to_stderr
+    from pawl.output.logs import log_to_stderr
 
     return log_to_stderr(verbosity)
 

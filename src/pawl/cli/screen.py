@@ -9,12 +9,12 @@ import anyio
 
 from pawl.app.progress import Progress, RunResult
 from pawl.cli import exit_codes
-from pawl.cli.live import Interval, LinePrinter, LiveView, Screen, screen_for
-from pawl.engine.runner import StopRequest
-from pawl.measure.pack import worst
-from pawl.model.events import AnyEvent
-from pawl.model.plan import Plan
-from pawl.rules.run_view import ENDED, resume_command
+from pawl.core.engine.runner import StopRequest
+from pawl.core.model.events import AnyEvent
+from pawl.core.model.plan import Plan
+from pawl.core.model.run_state import ENDED, resume_command
+from pawl.core.verify.analysis.pack import worst
+from pawl.output.live import Interval, LinePrinter, LiveView, Screen, screen_for
 
 EXIT_CODE_BY_OUTCOME = {
     "done": exit_codes.DONE,

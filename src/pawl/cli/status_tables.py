@@ -11,12 +11,12 @@ from rich.console import RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from pawl.model.facts.add_ons import KUBE_PROXY, release_of
-from pawl.model.facts.cluster import ClusterState, Host
-from pawl.model.plural import counted
-from pawl.model.settings.policy import LimitConfig
-from pawl.model.similar_findings import merge_unread
-from pawl.workloads.quantity import format_bytes
+from pawl.core.drain.inventory.quantity import format_bytes
+from pawl.core.model.facts.add_ons import KUBE_PROXY, release_of
+from pawl.core.model.facts.cluster import ClusterState, Host
+from pawl.core.model.plural import counted
+from pawl.core.model.settings.policy import LimitConfig
+from pawl.core.model.similar_findings import merge_unread
 
 DAY = 86400.0
 

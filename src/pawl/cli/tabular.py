@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any, Literal
 
 import msgspec
 
-from pawl.app.output import terminal
-from pawl.model.text import single_line
+from pawl.core.model.text import single_line
+from pawl.output import terminal
 
 if TYPE_CHECKING:
     from pawl.cli.options import Format  # importing this at runtime would load cyclopts

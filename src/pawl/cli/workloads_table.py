@@ -6,12 +6,12 @@ import sys
 
 from rich.console import Console
 
-from pawl.app.output import terminal
 from pawl.cli.tabular import print_table
-from pawl.model.similar_findings import merge_unread
-from pawl.moves import views
-from pawl.moves.moves import MovePlan
-from pawl.workloads.facts import Workloads
+from pawl.core.drain.inventory.facts import Workloads
+from pawl.core.drain.planning import output
+from pawl.core.drain.planning.move_plan import MovePlan
+from pawl.core.model.similar_findings import merge_unread
+from pawl.output import terminal
 
 STYLES = {"x": "red", "!": "yellow", "-": "dim"}
 
@@ -20,7 +20,7 @@ def show(facts: Workloads, move_plan: MovePlan) -> None:
     """Print the permanent blockers, the order of moves, other findings and the dependency graph."""
     console = terminal.console(soft_wrap=True)
     console.print(
-        views.summary(facts, move_plan) if move_plan.workloads else "No workload was found."
+        output.summary(facts, move_plan) if move_plan.workloads else "No workload was found."
     )
     for source, why in merge_unread(facts.unread):
         console.print(f"could not read {source}: {why}", style="yellow")
@@ -30,18 +30,18 @@ def show(facts: Workloads, move_plan: MovePlan) -> None:
     _section(
         console,
         "Permanent blockers",
-        list(views.obstacle_lines(move_plan.permanent_obstacles)) or [empty],
+        list(output.obstacle_lines(move_plan.permanent_obstacles)) or [empty],
     )
     print("\nWorkloads, in move order")
     sys.stdout.flush()
-    print_table(views.rows(move_plan), views.COLUMNS)
-    for cycle in views.cycles(move_plan.workloads):
+    print_table(output.rows(move_plan), output.COLUMNS)
+    for cycle in output.cycles(move_plan.workloads):
         print(f"in one tier because of a dependency cycle: {', '.join(cycle)}")
-    if rest := list(views.obstacle_lines(o for o in move_plan.obstacles if not o.forever)):
+    if rest := list(output.obstacle_lines(o for o in move_plan.obstacles if not o.forever)):
         _section(console, "Other findings", rest)
     if move_plan.graph.edges:
         _section(
-            console, "Dependencies (strength, evidence)", list(views.dependency_lines(move_plan))
+            console, "Dependencies (strength, evidence)", list(output.dependency_lines(move_plan))
         )
 
 

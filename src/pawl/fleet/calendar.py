@@ -8,9 +8,9 @@ from datetime import UTC, datetime
 
 import msgspec
 
-from pawl.fleet.decide import RolloutMember, StartNow, Wait, decide
-from pawl.model.icalendar import icalendar
-from pawl.model.settings.fleet import Wave
+from pawl.core.model.icalendar import icalendar
+from pawl.core.model.settings.fleet import Wave
+from pawl.fleet.scheduler import RolloutMember, StartNow, Wait, decide
 
 
 class CalendarEntry(msgspec.Struct, frozen=True, kw_only=True):

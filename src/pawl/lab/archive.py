@@ -20,11 +20,11 @@ from collections.abc import Sequence
 from importlib import resources
 from pathlib import Path
 
-from pawl.adapters.files import flock
+from pawl.core.adapters.files import flock
+from pawl.core.model.architectures import to_goarch
+from pawl.core.model.errors import ArtifactError
 from pawl.lab.shell import run
 from pawl.lab.store import write
-from pawl.model.errors import ArtifactError
-from pawl.model.processors import to_goarch
 
 IMAGES: dict[str, tuple[str, Sequence[str]]] = {
     "pawl.lab/pause:1": ("app", ("/labapp", "pause")),

@@ -18,13 +18,13 @@ from urllib.parse import quote
 import anyio
 import anyio.to_thread
 
+from pawl.core.model.errors import PawlError, Refused
+from pawl.core.verify.analysis.pack import Check
 from pawl.lab.cluster import Lab
 from pawl.lab.machines.delayline import QUEUE
 from pawl.lab.machines.network import netns
 from pawl.lab.probe import Prober
 from pawl.lab.shell import ToolFailed, run
-from pawl.measure.pack import Check
-from pawl.model.errors import PawlError, Refused
 
 IPTABLES = ("iptables", "-w", "5", "-t", "raw")
 ANY: tuple[str, ...] = ()

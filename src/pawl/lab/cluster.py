@@ -17,7 +17,10 @@ from typing import TypeVar
 
 import msgspec
 
-from pawl.adapters.files import flock
+from pawl.core.adapters.files import flock
+from pawl.core.model.errors import Refused
+from pawl.core.model.plural import counted
+from pawl.core.ports.artifacts import Artifact
 from pawl.lab import archive, config, monitoring, workloads
 from pawl.lab.kubeadm import image as node_image
 from pawl.lab.kubeadm import kubespray, mirror, node
@@ -30,9 +33,6 @@ from pawl.lab.probe import APPLY, NotReady, Prober, wait
 from pawl.lab.progress import LogLine, Progress
 from pawl.lab.spec import LabRole, LabSpec, MachineSpec, check_name
 from pawl.lab.store import LabDir, default_root, labs, write
-from pawl.model.errors import Refused
-from pawl.model.plural import counted
-from pawl.ports.artifacts import Artifact
 
 T = TypeVar("T")
 Fetch = Callable[[str, str], Artifact]

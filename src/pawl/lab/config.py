@@ -7,27 +7,27 @@ from typing import cast
 import msgspec
 import yaml
 
-from pawl.lab import monitoring
-from pawl.lab.kubeadm import kubespray, packages
-from pawl.lab.machines.cloudinit import USER
-from pawl.lab.roles.load_balancer import NODE_PORTS
-from pawl.lab.spec import CLUSTER_ROLES, LabSpec, MachineSpec
-from pawl.lab.store import LabDir, write
-from pawl.model.settings.access import ApiConfig, EtcdConfig, SshConfig
-from pawl.model.settings.artifacts import LAB_ARTIFACTS, ArtifactsConfig
-from pawl.model.settings.config import Config
-from pawl.model.settings.layout import LayoutConfig
-from pawl.model.settings.load_balancer import LoadBalancerConfig
-from pawl.model.settings.machines import HostConfig, MachinesConfig, Role
-from pawl.model.settings.metrics import MetricsConfig
-from pawl.model.settings.policy import (
+from pawl.core.model.settings.access import ApiConfig, EtcdConfig, SshConfig
+from pawl.core.model.settings.artifacts import LAB_ARTIFACTS, ArtifactsConfig
+from pawl.core.model.settings.config import Config
+from pawl.core.model.settings.layout import LayoutConfig
+from pawl.core.model.settings.load_balancer import LoadBalancerConfig
+from pawl.core.model.settings.machines import HostConfig, MachinesConfig, Role
+from pawl.core.model.settings.metrics import MetricsConfig
+from pawl.core.model.settings.policy import (
     BackupConfig,
     GatesConfig,
     PolicyConfig,
     SoakConfig,
     TimeoutConfig,
 )
-from pawl.model.settings.probes import ProbesConfig, ServiceProbe
+from pawl.core.model.settings.probes import ProbesConfig, ServiceProbe
+from pawl.lab import monitoring
+from pawl.lab.kubeadm import kubespray, packages
+from pawl.lab.machines.cloudinit import USER
+from pawl.lab.roles.load_balancer import NODE_PORTS
+from pawl.lab.spec import CLUSTER_ROLES, LabSpec, MachineSpec
+from pawl.lab.store import LabDir, write
 
 # Soak times are short, because a lab tests the order of steps and checks, not long-term health.
 _SOAK = SoakConfig(etcd=10, control_plane=10, node=5, add_on=5, final=5)

@@ -6,9 +6,9 @@ from collections.abc import Callable, Iterable
 from itertools import pairwise
 from typing import NamedTuple
 
+from pawl.core.model.errors import Refused
+from pawl.core.model.version import Minor, Version
 from pawl.lab.versions import KUBERNETES, resolve
-from pawl.model.errors import Refused
-from pawl.model.version import Minor, Version
 
 
 class Choice(NamedTuple):

@@ -8,17 +8,17 @@ import sys
 import anyio
 import msgspec
 
-from pawl.adapters.artifacts.factory import ArtifactStore, artifact_store
-from pawl.adapters.files import cache_home
-from pawl.app.output.artifact_progress import ProgressLines
+from pawl.core.adapters.artifacts.factory import ArtifactStore, artifact_store
+from pawl.core.adapters.files import cache_home
+from pawl.core.model.errors import ArtifactError
+from pawl.core.model.settings.artifacts import LAB_ARTIFACTS
+from pawl.core.model.version import Version
+from pawl.core.ports.artifacts import Artifact, ProgressCallback
 from pawl.lab.cluster import Lab
 from pawl.lab.kubeadm import mirror
 from pawl.lab.machines import host
 from pawl.lab.spec import LabSpec
-from pawl.model.errors import ArtifactError
-from pawl.model.settings.artifacts import LAB_ARTIFACTS
-from pawl.model.version import Version
-from pawl.ports.artifacts import Artifact, ProgressCallback
+from pawl.output.artifact_progress import ProgressLines
 
 
 def lab_store(*, keep_go_cache: bool = False) -> ArtifactStore:

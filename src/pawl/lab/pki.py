@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from pawl.adapters.files import flock
+from pawl.core.adapters.files import flock
 from pawl.lab.store import write
 
 _DAY = datetime.timedelta(days=1)

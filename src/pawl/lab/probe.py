@@ -10,10 +10,10 @@ from typing import Any
 
 import httpx2
 
+from pawl.core.model.errors import PawlError
 from pawl.lab import monitoring
 from pawl.lab.pki import Pki
 from pawl.lab.spec import LabSpec, MachineSpec
-from pawl.model.errors import PawlError
 
 READY_TIMEOUT = 300.0
 """Seconds to wait for a lab component to become ready. It takes about ten on an idle host, and

@@ -1,4 +1,4 @@
-"""The machine provider for lab clusters (see ports/machines.py)."""
+"""The machine provider for lab clusters (see core/ports/machines.py)."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from pathlib import Path
 import anyio
 import anyio.from_thread
 
+from pawl.core.model.errors import Refused
+from pawl.core.model.facts.cluster import Machine
+from pawl.core.ports.artifacts import Artifact, Artifacts
+from pawl.core.ports.machines import Checksums, MachineImage
 from pawl.lab.cluster import Lab
 from pawl.lab.machines.machine import LabMachine
 from pawl.lab.spec import CLUSTER_ROLES, MachineSpec
-from pawl.model.errors import Refused
-from pawl.model.facts.cluster import Machine
-from pawl.ports.artifacts import Artifact, Artifacts
-from pawl.ports.machines import Checksums, MachineImage
 
 
 class LabMachines:

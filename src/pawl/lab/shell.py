@@ -6,7 +6,7 @@ import shlex
 import subprocess
 from collections.abc import Sequence
 
-from pawl.model.errors import PawlError
+from pawl.core.model.errors import PawlError
 
 
 class ToolFailed(PawlError):

@@ -13,10 +13,10 @@ from typing import Literal
 
 import msgspec
 
+from pawl.core.model.errors import Refused
+from pawl.core.model.settings.layout import CONTROL_PLANE, WORKER
 from pawl.lab.machines.addressing import Network, capacity
 from pawl.lab.versions import CRI_O, MONITORING
-from pawl.model.errors import Refused
-from pawl.model.settings.layout import CONTROL_PLANE, WORKER
 
 LabRole = Literal["etcd", "control-plane", "worker", "load-balancer", "monitoring", "mirror"]
 CLUSTER_ROLES: tuple[LabRole, ...] = ("etcd", "control-plane", "worker", "load-balancer")

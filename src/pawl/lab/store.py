@@ -25,9 +25,9 @@ from pathlib import Path
 
 import msgspec
 
-from pawl.adapters.files import flock
+from pawl.core.adapters.files import flock
+from pawl.core.model.errors import Refused
 from pawl.lab.spec import LabSpec, MachineSpec
-from pawl.model.errors import Refused
 
 
 def default_root() -> Path:

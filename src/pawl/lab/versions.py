@@ -7,8 +7,8 @@ cluster, even offline.
 
 from __future__ import annotations
 
-from pawl.model.errors import Refused
-from pawl.model.version import Minor, Version
+from pawl.core.model.errors import Refused
+from pawl.core.model.version import Minor, Version
 
 KUBERNETES = {
     release.rpartition(".")[0]: release

@@ -1,0 +1,1 @@
+"""An implementation of every port over one simulated cluster, in virtual time."""

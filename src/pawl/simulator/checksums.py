@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from pawl.model.binaries import Binaries
-from pawl.model.facts.cluster import ClusterState
-from pawl.model.plan import Plan, Target
-from pawl.model.settings.config import Config
-from pawl.planning import planner
+from pawl.core.model.binaries import Binaries
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.plan import Plan, Target
+from pawl.core.model.settings.config import Config
+from pawl.core.planning import planner
 from pawl.simulator.machine import release_checksums
 
 

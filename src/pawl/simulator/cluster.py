@@ -6,30 +6,30 @@ import copy
 from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 
-from pawl.engine.lease_watch import LeaseWatch
-from pawl.gates.gate_watch import MetricCheckSetup
-from pawl.gates.pack_runner import PackRunner
-from pawl.gates.silencing import SilenceSetup
-from pawl.model.facts.add_ons import KUBEADM_ADD_ONS
-from pawl.model.facts.cluster import ClusterState
-from pawl.model.settings.access import ApiConfig, EtcdConfig, SshConfig
-from pawl.model.settings.config import Config
-from pawl.model.settings.layout import CONTROL_PLANE, STATIC_PODS, LayoutConfig
-from pawl.model.settings.load_balancer import LoadBalancerConfig
-from pawl.model.settings.machines import HostConfig, MachinesConfig
-from pawl.model.settings.policy import BackupConfig, PolicyConfig, SoakConfig
-from pawl.model.version import Minor
-from pawl.ports.balancer import Balancer
-from pawl.ports.journal import Journal
-from pawl.ports.lock import Locked, LockRecord
-from pawl.ports.machines import Machines
+from pawl.core.engine.lease_watch import LeaseWatch
+from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.settings.access import ApiConfig, EtcdConfig, SshConfig
+from pawl.core.model.settings.config import Config
+from pawl.core.model.settings.layout import CONTROL_PLANE, STATIC_PODS, LayoutConfig
+from pawl.core.model.settings.load_balancer import LoadBalancerConfig
+from pawl.core.model.settings.machines import HostConfig, MachinesConfig
+from pawl.core.model.settings.policy import BackupConfig, PolicyConfig, SoakConfig
+from pawl.core.model.version import Minor
+from pawl.core.ports.balancer import Balancer
+from pawl.core.ports.journal import Journal
+from pawl.core.ports.lock import Locked, LockRecord
+from pawl.core.ports.machines import Machines
+from pawl.core.verify.checks.monitor import MetricCheckSetup
+from pawl.core.verify.checks.pack_runner import PackRunner
+from pawl.core.verify.checks.silencing import SilenceSetup
 from pawl.simulator import hosts, ports
 from pawl.simulator.compat_sources import CompatibleCluster
 from pawl.simulator.etcd import Member
 from pawl.simulator.journal import MemoryJournal
 from pawl.simulator.kubernetes.add_ons import SimAddOns
-from pawl.simulator.kubernetes.holders import SimLeaderLeases
 from pawl.simulator.kubernetes.kube import SimKube
+from pawl.simulator.kubernetes.leader_leases import SimLeaderLeases
 from pawl.simulator.kubernetes.pods import Deployment, SimNode
 from pawl.simulator.kubernetes.rollout import SimAddOn
 from pawl.simulator.kubernetes.temporary_changes import SimTemporaryChanges

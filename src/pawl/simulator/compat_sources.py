@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from pawl.compat.changelog.facts import ApiFacts
-from pawl.compat.inuse.facts import FlagUse, HostUse
-from pawl.compat.inventory.facts import InventoryFacts
-from pawl.compat.ports.inuse import HostConfigSnapshot
-from pawl.compat.ports.scan import AuditLogs, FactSink
-from pawl.compat.scan.api_verdicts import ApiVerdicts
-from pawl.compat.scan.facts import Running
-from pawl.model.facts.cluster import ClusterState
-from pawl.model.version import Version
-from pawl.rules.checks import FlagRejection
+from pawl.check.changelog.facts import ApiFacts
+from pawl.check.inventory.facts import InventoryFacts
+from pawl.check.ports.scan import AuditLogs, FactSink
+from pawl.check.scan.api_verdicts import ApiVerdicts
+from pawl.check.scan.facts import Running
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.version import Version
+from pawl.core.ports.inuse import HostConfigSnapshot
+from pawl.core.preflight.checks import FlagRejection
+from pawl.core.preflight.host_config.facts import FlagUse, HostUse
 from pawl.simulator.world import World
 
 VALIDATED_COMPONENTS = ("kube-apiserver", "kubelet")

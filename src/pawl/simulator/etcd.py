@@ -6,8 +6,8 @@ import random
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from pawl.model.version import Minor, Version
-from pawl.rules import etcd
+from pawl.core.model.version import Minor, Version
+from pawl.core.preflight import etcd
 
 if TYPE_CHECKING:
     from pawl.simulator.machine import SimHost

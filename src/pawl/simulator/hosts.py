@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from pathlib import Path
 
-from pawl.model.errors import ArtifactError, StepFailed, Temporary
-from pawl.model.facts.add_ons import KUBEADM_ADD_ONS, at_release
-from pawl.model.facts.certificates import YEAR
-from pawl.model.facts.cluster import FileChecksums
-from pawl.model.facts.images import short_name
-from pawl.model.version import Minor
-from pawl.model.version_table import KUBEADM_COREDNS
-from pawl.ports.hosts import (
+from pawl.core.model.errors import ArtifactError, StepFailed, Temporary
+from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS, at_release
+from pawl.core.model.facts.certificates import YEAR
+from pawl.core.model.facts.cluster import FileChecksums
+from pawl.core.model.facts.images import short_name
+from pawl.core.model.version import Minor
+from pawl.core.model.version_table import KUBEADM_COREDNS
+from pawl.core.ports.hosts import (
     Delivery,
     HostRelease,
     KubeadmPart,

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from pawl.model.events import AnyEvent, Evidence
-from pawl.model.plan import Plan
+from pawl.core.model.events import AnyEvent, Evidence
+from pawl.core.model.plan import Plan
 
 
 class MemoryJournal:
-    """A `pawl.ports.journal.Journal` that survives a simulated crash, because the test owns it."""
+    """A `pawl.core.ports.journal.Journal` that survives a simulated crash, because the test owns
+    it."""
 
     def __init__(self) -> None:
         self.entries: list[AnyEvent] = []

@@ -5,9 +5,9 @@ from __future__ import annotations
 import hashlib
 from dataclasses import dataclass, field
 
-from pawl.model.errors import Fenced
-from pawl.model.facts.cluster import FileChecksums, ProcessState
-from pawl.ports.hosts import PlanStatus
+from pawl.core.model.errors import Fenced
+from pawl.core.model.facts.cluster import FileChecksums, ProcessState
+from pawl.core.ports.hosts import PlanStatus
 
 START_SECONDS = {
     "etcd": 0.2,  # Measured: 0.07 to 0.25 s from restart to healthy.

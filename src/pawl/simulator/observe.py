@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING, Literal
 
 from msgspec.structs import replace
 
-from pawl.model.actions.etcd_cluster import STORAGE_VERSION_SINCE
-from pawl.model.facts.cluster import (
+from pawl.core.model.actions.etcd_cluster import STORAGE_VERSION_SINCE
+from pawl.core.model.facts.cluster import (
     ApiServer,
     BalancerMember,
     Certificate,
@@ -22,8 +22,8 @@ from pawl.model.facts.cluster import (
     Unread,
     Workload,
 )
-from pawl.model.settings.layout import CONTROL_PLANE
-from pawl.model.version import Minor
+from pawl.core.model.settings.layout import CONTROL_PLANE
+from pawl.core.model.version import Minor
 
 if TYPE_CHECKING:
     from pawl.simulator.machine import SimHost

@@ -13,23 +13,23 @@ from pathlib import Path
 
 import msgspec
 
-from pawl.model.errors import CheckExpired, StepFailed, Temporary, Unreachable
-from pawl.model.facts import marks
-from pawl.model.facts.cluster import BalancerMember, ClusterState, Host, Machine
-from pawl.model.settings.layout import COMPONENTS_BY_ROLE
-from pawl.model.settings.policy import TimeoutConfig
-from pawl.model.version import Minor, Version
-from pawl.ports.artifacts import Artifact, ArtifactFile, ProgressCallback, ignore_progress
-from pawl.ports.etcd import Hash, MemberRevision, Snapshot
-from pawl.ports.lease import LeaseRecord
-from pawl.ports.machines import Checksums, MachineImage
-from pawl.ports.observer import ALL_PARTS, StatePart
+from pawl.core.drain.inventory.facts import Workloads
+from pawl.core.model.errors import CheckExpired, StepFailed, Temporary, Unreachable
+from pawl.core.model.facts import markers
+from pawl.core.model.facts.cluster import BalancerMember, ClusterState, Host, Machine
+from pawl.core.model.settings.layout import COMPONENTS_BY_ROLE
+from pawl.core.model.settings.policy import TimeoutConfig
+from pawl.core.model.version import Minor, Version
+from pawl.core.ports.artifacts import Artifact, ArtifactFile, ProgressCallback, ignore_progress
+from pawl.core.ports.etcd import Hash, MemberRevision, Snapshot
+from pawl.core.ports.lease import LeaseRecord
+from pawl.core.ports.machines import Checksums, MachineImage
+from pawl.core.ports.observer import ALL_PARTS, StatePart
 from pawl.simulator.kubernetes.workloads import workload_facts
 from pawl.simulator.machine import BOOT_SECONDS, SimHost
 from pawl.simulator.observe import snapshot
 from pawl.simulator.process import API, SSH, SimPort
 from pawl.simulator.world import BalancerEntry, World
-from pawl.workloads.facts import Workloads
 
 SNAPSHOT_BYTES = 20_000_000
 OBSERVE = 0.3
@@ -259,7 +259,7 @@ def create_machine(world: World, name: str, role: str, pool: str, image: Machine
     others = (
         h.processor
         for h in world.hosts.values()
-        if marks.base_name(h.name) == marks.base_name(name)
+        if markers.base_name(h.name) == markers.base_name(name)
     )
     host = SimHost(
         name=name,

@@ -58,7 +58,7 @@ def run_virtual(main: Coroutine[Any, Any, T]) -> T:
 
 
 class VirtualClock:
-    """A `pawl.ports.clock.Clock` for the running virtual loop.
+    """A `pawl.core.ports.clock.Clock` for the running virtual loop.
 
     `offset` is the clock's error in seconds. Change it to simulate a clock jump.
     """

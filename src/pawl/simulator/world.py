@@ -18,15 +18,16 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
 
-from pawl.model.errors import Unreachable
-from pawl.model.facts import flags
-from pawl.model.facts.cluster import FileChecksums
-from pawl.model.settings.layout import LayoutConfig
-from pawl.model.version import Minor
-from pawl.ports.lease import LeaseRecord
-from pawl.rules import skew
+from pawl.core.model.errors import Unreachable
+from pawl.core.model.facts import flags
+from pawl.core.model.facts.cluster import FileChecksums
+from pawl.core.model.settings.layout import LayoutConfig
+from pawl.core.model.version import Minor
+from pawl.core.ports.lease import LeaseRecord
+from pawl.core.preflight import skew
 from pawl.simulator.etcd import SimEtcd
-from pawl.simulator.kubernetes.holders import Leases
+from pawl.simulator.health_check_balancer import HealthCheckBalancer, shutdown_seconds
+from pawl.simulator.kubernetes.leader_leases import Leases
 from pawl.simulator.kubernetes.pods import SimNode, SimPods
 from pawl.simulator.kubernetes.rollout import SimAddOn
 from pawl.simulator.machine import (
@@ -38,7 +39,6 @@ from pawl.simulator.machine import (
     release_checksums,
 )
 from pawl.simulator.observe import snapshot
-from pawl.simulator.self_leaving import HealthCheckBalancer, shutdown_seconds
 from pawl.simulator.virtual import VirtualClock
 
 LOAD_BALANCER = "lb-1"

@@ -13,9 +13,9 @@ from collections.abc import Collection, Mapping
 import msgspec
 from starlette.datastructures import Headers
 
-from pawl.model.settings.fleet import Wave
-from pawl.model.settings.page import APPROVE, LOOK, OPERATE, WebUiConfig
-from pawl.model.text import single_line
+from pawl.core.model.settings.fleet import Wave
+from pawl.core.model.settings.page import APPROVE, LOOK, OPERATE, WebUiConfig
+from pawl.core.model.text import single_line
 
 SHARED_ACCOUNT = "root"
 """A shared account name that does not identify the author of a plan."""

@@ -8,11 +8,11 @@ from collections.abc import Iterator
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
 import pawl
-from pawl.model.exposition import render_metrics
-from pawl.rules.predict import wall_seconds, worked_seconds
-from pawl.rules.run_view import RunState
-from pawl.web.board import Dashboard
-from pawl.web.watched import DashboardCluster
+from pawl.core.model.exposition import render_metrics
+from pawl.core.model.run_state import RunState
+from pawl.core.scheduling.predict import wall_seconds, worked_seconds
+from pawl.web.dashboard import Dashboard
+from pawl.web.dashboard_cluster import DashboardCluster
 
 PATH = "/metrics"
 MAX_LANES = 50

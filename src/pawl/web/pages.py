@@ -20,26 +20,31 @@ from jinja2.runtime import Context
 from markupsafe import Markup
 from msgspec.structs import replace
 
-from pawl.app.output.suggested import with_user_options
-from pawl.fleet.decide import Wait
-from pawl.model.actions import PointOfNoReturn
-from pawl.model.durations import format_duration
-from pawl.model.findings import Finding
-from pawl.model.plan import Plan, Step
-from pawl.model.plural import counted
-from pawl.model.similar_findings import merge_similar
-from pawl.model.text import escape_controls
-from pawl.planning.render import describe_target
-from pawl.report.likeness import compare
-from pawl.rules import approvals
-from pawl.rules.predict import wall_seconds
-from pawl.rules.run_notifications import alert_for
-from pawl.rules.standing import KINDS, NEEDS_OPERATOR, ClusterStatus, Kind
-from pawl.rules.windows import format_time_short
+from pawl.core.decision import approvals
+from pawl.core.decision.cluster_status import KINDS, NEEDS_OPERATOR, ClusterStatus, Kind
+from pawl.core.decision.run_notifications import alert_for
+from pawl.core.model.actions import PointOfNoReturn
+from pawl.core.model.durations import format_duration
+from pawl.core.model.findings import Finding
+from pawl.core.model.plan import Plan, Step
+from pawl.core.model.plural import counted
+from pawl.core.model.similar_findings import merge_similar
+from pawl.core.model.text import escape_controls
+from pawl.core.planning.render import describe_target
+from pawl.core.report.plan_comparison import compare
+from pawl.core.scheduling.predict import wall_seconds
+from pawl.core.scheduling.windows import format_time_short
+from pawl.fleet.scheduler import Wait
+from pawl.output.suggested import with_user_options
 from pawl.web.access import Permissions
-from pawl.web.board import Dashboard
-from pawl.web.offers import ActionContext, action_buttons, describe_approval, describe_start
-from pawl.web.watched import DashboardCluster
+from pawl.web.available_actions import (
+    ActionContext,
+    action_buttons,
+    describe_approval,
+    describe_start,
+)
+from pawl.web.dashboard import Dashboard
+from pawl.web.dashboard_cluster import DashboardCluster
 
 PAGE_SIZE = 50
 """Number of clusters per page of the overview. A thousand rows would be half a megabyte."""

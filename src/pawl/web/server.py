@@ -28,9 +28,9 @@ from starlette.staticfiles import StaticFiles
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from pawl.app.fleet.launch import Launcher
-from pawl.model.errors import PawlError
-from pawl.model.settings.fleet import Fleet
-from pawl.web import metrics, orders, pages
+from pawl.core.model.errors import PawlError
+from pawl.core.model.settings.fleet import Fleet
+from pawl.web import actions, metrics, pages
 from pawl.web.access import (
     Forbidden,
     Permissions,
@@ -40,9 +40,9 @@ from pawl.web.access import (
     may_scrape,
     permissions_for,
 )
-from pawl.web.board import Dashboard
+from pawl.web.dashboard import Dashboard
+from pawl.web.dashboard_cluster import DashboardCluster
 from pawl.web.pages import ClusterFilter, Page
-from pawl.web.watched import DashboardCluster
 
 SECURITY_HEADERS = {
     b"content-security-policy": b"default-src 'none'; script-src 'self'; style-src 'self'; "
@@ -232,7 +232,7 @@ def application(
     async def submit_action(request: Request) -> Response:
         name, what = request.path_params["name"], request.path_params["order"]
         seen, who = views.cluster(name), _current_user(request)
-        if what not in orders.ACTIONS:
+        if what not in actions.ACTIONS:
             raise HTTPException(404, "Unknown action.")
         check_origin(request.headers)
         body = b""
@@ -242,7 +242,7 @@ def application(
                 raise HTTPException(413, "The form is too long.")
         form = dict(parse_qsl(body.decode("utf-8", "replace")))
         allowed = views.rights(who, seen, form.get("plan", ""))
-        orders.perform_action(what, seen, form, who.name, allowed, launcher, board.decision(name))
+        actions.perform_action(what, seen, form, who.name, allowed, launcher, board.decision(name))
         await board.poll()
         return RedirectResponse(f"/cluster/{quote(name)}", 303)
 

@@ -9,12 +9,12 @@ from typing import Any
 
 import msgspec
 
-from pawl.adapters.balancer import configfile
 from pawl.app.discovery.hosts import DiscoveredHost
-from pawl.model.endpoints import LOOPBACK, host_and_port
-from pawl.model.facts.survey import ApiSurvey, Survey, SurveyedHost
-from pawl.model.settings.config import sanitize_cluster_name
-from pawl.model.settings.load_balancer import LoadBalancerConfig
+from pawl.core.adapters.balancer import configfile
+from pawl.core.model.endpoints import LOOPBACK, host_and_port
+from pawl.core.model.facts.survey import ApiSurvey, Survey, SurveyedHost
+from pawl.core.model.settings.config import sanitize_cluster_name
+from pawl.core.model.settings.load_balancer import LoadBalancerConfig
 
 AWS_HOSTNAME = re.compile(r"\.elb\.([a-z0-9-]+\.)?amazonaws\.com(\.cn)?$")
 """Matches the DNS suffix of AWS load balancers. NLB names have `elb` before the region."""

@@ -11,12 +11,12 @@ from pawl.app.discovery.etcd import select_main_etcd
 from pawl.app.discovery.hosts import discover_hosts
 from pawl.app.discovery.layout import detect_layout
 from pawl.app.discovery.owners import READ_ONLY_COMMAND_HINTS
-from pawl.model.endpoints import host_and_port
-from pawl.model.errors import Refused
-from pawl.model.facts.survey import Survey
-from pawl.model.plural import abbreviate
-from pawl.model.settings.config import sanitize_cluster_name
-from pawl.model.text import single_line
+from pawl.core.model.endpoints import host_and_port
+from pawl.core.model.errors import Refused
+from pawl.core.model.facts.survey import Survey
+from pawl.core.model.plural import abbreviate
+from pawl.core.model.settings.config import sanitize_cluster_name
+from pawl.core.model.text import single_line
 
 
 class Draft(msgspec.Struct, frozen=True, kw_only=True):

@@ -11,8 +11,8 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from pawl.app.discovery.hosts import DiscoveredHost
-from pawl.model.endpoints import host_and_port
-from pawl.model.facts.survey import SurveyedComponent
+from pawl.core.model.endpoints import host_and_port
+from pawl.core.model.facts.survey import SurveyedComponent
 
 CLIENT_URLS_FLAG = "--listen-client-urls"
 

@@ -9,11 +9,11 @@ from __future__ import annotations
 
 import msgspec
 
-from pawl.model.endpoints import LOOPBACK, host_and_port
-from pawl.model.errors import Unreachable
-from pawl.model.facts.survey import Survey, SurveyedComponent, SurveyedHost
-from pawl.model.settings.config import CLUSTER_NAME
-from pawl.model.settings.machines import Role
+from pawl.core.model.endpoints import LOOPBACK, host_and_port
+from pawl.core.model.errors import Unreachable
+from pawl.core.model.facts.survey import Survey, SurveyedComponent, SurveyedHost
+from pawl.core.model.settings.config import CLUSTER_NAME
+from pawl.core.model.settings.machines import Role
 
 ROLE_ORDER: tuple[Role, ...] = ("control-plane", "etcd", "worker")
 

@@ -9,10 +9,10 @@ from typing import Any
 
 import msgspec
 
-from pawl.adapters.hosts.reader import components_of
 from pawl.app.discovery.hosts import DiscoveredHost
-from pawl.model.facts.survey import SurveyedComponent
-from pawl.model.settings.layout import KUBEADM_FLAGS, STATIC_PODS, LayoutConfig
+from pawl.core.adapters.hosts.reader import components_of
+from pawl.core.model.facts.survey import SurveyedComponent
+from pawl.core.model.settings.layout import KUBEADM_FLAGS, STATIC_PODS, LayoutConfig
 
 KUBESPRAY_ARGS = "KUBELET_ARGS"
 """The environment variable in which kubespray stores all kubelet flags except the address and log

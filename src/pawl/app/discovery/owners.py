@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from pawl.model.facts.survey import SurveyedNode
+from pawl.core.model.facts.survey import SurveyedNode
 
 OWNERS: tuple[tuple[str, str, str], ...] = (
     # (marker in the kubelet version, OS image, or node labels and annotations; tool; how to

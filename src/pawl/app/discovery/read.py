@@ -11,27 +11,27 @@ from pathlib import Path
 
 import msgspec
 
-from pawl.adapters.deadlines import CONNECT_SECONDS
-from pawl.adapters.hosts.connection import Connections
-from pawl.adapters.hosts.forwarded import SshTunnelTransport
-from pawl.adapters.hosts.inventory import Inventory
-from pawl.adapters.hosts.login import NotTrusted
-from pawl.adapters.hosts.reader import MAX_FACTS_BYTES
-from pawl.adapters.hosts.survey import survey as look_at
-from pawl.adapters.kube.client import KubeClient
-from pawl.adapters.kube.survey import survey as ask_api
-from pawl.adapters.ways import default_transport
 from pawl.app.discovery.balancer import endpoint_of
 from pawl.app.discovery.draft import Draft, draft_config
 from pawl.app.discovery.hosts import non_node_addresses
 from pawl.app.discovery.owners import READ_ONLY_COMMAND_HINTS, detect_managing_tool
 from pawl.app.wiring import raise_open_file_limit
-from pawl.model.endpoints import host_and_port
-from pawl.model.errors import ConfigError, Refused, Unreachable
-from pawl.model.facts.survey import Survey, SurveyedHost
-from pawl.model.settings.access import SshConfig
-from pawl.model.settings.machines import HostConfig
-from pawl.probes.kubeconfig import Context, current_context
+from pawl.core.adapters.deadlines import CONNECT_SECONDS
+from pawl.core.adapters.hosts.connection import Connections
+from pawl.core.adapters.hosts.forwarded import SshTunnelTransport
+from pawl.core.adapters.hosts.inventory import Inventory
+from pawl.core.adapters.hosts.login import NotTrusted
+from pawl.core.adapters.hosts.reader import MAX_FACTS_BYTES
+from pawl.core.adapters.hosts.survey import survey as look_at
+from pawl.core.adapters.kube.client import KubeClient
+from pawl.core.adapters.kube.survey import survey as ask_api
+from pawl.core.adapters.transports import default_transport
+from pawl.core.model.endpoints import host_and_port
+from pawl.core.model.errors import ConfigError, Refused, Unreachable
+from pawl.core.model.facts.survey import Survey, SurveyedHost
+from pawl.core.model.settings.access import SshConfig
+from pawl.core.model.settings.machines import HostConfig
+from pawl.core.verify.prober.kubeconfig import Context, current_context
 
 API_TIMEOUT_SECONDS = 15.0
 HOST_TIMEOUT_SECONDS = 20.0

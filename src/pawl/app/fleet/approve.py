@@ -1,6 +1,6 @@
 """List the plans in a wave that need approval, and approve them in bulk by digest.
 
-Each plan is approved through `pawl.app.orders`, exactly like a single plan.
+Each plan is approved through `pawl.app.operator_commands`, exactly like a single plan.
 """
 
 from __future__ import annotations
@@ -11,16 +11,16 @@ from pathlib import Path
 
 import msgspec
 
-from pawl.app import orders, wiring
-from pawl.app.fleet.followed import TrackedCluster
+from pawl.app import operator_commands, wiring
 from pawl.app.fleet.members import open_tracked_clusters, rollout_calendar, rollout_members
+from pawl.app.fleet.tracked_cluster import TrackedCluster
+from pawl.core.decision.approvals import approval_names
+from pawl.core.model.errors import PawlError
+from pawl.core.model.plan import Plan
+from pawl.core.model.run_state import RunState
+from pawl.core.model.settings.fleet import Fleet, Wave
 from pawl.fleet.calendar import CalendarEntry
-from pawl.fleet.decide import RolloutMember
-from pawl.model.errors import PawlError
-from pawl.model.plan import Plan
-from pawl.model.settings.fleet import Fleet, Wave
-from pawl.rules.approvals import approval_names
-from pawl.rules.run_view import RunState
+from pawl.fleet.scheduler import RolloutMember
 
 FLEET_BLOCKED_ADVICE = (
     "No new run starts in the fleet until you fix this or add the cluster to `skip`."
@@ -135,7 +135,7 @@ async def approve(plans: Iterable[PendingApproval], *, by: str, why: str) -> tup
     for pending in plans:
         try:
             async with wiring.open_session(pending.file, offline=True) as session:
-                orders.approve(session, pending.plan, *pending.names, by=by, why=why)
+                operator_commands.approve(session, pending.plan, *pending.names, by=by, why=why)
         except PawlError as error:
             failed.append(f"{pending.plan.cluster}: {error}")
     return tuple(failed)

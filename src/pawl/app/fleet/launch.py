@@ -8,12 +8,12 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from pawl.engine.identity import holder_identity, is_alive_locally
-from pawl.engine.run_journal import read_run_state
-from pawl.model.errors import PawlError
-from pawl.model.text import single_line
-from pawl.ports.lock import LocalLock
-from pawl.probes.process import start_detached
+from pawl.core.engine.identity import holder_identity, is_alive_locally
+from pawl.core.engine.run_journal import read_run_state
+from pawl.core.model.errors import PawlError
+from pawl.core.model.text import single_line
+from pawl.core.ports.lock import LocalLock
+from pawl.core.verify.prober.process import start_detached
 
 if TYPE_CHECKING:  # Importing this module loads the entire upgrade engine.
     from pawl.app.cluster import Cluster

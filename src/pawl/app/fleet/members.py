@@ -14,10 +14,7 @@ from anyio import to_thread
 from anyio.lowlevel import checkpoint
 from msgspec.structs import replace
 
-from pawl.adapters.config.fleet import clusters_of
-from pawl.adapters.config.known import load_config_leniently
 from pawl.app import wiring
-from pawl.app.fleet.followed import TrackedCluster
 from pawl.app.fleet.launch import (
     Launcher,
     backoff_until,
@@ -26,19 +23,23 @@ from pawl.app.fleet.launch import (
     has_live_runner,
     was_launched,
 )
+from pawl.app.fleet.tracked_cluster import TrackedCluster
 from pawl.app.report import PromotionBlocker, installing_runs, promotion_blocker
+from pawl.core.adapters.config.fleet import clusters_of
+from pawl.core.adapters.config.lenient import load_config_leniently
+from pawl.core.decision import approvals
+from pawl.core.decision.cluster_status import orphaned_run_message
+from pawl.core.model.errors import ConfigError, JournalLost, PawlError
+from pawl.core.model.plan import Plan
+from pawl.core.model.run_state import ENDED, WAITING, RunState
+from pawl.core.model.settings.fleet import Fleet, Wave
+from pawl.core.model.settings.schedule import Schedule
+from pawl.core.scheduling import scheduling
+from pawl.core.scheduling.forecast import forecast
+from pawl.core.scheduling.windows import format_local_time
 from pawl.fleet.calendar import CalendarEntry, predict_calendar
-from pawl.fleet.decide import RolloutMember, StartDecision, StartNow, decide, is_canary_candidate
-from pawl.fleet.lessons import plan_features, select_canaries
-from pawl.model.errors import ConfigError, JournalLost, PawlError
-from pawl.model.plan import Plan
-from pawl.model.settings.fleet import Fleet, Wave
-from pawl.model.settings.schedule import Schedule
-from pawl.rules import approvals, hours
-from pawl.rules.forecast import forecast
-from pawl.rules.run_view import ENDED, WAITING, RunState
-from pawl.rules.standing import orphaned_run_message
-from pawl.rules.windows import format_local_time
+from pawl.fleet.canary_selection import plan_features, select_canaries
+from pawl.fleet.scheduler import RolloutMember, StartDecision, StartNow, decide, is_canary_candidate
 
 DEFAULT_RUN_SECONDS = 3600.0
 """The assumed duration of a run when no cluster in the fleet has a plan yet."""
@@ -215,7 +216,7 @@ def resume_orphaned_runs(
             was_launched(state, run, view.operator)
             and not (has_launched_process(state) or has_live_runner(cluster.session.lock, view.run))
             and backoff_until(state, view.run) <= now
-            and hours.should_resume(plan, view, now, cluster.policy.schedule)
+            and scheduling.should_resume(plan, view, now, cluster.policy.schedule)
         ):
             resumed.append(cluster.name)
             if launcher is not None:
@@ -349,7 +350,7 @@ def _with_run_status(
         failed = view.outcome_why
     ends = 0.0
     if view.outcome == WAITING:
-        held = hours.run_delay(plan, view, now, cluster.policy.schedule)
+        held = scheduling.run_delay(plan, view, now, cluster.policy.schedule)
         times = forecast(plan, view, now, cluster.policy)
         ends, failed = (times.ends, failed) if times else (0.0, held.why if held else "")
     if view.outcome == "done" and plan.is_rollback:

@@ -16,16 +16,16 @@ import anyio
 from msgspec.structs import replace
 
 from pawl import __version__
-from pawl.app.fleet.told import NOTIFIED_EVIDENCE, JournalSummary
-from pawl.app.output.suggested import with_user_options
+from pawl.app.fleet.journal_summary import NOTIFIED_EVIDENCE, JournalSummary
 from pawl.app.wiring import Session
-from pawl.compat.ports.notifier import Undeliverable
-from pawl.engine.concurrent import first_exception
-from pawl.engine.run_journal import APPROVALS
-from pawl.model.events import Evidence
-from pawl.rules.run_notifications import alert_for, notification
-from pawl.rules.run_view import ENDED
-from pawl.rules.standing import ClusterStatus, status_after_run, status_of_plan
+from pawl.check.ports.notifier import Undeliverable
+from pawl.core.decision.cluster_status import ClusterStatus, status_after_run, status_of_plan
+from pawl.core.decision.run_notifications import alert_for, notification
+from pawl.core.engine.concurrent import first_exception
+from pawl.core.engine.run_journal import APPROVALS
+from pawl.core.model.events import Evidence
+from pawl.core.model.run_state import ENDED
+from pawl.output.suggested import with_user_options
 
 POLL_INTERVAL = 15.0
 """Seconds between checks of whether a run is waiting for an operator."""
@@ -65,7 +65,7 @@ async def notify_status(
     if due := [
         pending for pending in notifications if pending.id not in journal_summary.notifications
     ]:
-        from pawl.compat.adapters.notify import build_notifiers  # Most runs never need this import.
+        from pawl.check.adapters.notify import build_notifiers
 
         if current_status.kind == "done" and journal_summary.plan(current_status.plan).is_rollback:
             due = [replace(pending, what="was rolled back") for pending in due]

@@ -19,24 +19,24 @@ import anyio
 from anyio.abc import TaskGroup
 from msgspec.structs import replace
 
-from pawl.adapters.config.fleet import load_fleet
 from pawl.app import wiring
 from pawl.app.cluster import Cluster
-from pawl.app.drive import StopListener
-from pawl.app.fleet.followed import TrackedCluster
+from pawl.app.execution import StopListener
 from pawl.app.fleet.members import PromotionBlockerCache, open_tracked_clusters, rollout_members
 from pawl.app.fleet.notifications import run_notifications
+from pawl.app.fleet.tracked_cluster import TrackedCluster
 from pawl.app.progress import RunResult
 from pawl.app.run import run
-from pawl.engine.concurrent import with_background_task
-from pawl.engine.runner import StopRequest
-from pawl.fleet.decide import StartDecision, StartNow, decide
-from pawl.model.errors import Busy, Fenced, JournalLost, PawlError, Unreachable
-from pawl.model.settings.fleet import Fleet
-from pawl.ports.turns import WorkClaims
-from pawl.rules import hours
-from pawl.rules.approvals import plan_blocker
-from pawl.rules.run_view import WAITING
+from pawl.core.adapters.config.fleet import load_fleet
+from pawl.core.decision.approvals import plan_blocker
+from pawl.core.engine.concurrent import with_background_task
+from pawl.core.engine.runner import StopRequest
+from pawl.core.model.errors import Busy, Fenced, JournalLost, PawlError, Unreachable
+from pawl.core.model.run_state import WAITING
+from pawl.core.model.settings.fleet import Fleet
+from pawl.core.scheduling import scheduling
+from pawl.fleet.scheduler import StartDecision, StartNow, decide
+from pawl.fleet.work_claims import WorkClaims
 
 POLL_INTERVAL = 1.0
 """Seconds between a worker's polls of the journals."""
@@ -231,10 +231,12 @@ class Worker:
         plan, view = pending
         if not view.run:
             may_start = isinstance(decision, StartNow) or view.approved(
-                plan.digest, hours.OVERRIDE_APPROVAL
+                plan.digest, scheduling.OVERRIDE_APPROVAL
             )
             return plan.digest if may_start and not plan_blocker(plan, view, cluster.policy) else ""
-        return view.run if hours.should_resume(plan, view, now, cluster.policy.schedule) else ""
+        return (
+            view.run if scheduling.should_resume(plan, view, now, cluster.policy.schedule) else ""
+        )
 
     def _adopt_orphaned_prober(self, cluster: TrackedCluster) -> None:
         """Keep copying the measurements of a local prober that has no active run in this worker.

@@ -11,15 +11,15 @@ from pathlib import Path
 import msgspec
 
 from pawl.app.cluster import Cluster
-from pawl.app.gitops import begun, bundle
-from pawl.app.gitops.bundle import DesiredVersions
-from pawl.app.gitops.planned import plan_for_versions
-from pawl.app.gitops.proof import AcceptedFailures, format_evidence, require_promotable
-from pawl.model.errors import Refused
-from pawl.model.plan import Plan
-from pawl.model.settings.gitops import GitopsConfig
-from pawl.ports.declared import Infrastructure
-from pawl.ports.repository import Commit, Repository
+from pawl.app.gitops import history, versions_file
+from pawl.app.gitops.desired_plan import plan_for_versions
+from pawl.app.gitops.promotion_checks import AcceptedFailures, format_evidence, require_promotable
+from pawl.app.gitops.versions_file import DesiredVersions
+from pawl.core.model.errors import Refused
+from pawl.core.model.plan import Plan
+from pawl.core.model.settings.gitops import GitopsConfig
+from pawl.infra.ports.infrastructure import Infrastructure
+from pawl.infra.ports.repository import Commit, Repository
 
 
 class ProposedChange(msgspec.Struct, frozen=True, kw_only=True):
@@ -62,21 +62,21 @@ def promote(
         Refused: The runs in `source` do not qualify for promotion. The error lists every reason.
     """
     file = Path(source.config.gitops.versions)
-    versions = bundle.parse(repository.text(file) or "", str(file))
+    versions = versions_file.parse(repository.text(file) or "", str(file))
     target_file = Path(to.versions)
     old = repository.text(target_file)
     if old is None:
         raise Refused(
             [f"cannot promote to {to_name}: its versions file {target_file} is not committed"]
         )
-    new = dict(versions.items() - bundle.parse(old, str(target_file)).items())
+    new = dict(versions.items() - versions_file.parse(old, str(target_file)).items())
     reports = require_promotable(source, versions, name, accepted, new)
-    text = bundle.with_versions(old, versions, str(target_file))
-    branch = f"promote/{_slugify(to_name)}-{_slugify(bundle.format_versions(versions))}"
+    text = versions_file.with_versions(old, versions, str(target_file))
+    branch = f"promote/{_slugify(to_name)}-{_slugify(versions_file.format_versions(versions))}"
     if not new:
         return ProposedChange(branch=branch, versions=versions, commit=None)
     evidence_text = "\n\n".join(format_evidence(report, name, accepted) for report in reports)
-    message = f"{to_name}: {bundle.format_versions(versions)}\n\n{evidence_text}"
+    message = f"{to_name}: {versions_file.format_versions(versions)}\n\n{evidence_text}"
     commit = repository.propose(branch, target_file, text, message)
     return ProposedChange(branch=branch, versions=versions, commit=commit)
 
@@ -95,15 +95,17 @@ async def revert(
         Refused: The versions have never changed, or a run is unfinished. Use `pawl rollback` for an
             unfinished run.
     """
-    if run := begun.unfinished_run(cluster.journal):
+    if run := history.unfinished_run(cluster.journal):
         raise Refused([f"run {run} is unfinished. To roll it back: pawl rollback {run}"])
     if infrastructure is not None:
         await infrastructure.prepare()
     file = Path(cluster.config.gitops.versions)
     text = repository.text(file) or ""
-    current = bundle.parse(text, str(file))
+    current = versions_file.parse(text, str(file))
     previous = _previous_versions(repository, file, current)
-    changed = {p: v for p, v in bundle.pinned_releases(previous).items() if current.get(p) != v}
+    changed = {
+        p: v for p, v in versions_file.pinned_releases(previous).items() if current.get(p) != v
+    }
     downgrade_plans: dict[str, Plan] = {}
     blockers: dict[str, tuple[str, ...]] = {}
     for product, version in changed.items():
@@ -114,10 +116,10 @@ async def revert(
     if not downgrade_plans:
         return RevertResult(before=previous, back=downgrade_plans, kept=blockers, change=None)
     versions = {p: v for p, v in changed.items() if p in downgrade_plans}
-    branch = f"revert/{_slugify(name)}-{_slugify(bundle.format_versions(versions))}"
-    message = f"{name}: revert to {bundle.format_versions(versions)}"
+    branch = f"revert/{_slugify(name)}-{_slugify(versions_file.format_versions(versions))}"
+    message = f"{name}: revert to {versions_file.format_versions(versions)}"
     commit = repository.propose(
-        branch, file, bundle.with_versions(text, versions, str(file)), message
+        branch, file, versions_file.with_versions(text, versions, str(file)), message
     )
     change = ProposedChange(branch=branch, versions=versions, commit=commit)
     return RevertResult(before=previous, back=downgrade_plans, kept=blockers, change=change)
@@ -127,7 +129,7 @@ def _previous_versions(
     repository: Repository, file: Path, current: DesiredVersions
 ) -> DesiredVersions:
     """Return the most recent valid committed versions that differ from the current ones."""
-    for found in bundle.committed_versions(repository, file):
+    for found in versions_file.committed_versions(repository, file):
         if found != current:
             return found
     raise Refused([f"{file} was never committed with other versions: there is nothing to revert"])

@@ -5,14 +5,14 @@ from __future__ import annotations
 from pathlib import Path
 
 from pawl.app.cluster import Cluster
-from pawl.app.gitops import begun, bundle
-from pawl.app.gitops.planned import out_of_band_upgrade_errors, plan_for_versions
-from pawl.model.errors import PawlError, Refused, StepFailed
-from pawl.ports.declared import Infrastructure
-from pawl.ports.repository import Repository
-from pawl.report.proposal import Proposal
-from pawl.terraform.plan import TerraformPlan
-from pawl.terraform.policy import address_mismatches, apply_blockers, change_summary
+from pawl.app.gitops import history, versions_file
+from pawl.app.gitops.desired_plan import out_of_band_upgrade_errors, plan_for_versions
+from pawl.core.model.errors import PawlError, Refused, StepFailed
+from pawl.core.report.proposal import Proposal
+from pawl.infra.ports.infrastructure import Infrastructure
+from pawl.infra.ports.repository import Repository
+from pawl.infra.terraform.plan import TerraformPlan
+from pawl.infra.terraform.policy import address_mismatches, apply_blockers, change_summary
 
 
 async def propose(
@@ -26,7 +26,7 @@ async def propose(
     If `repository` is given, its history is used to detect upgrades made outside of Git.
     """
     file = Path(cluster.config.gitops.versions)
-    desired = bundle.parse(read_versions_text(file), str(file))
+    desired = versions_file.parse(read_versions_text(file), str(file))
     applied: tuple[str, ...] = ()
     violations: tuple[str, ...] = ()
     if infrastructure is not None:
@@ -37,7 +37,7 @@ async def propose(
             terraform_plan, cluster.config.hosts
         )
         applied = change_summary(terraform_plan)
-    plan, refused = None, begun.conflicting_run_errors(cluster.journal, desired)
+    plan, refused = None, history.conflicting_run_errors(cluster.journal, desired)
     if not refused:
         try:
             plan = await plan_for_versions(cluster, desired)

@@ -13,19 +13,19 @@ import anyio
 import msgspec
 from cyclopts import App, Parameter
 
-from pawl.adapters.artifacts.cache import PRUNE_GRACE_SECONDS, EntryUsage
-from pawl.adapters.artifacts.catalog import BUNDLES, COMPONENTS
-from pawl.adapters.artifacts.factory import artifact_store
-from pawl.adapters.artifacts.local import LocalDirectory
-from pawl.app.output import terminal
-from pawl.app.output.artifact_progress import ProgressLines
 from pawl.cli.options import ConfigFile, Format, Output
 from pawl.cli.tabular import cell, document, print_table
-from pawl.model.errors import ArtifactError, ConfigError
-from pawl.model.plural import counted
-from pawl.model.settings.artifacts import ArtifactsConfig
-from pawl.model.settings.config import Config
-from pawl.ports.artifacts import Artifact
+from pawl.core.adapters.artifacts.cache import PRUNE_GRACE_SECONDS, EntryUsage
+from pawl.core.adapters.artifacts.catalog import BUNDLES, COMPONENTS
+from pawl.core.adapters.artifacts.factory import artifact_store
+from pawl.core.adapters.artifacts.local import LocalDirectory
+from pawl.core.model.errors import ArtifactError, ConfigError
+from pawl.core.model.plural import counted
+from pawl.core.model.settings.artifacts import ArtifactsConfig
+from pawl.core.model.settings.config import Config
+from pawl.core.ports.artifacts import Artifact
+from pawl.output import terminal
+from pawl.output.artifact_progress import ProgressLines
 
 SourceName = Literal["cache", "download", "conda-forge", "build"]
 
@@ -203,7 +203,7 @@ def prune(
 
 def _load_optional_config(given: Path | None) -> Config | None:
     """Load pawl.yaml, or return None if no file was specified and no default file exists."""
-    from pawl.adapters.config import find_config_if_any, load_config
+    from pawl.core.adapters.config import find_config_if_any, load_config
 
     found = find_config_if_any(given)
     return None if found is None else load_config(found, offline=True)

@@ -7,13 +7,13 @@ from typing import Annotated
 
 from cyclopts import App
 
-from pawl.adapters.config import find_config, load_config
-from pawl.adapters.config.reference import json_schema
-from pawl.adapters.config.reference import reference as reference_text
 from pawl.app import wiring
 from pawl.cli.options import SWITCH, ConfigFile
-from pawl.model.errors import ConfigError
-from pawl.model.plural import counted
+from pawl.core.adapters.config import find_config, load_config
+from pawl.core.adapters.config.reference import json_schema
+from pawl.core.adapters.config.reference import reference as reference_text
+from pawl.core.model.errors import ConfigError
+from pawl.core.model.plural import counted
 
 app = App(name="config", help="Validate pawl.yaml, or print its schema or settings reference.")
 

@@ -12,9 +12,9 @@ from cyclopts import App, Parameter
 from pawl.cli import exit_codes
 from pawl.cli.options import Output
 from pawl.cli.tabular import document
-from pawl.model.dates import iso_date
-from pawl.model.errors import ConfigError
-from pawl.model.plural import counted
+from pawl.core.model.dates import iso_date
+from pawl.core.model.errors import ConfigError
+from pawl.core.model.plural import counted
 
 app = App(name="data", help="Show and update the data about Kubernetes and etcd releases.")
 
@@ -65,7 +65,7 @@ def update(
         pawl data update --from https://mirror.example.com/release-data.json
     """
     from pawl.app import release_data
-    from pawl.compat.knowledge.bundle import installed_path
+    from pawl.core.release_data.bundle import installed_path
 
     source = from_ or os.environ.get("PAWL_DATA_URL", "")
     if not source:

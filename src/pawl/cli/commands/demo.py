@@ -24,13 +24,13 @@ import anyio
 from cyclopts import Parameter
 
 from pawl.cli.options import SWITCH
+from pawl.core.model.errors import PawlError
+from pawl.core.model.version import Minor
 from pawl.lab.demo_releases import Choice, choose
 from pawl.lab.kubeadm.releases import CRICTL_OPTIONAL_SINCE, default_etcd
 from pawl.lab.labs import lab_store
 from pawl.lab.store import LabDir, default_root
 from pawl.lab.versions import ETCD, intermediate_releases, resolve
-from pawl.model.errors import PawlError
-from pawl.model.version import Minor
 
 
 class DemoStopped(Exception):

@@ -14,7 +14,7 @@ from pawl.app import etcd_restore, wiring
 from pawl.app.etcd_restore import PreparedRestore, RestoreResult
 from pawl.cli import exit_codes, tabular
 from pawl.cli.options import ConfigFile, Output
-from pawl.model.errors import Refused
+from pawl.core.model.errors import Refused
 
 app = App(name="etcd", help="Save an etcd snapshot, or restore one on every member.")
 

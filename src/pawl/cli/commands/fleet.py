@@ -11,7 +11,7 @@ import anyio
 import msgspec
 from cyclopts import App, Parameter
 
-from pawl.adapters.config.fleet import stores_of
+from pawl.app.factories.store import shared_database
 from pawl.app.fleet.launch import Launcher
 from pawl.app.fleet.members import (
     open_tracked_clusters,
@@ -22,19 +22,19 @@ from pawl.app.fleet.members import (
     start_ready_runs,
 )
 from pawl.app.fleet.worker import Worker, execute_run
-from pawl.app.wired.store import shared_database
 from pawl.cli import exit_codes
 from pawl.cli.commands.fleet_approve import approve_wave
 from pawl.cli.fleet_file import DEFAULT_FLEET_FILE, FleetFile, load
-from pawl.cli.live import LinePrinter
 from pawl.cli.options import SWITCH, Output
 from pawl.cli.screen import stop_on_signals
 from pawl.cli.tabular import emit, print_table
-from pawl.engine.runner import StopRequest
+from pawl.core.adapters.config.fleet import stores_of
+from pawl.core.engine.runner import StopRequest
+from pawl.core.model.errors import ConfigError
+from pawl.core.scheduling.windows import format_local_time
 from pawl.fleet.calendar import CalendarEntry, to_icalendar
-from pawl.fleet.decide import RolloutMember, StartNow, Wait, decide
-from pawl.model.errors import ConfigError
-from pawl.rules.windows import format_local_time
+from pawl.fleet.scheduler import RolloutMember, StartNow, Wait, decide
+from pawl.output.live import LinePrinter
 
 app = App(name="fleet", help="Upgrade many clusters in waves, and preview the schedule.")
 app.command(approve_wave, name="approve")

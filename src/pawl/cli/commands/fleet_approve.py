@@ -12,17 +12,17 @@ from typing import Annotated
 import anyio
 from cyclopts import Parameter
 
-from pawl.adapters.config.structure import spelling_hint
 from pawl.app.fleet.approve import PendingApproval, approve, pending_approvals
 from pawl.cli import exit_codes
 from pawl.cli.fleet_file import DEFAULT_FLEET_FILE, FleetFile, load
-from pawl.cli.who import current_operator
-from pawl.fleet.alike import group_plans
+from pawl.cli.identity import current_operator
+from pawl.core.adapters.config.structure import spelling_hint
+from pawl.core.model.errors import ConfigError
+from pawl.core.model.plural import counted
+from pawl.core.planning.render import points_of_no_return
+from pawl.core.scheduling.windows import format_local_time
 from pawl.fleet.calendar import CalendarEntry
-from pawl.model.errors import ConfigError
-from pawl.model.plural import counted
-from pawl.planning.render import points_of_no_return
-from pawl.rules.windows import format_local_time
+from pawl.fleet.plan_groups import group_plans
 
 MAX_WIDTH = 100
 """Maximum width, in characters, of the lines that list clusters."""

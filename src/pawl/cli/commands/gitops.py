@@ -11,23 +11,23 @@ from typing import Annotated
 from cyclopts import App, Parameter
 from msgspec.structs import replace
 
-from pawl.adapters.config import load_config
 from pawl.app import wiring
-from pawl.app.gitops import bundle
-from pawl.app.gitops.landing import apply_merged
+from pawl.app.gitops import versions_file
+from pawl.app.gitops.applying import apply_merged
 from pawl.app.gitops.promotion import ProposedChange, promote, revert
 from pawl.app.gitops.proposing import describe_checkout, propose
 from pawl.app.monitoring import with_heartbeat
-from pawl.app.output import suggested
 from pawl.cli import exit_codes
 from pawl.cli.commands.plan import refusal_code
+from pawl.cli.identity import ci_actor
 from pawl.cli.options import OUTPUT, SWITCH, ProgressFormat
 from pawl.cli.screen import RunScreen, exit_code, stop_on_signals
-from pawl.cli.who import ci_actor
-from pawl.model.durations import format_duration
-from pawl.model.errors import ConfigError, Refused
-from pawl.report import proposal
-from pawl.rules import predict
+from pawl.core.adapters.config import load_config
+from pawl.core.model.durations import format_duration
+from pawl.core.model.errors import ConfigError, Refused
+from pawl.core.report import proposal
+from pawl.core.scheduling import predict
+from pawl.output import suggested
 
 Environment = Annotated[Path, Parameter(help="The environment's directory, with its pawl.yaml.")]
 
@@ -146,7 +146,7 @@ async def promote_(
         )
         branch = session.config.gitops.branch
     if change.commit is None:
-        print(f"{_name(to)} already has {bundle.format_versions(change.versions)}")
+        print(f"{_name(to)} already has {versions_file.format_versions(change.versions)}")
         return exit_codes.DONE
     _print_pull_request_commands(change, branch)
     return exit_codes.DONE

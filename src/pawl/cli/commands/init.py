@@ -12,17 +12,17 @@ from typing import Annotated, Any
 import msgspec
 from cyclopts import Parameter
 
-from pawl.adapters.config import draft, load_config, local_checks, login
-from pawl.adapters.config.semantics import resolve_path
-from pawl.adapters.files import write_atomic
-from pawl.app.output import suggested
 from pawl.cli.dash import MAY_BE_DASH
+from pawl.cli.identity import current_user
 from pawl.cli.options import SWITCH
-from pawl.cli.who import current_user
-from pawl.model.errors import ConfigError, Unreachable
-from pawl.model.settings.access import SshConfig
-from pawl.model.settings.openssh import KEYS
-from pawl.probes.kubeconfig import current_context
+from pawl.core.adapters.config import draft, load_config, local_checks, login
+from pawl.core.adapters.config.semantics import resolve_path
+from pawl.core.adapters.files import write_atomic
+from pawl.core.model.errors import ConfigError, Unreachable
+from pawl.core.model.settings.access import SshConfig
+from pawl.core.model.settings.openssh import KEYS
+from pawl.core.verify.prober.kubeconfig import current_context
+from pawl.output import suggested
 
 
 def init(

@@ -12,6 +12,8 @@ from cyclopts import App, Parameter
 
 from pawl.cli.options import Format, Output
 from pawl.cli.tabular import emit
+from pawl.core.model.errors import ConfigError
+from pawl.core.model.version import Minor
 from pawl.lab import load as traffic
 from pawl.lab.kubeadm.releases import CRICTL_OPTIONAL_SINCE, by_kubeadm, default_etcd
 from pawl.lab.labs import open_lab, prefetch
@@ -19,8 +21,6 @@ from pawl.lab.machines.addressing import capacity
 from pawl.lab.spec import LabRole, LabSpec, Layout, Topology
 from pawl.lab.store import default_root, labs
 from pawl.lab.versions import resolve
-from pawl.model.errors import ConfigError
-from pawl.model.version import Minor
 
 Name = Annotated[str, Parameter(name="--name", help="The name of the lab.")]
 Machine = Annotated[str, Parameter(help="The name of the machine.")]

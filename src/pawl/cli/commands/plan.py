@@ -12,19 +12,19 @@ from typing import TYPE_CHECKING, Annotated, Literal
 import anyio
 from cyclopts import Parameter
 
-from pawl.adapters.files import write_atomic
-from pawl.app.output import terminal
 from pawl.cli import exit_codes
 from pawl.cli.options import OUTPUT, ConfigFile
 from pawl.cli.tabular import document
-from pawl.model import accept, similar_findings
-from pawl.model.errors import PawlError, Refused
-from pawl.model.plan import Plan, encode
-from pawl.planning import render
+from pawl.core.adapters.files import write_atomic
+from pawl.core.model import similar_findings, waivers
+from pawl.core.model.errors import PawlError, Refused
+from pawl.core.model.plan import Plan, encode
+from pawl.core.planning import render
+from pawl.output import terminal
 
 if TYPE_CHECKING:
     from pawl.app.plan import Goal
-    from pawl.ports.artifacts import ArtifactProgress
+    from pawl.core.ports.artifacts import ArtifactProgress
 
 Output = Literal["text", "table", "json", "yaml"]
 
@@ -49,7 +49,7 @@ def format_plan(plan: Plan, output: Output) -> str:
 
 def refusal_code(refused: Refused) -> int:
     """Return exit code 2, or 3 if the only reason is that something could not be read."""
-    codes = {reason.split(" ", 1)[0] for reason in refused.reasons} - {accept.EXPIRED}
+    codes = {reason.split(" ", 1)[0] for reason in refused.reasons} - {waivers.EXPIRED}
     codes.update(re.findall(r"\((PAWL-\w+)\)[;.]", " ".join(refused.reasons)))  # merged symptoms
     return exit_codes.INCOMPLETE if codes <= UNAVAILABLE_DATA_CODES else exit_codes.REFUSED
 
@@ -80,11 +80,11 @@ async def _plan_live(
 ) -> tuple[Plan, str]:
     """Create a plan for the live cluster, and return it with a hint for the next command."""
     from pawl.app.fleet.launch import active_run_notice
-    from pawl.app.orders import record_plan_author
-    from pawl.app.output.artifact_progress import ProgressLines
+    from pawl.app.operator_commands import record_plan_author
     from pawl.app.plan import plan
     from pawl.app.wiring import open_session
-    from pawl.cli.who import current_operator
+    from pawl.cli.identity import current_operator
+    from pawl.output.artifact_progress import ProgressLines
 
     async with open_session(given) as session:
         if run := active_run_notice(session):
@@ -102,9 +102,9 @@ async def _plan_live(
 
 async def _plan_from_saved_state(given: Path | None, goal: Goal, saved: Path) -> tuple[Plan, str]:
     """Create a review-only plan from a saved cluster state, which needs no credentials."""
-    from pawl.adapters.config import find_config, load_config
     from pawl.app.plan import plan_for_state
     from pawl.cli.facts import load_matching_state
+    from pawl.core.adapters.config import find_config, load_config
 
     config = load_config(find_config(given), offline=True)
     state = load_matching_state(config, saved)

@@ -9,15 +9,15 @@ from typing import Annotated
 
 from cyclopts import App, Parameter
 
-from pawl.adapters.config import find_config, load_config
 from pawl.cli import exit_codes
 from pawl.cli.options import ConfigFile, Format, Output
 from pawl.cli.tabular import document
-from pawl.model.errors import ConfigError
-from pawl.model.settings.config import Config
-from pawl.probes import process
-from pawl.report import evidence
-from pawl.report.measured import EtcdStats, measure
+from pawl.core.adapters.config import find_config, load_config
+from pawl.core.model.errors import ConfigError
+from pawl.core.model.settings.config import Config
+from pawl.core.report import evidence
+from pawl.core.report.measured import EtcdStats, measure
+from pawl.core.verify.prober import process
 
 app = App(
     name="probe",

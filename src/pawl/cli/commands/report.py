@@ -7,14 +7,14 @@ from typing import Annotated, Literal
 
 import anyio
 
-from pawl.adapters.files import write_atomic
 from pawl.app import wiring
 from pawl.app.report import report_on
 from pawl.cli import exit_codes
 from pawl.cli.options import OUTPUT, ConfigFile
 from pawl.cli.tabular import document
-from pawl.report import html, markdown
-from pawl.report.report import Report
+from pawl.core.adapters.files import write_atomic
+from pawl.core.report import html, markdown
+from pawl.core.report.report import Report
 
 
 def report(

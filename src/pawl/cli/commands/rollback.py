@@ -14,12 +14,12 @@ from pawl.app.rollback import (
     find_rollback,
     run_rollback,
 )
+from pawl.cli.identity import current_operator
 from pawl.cli.options import OUTPUT, ConfigFile, ProgressFormat
 from pawl.cli.screen import RunScreen, exit_code, stop_on_signals
-from pawl.cli.who import current_operator
-from pawl.model.errors import Refused
-from pawl.model.plan import encode
-from pawl.planning import render
+from pawl.core.model.errors import Refused
+from pawl.core.model.plan import encode
+from pawl.core.planning import render
 
 
 async def rollback(

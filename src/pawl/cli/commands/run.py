@@ -15,24 +15,24 @@ from typing import TYPE_CHECKING, Annotated
 import anyio
 import msgspec
 
-from pawl.app import orders, wiring
+from pawl.app import operator_commands, wiring
 from pawl.app.fleet.launch import has_live_runner
 from pawl.app.selection import require_unfinished, run_reference, select_run
 from pawl.cli import exit_codes
+from pawl.cli.identity import current_operator
 from pawl.cli.options import OUTPUT, SWITCH, ConfigFile, Output, ProgressFormat
 from pawl.cli.tabular import emit, print_table
-from pawl.cli.who import current_operator
-from pawl.engine.run_journal import read_run_state
-from pawl.model.durations import format_duration
-from pawl.model.errors import ConfigError, JournalLost, Refused
-from pawl.ports.lock import Locked
-from pawl.rules import approvals
-from pawl.rules.activity import current_activity
-from pawl.rules.run_view import ENDED, RunState, resume_command
-from pawl.rules.standing import orphaned_run_message
+from pawl.core.decision import approvals
+from pawl.core.decision.activity import current_activity
+from pawl.core.decision.cluster_status import orphaned_run_message
+from pawl.core.engine.run_journal import read_run_state
+from pawl.core.model.durations import format_duration
+from pawl.core.model.errors import ConfigError, JournalLost, Refused
+from pawl.core.model.run_state import ENDED, RunState, resume_command
+from pawl.core.ports.lock import Locked
 
 if TYPE_CHECKING:
-    from pawl.app.rehearsal import DryRunResult
+    from pawl.app.dry_run import DryRunResult
     from pawl.cli.screen import RunScreen
 
 WINDOW_POLL_SECONDS = 20.0
@@ -73,10 +73,12 @@ async def approve(
                 raise Refused(
                     [f"run {digest} has no problems to accept; `pawl runs` shows its status"]
                 )
-            approval = orders.accept(session, blocker, by=by or current_operator(), why=why)
+            approval = operator_commands.accept(
+                session, blocker, by=by or current_operator(), why=why
+            )
             print(f"accepted run {digest} by {approval.by}: it no longer blocks other clusters")
             return 0
-        for approval in orders.approve(
+        for approval in operator_commands.approve(
             session, digest, *names, by=by or current_operator(), why=why
         ):
             part = "" if approval.name == "plan" else f"{approval.name} of "
@@ -155,12 +157,12 @@ async def run(
 
     async with wiring.open_session(config, fleet=fleet) as session:
         if dry_run:
-            from pawl.app.rehearsal import simulate_run
+            from pawl.app.dry_run import simulate_run
 
             return print_dry_run(await simulate_run(session, what), output)
         plan, _ = select_run(session.journal, what, session.clock.now())
         if now:
-            orders.run_now(session, plan, why=now, by=current_operator())
+            operator_commands.run_now(session, plan, why=now, by=current_operator())
     what, screen = what or plan.digest, RunScreen(output)
     return await run_in_windows(what, config, screen, wait=wait, probe=probe, fleet=fleet)
 
@@ -278,7 +280,7 @@ async def pause(run: str = "", /, *, why: str = "", config: ConfigFile = None) -
         The reason to record in the journal and the report.
     """
     async with wiring.open_session(config, offline=True) as session:
-        run_id = orders.pause(session, run, why=why, by=current_operator())
+        run_id = operator_commands.pause(session, run, why=why, by=current_operator())
         print(f"{run_id} will pause at its next safe point; continue with: pawl resume {run_id}")
     return 0
 

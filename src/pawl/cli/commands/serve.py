@@ -9,12 +9,12 @@ from pathlib import Path
 from types import FrameType
 from typing import Annotated
 
-from pawl.adapters.config.find import find_config
-from pawl.adapters.config.fleet import load_merged_fleet, stores_of
-from pawl.app.output.suggested import remember_options
 from pawl.cli.options import SWITCH
-from pawl.model.errors import ConfigError
-from pawl.model.plural import counted
+from pawl.core.adapters.config.find import find_config
+from pawl.core.adapters.config.fleet import load_merged_fleet, stores_of
+from pawl.core.model.errors import ConfigError
+from pawl.core.model.plural import counted
+from pawl.output.suggested import remember_options
 
 FLEET = Path("fleet.yaml")
 
@@ -48,7 +48,7 @@ def serve(*files: Path, listen: str = "", run: Annotated[bool, SWITCH] = False) 
 
         from pawl.app.fleet.launch import Launcher
         from pawl.app.wiring import raise_open_file_limit
-        from pawl.web.board import Dashboard
+        from pawl.web.dashboard import Dashboard
         from pawl.web.server import application
     except ImportError as error:
         raise ConfigError(

@@ -14,13 +14,13 @@ from rich.live import Live
 
 from pawl.app import wiring
 from pawl.app.fleet.launch import active_run_notice
-from pawl.app.output import terminal
 from pawl.app.status import status as read
 from pawl.cli import exit_codes, status_tables
 from pawl.cli.options import SWITCH, ConfigFile, Format, Output
 from pawl.cli.tabular import document
-from pawl.engine.tools import ClusterPorts
-from pawl.model.facts.cluster import ClusterState
+from pawl.core.engine.cluster_ports import ClusterPorts
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.output import terminal
 
 REFRESH_SECONDS = 2.0
 PIPE_WIDTH = 200

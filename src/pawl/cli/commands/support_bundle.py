@@ -7,9 +7,9 @@ import time
 from pathlib import Path
 from typing import Annotated
 
-from pawl.adapters.files import write_atomic
 from pawl.app import wiring
 from pawl.cli.options import SWITCH, ConfigFile
+from pawl.core.adapters.files import write_atomic
 
 
 async def support_bundle(

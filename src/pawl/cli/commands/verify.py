@@ -14,15 +14,15 @@ from pawl.app.verify import evaluate_now, run_backtest
 from pawl.app.wiring import Session
 from pawl.cli import exit_codes, tabular
 from pawl.cli.options import ConfigFile, Format, Output
-from pawl.gates.measurements import MetricsCollector
-from pawl.measure import picture, replay
-from pawl.measure.gates import format_value
-from pawl.measure.pack import worst
-from pawl.measure.reading import WORST_FIRST, MetricEvaluation, MetricResult
-from pawl.measure.replay import BacktestResult, BacktestWindow
-from pawl.model.durations import format_duration
-from pawl.model.errors import ConfigError
-from pawl.model.plural import counted
+from pawl.core.model.durations import format_duration
+from pawl.core.model.errors import ConfigError
+from pawl.core.model.plural import counted
+from pawl.core.verify.analysis import charts, replay
+from pawl.core.verify.analysis.checks import format_value
+from pawl.core.verify.analysis.pack import worst
+from pawl.core.verify.analysis.replay import BacktestResult, BacktestWindow
+from pawl.core.verify.analysis.results import WORST_FIRST, MetricEvaluation, MetricResult
+from pawl.core.verify.checks.collector import MetricsCollector
 
 app = App(
     name="verify",
@@ -135,7 +135,7 @@ def _row(result: MetricResult) -> tuple[str, ...]:
         control,
         change,
         "" if result.q is None else f"{result.q:.2g}",
-        picture.text(result),
+        charts.text(result),
         "known" if result.known else result.verdict,
     )
 

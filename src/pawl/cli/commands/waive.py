@@ -9,11 +9,11 @@ from typing import Annotated
 import msgspec
 from cyclopts import Parameter
 
+from pawl.cli.identity import current_operator
 from pawl.cli.options import ConfigFile, Output
 from pawl.cli.tabular import document
-from pawl.cli.who import current_operator
-from pawl.model.accept import Waiver
-from pawl.model.dates import iso_date
+from pawl.core.model.dates import iso_date
+from pawl.core.model.waivers import Waiver
 
 DEFAULT_DAYS = 30
 """Long enough to plan, approve and finish one upgrade; too short to cover the next one."""
@@ -45,8 +45,8 @@ def waive(
         pawl waive PAWL-W105 'pod default/debug' --reason 'no longer needed'
         pawl waive U003 'kubelet on w-*' --reason 'rebuilt' --expires 2030-01-31
     """
-    from pawl.adapters.config import find_config, load_config
-    from pawl.compat.app import waivers
+    from pawl.app.check import waivers
+    from pawl.core.adapters.config import find_config, load_config
 
     now = time.time()
     path = Path(load_config(find_config(config), offline=True).findings.waivers)

@@ -10,13 +10,13 @@ from typing import Annotated
 
 from cyclopts import Parameter
 
-from pawl.adapters.foreground import Foreground
 from pawl.app.watch_upgrade import new_id, watch
 from pawl.cli.commands.report import write_report
-from pawl.cli.live import LinePrinter
+from pawl.cli.identity import current_operator
 from pawl.cli.options import ConfigFile, Kubeconfig
-from pawl.cli.who import current_operator
-from pawl.model.errors import ConfigError
+from pawl.core.adapters.foreground import Foreground
+from pawl.core.model.errors import ConfigError
+from pawl.output.live import LinePrinter
 
 
 async def watch_upgrade(

@@ -47,7 +47,7 @@ def workloads(
         The number of new nodes to add at a time, or `all`. Default: policy.limits.max_surge.
     """
     from pawl.app.workloads import plan_moves, read_workloads
-    from pawl.model.errors import ConfigError
+    from pawl.core.model.errors import ConfigError
 
     if surge and surge != "all" and not (surge.isdecimal() and int(surge) > 0):
         raise ConfigError("--surge", [f"{surge} is neither a number of nodes nor `all`"])
@@ -57,7 +57,7 @@ def workloads(
     facts, move_plan = snapshot.facts, plan_moves(snapshot, to, nodes=node, surge=surge_size)
     match output:
         case "json" | "yaml":
-            from pawl.moves import views
+            from pawl.core.drain.planning import output as views
 
             sys.stdout.write(document(views.document(facts, move_plan), output))
         case "table":
@@ -75,10 +75,10 @@ def workloads(
 def _resolve_release(text: str) -> str:
     """Resolve a Kubernetes minor to its newest known release. Exact releases are returned as is."""
     from pawl.app.releases import known_releases
-    from pawl.compat.knowledge.rows import latest_patches_by_minor
-    from pawl.compat.knowledge.store import default_release_data
-    from pawl.model.errors import ConfigError
-    from pawl.model.version import Minor, Version
+    from pawl.core.model.errors import ConfigError
+    from pawl.core.model.version import Minor, Version
+    from pawl.core.release_data.rows import latest_patches_by_minor
+    from pawl.core.release_data.store import default_release_data
 
     if not text:
         return ""

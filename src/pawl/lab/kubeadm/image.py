@@ -7,11 +7,11 @@ from collections.abc import Sequence
 from importlib import resources
 from pathlib import Path
 
+from pawl.core.ports.artifacts import ArtifactFile
 from pawl.lab.kubeadm import packages
 from pawl.lab.kubeadm.mirror import ROOT
 from pawl.lab.machines import image
 from pawl.lab.shell import run
-from pawl.ports.artifacts import ArtifactFile
 
 _APT = (
     *("var/log/apt", "var/cache/apt/archives/partial", "var/lib/apt/lists/partial"),

@@ -13,14 +13,14 @@ from typing import Any
 
 import yaml
 
+from pawl.core.model.settings.layout import BinaryConfig
+from pawl.core.model.version import Minor
+from pawl.core.ports.artifacts import Artifact
 from pawl.lab.kubeadm import node
 from pawl.lab.kubeadm.releases import CRICTL
 from pawl.lab.machines import image
 from pawl.lab.machines.cloudinit import File, Files, Seed
 from pawl.lab.roles import worker
-from pawl.model.settings.layout import BinaryConfig
-from pawl.model.version import Minor
-from pawl.ports.artifacts import Artifact
 
 BIN = "/usr/local/bin"
 PROGRAMS = {

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
+from pawl.core.model.settings.layout import CONTROL_PLANE
+from pawl.core.ports.artifacts import Artifact
 from pawl.lab.archive import labapp_binary
 from pawl.lab.kubeadm import packages, registry
 from pawl.lab.kubeadm.releases import COREDNS, CRICTL, PAUSE
@@ -12,8 +14,6 @@ from pawl.lab.machines import image
 from pawl.lab.machines.go_runtime import GOGC
 from pawl.lab.shell import run
 from pawl.lab.spec import LabSpec
-from pawl.model.settings.layout import CONTROL_PLANE
-from pawl.ports.artifacts import Artifact
 
 ROOT = "srv/mirror"
 """The directory that `labapp mirror` serves."""

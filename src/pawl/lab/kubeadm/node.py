@@ -9,6 +9,9 @@ from typing import Any
 
 import yaml
 
+from pawl.core.model.version import Minor
+from pawl.core.model.version_table import WATCH_TERMINATION_SINCE
+from pawl.core.preflight.graceful_stop import DELAY, WATCHES
 from pawl.lab.kubeadm import crio, packages
 from pawl.lab.kubeadm.releases import PAUSE
 from pawl.lab.machines.cloudinit import File, Files, Seed
@@ -16,9 +19,6 @@ from pawl.lab.pki import Pki
 from pawl.lab.probe import APPLY, Prober, wait
 from pawl.lab.roles import worker
 from pawl.lab.spec import LabSpec, MachineSpec
-from pawl.model.version import Minor
-from pawl.model.version_table import WATCH_TERMINATION_SINCE
-from pawl.rules.graceful_stop import DELAY, WATCHES
 
 _FILE = "/etc/kubernetes/kubeadm.yaml"
 _PULL_FILE = "/root/kubeadm-images.yaml"

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
-from pawl.adapters.artifacts.catalog import Platform
+from pawl.core.adapters.artifacts.catalog import Platform
 from pawl.lab.archive import layer, runtime_files
 from pawl.lab.machines.go_runtime import GOGC
 from pawl.lab.store import write

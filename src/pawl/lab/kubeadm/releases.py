@@ -6,11 +6,11 @@ from collections.abc import Sequence
 
 import msgspec
 
-from pawl.compat.knowledge.store import default_release_data
+from pawl.core.model.version import Minor, Version
+from pawl.core.preflight.default_etcd import DEFAULT
+from pawl.core.release_data.store import default_release_data
 from pawl.lab.spec import LabSpec, Layout
 from pawl.lab.versions import ETCD, KUBERNETES, resolve
-from pawl.model.version import Minor, Version
-from pawl.rules.default_etcd import DEFAULT
 
 PAUSE = "3.10.2"
 """The tag of the sandbox image in the container runtime's configuration."""

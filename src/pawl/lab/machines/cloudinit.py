@@ -13,11 +13,11 @@ from pathlib import Path
 
 import msgspec
 
+from pawl.core.model.settings.layout import LayoutConfig
+from pawl.core.model.version import Minor
 from pawl.lab.machines.go_runtime import GOGC
 from pawl.lab.pki import Pki, ssh_key
 from pawl.lab.spec import LabSpec, MachineSpec
-from pawl.model.settings.layout import LayoutConfig
-from pawl.model.version import Minor
 
 USER = "ops"
 """The user with sudo rights that pawl logs in as. Root login is also allowed."""

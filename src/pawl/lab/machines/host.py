@@ -6,7 +6,7 @@ import os
 import shutil
 from pathlib import Path
 
-from pawl.model.errors import Refused
+from pawl.core.model.errors import Refused
 
 _TOOLS = {
     "systemd-nspawn": "systemd-container",

@@ -15,12 +15,12 @@ from collections.abc import Callable, Mapping, Sequence
 from importlib import resources
 from pathlib import Path
 
-from pawl.adapters.files import flock
+from pawl.core.adapters.files import flock
+from pawl.core.model.errors import ArtifactError
+from pawl.core.model.version import Minor
+from pawl.core.ports.artifacts import Artifact
+from pawl.core.preflight.etcd import WITHOUT_ETCDUTL
 from pawl.lab.archive import labapp_binary
-from pawl.model.errors import ArtifactError
-from pawl.model.version import Minor
-from pawl.ports.artifacts import Artifact
-from pawl.rules.etcd import WITHOUT_ETCDUTL
 
 COMPONENTS = {
     "etcd": ("etcd", ("etcd", "etcdctl", "etcdutl")),

@@ -19,13 +19,13 @@ from pathlib import Path
 
 import msgspec
 
+from pawl.core.model.errors import PawlError
+from pawl.core.verify.prober.process import start_time
 from pawl.lab.machines import cgroups, network
 from pawl.lab.machines.cloudinit import LINK, Files
 from pawl.lab.monitoring import TARGETS
 from pawl.lab.spec import LabSpec, Layout, MachineSpec
 from pawl.lab.store import MachineDir, write
-from pawl.model.errors import PawlError
-from pawl.probes.process import start_time
 
 SSH_TIMEOUT = 300.0
 """Seconds to wait for SSH on a booting machine. One machine usually takes 1 s, and nine in parallel

@@ -9,9 +9,9 @@ from __future__ import annotations
 import base64
 import hashlib
 
+from pawl.core.model.version_table import WATCH_TERMINATION_SINCE
+from pawl.core.preflight.graceful_stop import WATCHES
 from pawl.lab.machines.cloudinit import File, Files, Seed
-from pawl.model.version_table import WATCH_TERMINATION_SINCE
-from pawl.rules.graceful_stop import WATCHES
 
 _PKI = "/etc/kubernetes/pki"
 

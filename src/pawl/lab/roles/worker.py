@@ -5,8 +5,8 @@ from __future__ import annotations
 import json
 from typing import Any
 
+from pawl.core.model.version import Minor
 from pawl.lab.machines.cloudinit import File, Files, Seed
-from pawl.model.version import Minor
 
 PAUSE = "pawl.lab/pause:1"
 SOCKET = "unix:///run/containerd/containerd.sock"

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from pawl.model.errors import StepFailed
-from pawl.model.facts.add_ons import at_release
-from pawl.model.facts.cluster import AddOn, Images
-from pawl.model.settings.add_ons import AddOnConfig
+from pawl.core.model.errors import StepFailed
+from pawl.core.model.facts.add_ons import at_release
+from pawl.core.model.facts.cluster import AddOn, Images
+from pawl.core.model.settings.add_ons import AddOnConfig
 from pawl.simulator.process import SimPort
 
 COMMAND_SECONDS = 3.0

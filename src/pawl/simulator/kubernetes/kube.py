@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from pawl.model.errors import Unreachable
-from pawl.model.facts import marks
-from pawl.model.facts.cluster import Taint
-from pawl.model.facts.flags import with_defaults
-from pawl.model.version import Version
-from pawl.ports.kube import EvictionResult, Pod, ReplicaStatus
-from pawl.ports.watch import (
+from pawl.core.model.errors import Unreachable
+from pawl.core.model.facts import markers
+from pawl.core.model.facts.cluster import Taint
+from pawl.core.model.facts.flags import with_defaults
+from pawl.core.model.version import Version
+from pawl.core.ports.kube import EvictionResult, Pod, ReplicaStatus
+from pawl.core.ports.watch import (
     Deleted,
     Listed,
     Upserted,
@@ -208,7 +208,7 @@ def _watched_objects(world: World) -> dict[WatchKind, dict[str, WatchedObject]]:
                 name=n.name,
                 ready=pods.ready(n),
                 unschedulable=n.unschedulable,
-                closed=any(t.key == marks.UPGRADE_TAINT.key for t in n.taints),
+                closed=any(t.key == markers.UPGRADE_TAINT.key for t in n.taints),
                 cpu=n.cpu,
                 memory=1 << 40,
                 pods=110,

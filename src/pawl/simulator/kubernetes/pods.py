@@ -7,9 +7,9 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from pawl.model.facts import marks
-from pawl.model.facts.cluster import Taint, Unread
-from pawl.ports.kube import EvictionResult
+from pawl.core.model.facts import markers
+from pawl.core.model.facts.cluster import Taint, Unread
+from pawl.core.ports.kube import EvictionResult
 
 if TYPE_CHECKING:
     from pawl.simulator.machine import SimHost
@@ -186,7 +186,7 @@ class SimPods:
     def is_schedulable(self, node: SimNode) -> bool:
         return (
             not node.unschedulable
-            and not any(t.key == marks.UPGRADE_TAINT.key for t in node.taints)
+            and not any(t.key == markers.UPGRADE_TAINT.key for t in node.taints)
             and self.alive(node)
         )
 

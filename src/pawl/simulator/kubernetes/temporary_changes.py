@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from pawl.model.plural import counted
-from pawl.ports.kube import Pod
-from pawl.ports.temporary_changes import TemporaryChange
+from pawl.core.model.plural import counted
+from pawl.core.ports.kube import Pod
+from pawl.core.ports.temporary_changes import TemporaryChange
 from pawl.simulator.kubernetes.pods import Deployment
 from pawl.simulator.process import SimPort
 from pawl.simulator.world import World

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from pawl.model.facts.marks import CORDON
-from pawl.simulator.kubernetes.pods import TEMPLATE
-from pawl.workloads.facts import (
+from pawl.core.drain.inventory.collector import BARE
+from pawl.core.drain.inventory.dependency_graph import DEPENDS_ON
+from pawl.core.drain.inventory.facts import (
     HOSTNAME,
     Autoscaler,
     Budget,
@@ -22,9 +22,9 @@ from pawl.workloads.facts import (
     Volume,
     Workloads,
 )
-from pawl.workloads.gather import BARE
-from pawl.workloads.graph import DEPENDS_ON
-from pawl.workloads.owners import HASH
+from pawl.core.drain.inventory.owners import HASH
+from pawl.core.model.facts.markers import CORDON
+from pawl.simulator.kubernetes.pods import TEMPLATE
 
 if TYPE_CHECKING:
     from pawl.simulator.world import World

@@ -1,1 +1,0 @@
-"""Machine providers that implement ports/machines.py."""

@@ -1,5 +1,0 @@
-"""Observes a live cluster by querying each component directly."""
-
-from pawl.adapters.observer.live import LiveObserver
-
-__all__ = ["LiveObserver"]

@@ -1,6 +1,0 @@
-"""Persistent storage: the journal (in SQLite or PostgreSQL) and the per-cluster lock."""
-
-from pawl.adapters.store.file_lock import FileLock
-from pawl.adapters.store.sqlite_journal import SqliteJournal
-
-__all__ = ["FileLock", "SqliteJournal"]

@@ -1,0 +1,98 @@
+"""Access a cluster with only a kubeconfig, without a pawl.yaml."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
+from pathlib import Path
+
+from pawl.app import wiring
+from pawl.check.ports.inventory import InventorySource
+from pawl.check.ports.scan import AuditLogs, ScanSource
+from pawl.check.scan.api_verdicts import ApiVerdicts
+from pawl.core.adapters.clock import SystemClock
+from pawl.core.adapters.kube import KubeClient
+from pawl.core.adapters.observer.by_api import state_of
+from pawl.core.model.errors import ConfigError
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.settings.access import ApiConfig, EtcdConfig, SshConfig
+from pawl.core.model.settings.config import Config
+from pawl.core.ports.clock import Clock
+from pawl.core.preflight.host_config.facts import HostUse
+
+
+class KubeconfigCluster:
+    """A cluster that is accessed only through the Kubernetes API, for scans without a pawl.yaml.
+
+    Hosts are not accessible, and the API servers are reached at their advertised addresses.
+    """
+
+    def __init__(self, client: KubeClient, config: Config) -> None:
+        self.client = client
+        self.config = config
+        self.clock: Clock = SystemClock()
+
+    async def observe(self) -> ClusterState:
+        """Read the cluster state from the API. Raises `Unreachable` if the API does not respond."""
+        return await state_of(self.client, self.config.cluster, self.clock)
+
+    async def uses(self) -> tuple[HostUse, ...]:
+        """Return no host configuration, because host access requires a pawl.yaml."""
+        return ()
+
+    def scan_source(
+        self, verdicts: ApiVerdicts, state: ClusterState, logs: AuditLogs
+    ) -> ScanSource:
+        from pawl.check.adapters.scan import AuditLogReader, LiveScan
+
+        return LiveScan(self.client, verdicts, logs=AuditLogReader(files=logs.files))
+
+    def inventory_source(
+        self, state: ClusterState | None, logs: AuditLogs, *, clients: bool = True
+    ) -> InventorySource:
+        from pawl.check.adapters.inventory import LiveInventory
+        from pawl.check.adapters.scan import AuditLogReader
+
+        return LiveInventory(self.client, logs=AuditLogReader(files=logs.files))
+
+
+@asynccontextmanager
+async def open_cluster(
+    config: Path | None, kubeconfig: Path | None
+) -> AsyncIterator[wiring.Session | KubeconfigCluster]:
+    """Connect to the cluster that pawl.yaml describes, or to the one in `kubeconfig`.
+
+    Raises:
+        ConfigError: Both files are given, or neither exists.
+    """
+    if config is not None and kubeconfig is not None:
+        raise ConfigError("--config and --kubeconfig", ["these options are mutually exclusive"])
+    async with AsyncExitStack() as stack:
+        if kubeconfig is not None:
+            yield await stack.enter_async_context(open_kubeconfig(kubeconfig))
+            return
+        try:
+            session = await stack.enter_async_context(wiring.open_session(config))
+        except ConfigError as error:
+            if config is not None:
+                raise
+            hint = "or pass --kubeconfig FILE to read only the Kubernetes API, without a pawl.yaml"
+            raise ConfigError(error.where, [*error.problems, hint]) from error
+        yield session
+
+
+@asynccontextmanager
+async def open_kubeconfig(kubeconfig: Path) -> AsyncIterator[KubeconfigCluster]:
+    """Connect to the cluster of a kubeconfig's current context."""
+    client = KubeClient(kubeconfig, "", wiring.LIST_TIMEOUT_SECONDS)
+    config = Config(
+        cluster=str(kubeconfig),
+        hosts=(),
+        ssh=SshConfig(key="", known_hosts=""),
+        etcd=EtcdConfig(ca="", cert="", key=""),
+        api=ApiConfig(endpoint="", kubeconfig=str(kubeconfig)),
+    )
+    try:
+        yield KubeconfigCluster(client, config)
+    finally:
+        await client.aclose()

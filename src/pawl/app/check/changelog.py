@@ -1,0 +1,87 @@
+"""Read the release notes between two versions from upstream CHANGELOG files or the release data."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from pawl.check.adapters.manifests import changelogs
+from pawl.check.changelog.parse import NEWEST_PATCH, between, missing_release
+from pawl.check.changelog.shipped import urgent
+from pawl.core.model.errors import ConfigError, Unreachable
+from pawl.core.model.release_notes import ReleaseNote
+from pawl.core.model.version import Minor, Version, minor_of
+from pawl.core.release_data.store import default_release_data
+
+
+class LoadedNotes(NamedTuple):
+    """The release notes for a version range, and the sources they were loaded from."""
+
+    items: tuple[ReleaseNote, ...]
+    read: tuple[str, ...]
+    """The files or URLs that were read."""
+    unread: tuple[str, ...]
+    """An error for each changelog that is missing or outdated. Only the urgent notes in the release
+    data are available for those minor versions."""
+
+
+def notes_between(since: str, to: str, source: str = "", *, refresh: bool = False) -> LoadedNotes:
+    """Return the release notes after version `since`, up to and including version `to`.
+
+    Args:
+        since: A minor version or a patch release.
+        to: A minor version or a patch release.
+        source: A file, directory or URL with the changelogs. Defaults to the cache.
+        refresh: Download the changelogs again instead of using the cache.
+
+    Raises:
+        ConfigError: The versions do not form a valid upgrade range.
+    """
+    first, last = _parse_range(since, to)
+    texts, read, unread, missing = [], [], [], set()
+    for number in range(first.minor, last.minor + 1):
+        minor = Minor(first.major, number)
+        try:
+            text, where = changelogs.read(str(minor), source, refresh=refresh)
+        except Unreachable as error:
+            # The starting minor's changelog is only needed when starting from a specific patch.
+            if number > first.minor or since.count(".") == 2:
+                unread.append(str(error))
+                missing.add(minor)
+            continue
+        if release := missing_release(text, first, last, minor):
+            unread.append(
+                f"{where} is outdated and has no notes for {release}; update it with --refresh"
+            )
+            missing.add(minor)
+        texts.append(text)
+        read.append(where)
+    items = between(texts, first, last)
+    loaded_ids = {i.id for i in items}
+    built_in = urgent(default_release_data(), first, last).items
+    items += tuple(i for i in built_in if minor_of(i.version) in missing and i.id not in loaded_ids)
+    return LoadedNotes(items, tuple(read), tuple(unread))
+
+
+def _parse_range(since: str, to: str) -> tuple[Version, Version]:
+    """Parse both ends of a version range, treating a minor version as its latest patch.
+
+    Raises:
+        ConfigError: A version is invalid, or the range is empty or spans major versions.
+    """
+
+    def version(text: str) -> Version:
+        if text.lstrip("v").count(".") == 1:
+            minor = Minor.parse(text)
+            return Version(minor.major, minor.minor, NEWEST_PATCH)
+        return Version.parse(text)
+
+    try:
+        first, last = version(since), version(to)
+    except ValueError as error:
+        raise ConfigError("pawl changelog", [str(error)]) from error
+    if not first < last:
+        newest = " (its latest patch)" if first.patch == NEWEST_PATCH else ""
+        raise ConfigError("pawl changelog", [f"{to} is not newer than {since}{newest}"])
+    if first.major != last.major:
+        raise ConfigError("pawl changelog", [f"{to} and {since} have different major versions"])
+    return first, last

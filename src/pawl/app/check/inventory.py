@@ -1,0 +1,54 @@
+"""List a cluster's API clients and add-ons, and check their compatibility with an upgrade."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from pawl.app.check.release_data import load_addon_table, release_data_for
+from pawl.app.check.waivers import WaiverSet
+from pawl.check.inventory.inventory import build_inventory, next_minor
+from pawl.check.inventory.report import Inventory
+from pawl.check.ownership import Ownership
+from pawl.check.ports.inventory import InventoryCluster
+from pawl.check.ports.scan import AuditLogs
+from pawl.core.model import waivers as accept
+from pawl.core.model.dates import iso_date
+from pawl.core.model.facts.cluster import ClusterState
+
+
+async def take_inventory(
+    cluster: InventoryCluster,
+    state: ClusterState | None,
+    to: str = "",
+    *,
+    owners: Ownership | None = None,
+    waivers: WaiverSet,
+    addons: Sequence[Path] = (),
+    logs: AuditLogs,
+) -> Inventory:
+    """List the cluster's API clients and evaluate them for each minor upgrade up to `to`.
+
+    Args:
+        state: Used to locate audit logs and binaries on the hosts. If None, hosts are skipped.
+        to: The target minor version. Defaults to the next minor.
+        addons: Files with add-on compatibility data, in addition to those in pawl.yaml.
+
+    Raises:
+        ConfigError: The release data does not cover the target.
+    """
+    config = cluster.config
+    release_data, known_addons = (
+        release_data_for(config),
+        load_addon_table((*config.findings.addons, *addons)),
+    )
+    facts = await cluster.inventory_source(state, logs).read()
+    target = to or next_minor(facts, release_data)
+    inventory = build_inventory(
+        facts, to=target, knowledge=release_data, ownership=owners, addons=known_addons
+    )
+    today = iso_date(cluster.clock.now())
+    findings, _ = accept.apply(inventory.findings, waivers.for_inventory, today)
+    return replace(inventory, findings=findings)

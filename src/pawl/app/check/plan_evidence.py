@@ -1,0 +1,448 @@
+"""Collect the preflight data for `pawl plan`: hosts, binaries, release notes, scan and inventory.
+
+All checks are read-only. A data source that fails becomes a finding. Checks that an option or a
+setting skips are listed in the plan.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Protocol
+
+import anyio
+from msgspec.structs import replace
+
+from pawl.check.changelog.applicability import evaluate_notes
+from pawl.check.changelog.facts import ApiFacts, Facts
+from pawl.check.changelog.shipped import UrgentNotes, urgent
+from pawl.check.lint.finding import LintFinding
+from pawl.check.lint.waive import Waiver as LintWaiver
+from pawl.check.ports.inventory import InventoryCluster
+from pawl.check.ports.scan import AuditLogs, ScannableCluster
+from pawl.core.drain.planning.forecast import DrainForecast, forecast_drains, nodes_to_drain
+from pawl.core.engine.cluster_ports import ClusterPorts
+from pawl.core.model import waivers
+from pawl.core.model.dates import iso_date
+from pawl.core.model.errors import PawlError, StepFailed, Unreachable
+from pawl.core.model.facts import etcd_flags, images
+from pawl.core.model.facts.add_ons import release_of
+from pawl.core.model.facts.cluster import ClusterState, Unread
+from pawl.core.model.findings import Finding
+from pawl.core.model.plan import SkippedCheck, Target
+from pawl.core.model.release_notes import URGENT, Acknowledgement, ReleaseNote
+from pawl.core.model.settings.config import Config
+from pawl.core.model.settings.layout import WORKER
+from pawl.core.model.version import Minor, Version
+from pawl.core.preflight import skew
+from pawl.core.preflight.add_ons import add_ons_in_scope, is_outdated
+from pawl.core.preflight.checks import FlagRejection
+from pawl.core.preflight.checks.in_use import CONTROL_PLANE
+from pawl.core.preflight.host_config.error_location import locate_error
+from pawl.core.preflight.kubeadm_manifests import KubeadmConfig
+from pawl.core.preflight.plan_evidence import PlanEvidence
+from pawl.core.release_data.store import ReleaseData
+
+if TYPE_CHECKING:
+    from pawl.check.inventory.facts import InventoryFacts, WorkloadFact
+    from pawl.core.ports.hosts import Runtime
+    from pawl.core.ports.inuse import FlagValidator, HostConfigSnapshot
+
+PREFLIGHT_CHECKS = ("scan", "hosts", "binaries", "changelog", "inventory")
+BINARY_UNAVAILABLE = "the binary is neither staged on the hosts nor in the local cache"
+
+
+@dataclass(frozen=True, slots=True)
+class PreflightResult:
+    """The preflight data for a plan, and the flags that the target binaries rejected."""
+
+    evidence: PlanEvidence
+    complaints: tuple[FlagRejection, ...] = ()
+
+
+class PreflightCluster(ClusterPorts, ScannableCluster, InventoryCluster, Protocol):
+    """The cluster access that preflight checks need in addition to the engine's adapters."""
+
+    @property
+    def oracle(self) -> FlagValidator: ...
+
+    async def read_host_usage(self) -> tuple[HostConfigSnapshot, ...]:
+        """Read the component flags and configuration files in use on all hosts."""
+        ...
+
+    async def api_facts(self) -> ApiFacts:
+        """Read the API data that is needed to decide whether specific release notes apply."""
+        ...
+
+
+@dataclass
+class PreflightCollector:
+    """Collects the preflight data for one plan. `left_out` maps skipped checks to the reason."""
+
+    session: PreflightCluster
+    knowledge: ReleaseData
+    left_out: Mapping[str, str] = field(default_factory=dict)
+    lint_waivers: tuple[LintWaiver, ...] = ()
+    """Rule-based waivers, which apply to scan findings."""
+    _cached: tuple[tuple[HostConfigSnapshot, ...], PlanEvidence] | None = field(
+        default=None, init=False
+    )
+
+    async def __call__(
+        self, state: ClusterState, target: Target, releases: Mapping[str, str]
+    ) -> PreflightResult:
+        """Run the preflight checks for an upgrade to `target`.
+
+        Cluster data is read once and cached. A second call, made after the binaries have been
+        downloaded, only repeats the flag validation.
+
+        Args:
+            releases: Maps each intermediate minor version to the release whose binaries validate
+                the flags.
+        """
+        if not target.kubernetes:
+            return PreflightResult(
+                PlanEvidence(), await self._validate_flags_on_hosts(state, target, ())
+            )
+        if self._cached is None:
+            readings = () if "hosts" in self.left_out else await self.session.read_host_usage()
+            self._cached = readings, await self._collect_evidence(state, target, readings)
+        readings, evidence = self._cached
+        staged = await self._validate_flags_on_hosts(state, target, readings)
+        validated, not_validated, rejections = await self._validate_flags_locally(
+            readings, target, upgrade_path(state, target, releases)
+        )
+        return PreflightResult(
+            replace(evidence, asked=validated, not_asked=not_validated),
+            tuple(dict.fromkeys((*staged, *rejections))),
+        )
+
+    async def _collect_evidence(
+        self, state: ClusterState, target: Target, readings: Sequence[HostConfigSnapshot]
+    ) -> PlanEvidence:
+        """Collect the preflight data that does not require the target binaries."""
+        uses = tuple(r.use for r in readings)
+        built_in = urgent(
+            self.knowledge, oldest_running_version(state, target), Version.parse(target.kubernetes)
+        )
+        items, missing, newer = self._add_cached_notes(built_in, state, target)
+        api = await self.session.api_facts() if items else ApiFacts()
+        in_use = uses if "hosts" not in self.left_out else None
+        notes = evaluate_notes(
+            items, Facts(state, None, in_use, api), self.knowledge, self._acknowledged()
+        )
+        include_notes = "changelog" not in self.left_out
+        # must run before the scan, because it needs ConfigMap values
+        moves = await self._forecast_drains(state, target)
+        scan, scan_unread, kubeadm = await self._scan(state, target)
+        addons, addons_unread = await self._inventory(state, target)
+        return PlanEvidence(
+            uses=uses,
+            notes=notes if include_notes else (),
+            notes_unread=tuple(
+                f"The release notes for Kubernetes {minor} are not available."
+                for minor in (missing if include_notes else ())
+                if self.knowledge.covers(minor)  # otherwise PAWL-K003 or PAWL-K007 reports it
+            ),
+            notes_newer=tuple(
+                f"The release notes for {span} are newer than the release data and were not "
+                "checked."
+                for span in (newer if include_notes else ())
+            ),
+            moves=moves,
+            scan=scan,
+            scan_unread=scan_unread,
+            kubeadm=kubeadm,
+            inventory=addons,
+            inventory_unread=addons_unread,
+            left_out=tuple(
+                SkippedCheck(what=what, why=self.left_out[what])
+                for what in PREFLIGHT_CHECKS
+                if what in self.left_out
+            ),
+        )
+
+    async def _forecast_drains(self, state: ClusterState, target: Target) -> DrainForecast | None:
+        """Predict how the node drains will go, and report any workload data that is unavailable."""
+        if not nodes_to_drain(state, target):
+            return None
+        try:
+            facts = await self.session.workloads.read()
+        except Unreachable as error:
+            return DrainForecast(unread=(Unread(source="workloads", why=str(error)),))
+        policy = self.session.config.policy
+        return forecast_drains(
+            facts, state, target, pace=policy.pace, eviction_timeout=policy.timeouts.eviction
+        )
+
+    async def _scan(
+        self, state: ClusterState, target: Target
+    ) -> tuple[tuple[Finding, ...], tuple[Unread, ...], KubeadmConfig | None]:
+        """Scan objects, field managers, Helm releases and API clients for the target version.
+
+        If the scan is skipped, only the kubeadm configuration is checked.
+
+        Returns:
+            The findings, the sources that could not be read, and the parsed kubeadm configuration.
+        """
+        minor = self.knowledge.covered_up_to(str(Minor.parse(target.kubernetes)))
+        if minor is None:
+            return (), (), None  # an unknown minor version is reported separately
+        from pawl.app.check import kubeadm_config
+        from pawl.app.check.scanning import scan_with_state
+        from pawl.check.scan.rules import plan_findings, plan_unread
+
+        missing_config: tuple[Finding, ...] = ()
+        findings: tuple[LintFinding, ...] = ()
+        unread: tuple[Unread, ...] = ()
+        parsed_config: KubeadmConfig | None = None
+        uses_kubeadm = self.session.config.layout.kind == "kubeadm"
+        try:
+            if uses_kubeadm and "kubelet" in components_to_upgrade(target):
+                text = await self.session.kube.kubeadm_config()
+                missing_config, parsed_config = (
+                    tuple(kubeadm_config.check_present(text)),
+                    kubeadm_config.parse_config(text),
+                )
+                findings = tuple(kubeadm_config.lint_config(text, self.knowledge, minor))
+            if "scan" not in self.left_out:
+                report = await scan_with_state(self.session, state, self.knowledge, minor)
+                findings, unread = report.findings, plan_unread(report)
+        except (StepFailed, Unreachable) as error:
+            return (), (Unread(source="the API", why=str(error)),), None
+        if parsed_config and (span := skew.api_range(state)):
+            findings = tuple(
+                f for f in findings if not kubeadm_config.is_converted_in_time(f, span[0])
+            )
+        findings = waivers.mark(findings, self.lint_waivers, iso_date(state.taken_at))[0]
+        return (*missing_config, *plan_findings(findings)), unread, parsed_config
+
+    async def _inventory(
+        self, state: ClusterState, target: Target
+    ) -> tuple[tuple[Finding, ...], tuple[Unread, ...]]:
+        """Check that the installed add-ons support each minor version on the way to the target."""
+        covered = self.knowledge.covered_up_to(str(Minor.parse(target.kubernetes)))
+        if "inventory" in self.left_out or covered is None:
+            return (), ()
+        minor = Minor.parse(covered)
+        from pawl.app.check.release_data import load_addon_table
+        from pawl.check.inventory.inventory import build_inventory, plan_findings
+
+        addons = load_addon_table(self.session.config.findings.addons)
+        try:
+            facts = await self.session.inventory_source(None, AuditLogs(), clients=False).read()
+        except PawlError as error:
+            return (), (Unread(source="the API", why=str(error)),)
+        facts = with_upgraded_addons(facts, state, target, self.session.config)
+        span = skew.api_range(state)
+        start = min(span[0], minor) if span else minor
+        inventory = build_inventory(
+            facts, to=str(minor), knowledge=self.knowledge, addons=addons, start=str(start)
+        )
+        return plan_findings(inventory), inventory.unread
+
+    async def _validate_flags_on_hosts(
+        self, state: ClusterState, target: Target, readings: Sequence[HostConfigSnapshot]
+    ) -> tuple[FlagRejection, ...]:
+        rejections = await validate_flags_on_hosts(state, target, self.session.runtime)
+        uses = {r.use.host: r.use for r in readings}
+        return tuple(
+            FlagRejection(
+                c.host,
+                c.component,
+                c.version,
+                c.complaint,
+                locate_error(uses[c.host], c.component, c.complaint) if c.host in uses else "",
+            )
+            for c in rejections
+        )
+
+    async def _validate_flags_locally(
+        self, readings: Sequence[HostConfigSnapshot], target: Target, versions: Sequence[str]
+    ) -> tuple[tuple[str, ...], tuple[Unread, ...], tuple[FlagRejection, ...]]:
+        if "binaries" in self.left_out or not readings:
+            return (), (), ()
+        binaries = [
+            (component, version)
+            for version in versions
+            for component in components_to_upgrade(target)
+            if any(component in r.use.components for r in readings)
+        ]
+        return await validate_flags_locally(
+            self.session.oracle, readings, binaries, target.kubernetes
+        )
+
+    def _add_cached_notes(
+        self, shipped: UrgentNotes, state: ClusterState, target: Target
+    ) -> tuple[tuple[ReleaseNote, ...], tuple[str, ...], tuple[str, ...]]:
+        """Add the release notes that the release data lacks, using cached CHANGELOG files.
+
+        Returns:
+            The notes, and the remaining gaps as in `UrgentNotes.missing` and `UrgentNotes.newer`.
+        """
+        if not shipped.missing and not shipped.newer:
+            return shipped.items, (), ()
+        from pawl.check.adapters.manifests import changelogs
+        from pawl.check.changelog.parse import between, releases
+
+        to = Version.parse(target.kubernetes)
+        last, texts = str(to.minor_line), {}
+        for minor in sorted({*shipped.missing, last}):
+            cached = changelogs.cache_directory() / f"CHANGELOG-{minor}.md"
+            text = cached.read_text(encoding="utf-8") if cached.is_file() else ""
+            needed = to if minor == last else Version.parse(f"{minor}.0")
+            if any(version == needed for version, _ in releases(text)):
+                texts[minor] = text
+        known = {i.id for i in shipped.items}
+        more = between(texts.values(), oldest_running_version(state, target), to)
+        return (
+            (*shipped.items, *(i for i in more if i.category in URGENT and i.id not in known)),
+            tuple(minor for minor in shipped.missing if minor not in texts),
+            () if last in texts else shipped.newer,
+        )
+
+    def _acknowledged(self) -> tuple[Acknowledgement, ...]:
+        from pawl.core.adapters.store import acknowledgements
+
+        return acknowledgements.JournalAcknowledgements(self.session.journal).known()
+
+
+def with_upgraded_addons(
+    facts: InventoryFacts, state: ClusterState, target: Target, config: Config
+) -> InventoryFacts:
+    """Return the inventory facts as they will be after the plan's initial add-on upgrades.
+
+    These are the add-on upgrades that run before the first Kubernetes minor upgrade.
+    """
+    new_releases = {
+        addon.workload: addon.release
+        for addon in add_ons_in_scope(target, config)
+        if addon.when == "before" and is_outdated(addon, state)
+    }
+
+    def upgraded(w: WorkloadFact) -> WorkloadFact:
+        workload = f"{w.namespace}/{w.kind}/{w.name}"
+        release = new_releases.get(workload)
+        if release is None:
+            return w
+        old = release_of(state.add_on(workload))
+        containers = (
+            replace(c, image=images.image_of(c.image, release))
+            if images.version_of(c.image) == old
+            else c
+            for c in w.containers
+        )
+        return replace(w, containers=tuple(containers))
+
+    return replace(facts, workloads=tuple(map(upgraded, facts.workloads)))
+
+
+def components_to_upgrade(target: Target) -> tuple[str, ...]:
+    """Return the Kubernetes components that the plan upgrades."""
+    only = target.only
+    return (CONTROL_PLANE if not only or "control-plane" in only else ()) + (
+        WORKER if not only or "nodes" in only else ()
+    )
+
+
+def oldest_running_version(state: ClusterState, target: Target) -> Version:
+    """Return the oldest running version of the components to upgrade.
+
+    The relevant release notes start at this version.
+    """
+    running = [v for a in state.api_servers if (v := a.version)]
+    if not target.only or "nodes" in target.only:
+        running += [v for n in state.nodes if (v := n.kubelet)]
+    known = [Version.parse(v) for v in running]
+    return min(known, default=Version.parse(target.kubernetes))
+
+
+def upgrade_path(
+    state: ClusterState, target: Target, releases: Mapping[str, str]
+) -> tuple[str, ...]:
+    """Return the releases that the control plane goes through: one per minor, then the target."""
+    to = Version.parse(target.kubernetes)
+    minor = oldest_running_version(state, target).minor_line + 1
+    intermediate: list[str] = []
+    while minor < to.minor_line:
+        if release := releases.get(str(minor)):
+            intermediate.append(release)
+        minor = minor + 1
+    return (*intermediate, str(to))
+
+
+async def validate_flags_locally(
+    oracle: FlagValidator,
+    readings: Sequence[HostConfigSnapshot],
+    binaries: Iterable[tuple[str, str]],
+    target: str,
+) -> tuple[tuple[str, ...], tuple[Unread, ...], tuple[FlagRejection, ...]]:
+    """Validate the hosts' flags against locally available binaries.
+
+    A missing binary is only reported for the target version, not for intermediate versions.
+
+    Args:
+        binaries: The (component, version) pairs to validate against.
+
+    Returns:
+        The binaries that were run, those that could not be run, and the rejected flags.
+    """
+    validated: list[str] = []
+    missing: list[Unread] = []
+    rejections: list[FlagRejection] = []
+
+    async def validate(component: str, version: str) -> None:
+        try:
+            answer = await oracle.validate(readings, component, version)
+        except Unreachable as error:
+            missing.append(Unread(source=f"{component} {version}", why=str(error)))
+            return
+        if answer is not None:
+            validated.append(f"{component} {version}")
+            rejections.extend(answer)
+        elif version == target:
+            missing.append(Unread(source=f"{component} {version}", why=BINARY_UNAVAILABLE))
+
+    async with anyio.create_task_group() as group:
+        for component, version in binaries:
+            group.start_soon(validate, component, version)
+    return (
+        tuple(sorted(validated)),
+        tuple(sorted(missing, key=lambda m: m.source)),
+        tuple(sorted(rejections, key=_sort_key)),
+    )
+
+
+def _sort_key(complaint: FlagRejection) -> tuple[str, ...]:
+    return (complaint.host, complaint.component, complaint.version, complaint.complaint)
+
+
+async def validate_flags_on_hosts(
+    state: ClusterState, target: Target, runtime: Runtime
+) -> tuple[FlagRejection, ...]:
+    """Check whether the target binaries that are staged on the hosts accept the current flags.
+
+    Unreachable hosts are skipped, because the run repeats this check before it stops a component.
+    """
+    rejections: list[FlagRejection] = []
+
+    async def validate(host: str, component: str, version: str, flags: tuple[str, ...]) -> None:
+        with suppress(Unreachable):
+            errors = await runtime.flag_errors(host, component, version, flags)
+            rejections.extend(FlagRejection(host, component, version, error) for error in errors)
+
+    async with anyio.create_task_group() as group:
+        for host in state.hosts:
+            for installed in host.installed:
+                component = installed.component
+                version = target.etcd if component == "etcd" else target.kubernetes
+                # Only run binaries verified on the host; any other file with that name is
+                # untrusted.
+                ready = bool(installed.ready.get(version))
+                if host.reachable and version and ready and installed.chosen not in ("", version):
+                    in_use = installed.flags
+                    if component == "etcd":
+                        in_use = etcd_flags.for_validation(version, state.members, installed)
+                    group.start_soon(validate, host.name, component, version, in_use)
+    return tuple(sorted(rejections, key=_sort_key))

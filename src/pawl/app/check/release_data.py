@@ -1,0 +1,55 @@
+"""Load the release data and apply the user's corrections, in the same way for every command."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from msgspec.structs import asdict
+
+from pawl.core.adapters.yaml_file import read
+from pawl.core.release_data.corrections import Corrections, decode_corrections
+from pawl.core.release_data.store import ReleaseData, default_release_data
+
+if TYPE_CHECKING:
+    from pawl.check.inventory.compat import Addon
+    from pawl.core.model.settings.config import Config
+
+
+def load_release_data(paths: tuple[Path, ...]) -> ReleaseData:
+    """Return the release data with the correction files in `paths` applied in order.
+
+    Raises:
+        ConfigError: A file is missing or invalid.
+    """
+    if not paths:
+        return default_release_data()
+    merged = Corrections()
+    for path in paths:
+        loaded = decode_corrections(read(path), str(path))
+        combined = (
+            (name, (*rows, *getattr(loaded, name))) for name, rows in asdict(merged).items()
+        )
+        merged = Corrections(**dict(combined))
+    return ReleaseData(merged)
+
+
+def release_data_for(config: Config, extra_paths: Sequence[Path] = ()) -> ReleaseData:
+    """Return the release data after applying the corrections in pawl.yaml and `extra_paths`."""
+    configured = config.findings.corrections
+    return load_release_data((*((Path(configured),) if configured else ()), *extra_paths))
+
+
+def load_addon_table(paths: Iterable[Path | str]) -> tuple[Addon, ...]:
+    """Return the built-in add-on compatibility table merged with the given files.
+
+    Raises:
+        ConfigError: A file is missing or invalid.
+    """
+    from pawl.check.inventory import compat
+
+    merged = compat.shipped()
+    for path in paths:
+        merged = compat.merged(read(Path(path)), str(path), merged)
+    return merged

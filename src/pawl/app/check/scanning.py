@@ -1,0 +1,124 @@
+"""Scan a cluster. Shared by `pawl scan`, `pawl plan` and `pawl watch`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Protocol
+
+from pawl.app.check.release_data import release_data_for
+from pawl.check.lint import waive
+from pawl.check.lint.finding import Report
+from pawl.check.lint.manifest_checker import ManifestChecker
+from pawl.check.lint.waive import Waiver
+from pawl.check.ports.scan import AuditLogs, ScannableCluster, ScanSource
+from pawl.check.scan import plan_checks
+from pawl.check.scan.collect import Collector
+from pawl.check.scan.facts import Missed
+from pawl.check.scan.rules import RULES
+from pawl.core.model.dates import iso_date
+from pawl.core.model.errors import Unreachable
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.version import Version
+from pawl.core.ports.clock import Clock
+from pawl.core.preflight.host_config.facts import HostUse
+from pawl.core.release_data.queries import require_known_minor
+from pawl.core.release_data.store import ReleaseData
+
+DEFAULT_LOGS = AuditLogs()
+IGNORED_SOURCES = ("etcd", "load balancer", "machines")
+"""Cluster state sources that a scan does not need, so it does not report when they are unavailable.
+"""
+
+
+class LiveCluster(ScannableCluster, Protocol):
+    """The additional cluster access that a standalone scan needs."""
+
+    @property
+    def clock(self) -> Clock: ...
+    async def observe(self) -> ClusterState: ...
+    async def uses(self) -> tuple[HostUse, ...]: ...
+
+
+async def scan_live(
+    cluster: LiveCluster,
+    to: str = "",
+    *,
+    corrections: Sequence[Path] = (),
+    waivers: Path | None = None,
+    logs: AuditLogs = DEFAULT_LOGS,
+) -> Report:
+    """Observe the cluster, scan it for a target version, and apply waivers to the report.
+
+    Args:
+        to: The target minor version. Defaults to the next minor.
+        corrections: Files with corrections to the release data.
+        waivers: The waivers file. Defaults to the file named in pawl.yaml, if it exists.
+    """
+    rule_waivers = load_rule_waivers(waivers, Path(cluster.config.findings.waivers))
+    report = await scan_with_state(
+        cluster,
+        await cluster.observe(),
+        release_data_for(cluster.config, corrections),
+        to,
+        logs=logs,
+        uses=await cluster.uses(),
+    )
+    return waive.apply(report, rule_waivers, iso_date(cluster.clock.now()))
+
+
+def load_rule_waivers(path: Path | None, default_path: Path) -> tuple[Waiver, ...]:
+    """Load the rule-based waivers from `path`, or else from `default_path` if that file exists."""
+    from pawl.core.adapters.yaml_file import read
+
+    file = path or (default_path if default_path.is_file() else None)
+    return waive.decode(read(file), str(file), RULES) if file else ()
+
+
+async def scan(source: ScanSource, collector: Collector) -> Report:
+    """Read and evaluate all scan facts. The report lists unavailable sources in `not_read`."""
+    await source.read(collector.add)
+    return collector.report()
+
+
+async def scan_with_state(
+    cluster: ScannableCluster,
+    state: ClusterState,
+    release_data: ReleaseData,
+    to: str = "",
+    *,
+    logs: AuditLogs = DEFAULT_LOGS,
+    uses: Sequence[HostUse] = (),
+) -> Report:
+    """Scan a cluster whose current state has already been observed.
+
+    Args:
+        to: The target minor version. Defaults to the next minor.
+        uses: The component configuration on each host, if the hosts were read.
+
+    Raises:
+        ConfigError: The release data does not cover the target.
+    """
+    target = require_known_minor(release_data, to or next_minor(state))
+    collector = Collector(
+        ManifestChecker(release_data, target),
+        now=state.taken_at,
+        audit_days=logs.days,
+        certificate_days=cluster.config.policy.limits.certificate_days,
+    )
+    collector.keep(plan_checks.findings(state, uses, target, cluster.config, release_data))
+    collector.add(plan_checks.unavailable_host_sources(uses))
+    collector.add(
+        Missed(where=f"status/{u.source}", why=u.why)
+        for u in state.unread
+        if not u.source.startswith(IGNORED_SOURCES)
+    )
+    return await scan(cluster.scan_source(collector.verdicts, state, logs), collector)
+
+
+def next_minor(state: ClusterState) -> str:
+    """Return the minor version that follows the oldest API server's version."""
+    minors = [Version.parse(a.version).minor_line for a in state.api_servers if a.version]
+    if not minors:
+        raise Unreachable("no API server reported its version; specify the target with --to")
+    return str(min(minors) + 1)

@@ -1,0 +1,78 @@
+"""Load and update the waivers file, which is shared by all commands that report findings."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import NamedTuple
+
+from pawl.check.inventory import inventory_checks
+from pawl.check.lint import waive
+from pawl.check.scan.rules import CODES as SCAN_CODES
+from pawl.check.scan.rules import RULES
+from pawl.core.drain.planning.obstacles import CODES as OBSTACLES
+from pawl.core.model import waivers
+from pawl.core.model.errors import ConfigError
+from pawl.core.preflight.checks import CODES
+
+
+class WaiverSet(NamedTuple):
+    """The contents of a waivers file.
+
+    Attributes:
+        by_code: Waivers for the findings of `pawl plan` and `pawl inventory`.
+        by_rule: Waivers for the findings of `pawl lint` and `pawl scan`.
+    """
+
+    by_code: tuple[waivers.Waiver, ...] = ()
+    by_rule: tuple[waive.Waiver, ...] = ()
+
+    @property
+    def for_inventory(self) -> tuple[waivers.Waiver, ...]:
+        """The waivers whose codes `pawl inventory` can report."""
+        return tuple(w for w in self.by_code if w.code in inventory_checks.CODES)
+
+
+def known_codes() -> set[str]:
+    """Return every finding code that a plan can contain."""
+    return {
+        *CODES,
+        *SCAN_CODES.values(),
+        *inventory_checks.CODES,
+        *(f"PAWL-{code}" for code in OBSTACLES),
+    }
+
+
+def load(path: Path) -> WaiverSet:
+    """Load a waivers file. Raises ConfigError with a list of all invalid entries."""
+    from pawl.core.adapters.yaml_file import read
+
+    data = read(path)
+    by_rule = waive.decode(data, str(path), RULES)
+    return WaiverSet(waivers.decode(data, str(path), known_codes()), by_rule)
+
+
+def load_if_exists(path: Path) -> WaiverSet:
+    """Load a waivers file, or return an empty set if the file does not exist."""
+    return load(path) if path.is_file() else WaiverSet()
+
+
+def add(path: Path, waiver: waivers.Waiver, today: str) -> None:
+    """Add a waiver to a file, unless the file already contains it. `today` is an ISO date in UTC.
+
+    Raises:
+        ConfigError: The waiver or the existing file is invalid. The file is unchanged.
+    """
+    from pawl.core.adapters.yaml_append import append_entry
+
+    entry = {
+        name: getattr(waiver, name) for name in ("code", "subject", "owner", "expires", "reason")
+    }
+    try:
+        waivers.decode([entry], str(path), known_codes())
+    except ConfigError as error:
+        problems = [problem.removeprefix("waiver 1: ") for problem in error.problems]
+        raise ConfigError("pawl waive", problems) from error
+    if waiver.expires < today:
+        raise ConfigError("pawl waive", [f"--expires {waiver.expires} is in the past"])
+    if waiver not in load_if_exists(path).by_code:
+        append_entry(path, "waivers", entry)

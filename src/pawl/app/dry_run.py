@@ -1,0 +1,48 @@
+"""Dry-run a plan against a simulated copy of the cluster and list the changes it would make."""
+
+from __future__ import annotations
+
+import anyio.to_thread
+import msgspec
+
+from pawl.app.selection import select_run
+from pawl.core.engine.cluster_ports import ClusterPorts
+from pawl.core.model.errors import Refused, Unreachable
+from pawl.core.model.events import RunEnded
+from pawl.core.model.similar_findings import merge_unread
+from pawl.simulator.world import Change
+
+
+class DryRunResult(msgspec.Struct, frozen=True, kw_only=True):
+    """The outcome of a dry run, its changes in order, and the invariants it would violate."""
+
+    ended: RunEnded
+    changes: tuple[Change, ...]
+    broken: tuple[str, ...]
+
+
+async def simulate_run(cluster: ClusterPorts, reference: str = "") -> DryRunResult:
+    """Observe the cluster and run a plan against a simulated copy of it.
+
+    `reference` selects the plan by digest, file or run ID, as in `pawl.app.run.run`.
+
+    Raises:
+        Unreachable: The dry run failed and part of the cluster state could not be read.
+    """
+    from pawl.simulator import dry_run
+
+    plan, _ = select_run(cluster.journal, reference, cluster.clock.now())
+    state = await cluster.observer.observe()
+    try:
+        # The simulator needs its own event loop with virtual time, so it runs in a thread.
+        ended, changes, broken = await anyio.to_thread.run_sync(
+            dry_run.simulate_run, plan, state, cluster.config
+        )
+    except Refused:  # the simulator rejects hosts that are missing from the observed state
+        if not state.unread:
+            raise
+    else:
+        if not state.unread or ended.outcome != "failed":
+            return DryRunResult(ended=ended, changes=changes, broken=broken)
+    details = "".join(f"\n- {source}: {why}" for source, why in merge_unread(state.unread))
+    raise Unreachable(f"a dry run needs the full cluster state, but could not read:{details}")

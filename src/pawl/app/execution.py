@@ -1,0 +1,186 @@
+"""Execute one run of a plan, with its verification packs, the prober and stop requests."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import Any
+
+import anyio
+
+import pawl.core.steps
+from pawl.app import own_plans, packs
+from pawl.app.cluster import Cluster
+from pawl.app.plan_verification import verified_plan
+from pawl.app.progress import SILENT, Progress, RunResult
+from pawl.app.selection import require_same_cluster
+from pawl.core.engine.concurrent import first_exception, with_background_task
+from pawl.core.engine.effects import EffectHook
+from pawl.core.engine.identity import holder_identity, known_dead
+from pawl.core.engine.run_journal import read_run_state
+from pawl.core.engine.runner import Runner, StopRequest
+from pawl.core.model.errors import PawlError
+from pawl.core.model.events import RunEnded
+from pawl.core.model.plan import Plan
+from pawl.core.model.run_state import ENDED, WAITING
+from pawl.core.ports.lock import Locked, check_free
+from pawl.core.ports.prober import Prober
+
+StopListener = Callable[[StopRequest, anyio.CancelScope], Coroutine[Any, Any, None]]
+"""A task that listens for stop requests during a run. Calling `StopRequest.request` ends the run at
+the next safe point. Canceling the scope ends it immediately, which is also safe."""
+
+
+async def no_stop_listener(_: StopRequest, __: anyio.CancelScope) -> None:
+    """Ignore stop requests. `pawl pause` and `pawl abort` still work, through the journal."""
+
+
+async def execute_plan(
+    cluster: Cluster,
+    plan: Plan,
+    run: str,
+    *,
+    progress: Progress = SILENT,
+    stop_listener: StopListener = no_stop_listener,
+    wait: bool = True,
+    run_packs: bool = False,
+    hook: EffectHook | None = None,
+) -> RunResult:
+    """Execute a plan until it completes or cannot continue. All plans run through this function.
+
+    Args:
+        cluster: The cluster to change.
+        plan: The plan to execute.
+        run: A new run ID, or the ID of a run to resume.
+        progress: Receives progress updates.
+        stop_listener: Listens for stop requests while the run is active.
+        wait: Whether to wait for approval at a point of no return.
+        run_packs: Whether to run the verification packs. They never block an abort or a rollback.
+        hook: Passed to `Runner`.
+
+    Raises:
+        Refused: The plan could not be verified.
+    """
+    require_same_cluster(plan, cluster.config.cluster)
+    aborting = bool(read_run_state(cluster.journal, run).aborted)
+    plan = await verified_plan(cluster, plan, progress, aborting=aborting)
+    if run_packs:
+        await packs.require_pre_run_checks(cluster, run, progress.on_message)
+    stop = StopRequest()
+    runner = Runner(
+        executor=pawl.core.steps,
+        tools=cluster,
+        plan=plan,
+        run=run,
+        holder=holder_identity(),
+        known_dead=known_dead,
+        lock=cluster.lock,
+        hook=hook,
+        listener=progress,
+        stop=stop,
+        wait_for_approval=wait,
+    )
+    ended: RunEnded | None = None
+    result: RunResult | None = None
+    progress.on_start(plan, frozenset(read_run_state(cluster.journal, run).done))
+    try:
+        async with anyio.create_task_group() as group:
+            group.start_soon(stop_listener, stop, group.cancel_scope)
+            recorder = packs.OutcomeRecorder(cluster, run)
+            for pack_runner in cluster.pack_runners if run_packs else ():
+                group.start_soon(pack_runner.repeat, recorder.record, cluster.clock.sleep)
+            ended = await runner.run()
+            group.cancel_scope.cancel()
+        aborted = bool(read_run_state(cluster.journal, run).aborted)
+        result = RunResult(run=run, ended=ended, aborted=aborted)
+    except BaseExceptionGroup as errors:
+        raise first_exception(errors) from None
+    finally:
+        progress.on_end(result)
+    if ended is not None and ended.outcome in ENDED:
+        own_plans.forget(cluster, plan)
+    if run_packs and result.done:
+        checks = await packs.run_checks(cluster, run, "after", progress.on_message)
+        return RunResult(run=run, ended=ended, aborted=aborted, checks=checks)
+    return result
+
+
+async def run_with_prober(
+    cluster: Cluster,
+    plan: Plan,
+    run: str,
+    progress: Progress,
+    execute: Callable[[], Awaitable[RunResult]],
+    *,
+    probe: bool = True,
+) -> RunResult:
+    """Call `execute` while the prober measures availability, starting before the first step.
+
+    The prober stops when the run finishes. If the run can be resumed, the prober keeps running and
+    the next `pawl run` or `pawl resume` adopts it. Before a new run, a newly started prober
+    measures a baseline for `probes.baseline` seconds. A rollback skips the baseline and proceeds
+    even if the prober fails to start.
+
+    No prober is started if `probe` is false or another process holds the cluster's lock.
+    """
+    prober = cluster.prober
+    if prober is None:
+        return await execute()
+    check_free(cluster.lock)
+    was_running = (
+        prober.runs() and not plan.is_rollback
+    )  # left by a resumable run or started manually
+    try:
+        if probe:
+            await _start_prober(cluster, prober, plan, run, progress)
+        result = await (with_background_task(prober.keep, execute) if probe else execute())
+    except Locked:
+        raise  # the process that took the lock now uses the prober and will stop it
+    except BaseException:
+        state = read_run_state(cluster.journal, run)
+        if state.outcome in ENDED or not (state.run or was_running):
+            await stop_prober(cluster)
+        raise
+    await _stop_prober_unless_needed(cluster, (result.back or result).run, progress)
+    return result
+
+
+async def _start_prober(
+    cluster: Cluster, prober: Prober, plan: Plan, run: str, progress: Progress
+) -> None:
+    """Start the prober, and measure a baseline if both the prober and the run are new."""
+    new = not prober.runs()
+    try:
+        await prober.start()
+    except PawlError as error:
+        if not plan.is_rollback:
+            raise PawlError(f"{error}\nTo run without the prober, pass --no-probe") from error
+        progress.on_message(f"continuing without the prober: {error}")
+    seconds = cluster.config.probes.baseline
+    if new and seconds and not plan.is_rollback and not read_run_state(cluster.journal, run).run:
+        progress.on_message(f"measuring the baseline for {seconds:g} s")
+        await cluster.clock.sleep(seconds)
+
+
+async def _stop_prober_unless_needed(cluster: Cluster, run: str, progress: Progress) -> None:
+    """Stop the prober if the run has finished, is waiting for a window, or has changed nothing.
+
+    Otherwise, report that the prober is still sending traffic.
+    """
+    if cluster.prober is None or not cluster.prober.runs():
+        return
+    view = read_run_state(cluster.journal, run)
+    steps = cluster.journal.plan(view.plan).steps if view.plan else ()
+    changed = any(view.step(s.id).attempts and not s.action.NON_DISRUPTIVE for s in steps)
+    if view.outcome in (*ENDED, WAITING) or not changed:
+        await stop_prober(cluster)
+    else:
+        progress.on_message(
+            "the prober keeps running until the run finishes. To stop it: pawl probe stop"
+        )
+
+
+async def stop_prober(cluster: Cluster) -> None:
+    """Stop the prober if it is running, even if the calling task has been canceled."""
+    if cluster.prober is not None and cluster.prober.runs():
+        with anyio.CancelScope(shield=True):
+            await cluster.prober.stop()

@@ -1,0 +1,144 @@
+"""Build the metrics client, the metric checks and their backtest store from pawl.yaml."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import AsyncExitStack
+from functools import cached_property
+
+from pawl.core.adapters.prometheus import AlertmanagerSilences, PrometheusMetrics
+from pawl.core.adapters.prometheus.http import Http
+from pawl.core.adapters.prometheus.rulefiles import load_rules
+from pawl.core.adapters.store.proofs import Proofs
+from pawl.core.model.errors import ConfigError
+from pawl.core.model.settings.config import Config
+from pawl.core.model.settings.metrics import MetricsConfig
+from pawl.core.ports.clock import Clock
+from pawl.core.ports.journal import Journal
+from pawl.core.ports.metrics import Metrics
+from pawl.core.verify.analysis import replay
+from pawl.core.verify.analysis.catalog import CATALOG
+from pawl.core.verify.analysis.checks import MetricCheck, effective_checks
+from pawl.core.verify.analysis.rules import Rule
+from pawl.core.verify.checks.collector import MetricsCollector
+from pawl.core.verify.checks.monitor import MetricCheckSetup
+from pawl.core.verify.checks.silencing import SilenceSetup
+
+
+class MetricsWiring:
+    """The components configured by the `metrics` section of pawl.yaml, created on first use.
+
+    `stack` closes their connections.
+    """
+
+    def __init__(
+        self, config: Config, journal: Journal, clock: Clock, stack: AsyncExitStack
+    ) -> None:
+        self._config, self._policy = config.metrics, config.policy.gates
+        self._journal, self._clock, self._stack = journal, clock, stack
+
+    @cached_property
+    def metrics(self) -> Metrics | None:
+        """Return the metrics server, None if `metrics` is not configured."""
+        config = self._config
+        if config is None:
+            return None
+        return PrometheusMetrics(
+            self._http(config, "the metrics server", config.url), config.labels
+        )
+
+    def _http(self, config: MetricsConfig, server_name: str, url: str) -> Http:
+        http = Http(server_name, url, config)
+        self._stack.push_async_callback(http.aclose)
+        return http
+
+    @cached_property
+    def gates(self) -> tuple[MetricCheck, ...]:
+        return effective_checks(CATALOG, self._config.gates if self._config else {})
+
+    @cached_property
+    def rules(self) -> tuple[Rule, ...]:
+        config = self._config
+        return load_rules(config.rules, config.expected_alerts) if config else ()
+
+    @cached_property
+    def measurer(self) -> MetricsCollector | None:
+        config, metrics = self._config, self.metrics
+        if config is None or metrics is None:
+            return None
+        return MetricsCollector(metrics, config, self.gates, self.rules, window=self._policy.window)
+
+    def demand(self, only: Sequence[str] = ()) -> MetricsCollector:
+        """Return a measurer for the metric checks named in `only`, or for all checks if it is
+        empty.
+
+        Raises:
+            ConfigError: No metrics server is configured, or a check name is unknown.
+        """
+        measurer = self.measurer
+        if measurer is None or self._config is None:
+            raise ConfigError(
+                "pawl verify",
+                [
+                    "no metrics are configured, so there is nothing to evaluate. Add `metrics: "
+                    "{url: https://…}` to pawl.yaml (docs/verify.md)."
+                ],
+            )
+        if not only:
+            return measurer
+        known = {g.name: g for g in measurer.gates}
+        if unknown := [name for name in only if name not in known]:
+            names = ", ".join(sorted(known))
+            raise ConfigError(
+                "--gate", [f"unknown metric check {name}; known: {names}" for name in unknown]
+            )
+        gates = [g for name, g in known.items() if name in only]
+        return MetricsCollector(measurer.metrics, self._config, gates, window=self._policy.window)
+
+    @property
+    def digest(self) -> str:
+        """Return a digest of the metric check settings. A backtest is valid for one digest only."""
+        config = self._config
+        query_settings = config and [
+            config.step,
+            config.rate_window,
+            config.warm_up,
+            config.placement,
+            config.labels,
+        ]
+        return replay.digest(self.gates, self.rules, query_settings)
+
+    @property
+    def proofs(self) -> Proofs:
+        return Proofs(self._journal)
+
+    @property
+    def gating(self) -> MetricCheckSetup | None:
+        """Return the metric checks for a run, or None if they are off or no metrics are
+        configured."""
+        policy = self._policy
+        if self.measurer is None or policy.mode == "off":
+            return None
+        advisory_reason = ""
+        if policy.mode == "watch":
+            advisory_reason = "because policy.gates.mode is watch."
+        elif policy.mode == "proven":
+            backtest, now = self.proofs.load(), self._clock.now()
+            advisory_reason = replay.backtest_blocker(
+                backtest, self.digest, policy.false_alarms, now
+            )
+        return MetricCheckSetup(collector=self.measurer, advisory_reason=advisory_reason)
+
+    @cached_property
+    def silencing(self) -> SilenceSetup | None:
+        """Return the settings and client for silencing alerts, or None without an Alertmanager."""
+        config = self._config
+        if config is None or not config.alertmanager:
+            return None
+        silences = AlertmanagerSilences(self._http(config, "Alertmanager", config.alertmanager))
+        return SilenceSetup(
+            silences=silences,
+            alerts=config.silenced_alerts,
+            tail=config.silence_after,
+            labels=config.labels,
+        )

@@ -1,0 +1,92 @@
+"""Build the live data sources for `pawl scan` and `pawl inventory`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from pawl.check.adapters.inventory import LiveInventory, processes
+from pawl.check.adapters.scan import ApiServerAddress, AuditLogReader, LiveScan, storage_versions
+from pawl.check.adapters.scan.audit import audit_log_from_flags
+from pawl.check.inventory.facts import WorkloadFact
+from pawl.check.ports.inventory import InventorySource
+from pawl.check.ports.scan import AuditLogs, ScanSource
+from pawl.check.scan.api_verdicts import ApiVerdicts
+from pawl.check.scan.facts import ScanFact
+from pawl.check.scan.storage_versions import AtRiskResource
+from pawl.core.adapters.etcd.members import client_url
+from pawl.core.adapters.kube.apiserver import api_server_url
+from pawl.core.model.facts.cluster import ClusterState
+
+if TYPE_CHECKING:
+    from pawl.app.wiring import Session
+
+
+def scan_source(
+    session: Session, verdicts: ApiVerdicts, state: ClusterState, logs: AuditLogs
+) -> ScanSource:
+    """Return the data source for `pawl scan`, using `state` to locate the audit logs."""
+    config, inventory = session.config, session.inventory
+    flags = _api_flags(session, state)
+    store = storage_versions.layout_from_flags(next(filter(None, flags.values()), ()))
+    members = [client_url(h, config.etcd.client_port) for h in inventory.with_role("etcd")]
+
+    async def in_etcd(suspects: Sequence[AtRiskResource]) -> tuple[ScanFact, ...]:
+        return await storage_versions.read(session.gateway, members, store, suspects)
+
+    return LiveScan(
+        session.list_client,
+        verdicts,
+        servers=[ApiServerAddress(host=name, url=url) for name, url in _servers(session)],
+        logs=_logs(session, state, logs),
+        stored=in_etcd,
+    )
+
+
+def inventory_source(
+    session: Session, state: ClusterState | None, logs: AuditLogs, *, clients: bool
+) -> InventorySource:
+    """Return the data source for `pawl inventory`.
+
+    `state` is used to locate audit logs and binaries, which are skipped if it is None. If `clients`
+    is false, the API servers' request counts are skipped too.
+    """
+    servers = _servers(session)
+    reachable = {h.name for h in state.hosts if h.reachable} if state else set()
+    nodes = {h.node_name: h.name for h in session.inventory.all() if h.name in reachable}
+
+    async def programs(found: Sequence[WorkloadFact]) -> processes.BinariesResult:
+        return await processes.read(session.connections, nodes, found)
+
+    return LiveInventory(
+        session.list_client,
+        servers=[url for _, url in servers],
+        logs=_logs(session, state, logs),
+        binaries=programs if nodes else None,
+        metrics_servers=servers if clients else (),
+    )
+
+
+def _servers(session: Session) -> list[tuple[str, str]]:
+    """Return the host name and direct URL of each API server."""
+    port = session.config.api.port
+    return [(h.name, api_server_url(h, port)) for h in session.inventory.with_role("control-plane")]
+
+
+def _logs(session: Session, state: ClusterState | None, logs: AuditLogs) -> AuditLogReader:
+    """Return the audit logs of the API servers in `state`, plus the user-supplied log files."""
+    flags = _api_flags(session, state) if state else {}
+    host_paths = {host.name: host.audit_log for host in state.hosts} if state else {}
+    return AuditLogReader(
+        files=logs.files,
+        hosts=[audit_log_from_flags(name, own, host_paths[name]) for name, own in flags.items()],
+        connections=session.connections,
+        days=logs.days,
+    )
+
+
+def _api_flags(session: Session, state: ClusterState) -> dict[str, tuple[str, ...]]:
+    """Return the kube-apiserver flags of each reachable control plane host."""
+    reachable = {h.name: h for h in state.hosts if h.reachable}
+    names = [h.name for h in session.inventory.with_role("control-plane")]
+    return {n: reachable[n].component("kube-apiserver").flags for n in names if n in reachable}

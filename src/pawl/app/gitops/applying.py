@@ -1,0 +1,164 @@
+"""Upgrade a cluster to the versions merged in Git. The merge counts as the approval.
+
+The CI job can be killed and restarted at any time. It resumes from the cluster's current state, and
+does nothing if the commit is already applied. pawl refuses a commit that is not on the protected
+branch or has been superseded. It also refuses a merge if an operator has aborted or rolled back its
+run, or has upgraded the cluster to newer versions outside of Git.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+
+from pawl.app.cluster import Cluster
+from pawl.app.execution import StopListener, no_stop_listener
+from pawl.app.gitops import history, versions_file
+from pawl.app.gitops.desired_plan import out_of_band_upgrade_errors, plan_for_versions
+from pawl.app.gitops.proposing import policy_violations
+from pawl.app.operator_commands import approve
+from pawl.app.progress import SILENT, Progress, RunResult
+from pawl.app.run import run
+from pawl.core.model.errors import Refused
+from pawl.core.model.settings.machines import HostConfig
+from pawl.infra.ports.infrastructure import Infrastructure
+from pawl.infra.ports.repository import Commit, Repository
+from pawl.infra.terraform.policy import address_mismatches
+
+MAX_LISTED_FILES = 3
+"""Maximum number of files with uncommitted changes to list in an error message."""
+
+
+async def apply_merged(
+    cluster: Cluster,
+    repository: Repository,
+    folder: Path,
+    infrastructure: Infrastructure | None = None,
+    *,
+    branch: str = "main",
+    actor: str = "unknown",
+    again: bool = False,
+    progress: Progress = SILENT,
+    stop_listener: StopListener = no_stop_listener,
+    probe: bool = True,
+) -> RunResult | None:
+    """Upgrade the cluster to the merged versions.
+
+    The CI job supplies the protected `branch` and the `actor` who is recorded as the approver. A
+    commit controls its own pawl.yaml and its author field, so neither can be trusted for that.
+
+    `folder` is the environment's directory. With `again`, the merge is applied even if an operator
+    has aborted or rolled back its run, or has upgraded past its versions.
+
+    Returns:
+        The result of the run, or None if the cluster already runs the merged versions.
+
+    Raises:
+        Refused: The merge cannot be applied. The error lists every reason.
+    """
+    config, journal = cluster.config.gitops, cluster.journal
+    require_merged(repository, folder, branch)
+    file = Path(config.versions)
+    merge = next(iter(repository.changes(file)), repository.head())
+    desired = versions_file.parse(repository.text(file) or "", str(file))
+    if conflicts := history.conflicting_run_errors(journal, desired):
+        raise Refused(conflicts)
+    unfinished = history.unfinished_run(journal)
+    if infrastructure is not None:
+        require_merged(repository, infrastructure.directory, branch)  # it may be outside `folder`
+        await infrastructure.prepare()  # also when resuming, since the checkout may be new
+        for module in infrastructure.modules():
+            require_merged(repository, module, branch)
+        cluster.lock.acquire()  # applying during a run would make its Terraform plans stale
+        try:
+            await apply_terraform(infrastructure, cluster.config.hosts, resuming=bool(unfinished))
+        finally:
+            cluster.lock.release()
+    if unfinished:
+        is_rollback = history.is_rollback(journal, unfinished)
+        result = await run(
+            cluster,
+            unfinished,
+            progress=progress,
+            stop_listener=stop_listener,
+            wait=False,
+            probe=probe,
+        )
+        if not (is_rollback and result.done):
+            return result
+    plan = await plan_for_versions(cluster, desired)
+    if len(plan.steps) <= 1:
+        return None
+    if not again and (cancellation := history.cancellation_reason(journal, merge)):
+        raise Refused(
+            [
+                f"{cancellation} (merge {merge.id[:12]}). Revert that merge, or apply it again: "
+                "pawl gitops apply ENVIRONMENT --again"
+            ]
+        )
+    if not again and (reasons := out_of_band_upgrade_errors(repository, file, desired, plan)):
+        raise Refused(reasons)
+    names = dict.fromkeys(s.approval for s in plan.steps if s.approval)
+    approve(cluster, plan, "plan", *names, by=actor, why=history.approval_reason(merge))
+    return await run(
+        cluster, plan, progress=progress, stop_listener=stop_listener, wait=False, probe=probe
+    )
+
+
+def require_merged(repository: Repository, folder: Path, branch: str) -> Commit:
+    """Return the checked-out commit after verifying that it matches the protected branch.
+
+    Raises:
+        Refused: `folder` has uncommitted changes, the commit is not on `branch`, or a newer commit
+            on `branch` changes `folder`.
+    """
+    commit = repository.head()
+    reasons = []
+    if modified := repository.uncommitted(folder):
+        names = ", ".join(modified[:MAX_LISTED_FILES]) + (
+            " …" if modified[MAX_LISTED_FILES:] else ""
+        )
+        reasons.append(
+            f"{folder} differs from commit {commit.id[:12]} in {names}, and pawl applies only "
+            "merged changes. Add unrelated files, such as snapshots and keys, to .gitignore"
+        )
+    is_on_branch = repository.on(branch)
+    if is_on_branch is None:
+        reasons.append(
+            f"the branch {branch} is not in this checkout, so pawl cannot verify that commit "
+            f"{commit.id[:12]} was merged. Fetch the branch, or pass the right one with --branch"
+        )
+    elif not is_on_branch:
+        reasons.append(
+            f"commit {commit.id[:12]} is not on the protected branch {branch}: merge it first"
+        )
+    elif newer := repository.newer_commit(branch, folder):
+        reasons.append(
+            f"commit {newer.id[:12]} ({newer.subject}) is newer and also changes {folder}. Apply "
+            "that commit instead"
+        )
+    if reasons:
+        raise Refused(reasons)
+    return commit
+
+
+async def apply_terraform(
+    infrastructure: Infrastructure, hosts: Sequence[HostConfig], *, resuming: bool
+) -> None:
+    """Apply the merged Terraform configuration, or raise `Refused` if the policy forbids its plan.
+
+    Before a run resumes (`resuming`), a forbidden plan is skipped instead, because the run may have
+    left a machine partly replaced.
+    """
+    terraform_plan = await infrastructure.plan()
+    violations = policy_violations(terraform_plan)
+    if mismatches := address_mismatches(terraform_plan, hosts):
+        raise Refused([f"Terraform would work on another cluster: {o}" for o in mismatches])
+    if violations and not resuming:
+        raise Refused([f"Terraform's plan is not allowed: {h}" for h in violations])
+    if not violations and (
+        terraform_plan.changes or any(not o.nothing for o in terraform_plan.output_changes.values())
+    ):
+        await infrastructure.apply()
+    else:
+        infrastructure.discard()

@@ -1,0 +1,63 @@
+"""Plan the upgrade to the versions in an environment's versions file."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from pawl.app.cluster import Cluster
+from pawl.app.gitops.versions_file import DesiredVersions, committed_versions, pinned_releases
+from pawl.app.plan import Goal, Part, Strategy, plan
+from pawl.core.model.plan import Plan
+from pawl.core.model.version import Version
+from pawl.core.planning.etcd import needs_downgrade
+from pawl.infra.ports.repository import Repository
+
+
+async def plan_for_versions(cluster: Cluster, versions: DesiredVersions) -> Plan:
+    """Return a plan that brings the cluster to the given versions.
+
+    The parts listed in `gitops.replaces` get new machines, except that a minor downgrade of etcd
+    always happens in place. The plan is not submitted for approval, because only a merge approves
+    it.
+
+    Raises:
+        Refused: No safe plan exists.
+    """
+    strategies: dict[Part, Strategy] = dict.fromkeys(cluster.config.gitops.replaces, "replace")
+    if "etcd" in strategies and "etcd" in pinned_releases(versions):
+        state = await cluster.observer.observe()
+        if needs_downgrade(state, Version.parse(versions["etcd"])):
+            strategies["etcd"] = "in-place"
+    return await plan(
+        cluster,
+        Goal(
+            etcd=versions.get("etcd", ""),
+            kubernetes=versions.get("kubernetes", ""),
+            strategies=strategies,
+            allow_untested=cluster.config.gitops.allow_untested,
+            only=() if "kubernetes" in versions else ("etcd",),
+        ),
+        keep=False,
+    )
+
+
+def out_of_band_upgrade_errors(
+    repository: Repository, file: Path, desired: DesiredVersions, plan: Plan
+) -> tuple[str, ...]:
+    """Return an error for each product that was upgraded past the merged version outside of Git.
+
+    Any merge or schedule can trigger a CI job, and that job must not undo a manual upgrade.
+    Downgrading from a version that was merged earlier is allowed.
+    """
+    running, desired = plan.source.releases, pinned_releases(desired)
+    ahead = [
+        p for p in desired if p in running and Version.parse(running[p]) > Version.parse(desired[p])
+    ]
+    history = list(committed_versions(repository, file)) if ahead else []
+    return tuple(
+        f"the cluster runs {p} {running[p]}, which was never merged. It was upgraded outside of "
+        f"Git, and this would downgrade it to {desired[p]}. Merge the running version, or "
+        "downgrade with: pawl gitops apply ENVIRONMENT --again"
+        for p in ahead
+        if all(versions.get(p) != running[p] for versions in history)
+    )

@@ -1,0 +1,70 @@
+"""Query an environment's journal for the runs that earlier merges started."""
+
+from __future__ import annotations
+
+from pawl.app.gitops import versions_file
+from pawl.app.gitops.versions_file import DesiredVersions
+from pawl.core.engine.run_journal import APPROVALS, read_run_state
+from pawl.core.model.events import Approved
+from pawl.core.model.run_state import ENDED
+from pawl.core.ports.journal import Journal
+from pawl.infra.ports.repository import Commit
+
+
+def unfinished_run(journal: Journal) -> str:
+    """Return the ID of the latest run if it is unfinished, or an empty string otherwise."""
+    newest = next(iter(journal.runs()), "")
+    return newest if newest and read_run_state(journal, newest).outcome not in ENDED else ""
+
+
+def is_rollback(journal: Journal, run: str) -> bool:
+    """Return whether a run is a rollback of an earlier run."""
+    return journal.plan(read_run_state(journal, run).plan, past=True).is_rollback
+
+
+def conflicting_run_errors(journal: Journal, desired: DesiredVersions) -> tuple[str, ...]:
+    """Return an error if an unfinished run targets versions other than the desired ones."""
+    run = unfinished_run(journal)
+    if not run or is_rollback(journal, run):
+        return ()
+    plan = journal.plan(read_run_state(journal, run).plan)
+    run_target = plan.releases
+    if run_target == versions_file.pinned_releases(desired) or plan.target.requested == desired:
+        return ()
+    return (
+        f"run {run} to {versions_file.format_versions(run_target)} is unfinished, but the "
+        "versions file "
+        "specifies "
+        f"{versions_file.format_versions(desired)}. Let that run finish, roll it back (pawl "
+        "rollback "
+        f"{run}), or abort "
+        f"it (pawl abort {run})",
+    )
+
+
+def approval_reason(merge: Commit) -> str:
+    """Return the reason to record in the journal when a merge commit approves a plan."""
+    return f"merge {merge.id}"
+
+
+def cancellation_reason(journal: Journal, merge: Commit) -> str:
+    """Describe how the run for a merge was aborted or rolled back; return "" if it was not.
+
+    Such a merge no longer counts as an approval. Otherwise the next CI job, triggered by another
+    merge or a schedule, would restart an upgrade that an operator stopped.
+    """
+    approved = {
+        e.digest
+        for e in journal.events(APPROVALS)
+        if isinstance(e, Approved) and e.why == approval_reason(merge)
+    }
+    next_run = ""
+    for run in journal.runs() if approved else ():
+        view = read_run_state(journal, run)
+        if view.plan in approved:
+            if next_run and is_rollback(journal, next_run):
+                return f"run {next_run} rolled back this upgrade"
+            aborted = view.outcome == "aborted"
+            return f"{view.aborted_by} aborted run {run}: {view.aborted}" if aborted else ""
+        next_run = run
+    return ""

@@ -1,0 +1,111 @@
+"""Check whether the runs in one environment justify promoting its versions to the next.
+
+A report metric that missed its target blocks the promotion. An operator who knows that the new
+versions are not the cause can accept the metric by name, with a reason. Both are recorded in the
+commit message, which becomes the pull request description. Data loss can never be accepted.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+
+from pawl.app.cluster import Cluster
+from pawl.app.factories.store import shared_database
+from pawl.app.gitops import history, versions_file
+from pawl.app.gitops.versions_file import DesiredVersions
+from pawl.app.report import installing_runs, report_on
+from pawl.core.model.durations import format_duration
+from pawl.core.model.errors import Refused
+from pawl.core.model.text import markdown
+from pawl.core.report.indicators import DATA_INTEGRITY_INDICATORS
+from pawl.core.report.report import Report
+from pawl.core.verify.analysis.pack import not_passed
+
+AcceptedFailures = Mapping[str, str]
+"""Maps the name of a metric that missed its target to the operator's reason for accepting it."""
+
+
+def require_promotable(
+    source: Cluster,
+    versions: DesiredVersions,
+    name: str,
+    accepted: AcceptedFailures,
+    new: Collection[str],
+) -> tuple[Report, ...]:
+    """Check that an environment's versions can be promoted, and return the supporting reports.
+
+    The reports cover the latest run in `source` and the runs that installed the products in `new`,
+    which are the products whose version will change in the next environment.
+
+    Raises:
+        Refused: The versions cannot be promoted yet. The error lists every reason.
+    """
+    if run := history.unfinished_run(source.journal):
+        raise Refused([f"run {run} in {name} has not finished yet"])
+    if not source.journal.runs():
+        raise Refused([f"{name} has no runs, or its journal is not available; see docs/gitops.md"])
+    report = report_on(source)
+    run_versions = source.journal.plan(report.plan, past=True).releases if report.plan else {}
+    runs = {run for product, run in installing_runs(source.journal).items() if product in new}
+    reports = (report, *(report_on(source, run) for run in sorted(runs - {report.run})))
+    reasons = []
+    if not versions_file.pinned_releases(versions).items() <= run_versions.items():
+        reasons.append(
+            f"the last run in {name} installed "
+            f"{versions_file.format_versions(run_versions) or 'nothing'}, but its "
+            f"versions file specifies {versions_file.format_versions(versions)}"
+        )
+    if report.outcome != "done":
+        reasons.append(f"run {report.run} in {name}: {report.verdict.sentence}")
+    reasons += _promotion_blockers(reports, accepted)
+    if source.config.store and (
+        clock_error := shared_database(source.config.store).clock_skew_error()
+    ):
+        reasons.append(clock_error)
+    soaked_seconds = source.clock.now() - report.end
+    if soaked_seconds < source.config.gitops.soak:
+        remaining = format_duration(source.config.gitops.soak - soaked_seconds)
+        reasons.append(
+            f"{name} has run these versions for {format_duration(soaked_seconds)}, and gitops.soak "
+            f"requires {remaining} more"
+        )
+    if reasons:
+        raise Refused(reasons)
+    return reports
+
+
+def _promotion_blockers(reports: Sequence[Report], accepted: AcceptedFailures) -> Iterator[str]:
+    """Yield an error for each unaccepted failed metric or check, and for each unused `--accept`."""
+    missed = [(f.name, f"{f.description} (target: {f.target})")
+              for report in reports for f in report.figures if f.ok is False]  # fmt: skip
+    missed += [(check.check, check.why) for r in reports for check in not_passed(r.packs)]
+    for name, description in missed:
+        if name in DATA_INTEGRITY_INDICATORS:
+            yield f"{description}. Data loss cannot be accepted"
+        elif name not in accepted:
+            yield f"{description}. If the upgrade is not the cause, pass --accept '{name}=WHY'"
+    for name in accepted:
+        if name not in dict(missed):
+            yield f"--accept {name!r}: no metric or check with that name has failed"
+
+
+def format_evidence(report: Report, name: str, accepted: AcceptedFailures) -> str:
+    """Format a run's results as Markdown for the promotion's commit message."""
+    results = [(f.name, f"{f.value} (target: {f.target})") for f in report.figures]
+    results += [(check.check, check.verdict) for check in report.packs]
+    items = [
+        f"{label}: {result}. Accepted by the author of this commit: {accepted[label]}"
+        if label in accepted and result != "pass"
+        else f"{label}: {result}"
+        for label, result in results
+    ]
+    items += [f"{g.verdict}: measurements of {name}" for g in [report.gates] if g]
+    return "\n".join(
+        [
+            markdown(f"Runs in {name}: {report.verdict.sentence}"),
+            "",
+            *(f"- {markdown(item)}" for item in items),
+            "",
+            markdown(f"Run {report.run}, {format_duration(report.seconds)}."),
+        ]
+    )

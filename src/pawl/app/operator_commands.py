@@ -1,0 +1,160 @@
+"""Operator commands that control a run: approve, pause, resume and abort.
+
+Each command is written to the journal, which the runner process reads on its next tick. Commands
+therefore work from another terminal, from the web UI, and after a crash.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from pawl.app.fleet.launch import has_live_runner
+from pawl.app.selection import load_plan, require_same_cluster, require_unfinished
+from pawl.core.decision.approvals import approval_names
+from pawl.core.engine.run_journal import APPROVALS, read_run_state
+from pawl.core.model.errors import PawlError, Refused
+from pawl.core.model.events import Aborted, AnyEvent, Approved, Evidence, Paused, Resumed
+from pawl.core.model.plan import Plan
+from pawl.core.scheduling.scheduling import OVERRIDE_APPROVAL
+
+if TYPE_CHECKING:  # importing these at runtime would load the whole upgrade engine
+    from pawl.app.cluster import Cluster
+    from pawl.app.report import PromotionBlocker
+    from pawl.core.engine.cluster_ports import ClusterPorts
+
+PLAN_AUTHOR_EVIDENCE = "plan-made"
+"""Name of the journal evidence entry that records the author of a plan."""
+
+
+def approve(
+    cluster: ClusterPorts, plan: Plan | str, *names: str, by: str, why: str = ""
+) -> tuple[Approved, ...]:
+    """Approve a plan, or the named points of no return in it, and return the recorded approvals.
+
+    Args:
+        cluster: The cluster that the plan is for.
+        plan: A plan, its digest (at least six digits), or the path of a plan file.
+        names: The approvals to grant. By default, the plan itself is approved.
+        by: The name of the approver.
+        why: The reason, such as a change ticket number.
+
+    Raises:
+        PawlError: The plan has no approval with one of the names. Nothing is approved.
+    """
+    if isinstance(plan, str):
+        plan = load_plan(cluster.journal, plan)
+    require_same_cluster(plan, cluster.config.cluster)
+    known = approval_names(plan)
+    for name in names:
+        if name not in known:
+            raise PawlError(f"this plan has no approval {name!r}; choose from: {', '.join(known)}")
+    now = cluster.clock.now()
+    approvals = tuple(
+        Approved(at=now, run=APPROVALS, digest=plan.digest, name=name, by=by, why=why)
+        for name in names or ("plan",)
+    )
+    for approval in approvals:
+        cluster.journal.append(approval)
+    return approvals
+
+
+def accept(cluster: Cluster, doubt: PromotionBlocker, *, by: str, why: str) -> Approved:
+    """Accept the problems of a completed run, so that they no longer block other clusters.
+
+    Returns:
+        The recorded approval.
+
+    Raises:
+        PawlError: No reason was given.
+        Refused: The run lost data, is unfinished, or is still running its checks.
+    """
+    if not why.strip():
+        raise PawlError("accepting a run's problems requires a reason for the journal: pass --why")
+    if doubt.is_data_loss:
+        raise Refused([doubt.sentence])
+    if (
+        has_live_runner(cluster.lock, doubt.run)
+        or read_run_state(cluster.journal, doubt.run).outcome != "done"
+    ):
+        raise Refused([f"run {doubt.run} has not completed yet, or its checks are still running"])
+    now, why = cluster.clock.now(), why.strip()
+    approval = Approved(at=now, run=APPROVALS, digest=doubt.plan, name=doubt.run, by=by, why=why)
+    cluster.journal.append(approval)
+    return approval
+
+
+class PlanAuthor(msgspec.Struct, frozen=True, kw_only=True):
+    """The author of a plan, recorded so that teams can require approval by a different person."""
+
+    digest: str
+    by: str
+
+
+def record_plan_author(cluster: ClusterPorts, plan: Plan, *, by: str) -> None:
+    """Record the author of a plan in the journal."""
+    data = msgspec.json.encode(PlanAuthor(digest=plan.digest, by=by)).decode()
+    cluster.journal.append(
+        Evidence(at=cluster.clock.now(), run=APPROVALS, name=PLAN_AUTHOR_EVIDENCE, data=data)
+    )
+
+
+def plan_author_from(event: AnyEvent) -> PlanAuthor | None:
+    """Return the plan author stored in a journal event, or None for other kinds of event."""
+    if not isinstance(event, Evidence) or event.name != PLAN_AUTHOR_EVIDENCE:
+        return None
+    return msgspec.json.decode(event.data, type=PlanAuthor)
+
+
+def run_now(cluster: ClusterPorts, plan: Plan, *, why: str, by: str) -> Approved:
+    """Allow a plan to run outside maintenance windows and during change freezes.
+
+    The override lasts until the run finishes. Returns the recorded approval, and raises PawlError
+    if no reason is given.
+    """
+    if not why.strip():
+        raise PawlError("overriding the schedule requires a reason, such as CVE-2027-1234")
+    require_same_cluster(plan, cluster.config.cluster)
+    now = cluster.clock.now()
+    approval = Approved(
+        at=now, run=APPROVALS, digest=plan.digest, name=OVERRIDE_APPROVAL, by=by, why=why.strip()
+    )
+    cluster.journal.append(approval)
+    return approval
+
+
+def pause(cluster: ClusterPorts, run: str = "", *, why: str = "", by: str) -> str:
+    """Request that a run (default: the latest) pause at its next safe point, and return its ID.
+
+    Raises `Refused` if the run has already finished.
+    """
+    run = require_unfinished(cluster.journal, run)
+    cluster.journal.append(Paused(at=cluster.clock.now(), run=run, why=format_reason(why), by=by))
+    return run
+
+
+def resume(cluster: ClusterPorts, run: str = "", *, by: str) -> str:
+    """Unpause a run (default: the latest) or reset its failed step's retries, and return its ID.
+
+    Raises `Refused` if the run has already finished.
+    """
+    run = require_unfinished(cluster.journal, run)
+    cluster.journal.append(Resumed(at=cluster.clock.now(), run=run, by=by))
+    return run
+
+
+def abort(cluster: ClusterPorts, run: str = "", *, why: str = "", by: str) -> str:
+    """Request that a run (default: the latest) be aborted, and return its ID.
+
+    The runner process reverts the run's temporary changes. Raises `Refused` if the run has already
+    finished.
+    """
+    run = require_unfinished(cluster.journal, run)
+    cluster.journal.append(Aborted(at=cluster.clock.now(), run=run, why=format_reason(why), by=by))
+    return run
+
+
+def format_reason(why: str) -> str:
+    """Format an operator's reason as a sentence for the journal, with a default if it is empty."""
+    return f"{why.rstrip('.') or 'Requested by an operator'}."

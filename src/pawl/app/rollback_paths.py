@@ -1,0 +1,164 @@
+"""Compute the rollback paths of a run for `pawl rollback` and the web UI."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+
+import msgspec
+
+from pawl.app.observe import observe_with_retry
+from pawl.core.engine import plan_records
+from pawl.core.engine.checksums import with_rollback_checksums
+from pawl.core.engine.cluster_ports import ClusterPorts
+from pawl.core.engine.run_journal import read_run_state
+from pawl.core.model import backup
+from pawl.core.model.backup import BackupRecord
+from pawl.core.model.errors import Refused
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.plan import Plan
+from pawl.core.model.run_state import RunState
+from pawl.core.model.similar_findings import merge_unread
+from pawl.core.planning.rollback import restore
+from pawl.core.planning.rollback.paths import RollbackOption, available_rollbacks
+from pawl.core.planning.rollback.steps import plan_before_restore, plan_rollback
+from pawl.core.preflight import interrupted
+
+
+class RollbackOptions(msgspec.Struct, frozen=True, kw_only=True):
+    """The available rollback paths of a run, nearest first.
+
+    `made` holds the run's etcd snapshots whose files still exist, keyed by the step that took them.
+    `missing_snapshots` holds a message for each snapshot that a path needs but whose file is
+    missing.
+    """
+
+    plan: Plan
+    view: RunState
+    state: ClusterState
+    paths: tuple[RollbackOption, ...]
+    made: dict[str, BackupRecord]
+    missing_snapshots: tuple[str, ...] = ()
+
+
+class RollbackProcedure(msgspec.Struct, frozen=True, kw_only=True):
+    """The procedure for a rollback path: either a plan or a script that restores an etcd snapshot.
+
+    If `restore_follows` is true, the plan only prepares a restore. Requesting the same path after
+    the plan has run returns the script.
+    """
+
+    way: RollbackOption
+    plan: Plan | None = None
+    restore_follows: bool = False
+    commands: str = ""
+
+
+async def find_rollback_options(session: ClusterPorts, run: str) -> RollbackOptions:
+    """Observe the cluster and return the available rollback paths of a run.
+
+    Raises:
+        Refused: Part of the cluster is unavailable, other than components that the run itself
+            stopped, or the hosts have no record of the run's plan.
+    """
+    view = read_run_state(session.journal, run)
+    plan = session.journal.plan(view.plan)
+    if not await plan_records.read(session, plan):  # a rollback copies values from this plan
+        raise Refused(
+            [
+                f"PAWL-P006 run {run}: no etcd or control plane host has a record that pawl "
+                f"started plan {plan.digest[:12]}, so pawl does not derive a rollback from it. "
+                "Plan a downgrade to the older version instead, with `pawl plan --to VERSION`."
+            ]
+        )
+    state = await observe_with_retry(session.observer, session.clock)
+    unavailable = [u for u in state.unread if not interrupted.explained(u, state, plan.target)]
+    if unavailable:
+        reasons = [
+            f"{source} could not be read: {why}" for source, why in merge_unread(unavailable)
+        ]
+        reasons.append(
+            "pawl needs the full cluster state to determine the available rollback paths. "
+            "Restore the unavailable components first."
+        )
+        raise Refused(reasons)
+    snapshots: dict[str, BackupRecord] = {}
+    for snapshot in backup.recorded_backups(session.journal.evidence(backup.EVIDENCE)):
+        exists = await session.etcd.snapshot_exists(
+            Path(snapshot.backup.path), snapshot.backup.size
+        )
+        if snapshot.run == run and exists:
+            snapshots[snapshot.backup.step] = snapshot
+    candidates = available_rollbacks(plan, view, state)
+    missing = tuple(
+        f"the snapshot of {w.kept}, which a rollback needs, is no longer where it was saved."
+        for w in candidates
+        if w.restores and w.kept not in snapshots
+    )
+    paths = tuple(w for w in candidates if not w.restores or w.kept in snapshots)
+    return RollbackOptions(
+        plan=plan, view=view, state=state, paths=paths, made=snapshots, missing_snapshots=missing
+    )
+
+
+async def prepare_rollback(
+    options: RollbackOptions, session: ClusterPorts, to_step: str = ""
+) -> RollbackProcedure:
+    """Return the procedure for rolling back to `to_step`, by default along the nearest path.
+
+    Raises:
+        Refused: The requested path is unavailable, or there is no rollback path.
+        ArtifactError: An old release that a new machine needs cannot be downloaded.
+    """
+    config, state = session.config, options.state
+    selected = next((w for w in options.paths if w.kept == to_step), None)
+    if not to_step and options.paths:
+        selected = options.paths[0]
+    if selected is None or not selected.restores:
+        target_step = selected.kept if selected else to_step
+        plan = plan_rollback(options.plan, options.view, state, config, target_step)
+        plan = await with_rollback_checksums(plan, state, session.artifacts, session.runtime)
+        return RollbackProcedure(
+            way=selected or RollbackOption(exit=plan.steps[0].exit, kept=to_step), plan=plan
+        )
+    snapshot = options.made[selected.kept]
+    versions = restore.versions_after_restore(options.plan, state, snapshot)
+    preparation = plan_before_restore(
+        options.plan, options.view, state, config, selected.kept, versions
+    )
+    if preparation is not None:
+        preparation = await with_rollback_checksums(
+            preparation, state, session.artifacts, session.runtime
+        )
+        return RollbackProcedure(way=selected, plan=preparation, restore_follows=True)
+    verifier = (
+        sys.executable,
+        "-m",
+        "pawl",
+        "etcd",
+        "verify",
+        f"--config={session.path.absolute()}",
+    )
+    return RollbackProcedure(
+        way=selected, commands=restore.script(state, config, snapshot, versions, verifier)
+    )
+
+
+async def plan_node_rollback(options: RollbackOptions, session: ClusterPorts) -> Plan:
+    """Return a plan that rolls back only the nodes or the most recently changed add-on.
+
+    Raises `Refused` if the run's latest change was to something else.
+    """
+    if not options.paths or options.plan.after(options.paths[0].kept).phase not in (
+        "nodes",
+        "add-ons",
+    ):
+        raise Refused(
+            [
+                "PAWL-P008 No node has been changed yet, so no node can be rolled back. Run "
+                "`pawl rollback` to list the rollback paths."
+            ]
+        )
+    procedure = await prepare_rollback(options, session)
+    assert procedure.plan is not None  # rolling back only nodes never needs a snapshot restore
+    return procedure.plan

@@ -1,0 +1,88 @@
+"""Reads the cluster facts that are needed to evaluate specific Kubernetes release notes.
+
+The facts are the RBAC subjects that can read kubelet logs, whether Dynamic Resource Allocation is
+in use, and the kube-proxy configuration. A fact is None if it could not be read.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import msgspec
+
+from pawl.check.adapters.inventory.objects import BindingObject, RoleObject
+from pawl.check.adapters.kube_proxy import proxies
+from pawl.check.changelog.facts import ApiFacts
+from pawl.core.adapters.kube.client import KubeClient, KubeRefused
+from pawl.core.drain.inventory.kinds import PATHS
+from pawl.core.model.errors import PawlError
+
+_DEVICES = "/apis/resource.k8s.io"
+_LOGS = ("nodes/log", "nodes/*", "*/log", "*")
+
+
+class _Version(msgspec.Struct):
+    groupVersion: str
+
+
+class _Group(msgspec.Struct):
+    preferredVersion: _Version
+
+
+class _ObjectList(msgspec.Struct):
+    items: list[dict[str, Any]] = []
+
+
+def _is_controller_binding(binding: BindingObject) -> bool:
+    """Return whether a role binding is a built-in default for a kube-controller-manager
+    controller."""
+    label = (binding.metadata.labels or {}).get("kubernetes.io/bootstrapping", "")
+    return label == "rbac-defaults" and binding.metadata.name.startswith("system:controller:")
+
+
+async def api_facts(client: KubeClient) -> ApiFacts:
+    """Read the kubelet log permissions, Dynamic Resource Allocation use and kube-proxy settings."""
+    readers, devices, daemons = await asyncio.gather(
+        _log_readers(client), _uses_dynamic_resources(client), proxies(client)
+    )
+    return ApiFacts(log_readers=readers, dynamic_resources=devices, proxies=daemons)
+
+
+async def _log_readers(client: KubeClient) -> tuple[str, ...] | None:
+    try:
+        roles, bindings = await asyncio.gather(
+            client.list_all(PATHS["ClusterRole"], RoleObject),
+            client.list_all(PATHS["ClusterRoleBinding"], BindingObject),
+        )
+    except PawlError:
+        return None
+    granting_roles = {
+        role.metadata.name
+        for role in roles
+        for rule in role.rules or ()
+        if {"get", "*"} & set(rule.verbs)
+        and {"", "*"} & set(rule.groups)
+        and set(_LOGS) & set(rule.resources)
+    }
+    found = {
+        f"{s.kind} {s.namespace}/{s.name}" if s.namespace else f"{s.kind} {s.name}"
+        for binding in bindings
+        if binding.role_ref.name in granting_roles and not _is_controller_binding(binding)
+        for s in binding.subjects or ()
+    }
+    return tuple(sorted(found))
+
+
+async def _uses_dynamic_resources(client: KubeClient) -> bool | None:
+    try:
+        group = await client.get(_DEVICES, _Group)
+        for resource in ("deviceclasses", "resourceslices"):
+            path = f"/apis/{group.preferredVersion.groupVersion}/{resource}"
+            if (await client.get(path, _ObjectList, {"limit": "1"})).items:
+                return True
+        return False
+    except KubeRefused as refused:
+        return False if refused.code == 404 else None
+    except PawlError:
+        return None

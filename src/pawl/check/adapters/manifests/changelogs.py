@@ -1,0 +1,73 @@
+"""Load CHANGELOG-1.N.md from a file, a directory, the cache, or a URL with TLS verification."""
+
+from __future__ import annotations
+
+import re
+from contextlib import suppress
+from pathlib import Path
+
+from pawl.core.adapters.files import cache_home, write_atomic
+from pawl.core.adapters.pages import fetch_page
+from pawl.core.model.errors import Unreachable
+
+OFFICIAL = "https://raw.githubusercontent.com/kubernetes/kubernetes/master/CHANGELOG"
+TIMEOUT_SECONDS = 20.0
+MAX_BYTES = 8_000_000
+"""The download size limit. The largest CHANGELOG so far (1.20) is about 0.5 MB."""
+
+
+def cache_directory() -> Path:
+    return cache_home() / "changelog"
+
+
+def read(minor: str, source: str = "", *, refresh: bool = False) -> tuple[str, str]:
+    """Return the CHANGELOG text of a Kubernetes minor version and the location it was read from.
+
+    Args:
+        source: A file, a directory that contains CHANGELOG-1.N.md, or a base URL. If empty, the
+            cache is tried first and then the Kubernetes repository.
+        refresh: Download the file even if it is cached.
+
+    Raises:
+        Unreachable: The CHANGELOG could not be read or downloaded.
+    """
+    name = f"CHANGELOG-{minor}.md"
+    if source and not source.startswith(("https://", "http://")):
+        path = Path(source)
+        path = path / name if path.is_dir() else path
+        if not path.is_dir() and path.name != name and not _has_notes_for(path, minor):
+            raise Unreachable(f"{path} contains no release notes for Kubernetes {minor}")
+        return _text(path), str(path)
+    cached = cache_directory() / name
+    if not source and not refresh and cached.exists():
+        return _text(cached), str(cached)
+    base = source or OFFICIAL
+    url = base if base.endswith(".md") else f"{base.rstrip('/')}/{name}"
+    try:
+        data = fetch_page(url, max_bytes=MAX_BYTES, seconds=TIMEOUT_SECONDS)
+    except Unreachable as error:
+        raise Unreachable(f"{error}; use --source to read a local file or directory") from error
+    if data is None:
+        raise Unreachable(f"{url} does not exist; use --source to read a local file or directory")
+    if not source:
+        with suppress(OSError):  # caching is optional, so ignore write errors
+            write_atomic(cached, data)
+    return _decoded(data, url), url
+
+
+def _text(path: Path) -> str:
+    try:
+        return _decoded(path.read_bytes(), str(path))
+    except OSError as error:
+        raise Unreachable(f"{path} cannot be read: {error.strerror}") from error
+
+
+def _decoded(data: bytes, where: str) -> str:
+    try:
+        return data.decode("utf-8-sig")
+    except UnicodeDecodeError as error:
+        raise Unreachable(f"{where} is not UTF-8") from error
+
+
+def _has_notes_for(path: Path, minor: str) -> bool:
+    return path.is_file() and bool(re.search(rf"^# v{re.escape(minor)}\.", _text(path), re.M))

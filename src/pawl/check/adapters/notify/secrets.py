@@ -1,0 +1,70 @@
+"""Load notifier secrets from an environment variable or from a file that only its owner can read.
+
+Secrets are never stored in pawl.yaml, and never appear in errors, logs or events.
+"""
+
+from __future__ import annotations
+
+import stat
+from collections.abc import Mapping
+from pathlib import Path
+
+from pawl.core.model.errors import ConfigError
+
+_GROUP_AND_OTHER_BITS = stat.S_IRWXG | stat.S_IRWXO
+
+
+class Secret:
+    """A string that is redacted when it is printed or logged."""
+
+    def __init__(self, value: str) -> None:
+        self._value = value
+
+    def reveal(self) -> str:
+        return self._value
+
+    def __repr__(self) -> str:
+        return "Secret(…)"
+
+    __str__ = __repr__
+
+
+def load_secret(
+    notifier: str, setting: str, file: str, variable: str, environment: Mapping[str, str]
+) -> Secret | None:
+    """Load a notifier's secret from a file or an environment variable.
+
+    Args:
+        setting: The prefix of the two settings, such as "url" for `url_file` and `url_env`.
+
+    Returns:
+        The secret, or None if neither setting is set.
+
+    Raises:
+        ConfigError: Both settings are set, or the secret is unreadable, empty or accessible to
+            other users.
+    """
+    where = f"watch.notifiers: {notifier}"
+    if file and variable:
+        raise ConfigError(where, [f"set either {setting}_file or {setting}_env, not both"])
+    if variable:
+        value = environment.get(variable, "").strip()
+        if not value:
+            raise ConfigError(where, [f"the environment variable {variable} is not set"])
+        return Secret(value)
+    if not file:
+        return None
+    path = Path(file)
+    try:
+        mode = path.stat().st_mode
+        value = path.read_text(encoding="utf-8-sig").strip()
+    except (OSError, UnicodeDecodeError) as error:
+        reason = getattr(error, "strerror", None) or "the file is not UTF-8 text"
+        raise ConfigError(where, [f"{setting}_file {path} cannot be read: {reason}"]) from None
+    if mode & _GROUP_AND_OTHER_BITS:
+        raise ConfigError(
+            where, [f"{setting}_file {path} is accessible to other users; run chmod 600 {path}"]
+        )
+    if not value:
+        raise ConfigError(where, [f"{setting}_file {path} is empty"])
+    return Secret(value)

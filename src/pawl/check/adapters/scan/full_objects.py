@@ -1,0 +1,87 @@
+"""Lint the live objects for which metadata is not enough and the full object is needed.
+
+Examples are a volume's plugin, an autoscaler's scale target and the kube-proxy configuration.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import AsyncIterator, Iterator
+
+import msgspec
+
+from pawl.check.adapters.manifests.streams import documents_in
+from pawl.check.lint.finding import LintFinding
+from pawl.check.lint.manifest_checker import ManifestChecker
+from pawl.check.scan.facts import Judged, Missed, ScanFact
+from pawl.core.adapters.documents.trees import Unparsable, from_json, parse_json_object
+from pawl.core.adapters.kube.client import KubeClient
+from pawl.core.adapters.kube.objects import ListMeta
+from pawl.core.drain.inventory.kinds import PATHS
+from pawl.core.model.errors import PawlError
+from pawl.core.release_data.rows import minor_sort_key
+
+VOLUME_KINDS = (
+    "PersistentVolume",
+    "StorageClass",
+    "Deployment",
+    "StatefulSet",
+    "DaemonSet",
+    "CronJob",
+    "ReplicationController",
+)
+"""Kinds that can reference a volume plugin. Pods, ReplicaSets and Jobs are omitted, because they
+would duplicate the findings of their owners."""
+RULES = {
+    **{PATHS[kind]: ("volume-removed",) for kind in VOLUME_KINDS},
+    PATHS["HorizontalPodAutoscaler"]: ("reference-gone",),
+    "/api/v1/namespaces/kube-system/configmaps": (
+        "configuration-removed",
+        "gate-removed",
+        "gate-locked",
+        "flag-removed",
+        "plugin-removed",
+    ),
+}
+"""Maps each API path to the lint rules to apply. The scan has its own checks for the other rules.
+"""
+PAGE_LIMIT = "200"
+_LEGACY_KUBELET_CONFIG = re.compile(r"live/kube-system/ConfigMap/kubelet-config-1\.\d+")
+"""kubeadm used to create one kubelet ConfigMap per minor version and never deletes them. Since 1.25
+it only reads `kubelet-config` (kubernetes/kubernetes#110327)."""
+
+
+class _Page(msgspec.Struct):
+    metadata: ListMeta = ListMeta()
+
+
+async def read(client: KubeClient, judge: ManifestChecker) -> AsyncIterator[tuple[ScanFact, ...]]:
+    """Yield the lint findings for each page of objects, or a `Missed` fact if a list fails."""
+    for path, rules in RULES.items():
+        query = {"limit": PAGE_LIMIT}
+        while True:
+            try:
+                body = await client.raw(path, query)
+                findings = tuple(f for f in _lint_page(body, judge) if f.rule in rules)
+                yield (Judged(findings=findings),)
+                token = msgspec.json.decode(body, type=_Page).metadata.more
+            except (PawlError, Unparsable, msgspec.DecodeError) as error:
+                name = path.rpartition("/")[2]
+                yield (Missed(where=f"live/{name}", why=str(error)),)
+                break
+            if not token:
+                break
+            query["continue"] = token
+
+
+def _lint_page(body: bytes, judge: ManifestChecker) -> Iterator[LintFinding]:
+    for _, api, kind, raw in from_json(body):
+        if judge.needs_parsing(api, kind, raw):
+            node = parse_json_object(raw, api, kind, 0)
+            segments = (node.text("metadata", "namespace"), kind, node.text("metadata", "name"))
+            path = "/".join(("live", *filter(None, segments)))
+            if not _LEGACY_KUBELET_CONFIG.fullmatch(path) or minor_sort_key(judge.target) <= (
+                1,
+                25,
+            ):
+                yield from judge.check(node, path, read=documents_in)

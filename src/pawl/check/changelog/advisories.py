@@ -1,0 +1,37 @@
+"""Urgent release notes that cannot harm a cluster during its upgrade.
+
+Kubernetes marks notes as "action required" for many readers other than cluster operators. Such a
+note is a warning in the plan and needs no acknowledgement.
+"""
+
+from __future__ import annotations
+
+import re
+
+from pawl.core.model.release_notes import ReleaseNote
+
+DEVELOPERS = "developers who build against the Kubernetes Go packages"
+MONITORING = "dashboards and alerting rules that use these metrics"
+HARDENING = "security policy, and recommends an optional restriction"
+
+_REVIEWED = {
+    **dict.fromkeys((126465, 129023, 129370, 130720, 135393), DEVELOPERS),
+    **dict.fromkeys((131845, 136399, 136483), MONITORING),
+    **dict.fromkeys((128971, 139837), HARDENING),
+}
+"""The audience of each reviewed note from Kubernetes 1.32 onward, by pull request number."""
+
+_FOR_DEVELOPERS = re.compile(
+    r"\W*(?:client-go|k8s\.io/[\w./-]+)`?:"
+    r"|.*\baction[ -]required\W+for (?:[\w-]+ ){0,4}(?:plugin|driver) (?:developers|authors)\b",
+    re.I | re.S,
+)
+"""A note that was not reviewed is an advisory only if it explicitly addresses developers."""
+_FOR_OPERATORS = re.compile(r"\b(?:admins?|administrators?|operators?|before upgrading)\b", re.I)
+
+
+def audience(item: ReleaseNote) -> str | None:
+    """Return what an advisory note concerns, or None if the note may require operator action."""
+    reviewed = next((_REVIEWED[pr] for pr in item.prs if pr in _REVIEWED), None)
+    only_developers = _FOR_DEVELOPERS.match(item.text) and not _FOR_OPERATORS.search(item.text)
+    return reviewed or (DEVELOPERS if only_developers else None)

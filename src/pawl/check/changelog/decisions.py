@@ -1,0 +1,379 @@
+"""Handwritten rules that decide whether specific urgent or breaking release notes apply.
+
+The generic evaluation never dismisses such a note for lack of evidence, because the note may affect
+more than the flags that it mentions. Each rule here is based on a manual review of one note and is
+registered under its pull request number. If the required facts are unavailable, a rule returns
+None, and the note falls back to the generic evaluation and requires manual review.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+
+from pawl.check.changelog.facts import Facts
+from pawl.core.model.facts import kubeadm_flags
+from pawl.core.model.release_notes import ReleaseNote, Verdict
+from pawl.core.preflight.host_config.facts import HostUse, place
+
+Decision = tuple[Verdict, tuple[str, ...]]
+Rule = Callable[[Facts], Decision | None]
+RULES: dict[int, Rule] = {}
+"""The rule for each release note, by pull request number."""
+
+_ENFORCED = {
+    **dict.fromkeys((122082, 130161, 133779), "PAWL-U003"),
+    **dict.fromkeys((134298, 134744), "PAWL-U009"),
+}
+"""The preflight check that detects and locates the same problem, by pull request number."""
+
+TRUSTED = (
+    "Group system:masters",
+    "Group kubeadm:cluster-admins",
+    "User kube-apiserver-kubelet-client",
+    "User kube-apiserver",
+    "User system:kube-apiserver",
+)
+"""RBAC subjects that already have full kubelet access: administrators and the API servers."""
+
+
+def decide(item: ReleaseNote, facts: Facts) -> Decision | None:
+    """Return the verdict of the rule for this release note, or None if no rule can decide."""
+    for pr in item.prs:
+        if rule := RULES.get(pr):
+            return rule(facts)
+    return None
+
+
+def enforcing_check(item: ReleaseNote, facts: Facts) -> str | None:
+    """Return the code of the preflight check that detects the problem in this note, if any.
+
+    These checks need the configuration of every host, so the result is None if any of it could not
+    be read.
+    """
+    codes = (_ENFORCED[pr] for pr in item.prs if pr in _ENFORCED)
+    return next(codes, None) if facts.files_read else None
+
+
+def rule(*prs: int) -> Callable[[Rule], Rule]:
+    """Return a decorator that registers a rule for the notes of the given pull requests."""
+
+    def register(function: Rule) -> Rule:
+        RULES.update(dict.fromkeys(prs, function))
+        return function
+
+    return register
+
+
+def _verdict(applies: list[str], otherwise: str) -> Decision:
+    return ("applies", tuple(applies)) if applies else ("does not apply", (otherwise,))
+
+
+def _kubelets(facts: Facts) -> Iterator[HostUse]:
+    return (u for u in facts.in_use or () if "kubelet" in u.components)
+
+
+@rule(139956)
+def selinux_mount(facts: Facts) -> Decision | None:
+    """Evaluate the 1.37 SELinuxMount note, which clusters without SELinux can ignore."""
+    kubelets = list(_kubelets(facts))
+    if not facts.files_read or not kubelets or any(not u.selinux for u in kubelets):
+        return None
+    evidence = [f"SELinux is {u.selinux} on {u.host}" for u in kubelets if u.selinux != "disabled"]
+    return _verdict(evidence, f"SELinux is disabled on all {len(kubelets)} hosts with a kubelet")
+
+
+@rule(143214, 143215)
+def subordinate_ids(facts: Facts) -> Decision | None:
+    """Evaluate the 1.35.11 and 1.36.7 note: the kubelet fails if its ID range reaches 2^32-1.
+
+    The note's other case, a pod that was assigned that ID, is resolved by draining the node.
+    """
+    kubelets = list(_kubelets(facts))
+    if not facts.files_read or not kubelets:
+        return None
+    invalid = [
+        f"the kubelet's range in /etc/subuid or /etc/subgid on {u.host} reaches ID 4294967295"
+        for u in kubelets
+        if u.last_subordinate_id >= 2**32 - 1
+    ]
+    return _verdict(invalid, "no kubelet has a subordinate ID range that reaches 4294967295")
+
+
+def _off_by_default(api: str) -> Rule:
+    """Return a rule for an API that is only served if --runtime-config enables it."""
+    group, _, version = api.partition("/")
+
+    def evaluate(facts: Facts) -> Decision | None:
+        servers = [u for u in facts.in_use or () if "kube-apiserver" in u.components]
+        if not facts.files_read or not servers:
+            return None
+        words = ("api/all", "api/alpha", api)
+        on = [
+            f"kube-apiserver on {u.host} serves the API: {place(u.host, f.path, f.line)} sets "
+            f"--runtime-config={f.value}"
+            for u in servers
+            for f in u.of("kube-apiserver")
+            if f.name == "runtime-config"
+            and any(
+                part.partition("=")[0].startswith(words)
+                and part.partition("=")[2].lower() not in ("false", "0")
+                for part in f.value.split(",")
+            )
+        ]
+        return _verdict(
+            on,
+            f"{group} {version} is disabled by default, and none of the {len(servers)} API servers "
+            "enables it",
+        )
+
+    return evaluate
+
+
+RULES[138572] = _off_by_default("scheduling.k8s.io/v1alpha2")
+RULES[134784] = _off_by_default("storagemigration.k8s.io/v1alpha1")
+
+
+@rule(117119)
+def event_record_qps(facts: Facts) -> Decision | None:
+    """Evaluate the 1.37 note that eventRecordQPS 0 now means unlimited.
+
+    Other values keep their meaning.
+    """
+    kubelets = list(_kubelets(facts))
+    if not facts.files_read or not kubelets:
+        return None
+    zero = [
+        f"kubelet on {u.host} sets --event-qps to 0: {place(u.host, f.path, f.line)}"
+        for u in kubelets
+        for f in u.of("kubelet")
+        if f.name == "event-qps" and f.value == "0"
+    ]
+    zero += [
+        f"kubelet on {u.host} sets eventRecordQPS to 0: {place(u.host, d.path, s.line)}"
+        for u in kubelets
+        for d in u.config("kubelet")
+        if (s := d.setting("eventRecordQPS")) and s.value == "0"
+    ]
+    return _verdict(zero, f"none of the {len(kubelets)} kubelets sets eventRecordQPS to 0")
+
+
+@rule(139837)
+def kubelet_logs(facts: Facts) -> Decision | None:
+    """Evaluate the 1.37 note that kubelets log their configuration.
+
+    Anyone with access to `nodes/log` can then read the configuration.
+    """
+    if facts.api.log_readers is None:
+        return None
+    others = [
+        f"{subject} may read nodes/log"
+        for subject in facts.api.log_readers
+        if subject not in TRUSTED
+    ]
+    if not others and (not facts.files_read or not _only_rbac(facts)):
+        return None
+    known = ", ".join(w for w in facts.api.log_readers if w in TRUSTED)
+    allowed = f"{known} and " if known else ""
+    return _verdict(
+        others, f"RBAC allows only {allowed}the control plane's controllers to read nodes/log"
+    )
+
+
+def _only_rbac(facts: Facts) -> bool:
+    """Return whether RBAC is the only authorizer that can grant users access to the kubelet API."""
+    for use in facts.in_use or ():
+        for flag in use.of("kube-apiserver"):
+            if flag.name == "authorization-config" or (
+                flag.name == "authorization-mode" and set(flag.value.split(",")) - {"RBAC", "Node"}
+            ):
+                return False
+        modes = [f.value for f in use.of("kubelet") if f.name == "authorization-mode"]
+        modes += [s.value for d in use.config("kubelet") if (s := d.setting("authorization.mode"))]
+        if set(modes) - {"Webhook"}:  # in Webhook mode, the kubelet delegates to the API server
+            return False
+    return True
+
+
+def _removed_flag_rule(component: str, flag: str) -> Rule:
+    def evaluate(facts: Facts) -> Decision | None:
+        if not facts.files_read:
+            return None
+        return _verdict(facts.flag(flag, {component}), f"no {component} runs with --{flag}")
+
+    return evaluate
+
+
+RULES[122082] = _removed_flag_rule("kubelet", "keep-terminated-pod-volumes")
+RULES[130161] = _removed_flag_rule("kubelet", "cloud-config")
+
+
+@rule(133779)
+def pause_image_flag(facts: Facts) -> Decision | None:
+    """Evaluate the removal of the kubelet flag --pod-infra-container-image in 1.35.
+
+    pawl removes the flag from kubeadm's flags file, but not from any other file.
+    """
+    if not facts.files_read:
+        return None
+    name = "pod-infra-container-image"
+    flags = [(u.host, f) for u in _kubelets(facts) for f in u.of("kubelet") if f.name == name]
+    remaining = [
+        f"kubelet on {host} runs with --{name}: {place(host, flag.path, flag.line)}"
+        for host, flag in flags
+        if flag.path != kubeadm_flags.FILE
+    ]
+    removed = f"the plan removes --{name} from {kubeadm_flags.FILE}"
+    return _verdict(remaining, removed if flags else f"no kubelet runs with --{name}")
+
+
+@rule(131837)
+def static_pod_references(facts: Facts) -> Decision | None:
+    """Evaluate the 1.34 note that the kubelet rejects static pods that reference API objects."""
+    if not facts.files_read:
+        return None
+    rejected = [
+        f"the static pod in {place(use.host, reference.path, reference.line)} "
+        f"uses {reference.field}"
+        for use in facts.in_use or ()
+        for reference in use.api_references
+    ]
+    return _verdict(rejected, "no static pod references an API object")
+
+
+# 1.36: kubeadm no longer mounts the FlexVolume directory for the controller manager. The note
+# applies only to clusters that pass this flag.
+RULES[136423] = _removed_flag_rule("kube-controller-manager", "flex-volume-plugin-dir")
+
+
+def _opt_in(gate: str) -> Rule:
+    """Return a rule for a note that only applies if a default-off feature gate is set."""
+
+    def evaluate(facts: Facts) -> Decision | None:
+        if not facts.files_read:
+            return None
+        return _verdict(
+            facts.gate(gate), f"no component sets the feature gate {gate}, which is off by default"
+        )
+
+    return evaluate
+
+
+RULES[126108] = _opt_in("RecoverVolumeExpansionFailure")
+RULES[130711] = _opt_in("ReduceDefaultCrashLoopBackOffDecay")
+
+
+@rule(134298, 134744)
+def cgroup_v1(facts: Facts) -> Decision | None:
+    """Evaluate the 1.35 note that the kubelet rejects cgroup v1 unless failCgroupV1 is false.
+
+    The preflight check PAWL-U009 inspects the failCgroupV1 setting.
+    """
+    state = facts.state
+    read = {h.name: h.cgroup_version for h in state.hosts} if state else {}
+    kubelets = [u.host for u in _kubelets(facts)]
+    if not facts.files_read or not kubelets or any(read.get(h) is None for h in kubelets):
+        return None
+    old = [f"{host} has cgroup v1" for host in kubelets if read[host] == 1]
+    return _verdict(old, f"all {len(kubelets)} hosts with a kubelet have cgroup v2")
+
+
+@rule(125163, 124316, 134947)
+def dynamic_resources(facts: Facts) -> Decision | None:
+    """Evaluate the 1.31 and 1.36 notes about Dynamic Resource Allocation drivers."""
+    if facts.api.dynamic_resources is None:
+        return None
+    evidence = ["the cluster has DeviceClasses or ResourceSlices"] * facts.api.dynamic_resources
+    return _verdict(evidence, "the cluster has no DeviceClasses or ResourceSlices")
+
+
+@rule(130401)
+def nftables_kernel_check(facts: Facts) -> Decision | None:
+    """Evaluate the 1.33 note about the kube-proxy kernel version check in nftables mode.
+
+    An empty KUBE_PROXY_NFTABLES_SKIP_KERNEL_VERSION_CHECK no longer skips the check.
+    """
+    if not facts.files_read or (
+        facts.api.proxies is None and facts.unread_components(["kube-proxy"])
+    ):
+        return None
+    name = "KUBE_PROXY_NFTABLES_SKIP_KERNEL_VERSION_CHECK"
+    empty = [
+        f"{place(u.host, v.path, v.line)} sets {name} to an empty value"
+        for u in facts.all_configurations
+        for v in u.variables
+        if v.name == name and not v.value
+    ]
+    return _verdict(empty, f"no component sets {name} to an empty value")
+
+
+def _api_server_flags(facts: Facts) -> dict[str, dict[str, str]]:
+    """Return the flag values of each API server, by host and flag name.
+
+    The flags come from the hosts' configuration files if those were read, and otherwise from the
+    subset stored in the cluster state.
+    """
+    if facts.in_use is not None:
+        host_flags = [(u.host, f.flag) for u in facts.in_use for f in u.of("kube-apiserver")]
+    else:
+        hosts = facts.state.hosts if facts.state else ()
+        host_flags = [(h.name, flag) for h in hosts for flag in h.component("kube-apiserver").flags]
+    out: dict[str, dict[str, str]] = {}
+    for host, flag in host_flags:
+        name, _, value = flag.lstrip("-").partition("=")
+        out.setdefault(host, {})[name] = value.strip("\"'")
+    return out
+
+
+@rule(131411)
+def one_ca_for_clients_and_proxy(facts: Facts) -> Decision | None:
+    """Evaluate the 1.35 note about using the same CA for clients and for the front proxy.
+
+    The API server exits if both CA files contain the same certificate and
+    --requestheader-allowed-names is not set (pkg/kubeapiserver/options/authentication.go).
+    Different paths do not rule this out, because both files can contain the same certificate.
+    """
+    servers = _api_server_flags(facts)
+    unrestricted = {
+        host: flags
+        for host, flags in servers.items()
+        if flags.get("requestheader-client-ca-file")
+        and not flags.get("requestheader-allowed-names")
+    }
+    shared_ca = [
+        f"kube-apiserver on {host} uses {flags['client-ca-file']} for both clients and the front "
+        "proxy without --requestheader-allowed-names, so it will not start"
+        for host, flags in unrestricted.items()
+        if flags["requestheader-client-ca-file"] == flags.get("client-ca-file")
+    ]
+    if not shared_ca and (unrestricted or not facts.files_read):
+        return None
+    return _verdict(
+        shared_ca, "every API server with a front proxy CA sets --requestheader-allowed-names"
+    )
+
+
+@rule(136478)
+def audit_logs_are_deleted(facts: Facts) -> Decision | None:
+    """Evaluate the 1.36 note that audit logs are kept for 366 days or 100 files by default."""
+    if not facts.files_read:
+        return None
+    evidence = [
+        f"kube-apiserver on {host} writes {flags['audit-log-path']} without "
+        + " and ".join(f"--{name}" for name in _LIMITS if name not in flags)
+        for host, flags in _api_server_flags(facts).items()
+        if flags.get("audit-log-path", "-") not in ("", "-")
+        and any(n not in flags for n in _LIMITS)
+    ]
+    return _verdict(evidence, "no API server relies on the default audit log retention limits")
+
+
+_LIMITS = ("audit-log-maxage", "audit-log-maxbackup")
+
+
+@rule(132617)
+def token_cache_type(facts: Facts) -> Decision | None:
+    """Evaluate the 1.34 note that adds a field to the credential provider configuration."""
+    name = "image-credential-provider-config"
+    if not facts.files_read or facts.flag(name, {"kubelet"}):
+        return None
+    return _verdict([], f"no kubelet runs with --{name}")

@@ -1,0 +1,64 @@
+"""Look up the urgent notes for an upgrade in the release data, and report gaps in that data.
+
+Patch releases rarely contain urgent notes, so a missing patch release is a smaller gap than a
+missing minor release.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+from pawl.core.model.release_notes import ReleaseNote
+from pawl.core.model.version import Version
+from pawl.core.release_data.store import ReleaseData
+
+
+class UrgentNotes(msgspec.Struct, frozen=True, kw_only=True):
+    """The urgent release notes for an upgrade, and the releases that the data does not cover.
+
+    Attributes:
+        missing: Minor versions on the upgrade path for which the release data has no notes.
+        newer: Patch releases that are newer than the release data, such as "1.37.1 to 1.37.2".
+    """
+
+    items: tuple[ReleaseNote, ...] = ()
+    missing: tuple[str, ...] = ()
+    newer: tuple[str, ...] = ()
+
+
+def urgent(knowledge: ReleaseData, since: Version, to: Version) -> UrgentNotes:
+    """Return the urgent notes after `since`, up to and including `to`; none for a downgrade."""
+    if not since < to:
+        return UrgentNotes()
+    items = tuple(
+        note
+        for note in knowledge.notes
+        if any(_reached(Version.parse(v), since, to) for v in (note.version, *note.also))
+    )
+    missing: list[str] = []
+    newer: list[str] = []
+    minor = since.minor_line
+    while minor <= to.minor_line:
+        until = knowledge.notes_until.get(str(minor))
+        if until is None:
+            if minor > since.minor_line:
+                missing.append(str(minor))
+        elif minor == to.minor_line and Version.parse(until) < to:
+            first = max(Version.parse(until), since)
+            newer.append(f"{_next(first)} to {to}" if _next(first) != to else str(to))
+        minor = minor + 1
+    return UrgentNotes(items=items, missing=tuple(missing), newer=tuple(newer))
+
+
+def _reached(release: Version, since: Version, to: Version) -> bool:
+    """Return whether an upgrade brings in the changes of `release`.
+
+    A minor upgrade skips later patches of the running minor, which can be newer than the target. If
+    the target contains the same change, the notes of its own minor list it.
+    """
+    skipped = release.minor_line == since.minor_line != to.minor_line
+    return since < release <= to and not skipped
+
+
+def _next(version: Version) -> Version:
+    return Version(version.major, version.minor, version.patch + 1)

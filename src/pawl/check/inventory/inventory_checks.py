@@ -1,0 +1,351 @@
+"""Derive the findings PAWL-A001 to PAWL-A010 from the inventory of API clients and add-ons.
+
+Only known failures are blockers. Vendor compatibility matrices are often incomplete, so unsupported
+and untested combinations are warnings, which the approver of the plan accepts.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from itertools import groupby
+
+from pawl.check.inventory import compat, rbac
+from pawl.check.inventory.constraint import Constraint
+from pawl.check.inventory.facts import InventoryFacts
+from pawl.check.inventory.report import Client
+from pawl.core.model.findings import Finding, Severity
+from pawl.core.model.plural import abbreviate
+from pawl.core.model.version import Version
+from pawl.core.release_data import corefile
+from pawl.core.release_data.rows import minor_sort_key
+from pawl.core.release_data.store import ReleaseData
+
+CODES = {
+    "PAWL-A001": "an add-on is known to fail on a Kubernetes version in the upgrade path",
+    "PAWL-A002": "an add-on does not support a Kubernetes version in the upgrade path",
+    "PAWL-A003": "the compatibility of an add-on is unknown",
+    "PAWL-A004": "an add-on's project is retired",
+    "PAWL-A005": "a Helm chart's kubeVersion excludes the target version",
+    "PAWL-A006": "the Corefile uses a setting that CoreDNS has deprecated or removed",
+    "PAWL-A007": "a client still calls a deprecated API",
+    "PAWL-A008": "an RBAC rule refers to a removed API",
+    "PAWL-A009": "a client uses an old version of client-go",
+    "PAWL-A010": "an unidentified client called a deprecated API",
+}
+ADDON_CODES = tuple(code for code in CODES if code <= "PAWL-A006")
+"""The finding codes for add-ons and Helm charts. The remaining codes are about API clients."""
+MAX_CLIENT_GO_LAG = 4
+"""A client is reported if its client-go is more than this many minor versions behind.
+
+client-go publishes no tested combinations, but an API is served for at least three minor versions
+after its deprecation (kubernetes.io/docs/reference/using-api/deprecation-policy). An older client
+may depend on a removed API. The finding is only informational.
+"""
+
+
+def findings(
+    facts: InventoryFacts,
+    api_clients: Sequence[Client],
+    addons: Sequence[compat.Addon],
+    knowledge: ReleaseData,
+    path: Sequence[str],
+) -> tuple[Finding, ...]:
+    """Return all inventory findings for the upgrade `path`, sorted by severity."""
+    all_findings = [
+        *_addons(api_clients, addons),
+        *_charts(facts, path),
+        *_corefiles(facts, api_clients),
+        *_calls(api_clients, path),
+        *_roles(facts, api_clients, knowledge, path),
+        *_libraries(api_clients, path),
+        *_requested(facts, api_clients, path),
+    ]
+    return tuple(sorted(set(all_findings), key=lambda f: (f.severity.rank, f)))
+
+
+def questions(api_clients: Sequence[Client]) -> tuple[str, ...]:
+    """Return questions for workload owners about unknown compatibility and missing ownership."""
+    open_questions = []
+    for client in api_clients:
+        unknown = [h.minor for h in client.hops if h.verdict == "unknown"]
+        owner = client.owner or "unknown owner"
+        product = client.addon or client.ref
+        version = f" {client.version}" if client.version else ""
+        if unknown:
+            open_questions.append(
+                f"{owner}: which release of {product}{version} ({client.ref}) supports Kubernetes "
+                f"{', '.join(unknown)}?"
+            )
+        elif not client.addon and "rbac" in client.seen and not client.owner:
+            open_questions.append(f"{client.ref} may call the API ({client.access}): who owns it?")
+    return tuple(dict.fromkeys(open_questions))
+
+
+def _addons(api_clients: Sequence[Client], addons: Sequence[compat.Addon]) -> Iterator[Finding]:
+    by_name = {a.name: a for a in addons}
+    for client in api_clients:
+        addon = by_name.get(client.addon)
+        if addon is None:
+            continue
+        if addon.retired:
+            yield Finding(
+                code="PAWL-A004",
+                severity=Severity.WARNING,
+                subject=client.ref,
+                message=f"{addon.name} has been retired since {addon.retired.since}: "
+                f"{addon.retired.note} ({addon.retired.source}).",
+                remedy="Plan its replacement before the upgrade.",
+            )
+        for hops in _group_hops(client.hops):
+            if finding := _hop_finding(client, hops[0], hops[-1].minor):
+                yield finding
+
+
+def _group_hops(hops: Sequence[compat.Hop]) -> Iterator[list[compat.Hop]]:
+    """Group consecutive hops whose verdict is unknown for the same reason; yield others singly."""
+
+    def same(numbered: tuple[int, compat.Hop]) -> tuple[object, ...]:
+        number, hop = numbered
+        unknown = hop.verdict == "unknown" and not hop.move_to
+        return ("unknown", hop.why) if unknown else ("hop", number)
+
+    for _, group in groupby(enumerate(hops), key=same):
+        yield [hop for _, hop in group]
+
+
+def _hop_finding(client: Client, hop: compat.Hop, until: str) -> Finding | None:
+    """Return the finding for a group of hops from `hop` to the minor version `until`, if any."""
+    source = f" ({hop.source}, {hop.as_of})" if hop.source else ""
+    match hop.verdict:
+        case "breaks":
+            code, severity = "PAWL-A001", Severity.BLOCKER
+        case "unsupported" | "untested":
+            code, severity = "PAWL-A002", Severity.WARNING
+            if hop.when == "after" and hop.verdict == "untested":
+                severity = Severity.INFO
+        case "unknown":
+            code, severity = "PAWL-A003", Severity.INFO
+        case _:
+            return None
+    if hop.move_to:
+        remedy = (
+            f"Upgrade the add-on to {hop.move_to} {hop.when} the Kubernetes upgrade from "
+            f"{hop.start} to {hop.minor}."
+        )
+    elif hop.verdict == "unknown":
+        remedy = (
+            "Confirm compatibility with the add-on's owner, and add a row to the matrix "
+            "(docs/inventory.md, Your own rows)."
+        )
+    else:
+        remedy = "Contact the vendor for a compatible release, or replace the add-on."
+    return Finding(
+        code=code,
+        severity=severity,
+        subject=client.ref,
+        message=f"hop {hop.start} to {until}: {hop.why}{source}.",
+        remedy=remedy,
+        minor=hop.minor,
+    )
+
+
+def _charts(facts: InventoryFacts, path: Sequence[str]) -> Iterator[Finding]:
+    """Report Helm releases whose chart's `kubeVersion` excludes a version in the upgrade path.
+
+    Helm checks `kubeVersion` at install and upgrade time only. Running workloads are unaffected,
+    but the next `helm upgrade` of the release, and therefore a rollback, fails.
+    """
+    for release in facts.releases:
+        if not release.kube_version:
+            continue
+        subject = f"Helm release {release.key}"
+        try:
+            constraint = Constraint(release.kube_version)
+        except ValueError as error:
+            yield Finding(
+                code="PAWL-A003",
+                severity=Severity.INFO,
+                subject=subject,
+                message=f"the chart's kubeVersion cannot be parsed: {error}.",
+                remedy="Check with the chart's maintainer which Kubernetes versions it supports.",
+            )
+            continue
+        for minor in path[1:]:
+            if constraint.admits(Version.parse(f"{minor}.0")):
+                continue
+            yield Finding(
+                code="PAWL-A005",
+                severity=Severity.WARNING,
+                subject=subject,
+                message=f"chart {release.chart} {release.version} requires kubeVersion "
+                f"{release.kube_version!r}, which excludes {minor}: running workloads are not "
+                "affected, but the next `helm upgrade` of the release will fail.",
+                remedy=f"Install a chart version that supports {minor} before you upgrade to it.",
+                minor=minor,
+            )
+            break
+
+
+def _corefiles(facts: InventoryFacts, api_clients: Sequence[Client]) -> Iterator[Finding]:
+    versions = [c.version for c in api_clients if c.addon == "CoreDNS" and c.version]
+    for config_map in facts.corefiles:
+        subject = f"ConfigMap {config_map.namespace}/{config_map.name}"
+        try:
+            newest = corefile.shipped().newest
+            now = (
+                {c.use: c for c in corefile.changes(config_map.text, versions[0])}
+                if versions
+                else {}
+            )
+            later = corefile.changes(config_map.text, newest)
+            unknown = corefile.uncovered(config_map.text)
+        except ValueError as error:
+            yield Finding(
+                code="PAWL-A006", severity=Severity.WARNING, subject=subject,
+                message=f"the Corefile cannot be parsed: {error}.",
+                remedy="Fix the Corefile. CoreDNS uses the last valid one only until it restarts.",
+            )  # fmt: skip
+            continue
+        for change in later:
+            warns = change.status == "removed" and now.get(change.use) != change
+            yield Finding(
+                code="PAWL-A006",
+                severity=Severity.WARNING if warns else Severity.INFO,
+                subject=subject,
+                message=f"{change.describe()}.",
+                remedy=f"Remove the setting before you upgrade CoreDNS to {change.since} or later.",
+            )
+        if unknown:
+            yield Finding(
+                code="PAWL-A006", severity=Severity.WARNING, subject=subject,
+                message=f"the CoreDNS migration library does not cover the plugins "
+                f"{', '.join(unknown)}, so kubeadm keeps their configuration unchanged.",
+                remedy="Check that the new CoreDNS image includes these plugins and their options.",
+            )  # fmt: skip
+
+
+def _calls(api_clients: Sequence[Client], path: Sequence[str]) -> Iterator[Finding]:
+    """Report calls to deprecated APIs, once per service account.
+
+    An audit record identifies only the service account. If several workloads share one, such as
+    "default", the caller is unknown.
+    """
+    sharing: dict[tuple[str, str], list[Client]] = defaultdict(list)
+    for client in api_clients:
+        sharing[client.namespace, client.service_account].append(client)
+    for (namespace, name), clients in sharing.items():
+        is_single = len(clients) == 1
+        subject = clients[0].ref if is_single else f"ServiceAccount {namespace}/{name}"
+        shared_by = (
+            ""
+            if is_single
+            else f"; the service account is used by {abbreviate([c.ref for c in clients])}"
+        )
+        for caller in clients[0].callers:
+            for api, removed in caller.deprecated:
+                gone = bool(removed) and minor_sort_key(removed) <= minor_sort_key(path[-1])
+                status = f"which {removed} no longer serves" if removed else "which is deprecated"
+                yield Finding(
+                    code="PAWL-A007",
+                    severity=Severity.BLOCKER if gone else Severity.WARNING,
+                    subject=subject,
+                    message=f"{caller.agent} called {api}, {status}"
+                    f"{f' (last {caller.last})' if caller.last else ''}{shared_by}.",
+                    remedy="Upgrade the client to a release that uses the replacement API before "
+                    "you upgrade to a Kubernetes version that removes the old API.",
+                )
+
+
+def _roles(
+    facts: InventoryFacts,
+    api_clients: Sequence[Client],
+    knowledge: ReleaseData,
+    path: Sequence[str],
+) -> Iterator[Finding]:
+    """Report RBAC rules for resources that the target no longer serves in that API group.
+
+    Obsolete rules often remain after a client has migrated, so this finding is only informational.
+    """
+    target_key = minor_sort_key(path[-1])
+    is_served: dict[tuple[str, str], bool] = {}
+    for row in knowledge.apis:
+        if row.what != "object" or not row.resource:
+            continue
+        served = not row.removed or minor_sort_key(row.removed) > target_key
+        where = (row.group, row.resource)
+        is_served[where] = is_served.get(where, False) or served
+    access = rbac.resolve(facts)
+    for client in api_clients:
+        removed_resources = set()
+        for grant in access.by_account.get((client.namespace, client.service_account), ()):
+            for group in grant.rule.groups:
+                for resource in grant.rule.resources:
+                    if is_served.get((group, resource.partition("/")[0])) is False:
+                        removed_resources.add(f"{resource}.{group}")
+        if removed_resources:
+            yield Finding(
+                code="PAWL-A008",
+                severity=Severity.INFO,
+                subject=client.ref,
+                message=f"its RBAC rules refer to {', '.join(sorted(removed_resources))}, which "
+                f"{path[-1]} does not serve; the client may still depend on this API.",
+                remedy="Check that the client is up to date, then remove the RBAC rule.",
+            )
+
+
+def _libraries(api_clients: Sequence[Client], path: Sequence[str]) -> Iterator[Finding]:
+    target = minor_sort_key(path[-1])
+    for client in api_clients:
+        if not client.client_minor:
+            continue
+        behind = target[1] - minor_sort_key(client.client_minor)[1]
+        if behind > MAX_CLIENT_GO_LAG:
+            yield Finding(
+                code="PAWL-A009",
+                severity=Severity.INFO,
+                subject=client.ref,
+                message=f"its binary is built with client-go {client.client_go}, {behind} minor "
+                f"versions older than {path[-1]}, and may depend on a removed API.",
+                remedy="Check the client's requests in the audit log or with `pawl scan`, or "
+                "upgrade the client.",
+            )
+
+
+def _requested(
+    facts: InventoryFacts, api_clients: Sequence[Client], path: Sequence[str]
+) -> Iterator[Finding]:
+    """Report deprecated APIs that were called by a client that no audit record identifies.
+
+    The finding lists the workloads whose RBAC permissions allow the call.
+    """
+    attributed = {api for c in api_clients for caller in c.callers for api, _ in caller.deprecated}
+    access = rbac.resolve(facts)
+    for api, removed in sorted(set(facts.requested)):
+        if api in attributed:
+            continue
+        group, _, rest = api.partition("/")
+        resource = rest.rpartition("/")[2]
+        permitted = [
+            c.ref
+            for c in api_clients
+            if any(
+                ({group, "*"} & set(g.rule.groups)) and ({resource, "*"} & set(g.rule.resources))
+                for g in access.by_account.get((c.namespace, c.service_account), ())
+            )
+        ]
+        gone = bool(removed) and minor_sort_key(removed) <= minor_sort_key(path[-1])
+        status = f"which {removed} no longer serves" if removed else "which is deprecated"
+        candidates = (
+            f" Workloads with permission to call it: {', '.join(permitted[:6])}."
+            if permitted
+            else ""
+        )
+        yield Finding(
+            code="PAWL-A010",
+            severity=Severity.WARNING if gone else Severity.INFO,
+            subject=api,
+            message=f"an API server received requests for {api}, {status}; the metric does not "
+            f"identify the client.{candidates}",
+            remedy="Enable audit logging at the Metadata level for a day to identify the client.",
+        )

@@ -1,0 +1,92 @@
+"""The inventory report: one row per workload that calls, or may call, the Kubernetes API."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+import msgspec
+
+from pawl.check.inventory.compat import Hop
+from pawl.check.inventory.facts import Call
+from pawl.core.model.facts.cluster import Unread
+from pawl.core.model.findings import Finding, Severity
+
+Seen = Literal["rbac", "audit", "add-on"]
+
+
+class Client(msgspec.Struct, frozen=True, kw_only=True):
+    """A workload that is a Kubernetes API client or a known add-on.
+
+    Attributes:
+        seen: The evidence for listing the workload.
+        version: The version from its first image, the chart's appVersion or its version label, in
+            that order of preference.
+        chart: Its Helm chart, as "name version".
+        access: A summary of its RBAC permissions.
+        bindings: The role bindings that grant those permissions.
+        token: Whether its pods get a service account token. None means unset, which defaults to
+            true.
+        client_go: The client-go version in its binary, or "" if the binary was not inspected.
+        client_minor: The Kubernetes minor version that corresponds to `client_go`.
+        crds: The CRDs that it owns.
+    """
+
+    kind: str
+    namespace: str
+    name: str
+    service_account: str
+    seen: tuple[Seen, ...] = ()
+    owner: str = ""
+    owner_by: str = ""
+    images: tuple[str, ...] = ()
+    version: str = ""
+    release: str = ""
+    chart: str = ""
+    kube_version: str = ""
+    addon: str = ""
+    access: str = ""
+    bindings: tuple[str, ...] = ()
+    token: bool | None = None
+    go: str = ""
+    client_go: str = ""
+    client_minor: str = ""
+    crds: tuple[str, ...] = ()
+    callers: tuple[Call, ...] = ()
+    hops: tuple[Hop, ...] = ()
+    notes: tuple[str, ...] = ()
+
+    @property
+    def ref(self) -> str:
+        return f"{self.kind} {self.namespace}/{self.name}"
+
+
+class Inventory(msgspec.Struct, frozen=True, kw_only=True):
+    """The inventory of a cluster's API clients and add-ons, with findings for an upgrade.
+
+    Attributes:
+        path: The minor versions of the upgrade, starting with the current one.
+        outside: Callers that are not workloads in the cluster, such as users, CI jobs and kubelets.
+        orphans: CRDs that could not be attributed to a workload.
+    """
+
+    schema: int = 1
+    server: str
+    path: tuple[str, ...]
+    as_of: str
+    clients: tuple[Client, ...] = ()
+    outside: tuple[Call, ...] = ()
+    orphans: tuple[str, ...] = ()
+    findings: tuple[Finding, ...] = ()
+    questions: tuple[str, ...] = ()
+    notes: tuple[str, ...] = ()
+    unread: tuple[Unread, ...] = ()
+
+    @property
+    def exit_code(self) -> int:
+        """The exit code, by precedence: 2 blockers, 3 unreadable sources, 1 warnings, 0 clean."""
+        found = {f.effective_severity for f in self.findings}
+        if Severity.BLOCKER in found:
+            return 2
+        if self.unread:
+            return 3
+        return 1 if Severity.WARNING in found else 0

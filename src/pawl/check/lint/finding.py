@@ -1,0 +1,161 @@
+"""Lint results: findings, unreadable inputs and the resulting exit code."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+import msgspec
+
+from pawl.core.model.findings import Severity
+from pawl.core.model.plural import counted
+
+Grade = Literal["", "proven", "likely", "stale"]
+
+
+class LintFinding(msgspec.Struct, frozen=True, kw_only=True):
+    """A current or upcoming incompatibility in one Kubernetes object.
+
+    Attributes:
+        line: The line number, or 0 for an object in a live cluster.
+        minor: The minor version in which the object stops working.
+        change: The required change: "version" (only the apiVersion), "fields" (also the fields
+            listed in `fields`), "none" (there is no replacement) or "other".
+        fixable: Whether `--fix` can make the change.
+        waived: A description of the waiver, if any. A waived finding is still shown, but does not
+            count at its full severity.
+        grade: The strength of the evidence from a live cluster, or "" for a manifest.
+        evidence: The supporting evidence, one sentence per item.
+    """
+
+    rule: str
+    severity: Severity
+    path: str
+    line: int
+    api_version: str
+    kind: str
+    namespace: str = ""
+    name: str = ""
+    owner: str = ""
+    message: str
+    minor: str = ""
+    replacement: str = ""
+    change: Literal["version", "fields", "none", "other"] = "other"
+    fields: tuple[str, ...] = ()
+    note: str = ""
+    fixable: bool = False
+    fixed: bool = False
+    waived: str = ""
+    grade: Grade = ""
+    evidence: tuple[str, ...] = ()
+
+    @property
+    def place(self) -> str:
+        return f"{self.path}:{self.line}" if self.line else self.path
+
+    @property
+    def object(self) -> str:
+        where = f"{self.namespace}/" if self.namespace else ""
+        return f"{self.kind} {where}{self.name}" if self.name else self.kind
+
+    @property
+    def counts(self) -> Severity:
+        """Return the severity that counts for the exit code."""
+        if self.fixed:
+            return Severity.INFO
+        return self.severity.lowered if self.waived else self.severity
+
+
+class NotRead(msgspec.Struct, frozen=True, kw_only=True):
+    """A file or document that could not be checked, with the reason in `why`.
+
+    If `waived` describes a waiver, the entry counts only as a warning.
+    """
+
+    path: str
+    line: int = 0
+    why: str
+    waived: str = ""
+
+
+SUMMARY_THRESHOLD = 20
+"""A report includes a summary if it has more than this many findings."""
+
+
+class Report(msgspec.Struct, frozen=True, kw_only=True):
+    """The lint results for one target minor version.
+
+    `scope` describes the checked input if it is not a set of files.
+    """
+
+    schema: int = 1
+    tool: str = "pawl lint"
+    target: str
+    knowledge_as_of: str
+    findings: tuple[LintFinding, ...] = ()
+    not_read: tuple[NotRead, ...] = ()
+    notes: tuple[str, ...] = ()
+    files: int = 0
+    documents: int = 0
+    objects: int = 0
+    scope: str = ""
+
+    @property
+    def exit_code(self) -> int:
+        """The exit code, by precedence: 2 blockers, 3 unreadable input, 1 warnings, 0 clean."""
+        counted = [f.counts for f in self.findings if not f.fixed]
+        if Severity.BLOCKER in counted:
+            return 2
+        if any(not n.waived for n in self.not_read):
+            return 3
+        return 1 if Severity.WARNING in counted or self.not_read else 0
+
+    @property
+    def verdict(self) -> str:
+        blockers = sum(f.counts is Severity.BLOCKER and not f.fixed for f in self.findings)
+        warnings = sum(f.counts is Severity.WARNING and not f.fixed for f in self.findings)
+        waived = sum(bool(f.waived) for f in self.findings)
+        fixed = sum(f.fixed for f in self.findings)
+        parts = [counted(blockers, "blocker"), counted(warnings, "warning")]
+        parts += [f"{waived} waived"] * bool(waived) + [f"{fixed} fixed"] * bool(fixed)
+        parts += [f"{len(self.not_read)} not read"] * bool(self.not_read)
+        scope = self.scope or f"{counted(self.objects, 'object')} in {counted(self.files, 'file')}"
+        return f"Kubernetes {self.target}: {', '.join(parts)}; {scope}"
+
+    @property
+    def summary(self) -> tuple[str, ...]:
+        """The number of findings and files for each rule and kind, most frequent first.
+
+        The summary is empty unless the report is too long to read line by line.
+        """
+        if len(self.findings) <= SUMMARY_THRESHOLD:
+            return ()
+        paths_by_type: dict[tuple[str, str], list[str]] = {}
+        for f in self.findings:
+            paths_by_type.setdefault((f.rule, f"{f.api_version} {f.kind}"), []).append(f.path)
+        lines = sorted(paths_by_type.items(), key=lambda item: (-len(item[1]), item[0]))
+        return tuple(
+            f"{len(paths):5} {rule}: {api} ({counted(len(set(paths)), 'file')})"
+            for (rule, api), paths in lines
+        )
+
+
+RULES = {
+    "api-removed": "The target version no longer serves this API.",
+    "api-too-new": "The API does not exist yet in the target version.",
+    "api-off-by-default": "The target version serves this API only with --runtime-config.",
+    "api-deprecated": "The API still works in the target version, but is scheduled for removal.",
+    "api-unknown": "No known Kubernetes release serves this kind in this API version.",
+    "field-removed": "The field was removed. It is dropped, or rejected by strict validation.",
+    "field-required": "The field is required in the target version.",
+    "configuration-removed": "The component rejects this configuration file in the target version.",
+    "volume-removed": "The in-tree plugin for this volume type was removed.",
+    "addon-api-removed": "A newer release of an add-on does not serve this version of its API.",
+    "annotation-ignored": "Kubernetes now ignores this annotation.",
+    "reference-gone": "The object refers to a kind that the target version does not serve.",
+    "webhook-rule-gone": "A webhook rule matches a resource only in removed API versions.",
+    "gate-removed": "A component sets a feature gate that was removed.",
+    "gate-locked": "A component sets a feature gate that is locked to the opposite value.",
+    "flag-removed": "A component uses a flag or flag value that was removed.",
+    "plugin-removed": "The API server is configured with an admission plugin that was removed.",
+}
+"""The stable lint rule names and their descriptions. A test checks that docs/lint.md lists all."""

@@ -1,0 +1,60 @@
+"""The object that is being linted, with the context needed to create findings for it."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from pawl.check.lint.finding import LintFinding
+from pawl.check.ownership import OWNER_KEYS
+from pawl.core.model.findings import Severity
+from pawl.core.model.yaml_node import Node
+
+DEFINITION = "CustomResourceDefinition"
+"""The CRD kind. Its schemas can describe pods at length, but it never contains a real pod."""
+
+
+@dataclass(slots=True)
+class ObjectInfo:
+    """A Kubernetes object that is being linted, and its location.
+
+    Attributes:
+        embedded_in: The field and object that contain this object, if it is embedded.
+        is_patch: Whether the object is a patch, whose remaining fields are defined elsewhere.
+        at: The line to report for all findings if the object has no line numbers of its own.
+    """
+
+    node: Node
+    path: str
+    api_version: str
+    kind: str
+    owner: str = ""
+    embedded_in: str = ""
+    is_patch: bool = False
+    at: int = 0
+
+    def finding(
+        self, rule: str, severity: Severity, message: str, *, line: int = 0, **more: object
+    ) -> LintFinding:
+        api_version_node = self.node.get("apiVersion")
+        return LintFinding(
+            rule=rule,
+            severity=severity,
+            path=self.path,
+            line=self.at or line or (api_version_node.line if api_version_node else self.node.line),
+            api_version=self.api_version,
+            kind=self.kind,
+            namespace=self.node.text("metadata", "namespace"),
+            name=self.node.text("metadata", "name") or self.node.text("metadata", "generateName"),
+            owner=owner_of(self.node) or self.owner,
+            message=message if not self.embedded_in else f"{message} (in {self.embedded_in})",
+            **more,  # type: ignore[arg-type]
+        )
+
+
+def owner_of(node: Node) -> str:
+    """Return the owner from an object's annotations or labels, or "" if it has none."""
+    for place in ("annotations", "labels"):
+        for name in OWNER_KEYS:
+            if found := node.text("metadata", place, name):
+                return found
+    return ""

@@ -1,0 +1,58 @@
+"""Interfaces for reading scan data from a live cluster as a stream of small facts."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from pathlib import Path
+from typing import Protocol
+
+import msgspec
+
+from pawl.check.scan.api_verdicts import ApiVerdicts
+from pawl.check.scan.facts import ScanFact
+from pawl.check.scan.requests import AUDIT_DAYS
+from pawl.core.model.errors import ConfigError
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.settings.config import Config
+
+FactSink = Callable[[Iterable[ScanFact]], None]
+"""A callback that receives scan facts in batches. Each batch is freed before the next is read."""
+
+
+class AuditLogs(msgspec.Struct, frozen=True, kw_only=True):
+    """Options for reading audit logs, which are read from control plane nodes and local files."""
+
+    files: tuple[Path, ...] = ()
+    """Local audit log files to read in addition to those on the control plane nodes."""
+    days: float = AUDIT_DAYS
+    """The number of days of rotated audit logs to read."""
+
+    def __post_init__(self) -> None:
+        if not self.days >= 0:
+            raise ConfigError(
+                "the command line", [f"--audit-days {self.days:g}: must be 0 or greater"]
+            )
+
+
+class ScanSource(Protocol):
+    async def read(self, take: FactSink) -> None:
+        """Read all scan facts and pass them to `take`. `Served` facts precede those that need them.
+
+        The scan is read-only and never calls a deprecated API version, so it does not appear in the
+        metrics and audit logs that it reads. A source that fails produces a `Missed` fact instead
+        of an exception.
+        """
+        ...
+
+
+class ScannableCluster(Protocol):
+    """A cluster that can be scanned."""
+
+    @property
+    def config(self) -> Config: ...
+
+    def scan_source(
+        self, verdicts: ApiVerdicts, state: ClusterState, logs: AuditLogs
+    ) -> ScanSource:
+        """Return the cluster's scan data source. `state` is used to locate the audit logs."""
+        ...

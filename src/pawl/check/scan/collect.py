@@ -1,0 +1,201 @@
+"""Turn a stream of scan facts into findings. Memory use grows only with the number of findings."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable
+
+import msgspec
+
+from pawl.check.lint.finding import LintFinding, NotRead, Report
+from pawl.check.lint.manifest_checker import ManifestChecker
+from pawl.check.scan import extensions, objects, releases, requests, storage_versions
+from pawl.check.scan.api_verdicts import ApiVerdicts
+from pawl.check.scan.facts import (
+    ApiServiceFact,
+    Audited,
+    Call,
+    Counted,
+    Definition,
+    Encoded,
+    Hook,
+    Judged,
+    Missed,
+    Note,
+    Release,
+    Requested,
+    Running,
+    ScanFact,
+    Seen,
+    Served,
+    Stored,
+)
+from pawl.core.model.findings import Severity
+
+MAX_LISTED_OBJECTS = 100
+"""The number of objects to list individually per rule, API, grade and evidence type. A Kubernetes
+operator can create thousands of similar objects, so the rest are only counted."""
+
+_GRADES = {"proven": 0, "": 0, "likely": 1, "stale": 2}
+
+
+class Collector:
+    """Builds a scan report. Call `add` for all facts, then `report`.
+
+    `now` is the time of the scan, in seconds since the epoch.
+    """
+
+    def __init__(
+        self,
+        judge: ManifestChecker,
+        *,
+        now: float,
+        audit_days: float = requests.AUDIT_DAYS,
+        certificate_days: float = extensions.CERTIFICATE_DAYS,
+    ) -> None:
+        self.verdicts = ApiVerdicts(judge)
+        self._judge, self._now, self._certificate_days = judge, now, certificate_days
+        self._requests = requests.RequestCorrelator(self.verdicts, now, audit_days)
+        self._findings: dict[tuple[str, ...], LintFinding] = {}
+        self._groups: Counter[tuple[str, ...]] = Counter()
+        self._last_unlisted: dict[tuple[str, ...], LintFinding] = {}
+        self._unavailable: dict[tuple[str, str], NotRead] = {}
+        self._notes: list[str] = []
+        self._counts: Counter[str] = Counter()
+        self._requests_merged = False
+
+    def add(self, facts: Iterable[ScanFact]) -> None:
+        for fact in facts:
+            self._add(fact)
+
+    def _add(self, fact: ScanFact) -> None:
+        match fact:
+            case Seen():
+                self.keep(objects.findings(fact, self.verdicts, self._now))
+            case Counted():
+                self._counts[fact.what] += fact.objects
+            case Served():
+                self.verdicts.add_served(fact)
+            case Release():
+                self._counts["Helm releases"] += 1
+                self.keep(releases.findings(fact, self.verdicts))
+            case Requested():
+                self._requests.add_metric(fact)
+            case Call():
+                self._requests.add_call(fact)
+            case Audited():
+                self._counts["audit logs"] += 1
+                self._requests.add_audit_log(fact)
+            case Definition():
+                self.keep(extensions.check_crd(fact, self._now, self._certificate_days))
+            case ApiServiceFact():
+                self.keep(extensions.check_api_service(fact, self._now, self._certificate_days))
+            case Hook():
+                self.keep(
+                    extensions.check_admission_webhook(
+                        fact, self.verdicts, self._now, self._certificate_days
+                    )
+                )
+            case Stored():
+                self.keep(extensions.check_removed_kind(fact, self.verdicts))
+            case Encoded():
+                self.keep(storage_versions.findings(fact, self.verdicts))
+            case Judged():
+                self.keep(
+                    objects.grade_full_object_finding(f, self.verdicts) for f in fact.findings
+                )
+            case Running():
+                self.verdicts.running = fact.minor
+            case Missed():
+                self._unavailable[fact.where, fact.why] = NotRead(path=fact.where, why=fact.why)
+            case Note():
+                self._notes.append(fact.text)
+            case _:
+                raise TypeError(f"unknown scan fact type: {type(fact).__name__}")
+
+    def keep(self, findings: Iterable[LintFinding]) -> None:
+        """Add findings from the scan or from preflight checks, ignoring duplicates."""
+        for finding in findings:
+            group = (
+                finding.rule,
+                finding.api_version,
+                finding.kind,
+                finding.grade,
+                _source_type(finding.path),
+            )
+            identity = (*group, finding.path, str(finding.line), finding.name, finding.message)
+            if identity in self._findings:
+                continue
+            self._groups[group] += 1
+            if self._groups[group] <= MAX_LISTED_OBJECTS:
+                self._findings[identity] = finding
+            else:
+                self._last_unlisted[group] = finding
+
+    def findings(self) -> tuple[LintFinding, ...]:
+        """Return all findings, sorted by severity and then by the strength of the evidence."""
+        if not self._requests_merged:
+            self._requests_merged = True
+            self.keep(self._requests.findings())
+        summaries = [
+            msgspec.structs.replace(
+                finding,
+                path=_source_type(finding.path),
+                namespace="",
+                name="",
+                owner="",
+                message=(
+                    f"{finding.message} ({self._groups[group] - MAX_LISTED_OBJECTS} more objects)"
+                ),
+                evidence=(f"last object: {finding.object}", *finding.evidence),
+            )
+            for group, finding in self._last_unlisted.items()
+        ]
+        # The message of an unavailable APIService names its Service. A workload with the same name
+        # is its backend, so the two findings have one cause.
+        dead = [f.message.split() for f in self._findings.values() if f.rule == "apiservice-dead"]
+        distinct = [
+            f
+            for f in self._findings.values()
+            if f.rule != "PAWL-W003" or not any(f"{f.namespace}/{f.name}" in w for w in dead)
+        ]
+        return tuple(
+            sorted(
+                (*distinct, *summaries),
+                key=lambda f: (f.severity.rank, _GRADES[f.grade], f.path, f.line, f.rule),
+            )
+        )
+
+    def report(self) -> Report:
+        """Return the scan report. Sources whose failure a finding explains are not listed as
+        unread."""
+        knowledge = self._judge.knowledge
+        objects_read = self._counts.pop("objects", 0)
+        scope = [f"{objects_read:,} live objects"]
+        scope += [f"{n} {what}" for what, n in sorted(self._counts.items())]
+        findings = self.findings()
+        explained = set(filter(None, map(_unreadable_path, findings)))
+        return Report(
+            tool="pawl scan",
+            target=self._judge.target,
+            knowledge_as_of=knowledge.as_of,
+            findings=findings,
+            not_read=tuple(n for n in self._unavailable.values() if n.path not in explained),
+            notes=tuple(dict.fromkeys(self._notes)),
+            objects=objects_read,
+            scope=", ".join(scope),
+        )
+
+
+def _unreadable_path(finding: LintFinding) -> str | None:
+    """Return the source that cannot be read because of this finding, or None."""
+    if finding.rule == "apiservice-dead":
+        version, _, group = finding.name.partition(".")
+        return f"live/{group}/{version}"
+    if finding.rule == "crd-conversion-dead" and finding.severity is Severity.BLOCKER:
+        return f"live/{finding.name}"
+    return None
+
+
+def _source_type(path: str) -> str:
+    return path.partition("/")[0]

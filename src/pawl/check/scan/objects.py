@@ -1,0 +1,260 @@
+"""Determine which API versions clients use to write a live object, and grade the evidence.
+
+The API server converts objects on read, so the returned apiVersion is not evidence. Two other
+sources are: managedFields, which records the version and time of each manager's last write, and the
+last-applied annotation. The annotation can be outdated, so it is ignored if the same manager later
+wrote the object with a supported version. Evidence for an API that the cluster no longer serves is
+always stale, because that API cannot be in use.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import Any
+
+import msgspec
+
+from pawl.check.lint.finding import Grade, LintFinding
+from pawl.check.scan.api_verdicts import ApiVerdicts
+from pawl.check.scan.facts import ManagedFieldsEntry, Seen
+from pawl.core.model.findings import Severity
+from pawl.core.model.settings.layout import CONTROL_PLANE, WORKER
+from pawl.core.model.yaml_node import from_python
+
+LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
+ANNOTATIONS = (LAST_APPLIED, "kapp.k14s.io/original")
+"""The annotations in which kubectl and kapp store an object's last applied manifest as JSON."""
+
+KUBERNETES_MANAGERS = (*CONTROL_PLANE, *WORKER)
+"""Field managers that are Kubernetes components. They are upgraded along with the cluster, within
+the version skew policy."""
+APF_MANAGER_PREFIX = "api-priority-and-fairness-config-"
+
+APPLIERS = ("kubectl-client-side-apply", "kapp")
+"""Field managers that update their last-applied annotation on every write."""
+
+STUCK_SECONDS = 600.0
+"""Seconds after which a deletion is considered stuck. A pod's deletionTimestamp already includes
+its grace period, and deleting a namespace with thousands of objects takes a few minutes."""
+
+_DRAIN_BLOCKING_KINDS = ("Pod", "VolumeAttachment")
+
+
+@dataclass(slots=True)
+class _VersionEvidence:
+    verdict: LintFinding
+    grade: Grade = "stale"
+    evidence: list[str] = field(default_factory=list)
+
+
+def findings(obj: Seen, verdicts: ApiVerdicts, now: float) -> Iterator[LintFinding]:
+    """Yield the findings that an object's metadata indicates for the target version."""
+    by_version: dict[str, _VersionEvidence] = {}
+    for write in obj.writes:
+        verdict = verdicts.verdict(write.api_version, obj.kind)
+        if (
+            verdict is None
+            or is_kubernetes_manager(write.manager)
+            or _newer_supported_write(obj, write, verdicts)
+        ):
+            continue
+        usage = by_version.setdefault(write.api_version, _VersionEvidence(verdict))
+        verb = "applied" if write.operation == "Apply" else "wrote"
+        part = f"its {write.subresource}" if write.subresource else "the object"
+        usage.grade = "likely"
+        usage.evidence.append(
+            f"{write.manager} {verb} {part} with {write.api_version}{_date_suffix(write.time)} "
+            "(managedFields)"
+        )
+    yield from _from_annotations(obj, verdicts, by_version)
+    for api_version, usage in sorted(by_version.items()):
+        if not verdicts.is_served(api_version, obj.kind):
+            usage.grade = "stale"
+            usage.evidence.append(
+                f"this cluster no longer serves {api_version} {obj.kind}, so the entry is obsolete"
+            )
+        yield _object_finding(obj, usage.verdict, usage.grade, usage.evidence)
+    yield from _check_stuck_deletion(obj, now)
+
+
+def is_kubernetes_manager(manager: str) -> bool:
+    return manager in KUBERNETES_MANAGERS or manager.startswith(APF_MANAGER_PREFIX)
+
+
+def _newer_supported_write(
+    obj: Seen, write: ManagedFieldsEntry, verdicts: ApiVerdicts
+) -> ManagedFieldsEntry | None:
+    """Return a later write by the same manager with a still supported API version, or None."""
+    for other in obj.writes:
+        if (
+            other.manager == write.manager
+            and other.time > write.time
+            and verdicts.is_unaffected(other.api_version, obj.kind)
+        ):
+            return other
+    return None
+
+
+def _from_annotations(
+    obj: Seen, verdicts: ApiVerdicts, by_version: dict[str, _VersionEvidence]
+) -> Iterator[LintFinding]:
+    for applied in obj.applied:
+        head = _decode_head(applied.text)
+        # Controllers copy annotations (a ControllerRevision has its DaemonSet's), so check that the
+        # annotation describes this object.
+        if head is None or head.kind != obj.kind or head.metadata.name != obj.name:
+            continue
+        verdict = verdicts.verdict(head.api_version, obj.kind)
+        if verdict is None:
+            yield from _field_findings(obj, verdicts, head.api_version, applied.text)
+            continue
+        if _is_annotation_outdated(obj, verdicts):
+            continue
+        usage = by_version.setdefault(head.api_version, _VersionEvidence(verdict))
+        sentence = f"{applied.annotation} specifies {head.api_version}"
+        later = max((w for w in obj.writes if w.time), key=lambda w: w.time, default=None)
+        if usage.grade == "stale" and later and verdicts.is_unaffected(later.api_version, obj.kind):
+            sentence += (
+                f"; {later.manager} wrote the object with "
+                f"{later.api_version}{_date_suffix(later.time)}"
+            )
+        usage.evidence.append(sentence)
+
+
+def _is_annotation_outdated(obj: Seen, verdicts: ApiVerdicts) -> bool:
+    """Return whether the last-applied annotation's writer has since used a supported API version.
+
+    `kubectl apply` rewrites the annotation every time, so its latest managedFields entry takes
+    precedence over an old annotation. Other tools, such as a restore, can copy the annotation. For
+    those, only an entry that is newer than the copy counts.
+    """
+    for applier in APPLIERS:
+        applier_writes = [w for w in obj.writes if w.manager == applier]
+        last = max(applier_writes, key=lambda w: w.time, default=None)
+        if last and verdicts.is_unaffected(last.api_version, obj.kind):
+            return True
+    return any(
+        w.applied
+        and not verdicts.is_unaffected(w.api_version, obj.kind)
+        and _newer_supported_write(obj, w, verdicts)
+        for w in obj.writes
+    )
+
+
+class _Meta(msgspec.Struct):
+    name: str = ""
+
+
+class _Head(msgspec.Struct, rename="camel"):
+    api_version: str = ""
+    kind: str = ""
+    metadata: _Meta = msgspec.field(default_factory=_Meta)
+
+
+def _decode_head(text: str) -> _Head | None:
+    try:
+        return msgspec.json.decode(text, type=_Head)
+    except msgspec.DecodeError:
+        return None
+
+
+def _field_findings(
+    obj: Seen, verdicts: ApiVerdicts, api_version: str, text: str
+) -> Iterator[LintFinding]:
+    """Yield findings for removed or newly required fields in an object's last applied manifest.
+
+    The manifest is only parsed if a substring search finds a relevant field. Volumes are not
+    checked here, because kinds with volumes are read in full and checked in their live state.
+    """
+    if not verdicts.judge.needs_parsing(api_version, obj.kind, text.encode()):
+        return
+    document: Any = msgspec.json.decode(text)
+    for finding in verdicts.judge.check(from_python(document, 0), ""):
+        if finding.rule.startswith("field-"):
+            yield _object_finding(obj, finding, "stale", ["found in the last applied manifest"])
+
+
+def _object_finding(
+    obj: Seen, verdict: LintFinding, grade: Grade, evidence: Iterable[str]
+) -> LintFinding:
+    return msgspec.structs.replace(
+        verdict,
+        severity=verdict.severity.lowered if grade == "stale" else verdict.severity,
+        path=path_of(obj),
+        line=0,
+        namespace=obj.namespace,
+        name=obj.name,
+        owner=obj.owner,
+        grade=grade,
+        evidence=(*evidence, *([f"managed by {obj.source}"] if obj.source else [])),
+        fixable=False,
+    )
+
+
+def grade_full_object_finding(finding: LintFinding, verdicts: ApiVerdicts) -> LintFinding:
+    """Grade a finding for an object that was read in full.
+
+    If the removal already affects the cluster, the object is probably unused, so the finding is
+    graded as stale.
+    """
+    if not verdicts.is_already_effective(finding.minor):
+        return msgspec.structs.replace(finding, line=0, grade="proven", fixable=False)
+    return msgspec.structs.replace(
+        finding,
+        line=0,
+        severity=finding.severity.lowered,
+        grade="stale",
+        evidence=(f"this has applied since {finding.minor}, so this upgrade does not cause it",),
+        fixable=False,
+    )
+
+
+def path_of(obj: Seen) -> str:
+    return "/".join(p for p in ("live", obj.namespace, obj.kind, obj.name) if p)
+
+
+def _check_stuck_deletion(obj: Seen, now: float) -> Iterator[LintFinding]:
+    if not obj.deleting:
+        return
+    elapsed = now - epoch_seconds(obj.deleting)
+    if elapsed < STUCK_SECONDS:
+        return
+    status = f"is waiting for {', '.join(obj.finalizers)}" if obj.finalizers else "still exists"
+    message = f"has been terminating for {_format_age(elapsed)} and {status}"
+    if obj.kind in _DRAIN_BLOCKING_KINDS:
+        message += ": this can block the drain of its node"
+    elif obj.kind == "PersistentVolumeClaim" and "kubernetes.io/pvc-protection" in obj.finalizers:
+        message += ": the claim is deleted once its pod is evicted, so the pod cannot start again"
+    yield LintFinding(
+        rule="finalizer-stuck",
+        severity=Severity.WARNING,
+        path=path_of(obj),
+        line=0,
+        api_version=obj.api_version,
+        kind=obj.kind,
+        namespace=obj.namespace,
+        name=obj.name,
+        owner=obj.owner,
+        message=message,
+        grade="proven",
+    )
+
+
+def epoch_seconds(time: str) -> float:
+    """Convert an RFC 3339 timestamp to seconds since the epoch. Returns 0 if it is invalid."""
+    try:
+        return datetime.fromisoformat(time).timestamp()
+    except ValueError:
+        return 0.0
+
+
+def _date_suffix(time: str) -> str:
+    return f" on {time[:10]}" if time else ""
+
+
+def _format_age(elapsed: float) -> str:
+    if elapsed < 2 * 3600:
+        return f"{elapsed / 60:.0f} min"
+    return f"{elapsed / 3600:.0f} h" if elapsed < 48 * 3600 else f"{elapsed / 86400:.0f} days"

@@ -1,0 +1,107 @@
+"""Run some of the preflight checks of `pawl plan` during a scan, to report problems early.
+
+These checks find workloads that would block a drain and incompatible host configuration. The
+finding code is used as the rule name in the scan report.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from pawl.check.lint.finding import LintFinding
+from pawl.check.scan.facts import Missed
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.findings import Finding
+from pawl.core.model.plan import Target
+from pawl.core.model.settings.config import Config
+from pawl.core.preflight.checks import CODES, in_use, requirements, startup, workloads
+from pawl.core.preflight.checks.facts import Check, Facts
+from pawl.core.preflight.host_config.facts import HostUse
+from pawl.core.preflight.plan_evidence import PlanEvidence
+from pawl.core.release_data.store import ReleaseData
+
+CHECKS: tuple[Check, ...] = (
+    workloads.budgets,
+    workloads.overlapping,
+    workloads.workloads,
+    workloads.webhooks,
+    startup.certificates,
+    in_use.feature_gates,
+    in_use.removed_flags,
+    in_use.admission_plugins,
+    in_use.configuration,
+    in_use.served_apis,
+    requirements.runtimes,
+    requirements.cgroups,
+    requirements.kernels,
+    requirements.providers,
+)
+_CODE_PREFIXES = ("PAWL-U", "PAWL-W", "PAWL-H003", "PAWL-H013")
+MEANINGS = {code: meaning for code, meaning in CODES.items() if code.startswith(_CODE_PREFIXES)}
+"""The description of each finding code that these checks can report."""
+_API = {
+    "PodDisruptionBudget": "policy/v1",
+    "Deployment": "apps/v1",
+    "StatefulSet": "apps/v1",
+    "DaemonSet": "apps/v1",
+    "pod": "v1",
+}
+
+
+def findings(
+    state: ClusterState,
+    uses: Sequence[HostUse],
+    target: str,
+    config: Config,
+    release_data: ReleaseData,
+) -> Iterator[LintFinding]:
+    """Yield the preflight findings for upgrading the whole cluster to minor version `target`."""
+    facts = Facts(
+        state=state,
+        target=Target(kubernetes=f"{target}.0"),
+        config=config,
+        evidence=PlanEvidence(uses=tuple(uses)),
+        knowledge=release_data,
+    )
+    for check in CHECKS:
+        for finding in check(facts):
+            path, line, kind, namespace, name = _locate(finding)
+            yield LintFinding(
+                rule=finding.code,
+                severity=finding.severity,
+                path=path,
+                line=line,
+                api_version=_API.get(kind, ""),
+                kind=kind,
+                namespace=namespace,
+                name=name,
+                message=f"{finding.message} {finding.remedy}",
+                minor=finding.minor,
+                grade="proven",
+            )
+
+
+def _locate(finding: Finding) -> tuple[str, int, str, str, str]:
+    """Return the path, line, kind, namespace and name of a finding's subject."""
+    if finding.where:
+        host, _, rest = finding.where.partition(":")
+        file, _, line = rest.rpartition(":")
+        if not line.isdigit():
+            file, line = rest, "0"
+        path = f"hosts/{host}/{file.lstrip('/')}".rstrip("/")
+        return path, int(line), finding.subject.partition(" on ")[0], "", host
+    kind, _, rest = finding.subject.partition(" ")
+    namespace, slash, name = rest.partition("/")
+    if slash and kind in _API:
+        return f"live/{namespace}/{kind}/{name}", 0, kind, namespace, name
+    if kind == "certificate":
+        file, _, host = rest.rpartition(" on ")
+        return f"hosts/{host}/{file.lstrip('/')}", 0, kind, "", rest
+    return f"live/{kind}/{rest}", 0, kind, "", rest
+
+
+def unavailable_host_sources(uses: Sequence[HostUse]) -> Iterator[Missed]:
+    """Yield a fact for each component configuration source that could not be read on a host."""
+    for use in uses:
+        for unread in use.unread:
+            yield Missed(where=f"hosts/{use.host}/{unread.source.lstrip('/')}", why=unread.why)

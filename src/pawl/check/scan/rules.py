@@ -1,0 +1,126 @@
+"""The rules that a scan can report, including the lint rules, and their finding codes in a plan."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from pawl.check.lint.finding import RULES as LINT_RULES
+from pawl.check.lint.finding import LintFinding, Report
+from pawl.core.model.facts.cluster import Unread
+from pawl.core.model.findings import Finding, Severity
+
+SCAN_ONLY_RULES = {
+    "kind-dropped": "Objects exist of a kind that the target does not serve in any version.",
+    "crd-stored-version": "A custom resource may still be stored in an old version.",
+    "crd-conversion-dead": "A conversion webhook is unavailable, so objects cannot be read.",
+    "apiservice-dead": "An aggregated API is unavailable, which stalls discovery and cleanup.",
+    "certificate-expiring": "The CA bundle of a webhook or aggregated API is about to expire.",
+    "finalizer-stuck": "An object is stuck terminating because its finalizers do not complete.",
+    "stored-unreadable": "Objects are stored in etcd in a version that the target cannot read.",
+}
+
+RULES = {**LINT_RULES, **SCAN_ONLY_RULES}
+
+CODES = {
+    "api-removed": "PAWL-S001",
+    "api-too-new": "PAWL-S002",
+    "api-off-by-default": "PAWL-S003",
+    "api-deprecated": "PAWL-S004",
+    "api-unknown": "PAWL-S005",
+    "field-removed": "PAWL-S006",
+    "field-required": "PAWL-S007",
+    "configuration-removed": "PAWL-S008",
+    "volume-removed": "PAWL-S009",
+    "kind-dropped": "PAWL-S010",
+    "crd-stored-version": "PAWL-S011",
+    "crd-conversion-dead": "PAWL-S012",
+    "apiservice-dead": "PAWL-S013",
+    "webhook-rule-gone": "PAWL-S014",
+    "certificate-expiring": "PAWL-S015",
+    "finalizer-stuck": "PAWL-S016",
+    "stored-unreadable": "PAWL-S017",
+    "annotation-ignored": "PAWL-S018",
+    "reference-gone": "PAWL-S019",
+    "addon-api-removed": "PAWL-S020",
+    "gate-removed": "PAWL-U001",
+    "gate-locked": "PAWL-U002",
+    "flag-removed": "PAWL-U003",
+    "plugin-removed": "PAWL-U004",
+}
+"""Maps each scan rule to its finding code in a plan. docs/findings.md lists all codes."""
+
+REMEDIES = {
+    "kind-dropped": "Migrate to a replacement and delete these objects before the upgrade.",
+    "crd-stored-version": "Rewrite every object (a storage migration), then remove the version "
+    "from status.storedVersions.",
+    "crd-conversion-dead": "Restore the conversion webhook's pods first.",
+    "apiservice-dead": "Restore the backend, or delete the APIService if it is no longer used.",
+    "webhook-rule-gone": "Add the versions that the target serves to the webhook's rules.",
+    "certificate-expiring": "Renew the certificate and its CA bundle.",
+    "finalizer-stuck": "Restore the controller that owns the finalizer. Only remove the finalizer "
+    "manually if that controller was permanently removed.",
+    "stored-unreadable": "Before the upgrade, rewrite every object to update its storage version: "
+    "`kubectl get RESOURCE -A -o json | kubectl replace -f -`, or a StorageVersionMigration.",
+}
+
+KUBEADM_CONFIG = "live/kube-system/ConfigMap/kubeadm-config"
+KUBEADM_MIGRATION_REMEDY = (
+    "On a control plane node, with a kubeadm older than {minor}, run: `export "
+    "KUBECONFIG=/etc/kubernetes/admin.conf; kubectl -n kube-system get configmap kubeadm-config "
+    "-o jsonpath='{{.data.ClusterConfiguration}}' >old.yaml && kubeadm config migrate --old-config "
+    "old.yaml --new-config new.yaml && kubeadm init phase upload-config kubeadm --config new.yaml`."
+)
+"""Instructions for migrating the kubeadm-config ConfigMap, which `kubeadm upgrade` reads. Only a
+kubeadm release that still supports the old version can convert it."""
+
+
+def remedy(finding: LintFinding) -> str:
+    """Return instructions for fixing a scan finding."""
+    if text := REMEDIES.get(finding.rule):
+        return text
+    if (finding.rule, finding.path) == ("configuration-removed", KUBEADM_CONFIG):
+        return KUBEADM_MIGRATION_REMEDY.format(minor=finding.minor)
+    subject = "the Helm release" if finding.path.startswith("helm/") else "the manifest or client"
+    match finding.change:
+        case "version":
+            return f"Update {subject} to {finding.replacement}; only the apiVersion changes."
+        case "fields":
+            to = finding.replacement or "the fields that the target version supports"
+            return f"Update {subject} to {to}; some fields also change."
+        case "none":
+            return f"There is no replacement; remove this usage from {subject}."
+        case _:
+            return f"Fix {subject}."
+
+
+def plan_findings(findings: Iterable[LintFinding]) -> tuple[Finding, ...]:
+    """Convert scan findings to plan findings.
+
+    Informational findings are omitted, as are those that the plan's own checks already report.
+    """
+    return tuple(
+        Finding(
+            code=CODES[f.rule],
+            severity=f.severity,
+            subject=f.object,
+            message="; ".join([f.message, *f.evidence]) + ".",
+            remedy=remedy(f),
+            minor=f.minor,
+            where=f.place,
+            waived=f.waived,
+        )
+        for f in findings
+        if f.rule in CODES and f.severity is not Severity.INFO
+    )
+
+
+def plan_unread(report: Report) -> tuple[Unread, ...]:
+    """Return the sources that the scan could not read, which make the plan incomplete.
+
+    Cluster state sources are omitted, because PAWL-H001 already reports them.
+    """
+    return tuple(
+        Unread(source=n.path, why=n.why)
+        for n in report.not_read
+        if not n.path.startswith("status/")
+    )

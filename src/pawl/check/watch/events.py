@@ -1,0 +1,70 @@
+"""The events that `pawl watch` records in its append-only history."""
+
+from __future__ import annotations
+
+import msgspec
+
+from pawl.check.watch.tracked_finding import TrackedFinding
+
+
+class Event(msgspec.Struct, frozen=True, kw_only=True, tag=True, tag_field="event"):
+    """Base class for watch history events. `at` is the time in seconds since the epoch."""
+
+    at: float
+
+
+class Looked(Event, frozen=True, kw_only=True):
+    """A scan round completed. `unread` lists the sources that could not be read."""
+
+    seconds: float
+    server: str
+    target: str
+    seen: int
+    unread: tuple[str, ...] = ()
+
+
+class Failed(Event, frozen=True, kw_only=True):
+    """A scan round failed without producing any results."""
+
+    why: str
+
+
+class Appeared(Event, frozen=True, kw_only=True):
+    """A scan reported a finding that was not already open."""
+
+    sighting: TrackedFinding
+
+
+class Changed(Event, frozen=True, kw_only=True):
+    """The owner or the remedy of an open finding changed."""
+
+    sighting: TrackedFinding
+
+
+class Gone(Event, frozen=True, kw_only=True):
+    """A complete scan no longer reports a finding. If the finding recurs, it counts as new."""
+
+    key: str
+
+
+class Told(Event, frozen=True, kw_only=True):
+    """A notification was delivered to `route`.
+
+    `keys` identifies the new findings in the notification, and is empty for a digest.
+    """
+
+    notification: str = ""
+    route: str
+    owner: str
+    keys: tuple[str, ...] = ()
+
+
+class Undelivered(Event, frozen=True, kw_only=True):
+    """A notification could not be delivered and will be retried in the next round."""
+
+    notification: str = ""
+    route: str
+    why: str
+
+
+AnyEvent = Looked | Failed | Appeared | Changed | Gone | Told | Undelivered

@@ -1,0 +1,128 @@
+"""Rebuild the state of `pawl watch` from its history, and compute the changes from a new scan."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+
+from pawl.check.watch.events import (
+    AnyEvent,
+    Appeared,
+    Changed,
+    Failed,
+    Gone,
+    Looked,
+    Told,
+    Undelivered,
+)
+from pawl.check.watch.tracked_finding import RoundResult, TrackedFinding
+
+
+@dataclass(slots=True)
+class OpenFinding:
+    """An unresolved finding. `told` contains the routes that have been notified about it."""
+
+    sighting: TrackedFinding
+    since: float
+    told: set[str] = field(default_factory=set)
+
+
+@dataclass(slots=True)
+class WatchState:
+    """The state of `pawl watch`, derived from its event history.
+
+    Attributes:
+        open: The unresolved findings, by key.
+        notified: The time of the last notification for each (owner, route).
+        delivered: The number of delivered notifications, by notifier.
+        failed: The number of failed notifications, by notifier.
+        last: The most recent scan round that did not fail.
+    """
+
+    open: dict[str, OpenFinding] = field(default_factory=dict)
+    notified: dict[tuple[str, str], float] = field(default_factory=dict)
+    delivered: dict[str, int] = field(default_factory=dict)
+    failed: dict[str, int] = field(default_factory=dict)
+    rounds: dict[str, int] = field(default_factory=dict)
+    last: Looked | None = None
+
+    def apply(self, event: AnyEvent) -> None:
+        match event:
+            case Looked():
+                self._count("incomplete" if event.unread else "complete")
+                self.last = event
+            case Failed():
+                self._count("failed")
+            case Appeared():
+                self.open[event.sighting.key] = OpenFinding(sighting=event.sighting, since=event.at)
+            case Changed():
+                if existing := self.open.get(event.sighting.key):
+                    existing.sighting = event.sighting
+            case Gone():
+                self.open.pop(event.key, None)
+            case Told():
+                self.notified[event.owner, event.route] = event.at
+                name = notifier_of(event.route)
+                self.delivered[name] = self.delivered.get(name, 0) + 1
+                for key in event.keys:
+                    if key in self.open:
+                        self.open[key].told.add(event.route)
+            case Undelivered():
+                name = notifier_of(event.route)
+                self.failed[name] = self.failed.get(name, 0) + 1
+
+    def _count(self, outcome: str) -> None:
+        self.rounds[outcome] = self.rounds.get(outcome, 0) + 1
+
+
+def replay_history(events: Iterable[AnyEvent]) -> WatchState:
+    """Rebuild the watch state by applying the history events in order."""
+    state = WatchState()
+    for event in events:
+        state.apply(event)
+    return state
+
+
+def notifier_of(route: str) -> str:
+    """Return the notifier name from a route, which has the form "name" or "name address"."""
+    return route.partition(" ")[0]
+
+
+def compare(
+    state: WatchState, result: RoundResult, at: float, seconds: float
+) -> tuple[AnyEvent, ...]:
+    """Compare a scan result with the current state, and return the events to record.
+
+    An incomplete scan never resolves findings, because they may be in the sources that could not be
+    read.
+
+    Args:
+        at: The time when the scan finished, in seconds since the epoch.
+        seconds: The duration of the scan.
+    """
+    keys = {s.key for s in result.sightings}
+    events: list[AnyEvent] = [
+        Appeared(at=at, sighting=s)
+        for s in {s.key: s for s in result.sightings}.values()
+        if s.key not in state.open
+    ]
+    for sighting in result.sightings:
+        existing = state.open.get(sighting.key)
+        if existing and (existing.sighting.owner, existing.sighting.remedy) != (
+            sighting.owner,
+            sighting.remedy,
+        ):
+            events.append(Changed(at=at, sighting=sighting))
+    if not result.unread:
+        events += [Gone(at=at, key=key) for key in state.open if key not in keys]
+    events.append(
+        Looked(
+            at=at,
+            seconds=seconds,
+            server=result.server,
+            target=result.target,
+            seen=len(keys),
+            unread=tuple(u.source for u in result.unread),
+        )
+    )
+    return tuple(events)

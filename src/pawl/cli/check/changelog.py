@@ -1,0 +1,163 @@
+"""`pawl changelog`: list the release notes between versions and check which ones apply."""
+
+from __future__ import annotations
+
+import sys
+import time
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Literal
+
+from cyclopts import Parameter
+
+from pawl.cli import exit_codes
+from pawl.cli.dash import MAY_BE_DASH
+from pawl.cli.options import OUTPUT
+from pawl.cli.tabular import document
+
+if TYPE_CHECKING:
+    from pawl.check.changelog.facts import Facts
+    from pawl.core.adapters.store.acknowledgements import (
+        FileAcknowledgements,
+        JournalAcknowledgements,
+    )
+    from pawl.core.model.release_notes import Acknowledgement
+
+Output = Literal["markdown", "json", "html"]
+
+
+def changelog(
+    since: Annotated[str, Parameter(help="Current version, such as 1.35 or 1.35.3.")],
+    to: Annotated[str, Parameter(help="Target version, such as 1.37 or 1.37.2.")],
+    /,
+    *,
+    source: Annotated[
+        str,
+        Parameter(help="CHANGELOG file, directory or URL to read (default: the local cache)."),
+    ] = "",
+    refresh: Annotated[
+        bool, Parameter(help="Download the changelogs again, ignoring the cache.", negative=())
+    ] = False,
+    state: Annotated[
+        Path | None,
+        Parameter(help="Check the notes against saved output of `pawl status -o json`."),
+    ] = None,
+    config: Annotated[
+        Path | None,
+        Parameter(
+            name=["--config", "-c"],
+            help="Check the notes against the live cluster in this pawl.yaml.",
+        ),
+    ] = None,
+    manifests: Annotated[
+        tuple[str, ...],
+        MAY_BE_DASH,
+        Parameter(
+            help="Check the notes against these manifest files, directories or charts (- for "
+            "standard input); repeatable.",
+            negative=(),
+        ),
+    ] = (),
+    acks: Annotated[
+        Path | None,
+        Parameter(help="File that stores acknowledgments (default: the cluster's journal)."),
+    ] = None,
+    ack: Annotated[
+        tuple[str, ...],
+        Parameter(help="Acknowledge the release note with this ID; repeatable.", negative=()),
+    ] = (),
+    by: Annotated[str, Parameter(help="Name of the person who acknowledges the notes.")] = "",
+    note: Annotated[str, Parameter(help="Comment on how the notes were addressed.")] = "",
+    output: Annotated[Output, OUTPUT] = "markdown",
+) -> int:
+    """List urgent release notes, breaking changes, removals and deprecations between versions.
+
+    Exit codes: 0 no open notes, 2 notes need review, 3 a changelog or manifest could not be read.
+
+    For example:
+
+        pawl changelog 1.35 1.37 --config pawl.yaml
+        pawl changelog 1.35 1.37 --state status.json --manifests deploy/
+        pawl changelog 1.36.3 1.37.2 -o html > notes.html
+        pawl changelog 1.36 1.37 --ack 138572-57d9d1 --by Ada --note "none in use"
+    """
+    from pawl.app.check.changelog import notes_between
+    from pawl.check.changelog import render
+    from pawl.check.changelog.applicability import evaluate_notes
+    from pawl.core.model.errors import ConfigError
+    from pawl.core.model.release_notes import Checklist
+    from pawl.core.release_data.store import default_release_data
+
+    notes = notes_between(since, to, source, refresh=refresh)
+    store = _open_acknowledgment_store(acks, config)
+    if ack:
+        store.add(_build_acknowledgments(ack, {i.id for i in notes.items}, by, note))
+    elif by or note:
+        raise ConfigError("pawl changelog", ["--by and --note require --ack ID"])
+    facts = _load_facts(state, config, manifests, to)
+    checklist = Checklist(
+        source=since,
+        target=to,
+        judged=evaluate_notes(notes.items, facts, default_release_data(), store.known()),
+        read=notes.read,
+        unread=notes.unread,
+        manifests_unread=facts.uses_unread,
+    )
+    match output:
+        case "json":
+            out = document(checklist, "json")
+        case "html":
+            out = render.page(checklist)
+        case _:
+            out = render.markdown(checklist)
+    sys.stdout.write(out)
+    if checklist.open:
+        return exit_codes.REFUSED
+    return exit_codes.INCOMPLETE if notes.unread or facts.uses_unread else exit_codes.DONE
+
+
+def _load_facts(
+    state: Path | None, config: Path | None, manifests: tuple[str, ...], target: str
+) -> Facts:
+    from pawl.check.adapters.manifests.api_usage import uses
+    from pawl.check.changelog.facts import Facts
+    from pawl.cli.facts import load_facts
+
+    observed = load_facts(state, config)
+    objects, not_read = uses(manifests, target) if manifests else (None, ())
+    return Facts(observed.state, objects, observed.in_use, observed.api, not_read)
+
+
+def _build_acknowledgments(
+    ids: tuple[str, ...], valid_ids: set[str], by: str, note: str
+) -> tuple[Acknowledgement, ...]:
+    from pawl.core.model.dates import iso_date
+    from pawl.core.model.errors import ConfigError
+    from pawl.core.model.release_notes import Acknowledgement
+
+    problems = [f"--ack {name}: no release note with this ID exists between these versions"
+                for name in ids if name not in valid_ids]  # fmt: skip
+    if not by.strip():
+        problems.append("--ack requires --by NAME to record who acknowledged the note")
+    if problems:
+        raise ConfigError("pawl changelog", problems)
+    today = iso_date(time.time())
+    return tuple(Acknowledgement(item=name, by=by, at=today, note=note) for name in ids)
+
+
+def _open_acknowledgment_store(
+    path: Path | None, config: Path | None
+) -> FileAcknowledgements | JournalAcknowledgements:
+    """Open the acknowledgment store: the --acks file, the journal, or a file in the current
+    directory."""
+    from pawl.app.factories.store import open_journal
+    from pawl.core.adapters.config import find_config_if_any, load_config
+    from pawl.core.adapters.store.acknowledgements import (
+        FILE,
+        FileAcknowledgements,
+        JournalAcknowledgements,
+    )
+
+    config_path = None if path else find_config_if_any(config)
+    if config_path is None:
+        return FileAcknowledgements(path or Path(FILE))
+    return JournalAcknowledgements(open_journal(load_config(config_path, offline=True)))

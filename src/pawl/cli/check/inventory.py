@@ -1,0 +1,190 @@
+"""`pawl inventory`: list Kubernetes API clients, their owners and their upgrade compatibility."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Literal
+
+from cyclopts import Parameter
+
+from pawl.cli import exit_codes
+from pawl.cli.options import OUTPUT, ConfigFile, Kubeconfig, Waivers
+from pawl.cli.tabular import document, emit
+from pawl.cli.tabular import print_table as lines
+from pawl.core.model.similar_findings import merge_similar, merge_unread
+
+if TYPE_CHECKING:
+    from pawl.check.inventory.report import Inventory
+    from pawl.core.model.go_build_info import Binary
+
+Output = Literal["table", "json", "yaml", "csv", "markdown", "html"]
+OWNERS = "owners.yaml"
+
+
+def inventory(
+    *,
+    to: Annotated[
+        str, Parameter(help="Target minor version, such as 1.37 (default: the next minor).")
+    ] = "",
+    config: ConfigFile = None,
+    kubeconfig: Kubeconfig = None,
+    hosts: Annotated[
+        bool, Parameter(help="Read audit logs and binaries on the hosts listed in pawl.yaml.")
+    ] = True,
+    audit: Annotated[
+        tuple[Path, ...], Parameter(help="Local audit log file to read; repeatable.", negative=())
+    ] = (),
+    audit_days: Annotated[
+        float, Parameter(help="Number of days of rotated audit logs to read.")
+    ] = 7.0,
+    owners: Annotated[
+        Path | None, Parameter(help=f"Ownership file (default: {OWNERS}, if it exists).")
+    ] = None,
+    addons: Annotated[
+        tuple[Path, ...],
+        Parameter(help="File with additional add-on compatibility data; repeatable.", negative=()),
+    ] = (),
+    waivers: Waivers = None,
+    binary: Annotated[
+        tuple[Path, ...],
+        Parameter(
+            help="Only show the Go build information of this executable or image archive.",
+            negative=(),
+        ),
+    ] = (),
+    output: Annotated[Output, OUTPUT] = "table",
+) -> int:
+    """List Kubernetes API clients with their owner, chart, library and upgrade compatibility.
+
+    Reads RBAC objects, workloads, Helm releases (but not their values) and CRDs. If they are
+    accessible, it also reads audit logs and the binaries that pods run. This command is read-only.
+
+    Exit codes: 0 no findings, 1 warnings, 2 blockers, 3 a source could not be read, 4 error.
+
+    For example:
+
+        pawl inventory --to 1.37
+        pawl inventory --to 1.37 --audit audit.log -o csv > clients.csv
+        pawl inventory --to 1.37 --kubeconfig ~/.kube/config
+        pawl inventory --to 1.37 -o html > inventory.html
+        pawl inventory --binary ./controller --binary image.tar
+    """
+    import anyio
+
+    from pawl.app.check.api_only import open_cluster
+    from pawl.app.check.inventory import take_inventory
+    from pawl.app.check.waivers import load, load_if_exists
+    from pawl.check import ownership
+    from pawl.check.ports.scan import AuditLogs
+    from pawl.core.adapters.yaml_file import read
+    from pawl.core.release_data.queries import require_known_minor
+    from pawl.core.release_data.store import default_release_data
+
+    if binary:
+        return print_build_info(binary, output)
+    if owners is None and Path(OWNERS).exists():
+        owners = Path(OWNERS)
+    owner_rules = ownership.decode(read(owners), str(owners)) if owners else None
+    logs = AuditLogs(files=audit, days=audit_days)
+    if to:  # validate the target before reading the cluster
+        require_known_minor(default_release_data(), to)
+
+    async def run() -> Inventory:
+        async with open_cluster(config, kubeconfig) as cluster:
+            default_waivers = Path(cluster.config.findings.waivers)
+            return await take_inventory(
+                cluster,
+                await cluster.observe() if hosts and not kubeconfig else None,
+                to,
+                owners=owner_rules,
+                waivers=load(waivers) if waivers else load_if_exists(default_waivers),
+                addons=addons,
+                logs=logs,
+            )
+
+    result = anyio.run(run)
+    sys.stdout.write(render_inventory(result, output))
+    return result.exit_code
+
+
+def render_inventory(result: Inventory, output: Output) -> str:
+    """Return the inventory in the requested format. A table is printed directly, and "" is
+    returned."""
+    from pawl.check.inventory import render
+
+    match output:
+        case "json" | "yaml":
+            return document(result, output)
+        case "csv":
+            return render.as_csv(result)
+        case "markdown":
+            return render.markdown(result)
+        case "html":
+            return render.page(result)
+        case "table":
+            print_table(result)
+            return ""
+
+
+def print_table(result: Inventory) -> None:
+    from pawl.check.inventory import render
+
+    if result.clients:
+        rows = [render.row(c) for c in result.clients]
+        lines([[row[c] for c in render.COLUMNS] for row in rows], render.COLUMNS)
+        print()
+    messages = []
+    for f in result.findings:
+        subject, _, text = f.sentence().partition(": ")
+        messages.append((f"{f.severity}: {subject}", text + f"\n  {f.waived}" * bool(f.waived)))
+    for subject, text in merge_similar(messages):
+        print(f"{subject}: {text}")
+    for question in result.questions:
+        print(f"question: {question}")
+    for source, why in merge_unread(result.unread):
+        print(f"not read: {source}: {why}")
+    for note in result.notes:
+        print(f"note: {note}")
+    print(render.summary(result))
+
+
+def print_build_info(paths: tuple[Path, ...], output: Output) -> int:
+    """Print the Go build information of local files, and return the exit code.
+
+    Files without build information are reported on stderr, and the exit code is then 3.
+
+    Raises:
+        ConfigError: None of the files contains build information.
+    """
+    from pawl.core.adapters.go_binary import binaries
+    from pawl.core.model.errors import ConfigError
+    from pawl.core.model.go_build_info import client_go_minor
+
+    if output not in ("table", "json", "yaml"):
+        raise ConfigError("pawl inventory --binary", ["only supports -o table, json or yaml"])
+    build_info: list[Binary] = []
+    errors: list[ConfigError] = []
+    for path in paths:
+        try:
+            build_info += binaries(path)
+        except ConfigError as error:
+            errors.append(error)
+    if errors and not build_info:
+        raise errors[0]
+    for failure in errors:
+        print(f"pawl: {failure}", file=sys.stderr)
+    code = exit_codes.INCOMPLETE if errors else exit_codes.DONE
+    if output != "table":
+        emit(build_info, (), output)
+        return code
+    headers = ("path", "main", "version", "go", "client_go", "kubernetes", "controller_runtime")
+    lines(
+        [
+            [b.path, b.main, b.main_version or "-", b.go, b.client_go or "-",
+             client_go_minor(b.client_go) or "-", b.controller_runtime or "-"]
+            for b in build_info
+        ],
+        headers,
+    )  # fmt: skip
+    return code

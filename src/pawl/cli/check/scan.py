@@ -1,0 +1,102 @@
+"""`pawl scan`: find upgrade incompatibilities in a live cluster, with graded evidence."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Literal
+
+from cyclopts import Parameter
+
+from pawl.cli.options import OUTPUT, Corrections, Kubeconfig, Waivers
+from pawl.cli.tabular import document
+
+if TYPE_CHECKING:
+    from pawl.check.lint.finding import Report
+
+Output = Literal["text", "json", "sarif", "junit", "markdown"]
+
+
+def scan(
+    *,
+    to: Annotated[
+        str,
+        Parameter(
+            name=["--to", "--kube-version"],
+            help="Target minor version, such as 1.37 (default: the cluster's next minor).",
+        ),
+    ] = "",
+    config: Annotated[
+        Path | None,
+        Parameter(
+            name=["--config", "-c"],
+            help="Path to pawl.yaml ($PAWL_CONFIG). Enables scanning hosts and their audit logs.",
+        ),
+    ] = None,
+    kubeconfig: Kubeconfig = None,
+    audit_log: Annotated[
+        tuple[Path, ...],
+        Parameter(help="Local audit log file to read, plain or .gz; repeatable.", negative=()),
+    ] = (),
+    audit_days: Annotated[
+        float,
+        Parameter(help="Number of days of audit logs to read. Older calls are graded as stale."),
+    ] = 7.0,
+    output: Annotated[Output, OUTPUT] = "text",
+    waivers: Waivers = None,
+    corrections: Corrections = (),
+) -> int:
+    """Scan a live cluster for incompatibilities with a Kubernetes minor version (read-only).
+
+    Each finding has an evidence grade: proven (an audit record, a Helm manifest or a live object),
+    likely (a field manager last wrote the object with that API version) or stale (possibly
+    outdated). Proven and likely findings can block an upgrade; stale findings never do.
+
+    Exit codes: 0 no findings, 1 warnings, 2 blockers, 3 a source could not be read, 4 error.
+
+    For example:
+
+        pawl scan --to 1.37
+        pawl scan --to 1.37 --kubeconfig ~/.kube/config -o markdown
+        pawl scan --kubeconfig admin.conf --audit-log audit.log --audit-log old.log.gz
+    """
+    import anyio
+
+    from pawl.app.check.api_only import open_cluster
+    from pawl.app.check.release_data import load_release_data
+    from pawl.app.check.scanning import scan_live
+    from pawl.check.ports.scan import AuditLogs
+    from pawl.core.release_data.queries import require_known_minor
+
+    release_data = load_release_data(corrections)
+    logs = AuditLogs(files=audit_log, days=audit_days)
+    if to:  # validate the target before reading the cluster
+        require_known_minor(release_data, to)
+
+    async def run() -> Report:
+        async with open_cluster(config, kubeconfig) as cluster:
+            return await scan_live(cluster, to, corrections=corrections, waivers=waivers, logs=logs)
+
+    report = anyio.run(run)
+    sys.stdout.write(render_report(report, output))
+    return report.exit_code
+
+
+def render_report(report: Report, output: Output) -> str:
+    """Render the scan report in the requested format."""
+    from pawl import __version__
+    from pawl.check.lint import render
+    from pawl.check.scan.plan_checks import MEANINGS
+    from pawl.check.scan.rules import RULES
+
+    match output:
+        case "json":
+            return document(report, "json")
+        case "sarif":
+            return render.sarif(report, __version__, {**RULES, **MEANINGS})
+        case "junit":
+            return render.junit(report)
+        case "markdown":
+            return render.markdown(report)
+        case "text":
+            return render.text(report)

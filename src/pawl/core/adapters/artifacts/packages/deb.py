@@ -1,0 +1,78 @@
+"""Extract binaries from a Debian package without dpkg, which the workstation may not have.
+
+A .deb is an `ar` archive of `debian-binary` and the compressed `control.tar` and `data.tar`
+(deb(5)). Only the requested files are written, each to the path that the caller specifies. An
+ambiguous package is rejected entirely, because dpkg on a host might interpret it differently.
+"""
+
+from __future__ import annotations
+
+import tarfile
+from collections.abc import Mapping
+from pathlib import Path
+from typing import IO
+
+from pawl.core.adapters.artifacts.packages import extraction
+from pawl.core.adapters.artifacts.packages.extraction import (
+    CHUNK,
+    BadPackage,
+    MemberValidator,
+    Readable,
+)
+
+_MAGIC = b"!<arch>\n"
+_PARTS = ["debian-binary", "control", "data"]
+_HEADER = 60
+
+
+def unpack(
+    package: Path,
+    targets: Mapping[str, Path],
+    *,
+    max_bytes: int = extraction.MAX_UNPACKED,
+    max_memory: int = extraction.MAX_MEMORY,
+) -> None:
+    """Extract files from a .deb package. See `packed.unpack` for the arguments and errors."""
+    extraction.unpack(
+        package, targets, _seek_payload, _extract, max_bytes=max_bytes, max_memory=max_memory
+    )
+
+
+def _seek_payload(file: IO[bytes]) -> tuple[str, int]:
+    """Seek to `data.tar` in a .deb, and return its compression ("xz") and size in bytes."""
+    if file.read(len(_MAGIC)) != _MAGIC:
+        raise BadPackage("it is not a Debian package")
+    members: list[tuple[str, int, int]] = []
+    while header := file.read(_HEADER):
+        name, size = header[:16].decode("ascii", "replace").strip().rstrip("/"), header[48:58]
+        if len(header) != _HEADER or header[58:] != b"`\n" or not size.strip().isdigit():
+            raise BadPackage("its archive is damaged")
+        members.append((name, file.tell(), int(size)))
+        if [m[0].partition(".tar")[0] for m in members] != _PARTS[: len(members)]:
+            raise BadPackage(f"it contains the unexpected archive member {name!r}")
+        file.seek(int(size) + int(size) % 2, 1)
+    if len(members) != len(_PARTS):
+        raise BadPackage("its archive is truncated")
+    name, start, size_of_data = members[-1]
+    kind = name.removeprefix("data.tar").removeprefix(".")
+    if kind not in extraction.COMPRESSIONS:
+        raise BadPackage(
+            f"it is compressed with {kind!r}, but pawl supports only xz and gz; repack it on a "
+            "system with dpkg (dpkg-deb -R OLD.deb DIR; dpkg-deb -Zxz -b DIR NEW.deb)"
+        )
+    file.seek(start)
+    return kind, size_of_data
+
+
+def _extract(data: Readable, targets: Mapping[str, Path]) -> set[str]:
+    names = MemberValidator(targets)
+    with tarfile.open(fileobj=data, mode="r|") as tar:  # type: ignore[call-overload]
+        for member in tar:
+            plain = member.isreg() and not member.issparse()
+            target = names.admit(member.name, file=plain, directory=member.isdir())
+            source = tar.extractfile(member) if target else None
+            if source is not None and target is not None:
+                with source, target.open("xb") as out:
+                    while chunk := source.read(CHUNK):
+                        out.write(chunk)
+    return names.seen

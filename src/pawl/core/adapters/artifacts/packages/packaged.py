@@ -1,0 +1,88 @@
+"""Artifact providers for kubeadm clusters, which fetch kubeadm and kubectl with the kubelet.
+
+The three come as packages or as standalone binaries. Other components are fetched as usual.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+
+from pawl.core.adapters.artifacts.catalog import RELEASED_WITH, expand, parse_version
+from pawl.core.adapters.artifacts.packages.repository import KUBELET
+from pawl.core.model.version import Version
+from pawl.core.ports.artifacts import Artifact, Artifacts, ProgressCallback, ignore_progress
+
+
+def _merge(component: str, version: Version | str, parts: Sequence[Artifact]) -> Artifact:
+    """Merge the files of several artifacts into one artifact."""
+    return Artifact(
+        component=component,
+        version=parse_version(component, version),
+        files=tuple({file.name: file for part in parts for file in part.files}.values()),
+        source="; ".join(dict.fromkeys(part.source for part in parts)),
+        verified_by="; ".join(dict.fromkeys(part.verified_by for part in parts)),
+    )
+
+
+class WithKubeadm:
+    """An `Artifacts` provider that fetches standalone kubeadm and kubectl with every kubelet."""
+
+    def __init__(self, binaries: Artifacts) -> None:
+        self._binaries = binaries
+
+    async def fetch(
+        self,
+        component: str,
+        version: Version | str,
+        *,
+        architecture: str = "",
+        progress: ProgressCallback = ignore_progress,
+    ) -> Artifact:
+        fetch = partial(
+            self._binaries.fetch, version=version, architecture=architecture, progress=progress
+        )
+        if KUBELET not in (part.name for part in expand(component)):
+            return await fetch(component)
+        names = dict.fromkeys((component, *RELEASED_WITH[KUBELET]))
+        return _merge(component, version, [await fetch(name) for name in names])
+
+    async def local_versions(self, component: str) -> tuple[Version, ...]:
+        return await self._binaries.local_versions(component)
+
+
+class Packaged:
+    """An `Artifacts` provider that takes the kubelet from packages and the rest from `others`."""
+
+    def __init__(self, packages: Artifacts, others: Artifacts) -> None:
+        self._packages, self._others = packages, others
+
+    async def fetch(
+        self,
+        component: str,
+        version: Version | str,
+        *,
+        architecture: str = "",
+        progress: ProgressCallback = ignore_progress,
+    ) -> Artifact:
+        parts = [part.name for part in expand(component)]
+        if KUBELET not in parts:
+            return await self._others.fetch(
+                component, version, architecture=architecture, progress=progress
+            )
+        fetched = [
+            await self._provider_for(part).fetch(
+                part, version, architecture=architecture, progress=progress
+            )
+            for part in parts
+        ]
+        return _merge(component, version, fetched)
+
+    async def local_versions(self, component: str) -> tuple[Version, ...]:
+        held = [
+            set(await self._provider_for(p.name).local_versions(p.name)) for p in expand(component)
+        ]
+        return tuple(sorted(set.intersection(*held)))
+
+    def _provider_for(self, component: str) -> Artifacts:
+        return self._packages if component == KUBELET else self._others

@@ -1,0 +1,361 @@
+"""Fetch the kubelet for kubeadm clusters from a Debian or RPM package repository.
+
+The chain of trust runs by SHA-256 from the repository's index (`InRelease` or `Release`; for RPM,
+`repomd.xml`) to the package list and then to each package. The index is verified with
+`artifacts.packages_key`. Without that key, pawl relies on the repository's TLS certificate or on
+its private network. A local directory is trusted because the operator configured it.
+
+Binaries in the packages are also compared with the upstream checksums that ship with pawl.
+"""
+
+from __future__ import annotations
+
+import gzip
+import hashlib
+import io
+import zlib
+from collections.abc import Iterable
+from datetime import UTC, datetime
+from functools import partial
+from pathlib import Path
+from typing import Protocol
+
+import anyio
+import httpx2
+
+from pawl.core.adapters.artifacts.identity import check_identity
+from pawl.core.adapters.artifacts.local import ChecksumLookup, parse_checksums
+from pawl.core.adapters.artifacts.packages import aptindex, deb, openpgp, rpm, rpmindex
+from pawl.core.adapters.artifacts.packages.aptindex import Package
+from pawl.core.adapters.artifacts.packages.extraction import BadPackage
+from pawl.core.adapters.artifacts.source import Files, Provided, Request, SourceUnavailable
+from pawl.core.adapters.artifacts.transfer import (
+    FileMissing,
+    Transfer,
+    checksum_mismatch,
+    download_client,
+)
+from pawl.core.adapters.artifacts.unreachable import ReachabilityCache
+from pawl.core.adapters.config.semantics import is_private, is_url
+from pawl.core.adapters.files import copy_hashed
+from pawl.core.model.errors import ArtifactError
+from pawl.core.ports.artifacts import ArtifactProgress, ProgressCallback
+from pawl.core.release_data.checksums import published_checksums
+
+KUBELET = "kubelet"
+"""The only component that is fetched from packages."""
+PACKAGES = ("kubelet", "kubeadm", "kubectl")
+"""The packages to fetch. Each installs a binary of the same name in /usr/bin."""
+EXTRACTED_BINARIES = ("kubelet", "kubeadm")
+"""The binaries that are extracted and returned along with their packages."""
+MAX_INDEX = 1 << 26
+"""The maximum decompressed size of an index file in bytes. A typical index is about 100 KB."""
+
+
+class _Repository(Protocol):
+    """A local or remote package repository. `Transfer` is the remote implementation."""
+
+    base: str
+
+    async def read(self, relative_path: str, max_bytes: int) -> bytes:
+        """Return the content of a file of up to `max_bytes` bytes; raise Absent if it does not
+        exist."""
+        ...
+
+    async def fetch_file(self, relative_path: str, expected: str, name: str) -> tuple[Path, str]:
+        """Return a private copy of a file and its SHA-256. `expected` is "" or "sha256:…"."""
+        ...
+
+
+class KubeletPackages:
+    """The artifact source that fetches the kubelet, kubeadm and kubectl packages.
+
+    Args:
+        where: The repository's URL or directory. `{minor}` expands to a version such as "1.37".
+        key: The path of a file with the repository's public signing keys.
+        online: Whether network access is allowed.
+        builds: Whether the configuration allows binaries that upstream did not build.
+        known: Returns the upstream checksums of a release.
+    """
+
+    name = "packages"
+
+    def __init__(
+        self,
+        location: str,
+        reachability: ReachabilityCache,
+        *,
+        key: str = "",
+        online: bool = True,
+        builds: bool = False,
+        checksums: ChecksumLookup = published_checksums,
+    ) -> None:
+        self._allows_custom_builds, self._checksums = builds, checksums
+        self._location, self._reachability, self._online = location, reachability, online
+        self._key = Path(key).expanduser() if key else None
+
+    @property
+    def place(self) -> str:
+        return self._location
+
+    async def provide(self, request: Request, into: Path, report: ProgressCallback) -> Provided:
+        location = self._location.replace("{minor}", str(request.version.minor_line)).rstrip("/")
+        if not is_url(location):
+            return await self._fetch_packages(
+                _LocalRepository(location, into), request, into, report
+            )
+        if not self._online:
+            raise SourceUnavailable(
+                f"{location} was skipped because `download` is not among the sources "
+                "(artifacts.sources, or --source)"
+            )
+        if self._reachability.down_since(location) is not None:
+            raise SourceUnavailable(f"{location} was skipped because it was recently unreachable")
+        async with download_client(_is_protected) as client:
+            place = Transfer(client, self._reachability, location, into, report)
+            return await self._fetch_packages(place, request, into, report)
+
+    async def _fetch_packages(
+        self, place: _Repository, request: Request, into: Path, report: ProgressCallback
+    ) -> Provided:
+        kind = request.platform.packages
+        is_rpm = kind == "rpm"
+        listed = await (self._rpm_index if is_rpm else self._deb_index)(place, into)
+        available = [p for p in listed if p.architecture == request.platform.arch]
+        chosen = {name: self._select_package(name, available, place, request) for name in PACKAGES}
+        files: dict[str, Path] = {}
+        for name, package in chosen.items():
+            expected = f"sha256:{package.sha256}" if package.sha256 else ""
+            path, _ = await place.fetch_file(package.path, expected, f"{name}.{kind}")
+            binary = into / name
+            try:
+                unpack = partial(rpm.unpack if is_rpm else deb.unpack, path)
+                await anyio.to_thread.run_sync(unpack, {f"usr/bin/{name}": binary})
+            except BadPackage as error:
+                raise ArtifactError(
+                    f"{place.base}/{package.path} was rejected: {error}. Check the origin of the "
+                    "package, or set artifacts.packages to another repository."
+                ) from error
+            check_identity(name, binary, request.version)
+            await self._compare_with_upstream(place, binary, request, report)
+            files[path.name] = path
+            if name in EXTRACTED_BINARIES:
+                files[name] = binary
+        return {KUBELET: Files(files, self._verified_by(place))}
+
+    def _verified_by(self, place: _Repository) -> str:
+        if self._key:
+            return "the repository's signature, with artifacts.packages_key"
+        if isinstance(place, _LocalRepository):
+            return "no signature; the packages come from a local directory"
+        transport = "HTTPS" if place.base.startswith("https:") else "plain HTTP"
+        return f"the repository's index over {transport}, without a signature check"
+
+    async def _compare_with_upstream(
+        self, place: _Repository, binary: Path, request: Request, report: ProgressCallback
+    ) -> None:
+        """Reject a binary that differs from the upstream release, unless the operator trusts it.
+
+        Vendors package their own builds. A signing key, a local directory or the `build` source
+        shows that the operator chose such a build; a TLS certificate alone does not.
+        """
+        platform = f"{request.platform.os}-{request.platform.arch}"
+        release = self._checksums(request.project, str(request.version), platform)
+        if release is None or binary.name not in release.binaries:
+            return
+        with binary.open("rb") as file:
+            digest = await anyio.to_thread.run_sync(hashlib.file_digest, file, "sha256")
+        if digest.hexdigest() == release.binaries[binary.name]:
+            return
+        mismatch = (
+            f"{binary.name} {request.version} from {place.base} is not the upstream binary "
+            f"(SHA-256 {digest.hexdigest()}, upstream {release.binaries[binary.name]})"
+        )
+        if not (self._key or self._allows_custom_builds or isinstance(place, _LocalRepository)):
+            raise ArtifactError(
+                f"{mismatch}. If this repository provides its own builds, set "
+                "artifacts.packages_key to its signing key. Otherwise, use another repository."
+            )
+        report(ArtifactProgress(text=f"warning: {mismatch}"))
+
+    @staticmethod
+    def _select_package(
+        name: str, available: Iterable[Package], place: _Repository, request: Request
+    ) -> Package:
+        candidates = [p for p in available if p.name == name]
+        if found := aptindex.newest(candidates, request.version):
+            return found
+        versions = ", ".join(sorted({p.version for p in candidates})[:20]) or "none"
+        raise SourceUnavailable(
+            f"{place.base} has no package {name} {request.version} for {request.platform.arch} "
+            f"(available versions of {name}: {versions}); set artifacts.packages to a repository "
+            "that has this version"
+        )
+
+    async def _deb_index(self, place: _Repository, into: Path) -> list[Package]:
+        """Return the packages that a Debian repository lists, after verifying its index."""
+        checksums = await self._release_checksums(place, into)
+        for name in ("Packages.gz", "Packages"):
+            if checksums and name not in checksums:
+                continue
+            try:
+                data = await place.read(name, MAX_INDEX)
+            except FileMissing:
+                continue
+            actual = hashlib.sha256(data).hexdigest()
+            if checksums and actual != checksums[name]:
+                raise checksum_mismatch(
+                    f"{place.base}/{name}",
+                    f"its SHA-256 is {actual}, but the Release file lists {checksums[name]}",
+                )
+            text = _unzipped(data, f"{place.base}/{name}") if name.endswith(".gz") else data
+            return list(aptindex.packages_of(text.decode(errors="replace")))
+        if isinstance(place, _LocalRepository) and not checksums:
+            return list(aptindex.packages_from_file_names(*place.files()))
+        raise SourceUnavailable(
+            f"{place.base} has no Packages.gz or Packages: the minor version is not published "
+            "there, or it is not a Debian repository; correct artifacts.packages"
+        )
+
+    async def _rpm_index(self, place: _Repository, into: Path) -> list[Package]:
+        """Return the packages that an RPM repository lists, after verifying its index."""
+        try:
+            index = await place.read(rpmindex.REPOMD, MAX_INDEX)
+            if self._key:
+                signature = await place.read(rpmindex.SIGNATURE, MAX_INDEX)
+                check = partial(openpgp.verify, self._key, index, signature, into)
+                index = await anyio.to_thread.run_sync(check)
+        except FileMissing as error:
+            if isinstance(place, _LocalRepository) and not self._key:
+                return list(rpmindex.packages_from_file_names(*place.files()))
+            raise SourceUnavailable(
+                f"{error}: the minor version is not published there, or it is not an RPM "
+                "repository, or it is not signed; correct artifacts.packages"
+            ) from error
+        except openpgp.NotSigned as error:
+            raise ArtifactError(f"cannot verify the repository {place.base}: {error}.") from error
+        path, sha256 = rpmindex.primary(index) or ("", "")
+        if not path.endswith(".gz"):
+            raise SourceUnavailable(
+                f"{place.base}/{rpmindex.REPOMD} lists no gzip-compressed package index"
+            )
+        data = await place.read(path, MAX_INDEX)
+        if (actual := hashlib.sha256(data).hexdigest()) != sha256:
+            raise checksum_mismatch(
+                f"{place.base}/{path}", f"its SHA-256 is {actual}, but the index lists {sha256}"
+            )
+        return list(rpmindex.packages_of(_unzipped(data, f"{place.base}/{path}")))
+
+    async def _release_checksums(self, place: _Repository, into: Path) -> dict[str, str]:
+        """Return the SHA-256 digests in the repository's Release file, by file name.
+
+        The signature is verified if a key is configured. The result is empty if the repository has
+        no Release file and no key is configured.
+        """
+        try:
+            text = await self._release_text(place, into)
+        except FileMissing as error:
+            if self._key:
+                raise SourceUnavailable(
+                    f"{error}, so the repository is not signed, but artifacts.packages_key "
+                    "requires a signature"
+                ) from error
+            return {}
+        except openpgp.NotSigned as error:
+            raise ArtifactError(f"cannot verify the repository {place.base}: {error}.") from error
+        # An unsigned local copy may be old on purpose, as on an air-gapped site.
+        if self._key or not isinstance(place, _LocalRepository):
+            _check_not_expired(text, place.base)
+        if checksums := aptindex.release_checksums(text):
+            return checksums
+        raise SourceUnavailable(f"the Release file of {place.base} lists no SHA-256 checksums")
+
+    async def _release_text(self, place: _Repository, into: Path) -> str:
+        """Return the text of `InRelease` or `Release`; with a key, only its verified part."""
+        signature = None
+        try:
+            data = await place.read("InRelease", MAX_INDEX)
+            if not self._key:
+                return openpgp.text_of(data)
+        except FileMissing:
+            data = await place.read("Release", MAX_INDEX)
+            if not self._key:
+                return data.decode(errors="replace")
+            signature = await place.read("Release.gpg", MAX_INDEX)
+        verified = await anyio.to_thread.run_sync(openpgp.verify, self._key, data, signature, into)
+        return verified.decode(errors="replace")
+
+
+def _is_protected(url: httpx2.URL) -> bool:
+    """Return whether a URL uses TLS or a private network. A signing key does not replace either."""
+    return url.scheme == "https" or is_private(url.host)
+
+
+def _check_not_expired(release: str, repository: str) -> None:
+    """Raise ArtifactError if the `Valid-Until` date of a `Release` file has passed."""
+    try:
+        expiry = aptindex.valid_until(release)
+    except (ValueError, OverflowError) as error:
+        raise ArtifactError(
+            f"the index of {repository} has an invalid Valid-Until date."
+        ) from error
+    if expiry is not None and expiry < datetime.now(UTC):
+        raise ArtifactError(
+            f"the index of {repository} expired on {expiry:%Y-%m-%d %H:%M %Z} (Valid-Until). "
+            "Update the mirror, or set artifacts.packages to a current repository."
+        )
+
+
+class _LocalRepository:
+    """A local directory that contains a repository mirror, or package files without an index."""
+
+    def __init__(self, location: str, into: Path) -> None:
+        directory = Path(location).expanduser()
+        if not directory.is_dir():
+            raise SourceUnavailable(f"{directory} is not a directory; correct artifacts.packages")
+        self._directory, self._into = directory, into
+        self.base = str(directory)
+
+    async def read(self, relative_path: str, max_bytes: int) -> bytes:
+        path = self._directory / relative_path
+        if not path.is_file():
+            raise FileMissing(f"{path} does not exist")
+        with path.open("rb") as file:
+            data = file.read(max_bytes + 1)
+        if len(data) > max_bytes:
+            raise SourceUnavailable(f"{path} is larger than {max_bytes} bytes")
+        return data
+
+    async def fetch_file(self, relative_path: str, expected: str, name: str) -> tuple[Path, str]:
+        source, target = self._directory / relative_path, self._into / name
+        if not source.is_file():
+            raise SourceUnavailable(f"{source} does not exist")
+        copy = partial(copy_hashed, source, target, mode=0o600)
+        sha256, _ = await anyio.to_thread.run_sync(copy)
+        if expected not in ("", f"sha256:{sha256}"):
+            target.unlink()
+            raise checksum_mismatch(
+                str(source), f"its SHA-256 is {sha256}, but the index lists {expected}"
+            )
+        return target, sha256
+
+    def files(self) -> tuple[list[str], dict[str, str]]:
+        """Return the file names in the directory and the checksums from its SHA256SUMS file."""
+        checksum_file = self._directory / "SHA256SUMS"
+        checksums = (
+            parse_checksums(checksum_file.read_text(errors="replace"))
+            if checksum_file.is_file()
+            else {}
+        )
+        return [p.name for p in self._directory.iterdir()], checksums
+
+
+def _unzipped(data: bytes, url: str) -> bytes:
+    try:
+        with gzip.GzipFile(fileobj=io.BytesIO(data)) as file:
+            text = file.read(MAX_INDEX + 1)
+    except (OSError, EOFError, zlib.error) as error:
+        raise SourceUnavailable(f"{url} cannot be unpacked ({error})") from error
+    if len(text) > MAX_INDEX:
+        raise SourceUnavailable(f"{url} unpacks to more than {MAX_INDEX} bytes")
+    return text

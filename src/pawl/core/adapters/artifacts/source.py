@@ -1,0 +1,81 @@
+"""The interface that every artifact source implements.
+
+tests/conformance/test_artifact_sources.py checks this contract for `provide`:
+- It never runs a fetched file, and returns only files that it built or verified against a signature
+  or a checksum from pawl or the user.
+- It writes complete binaries to the given directory. Partial files are never used.
+- It returns requested components, each with all of its binaries. It may also return other
+  components of the same release, which are cached too.
+- It raises `SourceUnavailable` if it cannot provide the artifact, so that the next source is tried.
+An
+  unreachable source must do so within 5 s.
+- It raises ArtifactError if a file does not match its checksum or signature. This aborts the fetch,
+  because silently trying another source would hide possible tampering.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Protocol
+
+from pawl.core.adapters.artifacts.catalog import Component, Platform
+from pawl.core.model.version import Version
+from pawl.core.ports.artifacts import ProgressCallback
+
+UNVERIFIED_REMEDY = (
+    "run `pawl data update`, or put the binaries in a directory with a SHA256SUMS file that lists "
+    "their checksums, and specify that directory (artifacts.local, or --from)"
+)
+"""The advice in error messages about binaries that pawl cannot verify."""
+RELEASE_DATA = "the checksum in pawl's release data"
+
+
+class SourceUnavailable(Exception):
+    """A source cannot provide an artifact. The message is the reason, without a final period."""
+
+
+@dataclass(frozen=True, slots=True)
+class Request:
+    """A request for components of one project, at one version and for one platform."""
+
+    components: tuple[Component, ...]
+    version: Version
+    platform: Platform
+
+    @property
+    def project(self) -> str:
+        return self.components[0].project
+
+    def without(self, served: Sequence[str]) -> Request | None:
+        """Return a request for the components that are not in `served`, or None if none remain."""
+        rest = tuple(c for c in self.components if c.name not in served)
+        return Request(rest, self.version, self.platform) if rest else None
+
+    def __str__(self) -> str:
+        return f"{', '.join(c.name for c in self.components)} {self.version}"
+
+
+class Files(dict[str, Path]):
+    """The files of one component by name. `verified_by` is shown in the plan."""
+
+    def __init__(self, files: Mapping[str, Path], verified_by: str) -> None:
+        super().__init__(files)
+        self.verified_by = verified_by
+
+
+Provided = dict[str, Files]
+"""The files by component name."""
+
+
+class Source(Protocol):
+    name: str
+    """The name of the source in `artifacts.sources` and `--source`."""
+
+    @property
+    def place(self) -> str:
+        """The path or URL of the source, shown in progress messages."""
+        ...
+
+    async def provide(self, request: Request, into: Path, report: ProgressCallback) -> Provided: ...

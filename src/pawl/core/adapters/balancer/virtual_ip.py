@@ -1,0 +1,106 @@
+"""Controls a virtual IP address that keepalived or kube-vip moves between control plane hosts.
+
+One host holds the address, and all clients connect to the API server on that host. To drain a host,
+pawl stops keepalived or kube-vip there. The address then moves away before the API server stops,
+and cannot return until the API server is serving again.
+
+keepalived releases the address when its systemd unit stops (RFC 5798, 6.4.3: an advertisement with
+priority 0). kube-vip releases it when its pod terminates (pkg/cluster, ReleaseOnCancel). A failover
+breaks existing connections, so the host that holds the address is upgraded last.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Sequence
+
+from pawl.core.adapters.hosts import SshHosts
+from pawl.core.model.endpoints import with_port
+from pawl.core.model.errors import StepFailed
+from pawl.core.model.facts.cluster import BalancerMember
+from pawl.core.model.settings.load_balancer import LoadBalancerConfig
+from pawl.core.model.settings.machines import HostConfig
+
+FAILOVER_SECONDS = 20.0
+"""Timeout for another control plane host to take over the virtual IP address.
+
+keepalived needs about a second. kube-vip needs several seconds, until its pod has terminated and
+another pod has acquired the Lease.
+"""
+POLL_SECONDS = 0.2
+STATUS_SCRIPT = """\
+case $3 in
+/*) [ ! -e "$3" ] || echo part ;;
+*) ! systemctl is-active --quiet -- "$3" || echo part ;;
+esac
+[ -z "$(ip -o address show to "$1")" ] || echo holds
+case $1 in *:*) set -- "[$1]" "$2" ;; esac # without brackets, `ss` reads the last group as a port
+ss -Htn state established src "$1" sport = ":$2" | sed 's/^.*$/session/'
+"""
+
+
+class VirtualIpBalancer:
+    """Implements `Balancer` for a virtual IP address, using the guard script on each host."""
+
+    def __init__(
+        self,
+        config: LoadBalancerConfig,
+        guard: SshHosts,
+        hosts: Callable[[], Sequence[HostConfig]],
+        port: int,
+        seconds: float = FAILOVER_SECONDS,
+    ) -> None:
+        """Initialize with a getter for the control plane hosts, and the API server port."""
+        self._config = config
+        self._guard = guard
+        self._hosts = hosts
+        self._port = port
+        self._seconds = seconds
+
+    async def members(self) -> tuple[BalancerMember, ...]:
+        return tuple(await asyncio.gather(*(self._member(h.name) for h in self._hosts())))
+
+    async def _member(self, host: str) -> BalancerMember:
+        address = self._config.address
+        argv = ["/bin/sh", "-c", STATUS_SCRIPT, "sh", address, str(self._port), self._config.mover]
+        tokens = (await self._guard.query(host, argv)).split()
+        return BalancerMember(
+            name=host,
+            address=with_port(address, self._port),
+            host=host,
+            admin="ready" if "part" in tokens else "drain",
+            check="up" if "part" in tokens else "unknown",
+            sessions=tokens.count("session"),
+            holds="holds" in tokens,
+        )
+
+    async def connection_count(self, name: str) -> int | None:
+        """Return a constant session count: a host gets no new sessions after the address moves."""
+        return 0
+
+    async def drain(self, name: str, epoch: int, since: float | None = None) -> None:
+        """Move the virtual IP address off a host, and wait until another host holds it."""
+        await self._run_guarded("leave", name, epoch)
+        end = time.monotonic() + self._seconds
+        while not any(m.holds for m in await self.members() if m.name != name):
+            if time.monotonic() >= end:
+                await self._run_guarded("join", name, epoch)
+                raise StepFailed(
+                    f"no other control plane host took over {self._config.address} within "
+                    f"{self._seconds:g} s, so {name} was re-enabled; check the logs of "
+                    f"{self._config.mover} on the other hosts"
+                )
+            await asyncio.sleep(POLL_SECONDS)
+
+    async def enable(self, name: str, epoch: int) -> None:
+        await self._run_guarded("join", name, epoch)
+
+    async def add(self, name: str, address: str, epoch: int) -> None:
+        """Do nothing: a host joins through its own keepalived or kube-vip configuration."""
+
+    async def remove(self, name: str, epoch: int) -> None:
+        """Do nothing: a host stops competing for the address when its machine is deleted."""
+
+    async def _run_guarded(self, verb: str, name: str, epoch: int) -> None:
+        await self._guard.guarded(name, epoch, "address", verb, name, self._config.mover)

@@ -1,0 +1,111 @@
+"""Generates an initial pawl.yaml from a kubeconfig and a host list, with TODOs for the rest."""
+
+from __future__ import annotations
+
+import csv
+import io
+import textwrap
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any, cast, get_args
+
+import yaml
+
+from pawl.core.adapters.config.structure import spelling_hint
+from pawl.core.adapters.documents.trees import Unparsable, utf8
+from pawl.core.model.errors import ConfigError
+from pawl.core.model.settings.config import sanitize_cluster_name
+from pawl.core.model.settings.machines import HostConfig, Role
+
+ROLES = get_args(Role)
+
+
+def parse_hosts_csv(data: bytes, where: str) -> tuple[HostConfig, ...]:
+    """Parse a host list with lines of the form "name,address,role+role[,pool]".
+
+    Lines that start with `#` are comments. `where` names the file in error messages.
+
+    Raises:
+        ConfigError: The list is empty or invalid. All invalid lines are reported together.
+    """
+    hosts: list[HostConfig] = []
+    problems: list[str] = []
+    try:  # spreadsheets and PowerShell write a byte order mark
+        rows = list(csv.reader(io.StringIO(utf8(data).decode("utf-8-sig"))))
+    except (Unparsable, UnicodeDecodeError, csv.Error) as error:
+        raise ConfigError(where, [f"is not UTF-8 text: {error}"]) from error
+    for number, row in enumerate(rows, start=1):
+        cells = [c.strip() for c in row]
+        if not any(cells) or cells[0].startswith("#"):
+            continue
+        if len(cells) not in (3, 4) or not all(cells[:3]):
+            problems.append(f"line {number}: expected name,address,role+role[,pool]")
+            continue
+        roles = tuple(cells[2].split("+"))
+        problems += [
+            f"line {number}: unknown role `{r}`; {spelling_hint(r, ROLES)}"
+            for r in roles
+            if r not in ROLES
+        ]
+        hosts.append(
+            HostConfig(
+                name=cells[0],
+                address=cells[1],
+                roles=cast(tuple[Role, ...], roles),
+                pool=cells[3] if len(cells) == 4 and cells[3] else "default",
+            )
+        )
+    if problems and b"current-context:" in data:
+        problems = [f"is a kubeconfig, not a host list; run pawl init --kubeconfig {where}"]
+    if not hosts and not problems:
+        problems.append("contains no hosts; add one name,address,role+role[,pool] per line")
+    if problems:
+        raise ConfigError(where, problems)
+    return tuple(hosts)
+
+
+def render_config(data: Mapping[str, Any], notes: Sequence[str]) -> str:
+    """Return the text of a pawl.yaml with the given sections, preceded by `notes` as comments."""
+    comments = "".join(
+        textwrap.fill(note, 98, initial_indent="# - ", subsequent_indent="#   ") + "\n"
+        for note in notes
+    )
+    hosts = "".join(f"- {_line(host)}\n" for host in data["hosts"])
+    head = yaml.safe_dump({"cluster": data["cluster"]})
+    rest = {key: value for key, value in data.items() if key not in ("cluster", "hosts")}
+    sections = yaml.safe_dump(rest, sort_keys=False, width=1 << 20)
+    return f"# Written by `pawl init`.\n{comments}{head}hosts:\n{hosts}{sections}"
+
+
+def _line(host: Mapping[str, Any]) -> str:
+    """Return a host as YAML on one line."""
+    text = yaml.safe_dump(dict(host), sort_keys=False, default_flow_style=True, width=1 << 20)
+    return str(text).strip()
+
+
+TODO = (
+    "TODO ssh: use a dedicated key without a passphrase, because pawl runs unattended",
+    "TODO etcd: provide a client certificate signed by the etcd CA",
+    "backup: plans that change etcd need a directory for snapshots",
+)
+BALANCER = "TODO load_balancer: {host: NAME}, the HAProxy host, with the role load-balancer above"
+
+
+def draft(kubeconfig: Path, hosts: Sequence[HostConfig], cluster: str, endpoint: str) -> str:
+    """Return an initial pawl.yaml, with TODO comments for the settings that the user must add."""
+    balancers = [h.name for h in hosts if "load-balancer" in h.roles]
+    pki = {"ca": "pki/etcd-ca.crt", "cert": "pki/etcd-client.crt", "key": "pki/etcd-client.key"}
+    data = {
+        "cluster": sanitize_cluster_name(cluster),
+        "hosts": [
+            {"name": h.name, "address": h.address, "roles": list(h.roles)}
+            | ({"pool": h.pool} if h.pool != "default" else {})
+            for h in hosts
+        ],
+        "ssh": {"user": "root", "key": "~/.ssh/id_ed25519", "known_hosts": "~/.ssh/known_hosts"},
+        "etcd": pki,
+        "api": {"endpoint": endpoint, "kubeconfig": str(kubeconfig)},
+        **({"load_balancer": {"host": balancers[0]}} if balancers else {}),
+        "backup": {"directory": "backups"},
+    }
+    return render_config(data, TODO if balancers else (*TODO, BALANCER))

@@ -1,0 +1,51 @@
+"""Locates the pawl.yaml that a command uses."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+from pawl.core.model.errors import ConfigError
+
+VARIABLE = "PAWL_CONFIG"
+DEFAULT = Path("pawl.yaml")
+
+
+def find_config(given: Path | str | None) -> Path:
+    """Return the configuration path: `--config`, then $PAWL_CONFIG, then ./pawl.yaml.
+
+    Raises:
+        ConfigError: The path does not exist or is a directory.
+    """
+    path = Path(given or os.environ.get(VARIABLE) or DEFAULT).absolute()
+    if path.is_dir():
+        raise ConfigError(str(path), ["is a directory; specify the configuration file"])
+    if path.exists():
+        return path.resolve()
+    hint = ""
+    if not given and os.environ.get(VARIABLE):
+        hint = f" (set by ${VARIABLE})"
+    elif not given:
+        candidates = (p / DEFAULT for p in path.parent.parents)
+        hint = next(
+            (
+                f"; a parent directory has one, so pass --config {p}"
+                for p in candidates
+                if p.exists()
+            ),
+            "",
+        )
+    if not hint:
+        hint = f"; {'correct the path' if given else 'pass --config FILE'}, or create one with "
+        hint += "`pawl init`"
+    raise ConfigError(str(path), [f"no such file{hint}"])
+
+
+def find_config_if_any(given: Path | str | None) -> Path | None:
+    """Return the configuration path, or None if none is specified and ./pawl.yaml is missing.
+
+    Used by commands that also work without a cluster.
+    """
+    if given is None and not os.environ.get(VARIABLE) and not DEFAULT.exists():
+        return None
+    return find_config(given)

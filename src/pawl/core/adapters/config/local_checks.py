@@ -1,0 +1,79 @@
+"""Checks that the runner has the credential files in pawl.yaml and can resolve its host names.
+
+Only commands that read or change a cluster need these checks. Planning from a saved state,
+generating a report, listing runs and pausing a run do not.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import socket
+import stat
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlsplit
+
+from pawl.core.adapters.config import credentials
+from pawl.core.adapters.config.semantics import as_list, resolve_path, section
+from pawl.core.adapters.config.structure import local_paths
+from pawl.core.model.settings.config import Config
+
+_OTHERS = stat.S_IRWXG | stat.S_IRWXO
+
+
+def problems_of(data: Mapping[str, Any], base: Path) -> list[str]:
+    """Return an error for each missing or unusable credential file and unresolvable host name."""
+    return [*_file_problems(data, base), *_dns_problems(data), *credentials.problems_of(data, base)]
+
+
+def _file_problems(data: Mapping[str, Any], base: Path) -> Iterator[str]:
+    for where, given, kind in local_paths(data, Config):
+        if kind not in ("access", "secret"):
+            continue
+        path = resolve_path(base, given)
+        try:
+            mode = path.stat().st_mode
+        except OSError:
+            yield f"{where}: no file at {path}; correct the path (relative to pawl.yaml)"
+            continue
+        if not stat.S_ISREG(mode):
+            yield f"{where}: {path} is not a regular file; specify the path of a file"
+        elif kind == "secret" and mode & _OTHERS:
+            yield (
+                f"{where}: {path} contains a secret but is accessible to other users (mode "
+                f"{stat.S_IMODE(mode):04o}); run `chmod 600 {path}`"
+            )
+
+
+def _dns_problems(data: Mapping[str, Any]) -> Iterator[str]:
+    for index, host in enumerate(as_list(data.get("hosts"))):
+        address = host.get("address") if isinstance(host, Mapping) else None
+        if isinstance(address, str) and not _is_resolvable(address):
+            yield (
+                f"hosts[{index}].address: `{address}` is not an IP address and does not resolve "
+                "on this machine; use the host's IP address"
+            )
+    endpoint = section(data, "api").get("endpoint")
+    try:
+        name = urlsplit(endpoint).hostname if isinstance(endpoint, str) else None
+    except ValueError:
+        return
+    if name and not _is_resolvable(name):
+        yield (
+            f"api.endpoint: `{name}` does not resolve on this machine; correct it or use an IP "
+            "address"
+        )
+
+
+def _is_resolvable(name: str) -> bool:
+    try:
+        ipaddress.ip_address(name)
+        return True
+    except ValueError:
+        pass
+    try:
+        socket.getaddrinfo(name, None)
+        return True
+    except OSError:
+        return False

@@ -1,0 +1,189 @@
+"""Generates docs/configuration.md and the JSON Schema from the settings structs.
+
+A struct's docstring describes its section, and the docstring below a field describes that setting.
+A test compares the committed page with this output, so every new setting is documented.
+"""
+
+from __future__ import annotations
+
+import ast
+import inspect
+import textwrap
+from typing import Any, get_args, get_type_hints
+
+import msgspec
+
+from pawl.core.adapters.config import structure
+from pawl.core.model.settings.config import Config
+
+INTRO = """\
+# Configuration
+
+`pawl.yaml` describes how to reach a cluster and how to upgrade it. `pawl init` generates the file
+[from the live cluster](kubeadm.md#from-nothing-to-a-plan), and `pawl config check` reports all
+errors in it at once. For validation in your editor, run `pawl config schema > pawl.schema.json` and
+add this comment to pawl.yaml: `# yaml-language-server: $schema=pawl.schema.json`.
+
+pawl uses the file given with `--config`, then `$PAWL_CONFIG`, then `./pawl.yaml`. Local paths are
+relative to the file, and `~` is your home directory. The file never contains secrets. It contains
+the paths of secret files, which must be readable only by their owner. Durations are in seconds and
+sizes are in bytes.
+
+```yaml
+cluster: shop
+hosts:
+  - {name: etcd-1, address: 198.18.0.21, roles: [etcd]}
+  - {name: cp-1, address: 198.18.0.51, roles: [control-plane]}
+  - {name: worker-1, address: 198.18.0.101, roles: [worker], pool: web}
+  - {name: lb, address: 198.18.0.10, roles: [load-balancer]}
+ssh: {key: ssh/id_ed25519, known_hosts: ssh/known_hosts}
+etcd: {ca: pki/etcd-ca.crt, cert: pki/etcd-client.crt, key: pki/etcd-client.key}
+api: {endpoint: "https://198.18.0.10:6443", kubeconfig: admin.kubeconfig}
+load_balancer: {host: lb}
+backup: {directory: backups}
+```
+
+pawl also validates the contents of key, certificate and known_hosts files. For example, it reports
+a key that has a passphrase or does not match its certificate.
+
+Each error names the setting, the problem and the fix:
+
+```
+$ pawl config check
+pawl: pawl.yaml:
+  - ssh.prot: unknown key; did you mean `port`?
+  - api.endpoint: `http://198.18.0.10:6443` is not https; pawl requires TLS for the API, use …
+```
+
+## What pawl expects of a cluster
+
+- **Every host** runs Linux with systemd and is reachable over SSH. `ssh.user` is root, or can run
+  any command with `sudo` without a password or a terminal, as shown below. The login shell is bash,
+  dash, zsh or another `sh`-compatible shell, and its startup files print nothing in non-interactive
+  sessions. `pawl config check --hosts` verifies these requirements.
+- **etcd, API servers, controllers and kubelets** are installed in one of three ways: as static pods
+  with a packaged kubelet ([kubeadm](kubeadm.md)); as systemd units that run a regular file
+  ([kubespray](kubespray.md)); or as systemd units that run the binary through a symlink and read
+  their flags from a file, as shown below.
+- **kube-proxy** has the same requirements if it runs directly on the hosts. kubeadm upgrades its
+  own kube-proxy DaemonSet. pawl does not upgrade any other kube-proxy DaemonSet.
+- **etcd members** serve clients over TLS, and you have a client certificate.
+- **Multiple API servers** are behind a load balancer. HAProxy needs a runtime socket with
+  `level admin`, and `socat` on its host. [Other load balancers](#load_balancer) are also supported.
+- **Replacing machines** requires a machine provider: Terraform, OpenTofu, or [AWS](aws.md) Auto
+  Scaling groups. You can also [add a provider](extending.md#a-cloud).
+
+```
+# /etc/sudoers.d/pawl. sudo logs each change as a separate command. Frequent reads go through
+# one long-running `/bin/sh`, so only the start of that shell is logged.
+# sudo-rs (Ubuntu since 25.10) supports only the first line and does not need the second.
+ops ALL=(root) NOPASSWD: ALL
+Defaults:ops !requiretty
+```
+
+```ini
+# /etc/systemd/system/kube-apiserver.service; /opt/pawl/kube-apiserver/current -> 1.36.0
+[Service]
+EnvironmentFile=/etc/kubernetes/kube-apiserver.env
+ExecStart=/opt/pawl/kube-apiserver/current/kube-apiserver $FLAGS
+Restart=always
+TimeoutStopSec=75
+```
+
+You can change the names of these files, the variable and the units in [`layout`](#layout).
+
+The rest of this page is generated from the source code by `pawl config reference`.
+"""
+
+
+def json_schema() -> dict[str, Any]:
+    """Return the JSON Schema (draft 2020-12) of pawl.yaml."""
+    schema = msgspec.json.schema(Config)
+    return {
+        "$schema": "https://json-schema.org/draft/2020-12/schema",
+        "title": "pawl.yaml",
+        **schema,
+    }
+
+
+def reference() -> str:
+    """Return the text of docs/configuration.md."""
+    parts = [INTRO]
+    _section(Config, "", parts, set())
+    return "\n".join(parts).rstrip() + "\n"
+
+
+def _section(
+    struct: type[msgspec.Struct], path: str, parts: list[str], seen: set[type[msgspec.Struct]]
+) -> None:
+    if struct in seen:
+        return
+    seen.add(struct)
+    parts.append(f"## `{path}`\n" if path else "## The file\n")
+    parts.append(textwrap.dedent(inspect.getdoc(struct) or "").strip() + "\n")
+    hints = get_type_hints(struct, include_extras=True)
+    meanings = _field_docstrings(struct)
+    parts.append("| setting | value | default | meaning |\n| --- | --- | --- | --- |")
+    inner: list[tuple[str, type[msgspec.Struct]]] = []
+    for info in msgspec.structs.fields(struct):
+        hint = hints[info.name]
+        item = structure.item_of(hint)
+        named = structure.named_of(hint)
+        meaning = meanings.get(info.name, "")
+        section = named or structure.section_of(item if item is not None else hint)
+        if section:
+            place = f"{path}.{info.encode_name}" if path else info.encode_name
+            inner.append((f"{place}.NAME" if named else place, section))
+            meaning = meaning or _first_sentence(section)
+        parts.append(f"| `{info.encode_name}` | {_value(hint)} | {_default(info)} | {meaning} |")
+    parts.append("")
+    for name, section in inner:
+        _section(section, name, parts, seen)
+
+
+def _first_sentence(section: type[msgspec.Struct]) -> str:
+    text = " ".join((inspect.getdoc(section) or "").split())
+    return f"{text.split('. ')[0].rstrip('.')}."
+
+
+def _value(hint: Any) -> str:
+    if structure.is_optional(hint):
+        hint = next(a for a in get_args(hint) if a is not type(None))
+    item = structure.item_of(hint)
+    if item is not None:
+        return f"list of {_value(item)}".replace("section", "sections")
+    if structure.section_of(hint):
+        return "section"
+    if structure.named_of(hint):
+        return "sections by name"
+    bare = get_args(hint)[0] if hasattr(hint, "__metadata__") else hint
+    if choices := structure.choices_of(bare):
+        return " or ".join(f"`{c}`" for c in choices)
+    words = {str: "string", int: "integer", float: "number", bool: "boolean"}
+    return " ".join([words.get(bare, "mapping"), structure.limits_of(hint)]).strip()
+
+
+def _default(info: msgspec.structs.FieldInfo) -> str:
+    if info.required:
+        return "required"
+    if info.default is msgspec.NODEFAULT or info.default is None:
+        return ""
+    encoded = msgspec.json.encode(info.default).decode()
+    return f"`{encoded}`"
+
+
+def _field_docstrings(struct: type[msgspec.Struct]) -> dict[str, str]:
+    """Return the docstring of each field of a struct, parsed from its source code."""
+    (body,) = ast.parse(textwrap.dedent(inspect.getsource(struct))).body
+    assert isinstance(body, ast.ClassDef)
+    found: dict[str, str] = {}
+    for field, after in zip(body.body, body.body[1:], strict=False):
+        if (
+            isinstance(field, ast.AnnAssign)
+            and isinstance(field.target, ast.Name)
+            and isinstance(after, ast.Expr)
+            and isinstance(after.value, ast.Constant)
+            and isinstance(after.value.value, str)
+        ):
+            found[field.target.id] = " ".join(after.value.value.split())
+    return found

@@ -1,0 +1,429 @@
+"""Validates the values in pawl.yaml: names, roles, referenced files and endpoints.
+
+The checks run on the raw mapping, so that their errors are reported together with structural
+errors. Malformed sections are skipped, because the `structure` module reports them.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ipaddress
+import posixpath
+import re
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlsplit
+
+import msgspec
+
+from pawl.core.adapters.config.structure import local_paths, spelling_hint
+from pawl.core.model.actions import KINDS
+from pawl.core.model.dates import is_iso_date
+from pawl.core.model.endpoints import is_ip
+from pawl.core.model.facts.add_ons import name_of
+from pawl.core.model.settings.add_ons import VERSION, AddOnConfig
+from pawl.core.model.settings.config import CLUSTER_NAME, Config
+from pawl.core.model.settings.layout import COMPONENTS
+from pawl.core.model.settings.schedule import Freeze, Window
+from pawl.core.model.version import parse_reported_version
+from pawl.core.scheduling import windows
+
+_PRIVATE = tuple(
+    ipaddress.ip_network(n)
+    for n in ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "198.18.0.0/15")
+)
+"""Private networks (RFC 1918) and the benchmarking range that test clusters use (RFC 2544)."""
+_WORKLOAD = re.compile(r"[a-z0-9-]+/(DaemonSet|Deployment|StatefulSet)/[a-z0-9][a-z0-9.-]*")
+
+
+def resolve_path(base: Path, given: str) -> Path:
+    """Return a configured path as an absolute path, expanding "~" and resolving against `base`."""
+    try:
+        return Path(base, Path(given).expanduser())
+    except RuntimeError as error:
+        raise ValueError(
+            f"the path `{given}` refers to an unknown user's home directory"
+        ) from error
+
+
+def problems_of(data: Mapping[str, Any], base: Path) -> list[str]:
+    """Return an error message for each invalid value in a pawl.yaml document."""
+    hosts = [h for h in as_list(data.get("hosts")) if isinstance(h, Mapping)]
+    return [
+        *_cluster_problems(data.get("cluster")),
+        *_store_problems(data.get("store")),
+        *_host_problems(hosts),
+        *_missing_file_problems(data, base),
+        *_ssh_problems(section(data, "ssh")),
+        *_api_problems(section(data, "api")),
+        *_load_balancer_problems(data, hosts),
+        *_layout_problems(section(data, "layout")),
+        *_add_on_problems(as_list(data.get("add_ons"))),
+        *_package_source_problems(section(data, "artifacts")),
+        *_machine_problems(section(data, "machines"), section(data, "aws")),
+        *_duration_problems(section(section(data, "policy"), "durations")),
+        *schedule_problems(section(data, "policy"), "policy."),
+        *_watch_problems(section(data, "watch")),
+        *page_problems(section(data, "page")),
+        *_metrics_problems(section(data, "metrics")),
+    ]
+
+
+def section(data: Mapping[str, Any], name: str) -> Mapping[str, Any]:
+    value = data.get(name)
+    return value if isinstance(value, Mapping) else {}
+
+
+def as_list(value: object) -> list[Any]:
+    return list(value) if isinstance(value, list | tuple) else []
+
+
+def _store_problems(url: object) -> Iterator[str]:
+    if not isinstance(url, str) or not url:
+        return
+    parts = urlsplit(url)
+    if parts.scheme not in ("postgresql", "postgres"):
+        yield f"store: `{url}` is not a PostgreSQL URL; expected postgresql://pawl@db.example/pawl"
+    elif parts.password or "password=" in parts.query:
+        yield (
+            "store: contains a password, but pawl.yaml must not contain secrets; move it to "
+            "~/.pgpass, or to a file that you specify with ?passfile=/etc/pawl/pgpass"
+        )
+
+
+def _cluster_problems(name: object) -> Iterator[str]:
+    if isinstance(name, str) and not CLUSTER_NAME.fullmatch(name):
+        yield (
+            f"cluster: `{name}` cannot be used in file names; use up to 63 letters, digits, "
+            "`.`, `_` and `-`, starting with a letter or digit"
+        )
+
+
+def _host_problems(hosts: list[Mapping[str, Any]]) -> Iterator[str]:
+    if not hosts:
+        yield "hosts: contains no hosts; list at least one, with `name`, `address` and `roles`"
+        return
+    for key, fix in (
+        ("name", "give each host its own name"),
+        ("address", "two hosts cannot share an address; correct one"),
+    ):
+        counts = Counter(str(h[key]) for h in hosts if h.get(key))
+        for value, count in counts.items():
+            if count > 1:
+                places = [i for i, h in enumerate(hosts) if str(h.get(key)) == value]
+                where = " and ".join(f"hosts[{i}]" for i in places)
+                yield f"{where}: have the same {key} `{value}`; {fix}"
+    nodes = Counter(str(h.get("node") or h.get("name")) for h in hosts if h.get("name"))
+    for value, count in nodes.items():
+        if count > 1 and any(h.get("node") == value for h in hosts):
+            yield f"hosts: {count} hosts have the node name `{value}`; each needs its own `node`"
+    roles = {role for h in hosts for role in as_list(h.get("roles")) if isinstance(role, str)}
+    for role in ("etcd", "control-plane"):
+        if role not in roles:
+            yield f"hosts: no host has the role `{role}`; add it to the `roles` of its hosts"
+    for index, host in enumerate(hosts):
+        if host.get("roles") == []:
+            yield f"hosts[{index}].roles: is empty; pawl never changes a host that has no role"
+
+
+def _missing_file_problems(data: Mapping[str, Any], base: Path) -> Iterator[str]:
+    for place, given, kind in local_paths(data, Config):
+        if kind == "file" and not (path := resolve_path(base, given)).is_file():
+            yield f"{place}: no file at {path}; correct the path"
+
+
+def _ssh_problems(ssh: Mapping[str, Any]) -> Iterator[str]:
+    if ssh and not (ssh.get("key") or ssh.get("agent") or ssh.get("config")):
+        yield "ssh.key: is missing; specify a private key, or set `agent: true`"
+    jump = ssh.get("jump")
+    if isinstance(jump, str) and jump and not (is_endpoint(jump) or is_endpoint(f"{jump}:22")):
+        yield f"ssh.jump: `{jump}` is not a valid host; expected USER@HOST:PORT"
+
+
+def _api_problems(api: Mapping[str, Any]) -> Iterator[str]:
+    endpoint = api.get("endpoint")
+    if not isinstance(endpoint, str):
+        return
+    try:
+        url = urlsplit(endpoint)
+        host, port = url.hostname, url.port
+    except ValueError as error:
+        yield f"api.endpoint: `{endpoint}` is not a URL ({error}); expected https://HOST:6443"
+        return
+    if url.scheme != "https":
+        yield (
+            f"api.endpoint: `{endpoint}` is not https; pawl requires TLS for the API, "
+            f"use https://{host or 'HOST'}:{port or 6443}"
+        )
+    elif not host:
+        yield f"api.endpoint: `{endpoint}` has no host; expected https://HOST:6443"
+
+
+def _load_balancer_problems(
+    data: Mapping[str, Any], hosts: list[Mapping[str, Any]]
+) -> Iterator[str]:
+    balancer = section(data, "load_balancer")
+    name = balancer.get("host", "")
+    if not isinstance(name, str) or (not name and not balancer):
+        return
+    kind = balancer.get("kind", "haproxy")
+    if kind in ("aws-nlb", "aws-elb") and not balancer.get("name"):
+        what = "the target group's ARN" if kind == "aws-nlb" else "the Classic Load Balancer's name"
+        yield f"load_balancer.name: is missing; set it to {what}"
+    if kind != "haproxy":
+        if name:
+            yield f"load_balancer.host: is not used with kind `{kind}`; remove `host`"
+        has_virtual_ip = kind == "address" or (kind == "health" and balancer.get("address"))
+        if has_virtual_ip and not is_ip(str(balancer.get("address"))):
+            yield "load_balancer.address: set it to the virtual IP address of the control plane"
+        return
+    if not name:
+        yield "load_balancer.host: set it to the name of the HAProxy host in `hosts`"
+        return
+    names = [str(h.get("name")) for h in hosts]
+    if name not in names:
+        yield f"load_balancer.host: no host is named `{name}`; {spelling_hint(name, names)}"
+
+
+def _layout_problems(layout: Mapping[str, Any]) -> Iterator[str]:
+    for key in ("flags", "unit"):
+        given = layout.get(key)
+        if isinstance(given, str) and "{component}" not in given:
+            yield (
+                f"layout.{key}: `{given}` is the same for all components; "
+                "include the placeholder `{component}`"
+            )
+    epoch = layout.get("epoch")
+    if isinstance(epoch, str) and "{cluster}" not in epoch:
+        yield (
+            f"layout.epoch: `{epoch}` is the same for all clusters; include the placeholder "
+            "`{cluster}`"
+        )
+    for key in ("root", "flags", "etcd_flags", "epoch"):
+        given = layout.get(key)
+        if isinstance(given, str) and not given.startswith("/"):
+            yield f"layout.{key}: `{given}` is a path on the hosts and must start with /"
+    for name, program in section(layout, "programs").items():
+        yield from _binary_problems(f"layout.programs.{name}", str(name), program)
+
+
+def _binary_problems(where: str, name: str, program: object) -> Iterator[str]:
+    if name not in COMPONENTS:
+        yield f"{where}: unknown component; {spelling_hint(name, COMPONENTS)}"
+    if not isinstance(program, Mapping):
+        return
+    for key in ("file", "flags"):
+        given = program.get(key)
+        if isinstance(given, str) and not given.startswith("/"):
+            yield f"{where}.{key}: `{given}` is a path on the hosts and must start with /"
+    if name != "etcd" and "flags" not in program:
+        yield f"{where}.flags: is missing; set it to the unit's EnvironmentFile"
+    file = program.get("file")
+    if isinstance(file, str) and posixpath.basename(file) != name:
+        yield f"{where}.file: `{file}` is a different binary; the path must end in /{name}"
+
+
+def _package_source_problems(artifacts: Mapping[str, Any]) -> Iterator[str]:
+    place = artifacts.get("packages")
+    if not isinstance(place, str):
+        return
+    try:
+        url = urlsplit(place)
+        host = url.hostname or ""
+    except ValueError as error:
+        yield f"artifacts.packages: `{place}` is not a URL ({error}); expected https://HOST/PATH"
+        return
+    if not place:
+        yield "artifacts.packages: is empty; specify a repository or a directory, or remove it"
+    elif is_url(place) and (url.scheme not in ("http", "https") or not host):
+        yield f"artifacts.packages: `{place}` is not a URL; expected https://HOST/PATH"
+    elif url.username or url.password:
+        yield "artifacts.packages: contains a password; use a repository without authentication"
+    elif url.scheme == "http" and not is_private(host):
+        yield (
+            f"artifacts.packages: `{place}` is not https, and plain HTTP is allowed only for "
+            "loopback and private IP addresses; use https or a local directory"
+        )
+
+
+def _watch_problems(watch: Mapping[str, Any]) -> Iterator[str]:
+    deadline = watch.get("deadline")
+    if isinstance(deadline, str) and deadline and not is_iso_date(deadline):
+        yield f"watch.deadline: `{deadline}` is not a date; expected 2027-01-31, in quotes"
+    listen = watch.get("listen")
+    if isinstance(listen, str) and listen and not is_endpoint(listen):
+        yield f"watch.listen: `{listen}` is not an address and port, such as 127.0.0.1:9464"
+    named = [n for n in as_list(watch.get("notifiers")) if isinstance(n, Mapping)]
+    counts = Counter(str(n.get("name")) for n in named if n.get("name"))
+    for name, count in counts.items():
+        if count > 1:
+            yield f"watch.notifiers: {count} are named `{name}`; give each its own name"
+        if " " in name:
+            yield f"watch.notifiers: the name `{name}` contains a space; remove it"
+    kinds = {str(n.get("name")): n.get("kind") for n in named}
+    for index, reader in enumerate(as_list(watch.get("runs"))):
+        name = str(reader.get("notifier")) if isinstance(reader, Mapping) else ""
+        if name and name not in kinds:
+            known = spelling_hint(name, kinds)
+            yield f"watch.runs[{index}].notifier: no notifier is named `{name}`; {known}"
+        elif name and kinds[name] == "email" and not reader.get("to"):
+            yield f"watch.runs[{index}].to: is missing; an email notifier needs a recipient"
+
+
+def is_endpoint(text: str) -> bool:
+    try:
+        parts = urlsplit(f"//{text}")
+        return bool(parts.hostname) and parts.port is not None
+    except ValueError:
+        return False
+
+
+def _machine_problems(machines: Mapping[str, Any], aws: Mapping[str, Any]) -> Iterator[str]:
+    if machines.get("provider") == "lab" and not machines.get("lab"):
+        yield "machines.lab: is missing; `provider: lab` requires a lab name (`pawl lab list`)"
+    if machines.get("provider") == "terraform" and not machines.get("terraform"):
+        yield (
+            "machines.terraform: is missing; `provider: terraform` requires the root module in "
+            "`machines.terraform.directory`"
+        )
+    terraform = section(machines, "terraform")
+    if terraform and terraform.get("command") == []:
+        yield "machines.terraform.command: is empty; use [terraform] or [tofu]"
+    if terraform.get("directory") == "":
+        yield "machines.terraform.directory: is empty; set it to the root module's directory"
+    groups = [g for g in as_list(aws.get("groups")) if isinstance(g, Mapping)]
+    if machines.get("provider") == "aws" and not groups:
+        yield "aws.groups: is missing; `provider: aws` requires a list of Auto Scaling groups"
+    for (role, pool), count in Counter(
+        (str(g.get("role")), str(g.get("pool", "default"))) for g in groups
+    ).items():
+        if count > 1:
+            yield (
+                f"aws.groups: {count} groups have the role {role} and the pool {pool}; give each "
+                "its own pool"
+            )
+
+
+def _add_on_problems(add_ons: list[Any]) -> Iterator[str]:
+    names: set[str] = set()
+    for index, each in enumerate(add_ons):
+        with contextlib.suppress(msgspec.ValidationError):
+            add_on, at = msgspec.convert(each, AddOnConfig), f"add_ons[{index}]"
+            if not _WORKLOAD.fullmatch(add_on.workload):
+                yield (
+                    f"{at}.workload: `{add_on.workload}` is not NAMESPACE/KIND/NAME of a "
+                    "DaemonSet, "
+                    "Deployment or StatefulSet, such as kube-system/DaemonSet/cilium"
+                )
+            if (name := name_of(add_on.workload)) in names:
+                yield f"{at}.workload: `{name}` is listed twice; remove one entry"
+            names.add(name)
+            if parse_reported_version(add_on.version) != add_on.release:
+                yield f"{at}.version: `{add_on.version}` is not a release version, such as 1.18.3"
+            if not any(VERSION in word for word in add_on.install):
+                yield (
+                    f"{at}.install: does not contain {VERSION}, so pawl could not roll back to the "
+                    f'old version; replace the version in the command with "{VERSION}"'
+                )
+            if not add_on.dry_run:
+                yield f"{at}.dry_run: is empty; list the arguments that make the command a dry run"
+
+
+def _duration_problems(durations: Mapping[str, Any]) -> Iterator[str]:
+    for kind in durations:
+        if kind not in KINDS:
+            yield f"policy.durations.{kind}: unknown step kind; {spelling_hint(kind, KINDS)}"
+
+
+def schedule_problems(data: Mapping[str, Any], place: str) -> Iterator[str]:
+    """Yield the errors in a section's `window` and `freeze` lists, prefixed with `place`."""
+    for index, each in enumerate(as_list(data.get("window"))):
+        with contextlib.suppress(msgspec.ValidationError):
+            window = msgspec.convert(each, Window)
+            yield from (f"{place}window[{index}].{m}" for m in windows.window_errors(window))
+    for index, each in enumerate(as_list(data.get("freeze"))):
+        with contextlib.suppress(msgspec.ValidationError):
+            freeze = msgspec.convert(each, Freeze)
+            yield from (f"{place}freeze[{index}].{m}" for m in windows.freeze_errors(freeze))
+
+
+def _metrics_problems(metrics: Mapping[str, Any]) -> Iterator[str]:
+    secret = next((key for key in ("token_file", "password_file") if metrics.get(key)), "")
+    for key in ("url", "alertmanager"):
+        given = metrics.get(key)
+        if not isinstance(given, str) or not given:
+            continue
+        try:
+            url = urlsplit(given)
+            _ = url.port
+        except ValueError as error:
+            yield f"metrics.{key}: `{given}` is not a URL ({error}); expected https://HOST:PORT"
+            continue
+        if url.scheme not in ("http", "https") or not url.hostname:
+            yield f"metrics.{key}: `{given}` is not a URL; expected https://HOST:PORT"
+        elif url.username or url.password:
+            yield f"metrics.{key}: contains a password; use `user` and `password_file` instead"
+        elif secret and url.scheme != "https" and not is_loopback(url.hostname):
+            yield (
+                f"metrics.{key}: `{given}` is not https, so the {secret.removesuffix('_file')} "
+                f"would be sent unencrypted; use https, or remove `{secret}`"
+            )
+    if bool(metrics.get("cert")) != bool(metrics.get("key")):
+        yield "metrics.cert: a client certificate needs both `cert` and `key`"
+    if bool(metrics.get("user")) != bool(metrics.get("password_file")):
+        yield "metrics.user: basic authentication needs both `user` and `password_file`"
+    elif metrics.get("user") and metrics.get("token_file"):
+        yield "metrics.user: use either a password or a token (`token_file`), not both"
+
+
+def is_url(place: str) -> bool:
+    """Return whether a location is a URL rather than a local directory."""
+    return "://" in place
+
+
+def is_private(host: str) -> bool:
+    """Return whether a URL's host is localhost, a loopback address or a private IP address."""
+    try:
+        return is_loopback(host) or any(ipaddress.ip_address(host) in n for n in _PRIVATE)
+    except ValueError:
+        return False
+
+
+def is_loopback(host: str) -> bool:
+    """Return whether a URL's host is localhost or a loopback address."""
+    try:
+        return host == "localhost" or ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return False
+
+
+def page_problems(page: Mapping[str, Any]) -> Iterator[str]:
+    """Yield the errors in the web UI settings (the `page` section)."""
+    listen, url = page.get("listen"), page.get("url")
+    if isinstance(listen, str) and not is_endpoint(listen):
+        yield f"page.listen: `{listen}` is not an address and port, such as 127.0.0.1:8484"
+    if isinstance(url, str) and url and not url.startswith(("https://", "http://")):
+        yield f"page.url: `{url}` is not a URL, such as https://pawl.example.com"
+    elif isinstance(url, str) and "/" in url.partition("://")[2].strip("/"):
+        yield f"page.url: `{url}` has a path; the web UI needs its own host name"
+    for key in ("trusted_proxies", "scrapers"):
+        for index, each in enumerate(as_list(page.get(key))):
+            try:
+                ipaddress.ip_network(str(each))
+            except ValueError:
+                yield (
+                    f"page.{key}[{index}]: `{each}` is not an IP address or network, such as "
+                    "10.0.0.5 or 10.0.0.0/28"
+                )
+    if not as_list(page.get("trusted_proxies")) and (page.get("approve") or page.get("operate")):
+        yield (
+            "page.trusted_proxies: is missing; without it, users cannot sign in to approve plans "
+            "or operate runs"
+        )
+    if page.get("two_people") and not page.get("user_header"):
+        yield (
+            "page.user_header: is missing; `two_people` requires the header that carries user "
+            "names as `pawl plan` records them, because X-Forwarded-User often contains an ID"
+        )

@@ -1,0 +1,1 @@
+"""Parse YAML and JSON documents into nodes that keep their line numbers."""

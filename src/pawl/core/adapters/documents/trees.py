@@ -1,0 +1,202 @@
+"""Parse YAML and JSON into nodes with line numbers, using libyaml if it is available."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator
+from typing import TypeVar
+
+import msgspec
+import yaml
+
+from pawl.core.adapters.documents.yaml_tree import Tree, UnknownAlias
+from pawl.core.adapters.yaml_file import describe_encoding_error
+from pawl.core.model.encrypted import SOPS_NOTICE, encryption_notice
+from pawl.core.model.yaml_header import Lines
+from pawl.core.model.yaml_node import Node, extent, from_python
+
+T = TypeVar("T")
+
+_Loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
+
+
+class Unparsable(Exception):
+    """A YAML or JSON parse error. `line` is 1-based and relative to the parsed text."""
+
+    def __init__(self, message: str, line: int) -> None:
+        self.line = line
+        super().__init__(message)
+
+
+_UTF16 = (b"\xff\xfe", b"\xfe\xff")
+_POINTER = b"version https://git-lfs.github.com/spec/"
+
+
+def utf8(data: bytes) -> bytes:
+    """Convert the content of a file to UTF-8, or raise `Unparsable` if it is not usable text.
+
+    UTF-16 is accepted because output redirection in Windows PowerShell produces it.
+    """
+    # A SOPS file whose apiVersion and kind are readable can still be checked.
+    if encrypted := encryption_notice(data, partial=_is_opaque(data)):
+        raise Unparsable(encrypted, 1)
+    if data.startswith(_POINTER):
+        raise Unparsable("is a Git LFS pointer, not the actual file; run git lfs pull", 1)
+    if not data.startswith(_UTF16):
+        return data
+    try:
+        return data.decode("utf-16").encode()
+    except UnicodeDecodeError as error:
+        raise Unparsable("starts with a UTF-16 byte order mark but is not UTF-16", 1) from error
+
+
+def _is_opaque(data: bytes) -> bool:
+    """Return whether SOPS may have encrypted the file as a whole (`--input-type binary`)."""
+    return re.match(rb'\s*\{\s*"data"\s*:\s*"ENC\[', data) is not None
+
+
+def is_text(data: bytes) -> bool:
+    """Return whether the data is searchable UTF-8 text rather than binary or encrypted data."""
+    try:
+        return "\0" not in data.decode()
+    except UnicodeDecodeError:
+        return False
+
+
+def unknown_type_reason(node: Node) -> str:
+    """Return the reason why an object's apiVersion or kind is unusable, or "" if both are usable.
+
+    They can be encrypted, or be template placeholders. YAML parses a bare `{{ x }}` as an empty
+    mapping.
+    """
+    values = [n.value for key in ("apiVersion", "kind") if (n := node.get(key))]
+    if any(v == {} or (isinstance(v, str) and ("{{" in v or "${" in v)) for v in values):
+        return "is a template"
+    if any(isinstance(v, str) and v.startswith("ENC[") for v in values):
+        return SOPS_NOTICE
+    return ""
+
+
+def from_yaml(text: bytes, first_line: int = 1) -> Iterator[Node]:
+    """Yield the documents in YAML or JSON text. Raises `Unparsable` on a syntax error.
+
+    The tree is built from parser events without recursion, and aliases share the node that they
+    refer to. The cost is therefore proportional to the input size, even for deep nesting or a
+    "billion laughs" document.
+    """
+    tree = Tree(first_line)
+    try:
+        for event in yaml.parse(text, Loader=_Loader):
+            if (document := tree.add(event)) is not None and document.value is not None:
+                if tree.aliases:
+                    _check_alias_limit(document, first_line)
+                yield document
+    except UnknownAlias as error:
+        raise Unparsable(str(error), error.line - first_line + 1) from error
+    except yaml.MarkedYAMLError as error:
+        mark = error.problem_mark or error.context_mark
+        raise Unparsable(error.problem or str(error), (mark.line if mark else 0) + 1) from error
+    except yaml.reader.ReaderError as error:
+        line = text.count(b"\n", 0, error.position) + 1
+        raise Unparsable(describe_encoding_error(error), line) from error
+    except yaml.YAMLError as error:
+        raise Unparsable(str(error).splitlines()[0], 1) from error
+
+
+MAX_ALIASED_VALUES = 400_000
+"""The maximum number of values that YAML aliases may add to a document.
+
+This follows goyaml.v2, which kubectl uses. It restricts the share of aliased values in documents
+with more than 400,000 values (decode.go).
+"""
+
+
+def _check_alias_limit(document: Node, first_line: int) -> None:
+    expanded, _, distinct = extent(document)
+    if expanded - distinct > MAX_ALIASED_VALUES:
+        line = document.line - first_line + 1
+        raise Unparsable(f"YAML aliases expand to more than {MAX_ALIASED_VALUES:,} values", line)
+
+
+def from_json(data: bytes) -> Iterator[tuple[int, str, str, bytes]]:
+    """Yield (line, apiVersion, kind, bytes) for each object in JSON text, expanding Lists.
+
+    API server output is large and mostly irrelevant, so only these fields are decoded. Callers
+    parse the bytes if they need more. Raises `Unparsable` if the JSON is invalid.
+    """
+    if data.lstrip()[:1] == b"[":  # output of `jq .items`, or a JSON patch without objects
+        head = _Head(kind="List", items=_decoded(data, list[msgspec.Raw], 1))
+    else:
+        head = _decoded(data, _Head, 1)
+    if not head.kind.endswith("List") or head.items is None:
+        yield 1, head.apiVersion, head.kind, data
+        return
+    offset, lines = 0, Lines(data)
+    for raw in head.items:
+        item = bytes(raw)
+        offset = data.find(item, offset)
+        line = lines.at(max(offset, 0))
+        offset = max(offset, 0) + len(item)
+        if item[:1] == b"{":
+            inner = _decoded(item, _Head, line)
+            api = inner.apiVersion or head.apiVersion
+            yield line, api, inner.kind or head.kind.removesuffix("List"), item
+
+
+def parse_json_object(raw: bytes, api_version: str, kind: str, line: int) -> Node:
+    """Fully parse an object from `from_json`, with every node on `line`. May raise `Unparsable`."""
+    try:
+        value = json.loads(raw)  # accepts numbers that are too large for msgspec
+        return from_python({**value, "apiVersion": api_version, "kind": kind}, line)
+    except UnicodeDecodeError as error:
+        raise Unparsable("not UTF-8", line) from error
+    except ValueError as error:
+        raise Unparsable(f"not valid JSON: {error}", line) from error
+    except RecursionError as error:
+        raise Unparsable(_DEEP, line) from error
+
+
+_DEEP = "nested too deeply"
+
+
+def _decoded(data: bytes, schema: type[T], line: int) -> T:
+    try:
+        return msgspec.json.decode(data, type=schema)
+    except msgspec.ValidationError as error:
+        raise Unparsable(f"not a Kubernetes object: {error}", line) from error
+    except msgspec.DecodeError as error:
+        raise Unparsable(f"not valid JSON: {error}", line) from error
+    except UnicodeDecodeError as error:
+        raise Unparsable("not UTF-8", line) from error
+    except RecursionError as error:
+        raise Unparsable(_DEEP, line) from error
+
+
+def stream(data: bytes) -> Iterator[tuple[bytes, int]]:
+    """Yield the bytes and first line of each concatenated JSON document. May raise `Unparsable`."""
+    try:
+        text = data.decode()
+    except UnicodeDecodeError as error:
+        raise Unparsable("not UTF-8", 1) from error
+    decoder, offset, line = json.JSONDecoder(), 0, 1
+    while found := _NON_WHITESPACE.search(text, offset):
+        line += text.count("\n", offset, found.start())
+        try:
+            _, end = decoder.raw_decode(text, found.start())
+        except ValueError as error:
+            raise Unparsable(f"not valid JSON: {error}", line) from error
+        except RecursionError as error:
+            raise Unparsable(_DEEP, line) from error
+        yield text[found.start() : end].encode(), line
+        line += text.count("\n", found.start(), end)
+        offset = end
+
+
+_NON_WHITESPACE = re.compile(r"\S")
+
+
+class _Head(msgspec.Struct):
+    apiVersion: str = ""
+    kind: str = ""
+    items: list[msgspec.Raw] | None = None

@@ -1,0 +1,180 @@
+"""Reads the status of each etcd member directly from its own endpoint."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
+
+from pawl.core.adapters.etcd.gateway import (
+    Gateway,
+    MemberEntry,
+    MemberList,
+    Range,
+    Status,
+    Versions,
+    hex_id,
+)
+from pawl.core.adapters.etcd.members import client_url, hosts_of
+from pawl.core.model.errors import PawlError
+from pawl.core.model.facts.cluster import EtcdMember, Unread
+from pawl.core.model.settings.machines import HostConfig
+from pawl.core.model.version import parse_reported_version
+
+
+class EtcdReader:
+    """Reads all etcd members concurrently, and reports unresponsive members as unavailable."""
+
+    def __init__(self, gateway: Gateway, port: int) -> None:
+        self._gateway = gateway
+        self._port = port
+
+    async def read(
+        self, hosts: Sequence[HostConfig]
+    ) -> tuple[tuple[EtcdMember, ...], tuple[Unread, ...]]:
+        """Return the etcd members sorted by name, and the sources that could not be read.
+
+        The member list comes from the first endpoint that serves a linearizable read. All endpoints
+        are queried concurrently.
+        """
+        endpoints = [(h, client_url(h, self._port)) for h in hosts]
+        if not endpoints:
+            return (), ()
+        results = await asyncio.gather(*(self._read_endpoint(h, u) for h, u in endpoints))
+        unread = [u for a in results for u in a.unread]
+        listing = next((a.listing for a in results if a.listing is not None), None)
+        if listing is None:
+            why = "no endpoint served a linearizable read; etcd may have lost quorum"
+            return (), (*unread, Unread(source="etcd member list", why=why))
+        alarms: dict[int, set[str]] = {}
+        for response in results:
+            for number, alarm in response.alarms:
+                alarms.setdefault(number, set()).add(alarm)
+        by_host = {a.host.name: a for a in results}
+        host_by_member = hosts_of(listing.members, hosts)
+        members: list[EtcdMember] = []
+        listed_hosts: set[str] = set()
+        for entry in listing.members:
+            host = host_by_member.get(entry.id)
+            endpoint_result = by_host.get(host.name) if host else None
+            if host is None or endpoint_result is None:
+                label = entry.name or hex_id(entry.id)
+                unread.append(
+                    Unread(
+                        source=f"etcd member {label}",
+                        why=_unmatched_member_reason(
+                            entry, {h.name for h in host_by_member.values()}
+                        ),
+                    )
+                )
+            if host:
+                listed_hosts.add(host.name)
+            members.append(_member(entry, host, endpoint_result, sorted(alarms.get(entry.id, ()))))
+        for host, url in endpoints:
+            if host.name not in listed_hosts:
+                unread.append(
+                    Unread(
+                        source=f"etcd at {host.name}",
+                        why=f"no member has an address of this host ({url}); "
+                        "remove the host's etcd role, or add the host to the etcd cluster",
+                    )
+                )
+        return tuple(sorted(members, key=lambda m: (m.name, m.member_id))), tuple(unread)
+
+    async def _read_endpoint(self, host: HostConfig, url: str) -> _EndpointResult:
+        status, versions, read, listing, alarms = await asyncio.gather(
+            self._gateway.status(url),
+            self._gateway.versions(url),
+            self._gateway.read(url),
+            self._gateway.members(url),
+            self._gateway.alarms(url),
+            return_exceptions=True,
+        )
+        failures = {
+            str(result): what
+            for what, result in {
+                "status": status,
+                "version": versions,
+                "linearizable read": read,
+                "alarms": alarms,
+            }.items()
+            if isinstance(result, BaseException)
+        }
+        for result in (status, versions, read, listing, alarms):
+            if isinstance(result, BaseException) and not isinstance(result, PawlError):
+                raise result
+        unread = tuple(
+            Unread(source=f"etcd {what} at {host.name}", why=why) for why, what in failures.items()
+        )
+        return _EndpointResult(
+            host=host,
+            url=url,
+            status=status if isinstance(status, Status) else None,
+            versions=versions if isinstance(versions, Versions) else None,
+            healthy=isinstance(read, Range),
+            listing=listing if isinstance(listing, MemberList) else None,
+            alarms=()
+            if isinstance(alarms, BaseException)
+            else tuple((a.member, a.alarm) for a in alarms.alarms),
+            unread=unread,
+        )
+
+
+@dataclass(frozen=True)
+class _EndpointResult:
+    """The responses of one etcd endpoint. A field is None if its request failed."""
+
+    host: HostConfig
+    url: str
+    status: Status | None
+    versions: Versions | None
+    healthy: bool
+    listing: MemberList | None
+    alarms: tuple[tuple[int, str], ...]
+    unread: tuple[Unread, ...]
+
+
+def _unmatched_member_reason(entry: MemberEntry, running: Collection[str]) -> str:
+    urls = ", ".join(entry.peer_urls)
+    if entry.name in running:
+        return (
+            f"another member with this name is running, and no host has this member's URLs "
+            f"({urls}); if the member is stale, remove it: etcdctl member remove "
+            f"{hex_id(entry.id)}"
+        )
+    return f"its URLs ({urls}) do not match any host with the role etcd; add the host to pawl.yaml"
+
+
+def _member(
+    entry: MemberEntry,
+    host: HostConfig | None,
+    endpoint_result: _EndpointResult | None,
+    alarms: Sequence[str],
+) -> EtcdMember:
+    status = (endpoint_result and endpoint_result.status) or Status()
+    versions = (endpoint_result and endpoint_result.versions) or Versions()
+    # Ignore the response if a member with a different ID serves this address.
+    id_matches = status.header.member_id == entry.id
+    if not id_matches:
+        status = Status()
+    return EtcdMember(
+        name=entry.name,
+        host=host.name if host else "",
+        member_id=hex_id(entry.id),
+        client_url=endpoint_result.url if endpoint_result else next(iter(entry.client_urls), ""),
+        cluster_id=hex_id(status.header.cluster_id) if id_matches else "",
+        peer_urls=entry.peer_urls,
+        version=parse_reported_version(status.version) if id_matches else None,
+        cluster_version=(versions.cluster or None) if id_matches else None,
+        storage_version=(versions.storage or status.storage_version or "") if id_matches else None,
+        downgrade_target=status.downgrade.target if status.downgrade.enabled else "",
+        learner=entry.learner,
+        leader=id_matches and status.leader == entry.id,
+        healthy=bool(endpoint_result and endpoint_result.healthy and id_matches),
+        term=status.term,
+        raft_index=status.raft_index,
+        applied_index=status.applied,
+        db_size=status.db_size,
+        db_in_use=status.db_in_use,
+        alarms=tuple(alarms),
+    )

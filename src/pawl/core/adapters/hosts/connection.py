@@ -1,0 +1,516 @@
+"""Run commands as root over one persistent SSH connection per host.
+
+An SSH user other than root needs passwordless `sudo`. pawl checks this once when it connects, so
+that individual commands do not have to.
+
+Each command that changes a host gets its own SSH session and `sudo` call, so that the host logs it.
+Frequent read-only commands share one persistent shell (`query`).
+
+After a timeout, a connection is not used for new commands, because a silent peer cannot be
+distinguished from a dead one. Commands that are already running keep the connection, so that a slow
+query does not abort a concurrent upload.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import shlex
+import time
+from collections import Counter
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from contextlib import asynccontextmanager, contextmanager
+from typing import BinaryIO
+from weakref import WeakKeyDictionary
+
+import asyncssh
+import msgspec
+from msgspec.structs import force_setattr
+
+from pawl.core.adapters.call_log import READ, describe_command, logged
+from pawl.core.adapters.deadlines import root_cause
+from pawl.core.adapters.hosts.inventory import Inventory
+from pawl.core.adapters.hosts.login import LOGIN_SECONDS, jump_host, log_in
+from pawl.core.adapters.hosts.persistent_shell import OutputTooLong, PersistentShell, ShellExited
+from pawl.core.model.errors import Unreachable
+from pawl.core.model.facts.cluster import NOT_ROOT
+from pawl.core.model.settings.access import SshConfig
+from pawl.core.model.text import escape_controls, single_line
+
+CHUNK_BYTES = 1 << 20
+"""The chunk size in bytes for uploading files and reading command output."""
+SESSION_RETRY_SECONDS = 0.05
+"""Seconds between attempts to open an SSH session on a host that is at its session limit."""
+MAX_SESSION_RETRIES = 40
+"""The maximum number of retries to open an SSH session while no other command is running.
+
+sshd keeps counting a session for a moment after it ends. With `MaxSessions 1`, it rejected every
+third consecutive command.
+"""
+SESSION_LIMIT_BACKOFF_SECONDS = 60.0
+"""Seconds for which pawl keeps no persistent shell on a host that hit sshd's MaxSessions limit."""
+QUOTING_PROBE = "\\'\n!$x"
+"""Characters that non-POSIX shells misinterpret inside quotes, used to test the login shell."""
+MAX_OUTPUT_BYTES = 256 << 20
+"""The output limit of one command. The largest, a busy node's connection list, is tens of MB."""
+MAX_STDERR_CHARS = 1 << 16
+"""The number of stderr characters to keep. Longer output is truncated in the middle."""
+
+
+Forwards = dict[tuple[str, int], int]
+"""The local port of each SSH port forward, by remote address and port."""
+
+
+class RemoteResult(msgspec.Struct, frozen=True, kw_only=True):
+    """The result of a remote command. `code` is its exit status, or -1 if a signal killed it."""
+
+    code: int
+    out: str
+    err: str
+
+    def __post_init__(self) -> None:
+        """Truncate and sanitize stderr, which appears in messages. stdout is left unchanged."""
+        err, half = self.err, MAX_STDERR_CHARS // 2
+        cut = err if len(err) <= MAX_STDERR_CHARS else f"{err[:half]}\n...\n{err[-half:]}"
+        force_setattr(self, "err", escape_controls(cut))
+
+    @property
+    def error_line(self) -> str:
+        """The command's stderr as a single line, for use in error messages."""
+        return single_line(self.err)
+
+
+class NotRoot(Unreachable):
+    """The SSH user can log in to the host but cannot become root."""
+
+
+class Connections:
+    """A pool with one SSH connection per host, reopened as needed. Call `aclose` when done.
+
+    Args:
+        most: The maximum output of one command in bytes.
+        login: The SSH login timeout in seconds.
+    """
+
+    def __init__(
+        self,
+        ssh: SshConfig,
+        inventory: Inventory,
+        max_bytes: int = MAX_OUTPUT_BYTES,
+        login_timeout: float = LOGIN_SECONDS,
+    ) -> None:
+        self._ssh = ssh
+        self._max_bytes = max_bytes
+        self._login_timeout = login_timeout
+        self.inventory = inventory
+        self._open: dict[str, asyncssh.SSHClientConnection] = {}
+        self._idle_shells: dict[str, PersistentShell] = {}
+        self._session_limited_until: dict[str, float] = {}
+        """By host, the monotonic time until which no persistent shell is kept (see MaxSessions)."""
+        self._jump: asyncssh.SSHClientConnection | None = None
+        self._users: Counter[asyncssh.SSHClientConnection] = Counter()
+        self._locks: dict[str, asyncio.Lock] = {}
+        self._ports: WeakKeyDictionary[asyncssh.SSHClientConnection, Forwards] = WeakKeyDictionary()
+
+    def _as_root(self, argv: Sequence[str]) -> str:
+        """Return the command line for the login shell, with sudo if needed.
+
+        The command uses `exec`, so that SSH reports a fatal signal as a signal. Some shells would
+        otherwise convert it to an exit code.
+        """
+        sudo = () if self._ssh.user == "root" else ("sudo", "-n", "--")
+        return shlex.join(("exec", *sudo, *argv))
+
+    @asynccontextmanager
+    async def _use(self, name: str, timeout: float) -> AsyncIterator[asyncssh.SSHClientConnection]:
+        """Yield the host's connection, and raise `Unreachable` if the block exceeds `timeout`."""
+        connection: asyncssh.SSHClientConnection | None = None
+        try:
+            async with asyncio.timeout(timeout):
+                connection = await self._connect_or_raise(name)
+                with self._track_use(name, connection):
+                    yield connection
+        except TimeoutError:
+            self._drop(name, connection)
+            raise Unreachable(
+                f"host {name} did not respond over SSH within {timeout:g} s; "
+                "the outcome of the command is unknown"
+            ) from None
+        except (asyncssh.Error, ConnectionError) as error:
+            self._drop(name, connection)
+            reason = (
+                f"the SSH connection to {name} was lost ({root_cause(error)}); the outcome of the "
+                "command is unknown"
+            )
+            raise Unreachable(reason) from error
+
+    async def _connect_or_raise(self, name: str) -> asyncssh.SSHClientConnection:
+        """Return the host's SSH connection, or raise `Unreachable` with troubleshooting advice."""
+        try:
+            return await self._connection(name)
+        except asyncssh.PermissionDenied as error:
+            raise Unreachable(
+                f"{name} refused {self._ssh.user} with {self._ssh.key or 'the available keys'}: "
+                f"{error}; specify another user (ssh.user, --ssh-user), or add the public key to "
+                "this user's authorized_keys"
+            ) from error
+        except (OSError, asyncssh.Error) as error:
+            timeout_message = (
+                f"login timed out after {self._login_timeout:g} s (`policy.timeouts.read`)"
+            )
+            reason = root_cause(error, timeout_message)
+            raise Unreachable(f"host {name} cannot be reached over SSH: {reason}") from error
+
+    async def run(
+        self,
+        name: str,
+        argv: Sequence[str],
+        *,
+        timeout: float,
+        stdin: str | bytes | BinaryIO = "",
+    ) -> RemoteResult:
+        """Run a command as root in a new SSH session, and return its exit status and output.
+
+        Args:
+            name: The host's name.
+            timeout: Seconds for the whole call, including the time to connect.
+            stdin: The command's input. An open file is streamed in chunks.
+
+        Raises:
+            Unreachable: The connection failed or the timeout expired.
+        """
+        with logged("ssh", f"{name}: {describe_command(argv, stdin)}") as call:
+            result = await self._run(name, argv, timeout, stdin)
+            call.exited(result.code, result.err)
+        return result
+
+    async def _run(
+        self, name: str, argv: Sequence[str], timeout: float, stdin: str | bytes | BinaryIO
+    ) -> RemoteResult:
+        async with self._use(name, timeout) as connection:
+            process = await self._start_process(name, connection, argv)
+            # the command may exit before reading all input
+            with contextlib.suppress(BrokenPipeError):
+                if isinstance(stdin, str | bytes):
+                    process.stdin.write(stdin.encode() if isinstance(stdin, str) else stdin)
+                else:
+                    while chunk := await asyncio.to_thread(stdin.read, CHUNK_BYTES):
+                        process.stdin.write(chunk)
+                        await process.stdin.drain()
+                process.stdin.write_eof()
+            out, err = await _read_output(name, process, self._max_bytes)
+            if process.exit_status is None:
+                # There is no exit status or signal, so the channel closed while the command was
+                # running.
+                self._drop(name, connection)
+                raise Unreachable(
+                    f"the SSH connection to {name} was lost before the command finished; the "
+                    "outcome of the command is unknown"
+                )
+            return RemoteResult(code=process.exit_status, out=out, err=err)
+
+    async def forward(self, address: str, port: int, timeout: float) -> int:
+        """Forward a local port to a remote address and port over SSH, and return the local port.
+
+        The tunnel goes through the host that has the address, or else through the jump host.
+        Returns 0 if there is neither.
+        """
+        name = next((h.name for h in self.inventory.all() if h.address == address), "")
+        if name:
+            async with self._use(name, timeout) as connection:
+                return await self._forwarded(connection, address, port)
+        jump = await self._jump_connection()
+        return await self._forwarded(jump, address, port) if jump else 0
+
+    async def _forwarded(
+        self, connection: asyncssh.SSHClientConnection, address: str, port: int
+    ) -> int:
+        ports = self._ports.setdefault(connection, {})
+        if (address, port) not in ports:
+            listener = await connection.forward_local_port("127.0.0.1", 0, address, port)
+            ports[address, port] = listener.get_port()
+        return ports[address, port]
+
+    async def local_address(self, name: str, timeout: float) -> str:
+        """Return the local IP address of the SSH connection to a host."""
+        async with self._use(name, timeout) as connection:
+            return str((connection.get_extra_info("sockname") or ("",))[0])
+
+    async def query(
+        self, name: str, argv: Sequence[str], *, timeout: float, stdin: str = ""
+    ) -> RemoteResult:
+        """Run a read-only command in the host's persistent shell, and return its result.
+
+        The command may be run twice and must not leave background processes. `sudo` does not log
+        it. `RemoteResult.code` is above 128 if a signal killed the command.
+        """
+        result, _, _ = await self.query_timed(name, argv, timeout=timeout, stdin=stdin)
+        return result
+
+    async def query_timed(
+        self,
+        name: str,
+        argv: Sequence[str],
+        *,
+        timeout: float,
+        stdin: str,
+        clock: Callable[[], float] = time.time,
+        max_bytes: int = MAX_OUTPUT_BYTES,
+    ) -> tuple[RemoteResult, float, float]:
+        """Run a read-only command like `query`, and also return its timing.
+
+        Returns:
+            The result, the local time before the command was sent, and the local time at which its
+                first output arrived. The output is limited to `max_bytes` bytes.
+        """
+        with logged("ssh", f"{name}: {describe_command(argv, stdin, READ)}", READ) as call:
+            response = await self._query(
+                name, argv, timeout, stdin, clock, min(max_bytes, self._max_bytes)
+            )
+            call.exited(response[0].code, response[0].err)
+        return response
+
+    async def _query(
+        self,
+        name: str,
+        argv: Sequence[str],
+        timeout: float,
+        stdin: str,
+        clock: Callable[[], float],
+        max_bytes: int,
+    ) -> tuple[RemoteResult, float, float]:
+        async with self._use(name, timeout) as connection:
+            if idle := self._idle_shells.pop(name, None):
+                with contextlib.suppress(ShellExited):  # the idle shell may have been killed
+                    response = await _run_in_shell(name, idle, argv, stdin, max_bytes, clock)
+                    self._release_shell(name, connection, idle)
+                    return response
+            shell = PersistentShell(await self._start_process(name, connection, ["/bin/sh"]))
+            try:
+                response = await _run_in_shell(name, shell, argv, stdin, max_bytes, clock)
+            except ShellExited as ended:
+                self._drop(name, connection)
+                reason = single_line(_text(ended.args[0])[-300:]) or "the SSH connection was lost"
+                raise Unreachable(f"{name} returned incomplete output: {reason}") from None
+            self._release_shell(name, connection, shell)
+            return response
+
+    def _release_shell(
+        self, name: str, connection: asyncssh.SSHClientConnection, shell: PersistentShell
+    ) -> None:
+        """Keep a shell for the next query, or close it if it is redundant or sessions are
+        scarce."""
+        crowded = time.monotonic() < self._session_limited_until.get(name, 0.0)
+        if crowded or name in self._idle_shells or self._open.get(name) is not connection:
+            shell.close()
+        else:
+            self._idle_shells[name] = shell
+
+    @asynccontextmanager
+    async def process(
+        self, name: str, argv: Sequence[str], *, timeout: float
+    ) -> AsyncIterator[asyncssh.SSHClientProcess[bytes]]:
+        """Yield a running remote process, for interactive use or for streaming long output."""
+        with logged("ssh", f"{name}: {describe_command(argv, level=READ)}", READ) as call:
+            async with self._use(name, timeout) as connection:
+                process = await self._start_process(name, connection, argv)
+                yield process
+                if process.exit_status is not None:
+                    call.exited(process.exit_status)
+
+    async def _start_process(
+        self, name: str, connection: asyncssh.SSHClientConnection, argv: Sequence[str]
+    ) -> asyncssh.SSHClientProcess[bytes]:
+        """Start a remote command, retrying while sshd's MaxSessions limit rejects new sessions."""
+        retries = 0
+        while True:
+            try:
+                return await connection.create_process(self._as_root(argv), encoding=None)
+            except asyncio.CancelledError:
+                self._drop(name, connection)  # the half-open session could not be closed otherwise
+                raise
+            except asyncssh.ChannelOpenError:
+                if idle := self._idle_shells.pop(name, None):
+                    idle.close()
+                if not connection.is_closed():
+                    self._session_limited_until[name] = (
+                        time.monotonic() + SESSION_LIMIT_BACKOFF_SECONDS
+                    )
+                retries = retries + 1 if self._users[connection] <= 1 else 0
+                if connection.is_closed() or retries > MAX_SESSION_RETRIES:
+                    raise
+            await asyncio.sleep(SESSION_RETRY_SECONDS)
+
+    async def _connection(self, name: str) -> asyncssh.SSHClientConnection:
+        async with self._locks.setdefault(name, asyncio.Lock()):
+            kept = self._open.get(name)
+            if kept is not None and not kept.is_closed():
+                return kept
+            host = await self.inventory.find(name)
+            with logged("ssh", f"{name}: log in as {self._ssh.user} at {host.address}", READ):
+                connection = await log_in(
+                    self._ssh,
+                    name,
+                    host.address,
+                    await self._jump_connection(),
+                    self._login_timeout,
+                )
+            try:
+                await self._check_login_shell(name, connection)
+                await self._check_sudo(name, connection)
+            except BaseException:
+                connection.abort()
+                raise
+            self._open[name] = connection
+            return connection
+
+    async def _jump_connection(self) -> asyncssh.SSHClientConnection | None:
+        """Return the persistent connection to the jump host, or None if none is configured."""
+        if not self._ssh.jump:
+            return None
+        async with self._locks.setdefault("", asyncio.Lock()):
+            if self._jump is None or self._jump.is_closed():
+                self._jump = await jump_host(self._ssh, self._login_timeout)
+            return self._jump
+
+    async def _check_login_shell(self, name: str, connection: asyncssh.SSHClientConnection) -> None:
+        """Raise `Unreachable` if the login shell alters commands or adds text to their output.
+
+        Either would corrupt the files that pawl reads from the host. csh and fish have different
+        quoting rules from sh, and bash reads .bashrc for each command.
+        """
+        argv = ["exec", "/bin/sh", "-c", 'printf %s "$1"', "sh", QUOTING_PROBE]
+        process = await connection.create_process(shlex.join(argv), encoding=None)
+        out, err = await _read_output(name, process, CHUNK_BYTES)
+        if out == QUOTING_PROBE:
+            return
+        reason = single_line(err or out)
+        remedy = "change the user's login shell (`chsh -s /bin/bash`)"
+        if out.endswith(QUOTING_PROBE):
+            reason = (
+                f"it prints {single_line(out.removesuffix(QUOTING_PROBE))!r} before each command"
+            )
+            remedy = "change its startup files, such as .bashrc, to print only on a terminal"
+        raise Unreachable(
+            f"the login shell of {self._ssh.user} on {name} alters commands or their "
+            f"output: {reason[:300] or f'exit code {process.exit_status}'}; {remedy}"
+        )
+
+    async def _check_sudo(self, name: str, connection: asyncssh.SSHClientConnection) -> None:
+        """Raise `NotRoot` with sudo's error message if the SSH user cannot become root."""
+        user = self._ssh.user
+        if user == "root":
+            return
+        process = await self._start_process(name, connection, ["/bin/sh", "-c", ":"])
+        _, err = await _read_output(name, process, CHUNK_BYTES)
+        if process.exit_status == 0:
+            return
+        stderr = " ".join(err.split()) or f"exit code {process.exit_status}"
+        raise NotRoot(
+            f"{user} {NOT_ROOT} on {name}: {stderr[:300]}; pawl needs sudo for all commands, "
+            f"without a password or a terminal; add `{user} ALL=(root) NOPASSWD: ALL` and "
+            f"`Defaults:{user} !requiretty` to /etc/sudoers.d/pawl"
+        )
+
+    @contextmanager
+    def _track_use(self, name: str, connection: asyncssh.SSHClientConnection) -> Iterator[None]:
+        self._users[connection] += 1
+        try:
+            yield
+        finally:
+            self._users[connection] -= 1
+            if not self._users[connection]:
+                del self._users[connection]
+                if self._open.get(name) is not connection:
+                    connection.abort()
+
+    def _drop(self, name: str, connection: asyncssh.SSHClientConnection | None) -> None:
+        """Remove a connection from the pool, and close it once no command is using it.
+
+        A newer connection to the same host is not affected.
+        """
+        if connection is None:
+            return
+        if self._open.get(name) is connection:
+            del self._open[name]
+            self._idle_shells.pop(name, None)
+        if connection not in self._users:
+            connection.abort()
+
+    async def access_errors(self, names: Sequence[str], timeout: float) -> tuple[str, ...]:
+        """Return an error message for each host on which pawl cannot run commands as root."""
+
+        async def reason(name: str) -> str:
+            try:
+                async with self._use(name, timeout):
+                    return ""
+            except Unreachable as error:
+                return str(error)
+
+        return tuple(filter(None, await asyncio.gather(*map(reason, names))))
+
+    async def aclose(self) -> None:
+        for connection in self._open.values():
+            connection.close()
+        await asyncio.gather(
+            *(c.wait_closed() for c in self._open.values()), return_exceptions=True
+        )
+        self._open.clear()
+        self._idle_shells.clear()
+        if self._jump is not None:
+            self._jump.close()
+
+
+async def _run_in_shell(
+    name: str,
+    shell: PersistentShell,
+    argv: Sequence[str],
+    stdin: str,
+    max_bytes: int,
+    clock: Callable[[], float],
+) -> tuple[RemoteResult, float, float]:
+    """Run a command in a persistent shell, with the result of `query_timed`; close it on
+    failure."""
+    times = [clock()]
+    try:
+        code, out, err = await shell.run(argv, stdin, max_bytes, lambda: times.append(clock()))
+    except BaseException as error:
+        shell.close()
+        if isinstance(error, OutputTooLong):
+            raise _too_long(name, max_bytes) from None
+        raise
+    return RemoteResult(code=code, out=_text(out), err=_text(err)), times[0], times[1]
+
+
+def _too_long(name: str, max_bytes: int) -> Unreachable:
+    return Unreachable(f"the command output from {name} exceeded the limit of {max_bytes >> 20} MB")
+
+
+async def _read_output(
+    name: str, process: asyncssh.SSHClientProcess[bytes], max_bytes: int
+) -> tuple[str, str]:
+    """Read a remote command's stdout and stderr until it exits or the connection is lost.
+
+    Raises Unreachable if either exceeds `max_bytes` bytes, so that a host cannot exhaust local
+    memory.
+    """
+
+    async def read(stream: asyncssh.SSHReader[bytes]) -> str:
+        """Read a stream and decode it once at the end, because a character can span two chunks."""
+        kept, size = list[bytes](), 0
+        with contextlib.suppress(asyncssh.DisconnectError):
+            while chunk := await stream.read(CHUNK_BYTES):
+                kept.append(chunk)
+                size += len(chunk)
+                if size > max_bytes:
+                    process.close()
+                    raise _too_long(name, max_bytes)
+        return _text(b"".join(kept))
+
+    out, err = await asyncio.gather(read(process.stdout), read(process.stderr))
+    await process.wait_closed()
+    return out, err
+
+
+def _text(data: object) -> str:
+    return data.decode("utf-8", "replace") if isinstance(data, bytes) else str(data or "")

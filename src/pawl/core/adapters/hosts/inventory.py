@@ -1,0 +1,75 @@
+"""The inventory of hosts: those in pawl.yaml, and machines that a provider has created since.
+
+A run that adds a machine must connect to it before pawl.yaml lists it. Host names are therefore
+looked up in pawl.yaml first, and then in the provider's machine list.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import cast
+
+from pawl.core.model.errors import Unreachable
+from pawl.core.model.facts.cluster import Machine
+from pawl.core.model.settings.machines import HostConfig, Role
+from pawl.core.ports.machines import Machines
+
+
+class Inventory:
+    """Maps host names to addresses and roles. All adapters of a session share one instance."""
+
+    def __init__(self, hosts: Sequence[HostConfig], machines: Machines | None = None) -> None:
+        self._configured = {h.name: h for h in hosts}
+        self._machines = machines
+        self._provisioned: dict[str, HostConfig] = {}
+        self._deleted: frozenset[str] = frozenset()
+
+    async def refresh(self) -> tuple[Machine, ...]:
+        """Query the provider to add new machines to the inventory and remove deleted ones.
+
+        A host in pawl.yaml is considered deleted only if it is missing from the provider's list and
+        the list has other machines with the same roles and pool. A provider may manage only some
+        pools.
+        """
+        if self._machines is None:
+            return ()
+        listed = await self._machines.list()
+        names = {m.name for m in listed}
+        self._provisioned = {m.name: _host(m) for m in listed if m.name not in self._configured}
+        managed = {(tuple(m.roles), m.pool) for m in listed}
+        self._deleted = frozenset(
+            n
+            for n, h in self._configured.items()
+            if n not in names and (h.roles, h.pool) in managed
+        )
+        return listed
+
+    def all(self) -> tuple[HostConfig, ...]:
+        kept = [h for n, h in self._configured.items() if n not in self._deleted]
+        return (*kept, *self._provisioned.values())
+
+    def with_role(self, role: Role) -> tuple[HostConfig, ...]:
+        return tuple(h for h in self.all() if role in h.roles)
+
+    async def find(self, name: str) -> HostConfig:
+        """Return the named host; raise Unreachable if neither pawl.yaml nor the provider lists
+        it."""
+        known = self._configured.get(name) or self._provisioned.get(name)
+        if known is None:
+            await self.refresh()
+            known = self._provisioned.get(name)
+        if known is None:
+            raise Unreachable(
+                f"host {name} is neither in pawl.yaml nor among the provider's machines; "
+                "add it under `hosts`"
+            )
+        return known
+
+
+def _host(machine: Machine) -> HostConfig:
+    return HostConfig(
+        name=machine.name,
+        address=machine.address,
+        roles=cast(tuple[Role, ...], machine.roles),
+        pool=machine.pool,
+    )

@@ -1,0 +1,356 @@
+"""Collect a host's facts with one remote command per poll."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import posixpath
+import time
+from collections import defaultdict
+from collections.abc import Callable, Mapping, Sequence
+from datetime import datetime
+from importlib import resources
+from typing import Any
+
+import msgspec
+
+from pawl.core.adapters.hosts import hashing
+from pawl.core.adapters.hosts.connection import Connections
+from pawl.core.adapters.hosts.etcd_settings import EtcdSettingsReader
+from pawl.core.adapters.hosts.responses import parsing_output_of
+from pawl.core.adapters.hosts.runtimes import flagsfile, pods
+from pawl.core.adapters.hosts.startup import inspection
+from pawl.core.model.architectures import to_goarch
+from pawl.core.model.errors import Unreachable
+from pawl.core.model.facts.cluster import (
+    INSPECTION_FAILED,
+    FileChecksums,
+    Host,
+    Installed,
+    ProcessState,
+)
+from pawl.core.model.facts.etcd_settings import EtcdSettings
+from pawl.core.model.settings.layout import COMPONENTS, CONTROL_PLANE, WORKER, LayoutConfig
+from pawl.core.model.settings.machines import HostConfig, Role
+from pawl.core.model.text import single_line as one_line
+from pawl.core.model.version import parse_reported_version
+
+SCRIPT = (
+    pods.CRICTL_PRELUDE
+    + resources.files("pawl.core.adapters.hosts").joinpath("facts.sh").read_text()
+)
+_NODE = (*WORKER, "kubectl")
+_BY_ROLE: dict[Role, tuple[str, ...]] = {
+    "etcd": ("etcd",),
+    "control-plane": (*CONTROL_PLANE, "cloud-controller-manager", *_NODE),
+    "worker": _NODE,
+    "load-balancer": (),
+}
+_STATES: dict[str, ProcessState] = {
+    "active": "up",
+    "reloading": "up",
+    "refreshing": "up",
+    "activating": "starting",
+    "deactivating": "stopping",
+    "failed": "failed",
+}
+"""The process state for each systemd ActiveState. Any other value means "down"."""
+_POD_KEYS = ("tasks", "containers", "in-use", "images")
+"""The keys of the static pod lines from facts.sh. All but the first are omitted if unchanged."""
+MAX_FACTS_BYTES = 4 << 20
+"""The size limit of a host's facts. The image list of a control plane node is the largest part."""
+DISKS = ("/", "/var/lib/kubelet", "/var/lib/containerd", "/var/lib/containers")
+
+
+def components_of(roles: Sequence[Role]) -> tuple[str, ...]:
+    """Return the components that can run on a host with the given roles.
+
+    Only these components are inspected, because each file check starts a few processes on the host.
+    """
+    return tuple(dict.fromkeys(c for role in roles for c in _BY_ROLE[role]))
+
+
+class HostReader:
+    """Reads `Host` facts over SSH. `clock` returns the local Unix time."""
+
+    def __init__(
+        self,
+        connections: Connections,
+        layout: LayoutConfig,
+        etcd_data: str,
+        timeout: float,
+        clock: Callable[[], float] = time.time,
+    ) -> None:
+        self._connections = connections
+        self._layout = layout
+        self._etcd = EtcdSettingsReader(connections, timeout)
+        self._etcd_data = etcd_data
+        self._timeout = timeout
+        self._clock = clock
+        self._pods: dict[str, dict[str, str]] = {}
+        """The most recent value of each `_POD_KEYS` line, by host."""
+
+    async def read(self, host: HostConfig, known: Host | None = None) -> Host:
+        """Read a host's facts.
+
+        Args:
+            known: The result of an earlier poll. Until the host reboots, its slowly changing facts
+                (disk space, certificates and other startup inputs) are reused, because they are the
+                most expensive to collect. If a file was missing, everything is read again, because
+                a new machine receives its files one by one.
+
+        Raises:
+            Unreachable: The host did not respond.
+        """
+        complete = known is not None and not known.missing and all(known.asks.values())
+        brief = known is not None and known.reachable and complete
+        settings = known.component("etcd").settings if known and brief else None
+        if "etcd" in host.roles and not brief:
+            settings = await self._etcd.read(host.name, self._layout)
+        result, before, responded_at = await self._connections.query_timed(
+            host.name,
+            ["/bin/sh", "-s", "--", *self._arguments(host, brief, settings)],
+            timeout=self._timeout,
+            stdin=SCRIPT,
+            clock=self._clock,
+            max_bytes=MAX_FACTS_BYTES,
+        )
+        if not result.out.rstrip().endswith("\nend"):
+            raise Unreachable(
+                f"{host.name} {INSPECTION_FAILED} (exit status {result.code}): "
+                f"{result.error_line[-300:]}"
+            )
+        out = self._with_pods(host.name, result.out)
+        with parsing_output_of(
+            host.name
+        ):  # parse in a thread, so that Lease renewal is never blocked
+            current = await asyncio.to_thread(parse, host, out, self._layout, before, responded_at)
+        current = _with_etcd_settings(current, settings)
+        if known is None or not brief:
+            return await inspection.read(self._connections, current, self._layout, self._timeout)
+        if current.boot_id != known.boot_id or _etcd_changed(known, current):
+            return await self.read(host)
+        return msgspec.structs.replace(
+            current,
+            processor=known.processor,
+            certificates=known.certificates,
+            asks=known.asks,
+            manifests=known.manifests,
+            startup_problems=known.startup_problems,
+            kubelet_identity=known.kubelet_identity,
+            api_server_trust=known.api_server_trust,
+            audit_log=known.audit_log,
+            disk_free=known.disk_free,
+        )
+
+    def _with_pods(self, host: str, out: str) -> str:
+        """Return the output of facts.sh, with omitted static pod lines restored from earlier
+        polls."""
+        single = dict(line.split("\t", 1) for line in out.splitlines() if line.count("\t") == 1)
+        if "tasks" not in single:
+            return out
+        known = self._pods.get(host, {}) | {k: single[k] for k in _POD_KEYS if k in single}
+        self._pods[host] = known
+        return "".join(f"{k}\t{v}\n" for k, v in known.items() if k not in single) + out
+
+    def _arguments(self, host: HostConfig, brief: bool, settings: EtcdSettings | None) -> list[str]:
+        etcd = settings or EtcdSettings()
+        member = etcd.member_dir or f"{self._etcd_data}/member"
+        paths = (*DISKS, *etcd.directories(self._etcd_data))
+        arguments = [self._layout.root, self._layout.epoch]
+        arguments += [":".join(paths) if not brief else "", "no" if brief else "yes"]
+        known = self._pods.get(host.name, {}) if brief else {}
+        arguments += [member, known.get("tasks", ""), known.get("in-use", "")]
+        for component in components_of(host.roles):
+            arguments += [
+                component,
+                self._layout.unit_of(component),
+                self._layout.flags_file(component),
+                self._layout.binary_path(component),
+            ]
+        return arguments
+
+
+def _with_etcd_settings(host: Host, settings: EtcdSettings | None) -> Host:
+    installed = tuple(
+        msgspec.structs.replace(each, settings=settings) if each.component == "etcd" else each
+        for each in host.installed
+    )
+    return msgspec.structs.replace(host, installed=installed)
+
+
+def _etcd_changed(before: Host, after: Host) -> bool:
+    """Return whether etcd's settings must be read again because its flags were edited."""
+    return before.component("etcd").flags != after.component("etcd").flags
+
+
+def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after: float) -> Host:
+    """Parse the output of facts.sh into `Host` facts.
+
+    `before` and `after` are the local Unix times between which the host's clock was read.
+    """
+    fields: dict[str, dict[str, Any]] = defaultdict(dict)
+    recorded: dict[tuple[str, str], list[str]] = {}
+    stamps: dict[str, str] = {}
+    files: dict[str, list[str]] = {}
+    disk_free: dict[str, int] = {}
+    single: dict[str, str] = {}
+    missing_tools: list[str] = []
+    stopped: set[str] = set()
+    placed: dict[str, float] = {}
+    executables: dict[str, str] = {}
+    binaries: dict[str, tuple[str, str]] = {}
+    component_of = {unit: c for c in COMPONENTS if (unit := layout.unit_of(c))}
+    for line in out.splitlines():
+        key, *values = line.split("\t")
+        match key, values:
+            case "current", [directory, version]:
+                fields[posixpath.basename(directory)]["chosen"] = version
+            case "staged", [component, version]:
+                recorded[component, version] = []
+            case "sums", [component, version, *text]:
+                recorded.setdefault((component, version), []).append("\t".join(text))
+            case "stamp", [path, stamp]:
+                stamps[path] = stamp
+            case "flags", [component, *text]:
+                files.setdefault(component, []).append("\t".join(text))
+            case "disk", [path, free] if (size := _parse_int(free)) is not None:
+                disk_free[path] = size
+            case "placed", [component, changed]:
+                placed[component] = float(_parse_int(changed) or 0)
+            case "program", [component, path, version_output] if layout.binary_path(component):
+                binaries[component] = (
+                    path,
+                    parse_reported_version(version_output.rpartition(" ")[2]) or "",
+                )
+            case "missing-tool", [tool]:
+                missing_tools.append(one_line(tool))
+            case "stopped", [component]:
+                stopped.add(component)
+            case "unit", [unit, active, restarts, since, executable] if unit in component_of:
+                component = component_of[unit]
+                executables[component] = executable
+                fields[component] |= {
+                    "runs": running_version(layout, component, executable),
+                    "state": _STATES.get(active, "down"),
+                    "restarts": _parse_int(restarts) or 0,
+                    "since": _parse_timestamp(since),
+                    "by_pawl": component in stopped and active != "active",
+                    "logs": f"journalctl -u {unit}",
+                }
+            case _, [value]:
+                single[key] = value
+    for (component, version), record in sorted(recorded.items()):
+        directory = posixpath.join(layout.root, component, version)
+        ready = fields[component].setdefault("ready", {})
+        ready[version] = checksums_if_unchanged(directory, record, stamps)
+    seen = pods.RuntimeState(
+        single.get("containers", ""),
+        single.get("images", ""),
+        queried="crictl" not in missing_tools,
+    )
+    for component, lines in files.items():
+        content = "\n".join(lines)
+        if layout.is_pod(component):
+            fields[component] |= pods.facts_of(component, host.node_name, content, placed, seen)
+            fields[component]["by_pawl"] = component in stopped and component not in placed
+        else:
+            variable = layout.variable_of(component)
+            fields[component]["flags"] = flagsfile.parse(content, variable)
+            if flagsfile.is_prefix(variable):
+                fields[component]["by_environment"] = True
+    for component, (path, version) in binaries.items():
+        runs = version if executables.get(component) == path else ""
+        fields[component] |= {"chosen": version, "runs": runs}
+    if "kubelet-package" in single and "kubelet" in fields and "kubelet" not in binaries:
+        version = parse_reported_version(single["kubelet-package"].partition("-")[0]) or ""
+        running_binary = executables.get("kubelet", "")
+        same = running_binary != "" and not running_binary.endswith(" (deleted)")
+        fields["kubelet"] |= {"chosen": version, "runs": version if same else ""}
+    clock = single.get("clock", "")
+    return Host(
+        name=host.name,
+        address=host.address,
+        roles=host.roles,
+        pool=host.pool,
+        reachable=True,
+        machine_id=single.get("machine-id", ""),
+        boot_id=single.get("boot-id", ""),
+        hostname=one_line(single.get("hostname", "")),
+        epoch=_parse_int(single.get("epoch", "")) or 0,
+        installed=tuple(
+            Installed(component=c, **fields[c]) for c in (*COMPONENTS, "kubectl") if c in fields
+        ),
+        disk_free=disk_free,
+        etcd_data=single.get("etcd-data"),
+        missing_tools=tuple(missing_tools),
+        clock_offset=_offset(clock, before, after),
+        cgroup_version=_parse_int(single.get("cgroup", "")),
+        kernel=single.get("kernel", ""),
+        awaits_reboot="awaits-reboot" in single,
+        processor=to_goarch(one_line(single.get("processor", ""))),
+    )
+
+
+def _parse_int(text: str) -> int | None:
+    """Parse a non-negative integer from a host; return None if it is invalid or exceeds 64 bits."""
+    return int(text) if text.isascii() and text.isdigit() and len(text) < 20 else None
+
+
+def _parse_timestamp(text: str) -> float:
+    """Convert a systemd timestamp ("Thu 1970-01-01 00:00:07 UTC") to Unix time; 0 if invalid.
+
+    systemd before version 251 (Ubuntu 22.04, RHEL 8) cannot print timestamps as numbers.
+    """
+    try:
+        return datetime.fromisoformat(text[4:].replace(" UTC", "+00:00")).timestamp()
+    except ValueError:
+        return 0.0
+
+
+def checksums_if_unchanged(
+    directory: str, record: Sequence[str], stamps: Mapping[str, str]
+) -> FileChecksums:
+    """Return the checksums recorded on a host, or {} if any file changed after verification.
+
+    Args:
+        record: The lines of the directory's .sums file, which guard.sh writes.
+        stamps: The current size and ctime of each file, by path.
+    """
+    checksums = hashing.parse_checksums("\n".join(record))
+    recorded_stamps = dict(line.split("\t", 1) for line in record if "\t" in line)
+    same = all(
+        name in recorded_stamps and stamps.get(f"{directory}/{name}") == recorded_stamps[name]
+        for name in checksums
+    )
+    return checksums if same else {}
+
+
+def running_version(layout: LayoutConfig, component: str, executable: str) -> str:
+    """Return the version of a running process, based on the directory of its executable.
+
+    This can differ from the version that the `current` link points to. Returns "" if the process is
+    not running or was started from another directory.
+    """
+    executable = executable.removesuffix(" (deleted)")
+    prefix = posixpath.join(layout.root, component) + "/"
+    if not component or not executable.startswith(prefix):
+        return ""
+    return parse_reported_version(executable[len(prefix) :].split("/")[0]) or ""
+
+
+def _offset(clock: str, before: float, after: float) -> float | None:
+    """Return the host's clock minus the local clock, in seconds; None if the value is invalid.
+
+    The uncertainty is half of `after - before`. A smaller offset is returned as 0, because it
+    cannot be distinguished from network latency.
+    """
+    try:
+        remote = float(clock)
+    except ValueError:
+        return None
+    if not math.isfinite(remote):
+        return None
+    if before <= remote <= after:
+        return 0.0
+    return round(remote - (before + after) / 2, 3)

@@ -1,0 +1,150 @@
+"""Extract binaries from a host's container images, and detect when an image tag has moved.
+
+A manifest refers to its image by tag. The kubelet removes unused images under disk pressure, and
+pulling the tag again may return a different image. pawl therefore stores the image ID, a hash that
+covers all layers, next to the extracted and verified binaries. It checks the ID again before it
+starts a pod.
+
+Pinning a digest in the manifest would also constrain the kubelet. However, imported images have no
+digest, and operators, kubeadm and other tools read the version from the tag.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from importlib import resources
+
+from pawl.core.adapters.hosts import hashing
+from pawl.core.adapters.hosts.runtimes.pods import CRICTL_PRELUDE
+from pawl.core.adapters.hosts.ssh import SshHosts
+from pawl.core.model.errors import StepFailed
+from pawl.core.model.facts.images import (
+    FROZEN_REGISTRY,
+    REGISTRY,
+    in_registry,
+    is_image_name,
+    registry_of,
+)
+
+LIST_SECONDS = 60.0
+IDENTITY = f"""\
+{CRICTL_PRELUDE}identity() {{ # IMAGE: print its ID; fails if the host does not have the image
+	crictl inspecti --output go-template --template '{{{{.status.id}}}}' "$1" 2>/dev/null
+}}
+"""
+IMAGE_ID_FILE = ".image"
+"""The file that stores an image's ID next to the binaries that were extracted from it."""
+EXTRACT = (
+    IDENTITY
+    + hashing.WRITE
+    + resources.files("pawl.core.adapters.hosts").joinpath("extract.sh").read_text()
+)
+PULL = IDENTITY + resources.files("pawl.core.adapters.hosts").joinpath("pull.sh").read_text()
+COMPARE = f"""\
+{IDENTITY}set -e
+[ -s "$2/{IMAGE_ID_FILE}" ] || exit 0
+identity "$1" >/dev/null || [ -z "$3" ] || crictl pull "$1" >/dev/null
+[ "$(identity "$1")" = "$(cat -- "$2/{IMAGE_ID_FILE}")" ] && echo same || echo other
+"""
+
+
+async def extract(
+    hosts: SshHosts,
+    host: str,
+    image: str,
+    component: str,
+    directory: str,
+    binaries: Iterable[str],
+    seconds: float,
+    *,
+    pull: bool,
+) -> list[str]:
+    """Extract binaries from an image into a new directory on a host.
+
+    The image is pulled if the host does not have it or if `pull` is true.
+
+    Returns:
+        The names of the requested binaries that the image does not contain.
+
+    Raises:
+        StepFailed: The image lacks the `component` binary, or has a second file with that name.
+    """
+    arguments = [image, component, directory, "pull" if pull else "", *binaries]
+    argv = ["/bin/sh", "-c", EXTRACT, "sh", *arguments]
+    return (await hosts.run(host, argv, seconds=seconds)).split()
+
+
+async def preferred_name(hosts: SshHosts, host: str, image: str) -> str:
+    """Return the name under which the host should run an image of the Kubernetes project.
+
+    Images are pulled from the current registry. The name in the frozen registry is used only if
+    the host has the image under that name alone, so that a rollback needs no pull.
+    """
+    if registry_of(image) not in (REGISTRY, FROZEN_REGISTRY):
+        return image
+    current, frozen = in_registry(image, REGISTRY), in_registry(image, FROZEN_REGISTRY)
+    script = f'{IDENTITY}! identity "$2" >/dev/null || identity "$1" >/dev/null || echo frozen'
+    found = await hosts.query(host, ["/bin/sh", "-c", script, "sh", current, frozen])
+    return frozen if found.strip() == "frozen" else current
+
+
+async def matches_staged(hosts: SshHosts, host: str, image: str, directory: str) -> bool | None:
+    """Return whether an image tag still refers to the image that was extracted to `directory`.
+
+    Returns None if the directory was not extracted from an image. Changes nothing on the host.
+    """
+    output = await hosts.query(host, ["/bin/sh", "-c", COMPARE, "sh", image, directory, ""])
+    return output.strip() == "same" if output.strip() else None
+
+
+async def require_staged(
+    hosts: SshHosts, host: str, image: str, directory: str, seconds: float
+) -> None:
+    """Raise `StepFailed` if an image tag no longer refers to the image extracted to `directory`.
+
+    A removed image is pulled again. The check passes if the directory was not extracted from an
+    image.
+    """
+    argv = ["/bin/sh", "-c", COMPARE, "sh", image, directory, "pull"]
+    try:
+        output = await hosts.run(host, argv, seconds=seconds)
+    except StepFailed as error:
+        raise StepFailed(
+            f"{image} was removed from {host} after it was staged and cannot be pulled: {error}. "
+            "The kubelet removes unused images under disk pressure. Load the image on the host, "
+            "then run `pawl resume`."
+        ) from error
+    if output.strip() == "other":
+        raise StepFailed(
+            f"the tag {image} on {host} now refers to a different image from the one that was "
+            "verified against the plan. Find out why the tag changed, then run `pawl resume`."
+        )
+
+
+async def pull(hosts: SshHosts, host: str, image: str, seconds: float) -> None:
+    """Pull an image unless the host has it. Raises `StepFailed` if it cannot be pulled."""
+    try:
+        await hosts.run(host, ["/bin/sh", "-c", PULL, "sh", image], seconds=seconds)
+    except StepFailed as error:
+        raise StepFailed(
+            f"cannot pull {image} on {host}: {error}. Push the image to that registry or load it "
+            "on the node, then run `pawl resume`."
+        ) from error
+
+
+async def list_with_kubeadm(hosts: SshHosts, host: str, kubeadm: str, config: str) -> list[str]:
+    """Return the images that the kubeadm binary at the given path lists for a configuration.
+
+    The configuration may contain secrets, so it is passed on standard input. `cat` provides a
+    pipe, because /dev/stdin cannot be opened if it is a socket.
+    """
+    argv = ["/bin/sh", "-c", 'cat | "$1" config images list --config /dev/stdin', "sh", kubeadm]
+    ran = await hosts.connections.run(host, argv, timeout=LIST_SECONDS, stdin=config)
+    listed = ran.out.split()
+    if ran.code != 0 or not listed or not all(map(is_image_name, listed)):
+        raise StepFailed(
+            f"`kubeadm config images list` failed on {host}: "
+            f"{ran.error_line or 'unexpected output'}. "
+            "Check the kubeadm-config ConfigMap, then run `pawl resume`."
+        )
+    return listed

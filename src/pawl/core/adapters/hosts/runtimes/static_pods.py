@@ -1,0 +1,406 @@
+"""The `Runtime` for kubeadm clusters, with static pods and a kubelet from a package.
+
+pawl stops a static pod by moving its manifest out of the kubelet's directory, edits the manifest
+there, and starts the pod by moving it back atomically. The old pod has therefore terminated before
+the new one is created. Editing a manifest in place delays the kubelet by up to 40 s
+(docs/benchmarks.md).
+
+Each host pulls images through its own container runtime. Before anything is stopped, pawl extracts
+the binaries, verifies them against the plan's SHA-256 checksums and validates the flags with them.
+This works because the official images contain the released binaries.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import posixpath
+import time
+from collections.abc import Sequence
+
+from pawl.core.adapters.artifacts.catalog import COMPONENTS, PACKAGE_SUFFIXES
+from pawl.core.adapters.hosts import flagcheck, hashing
+from pawl.core.adapters.hosts.runtimes import images, installable
+from pawl.core.adapters.hosts.runtimes.manifest import Manifest
+from pawl.core.adapters.hosts.runtimes.pods import CRICTL_PRELUDE
+from pawl.core.adapters.hosts.runtimes.units import Units
+from pawl.core.adapters.hosts.ssh import SshHosts
+from pawl.core.model.errors import StepFailed, Temporary
+from pawl.core.model.facts import kubeadm_flags
+from pawl.core.model.facts.cluster import FileChecksums
+from pawl.core.model.facts.images import image_of
+from pawl.core.model.settings.layout import KUBEADM_FLAGS, KUBELET_CONFIG, LayoutConfig
+from pawl.core.model.settings.policy import TimeoutConfig
+from pawl.core.ports.hosts import Delivery, HostRelease, StagedFile
+
+POLL_SECONDS = 0.2
+POD_CLEANUP_SECONDS = 2.0
+"""Seconds that the kubelet needs to clean up a static pod after its container exits.
+
+If the manifest is restored sooner, the kubelet picks it up only 10 to 15 s later (measured,
+docs/benchmarks.md).
+"""
+START_SECONDS = 90.0
+"""Seconds to wait for the kubelet to create a static pod's sandbox and container.
+
+This took 1 to 3 s in a test cluster, and 37 s while the kubelet's API server was unresponsive.
+"""
+_CRICTL = f"""\
+{CRICTL_PRELUDE}component=$1 pod=$2
+shift 2
+running() {{ # print the IDs of the running containers of the pod
+	crictl ps -q --state Running --label io.kubernetes.pod.namespace=kube-system \\
+		--label "io.kubernetes.pod.name=$pod" --label "io.kubernetes.container.name=$component"
+}}
+pid() {{ # print the host PID of the main process of the container
+	id=$(running | head -n 1)
+	[ -z "$id" ] || crictl inspect --output go-template --template '{{{{.info.pid}}}}' "$id"
+}}
+"""
+"""The prelude of scripts that inspect a static pod. It takes a component and a pod name.
+
+The pod name distinguishes the container from others with the same name in kube-system, such as a
+second scheduler.
+"""
+RUNNING = f"{_CRICTL}running\n"
+WAIT_FOR_EXIT = f"""\
+{_CRICTL}pid=$(pid) tenths=0
+while [ -n "$pid" ] && [ -e "/proc/$pid" ] && [ "$tenths" -lt 50 ]; do
+	sleep 0.1
+	tenths=$((tenths + 1))
+done
+running
+"""
+"""A script that waits up to 5 s for a pod's process to exit, then lists running containers.
+
+It polls /proc, because each `crictl` call takes CPU time from the component that is shutting down.
+"""
+HASH_RUNNING_BINARY = f"""\
+{hashing.DIGEST}{_CRICTL}pid=$(pid)
+[ -z "$pid" ] || digest <"/proc/$pid/exe"
+"""
+"""A script that hashes a pod's running binary through /proc, regardless of the image tag."""
+IN_CONTAINER = f"""\
+{hashing.DIGEST}{_CRICTL}pid=$(pid)
+[ -n "$pid" ] || exit 0
+for name; do
+	file=/proc/$pid/root/usr/local/bin/$name
+	[ ! -f "$file" ] || printf '%s  %s\\n' "$(digest <"$file")" "$name"
+done
+"""
+UNPACK = f"""\
+{hashing.WRITE}cd -- "$1"
+shift
+for name; do
+	dpkg-deb --fsys-tarfile "$name.deb" | tar -xO "./usr/bin/$name" | write "$name"
+	[ -s "$name" ] || rm -f -- "$name"
+done 2>/dev/null
+ls
+"""
+"""A script that extracts binaries from .deb packages and lists the directory.
+
+A binary is skipped if it has no package, or if its package has another format.
+"""
+
+
+class StaticPods:
+    """`Runtime` for static pods. The kubelet's unit is delegated to `Units`."""
+
+    def __init__(self, hosts: SshHosts, layout: LayoutConfig, timeouts: TimeoutConfig) -> None:
+        self._hosts = hosts
+        self._layout = layout
+        self._timeouts = timeouts
+        self._units = Units(hosts, layout, timeouts)
+        self._exited_at: dict[tuple[str, str], float] = {}
+        """The monotonic time at which each pod's container was seen to exit, by host and
+        component."""
+        self._images: dict[tuple[str, str], str] = {}
+        """The results of `images.preferred_name`, by host and image."""
+
+    def delivery(self, component: str) -> Delivery:
+        if self._layout.is_pod(component):
+            return "image"
+        return "file" if self._layout.binary_path(component) else "packages"
+
+    async def stage(
+        self, host: str, component: str, version: str, files: Sequence[StagedFile], epoch: int
+    ) -> None:
+        if not self._layout.is_pod(component):
+
+            async def upload(directory: str) -> None:
+                await self._upload(host, component, directory, files)
+                await self._check_dependencies(host, component, version, directory, files)
+
+            await self._units.stage_with(host, component, version, files, epoch, upload)
+            return
+        image = await self._image(host, await self._manifest(host, component), version)
+
+        async def extract_binaries(directory: str) -> None:
+            names, seconds = [f.name for f in files], self._timeouts.stage
+            for pull in (False, True):  # on a checksum mismatch, pull the image and retry
+                lacks = await images.extract(
+                    self._hosts, host, image, component, directory, names, seconds, pull=pull
+                )
+                found = await self._units.directory_checksums(host, directory)
+                if all(f.name in lacks or found.get(f.name) == f.sha256 for f in files):
+                    break
+            for file in (f for f in files if f.name in lacks):
+                if file.path is None:
+                    raise StepFailed(
+                        f"{image} does not contain {file.name}, and there is no local copy. Run "
+                        f"`pawl artifact fetch {component} {version}`, then `pawl resume`."
+                    )
+                await self._hosts.send(host, file.path, posixpath.join(directory, file.name))
+
+        same = await images.matches_staged(
+            self._hosts, host, image, self._directory(component, version)
+        )
+        await self._units.stage_with(
+            host, component, version, files, epoch, extract_binaries, force=not same
+        )
+
+    async def _upload(
+        self, host: str, component: str, directory: str, files: Sequence[StagedFile]
+    ) -> None:
+        """Upload files to a new directory on a host, except binaries it can extract from
+        packages."""
+        packages = [f for f in files if f.name.endswith(PACKAGE_SUFFIXES)]
+        others = [f for f in files if f not in packages]
+        if packages:
+            await self._units.upload_files(host, component, directory, packages)
+            argv = ["/bin/sh", "-c", UNPACK, "sh", directory, *(f.name for f in others)]
+            extracted = (await self._hosts.run(host, argv, seconds=self._timeouts.stage)).split()
+            others = [f for f in others if f.name not in extracted]
+        if others:
+            await self._units.upload_files(host, component, directory, others)
+
+    async def _check_dependencies(
+        self, host: str, component: str, version: str, directory: str, files: Sequence[StagedFile]
+    ) -> None:
+        """Raise `StepFailed` if the packages staged on a host have unmet dependencies."""
+        names = [f.name for f in files if f.name.endswith(PACKAGE_SUFFIXES)]
+        if not names:
+            return
+        packages = frozenset(name.rpartition(".")[0] for name in names)
+        argv = ["/bin/sh", "-c", installable.DRY_RUN, "sh", directory, names[0]]
+        output = await self._hosts.run(host, argv, seconds=self._timeouts.stage)
+        if lacking := "; ".join(installable.unmet_dependencies(output, packages)):
+            raise StepFailed(
+                f"the packages of {component} {version} cannot be installed on {host}: {lacking}. "
+                "Install the missing dependencies on the host, then run `pawl resume`."
+            )
+
+    async def checksums(self, host: str, component: str, version: str) -> FileChecksums:
+        staged = await self._units.checksums(host, component, version)
+        if staged or not self._layout.is_pod(component):
+            return staged
+        if (await self._manifest(host, component)).version != version:
+            return {}
+        names = COMPONENTS[component].binaries
+        output = await self._run_pod_script(
+            host, component, IN_CONTAINER, *names, seconds=hashing.TIMEOUT_SECONDS
+        )
+        return hashing.parse_checksums(output)
+
+    async def has_image(self, host: str, component: str, version: str) -> bool:
+        if not self._layout.is_pod(component):
+            return True
+        image = await self._image(host, await self._manifest(host, component), version)
+        directory = self._directory(component, version)
+        return await images.matches_staged(self._hosts, host, image, directory) is not False
+
+    async def running_checksum(self, host: str, component: str) -> str:
+        if not self._layout.is_pod(component):
+            return await self._units.running_checksum(host, component)
+        return (
+            await self._run_pod_script(
+                host, component, HASH_RUNNING_BINARY, seconds=hashing.TIMEOUT_SECONDS
+            )
+        ).strip()
+
+    async def flag_errors(
+        self, host: str, component: str, version: str, flags: Sequence[str]
+    ) -> tuple[str, ...]:
+        if self._layout.variable_of(component) == KUBEADM_FLAGS[1]:
+            # The unit passes --config; kubeadm-flags.env does not include it.
+            flags = (*kubeadm_flags.left(flags, version), f"--config={KUBELET_CONFIG}")
+        output = await self._units.flag_errors(host, component, version, flags)
+        if self._layout.is_pod(component):  # the pod's file paths exist only in its container
+            return tuple(filter(None, map(flagcheck.strip_environment_errors, output)))
+        return output
+
+    async def switch(self, host: str, release: HostRelease, epoch: int) -> None:
+        component, version = release.component, release.version
+        directory = self._directory(component, version)
+        checksums = hashing.format_checksums(release.files)
+        if self._layout.is_pod(component):
+            await self._hosts.guarded(
+                host,
+                epoch,
+                "commit",
+                "",
+                directory,
+                stdin=checksums,
+                timeout=hashing.TIMEOUT_SECONDS,
+            )
+            manifest = await self._manifest(host, component)
+            changed = manifest.with_image(await self._image(host, manifest, version))
+            await self._require_verified_image(host, changed)
+            await self._stage_manifest(host, manifest, changed, epoch)
+            return
+        if self._layout.binary_path(component):
+            await self._units.switch(host, release, epoch)
+            return
+        packages = [name for name in sorted(release.files) if name.endswith(PACKAGE_SUFFIXES)]
+        if not packages:
+            raise StepFailed(
+                f"the plan has no package of {component} {version} for {host}: set "
+                "`artifacts.packages` to a repository that has it, and create a new plan."
+            )
+        await self._hosts.guarded(
+            host,
+            epoch,
+            "package",
+            directory,
+            *packages,
+            stdin=checksums,
+            timeout=self._timeouts.stage,
+        )
+
+    async def set_flags(
+        self, host: str, component: str, flags: Sequence[str], epoch: int, grace: int = 0
+    ) -> None:
+        if not self._layout.is_pod(component):
+            await self._units.set_flags(host, component, flags, epoch)
+            return
+        manifest = await self._manifest(host, component)
+        changed = manifest.with_flags(flags)
+        await self._stage_manifest(
+            host, manifest, changed.with_grace(grace) if grace else changed, epoch
+        )
+
+    async def stop(
+        self,
+        host: str,
+        component: str,
+        timeout: float,
+        epoch: int,
+        *,
+        restart_release: HostRelease | None = None,
+        checked_at_uptime: float | None = None,
+    ) -> None:
+        if not self._layout.is_pod(component):
+            await self._units.stop(
+                host,
+                component,
+                timeout,
+                epoch,
+                restart_release=restart_release,
+                checked_at_uptime=checked_at_uptime,
+            )
+            return
+        path, previous_version = (
+            self._layout.flags_file(component),
+            restart_release.version if restart_release else "",
+        )
+        await self._hosts.guarded(
+            host, epoch, "park", component, path, previous_version, since=checked_at_uptime
+        )
+        if await self._wait_for_container(host, component, runs=False, seconds=timeout):
+            self._exited_at[host, component] = time.monotonic()
+            return
+        raise Temporary(
+            f"the {component} pod on {host} is still running {timeout:g} s after its manifest was "
+            "removed; check `journalctl -u kubelet` on the host",
+            delay=5.0,
+        )
+
+    async def start(self, host: str, component: str, epoch: int) -> None:
+        if not self._layout.is_pod(component):
+            await self._units.start(host, component, epoch)
+            return
+        await self._restore_manifest(host, component, epoch, "pod")
+
+    async def revive(self, host: str, component: str, epoch: int) -> None:
+        if not self._layout.is_pod(component):
+            await self._units.revive(host, component, epoch)
+            return
+        await self._restore_manifest(host, component, epoch, "before")
+
+    async def _restore_manifest(self, host: str, component: str, epoch: int, which: str) -> None:
+        path = self._layout.flags_file(component)
+        if text := await self._hosts.read_file(host, self._saved_manifest_path(component, which)):
+            await self._require_verified_image(host, Manifest(text, component))
+        ended = self._exited_at.pop((host, component), 0.0)
+        await asyncio.sleep(max(0.0, ended + POD_CLEANUP_SECONDS - time.monotonic()))
+        await self._hosts.guarded(host, epoch, "place", component, path, which)
+        if not await self._wait_for_container(host, component, runs=True, seconds=START_SECONDS):
+            raise StepFailed(
+                f"the kubelet on {host} did not start {component} within {START_SECONDS:g} s."
+            )
+
+    async def _wait_for_container(
+        self, host: str, component: str, *, runs: bool, seconds: float
+    ) -> bool:
+        """Wait until the container is running (or stopped, if not `runs`); False on timeout."""
+        end = time.monotonic() + seconds
+        while True:
+            output = await self._run_pod_script(host, component, RUNNING if runs else WAIT_FOR_EXIT)
+            if bool(output.strip()) == runs:
+                return True
+            if time.monotonic() >= end:
+                return False
+            await asyncio.sleep(POLL_SECONDS)
+
+    async def _require_verified_image(self, host: str, manifest: Manifest) -> None:
+        """Raise `StepFailed` if the manifest's image differs from the one that pawl verified."""
+        directory = self._directory(manifest.component, manifest.version)
+        await images.require_staged(self._hosts, host, manifest.image, directory, START_SECONDS)
+
+    async def _image(self, host: str, manifest: Manifest, version: str) -> str:
+        """Return the image that the static pod runs at `version`."""
+        image = image_of(manifest.image, version)
+        if (host, image) not in self._images:
+            self._images[host, image] = await images.preferred_name(self._hosts, host, image)
+        return self._images[host, image]
+
+    def _directory(self, component: str, version: str) -> str:
+        """Return the directory on a host that contains the binaries of a component version."""
+        return posixpath.join(self._layout.root, component, version)
+
+    async def _run_pod_script(
+        self, host: str, component: str, script: str, *more: str, seconds: float = 0.0
+    ) -> str:
+        """Run a read-only script that starts with the `_CRICTL` prelude, and return its output."""
+        node = (await self._hosts.connections.inventory.find(host)).node_name
+        argv = ["/bin/sh", "-c", script, "sh", component, f"{component}-{node}", *more]
+        return await self._hosts.query(host, argv, seconds=seconds)
+
+    async def _manifest(self, host: str, component: str) -> Manifest:
+        """Return the manifest for the pod's next start: the edited copy, or else the active
+        file."""
+        for path in (
+            self._saved_manifest_path(component, "pod"),
+            self._layout.flags_file(component),
+        ):
+            if text := await self._hosts.read_file(host, path):
+                return Manifest(text, component)
+        raise StepFailed(
+            f"{component} has no manifest in {self._layout.manifests} on {host}. Check that "
+            "`layout.manifests` matches the kubelet's staticPodPath."
+        )
+
+    async def _stage_manifest(
+        self, host: str, before: Manifest, after: Manifest, epoch: int
+    ) -> None:
+        """Save the manifest for the pod's next start, without modifying the active manifest."""
+        component = before.component
+        await self._hosts.guarded(
+            host, epoch, "keep", component, self._layout.flags_file(component)
+        )
+        if after.text != before.text:
+            staged_path = self._saved_manifest_path(component, "pod")
+            await self._hosts.write_file(host, staged_path, before.text, after.text, epoch)
+
+    def _saved_manifest_path(self, component: str, which: str) -> str:
+        """Return the path at which guard.sh saves the next ("pod") or old ("before") manifest."""
+        return f"{self._layout.epoch}.stopped/{component}/{which}.yaml"

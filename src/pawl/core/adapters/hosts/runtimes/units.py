@@ -1,0 +1,336 @@
+"""The `Runtime` for components that run as systemd units from standalone binaries.
+
+Each version has its own directory under `layout.root`. The `current` link points to the version
+that the unit starts, and an environment file contains the flags (docs/configuration.md, "layout").
+If the unit starts a regular file instead (`layout.programs`), pawl replaces that file and saves the
+previous binary in a version directory.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import posixpath
+import time
+from collections.abc import Awaitable, Callable, Sequence
+
+from pawl.core.adapters.artifacts.catalog import RELEASED_WITH
+from pawl.core.adapters.hosts import flagcheck, hashing
+from pawl.core.adapters.hosts.runtimes import flagsfile
+from pawl.core.adapters.hosts.ssh import SshHosts
+from pawl.core.model.binaries import contains_files
+from pawl.core.model.errors import Fenced, StepFailed, Temporary, Unreachable
+from pawl.core.model.facts.cluster import FileChecksums
+from pawl.core.model.facts.flags import name_of
+from pawl.core.model.settings.layout import LayoutConfig
+from pawl.core.model.settings.policy import TimeoutConfig
+from pawl.core.model.text import single_line
+from pawl.core.model.version import parse_reported_version
+from pawl.core.ports.hosts import Delivery, HostRelease, StagedFile
+
+POLL_SECONDS = 0.1
+PROBE_SECONDS = 60.0
+"""The timeout for validating flags with a binary. It takes 0.2 s on an idle core when cached."""
+START_SECONDS = 60.0
+"""Seconds to wait for systemd to run a queued start job when systemd or the disk is busy."""
+COPY = """\
+set -eu
+place=$1 into=$2
+shift 2
+mkdir -p -- "$into"
+for name; do cp -- "$place/$name" "$into/$name"; done
+"""
+INSPECT_INSTALLED = f"""\
+{hashing.DIGEST}[ -x "$1" ] || exit 0
+said=$(timeout 10 "$1" --version 2>&1 </dev/null | head -n 1)
+echo "${{said:-nothing}}"
+cd -- "$(dirname -- "$1")"
+shift
+for name; do
+	[ ! -f "$name" ] || printf '%s  %s\\n' "$(digest <"$name")" "$name"
+done
+"""
+WAIT_FOR_EXIT = """\
+pid=$(systemctl show -p MainPID -- "$1") turns=0
+pid=${pid#*=}
+[ "${pid:-0}" -gt 0 ] || exit 0
+while [ -e "/proc/$pid" ] && [ "$turns" -lt 20 ]; do
+	sleep 0.05
+	turns=$((turns + 1))
+done
+"""
+"""A script that waits up to one second for a unit's main process to exit.
+
+It polls /proc, because each `systemctl` call takes 15 ms of CPU time from the component that is
+shutting down.
+"""
+KILLED = (-1, 124)
+"""The values of `Ran.code` that mean `timeout` killed the command.
+
+GNU timeout is itself killed by the SIGKILL (-1). The uutils version (Ubuntu 25.10 and later) exits
+with 124.
+"""
+
+
+class Units:
+    """The `Runtime` for systemd units. It makes changes through the guard script on each host."""
+
+    def __init__(
+        self,
+        hosts: SshHosts,
+        layout: LayoutConfig,
+        timeouts: TimeoutConfig,
+        probe_seconds: float = PROBE_SECONDS,
+    ) -> None:
+        self._hosts = hosts
+        self._probe_seconds = probe_seconds
+        self._layout = layout
+        self._timeouts = timeouts
+
+    def delivery(self, component: str) -> Delivery:
+        return "file" if self._layout.binary_path(component) else "files"
+
+    async def stage(
+        self, host: str, component: str, version: str, files: Sequence[StagedFile], epoch: int
+    ) -> None:
+        async def upload(directory: str) -> None:
+            await self.upload_files(host, component, directory, files)
+
+        await self.stage_with(host, component, version, files, epoch, upload)
+
+    async def stage_with(
+        self,
+        host: str,
+        component: str,
+        version: str,
+        files: Sequence[StagedFile],
+        epoch: int,
+        populate: Callable[[str], Awaitable[None]],
+        *,
+        force: bool = False,
+    ) -> None:
+        """Stage a release under `layout.root` on a host, unless it is already staged.
+
+        Args:
+            populate: Puts the files in the given temporary directory on the host. They are verified
+                before they are moved to their final location.
+            force: Stage the release even if it is already there.
+        """
+        final = self._directory(component, version)
+        directory = posixpath.dirname(final)
+        expected = {f.name: f.sha256 for f in files}
+        checksums = hashing.format_checksums(expected)
+        await self._hosts.guarded(host, epoch, "sweep", posixpath.join(directory, ".pawl-"))
+        if not force and contains_files(
+            await self._staged_checksums(host, component, version), expected
+        ):
+            seconds = hashing.TIMEOUT_SECONDS
+            await self._hosts.guarded(
+                host, epoch, "commit", "", final, stdin=checksums, timeout=seconds
+            )
+            return
+        # The epoch makes the path unique to this process, and a retry reuses the same disk space.
+        upload = posixpath.join(directory, f".pawl-{version}-{epoch}")
+        try:
+            await populate(upload)
+            await self._hosts.guarded(
+                host, epoch, "commit", upload, final, stdin=checksums, timeout=self._timeouts.stage
+            )
+        except (Unreachable, Fenced):
+            raise
+        except StepFailed:
+            await self._hosts.guarded(host, epoch, "remove", upload)
+            raise
+
+    async def upload_files(
+        self, host: str, component: str, directory: str, files: Sequence[StagedFile]
+    ) -> None:
+        """Upload files to a new directory on a host, or copy them from their installed location."""
+        binary = self._layout.binary_path(component)
+        if binary and all(f.path is None for f in files):
+            names = [f.name for f in files]
+            argv = ["/bin/sh", "-c", COPY, "sh", posixpath.dirname(binary), directory, *names]
+            await self._hosts.run(host, argv, seconds=self._timeouts.stage)
+            return
+        for file in files:
+            if file.path is None:
+                raise StepFailed(
+                    f"{file.name} was already staged on {host}, but has been modified since"
+                )
+            await self._hosts.send(host, file.path, posixpath.join(directory, file.name))
+
+    async def checksums(self, host: str, component: str, version: str) -> FileChecksums:
+        staged = await self._staged_checksums(host, component, version)
+        if not self._layout.binary_path(component):
+            return staged
+        installed_version, installed = await self._installed_release(host, component)
+        return staged | installed if installed_version == version else staged
+
+    def _directory(self, component: str, version: str) -> str:
+        """Return the directory of a release. Raises `StepFailed` if it is outside `layout.root`."""
+        if any("/" in name or name == ".." for name in (component, version)):
+            raise StepFailed(f"{component!r} {version!r} is not a valid component and version.")
+        return posixpath.join(self._layout.root, component, version)
+
+    async def _staged_checksums(self, host: str, component: str, version: str) -> FileChecksums:
+        """Return the checksums of a version's files under `layout.root` on a host."""
+        return await self.directory_checksums(host, self._directory(component, version))
+
+    async def directory_checksums(self, host: str, directory: str) -> FileChecksums:
+        """Return the checksums of the files in a directory on a host."""
+        argv = ["/bin/sh", "-c", hashing.LISTING, "sh", directory]
+        return hashing.parse_checksums(
+            await self._hosts.query(host, argv, seconds=hashing.TIMEOUT_SECONDS)
+        )
+
+    async def _installed_release(self, host: str, component: str) -> tuple[str, FileChecksums]:
+        """Return the version of the regular file that a unit starts, and its release's checksums.
+
+        The checksums cover the release's binaries in the same directory. Returns ("", {}) if the
+        file does not exist.
+        """
+        file = self._layout.binary_path(component)
+        names = RELEASED_WITH.get(component, (component,))
+        argv = ["/bin/sh", "-c", INSPECT_INSTALLED, "sh", file, *names]
+        version_output, _, checksums = (
+            await self._hosts.query(host, argv, seconds=hashing.TIMEOUT_SECONDS)
+        ).partition("\n")
+        version = parse_reported_version(version_output.rpartition(" ")[2]) or ""
+        if version_output and not version:
+            raise StepFailed(
+                f"cannot determine the version of {file} on {host}, so pawl could not roll it "
+                f"back: `{file} --version` printed {single_line(version_output)!r}"
+            )
+        return version, hashing.parse_checksums(checksums)
+
+    async def has_image(self, host: str, component: str, version: str) -> bool:
+        return True
+
+    async def running_checksum(self, host: str, component: str) -> str:
+        argv = ["/bin/sh", "-c", hashing.HASH_RUNNING_BINARY, "sh", self._layout.unit_of(component)]
+        return (await self._hosts.query(host, argv, seconds=hashing.TIMEOUT_SECONDS)).strip()
+
+    async def flag_errors(
+        self, host: str, component: str, version: str, flags: Sequence[str]
+    ) -> tuple[str, ...]:
+        binary = posixpath.join(self._directory(component, version), component)
+        argv = ["env", "-i", "PATH=/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/nonexistent"]
+        stop_flags, given = flagcheck.probe_of(component, flags).stop_flags, flags
+        if flagsfile.is_prefix(variable := self._layout.variable_of(component)):
+            # etcd exits immediately if a setting is passed as both a flag and an environment
+            # variable.
+            others = [f for f in flags if name_of(f) not in map(name_of, stop_flags)]
+            argv, given = [*argv, *flagsfile.to_assignments(variable, others)], ()
+        argv += ["timeout", "-s", "KILL", str(int(self._probe_seconds))]
+        argv += [binary, *given, *stop_flags]
+        result = await self._hosts.connections.run(host, argv, timeout=self._probe_seconds + 5)
+        if result.code in KILLED:
+            raise Unreachable(
+                f"{component} {version} on {host} did not finish validating the current flags "
+                f"within {self._probe_seconds:g} s"
+            )
+        if result.code in (126, 127):
+            return (
+                f"{binary} cannot be run on {host}: {result.error_line}. Check whether "
+                "`layout.root` is "
+                "mounted noexec or blocked by fapolicyd.",
+            )
+        return flagcheck.validation_errors(
+            component, flags, result.code, f"{result.out}\n{result.err}"
+        )
+
+    async def switch(self, host: str, release: HostRelease, epoch: int) -> None:
+        directory = posixpath.join(self._layout.root, release.component)
+        command = ["switch", directory, release.version]
+        if file := self._layout.binary_path(release.component):
+            installed_version, _ = await self._installed_release(host, release.component)
+            command = ["replace", *command[1:], posixpath.dirname(file), installed_version]
+        await self._hosts.guarded(
+            host,
+            epoch,
+            *command,
+            stdin=hashing.format_checksums(release.files),
+            timeout=hashing.TIMEOUT_SECONDS,
+        )
+
+    async def set_flags(
+        self, host: str, component: str, flags: Sequence[str], epoch: int, grace: int = 0
+    ) -> None:
+        path = self._layout.flags_file(component)
+        text = await self._hosts.read_file(host, path)
+        new_text = flagsfile.rewrite(text or "", self._layout.variable_of(component), flags)
+        if new_text == text:
+            await self._hosts.claim(host, epoch)
+            return
+        await self._hosts.write_file(host, path, text, new_text, epoch)
+
+    async def stop(
+        self,
+        host: str,
+        component: str,
+        timeout: float,
+        epoch: int,
+        *,
+        restart_release: HostRelease | None = None,
+        checked_at_uptime: float | None = None,
+    ) -> None:
+        unit = self._layout.unit_of(component)
+        command = ["stop", component, unit]
+        checksums = (
+            hashing.format_checksums(restart_release.files) if restart_release is not None else ""
+        )
+        if restart_release is not None:
+            directory = posixpath.join(self._layout.root, restart_release.component)
+            command += [
+                directory,
+                restart_release.version,
+                self._layout.flags_file(restart_release.component),
+            ]
+            command.append(posixpath.dirname(self._layout.binary_path(restart_release.component)))
+        await self._hosts.guarded(host, epoch, *command, stdin=checksums, since=checked_at_uptime)
+        end = time.monotonic() + timeout
+        while True:
+            wait_argv = ["/bin/sh", "-c", WAIT_FOR_EXIT, "sh", unit]
+            await self._hosts.connections.query(host, wait_argv, timeout=self._hosts.call_seconds)
+            state = await self._active_state(host, unit)
+            if state in ("inactive", "failed"):
+                return
+            if time.monotonic() >= end:
+                raise Temporary(
+                    f"{unit} on {host} is still {state} {timeout:g} s after SIGTERM; "
+                    f"pawl never sends SIGKILL; check `journalctl -u {unit}` on the host",
+                    delay=5.0,
+                )
+            await asyncio.sleep(POLL_SECONDS)
+
+    async def start(self, host: str, component: str, epoch: int) -> None:
+        await self._start(host, component, epoch, "start")
+
+    async def revive(self, host: str, component: str, epoch: int) -> None:
+        await self._start(host, component, epoch, "revive", self._timeouts.stage)
+
+    async def _start(
+        self, host: str, component: str, epoch: int, verb: str, seconds: float | None = None
+    ) -> None:
+        unit = self._layout.unit_of(component)
+        await self._hosts.guarded(host, epoch, verb, component, unit, timeout=seconds)
+        requested_at = time.monotonic()
+        while True:
+            # "activating" is sufficient: a Type=notify unit stays in that state until the component
+            # is ready, and a crash-looping unit keeps returning to it.
+            state = await self._active_state(host, unit)
+            if state in ("active", "activating"):
+                return
+            queued = state in ("inactive", "unknown")
+            wait_seconds = max(self._hosts.call_seconds, START_SECONDS if queued else 0.0)
+            if time.monotonic() >= requested_at + wait_seconds:
+                if state == "unknown":
+                    raise Temporary(
+                        f"systemd on {host} did not report the state of {unit}.", delay=2.0
+                    )
+                raise StepFailed(f"{unit} on {host} is {state} after `systemctl start`.")
+            await asyncio.sleep(POLL_SECONDS)
+
+    async def _active_state(self, host: str, unit: str) -> str:
+        argv = ["systemctl", "show", "-p", "ActiveState", "--", unit]
+        result = await self._hosts.connections.query(host, argv, timeout=self._hosts.call_seconds)
+        return result.out.strip().partition("=")[2] or "unknown"

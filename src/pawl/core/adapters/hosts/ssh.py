@@ -1,0 +1,428 @@
+"""The `Hosts` port over SSH, with the operations that do not depend on how components run.
+
+Changes to a host go through the guard, including those from other adapters such as `Units`. The
+guard is a static script that is installed once per host. Its file name includes its checksum, so
+different pawl versions never run each other's guard. It maintains the fencing epoch and holds a
+lock, which makes the epoch check and the change atomic (see guard.sh).
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import math
+import posixpath
+import re
+from collections.abc import Collection, Sequence
+from importlib import resources
+from pathlib import Path
+
+import anyio
+
+from pawl.core.adapters.hosts import hashing
+from pawl.core.adapters.hosts.connection import Connections, RemoteResult
+from pawl.core.model.errors import CheckExpired, Fenced, StepFailed, Temporary, Unreachable
+from pawl.core.model.settings.layout import LayoutConfig
+from pawl.core.model.settings.policy import TimeoutConfig
+from pawl.core.model.text import single_line
+from pawl.core.ports.hosts import OutOfServiceRecord, PlanStatus
+
+GUARD = resources.files("pawl.core.adapters.hosts").joinpath("guard.sh").read_text()
+COMPONENT_LOG = resources.files("pawl.core.adapters.hosts").joinpath("component_log.sh").read_text()
+RESTORES = "/var/tmp/pawl-restore-"
+INSTALL = """\
+set -eu
+umask 077
+[ ! -e "$1" ] || [ "$(sha256sum <"$1" | cut -d' ' -f1)" != "$2" ] || exit 0
+mkdir -p -- "$(dirname -- "$1")"
+cat >"$1.$$"
+if [ "$(sha256sum <"$1.$$" | cut -d' ' -f1)" != "$2" ]; then
+	rm -f -- "$1.$$"
+	echo "the upload was incomplete" >&2
+	exit 75
+fi
+sync -- "$1.$$" 2>/dev/null || sync
+mv -f -- "$1.$$" "$1"
+sync -- "$(dirname -- "$1")" 2>/dev/null || sync
+"""
+"""A script that installs the guard script atomically and verifies its checksum.
+
+A truncated guard would exit with status 0 and appear to succeed. The upload is therefore verified
+and synced to disk before it is renamed. An existing copy is verified too.
+"""
+_FIND_ETCDUTL = """\
+for file in "$1"/current/etcdutl "$1"/*/etcdutl "$1"/current/etcdctl "$1"/*/etcdctl; do
+	[ -x "$file" ] || continue
+	case " $2 " in *" $(sha256sum <"$file" | cut -d' ' -f1) "*) echo "$file"; exit ;; esac
+done
+"""
+RECEIVE = f"""\
+{hashing.WRITE}set -eu
+(umask 022 && mkdir -p -- "${{1%/*}}")
+umask 077
+write "$1"
+"""
+"""A script that saves an upload as readable only by root, because snapshots contain Secrets."""
+CONNECTED = """\
+command -v ss >/dev/null || { echo "ss is not installed on the host" >&2; exit 78; }
+i=0
+while [ "$i" -lt "$2" ]; do
+	ss -Htn state connected "( sport = :$1 )"
+	sleep 0.1
+	i=$((i + 1))
+done | awk -v asks="$3" -v through="${SSH_CONNECTION%% *}" '{
+	here = $(NF - 1)
+	peer = $NF
+	gsub(/[][]|::ffff:/, "", here)
+	gsub(/[][]|::ffff:/, "", peer)
+	from = peer
+	sub(/:[0-9]+$/, "", here)
+	sub(/:[0-9]+$/, "", from)
+	if (from == here || from == asks || from == through || peer in seen) next
+	seen[peer] = 1
+	print peer
+}'
+"""
+INSTALLING = """\
+me=$(id -u)
+for pid in $(sed -n 's/^[0-9]*: POSIX .* WRITE \\([0-9]*\\) .*/\\1/p' /proc/locks); do
+	[ "/proc/$pid/root" -ef / ] && grep -q "^Uid:.$me[^0-9]" "/proc/$pid/status" || continue
+	! ls -l "/proc/$pid/fd" | grep -Eq '/(dpkg/lock(-frontend)?|\\.rpm\\.lock)$' ||
+		cat "/proc/$pid/comm" || : # the process has exited
+done 2>/dev/null
+"""
+"""A script that prints the names of the processes that hold the dpkg or rpm lock.
+
+dpkg, rpm, apt and dnf hold these locks while they install packages. Processes in containers are
+ignored, because they have a different root directory. Processes of other users are ignored, because
+any user can lock their own file with the same name.
+"""
+SOCKET_SAMPLES = 20
+"""The number of times to list a host's TCP connections, at intervals of 0.1 s."""
+_PEER = re.compile(r"^[0-9a-fA-F.:%\w]{3,64}:\d{1,5}$", re.MULTILINE)
+_QUERY_SOCKET = """\
+command -v socat >/dev/null || { echo "socat is not installed on the host" >&2; exit 78; }
+socat -t 5 - "UNIX-CONNECT:$1" 2>/dev/null || { echo "nothing is listening" >&2; exit 69; }
+"""
+_READ = '[ ! -e "$1" ] || cat -- "$1"'
+_PENDING_CHANGE = re.compile(
+    r"^(stopped|drained) ([\w.:@-]+) (\d{1,10}) ?([\w.+-]*)$", re.MULTILINE
+)
+_UPTIME = re.compile(r"(\d{1,12}\.\d\d) ")
+_EPOCH = re.compile(r"\d{1,10}\n")
+"""Strict patterns for the output of guard.sh, because output from a host is not trusted."""
+EXIT_SILENT, EXIT_AGAIN, EXIT_LATE, EXIT_FENCED = 69, 75, 76, 77
+MAX_TTL_FACTOR = 4.0
+"""The maximum factor by which `timeouts.check_ttl` is extended for a host with high latency."""
+
+
+class SocketUnavailable(Unreachable):
+    """The host is reachable, but nothing is listening on the requested Unix socket."""
+
+
+class SshHosts:
+    """Implements the `Hosts` port over SSH connections that are shared with `HostReader`."""
+
+    def __init__(
+        self,
+        connections: Connections,
+        layout: LayoutConfig,
+        timeouts: TimeoutConfig,
+        *,
+        call_seconds: float = 10.0,
+        restores: str = RESTORES,
+        pod_logs: str = "/var/log/pods",
+    ) -> None:
+        """Create the adapter.
+
+        Args:
+            call_seconds: The minimum timeout for short commands.
+            restores: The path prefix of the temporary directories for test restores of snapshots.
+            pod_logs: The directory in which the kubelet stores container logs.
+        """
+        self._pod_logs = pod_logs
+        self.connections = connections
+        self._layout = layout
+        self._timeouts = timeouts
+        self._digest = hashlib.sha256(GUARD.encode()).hexdigest()
+        name = f"guard-{self._digest[:12]}"
+        self._guard = posixpath.join(posixpath.dirname(layout.epoch), name)
+        self._installed: set[str] = set()
+        """The hosts on which this process has verified the guard script."""
+        self._extended_ttl: dict[str, float] = {}
+        """The extended `check_ttl` in seconds for each host where a command arrived too late."""
+        self.call_seconds = max(call_seconds, 2 * timeouts.read)
+        self._restores = restores
+
+    # -- the guard ---------------------------------------------------------------------------
+
+    async def guarded(
+        self,
+        host: str,
+        epoch: int,
+        verb: str,
+        *args: str,
+        stdin: str = "",
+        timeout: float | None = None,
+        since: float | None = None,
+    ) -> str:
+        """Run a subcommand of the guard script on a host, and return its output.
+
+        See `Runtime.stop` for the meaning of `since`.
+
+        Raises:
+            Fenced: A newer pawl process has taken over the host.
+            Temporary: Another process holds the lock or has modified the file.
+            StepFailed: The subcommand failed.
+            Unreachable: The host did not respond.
+        """
+        deadline = timeout or self.call_seconds
+        if host not in self._installed:
+            await self._install(host)
+        ttl = self._extended_ttl.get(host, self._timeouts.check_ttl)
+        window = None if since is None else (since, since + ttl)
+        argv = self._argv(epoch, deadline, verb, *args, window=window)
+        result = await self.connections.run(host, argv, timeout=deadline, stdin=stdin)
+        if result.code in (2, 127) and self._guard in result.err:  # the guard script is missing
+            await self._install(host)
+            result = await self.connections.run(host, argv, timeout=deadline, stdin=stdin)
+        if result.code == EXIT_LATE:
+            self._extended_ttl[host] = min(2 * ttl, MAX_TTL_FACTOR * self._timeouts.check_ttl)
+        return self._output_or_raise(host, verb, result)
+
+    def _argv(
+        self,
+        epoch: int,
+        deadline: float,
+        verb: str,
+        *args: str,
+        window: tuple[float, float] | None = None,
+    ) -> list[str]:
+        lock_seconds, when = int(deadline / 2), ""
+        if window is not None:
+            begin, end = window
+            lock_seconds = min(lock_seconds, math.ceil(end - begin))
+            when = f"{round(begin * 100)}-{round(end * 100)}"
+        script = ["/bin/sh", self._guard, self._layout.epoch, str(epoch), str(lock_seconds), when]
+        return [*script, verb, *args]
+
+    def _output_or_raise(self, host: str, verb: str, result: RemoteResult) -> str:
+        reason = result.error_line or f"exit code {result.code}"
+        if result.code == 0:
+            return result.out
+        if result.code == EXIT_FENCED:
+            raise Fenced(
+                f"{host} refused {verb}: {reason}; a newer pawl process has taken over this "
+                "cluster, so this process must stop",
+                host=host,
+                epoch=int(result.out) if _EPOCH.fullmatch(result.out) else 0,
+                file=self._layout.epoch,
+            )
+        if result.code in (EXIT_AGAIN, EXIT_LATE):
+            kind = CheckExpired if result.code == EXIT_LATE else Temporary
+            raise kind(f"{host} has not run `{verb}` yet: {reason}.", delay=1.0)
+        if result.code == EXIT_SILENT:
+            raise SocketUnavailable(reason)
+        raise StepFailed(f"`{verb}` failed on {host}: {reason}")
+
+    async def _install(self, host: str) -> None:
+        argv = ["/bin/sh", "-c", INSTALL, "sh", self._guard, self._digest]
+        result = await self.connections.run(host, argv, timeout=self.call_seconds, stdin=GUARD)
+        if result.code != 0:
+            raise StepFailed(
+                f"cannot install pawl's guard script as {self._guard} on {host}: "
+                f"{result.error_line}; check that root can write to that directory (`layout.epoch`)"
+            )
+        self._installed.add(host)
+
+    # -- verbs -------------------------------------------------------------------------------
+
+    async def claim(self, host: str, epoch: int) -> tuple[OutOfServiceRecord, ...]:
+        rows = _PENDING_CHANGE.findall(await self.guarded(host, epoch, "claim"))
+        return tuple(
+            OutOfServiceRecord(what=kind, name=name, epoch=int(owner), version=version)
+            for kind, name, owner, version in rows
+        )
+
+    async def record_plan(self, host: str, digest: str, status: PlanStatus, epoch: int) -> None:
+        await self.guarded(host, epoch, "plan", digest, status)
+
+    async def plan_status(self, host: str, digest: str) -> PlanStatus | None:
+        path = f"{self._layout.epoch}.plans/{digest}"
+        text = (await self.query(host, ["/bin/sh", "-c", _READ, "sh", path])).strip()
+        return "running" if text == "running" else "ended" if text == "ended" else None
+
+    async def listens(self, host: str, port: int) -> bool | None:
+        argv = ["ss", "-Hltn", "sport", "=", f":{port}"]
+        result = await self.connections.query(host, argv, timeout=self.call_seconds)
+        return bool(result.out.strip()) if result.code == 0 else None
+
+    async def uptime(self, host: str) -> float:
+        result = await self.connections.query(
+            host, ["cat", "/proc/uptime"], timeout=self.call_seconds
+        )
+        match = _UPTIME.match(result.out)
+        if match is None:
+            raise Unreachable(f"cannot read the uptime of {host}: {result.error_line}")
+        return float(match[1])
+
+    async def component_log(self, host: str, component: str) -> str:
+        if self._layout.is_pod(component):
+            node = (await self.connections.inventory.find(host)).node_name
+            source = ["pod", f"{self._pod_logs}/kube-system_{component}-{node}_", component]
+        else:
+            source = ["unit", self._layout.unit_of(component)]
+        argv = ["/bin/sh", "-c", COMPONENT_LOG, "sh", *source]
+        return (await self.connections.query(host, argv, timeout=self.call_seconds)).out
+
+    async def active_package_manager(self, host: str) -> str:
+        output = await self.query(host, ["/bin/sh", "-c", INSTALLING])
+        return single_line(output.partition("\n")[0])
+
+    async def restore_snapshot(
+        self,
+        host: str,
+        snapshot: Path,
+        expected_revision: int,
+        epoch: int,
+        etcdutl_checksums: Collection[str],
+    ) -> str:
+        await self.guarded(host, epoch, "sweep", self._restores)
+        tool = ["env", "ETCDCTL_API=3", await self._snapshot_tool(host, etcdutl_checksums)]
+        created = await self.run(host, ["mktemp", "-d", f"{self._restores}XXXXXXXX"])
+        directory = created.strip()
+        file = posixpath.join(directory, "snapshot.db")
+        try:
+            await self.send(host, snapshot, file)
+            restored = posixpath.join(directory, "restored")
+            await self.run(
+                host,
+                [*tool, "snapshot", "restore", file, "--data-dir", restored],
+                seconds=self._timeouts.stage,
+            )
+            database = posixpath.join(restored, "member", "snap", "db")
+            output = await self.run(
+                host,
+                [*tool, "snapshot", "status", database, "-w", "json"],
+                seconds=self._timeouts.stage,
+            )
+        finally:
+            with anyio.CancelScope(shield=True):  # clean up even on cancellation
+                await self.guarded(host, epoch, "remove", directory)
+        status = json.loads(output)
+        revision, keys = int(status["revision"]), int(status["totalKey"])
+        if revision < expected_revision or keys == 0:
+            raise StepFailed(
+                f"the snapshot restored on {host} contains {keys} keys at revision {revision}, "
+                f"but revision {expected_revision} was expected; take a new snapshot"
+            )
+        return f"Restored on {host}: {keys} keys at revision {revision}"
+
+    async def _snapshot_tool(self, host: str, tools: Collection[str]) -> str:
+        """Return the path of an etcdutl, or else an etcdctl, whose SHA-256 is in `tools`."""
+        directory = posixpath.join(self._layout.root, "etcd")
+        argv = ["/bin/sh", "-c", _FIND_ETCDUTL, "sh", directory, " ".join(tools)]
+        found = (await self.run(host, argv, seconds=hashing.TIMEOUT_SECONDS)).strip()
+        if not found:
+            raise StepFailed(
+                f"Cannot verify the snapshot: {directory}/*/ on {host} has no etcdutl (or etcdctl "
+                "before etcd 3.6) that the plan lists. Install one next to etcd, and plan again."
+            )
+        return found
+
+    # -- for load balancers that are not on a host -------------------------------------------
+
+    async def record_drain_state(
+        self, host: str, epoch: int, state: str, server: str, since: float | None = None
+    ) -> None:
+        """Record on a host whether its backend is drained in a cloud load balancer.
+
+        `state` is "drain" or "ready". Any other state only checks the fencing epoch.
+        """
+        await self.guarded(host, epoch, "balancer", state, server, since=since)
+
+    async def connected_peers(self, host: str, port: int) -> frozenset[str]:
+        """Return the clients that are connected to a TCP port on a host, as ADDRESS:PORT.
+
+        Connections from the host itself and from pawl are excluded. The sockets are sampled
+        repeatedly for a few seconds, which also detects most short-lived connections.
+        """
+        local_address = await self.connections.local_address(host, self.call_seconds)
+        argv = ["/bin/sh", "-c", CONNECTED, "sh", str(port), str(SOCKET_SAMPLES), local_address]
+        out = await self.run(host, argv, seconds=self.call_seconds + SOCKET_SAMPLES)
+        return frozenset(_PEER.findall(out))
+
+    # -- commands, sockets and files, for other adapters -------------------------------------
+
+    async def run(self, host: str, argv: Sequence[str], *, seconds: float = 0.0) -> str:
+        """Run a command on a host without the guard; return its stdout or raise `StepFailed`."""
+        result = await self.connections.run(host, argv, timeout=seconds or self.call_seconds)
+        return _stdout_or_raise(host, argv, result)
+
+    async def query(self, host: str, argv: Sequence[str], *, seconds: float = 0.0) -> str:
+        """Run a read-only command in the persistent shell; return stdout or raise `StepFailed`."""
+        result = await self.connections.query(host, argv, timeout=seconds or self.call_seconds)
+        return _stdout_or_raise(host, argv, result)
+
+    async def send(self, host: str, local: Path, remote: str) -> None:
+        """Upload a local file to a new path on a host, readable only by root."""
+        try:
+            with local.open("rb") as file:
+                argv = ["/bin/sh", "-c", RECEIVE, "sh", remote]
+                result = await self.connections.run(
+                    host, argv, timeout=self._timeouts.stage, stdin=file
+                )
+        except OSError as error:
+            raise StepFailed(f"{local} on this machine cannot be read: {error.strerror}") from error
+        if result.code != 0:
+            raise StepFailed(
+                f"the upload of {local.name} to {remote} on {host} failed: {result.error_line}; "
+                "check "
+                "the free disk space"
+            )
+
+    async def query_socket(self, host: str, socket: str, query: str, timeout: float) -> str:
+        """Send a read-only query to a Unix socket on a host, and return the response."""
+        argv = ["/bin/sh", "-c", _QUERY_SOCKET, "sh", socket]
+        result = await self.connections.query(host, argv, timeout=timeout, stdin=f"{query}\n")
+        return self._output_or_raise(host, f"query {socket}", result)
+
+    async def read_file(self, host: str, path: str) -> str | None:
+        """Return the text of a file on a host, or None if the file does not exist.
+
+        Raises:
+            StepFailed: The file cannot be read, or is not UTF-8 and could not be written back
+                intact.
+        """
+        argv = ["/bin/sh", "-c", _READ, "sh", path]
+        result = await self.connections.query(host, argv, timeout=self.call_seconds)
+        if result.code != 0:
+            raise StepFailed(f"{path} on {host} cannot be read: {result.error_line}")
+        if not result.out:
+            exists = await self.connections.query(
+                host, ["test", "-e", path], timeout=self.call_seconds
+            )
+            return "" if exists.code == 0 else None
+        if "\ufffd" in result.out:
+            raise StepFailed(
+                f"{path} on {host} is not valid UTF-8, so editing it would corrupt it. Convert "
+                "the file to UTF-8."
+            )
+        return result.out
+
+    async def write_file(
+        self, host: str, path: str, before: str | None, after: str, epoch: int
+    ) -> None:
+        """Replace a file on a host atomically; raise `Temporary` if its content is not `before`."""
+        old = "absent" if before is None else hashlib.sha256(before.encode()).hexdigest()
+        new = hashlib.sha256(after.encode()).hexdigest()
+        await self.guarded(host, epoch, "write", path, old, new, stdin=after)
+
+
+def _stdout_or_raise(host: str, argv: Sequence[str], result: RemoteResult) -> str:
+    """Return a command's standard output; raise `StepFailed` if it failed."""
+    if result.code != 0:
+        raise StepFailed(
+            f"{argv[0]} failed on {host}: {result.error_line or single_line(result.out[-2000:])}"
+        )
+    return result.out

@@ -1,0 +1,252 @@
+"""Inspect the startup inputs of all components on a host, and add the results to its facts."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+
+from msgspec.structs import replace
+
+from pawl.core.adapters.hosts.connection import Connections
+from pawl.core.adapters.hosts.responses import parsing_output_of
+from pawl.core.adapters.hosts.runtimes.manifest import Manifest, ManifestError
+from pawl.core.adapters.hosts.startup import kubelet, trust
+from pawl.core.adapters.hosts.startup.credentials import Inspector, certificate_facts, relative_to
+from pawl.core.adapters.hosts.startup.files import EMPTY, SCRIPT, File, Files
+from pawl.core.adapters.hosts.startup.launch import Launch, from_flags, of_pod, of_unit
+from pawl.core.model.errors import Unreachable
+from pawl.core.model.facts.cluster import Host, Installed
+from pawl.core.model.facts.startup import ApiServerTrust
+from pawl.core.model.settings.layout import LayoutConfig
+from pawl.core.model.text import single_line
+from pawl.core.preflight.host_config.static_pod import to_host_path
+
+ADMIN_KUBECONFIG = "/etc/kubernetes/admin.conf"
+_MAX_ROUNDS = 6
+"""The maximum depth of file references: unit, process, configuration, kubeconfig, certificate."""
+_MAX_OUTPUT = 8 << 20
+_CLIENTS = ("kubelet", "kube-controller-manager", "kube-scheduler")
+"""The components whose API server address `Host.asks` records."""
+
+_CA_SUFFIXES = ("ca-file", "cafile", "certificate-authority")
+_KEY_SUFFIXES = {"cert-file": "key-file", "certfile": "keyfile", "client-certificate": "client-key"}
+"""The suffix of a key's flag, by the suffix of its certificate's flag."""
+_NONESSENTIAL = ("kubelet-client-certificate", "proxy-client-cert-file", "tls-sni-cert-key")
+"""Certificates whose expiry breaks a feature, such as `kubectl logs`, but stops no component."""
+_PRIVATE_KEYS = ("service-account-signing-key-file", "service-account-private-key-file")
+_YAML_FILES = (
+    "admission-control-config-file",
+    "audit-policy-file",
+    "authentication-config",
+    "authorization-config",
+    "egress-selector-config-file",
+    "encryption-provider-config",
+    "tracing-config-file",
+)
+_OTHER_FILES = ("token-auth-file", "cloud-config", "authorization-policy-file")
+_DEFAULT_PLUGINS = (
+    "MutatingAdmissionWebhook",
+    "PodSecurity",
+    "ResourceQuota",
+    "ValidatingAdmissionWebhook",
+)
+"""Admission plugins that take a configuration file and are enabled by default."""
+
+
+async def read(connections: Connections, host: Host, layout: LayoutConfig, timeout: float) -> Host:
+    """Return the host's facts with its certificates, manifests and startup problems.
+
+    Raises:
+        Unreachable: The host did not respond, or its output is malformed.
+    """
+    files, output, result = Files(), "", host
+    for _ in range(_MAX_ROUNDS):
+        with parsing_output_of(host.name):
+            files.add(output)
+            result = await asyncio.to_thread(inspect, host, layout, files)
+        if not (requests := files.take_requests()):
+            break
+        argv = ["/bin/sh", "-s", "--", *requests]
+        # One round runs openssl for each key, which takes longer than a poll on a busy host.
+        response, _, _ = await connections.query_timed(
+            host.name, argv, timeout=3 * timeout, stdin=SCRIPT, max_bytes=_MAX_OUTPUT
+        )
+        if not f"\n{response.out}".rstrip().endswith("\nend"):
+            raise Unreachable(
+                f"Reading the startup files on {host.name} failed with exit code {response.code}: "
+                f"{response.error_line[-300:]}"
+            )
+        output = response.out
+    return result
+
+
+def inspect(host: Host, layout: LayoutConfig, files: Files) -> Host:
+    """Return the host's facts as far as `files` has been read, and request further files."""
+    inspectors, identity, api_trust, audit_log = [], None, None, None
+    has_pods = any(installed.pod for installed in host.installed)
+    for installed in host.installed:
+        # An inactive unit without flags is unused, such as kube-proxy on a host without a kubelet.
+        if installed.component == "kubectl" or not (
+            installed.flags or installed.up or installed.by_pawl
+        ):
+            continue
+        inspector = Inspector(installed.component, files)
+        inspectors.append(inspector)
+        launch = _launch(inspector, installed, layout)
+        if installed.component == "kubelet":
+            manifests = layout.manifests if has_pods else ""
+            identity = kubelet.inspect(inspector, launch, host.hostname, manifests)
+        else:
+            _check_flags(inspector, launch)
+        if installed.component == "kube-apiserver":
+            api_trust = _api_server_trust(inspector, launch)
+            _check_nested_files(inspector, launch)
+            if inspector.mounts is not None and launch.text("audit-log-path").startswith("/"):
+                audit_log = single_line(
+                    to_host_path(launch.text("audit-log-path"), inspector.mounts)
+                )
+    if host.component("kube-apiserver").pod:
+        inspectors.append(Inspector("kubeadm", files))
+        inspectors[-1].kubeconfig(ADMIN_KUBECONFIG)
+    problems = dict.fromkeys(problem for each in inspectors for problem in each.problems)
+    missing = [p for p in problems if p.kind == "missing" and not p.warning]
+    return replace(
+        host,
+        certificates=certificate_facts(inspectors),
+        asks={
+            each.component: single_line(each.server)
+            for each in inspectors
+            if each.component in _CLIENTS and each.server is not None
+        },
+        manifests=_manifests(files, layout.manifests) if has_pods else {},
+        # The first component that needs a file is named, and etcd and the API server come first.
+        missing={problem.path: problem.component for problem in reversed(missing)},
+        startup_problems=tuple(problem for problem in problems if problem not in missing),
+        kubelet_identity=identity,
+        api_server_trust=api_trust,
+        audit_log=audit_log,
+    )
+
+
+def _launch(inspector: Inspector, installed: Installed, layout: LayoutConfig) -> Launch:
+    where = layout.flags_file(installed.component)
+    if installed.pod:
+        manifest = inspector.files.get("text", where)
+        if manifest.status == "missing":  # pawl has stopped the pod; see guard.sh
+            manifest = inspector.files.get(
+                "text", f"{layout.epoch}.stopped/{installed.component}/pod.yaml"
+            )
+        _check_rewrite(inspector, manifest)
+        launch = of_pod(inspector, manifest)
+    if installed.settings is not None:  # etcd's paths are already translated to the host
+        inspector.mounts = None
+        flags = (f"{name}={path}" for name, path in installed.settings.files.items())
+        return from_flags(installed.component, flags, where)
+    if installed.pod:
+        return launch
+    unit = layout.unit_of(installed.component)
+    if inspector.files.get("unit", unit).status == "unknown":
+        return Launch(())
+    return of_unit(inspector, unit) or from_flags(installed.component, installed.flags, where)
+
+
+def _check_rewrite(inspector: Inspector, file: File) -> None:
+    with suppress(ManifestError):  # an unreadable manifest has no version, which is PAWL-H018
+        if file.ok and (reason := Manifest(file.text, inspector.component).rewrite_blocker()):
+            inspector.report("manifest", file.path, reason)
+
+
+def _check_flags(inspector: Inspector, launch: Launch) -> None:
+    """Check the files that the flags of etcd, kube-proxy or a control plane component refer to."""
+    kubeconfig = launch.text("kubeconfig")
+    if config := launch.text("config"):  # it overrides --kubeconfig
+        document = inspector.document("text", config).document
+        kubeconfig = document.text("clientConnection", "kubeconfig")
+    if kubeconfig:
+        inspector.server = inspector.kubeconfig(kubeconfig).server
+    for name, values in launch.values.items():
+        path = values[-1].text
+        if name.endswith(("-kubeconfig", "webhook-config-file")):
+            inspector.kubeconfig(path)
+        elif name.endswith(_CA_SUFFIXES):
+            inspector.bundle(inspector.read("pem", path))
+        elif name in _YAML_FILES:
+            inspector.document("yaml", path)
+        elif name in _PRIVATE_KEYS:
+            inspector.private_key(inspector.read("pem", path))
+        elif name == "tls-sni-cert-key":
+            for value in values:
+                certificate, _, key = value.text.partition(":")[0].partition(",")
+                _check_pair(inspector, name, certificate, key)
+        elif name.endswith(tuple(_KEY_SUFFIXES)):
+            _check_pair(inspector, name, path, launch.text(_key_flag(name)))
+        elif name == "service-account-key-file":
+            for value in values:
+                inspector.read("path", value.text)
+        elif name in _OTHER_FILES or name.endswith(("key-file", "keyfile", "crl-file")):
+            inspector.read("path", path)
+
+
+def _check_nested_files(inspector: Inspector, launch: Launch) -> None:
+    """Check the files that the API server's admission and authorization configurations name."""
+
+    def plugins(flag: str) -> set[str]:
+        return {name for value in launch.values.get(flag, ()) for name in value.text.split(",")}
+
+    enabled = {*_DEFAULT_PLUGINS} - plugins("disable-admission-plugins")
+    enabled |= plugins("enable-admission-plugins")
+    admission = launch.text("admission-control-config-file")
+    for plugin in (inspector.read("text", admission).document.get("plugins") or EMPTY).items():
+        # An embedded configuration takes precedence over the path.
+        if plugin.text("name") in enabled and plugin.get("configuration") is None:
+            inspector.read("path", relative_to(admission, plugin.text("path")))
+    authorization = inspector.read("text", launch.text("authorization-config")).document
+    for authorizer in (authorization.get("authorizers") or EMPTY).items():
+        inspector.kubeconfig(authorizer.text("webhook", "connectionInfo", "kubeConfigFile"))
+
+
+def _api_server_trust(inspector: Inspector, launch: Launch) -> ApiServerTrust:
+    client_ca = inspector.read("pem", launch.text("client-ca-file")).path
+    cas = next((bundle for where, bundle in inspector.bundles if where == client_ca), ())
+    sni = [value.text.partition(",")[0] for value in launch.values.get("tls-sni-cert-key", ())]
+    paths = {inspector.read("pem", path).path for path in (launch.text("tls-cert-file"), *sni)}
+    serving = [leaf for leaf in inspector.leaves if leaf.where in paths]
+    complete = paths == {leaf.where for leaf in serving}
+    return ApiServerTrust(
+        client_cas=tuple(map(trust.authority, cas)),
+        serving_anchors=trust.serving_anchors(inspector, serving) if complete else (),
+    )
+
+
+def _key_flag(name: str) -> str:
+    if name == "tls-cert-file":
+        return "tls-private-key-file"
+    suffix = next(suffix for suffix in _KEY_SUFFIXES if name.endswith(suffix))
+    return name.removesuffix(suffix) + _KEY_SUFFIXES[suffix]
+
+
+def _check_pair(inspector: Inspector, flag: str, certificate: str, key: str) -> None:
+    serves_metrics = flag == "tls-cert-file" and inspector.component != "kube-apiserver"
+    inspector.pair(
+        inspector.read("pem", certificate),
+        inspector.read("pem", key),
+        "degraded" if serves_metrics or flag in _NONESSENTIAL else "fatal",
+    )
+
+
+def _manifests(files: Files, directory: str) -> dict[str, tuple[str, ...]]:
+    """Return the files that the kubelet runs as pods, by pod name.
+
+    The kubelet skips directories, dot files and anything that is not a Pod
+    (pkg/kubelet/config/file.go). A pod outside kube-system is named with its namespace.
+    """
+    found: dict[str, tuple[str, ...]] = {}
+    for path in files.get("manifests", directory).text.splitlines():
+        pod = files.get("text", path).document
+        name, namespace = pod.text("metadata", "name"), pod.text("metadata", "namespace")
+        if name and pod.text("kind") == "Pod":
+            key = single_line(
+                name if namespace == "kube-system" else f"{namespace or 'default'}/{name}"
+            )
+            found[key] = (*found.get(key, ()), single_line(path))
+    return found

@@ -1,0 +1,116 @@
+"""Determine the flags that a component gets at its next start."""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from collections.abc import Iterable
+from dataclasses import dataclass
+
+from pawl.core.adapters.hosts.startup.credentials import Inspector
+from pawl.core.adapters.hosts.startup.files import EMPTY, File
+from pawl.core.preflight.host_config import static_pod
+from pawl.core.preflight.host_config.facts import FlagUse
+from pawl.core.preflight.host_config.units import Unit, flags_of
+
+_PRE_START = re.compile(r"^[ \t]*ExecStartPre\s*=.*", re.MULTILINE)
+_COMMENT = re.compile(r"^[ \t]*[#;].*\n", re.MULTILINE)
+_MUST_EXIST = ("File", "Directory", "Socket")
+"""hostPath types that the kubelet does not create."""
+
+
+@dataclass(frozen=True)
+class Value:
+    """The value of a setting, and the file that defines it."""
+
+    text: str = ""
+    where: str = ""
+
+    @property
+    def enabled(self) -> bool:
+        return self.text.lower() in ("1", "t", "true", "y", "yes", "on")
+
+
+class Launch:
+    """A component's flags by name, without leading dashes.
+
+    Attributes:
+        pre_start: The unit's ExecStartPre lines, which may prepare the host.
+    """
+
+    def __init__(self, flags: Iterable[FlagUse], pre_start: str = "") -> None:
+        self.pre_start = pre_start
+        self.values: dict[str, list[Value]] = {}
+        for use in flags:
+            name, equals, text = use.flag.lstrip("-").partition("=")
+            value = Value(text if equals else "true", use.path)
+            self.values.setdefault(name.replace("_", "-"), []).append(value)
+
+    def get(self, name: str) -> Value | None:
+        """Return a flag's last value, which is the effective one."""
+        return self.values[name][-1] if name in self.values else None
+
+    def text(self, name: str) -> str:
+        return (self.get(name) or Value()).text
+
+
+def from_flags(component: str, flags: Iterable[str], where: str) -> Launch:
+    """Build a `Launch` from flags that are all defined in the file `where`."""
+    return Launch(FlagUse(component=component, flag=flag, path=where) for flag in flags)
+
+
+def of_pod(inspector: Inspector, manifest: File) -> Launch:
+    """Return a static pod's startup flags, set the inspector's mounts, and check its volumes."""
+    for volume in (manifest.document.get("spec", "volumes") or EMPTY).items():
+        if volume.text("hostPath", "type") in _MUST_EXIST:
+            inspector.read("path", volume.text("hostPath", "path"))
+    for found in static_pod.components(manifest.document, manifest.path):
+        if found.name == inspector.component:
+            inspector.mounts = found.mounts
+            return Launch(found.flags)
+    return Launch(())
+
+
+def of_unit(inspector: Inspector, name: str) -> Launch | None:
+    """Return a systemd unit's startup flags, or None if they cannot be determined."""
+    files, component = inspector.files, inspector.component
+    properties: dict[str, list[str]] = {}
+    for row in files.get("unit", name).text.splitlines():
+        key, _, value = row.partition("=")
+        properties.setdefault(key.removesuffix("s"), []).extend([value] if value else [])
+    # systemd applies drop-ins in the order of their file names, and environment files last.
+    drop_ins = {
+        posixpath.basename(p): p for v in properties.get("DropInPath", ()) for p in v.split()
+    }
+    unit, pre_start = Unit(component), []
+    for path in (*properties.get("FragmentPath", ()), *(drop_ins[n] for n in sorted(drop_ins))):
+        # Join continuation lines first, because a quoted Environment value can span them.
+        text = _COMMENT.sub("", files.get("text", path).text).replace("\\\n", " ")
+        unit.fragment(text, path)
+        pre_start += _PRE_START.findall(text)
+    for value in properties.get("EnvironmentFile", ()):
+        path = value.partition(" (")[0]
+        if "*" in path:
+            return _of_process(inspector, properties, pre_start)
+        required = value.endswith("(ignore_errors=no)")
+        file = inspector.read("text", path) if required else files.get("text", path)
+        unit.environment(file.text, path)
+    flags = unit.flags()
+    if not flags:  # a wrapper script adds them
+        return _of_process(inspector, properties, pre_start)
+    return Launch(flags, "\n".join(pre_start))
+
+
+def _of_process(
+    inspector: Inspector, properties: dict[str, list[str]], pre_start: list[str]
+) -> Launch | None:
+    """Return the flags of a unit's main process, or None if that process is not the component."""
+    pid = next(iter(properties.get("MainPID", ())), "0")
+    if not pid.isdigit() or pid == "0":
+        return None
+    words = inspector.files.get("text", f"/proc/{pid}/cmdline").text.split("\0")
+    if posixpath.basename(words[0]) != inspector.component:
+        return None
+    where = next(iter(properties.get("FragmentPath", ())), "")
+    flags = flags_of(inspector.component, [((word, 0), where) for word in words if word])
+    return Launch(flags, "\n".join(pre_start))

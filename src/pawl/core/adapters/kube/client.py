@@ -1,0 +1,379 @@
+"""An HTTP client for the Kubernetes API, via the cluster endpoint or a specific API server.
+
+msgspec decodes each response into structs that contain only the fields that pawl uses. Listing
+20,000 pods therefore takes 1 to 2 s, compared with 30 s for a client that builds full models
+(bench/status.py).
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
+from itertools import islice
+from pathlib import Path
+from typing import Any, TypeVar
+
+import anyio
+import anyio.lowlevel
+import httpx2
+import msgspec
+
+from pawl import __version__
+from pawl.core.adapters.bounded import (
+    LineSplitter,
+    read_body,
+    request_bounded,
+    stream_body,
+    stream_request,
+)
+from pawl.core.adapters.deadlines import describe_request_failure, http_timeout
+from pawl.core.adapters.kube.credentials import auth_of, impersonation_headers
+from pawl.core.adapters.kube.list_cache import ListCache
+from pawl.core.adapters.kube.objects import Failure, IgnoredResponse, Page
+from pawl.core.adapters.kube.watch_cache import WatchCache
+from pawl.core.adapters.transports import TransportFactory, default_transport, keepalive_transport
+from pawl.core.model.errors import StepFailed, Unreachable
+from pawl.core.verify.prober.kubeconfig import current_context, kubeconfig_error
+
+T = TypeVar("T")
+JSON = "application/json"
+PAGE_SIZE = 500
+DECODE_ERRORS = (msgspec.DecodeError, RecursionError)
+"""The exceptions raised for a response that is not the expected JSON or is nested too deeply."""
+BUSY_SECONDS = 1.0
+BUSY = (408, 429, 500, 502, 503, 504)
+"""HTTP statuses of transient errors. An API server returns 500 for most etcd errors and for
+webhooks that it cannot call."""
+GONE = 410
+"""The HTTP status for a resource version that etcd has compacted. A watch or paginated list cannot
+continue from that version."""
+AGENT = f"pawl/{__version__}"
+WEBHOOK_DENIAL_PREFIX = 'admission webhook "'
+"""The prefix of the API's error message for a webhook denial (apiserver, webhook/errors)."""
+
+
+class KubeRefused(StepFailed):
+    """The Kubernetes API rejected a request.
+
+    `code` is the HTTP status, and `failure` is the Status object in the response.
+    """
+
+    def __init__(self, message: str, code: int, failure: Failure) -> None:
+        self.code = code
+        self.failure = failure
+        super().__init__(message)
+
+
+class KubeDenied(KubeRefused):
+    """An admission webhook denied a request.
+
+    A webhook can choose any status, reason and causes, so pawl ignores them: `code` is always 403,
+    and `failure` contains only the message.
+    """
+
+
+class KubeBusy(KubeRefused, Unreachable):
+    """The Kubernetes API is temporarily unavailable.
+
+    The API server is starting, stopping or overloaded, or etcd has no leader or a stalled disk. As
+    with an unreachable server, the outcome of the request is unknown.
+    """
+
+
+class KubeClient:
+    """A Kubernetes API client that fails over to individual API servers.
+
+    Args:
+        kubeconfig: The kubeconfig file with the credentials.
+        endpoint: The cluster endpoint, or "" to use the server in the kubeconfig.
+        timeout: The timeout of one request, in seconds. A large response may take longer (see
+            `bounded.stream_body`).
+        servers: Returns the URLs of the API servers, which are tried in order if the endpoint does
+            not respond.
+        gathered: The cache for list responses.
+        way: Creates the HTTP transport.
+    """
+
+    def __init__(
+        self,
+        kubeconfig: Path,
+        endpoint: str,
+        timeout: float,
+        servers: Callable[[], Sequence[str]] = tuple,
+        gathered: ListCache | None = None,
+        transport_factory: TransportFactory = default_transport,
+    ) -> None:
+        context = current_context(kubeconfig)
+        self.timeout = timeout
+        self._endpoint = (endpoint or context.cluster.server).rstrip("/")
+        if not self._endpoint.startswith("https://"):
+            raise kubeconfig_error(kubeconfig, f"its server {self._endpoint} is not https")
+        self._servers = servers
+        self.gathered = gathered or ListCache()
+        self.followed = WatchCache()
+        name = context.cluster.tls_server_name
+        self._tls_extensions = {"sni_hostname": name} if name else {}
+        """Request extensions that set the TLS server name, if the kubeconfig overrides it."""
+        tls = context.tls()
+        headers = [("User-Agent", AGENT), ("Accept", JSON), *impersonation_headers(context)]
+        try:
+            httpx2.URL(self._endpoint)
+            self._client = httpx2.AsyncClient(
+                auth=auth_of(context),
+                trust_env=False,
+                timeout=http_timeout(timeout),
+                headers=httpx2.Headers(headers, encoding="utf-8"),
+                transport=transport_factory(tls) or keepalive_transport(tls, context.proxy()),
+            )
+        except httpx2.InvalidURL as error:
+            raise kubeconfig_error(
+                kubeconfig, f"its `server` or `proxy-url` is not a valid URL: {error}"
+            ) from error
+
+    async def get(
+        self, path: str, kind: type[T], params: Mapping[str, str] | None = None, base: str = ""
+    ) -> T:
+        return self._decode(path, await self.raw(path, params, base=base), kind)
+
+    async def find(self, path: str, kind: type[T], *codes: int) -> T | None:
+        """Get an object, or return None if the API responds with 404 or one of `codes`."""
+        try:
+            return await self.get(path, kind)
+        except KubeRefused as error:
+            if error.code in (404, *codes):
+                return None
+            raise
+
+    async def raw(
+        self,
+        path: str,
+        params: Mapping[str, str] | None = None,
+        *,
+        accept: str = JSON,
+        base: str = "",
+    ) -> bytes:
+        """Send a GET request and return the undecoded response body."""
+
+        async def fetch(accept: str) -> bytes:
+            headers = {"Accept": accept}
+            response = await self._request("GET", path, base=base, params=params, headers=headers)
+            return response.content
+
+        if self.gathered.open and params and "limit" in params:
+            return await self.gathered.page(path, params, accept, fetch)
+        return await fetch(accept)
+
+    async def text(self, path: str, base: str) -> tuple[int, str]:
+        """Return a response's status and body, even for errors such as a 500 from /readyz."""
+        response = await self._send("GET", f"{base}{path}", None, None, {})
+        return response.status_code, response.text
+
+    async def lines(
+        self,
+        path: str,
+        base: str,
+        params: Mapping[str, str] | None = None,
+        idle_timeout: float | None = None,
+    ) -> AsyncGenerator[str, None]:
+        r"""Yield a response body line by line, and close the connection when the caller stops.
+
+        Lines are split only at "\\n", because objects may contain other characters that Python
+        treats as line breaks.
+
+        For watches, set `idle_timeout`: the minimum transfer rate is then not enforced, and the
+        request fails after that many seconds without data.
+        """
+        url = f"{base}{path}"
+        seconds = idle_timeout or self.timeout
+        timeout = httpx2.Timeout(self.timeout, read=seconds)
+        options: dict[str, Any] = {
+            "params": params,
+            "timeout": timeout,
+            "extensions": self._tls_extensions,
+        }
+        try:
+            async with stream_request(self._client, "GET", url, seconds, **options) as response:
+                if response.status_code != 200:
+                    self._raise_error(path, await read_body(response, self.timeout))
+                lines = LineSplitter(url)
+                async for data in (
+                    response.aiter_bytes() if idle_timeout else stream_body(response, seconds)
+                ):
+                    for line in lines.feed(data):
+                        yield line.decode("utf-8", "replace")
+        except httpx2.ReadTimeout as error:
+            raise Unreachable(describe_request_failure(url, error, seconds)) from error
+        except (httpx2.HTTPError, OSError) as error:
+            raise self._unreachable(url, error) from error
+
+    @property
+    def addresses(self) -> tuple[str, ...]:
+        """Return the API base URLs in the order in which they are tried."""
+        return (self._endpoint, *self._servers())
+
+    async def list_all(
+        self,
+        path: str,
+        item: type[T],
+        params: Mapping[str, str] | None = None,
+        *,
+        followed: bool = False,
+    ) -> list[T]:
+        """Return all objects of a list. See `pages` for `followed`."""
+        return [o async for page in self.pages(path, item, params, followed=followed) for o in page]
+
+    async def raw_pages(self, path: str) -> AsyncIterator[tuple[list[bytes], str]]:
+        """Yield each page of a list as raw objects, with the resource version to watch from."""
+        async for page in self._pages(path, msgspec.Raw, None):
+            yield [bytes(o) for o in page.items or ()], page.metadata.resource_version
+
+    async def pages(
+        self,
+        path: str,
+        item: type[T],
+        params: Mapping[str, str] | None = None,
+        *,
+        followed: bool = False,
+        accept: str = JSON,
+    ) -> AsyncIterator[tuple[T, ...]]:
+        """Yield a list in decoded pages of `PAGE_SIZE` objects, without buffering the raw list.
+
+        If `followed` is set and a watch keeps the list current, read from the watch cache instead
+        of the API.
+        """
+        if followed and not params and (cached := await self.followed.objects(path)) is not None:
+            while batch := tuple(self._decode(path, o, item) for o in islice(cached, PAGE_SIZE)):
+                yield batch
+                await anyio.lowlevel.checkpoint()
+            return
+        async for page in self._pages(path, item, params, accept):
+            yield page.items or ()
+
+    async def _pages(
+        self, path: str, item: type[T], params: Mapping[str, str] | None, accept: str = JSON
+    ) -> AsyncIterator[Page[T]]:
+        decoder = msgspec.json.Decoder(Page[item])  # type: ignore[valid-type]
+        query = {"limit": str(PAGE_SIZE), **(params or {})}
+        while True:
+            body = await self.raw(path, query, accept=accept)
+            try:
+                page = decoder.decode(body)
+            except DECODE_ERRORS as error:
+                raise Unreachable(f"cannot parse the API's response to {path}: {error}") from error
+            yield page
+            if not page.metadata.more:
+                return
+            query["continue"] = page.metadata.more
+
+    async def send(
+        self, method: str, path: str, body: Any, kind: type[T], *, patch: bool = False
+    ) -> T:
+        """Send a write request and return the response. Raises `KubeRefused` unless it is 2xx."""
+        content = "application/merge-patch+json" if patch else JSON
+        response = await self._request(
+            method,
+            path,
+            params={"fieldManager": "pawl"} if method in ("POST", "PUT", "PATCH") else None,
+            body=msgspec.json.encode(body) if body is not None else None,
+            headers={"Content-Type": content},
+        )
+        return self._decode(path, response.content, kind)
+
+    async def done(
+        self, method: str, path: str, body: Any, *tolerated_codes: int, patch: bool = False
+    ) -> bool:
+        """Send a write request, and return False if the API rejects it with a status in
+        `tolerated_codes`."""
+        try:
+            await self.send(method, path, body, IgnoredResponse, patch=patch)
+        except KubeRefused as error:
+            if error.code in tolerated_codes:
+                return False
+            raise
+        return True
+
+    async def _request(
+        self,
+        method: str,
+        path: str,
+        *,
+        base: str = "",
+        params: Mapping[str, str] | None = None,
+        body: bytes | None = None,
+        headers: Mapping[str, str] | None = None,
+    ) -> httpx2.Response:
+        bases = [base] if base else dict.fromkeys(self.addresses)
+        reasons: list[str] = []
+        for candidate in bases:
+            try:
+                response = await self._send(
+                    method, f"{candidate}{path}", params, body, dict(headers or {})
+                )
+            except Unreachable as error:
+                reasons.append(str(error))
+                continue
+            if response.status_code >= 300:
+                self._raise_error(path, response)
+            return response
+        raise Unreachable("; ".join(reasons))
+
+    async def _send(
+        self,
+        method: str,
+        url: str,
+        params: Mapping[str, str] | None,
+        body: bytes | None,
+        headers: dict[str, str],
+    ) -> httpx2.Response:
+        for is_last_attempt in (False, True):
+            try:
+                response = await request_bounded(
+                    self._client,
+                    method,
+                    url,
+                    self.timeout,
+                    params=params,
+                    content=body,
+                    headers=headers,
+                    extensions=self._tls_extensions,
+                )
+            except (httpx2.RemoteProtocolError, httpx2.ReadError, httpx2.WriteError) as error:
+                # A stopping API server closed a pooled connection. Every write is safe to retry,
+                # because it includes a UID or a resource version, or is idempotent.
+                if is_last_attempt:
+                    raise self._unreachable(url, error) from error
+                continue
+            except (httpx2.HTTPError, OSError) as error:
+                raise self._unreachable(url, error) from error
+            busy = response.status_code in (429, 503) and "Retry-After" in response.headers
+            if busy and not is_last_attempt and "/eviction" not in url and "/readyz" not in url:
+                # The API server may be shutting down; the next connection reaches another server.
+                await anyio.sleep(BUSY_SECONDS)
+                continue
+            return response
+        return response
+
+    def _unreachable(self, url: str, error: Exception) -> Unreachable:
+        return Unreachable(describe_request_failure(url, error, self.timeout))
+
+    @staticmethod
+    def _raise_error(path: str, response: httpx2.Response) -> None:
+        try:
+            failure = msgspec.json.decode(response.content, type=Failure)
+        except msgspec.DecodeError:
+            failure = Failure(message=response.text.strip()[:300])
+        message = failure.message or f"HTTP {response.status_code}"
+        why = f"the API refused {path}: {message}"
+        if message.startswith(WEBHOOK_DENIAL_PREFIX):
+            raise KubeDenied(why, 403, Failure(message=message, code=403))
+        kind = KubeBusy if response.status_code in BUSY else KubeRefused
+        raise kind(why, response.status_code, failure)
+
+    @staticmethod
+    def _decode(path: str, body: bytes, kind: type[T]) -> T:
+        try:
+            return msgspec.json.decode(body, type=kind)
+        except DECODE_ERRORS as error:
+            raise Unreachable(f"cannot parse the API's response to {path}: {error}") from error
+
+    async def aclose(self) -> None:
+        await self._client.aclose()

@@ -1,0 +1,137 @@
+"""Edit the ClusterConfiguration in the kubeadm-config ConfigMap.
+
+The document is edited as a YAML node tree, so that every other value keeps its exact spelling.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import yaml
+
+from pawl.core.adapters.yaml_file import check_nesting_depth
+from pawl.core.model.errors import StepFailed
+from pawl.core.model.facts.images import FROZEN_REGISTRY, REGISTRY
+from pawl.core.model.version import Minor, Version, parse_reported_version
+from pawl.core.model.version_table import KUBEADM_CONFIG_APIS_REMOVED, KUBEADM_NEW_REGISTRY_SINCE
+
+_TAG = "tag:yaml.org,2002:"
+_IMAGE_FIELDS = ("apiVersion", "kind", "kubernetesVersion", "imageRepository", "dns")
+
+
+def with_api_server_flags(text: str, flags: Iterable[str]) -> str:
+    """Return the configuration with `flags` ("--name=value") appended to `apiServer.extraArgs`.
+
+    A flag that is already configured keeps its value. `extraArgs` is a map up to v1beta3 and a list
+    in later versions. Raises `StepFailed` if the text is not a valid configuration.
+    """
+    root = _parse(text)
+    is_map = str(_child(root, "apiVersion", _string("")).value).endswith(("/v1beta2", "/v1beta3"))
+    empty = _mapping() if is_map else yaml.SequenceNode(f"{_TAG}seq", [])
+    arguments = _child(_child(root, "apiServer", _mapping()), "extraArgs", empty)
+    count = len(arguments.value)
+    for flag in flags:
+        name, _, value = flag.removeprefix("--").partition("=")
+        if is_map:
+            if all(key.value != name for key, _ in arguments.value):
+                arguments.value.append((_string(name), _string(value)))
+        elif all(_child(item, "name", _string("")).value != name for item in arguments.value):
+            arguments.value.append(_mapping(name=name, value=value))
+    return text if len(arguments.value) == count else _serialize(root)
+
+
+def for_version(text: str, version: str) -> str:
+    """Return the ClusterConfiguration updated for the given kubeadm version.
+
+    `kubernetesVersion` is raised to `version`, and the frozen image registry is replaced.
+    """
+    root, target = _parse(text), Version.parse(version)
+    before = _serialize(root)
+    named = _child(root, "kubernetesVersion", _string(""))
+    if (current := parse_reported_version(named.value)) is None or Version.parse(current) < target:
+        named.value = f"v{version}"
+    if target >= KUBEADM_NEW_REGISTRY_SINCE:
+        for key, value in root.value:
+            if (key.value, value.value) == ("imageRepository", FROZEN_REGISTRY):
+                value.value = REGISTRY
+    after = _serialize(root)
+    return text if after == before else after
+
+
+def with_init_configuration(text: str, **fields: object) -> str:
+    """Return the configuration followed by an InitConfiguration of the same API version."""
+    root = _parse(text)
+    api_version = _child(root, "apiVersion", _string("")).value
+    node = {"apiVersion": api_version, "kind": "InitConfiguration", **fields}
+    return f"{_serialize(root)}---\n{yaml.safe_dump(node)}"
+
+
+def for_listing_images(text: str, version: str) -> str:
+    """Return a `--config` file for `kubeadm config images list` at the given Kubernetes version.
+
+    If that kubeadm cannot read the stored API version, an earlier kubeadm of the same plan
+    converts it. Until then, only the fields that select images are passed. The InitConfiguration
+    keeps kubeadm from looking for a default route and a node name.
+    """
+    root = _parse(for_version(text, version))
+    _child(root, "kubernetesVersion", _string("")).value = f"v{version}"
+    api_version = _child(root, "apiVersion", _string(""))
+    group, _, stored = str(api_version.value).rpartition("/")
+    readable = [
+        api
+        for api, removed in KUBEADM_CONFIG_APIS_REMOVED.items()
+        if removed is None or Minor.parse(version) < removed
+    ]
+    if stored in KUBEADM_CONFIG_APIS_REMOVED and stored not in readable:
+        api_version.value = f"{group}/{readable[0]}"
+        root.value = [(key, value) for key, value in root.value if key.value in _IMAGE_FIELDS]
+    return with_init_configuration(
+        _serialize(root),
+        localAPIEndpoint={"advertiseAddress": "192.0.2.1"},
+        nodeRegistration={"name": "unused"},
+    )
+
+
+def _parse(text: str) -> yaml.Node:
+    try:
+        check_nesting_depth(text)
+        root = yaml.compose(text, yaml.SafeLoader)
+    except yaml.YAMLError as error:
+        raise _invalid("it is not valid YAML") from error
+    if not isinstance(root, yaml.MappingNode):
+        raise _invalid("it is missing or empty")
+    return root
+
+
+def _serialize(root: yaml.Node) -> str:
+    return str(yaml.serialize(root, width=1 << 20))
+
+
+def _child(parent: yaml.Node, key: str, default: yaml.Node) -> yaml.Node:
+    """Return the value of a key, after setting it to `default` if it is absent or empty."""
+    if not isinstance(parent, yaml.MappingNode):
+        raise _invalid(f"the parent of `{key}` is not a map")
+    parent.flow_style = False
+    found: yaml.Node | None = next((v for k, v in parent.value if k.value == key), None)
+    if found is None or not found.value or found.tag == f"{_TAG}null":
+        parent.value = [(k, v) for k, v in parent.value if k.value != key]
+        parent.value.append((_string(key), default))
+        return default
+    if type(found) is not type(default):
+        raise _invalid(f"`{key}` has the wrong type")
+    return found
+
+
+def _string(value: str) -> yaml.ScalarNode:
+    return yaml.ScalarNode(f"{_TAG}str", value)
+
+
+def _mapping(**fields: str) -> yaml.MappingNode:
+    return yaml.MappingNode(f"{_TAG}map", [(_string(k), _string(v)) for k, v in fields.items()])
+
+
+def _invalid(why: str) -> StepFailed:
+    return StepFailed(
+        f"cannot use the ClusterConfiguration in the kubeadm-config ConfigMap: {why}. Fix it with "
+        "`kubectl -n kube-system edit configmap kubeadm-config`, then run `pawl resume`."
+    )

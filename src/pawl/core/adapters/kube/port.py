@@ -1,0 +1,309 @@
+"""Implements the `Kube` port: cordons, taints and evictions. All operations are idempotent."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from typing import Any
+
+from pawl.core.adapters.kube.client import KubeClient, KubeDenied, KubeRefused
+from pawl.core.adapters.kube.kubeadm_config import for_version, with_api_server_flags
+from pawl.core.adapters.kube.objects import Attachment, IgnoredResponse, PodMetrics, WorkloadObject
+from pawl.core.adapters.kube.paths import namespaced_path, object_path, segment
+from pawl.core.adapters.kube.pods import CORDONED_BY, pod_of
+from pawl.core.adapters.kube.watch import LAST_WAIT, OnChange, watch
+from pawl.core.drain.inventory.api_objects import BudgetPart, ConfigMapPart, NodePart
+from pawl.core.drain.inventory.api_pods import MovingPod
+from pawl.core.drain.inventory.kinds import PATHS
+from pawl.core.drain.inventory.owners import HASH, top_level_owner
+from pawl.core.drain.inventory.quantity import MILLI, parse
+from pawl.core.model.errors import Temporary, Unreachable
+from pawl.core.model.facts.cluster import Taint
+from pawl.core.model.facts.markers import RELEASED, RELEASED_BY, RELEASED_FROM
+from pawl.core.ports.kube import EvictionResult, Pod, ReplicaStatus
+
+_SCALED = ("Deployment", "ReplicaSet", "StatefulSet")
+_CONFIG = object_path("kube-system", "ConfigMap", "kubeadm-config")
+CLUSTER_CONFIGURATION_KEY = "ClusterConfiguration"
+"""The key in the kubeadm-config ConfigMap that holds the ClusterConfiguration as YAML."""
+CONFLICT_ATTEMPTS = 5
+OVERLAPPING = "This pod has more than one PodDisruptionBudget"
+_BUDGET = re.compile(r"disruption budget (\S+) ")
+
+
+def node_path(node: str) -> str:
+    return f"/api/v1/nodes/{segment(node)}"
+
+
+class ApiKube:
+    """Implements `Kube` with the Kubernetes API."""
+
+    def __init__(self, client: KubeClient, longest_wait: float = LAST_WAIT) -> None:
+        """Initialize with `longest_wait`, the maximum backoff in seconds for a failed watch."""
+        self._client = client
+        self._longest_wait = longest_wait
+
+    async def pods_on(self, node: str) -> tuple[Pod, ...]:
+        selector = {"fieldSelector": f"spec.nodeName={node}"}
+        return tuple(
+            pod_of(p) for p in await self._client.list_all(PATHS["Pod"], MovingPod, selector)
+        )
+
+    async def cordon(self, node: str, owner: str) -> bool:
+        """Cordon a node and annotate it with `owner`. Return False if someone else cordoned it.
+
+        The cordon and the annotation are one patch with a resource version precondition, so pawl
+        never mistakes a concurrent cordon for its own.
+        """
+        for _ in range(CONFLICT_ATTEMPTS):
+            current = await self._node(node)
+            if current.spec.unschedulable:
+                return (current.metadata.annotations or {}).get(CORDONED_BY) == owner
+            if await self._patch(current, {CORDONED_BY: owner}, {"unschedulable": True}):
+                return True
+        raise Temporary(f"cannot cordon node {node}: repeated update conflicts", delay=2.0)
+
+    async def uncordon(self, node: str, owner: str) -> None:
+        for _ in range(CONFLICT_ATTEMPTS):
+            current = await self._client.find(node_path(node), NodePart)
+            if current is None or (current.metadata.annotations or {}).get(CORDONED_BY) != owner:
+                return
+            if await self._patch(current, {CORDONED_BY: None}, {"unschedulable": None}):
+                return
+        raise Temporary(f"cannot uncordon node {node}: repeated update conflicts", delay=2.0)
+
+    async def taint(self, node: str, taint: Taint) -> None:
+        await self._set_taint(node, taint, present=True)
+
+    async def untaint(self, node: str, taint: Taint) -> None:
+        await self._set_taint(node, taint, present=False)
+
+    async def _set_taint(self, node: str, taint: Taint, *, present: bool) -> None:
+        """Add or remove a taint on a node.
+
+        A taint with the same key and effect but a different value belongs to someone else, such as
+        the cluster autoscaler. It is never removed, and pawl does not add its own taint next to it.
+        """
+        for _ in range(CONFLICT_ATTEMPTS):
+            try:
+                current = await self._node(node)
+            except KubeRefused as error:
+                if error.code == 404 and not present:
+                    return
+                raise
+            raw = await self._client.get(node_path(node), dict[str, Any])
+            taints: list[dict[str, str]] = raw["spec"].get("taints") or []
+            same = [t for t in taints if (t["key"], t["effect"]) == (taint.key, taint.effect)]
+            exact_matches = [t for t in same if t.get("value", "") == taint.value]
+            if (present and same) or (not present and not exact_matches):
+                return
+            new = {"key": taint.key, "value": taint.value, "effect": taint.effect}
+            after = [*taints, new] if present else [t for t in taints if t not in exact_matches]
+            if raw["metadata"]["resourceVersion"] == current.metadata.resource_version and (
+                await self._patch(current, {}, {"taints": after or None})
+            ):
+                return
+        raise Temporary(
+            f"cannot change the taints of node {node}: repeated update conflicts", delay=2.0
+        )
+
+    async def _node(self, node: str) -> NodePart:
+        return await self._client.get(node_path(node), NodePart)
+
+    async def _patch(
+        self, current: NodePart, annotations: dict[str, str | None], spec: dict[str, Any]
+    ) -> bool:
+        """Patch the node; return False if it has changed since it was read."""
+        metadata: dict[str, Any] = {"resourceVersion": current.metadata.resource_version}
+        if annotations:
+            metadata["annotations"] = annotations
+        body = {"metadata": metadata, "spec": spec}
+        return await self._client.done(
+            "PATCH", node_path(current.metadata.name), body, 409, patch=True
+        )
+
+    async def evict(self, pod: Pod) -> EvictionResult:
+        path = object_path(pod.namespace, "Pod", pod.name)
+        # The eviction also has a UID precondition, but the API server retries a mismatch for 10 s.
+        try:
+            live_pod = await self._client.get(path, MovingPod)
+        except KubeRefused as error:
+            return _eviction_result(error)
+        if live_pod.metadata.uid != pod.uid:
+            return EvictionResult(ok=True, why="already gone: another pod has its name")
+        body = {
+            "apiVersion": "policy/v1",
+            "kind": "Eviction",
+            "metadata": {"name": pod.name, "namespace": pod.namespace},
+            "deleteOptions": {"preconditions": {"uid": pod.uid}},
+        }
+        try:
+            await self._client.send("POST", f"{path}/eviction", body, IgnoredResponse)
+        except KubeRefused as error:
+            return _eviction_result(error)
+        return EvictionResult(ok=True)
+
+    async def delete(self, pod: Pod) -> None:
+        path = object_path(pod.namespace, "Pod", pod.name)
+        body = {"preconditions": {"uid": pod.uid}}
+        await self._client.done("DELETE", path, body, 404, 409)
+
+    async def allowed_disruptions(self, pod: Pod) -> dict[str, int]:
+        """Return the number of allowed disruptions for each PDB that selects the pod.
+
+        A PDB with an outdated status allows none. The result is empty if the pod no longer exists.
+        """
+        live_pod = await self._client.find(object_path(pod.namespace, "Pod", pod.name), MovingPod)
+        if live_pod is None:
+            return {}
+        labels = live_pod.metadata.labels or {}
+        budgets = namespaced_path(pod.namespace, "PodDisruptionBudget")
+        return {
+            b.metadata.name: b.allowed
+            for b in await self._client.list_all(budgets, BudgetPart)
+            if b.spec.selector is not None and b.spec.selector.matches(labels)
+        }
+
+    async def release(self, pod: Pod, owner: str) -> bool:
+        """Detach a pod from its ReplicaSet by removing its template hash label in one patch."""
+        annotations = {RELEASED_BY: owner, RELEASED_FROM: pod.owner}
+        return await self._relabel(pod, {HASH: None, RELEASED: pod.template}, annotations)
+
+    async def reattach(self, pod: Pod) -> None:
+        cleared = {RELEASED_BY: None, RELEASED_FROM: None}
+        await self._relabel(pod, {HASH: pod.template, RELEASED: None}, cleared)
+
+    async def _relabel(
+        self, pod: Pod, labels: dict[str, str | None], annotations: dict[str, Any]
+    ) -> bool:
+        body = {"metadata": {"uid": pod.uid, "labels": labels, "annotations": annotations}}
+        path = object_path(pod.namespace, "Pod", pod.name)
+        try:
+            await self._client.send("PATCH", path, body, IgnoredResponse, patch=True)
+        except KubeRefused as error:
+            if error.code == 404 or _is_uid_mismatch(error):
+                return False
+            raise
+        return True
+
+    async def released(self) -> tuple[Pod, ...]:
+        found = await self._client.list_all(PATHS["Pod"], MovingPod, {"labelSelector": RELEASED})
+        return tuple(pod_of(p) for p in found)
+
+    async def replica_status(self, namespace: str, owner: str) -> ReplicaStatus:
+        """Count the Ready pods in a fresh list, because a controller's own status lags behind."""
+        kind, _, name = owner.partition("/")
+        if kind not in _SCALED:  # the annotation of a detached pod was overwritten
+            return ReplicaStatus(ready=0, desired=0)
+        found = await self._client.find(object_path(namespace, kind, name), WorkloadObject)
+        if found is None:
+            return ReplicaStatus(ready=0, desired=0)
+        labels = (found.spec.selector.match_labels if found.spec.selector else None) or {}
+        selector = {"labelSelector": ",".join(f"{k}={v}" for k, v in labels.items())}
+        pods = await self._client.list_all(namespaced_path(namespace, "Pod"), MovingPod, selector)
+        owned_pods = [
+            p
+            for p in pods
+            if p.metadata.deleted is None
+            and (by := p.metadata.controller) is not None
+            and (kind, name)
+            in ((by.kind, by.name), top_level_owner(by.kind, by.name, p.metadata.labels))
+        ]
+        return ReplicaStatus(
+            ready=sum(p.status.ready for p in owned_pods),
+            desired=found.spec.desired_replicas,
+            pending=next((_pending_reason(p) for p in owned_pods if not p.spec.node_name), ""),
+        )
+
+    async def kubeadm_config(self) -> str:
+        current = await self._client.find(_CONFIG, ConfigMapPart) or ConfigMapPart()
+        return (current.data or {}).get(CLUSTER_CONFIGURATION_KEY, "")
+
+    async def set_kubeadm_version(self, version: str) -> None:
+        current = await self._client.find(_CONFIG, ConfigMapPart) or ConfigMapPart()
+        text = (current.data or {}).get(CLUSTER_CONFIGURATION_KEY, "")
+        if text and (changed := for_version(text, version)) != text:
+            await self._write_kubeadm_config(current, changed)
+
+    async def add_kubeadm_flags(self, flags: Sequence[str]) -> None:
+        current = await self._client.find(_CONFIG, ConfigMapPart) or ConfigMapPart()
+        text = (current.data or {}).get(CLUSTER_CONFIGURATION_KEY, "")
+        if (changed := with_api_server_flags(text, flags)) != text:
+            await self._write_kubeadm_config(current, changed)
+
+    async def _write_kubeadm_config(self, current: ConfigMapPart, text: str) -> None:
+        """Replace the ClusterConfiguration, unless the ConfigMap has changed since it was read."""
+        metadata = {"resourceVersion": current.metadata.resource_version}
+        body = {"metadata": metadata, "data": {CLUSTER_CONFIGURATION_KEY: text}}
+        if not await self._client.done("PATCH", _CONFIG, body, 409, patch=True):
+            raise Temporary("the kubeadm-config ConfigMap was modified concurrently", delay=1.0)
+
+    async def watch(self, on_change: OnChange) -> None:
+        await watch(self._client, on_change, self._longest_wait)
+
+    async def cpu_utilization(self, namespace: str) -> dict[str, float]:
+        try:
+            used = await self._client.list_all(
+                f"/apis/metrics.k8s.io/v1beta1/namespaces/{namespace}/pods", PodMetrics
+            )
+        except (KubeRefused, Unreachable):  # the metrics server is missing or being moved
+            return {}
+        pods = await self._client.list_all(namespaced_path(namespace, "Pod"), MovingPod)
+        limits = {p.metadata.name: cpu for p in pods if (cpu := _cpu_limit_millicores(p))}
+        return {
+            m.metadata.name: m.cpu / limits[m.metadata.name]
+            for m in used
+            if m.metadata.name in limits
+        }
+
+    async def delete_node(self, node: str) -> None:
+        await self._client.done("DELETE", node_path(node), None, 404)
+
+    async def volumes_attached(self, node: str) -> int:
+        attached = await self._client.list_all(PATHS["VolumeAttachment"], Attachment)
+        return sum(a.spec.node_name == node for a in attached)
+
+
+def _cpu_limit_millicores(pod: MovingPod) -> int:
+    """Return a pod's total CPU limit in millicores, or 0 if any container has no limit."""
+    limits = [
+        (c.resources.limits or {}).get("cpu") if c.resources else None
+        for c in pod.spec.containers or ()
+    ]
+    return sum(parse(x, MILLI) for x in limits if x) if all(limits) else 0
+
+
+def _is_uid_mismatch(error: KubeRefused) -> bool:
+    """Return whether a request failed because the object was recreated with a different UID."""
+    return error.code == 409 and "UID" in error.failure.message
+
+
+def _eviction_result(error: KubeRefused) -> EvictionResult:
+    """Convert the API error of an eviction request to an eviction result.
+
+    404 and a UID mismatch (409) mean that the pod is already gone. 429 means that a PDB currently
+    blocks the eviction. Webhook denials and server errors are retried. A forbidden request is
+    retried only if the namespace is being deleted, which also deletes the pod.
+    """
+    message = error.failure.message or str(error)
+    causes = (error.failure.details.causes if error.failure.details else None) or ()
+    if isinstance(error, KubeDenied):
+        return EvictionResult(ok=False, why=message)
+    if error.code == 404 or _is_uid_mismatch(error):
+        return EvictionResult(ok=True, why="already gone")
+    if error.code == 429:
+        for cause in causes:
+            if cause.reason == "DisruptionBudget":
+                named = _BUDGET.search(cause.message)
+                return EvictionResult(ok=False, why=cause.message, budget=named[1] if named else "")
+        return EvictionResult(ok=False, why=message, busy=True)
+    if error.code == 500 and message.startswith(OVERLAPPING):
+        return EvictionResult(ok=False, why=message, retry=False, overlapping=True)
+    is_terminating = any(cause.reason == "NamespaceTerminating" for cause in causes)
+    retryable = is_terminating or error.code in (408, 409) or error.code >= 500
+    return EvictionResult(ok=False, why=message, retry=retryable)
+
+
+def _pending_reason(pod: MovingPod) -> str:
+    messages = (c.message for c in pod.status.conditions or () if c.type == "PodScheduled")
+    return f"{pod.metadata.name} is Pending: {next(messages, '') or 'not scheduled yet'}"

@@ -1,0 +1,347 @@
+"""Reads nodes, pods, PDBs, workloads, webhooks and Lease holders from the Kubernetes API."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from collections import Counter, defaultdict
+from collections.abc import Awaitable, Iterable, Mapping, Sequence
+from functools import partial
+from typing import Protocol, TypeVar
+
+import msgspec
+
+from pawl.core.adapters.kube.client import KubeClient
+from pawl.core.adapters.kube.objects import LeaseObject, WorkloadObject
+from pawl.core.adapters.kube.pods import CORDONED_BY
+from pawl.core.adapters.kube.rollouts import as_add_on
+from pawl.core.adapters.kube.webhooks import read_webhooks
+from pawl.core.drain.inventory.api_objects import BudgetPart, BudgetStatusPart, HooksPart, NodePart
+from pawl.core.drain.inventory.api_pods import PlacedPod
+from pawl.core.drain.inventory.facts import has_primary_label
+from pawl.core.drain.inventory.kinds import PATHS
+from pawl.core.drain.inventory.owners import is_custom, top_level_owner
+from pawl.core.model.errors import PawlError
+from pawl.core.model.facts.cluster import (
+    AddOn,
+    ClusterState,
+    DisruptionBudget,
+    Node,
+    Unread,
+    Webhook,
+    Workload,
+)
+from pawl.core.model.settings.machines import HostConfig
+from pawl.core.model.version import parse_reported_version
+from pawl.core.ports.lease import LEASES
+
+T = TypeVar("T")
+WEBHOOK_KINDS = ("ValidatingWebhookConfiguration", "MutatingWebhookConfiguration")
+WORKLOAD_KINDS = ("Deployment", "StatefulSet", "DaemonSet")
+
+
+class PodFact(msgspec.Struct, frozen=True, gc=False):
+    """The few fields of a pod that the cluster state needs. Repeated strings are interned.
+
+    `owner` is the (kind, name) of the pod's controller, with a ReplicaSet replaced by its
+    Deployment.
+    """
+
+    namespace: str
+    name: str
+    node: str
+    labels: dict[str, str]
+    owner: tuple[str, str]
+    finished: bool
+
+
+class KubeFacts(msgspec.Struct, frozen=True, kw_only=True):
+    """Cluster state read from the Kubernetes API. `leases` maps a component to its leader."""
+
+    nodes: tuple[Node, ...] = ()
+    budgets: tuple[DisruptionBudget, ...] = ()
+    workloads: tuple[Workload, ...] = ()
+    add_ons: tuple[AddOn, ...] = ()
+    webhooks: tuple[Webhook, ...] = ()
+    leases: dict[str, str] = {}
+    unread: tuple[Unread, ...] = ()
+
+
+class SourceReader(Protocol):
+    async def __call__(self, source: str, work: Awaitable[T], empty: T) -> T: ...
+
+
+def source_reader(unread: list[Unread]) -> SourceReader:
+    """Return a function that reads one data source and records any failure in `unread`."""
+
+    async def read_source(source: str, work: Awaitable[T], empty: T) -> T:
+        try:
+            return await work
+        except PawlError as error:
+            unread.append(Unread(source=source, why=str(error)))
+            return empty
+
+    return read_source
+
+
+def _holders(leases: Iterable[LeaseObject]) -> dict[str, str]:
+    return {o.metadata.name: o.spec.holder or "" for o in leases}
+
+
+class KubeReader:
+    """Reads cluster state from the Kubernetes API. A failed request does not affect the others."""
+
+    def __init__(self, client: KubeClient, add_ons: Sequence[str] = ()) -> None:
+        """Initialize with the workloads that are also reported as add-ons."""
+        self._client, self._add_ons = client, add_ons
+
+    async def read(self, hosts: Sequence[HostConfig]) -> KubeFacts:
+        """Clear the list cache and read all cluster state that the Kubernetes API provides.
+
+        While a run moves pods, pods and related objects come from the watch cache. Nodes and Leases
+        are always requested from the API.
+        """
+        self._client.gathered.forget()
+        unread: list[Unread] = []
+        read_source = source_reader(unread)
+        every = self._client.list_all
+        list_cached = partial(every, followed=True)
+        none: list[WorkloadObject] = []
+        sets: list[list[WorkloadObject]]
+        configured: list[list[HooksPart]]
+        hooks: list[HooksPart] = []
+        nodes, pods, budgets, leaders = await asyncio.gather(
+            read_source("nodes", every(PATHS["Node"], NodePart), []),
+            read_source("pods", self._pods(), []),
+            read_source(
+                "disruption budgets", list_cached(PATHS["PodDisruptionBudget"], BudgetPart), []
+            ),
+            read_source("leases in kube-system", every(LEASES, LeaseObject), []),
+        )
+        sets = await asyncio.gather(
+            *(
+                read_source(kind, list_cached(PATHS[kind], WorkloadObject), none)
+                for kind in WORKLOAD_KINDS
+            )
+        )
+        configured = await asyncio.gather(
+            *(
+                read_source(kind, list_cached(PATHS[kind], HooksPart), hooks)
+                for kind in WEBHOOK_KINDS
+            )
+        )
+        pod_counts = Counter(p.node for p in pods if not p.finished)
+        by_kind = dict(zip(WORKLOAD_KINDS, sets, strict=True))
+        webhook_configs = [c for cs in configured for c in cs]
+        return KubeFacts(
+            nodes=_nodes(nodes, pod_counts, hosts),
+            budgets=_budgets(budgets, pods, by_kind),
+            workloads=_workloads(by_kind, pods),
+            add_ons=tuple(
+                as_add_on(kind, o)
+                for kind, objects in sorted(by_kind.items())
+                for o in objects
+                if f"{o.metadata.namespace}/{kind}/{o.metadata.name}" in self._add_ons
+            ),
+            webhooks=await read_source(
+                "webhook backends", read_webhooks(self._client, webhook_configs, pods), ()
+            ),
+            leases=_holders(leaders),
+            unread=tuple(unread),
+        )
+
+    async def refresh(self, hosts: Sequence[HostConfig], before: ClusterState) -> KubeFacts:
+        """Read only nodes and Leases, whose number does not grow with the number of pods.
+
+        The pod count of each node is copied from `before`.
+        """
+        unread: list[Unread] = []
+        read_source = source_reader(unread)
+        every = self._client.list_all
+        nodes, leaders = await asyncio.gather(
+            read_source("nodes", every(PATHS["Node"], NodePart), []),
+            read_source("leases in kube-system", every(LEASES, LeaseObject), []),
+        )
+        pod_counts = {n.name: n.pods for n in before.nodes}
+        return KubeFacts(
+            nodes=_nodes(nodes, pod_counts, hosts), leases=_holders(leaders), unread=tuple(unread)
+        )
+
+    async def _pods(self) -> list[PodFact]:
+        """Read all pods page by page, so that only one page of objects is in memory at a time."""
+        found: list[PodFact] = []
+        labels: dict[tuple[tuple[str, str], ...], dict[str, str]] = {}
+        async for page in self._client.pages(PATHS["Pod"], PlacedPod, followed=True):
+            for pod in page:
+                meta = pod.metadata
+                pod_labels = meta.labels or {}
+                key = tuple(pod_labels.items())
+                found.append(
+                    PodFact(
+                        sys.intern(meta.namespace),
+                        meta.name,
+                        sys.intern(pod.spec.node_name),
+                        labels.setdefault(key, pod_labels),
+                        _owner(pod),
+                        pod.status.finished,
+                    )
+                )
+        return found
+
+
+def _owner(pod: PlacedPod) -> tuple[str, str]:
+    owner = pod.metadata.controller
+    if owner is None:
+        return ("", "")
+    kind, name = top_level_owner(owner.kind, owner.name, pod.metadata.labels)
+    return (sys.intern(kind), sys.intern(name))
+
+
+def hosts_of(nodes: Sequence[NodePart], hosts: Sequence[HostConfig]) -> dict[str, str]:
+    """Return the host name of each node, matched by node name or else by address.
+
+    A kubelet can report any address, and pawl restarts or deletes a node's host. An address
+    therefore matches only if no other node claims that host, and either the host has only the
+    worker role, or the host and the node both belong to the control plane.
+    """
+    by_name = {h.node_name: h.name for h in hosts}
+    by_address = {h.address: h for h in hosts}
+
+    def claimed(node: NodePart) -> str:
+        candidates = (by_address.get(a.address) for a in node.status.addresses or ())
+        found = (
+            h.name
+            for h in candidates
+            if h and (h.roles == ("worker",) or (node.control_plane and "control-plane" in h.roles))
+        )
+        return by_name.get(node.metadata.name) or next(found, "")
+
+    claims = {n.metadata.name: claimed(n) for n in nodes}
+    claim_counts = Counter(claims.values())
+    return {
+        n: host if n in by_name or claim_counts[host] == 1 else "" for n, host in claims.items()
+    }
+
+
+def _nodes(
+    nodes: Sequence[NodePart], pod_counts: Mapping[str, int], hosts: Sequence[HostConfig]
+) -> tuple[Node, ...]:
+    host = hosts_of(nodes, hosts)
+    return tuple(
+        Node(
+            name=n.metadata.name,
+            host=host[n.metadata.name],
+            kubelet=parse_reported_version(n.status.node_info.kubelet),
+            runtime=n.status.node_info.runtime,
+            kernel=n.status.node_info.kernel,
+            os_image=n.status.node_info.os_image,
+            machine_id=n.status.node_info.machine_id,
+            ready=n.status.ready,
+            conditions=tuple(
+                c.type
+                for c in n.status.conditions or ()
+                if c.status != "False" and c.type != "Ready"
+            ),
+            taints=n.spec.taints or (),
+            unschedulable=n.spec.unschedulable,
+            cordoned_by=(n.metadata.annotations or {}).get(CORDONED_BY, ""),
+            pods=pod_counts.get(n.metadata.name, 0),
+            volumes_attached=len(n.status.volumes_attached or ()),
+            apart=n.special_type,
+        )
+        for n in nodes
+    )
+
+
+def _budgets(
+    budgets: Iterable[BudgetPart], pods: Iterable[PodFact], sets: Mapping[str, list[WorkloadObject]]
+) -> tuple[DisruptionBudget, ...]:
+    by_namespace: dict[str, list[PodFact]] = defaultdict(list)
+    for pod in pods:
+        if not pod.finished:
+            by_namespace[pod.namespace].append(pod)
+    owners = {
+        (o.metadata.namespace, kind, o.metadata.name): o.metadata.custom_owner
+        for kind, objects in sets.items()
+        for o in objects
+    }
+
+    rolling = {
+        (o.metadata.namespace, "Deployment", o.metadata.name)
+        for o in sets.get("Deployment", ())
+        if o.spec.strategy.type != "Recreate"
+    }
+
+    def replicas_of_primary(selected: Sequence[PodFact]) -> int | None:
+        """Return the number of replicas if the PDB selects only a primary, else None."""
+        if len(selected) != 1 or not has_primary_label(selected[0].labels):
+            return None
+        peers = [p for p in by_namespace[selected[0].namespace] if p.owner == selected[0].owner]
+        return sum(not has_primary_label(p.labels) for p in peers)
+
+    def operator(b: BudgetPart, selected: Sequence[PodFact]) -> str:
+        """Apply the rule of `pawl.core.drain.planning.find_obstacles.budget_operator` to the
+        cluster state."""
+        if replicas_of_primary(selected) == 0:
+            return ""
+        of_pods = {
+            "/".join(p.owner) if is_custom(p.owner[0]) else owners.get((p.namespace, *p.owner), "")
+            for p in selected
+        }
+        return b.metadata.custom_owner or ("" if b.sync_failed else min(of_pods, default=""))
+
+    def fact(b: BudgetPart) -> DisruptionBudget:
+        status = b.status or BudgetStatusPart()
+        selector = b.spec.selector.to_selector() if b.spec.selector else None
+        peers = by_namespace[b.metadata.namespace]
+        selected = [p for p in peers if selector is not None and selector.matches(p.labels)]
+        surges = all((p.namespace, *p.owner) in rolling for p in selected)
+        reachable = not b.sync_failed and status.desired_healthy <= status.expected_pods
+        return DisruptionBudget(
+            namespace=b.metadata.namespace,
+            name=b.metadata.name,
+            allowed=status.disruptions_allowed,
+            healthy=status.current_healthy,
+            desired_healthy=status.desired_healthy,
+            expected=status.expected_pods,
+            max_unavailable=_text(b.spec.max_unavailable),
+            min_available=_text(b.spec.min_available),
+            observed=bool(status.observed_generation),
+            sync_failed=b.sync_failed,
+            selected=tuple(f"{p.namespace}/{p.name}" for p in selected),
+            operator=operator(b, selected),
+            resolvable=reachable and (surges or bool(replicas_of_primary(selected))),
+        )
+
+    return tuple(fact(b) for b in budgets)
+
+
+def _text(amount: int | str | None) -> str:
+    return "" if amount is None else str(amount)
+
+
+def _workloads(
+    found: dict[str, list[WorkloadObject]], pods: Iterable[PodFact]
+) -> tuple[Workload, ...]:
+    nodes_by_workload: dict[tuple[str, str, str], set[str]] = defaultdict(set)
+    for pod in pods:
+        if pod.node and not pod.finished:
+            nodes_by_workload[(*pod.owner, pod.namespace)].add(pod.node)
+    result: list[Workload] = []
+    for kind, objects in found.items():
+        for o in objects:
+            daemon = kind == "DaemonSet"
+            replicas = o.spec.desired_replicas
+            result.append(
+                Workload(
+                    kind=kind,
+                    namespace=o.metadata.namespace,
+                    name=o.metadata.name,
+                    desired=o.status.desired_scheduled if daemon else replicas,
+                    ready=o.status.number_ready if daemon else o.status.ready_replicas,
+                    nodes=tuple(
+                        sorted(nodes_by_workload[kind, o.metadata.name, o.metadata.namespace])
+                    ),
+                )
+            )
+    return tuple(sorted(result, key=lambda w: (w.namespace, w.kind, w.name)))

@@ -1,0 +1,42 @@
+"""Reads the images and rollout status of a Deployment, DaemonSet or StatefulSet."""
+
+from __future__ import annotations
+
+from pawl.core.adapters.kube.objects import WorkloadObject, WorkloadSpec
+from pawl.core.model.facts.cluster import AddOn, Images
+from pawl.core.model.plural import counted
+
+ADDON_MANAGER_LABEL = "addonmanager.kubernetes.io/mode"
+"""The label of objects that another tool manages. kubespray sets it on its CoreDNS."""
+
+
+def rollout_blocker(kind: str, workload: WorkloadObject) -> str:
+    """Return why a workload's rollout is incomplete, or "" if it is complete."""
+    status, desired = workload.status, workload.spec.desired_replicas
+    available = min(status.updated_replicas, status.available_replicas)
+    if kind == "DaemonSet":
+        desired = status.desired_scheduled
+        available = min(status.updated_scheduled, status.number_ready)
+    name = f"{workload.metadata.namespace}/{kind}/{workload.metadata.name}"
+    if status.observed_generation < workload.metadata.generation:
+        return f"{name}: its controller has not observed the change yet"
+    if available < desired:
+        return f"{name}: {available} of {desired} new pods are available"
+    if status.replicas > status.updated_replicas:
+        old_pods = status.replicas - status.updated_replicas
+        return f"{name}: {counted(old_pods, 'old pod', 'are')} still there"
+    return ""
+
+
+def images_of(spec: WorkloadSpec) -> Images:
+    return tuple((c.name, c.image) for c in spec.template.spec.containers or ())
+
+
+def as_add_on(kind: str, workload: WorkloadObject) -> AddOn:
+    """Convert a workload object to an `AddOn`."""
+    return AddOn(
+        workload=f"{workload.metadata.namespace}/{kind}/{workload.metadata.name}",
+        images=images_of(workload.spec),
+        rolling=rollout_blocker(kind, workload),
+        kept_by_others=ADDON_MANAGER_LABEL in (workload.metadata.labels or {}),
+    )

@@ -1,0 +1,49 @@
+"""Discovers the nodes, API servers and control plane endpoint of a cluster without a pawl.yaml."""
+
+from __future__ import annotations
+
+import yaml
+
+from pawl.core.adapters.kube.apiserver import advertised_api_servers
+from pawl.core.adapters.kube.client import KubeClient
+from pawl.core.adapters.kube.port import ApiKube
+from pawl.core.drain.inventory.api_objects import NodePart
+from pawl.core.model.endpoints import is_host, with_port
+from pawl.core.model.facts.survey import ApiSurvey, SurveyedNode
+
+
+async def survey(client: KubeClient) -> ApiSurvey:
+    """Return the cluster's nodes, API servers and control plane endpoint.
+
+    Raises `Unreachable` or `KubeRefused`.
+    """
+    nodes = await client.list_all("/api/v1/nodes", NodePart)
+    servers = await advertised_api_servers(client)
+    return ApiSurvey(
+        nodes=tuple(_node(n) for n in nodes if not n.special_type),
+        servers=tuple(with_port(*server) for server in servers),
+        control_plane_endpoint=control_plane_endpoint(await ApiKube(client).kubeadm_config()),
+    )
+
+
+def control_plane_endpoint(kubeadm: str) -> str:
+    """Return the controlPlaneEndpoint of a kubeadm ClusterConfiguration, or "" if it is not set."""
+    try:
+        document = yaml.safe_load(kubeadm)
+    except (yaml.YAMLError, ValueError, RecursionError):  # invalid date, or nested too deeply
+        return ""
+    return str(document.get("controlPlaneEndpoint") or "") if isinstance(document, dict) else ""
+
+
+def _node(node: NodePart) -> SurveyedNode:
+    addresses = reversed(node.status.addresses or ())  # set by the kubelet and not validated
+    by_type = {a.type: a.address for a in addresses if is_host(a.address)}
+    labels, annotations = node.metadata.labels or {}, node.metadata.annotations or {}
+    return SurveyedNode(
+        name=node.metadata.name,
+        address=by_type.get("InternalIP") or by_type.get("ExternalIP") or node.metadata.name,
+        control_plane=node.control_plane,
+        kubelet=node.status.node_info.kubelet,
+        os_image=node.status.node_info.os_image,
+        marks={**annotations, **labels},
+    )

@@ -1,0 +1,210 @@
+"""Lists and watches Kubernetes objects until canceled.
+
+Each kind is listed once and then watched from the list's resource version, which advances with
+events and bookmarks. When the server closes a watch, it resumes from the last version, so no event
+is missed. After a 410 Gone response, the kind is listed again.
+
+All kinds that affect workload moves are watched and cached in `client.followed`. Changes to pods,
+nodes, PDBs and volume attachments are also passed to a callback. A connection is considered dead
+after `IDLE_TIMEOUT_SECONDS` seconds without data; a healthy watch receives a bookmark about once a
+minute.
+"""
+
+from __future__ import annotations
+
+import math
+import random
+from collections.abc import Callable
+from contextlib import aclosing
+from typing import Any
+
+import anyio
+import msgspec
+
+from pawl.core.adapters.kube.client import DECODE_ERRORS, GONE, KubeClient, KubeRefused
+from pawl.core.adapters.kube.objects import Attachment, Failure
+from pawl.core.adapters.kube.pods import node_of, pod_of
+from pawl.core.adapters.kube.watch_cache import ObjectIdentity
+from pawl.core.drain.inventory.api_objects import BudgetPart, NodePart
+from pawl.core.drain.inventory.api_pods import MovingPod
+from pawl.core.drain.inventory.collector import KIND_SCHEMAS
+from pawl.core.drain.inventory.kinds import PATHS
+from pawl.core.model.errors import Unreachable
+from pawl.core.ports.watch import (
+    Deleted,
+    Listed,
+    Upserted,
+    WatchedBudget,
+    WatchedObject,
+    WatchedVolume,
+    WatchEvent,
+    WatchKind,
+    WatchLost,
+)
+
+IDLE_TIMEOUT_SECONDS = 100.0
+WATCH_TIMEOUT_SECONDS = 300
+"""The server-side timeout of a watch. Reconnecting spreads the load across API servers."""
+FIRST_WAIT, LAST_WAIT = 0.2, 10.0
+"""Minimum and maximum backoff, in seconds, between retries of a failed watch.
+
+Each delay is up to three times the previous one. The backoff resets after a watch that lasted
+longer than the maximum.
+"""
+MIN_WATCH_SECONDS = 1.0
+"""A watch that closes sooner than this without any event counts as failed, as in client-go."""
+
+MAX_CONCURRENT_LISTS = 6
+"""Limits concurrent list requests, to avoid overloading an API server during an upgrade."""
+NOT_FOUND = 404
+MISSING_KIND_RETRY_SECONDS = 60.0
+"""The retry interval for a kind that the cluster does not serve."""
+
+REPORTED_KINDS: dict[str, tuple[WatchKind, Any]] = {
+    PATHS["Node"]: ("nodes", NodePart),
+    PATHS["PodDisruptionBudget"]: ("budgets", BudgetPart),
+    PATHS["VolumeAttachment"]: ("volumes", Attachment),
+    PATHS["Pod"]: ("pods", MovingPod),
+}
+"""For each API path whose changes go to the callback: the change category and object struct."""
+WATCHED = tuple(dict.fromkeys((*REPORTED_KINDS, *(PATHS[kind] for kind in KIND_SCHEMAS))))
+OnChange = Callable[[WatchEvent], None]
+
+
+class _Event(msgspec.Struct, frozen=True, kw_only=True):
+    type: str
+    object: msgspec.Raw
+
+
+async def watch(client: KubeClient, on_change: OnChange, longest_wait: float = LAST_WAIT) -> None:
+    """Watch all kinds concurrently and report changes to the callback, until canceled."""
+    for path in WATCHED:
+        client.followed.reset(path)
+    list_limit = anyio.Semaphore(MAX_CONCURRENT_LISTS)
+    try:
+        async with anyio.create_task_group() as group:
+            for path in WATCHED:
+                group.start_soon(_Watch(client, on_change, path, list_limit).run, longest_wait)
+    finally:
+        client.followed.clear()
+
+
+class _Watch:
+    """Lists and watches one kind of Kubernetes object, and reconnects after failures."""
+
+    def __init__(
+        self, client: KubeClient, on_change: OnChange, path: str, list_limit: anyio.Semaphore
+    ) -> None:
+        self._client, self._path, self._list_limit = client, path, list_limit
+        self._cache = client.followed
+        self._on_change, self._reported_kind = on_change, REPORTED_KINDS.get(path)
+        self._version = ""
+        self._failures = 0
+
+    async def run(self, longest_wait: float) -> None:
+        wait = FIRST_WAIT
+        while True:
+            opened = math.inf
+            try:
+                if not self._version:
+                    async with self._list_limit:
+                        await self._list()
+                opened = anyio.current_time()
+                await self._follow()
+                wait = FIRST_WAIT
+                continue  # the server closed the watch normally
+            except KubeRefused as refused:
+                if refused.code == NOT_FOUND and self._reported_kind is None:
+                    self._cache.mark_stale(self._path, refused)
+                    await anyio.sleep(MISSING_KIND_RETRY_SECONDS)
+                    continue
+                if refused.code == GONE:
+                    self._version = ""
+                self._report_lost(refused)
+            except Unreachable as error:
+                self._report_lost(error)
+            if anyio.current_time() - opened > LAST_WAIT:
+                wait = FIRST_WAIT
+            await anyio.sleep(wait)
+            wait = min(longest_wait, random.uniform(FIRST_WAIT, wait * 3))
+            self._failures += 1
+
+    def _report_lost(self, why: Exception) -> None:
+        self._cache.mark_stale(self._path)
+        if self._reported_kind is not None:
+            self._on_change(WatchLost(what=self._reported_kind[0], why=str(why)))
+
+    async def _list(self) -> None:
+        self._cache.reset(self._path)
+        version = ""
+        async for page, at in self._client.raw_pages(self._path):
+            version = at
+            for item in page:
+                self._cache.put(self._path, item)
+        self._cache.mark_current(self._path)
+        self._report_all()
+        self._version = version
+
+    def _report_all(self) -> None:
+        if self._reported_kind is not None:
+            items = tuple(self._item(o) for o in self._cache.snapshot(self._path))
+            self._on_change(Listed(what=self._reported_kind[0], items=items))
+
+    async def _follow(self) -> None:
+        params = {
+            "watch": "1",
+            "resourceVersion": self._version,
+            "allowWatchBookmarks": "true",
+            "timeoutSeconds": str(WATCH_TIMEOUT_SECONDS),
+        }
+        addresses = self._client.addresses
+        base = addresses[self._failures % len(addresses)]
+        started, received_event = anyio.current_time(), False
+        async with aclosing(
+            self._client.lines(self._path, base, params, IDLE_TIMEOUT_SECONDS)
+        ) as lines:
+            async for line in lines:
+                received_event = True
+                try:
+                    self._handle_event(msgspec.json.decode(line, type=_Event))
+                except DECODE_ERRORS as error:
+                    raise Unreachable(f"invalid watch event from {self._path}: {error}") from error
+        if not received_event and anyio.current_time() - started < MIN_WATCH_SECONDS:
+            raise Unreachable(f"{base} closes every watch of {self._path} immediately")
+
+    def _handle_event(self, event: _Event) -> None:
+        if event.type == "ERROR":
+            failure = msgspec.json.decode(event.object, type=Failure)
+            message = f"the API ended the watch of {self._path}: {failure.message}"
+            raise KubeRefused(message, failure.code, failure)
+        version = msgspec.json.decode(event.object, type=ObjectIdentity).metadata.resource_version
+        is_deleted, item = event.type == "DELETED", bytes(event.object)
+        was_lost = self._cache.mark_current(self._path)
+        if event.type == "BOOKMARK":
+            if was_lost:  # nothing changed while the watch was disconnected
+                self._report_all()
+        else:
+            (self._cache.drop if is_deleted else self._cache.put)(self._path, item)
+            if self._reported_kind is not None:
+                change = Deleted if is_deleted else Upserted
+                self._on_change(change(what=self._reported_kind[0], item=self._item(item)))
+        self._version = version
+
+    def _item(self, item: bytes) -> WatchedObject:
+        assert self._reported_kind is not None
+        return _item(msgspec.json.decode(item, type=self._reported_kind[1]))
+
+
+def _item(o: object) -> WatchedObject:
+    match o:
+        case MovingPod():
+            return pod_of(o)
+        case NodePart():
+            return node_of(o)
+        case BudgetPart():
+            return WatchedBudget(
+                namespace=o.metadata.namespace, name=o.metadata.name, allowed=o.allowed
+            )
+        case Attachment():
+            return WatchedVolume(name=o.metadata.name, node=o.spec.node_name)
+    raise TypeError(f"{type(o).__name__} is not watched")

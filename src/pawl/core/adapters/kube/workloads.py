@@ -1,0 +1,92 @@
+"""Reads all workload objects from the Kubernetes API, or from the watch cache during a run.
+
+A kind that cannot be read is reported as unavailable and does not affect the other kinds. Argo and
+Flux kinds are skipped if the cluster does not serve them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable, Iterator
+from typing import Any
+
+import msgspec
+
+from pawl.core.adapters.kube.client import KubeClient, KubeRefused
+from pawl.core.adapters.kube.watch_cache import ObjectIdentity
+from pawl.core.drain.inventory.collector import KIND_SCHEMAS, WorkloadCollector
+from pawl.core.drain.inventory.facts import Workloads
+from pawl.core.drain.inventory.kinds import OPTIONAL, PATHS
+from pawl.core.model.errors import PawlError
+
+LARGE_KINDS = ("ReplicaSet", "Pod", "ConfigMap")
+"""Kinds that are processed page by page, so that their full list is never in memory."""
+MAX_CONCURRENT_LISTS = 6
+"""Limits concurrent list requests, to avoid overloading an API server during an upgrade."""
+
+
+class ApiWorkloads:
+    """Implements `WorkloadReader` with the Kubernetes API."""
+
+    def __init__(self, client: KubeClient) -> None:
+        self._client = client
+
+    async def read(self) -> Workloads:
+        return (await gather_workloads(self._client)).facts()
+
+
+async def gather_workloads(client: KubeClient) -> WorkloadCollector:
+    """Read every kind in `KIND_SCHEMAS` into a `WorkloadCollector`, in the order that it expects.
+
+    Small kinds are listed concurrently, and large kinds page by page.
+    """
+    gatherer = WorkloadCollector()
+    small = [k for k in KIND_SCHEMAS if k not in LARGE_KINDS]
+    limit = asyncio.Semaphore(MAX_CONCURRENT_LISTS)
+
+    async def list_kind(kind: str) -> list[Any] | PawlError:
+        part = msgspec.Raw if kind in OPTIONAL else KIND_SCHEMAS[kind]
+        async with limit:
+            try:
+                return await client.list_all(PATHS[kind], part, followed=True)
+            except PawlError as error:
+                return error
+
+    lists = dict(zip(small, await asyncio.gather(*(list_kind(k) for k in small)), strict=True))
+    for kind in KIND_SCHEMAS:
+        if kind in LARGE_KINDS:
+            try:
+                async for page in client.pages(PATHS[kind], KIND_SCHEMAS[kind], followed=True):
+                    gatherer.add(kind, page)
+            except PawlError as error:
+                _record_failure(gatherer, kind, error)
+            continue
+        found = lists.pop(kind)
+        if isinstance(found, PawlError):
+            _record_failure(gatherer, kind, found)
+        else:
+            gatherer.add(
+                kind, _decode_custom_resources(gatherer, kind, found) if kind in OPTIONAL else found
+            )
+    return gatherer
+
+
+def _decode_custom_resources(
+    gatherer: WorkloadCollector, kind: str, items: Iterable[msgspec.Raw]
+) -> Iterator[Any]:
+    """Yield decoded custom resources, and record those that cannot be decoded.
+
+    A field that the CRD schema does not constrain can contain any value that a tenant sets.
+    """
+    for item in items:
+        try:
+            yield msgspec.json.decode(item, type=KIND_SCHEMAS[kind])
+        except msgspec.ValidationError as error:
+            named = msgspec.json.decode(item, type=ObjectIdentity)
+            gatherer.unread(f"{kind} {named.key}", str(error), named.metadata.namespace)
+
+
+def _record_failure(gatherer: WorkloadCollector, kind: str, error: PawlError) -> None:
+    if kind in OPTIONAL and isinstance(error, KubeRefused) and error.code == 404:
+        return
+    gatherer.unread(kind, str(error))

@@ -1,0 +1,5 @@
+"""Observes a live cluster by querying each component directly."""
+
+from pawl.core.adapters.observer.live import LiveObserver
+
+__all__ = ["LiveObserver"]

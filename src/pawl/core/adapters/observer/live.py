@@ -1,0 +1,270 @@
+"""Implements the `Observer` port by reading all data sources concurrently, each with a timeout.
+
+A source that fails is recorded in `unread` and does not affect the others. The observer keeps no
+state between observations.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Collection, Iterable, Mapping, Sequence
+from types import MappingProxyType
+from typing import TypeVar
+
+import msgspec
+
+from pawl.core.adapters.etcd.reader import EtcdReader
+from pawl.core.adapters.hosts.inventory import Inventory
+from pawl.core.adapters.hosts.reader import HostReader
+from pawl.core.adapters.kube.apiserver import api_server_url, read_api_server, unlisted_api_servers
+from pawl.core.adapters.kube.client import KubeClient
+from pawl.core.adapters.kube.reader import KubeFacts, KubeReader
+from pawl.core.adapters.observer.controllers import controllers_of, leaders_in
+from pawl.core.model.errors import PawlError
+from pawl.core.model.facts.add_ons import add_on_workloads
+from pawl.core.model.facts.cluster import (
+    ApiServer,
+    BalancerMember,
+    ClusterState,
+    Host,
+    Machine,
+    Node,
+    Unread,
+)
+from pawl.core.model.settings.config import Config
+from pawl.core.model.settings.machines import HostConfig
+from pawl.core.ports.balancer import Balancer
+from pawl.core.ports.clock import Clock
+from pawl.core.ports.observer import ALL_PARTS, StatePart
+
+T = TypeVar("T")
+HOST_TIMEOUT_FACTOR = 6
+"""The timeout for reading one host, as a multiple of `timeouts.read`.
+
+Reading a host takes several commands. An unresponsive host fails earlier, when the first command
+times out.
+"""
+MAX_CONCURRENT_HOSTS = 64
+"""The number of hosts that are read concurrently.
+
+An SSH handshake takes 5 ms of the runner's CPU, so a thousand simultaneous handshakes would all
+time out.
+"""
+
+
+class LiveObserver:
+    """Reads the cluster state from hosts, etcd, the Kubernetes API and the load balancer."""
+
+    def __init__(
+        self,
+        config: Config,
+        *,
+        inventory: Inventory,
+        hosts: HostReader,
+        etcd: EtcdReader,
+        kube: KubeClient,
+        balancer: Balancer | None,
+        clock: Clock,
+    ) -> None:
+        self._config = config
+        self._inventory = inventory
+        self._hosts = hosts
+        self._etcd = etcd
+        self._client = kube
+        self._kube = KubeReader(kube, add_on_workloads(config))
+        self._balancer = balancer
+        self._clock = clock
+        self._host_limit = asyncio.Semaphore(MAX_CONCURRENT_HOSTS)
+
+    async def observe(self, known: ClusterState | None = None) -> ClusterState:
+        taken_at = self._clock.now()
+        failures: list[Unread] = []
+        machines = await self._machines(failures)
+        inventory = self._inventory.all()
+        before = {h.name: h for h in known.hosts} if known is not None else {}
+        control_plane_count = len(self._inventory.with_role("control-plane"))
+        # Skip the check for unlisted API servers during a run: a server that was just replaced is
+        # still advertised for a few seconds.
+        first = known is None or not known.complete
+        hosts, etcd, apis, kube, balancer, unlisted = await asyncio.gather(
+            self._read_hosts(inventory, failures, before),
+            self._etcd.read(self._inventory.with_role("etcd")),
+            self._api_servers(failures, load=known is None),
+            self._kube.read(inventory),
+            self._read_balancer(failures),
+            self._read_source(
+                "API servers", unlisted_api_servers(self._client, control_plane_count), (), failures
+            )
+            if first
+            else _unchanged(()),
+        )
+        members, etcd_unread = etcd
+        return ClusterState(
+            cluster=self._config.cluster,
+            taken_at=taken_at,
+            hosts=hosts,
+            members=members,
+            api_servers=apis,
+            controllers=controllers_of(hosts, kube.leases, kube.nodes),
+            nodes=_with_hosts(kube.nodes, hosts),
+            left_alone=tuple(n for n in kube.nodes if n.apart),
+            balancer=balancer,
+            machines=machines,
+            budgets=kube.budgets,
+            workloads=kube.workloads,
+            add_ons=kube.add_ons,
+            webhooks=kube.webhooks,
+            unread=(*failures, *etcd_unread, *kube.unread, *unlisted),
+        )
+
+    async def refresh(
+        self, state: ClusterState, *hosts: str, parts: frozenset[StatePart] = ALL_PARTS
+    ) -> ClusterState:
+        """Refresh the given parts and hosts of `state`, and keep the errors of other sources."""
+        taken_at = self._clock.now()
+        failures: list[Unread] = []
+        machines = await self._machines(failures) if "machines" in parts else state.machines
+        known = self._inventory.all()
+        names = {h.name for h in known}
+        requested = {*hosts, *(n.host for n in state.nodes if n.name in hosts)}
+        previous = {h.name: h for h in state.hosts}
+        to_read = [h for h in known if h.name in requested or h.name not in previous]
+        read, etcd, apis, kube, balancer = await asyncio.gather(
+            self._read_hosts(to_read, failures, previous, full="startup" in parts),
+            self._etcd.read(self._inventory.with_role("etcd"))
+            if "etcd" in parts
+            else _unchanged((state.members, ())),
+            self._api_servers(failures) if "api" in parts else _unchanged(state.api_servers),
+            self._kube.refresh(known, state) if "nodes" in parts else _unchanged(None),
+            self._read_balancer(failures) if "balancer" in parts else _unchanged(state.balancer),
+        )
+        fresh = {h.name: h for h in read}
+        merged = tuple((fresh.get(h.name) or previous[h.name]) for h in known)
+        members, etcd_unread = etcd
+        nodes, leases, kube_unread = (
+            (kube.nodes, kube.leases, kube.unread)
+            if kube is not None
+            else (state.nodes, leaders_in(state.controllers), ())
+        )
+        return msgspec.structs.replace(
+            state,
+            taken_at=taken_at,
+            hosts=merged,
+            members=members,
+            api_servers=apis,
+            controllers=controllers_of(merged, leases, nodes),
+            nodes=_with_hosts(nodes, merged),
+            balancer=balancer,
+            machines=machines,
+            unread=(
+                *(u for u in state.unread if _still_unread(u, parts, names - fresh.keys())),
+                *failures,
+                *etcd_unread,
+                *kube_unread,
+            ),
+        )
+
+    async def _machines(self, failures: list[Unread]) -> tuple[Machine, ...]:
+        return await self._read_source("machines", self._inventory.refresh(), (), failures)
+
+    async def _read_balancer(self, failures: list[Unread]) -> tuple[BalancerMember, ...]:
+        if self._balancer is None:
+            return ()
+        return await self._read_source("load balancer", self._balancer.members(), (), failures)
+
+    async def _read_hosts(
+        self,
+        hosts: Iterable[HostConfig],
+        failures: list[Unread],
+        known: Mapping[str, Host] = MappingProxyType({}),
+        *,
+        full: bool = False,
+    ) -> tuple[Host, ...]:
+        """Read hosts, reusing the slowly changing facts in `known` unless `full` is set."""
+
+        async def read_host(host: HostConfig) -> Host:
+            silent = Host(name=host.name, address=host.address, roles=host.roles, pool=host.pool)
+            async with self._host_limit:  # the timeout starts after the semaphore is acquired
+                read = self._hosts.read(host, None if full else known.get(host.name))
+                return await self._read_source(
+                    f"host {host.name}", read, silent, failures, HOST_TIMEOUT_FACTOR
+                )
+
+        return tuple(await asyncio.gather(*(read_host(h) for h in hosts)))
+
+    async def _api_servers(
+        self, failures: list[Unread], *, load: bool = False
+    ) -> tuple[ApiServer, ...]:
+        """Read all API servers. `load` adds their in-flight requests, which runs do not need."""
+        port = self._config.api.port
+
+        async def read_server(host: HostConfig) -> ApiServer:
+            server, unread = await read_api_server(self._client, host, port, load=load)
+            failures.extend(unread)
+            return server
+
+        control_planes = self._inventory.with_role("control-plane")
+        return tuple(await asyncio.gather(*(read_server(h) for h in control_planes)))
+
+    async def _read_source(
+        self, source: str, work: Awaitable[T], empty: T, failures: list[Unread], reads: int = 2
+    ) -> T:
+        try:
+            async with asyncio.timeout(reads * self._config.policy.timeouts.read):
+                return await work
+        except PawlError as error:
+            failures.append(Unread(source=source, why=str(error)))
+        except TimeoutError:
+            failures.append(Unread(source=source, why="timed out"))
+        return empty
+
+
+async def _unchanged(value: T) -> T:
+    return value
+
+
+_SOURCES: dict[str, StatePart] = {
+    "machines": "machines",
+    "etcd": "etcd",
+    "kube-apiserver": "api",
+    "load balancer": "balancer",
+    "nodes": "nodes",
+    "leases in kube-system": "nodes",
+}
+"""Maps the name prefix of each data source to its part of the cluster state.
+
+Sources without a part (pods, PDBs, workloads and webhooks) are read only by `observe`.
+"""
+
+
+def _still_unread(
+    unread: Unread, parts: frozenset[StatePart], skipped_hosts: Collection[str]
+) -> bool:
+    """Return whether a previously failed source was skipped by a refresh of `parts`."""
+    if unread.source.startswith("host "):
+        return unread.source.removeprefix("host ") in skipped_hosts
+    for prefix, part in _SOURCES.items():
+        if unread.source.startswith(prefix):
+            return part not in parts
+    return True
+
+
+def api_urls(config: Config, inventory: Inventory) -> list[str]:
+    """Return the URL of each API server, as fallbacks for when the load balancer is down."""
+    return [api_server_url(h, config.api.port) for h in inventory.with_role("control-plane")]
+
+
+def _with_hosts(nodes: Sequence[Node], hosts: Sequence[Host]) -> tuple[Node, ...]:
+    """Return the nodes that pawl upgrades, with the kube-proxy version read from their hosts.
+
+    The API does not provide it: Node.status.nodeInfo.kubeProxyVersion is empty since 1.33.
+    """
+    proxies = {h.name: h.component("kube-proxy").runs or None for h in hosts}
+    return tuple(
+        msgspec.structs.replace(n, kube_proxy=proxies.get(n.host)) if n.host else n
+        for n in nodes
+        if not n.apart
+    )
+
+
+__all__ = ["KubeFacts", "LiveObserver", "api_urls"]

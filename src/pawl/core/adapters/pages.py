@@ -1,0 +1,51 @@
+"""Downloads public files, such as release notes and version files, over TLS with a size limit."""
+
+from __future__ import annotations
+
+import httpx2
+
+from pawl.core.adapters.config.semantics import is_loopback
+from pawl.core.adapters.deadlines import root_cause
+from pawl.core.model.errors import Unreachable
+
+
+def is_secure_url(url: httpx2.URL | str) -> bool:
+    """Return whether a URL is safe from tampering in transit: HTTPS, or HTTP to localhost."""
+    parts = httpx2.URL(url)
+    return parts.scheme == "https" or (parts.scheme == "http" and is_loopback(parts.host))
+
+
+def fetch_page(url: str, *, max_bytes: int, seconds: float) -> bytes | None:
+    """Download `url` and return its content, or None if the server returns 404.
+
+    `seconds` is the timeout of each network operation.
+
+    Raises:
+        Unreachable: The request failed, the URL or a redirect is insecure, or the content exceeds
+            `max_bytes` bytes.
+    """
+
+    def require_tls(request: httpx2.Request) -> None:
+        if not is_secure_url(request.url):
+            raise Unreachable(
+                f"refusing to read {request.url}: it could be modified in transit; use https"
+            )
+
+    try:
+        with (
+            httpx2.Client(
+                timeout=seconds, follow_redirects=True, event_hooks={"request": [require_tls]}
+            ) as client,
+            client.stream("GET", url) as response,
+        ):
+            if response.status_code == httpx2.codes.NOT_FOUND:
+                return None
+            response.raise_for_status()
+            data = bytearray()
+            for chunk in response.iter_bytes():
+                data += chunk
+                if len(data) > max_bytes:
+                    raise Unreachable(f"{url} is unexpectedly large: more than {max_bytes} bytes")
+            return bytes(data)
+    except (httpx2.HTTPError, httpx2.InvalidURL) as error:
+        raise Unreachable(f"{url} could not be read ({root_cause(error)})") from error

@@ -1,0 +1,65 @@
+"""Decode the JSON text of journal entries, independently of the database that stores them."""
+
+from __future__ import annotations
+
+import msgspec
+
+from pawl.core.model.errors import JournalLost, PawlError
+from pawl.core.model.events import AnyEvent
+from pawl.core.model.plan import Plan, decode
+
+JOURNAL_FAILURE_ADVICE = (
+    "The cluster is not affected: a run reads its state from the cluster, and without a journal it "
+    "only restarts the components that it had stopped. Fix the journal, then resume any "
+    "interrupted run with: pawl run."
+)
+
+_EVENTS: msgspec.json.Decoder[AnyEvent] = msgspec.json.Decoder(AnyEvent)
+
+
+def decode_event(journal: object, number: int, body: str) -> AnyEvent:
+    """Decode the event in one journal entry. Raises JournalLost if the entry is invalid."""
+    try:
+        return _EVENTS.decode(body)
+    except msgspec.DecodeError as error:
+        raise JournalLost(
+            f"entry {number} of the journal {journal} cannot be read ({error}): it is corrupt or "
+            "was written by another version of pawl. Move the journal away and run again. "
+            f"{JOURNAL_FAILURE_ADVICE}"
+        ) from error
+
+
+def validate_digest(digest: str) -> str:
+    """Return a plan digest or digest prefix unchanged if it has at least 6 hexadecimal digits.
+    Otherwise raise KeyError."""
+    if len(digest) < 6 or not all(c in "0123456789abcdef" for c in digest):
+        raise KeyError(digest)
+    return digest
+
+
+def decode_plan(digest: str, rows: list[tuple[str, str]], journal: object, *, past: bool) -> Plan:
+    """Decode the plan that a journal query returned, and verify its digest.
+
+    Args:
+        digest: The digest or digest prefix that was queried.
+        rows: The matching rows, as (full digest, JSON body).
+        journal: The location of the journal, for error messages.
+        past: Whether to accept a plan from another version of pawl, for display only.
+
+    Raises:
+        KeyError: No plan or more than one plan matches.
+        PawlError: The plan does not match its digest, or another version of pawl created it.
+    """
+    if len(rows) != 1:
+        raise KeyError(digest)
+    stored, body = rows[0]
+    try:
+        decoded = decode(body.encode(), allow_other_schema=past)
+        if decoded.digest != stored:
+            raise ValueError(f"the stored plan has a different digest, {decoded.digest[:12]}")
+    except ValueError as error:
+        raise PawlError(
+            f"plan {digest[:12]} in the journal {journal} cannot be used: {error}. Create a new "
+            "plan; a plan can only be run by the version of pawl that created it."
+        ) from error
+    return decoded

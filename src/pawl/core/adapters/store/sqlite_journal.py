@@ -1,0 +1,210 @@
+"""The journal as an append-only SQLite file that several processes can use concurrently.
+
+For example, `pawl pause` writes to the journal while `pawl run` reads it. The journal records who
+did what, attempts and timing; it is never the source of truth for cluster state. If the journal
+fails, the run restarts the components that it stopped, and can resume from the observed cluster
+state once a journal is available. Every error message explains this.
+"""
+
+from __future__ import annotations
+
+import os
+import sqlite3
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import msgspec
+
+from pawl.core.adapters.store import entries
+from pawl.core.adapters.store.append_only import open_append_only
+from pawl.core.adapters.store.entries import JOURNAL_FAILURE_ADVICE, validate_digest
+from pawl.core.model.errors import JournalLost
+from pawl.core.model.events import AnyEvent, Evidence
+from pawl.core.model.plan import Plan
+
+SCHEMA_VERSION = 1
+BUSY_SECONDS = 60.0
+"""Seconds for which a write waits for another process's transaction. Transactions normally take
+milliseconds, but flushing to a stalled disk can take much longer."""
+
+_TABLES = """
+CREATE TABLE IF NOT EXISTS events (
+    id INTEGER PRIMARY KEY AUTOINCREMENT,
+    run TEXT NOT NULL,
+    at REAL NOT NULL,
+    body TEXT NOT NULL
+);
+CREATE INDEX IF NOT EXISTS events_by_run ON events (run, id);
+CREATE TABLE IF NOT EXISTS plans (
+    id INTEGER PRIMARY KEY AUTOINCREMENT,
+    digest TEXT NOT NULL UNIQUE,
+    body TEXT NOT NULL
+);
+"""
+
+_REVISION_QUERY = "SELECT coalesce(sum(seq), 0) FROM sqlite_sequence"
+_RUNS_QUERY = """
+WITH RECURSIVE known (run) AS (
+    SELECT min(run) FROM events WHERE run > ''
+    UNION ALL
+    SELECT (SELECT min(run) FROM events WHERE run > known.run) FROM known WHERE known.run NOTNULL
+)
+SELECT run FROM known WHERE run NOTNULL
+ORDER BY (SELECT min(id) FROM events WHERE run = known.run) DESC
+"""
+"""Lists the runs with a skip scan of the index. GROUP BY would read the index entry of every
+event."""
+
+_FIRST_AND_LAST_EVENTS_QUERY = """
+SELECT id, body FROM events WHERE id IN (
+    SELECT min(id) FROM events WHERE run = :run
+    UNION
+    SELECT id FROM (SELECT id FROM events WHERE run = :run ORDER BY id DESC LIMIT :last)
+) ORDER BY id
+"""
+
+
+class SqliteJournal:
+    """The SQLite implementation of `pawl.core.ports.journal.Journal`. Storage failures raise
+    `JournalLost`."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        with self._translate_errors("opened"):
+            self._db = open_append_only(
+                path,
+                _TABLES,
+                append_only_tables=["events", "plans"],
+                description="journal",
+                version=SCHEMA_VERSION,
+                busy_timeout=BUSY_SECONDS,
+            )
+            self._inode = os.stat(path).st_ino
+
+    def close(self) -> None:
+        self._db.close()
+
+    def append(self, event: AnyEvent) -> None:
+        with self._translate_errors("written"):
+            self._check_same_file()
+            self._db.execute(
+                "INSERT INTO events (run, at, body) VALUES (?, ?, ?)",
+                (event.run, event.at, msgspec.json.encode(event).decode()),
+            )
+
+    def events(self, run: str) -> tuple[AnyEvent, ...]:
+        return self.since(0, run)[0]
+
+    def since(self, cursor: int, *runs: str) -> tuple[tuple[AnyEvent, ...], int]:
+        with self._translate_errors("read"):
+            # With a single statement, a concurrent write is either returned now or has an ID after
+            # the new mark.
+            rows = self._db.execute(
+                f"SELECT id, body FROM events WHERE run IN ({', '.join('?' * len(runs))}) "
+                "AND id > ? ORDER BY id",
+                (*runs, cursor),
+            ).fetchall()
+        return tuple(entries.decode_event(self.path, *r) for r in rows), rows[-1][
+            0
+        ] if rows else cursor
+
+    def change_token(self) -> int:
+        try:  # Avoid the `_translate_errors` context manager, which costs as much as the query.
+            self._check_same_file(allow_missing=True)
+            return int(self._db.execute(_REVISION_QUERY).fetchone()[0])
+        except (sqlite3.Error, OSError) as error:
+            raise self._journal_error("read", error) from error
+
+    def first_and_last(self, run: str, last: int) -> tuple[AnyEvent, ...]:
+        with self._translate_errors("read"):
+            rows = self._db.execute(
+                _FIRST_AND_LAST_EVENTS_QUERY, {"run": run, "last": last}
+            ).fetchall()
+        return tuple(entries.decode_event(self.path, *row) for row in rows)
+
+    def runs(self) -> tuple[str, ...]:
+        with self._translate_errors("read"):
+            return tuple(run for (run,) in self._db.execute(_RUNS_QUERY).fetchall())
+
+    def evidence(self, name: str) -> tuple[Evidence, ...]:
+        with self._translate_errors("read"):
+            rows = self._db.execute(
+                'SELECT id, body FROM events WHERE body LIKE \'{"event":"evidence",%\' '
+                "AND instr(body, ?) ORDER BY id",
+                (msgspec.json.encode(name).decode(),),
+            ).fetchall()
+        events = (entries.decode_event(self.path, *row) for row in rows)
+        return tuple(e for e in events if isinstance(e, Evidence) and e.name == name)
+
+    def save_plan(self, plan: Plan) -> None:
+        with self._translate_errors("written"):
+            self._check_same_file()
+            self._db.execute(
+                "INSERT OR IGNORE INTO plans (digest, body) VALUES (?, ?)",
+                (plan.digest, msgspec.json.encode(plan).decode()),
+            )
+
+    def plan(self, digest: str, *, past: bool = False) -> Plan:
+        with self._translate_errors("read"):
+            rows = self._db.execute(
+                "SELECT digest, body FROM plans WHERE substr(digest, 1, ?) = ?",
+                (len(validate_digest(digest)), digest),
+            ).fetchall()
+        return entries.decode_plan(digest, rows, self.path, past=past)
+
+    def plans(self) -> tuple[str, ...]:
+        with self._translate_errors("read"):
+            rows = self._db.execute("SELECT digest FROM plans ORDER BY id DESC").fetchall()
+            return tuple(digest for (digest,) in rows)
+
+    def _check_same_file(self, *, allow_missing: bool = False) -> None:
+        """Raise JournalLost if the journal file was deleted or replaced, because writes would be
+        lost.
+
+        Args:
+            allow_missing: Accept a missing file, so that a reader can keep using a journal that was
+                moved.
+        """
+        try:
+            inode = os.stat(self.path).st_ino
+        except FileNotFoundError:
+            inode = self._inode if allow_missing else -1
+        if inode != self._inode:
+            raise JournalLost(
+                f"the journal {self.path} was deleted or replaced while in use. Restart pawl to "
+                f"create a new journal. {JOURNAL_FAILURE_ADVICE}"
+            )
+
+    @contextmanager
+    def _translate_errors(self, verb: str) -> Iterator[None]:
+        """Convert SQLite and file system errors to `JournalLost`."""
+        try:
+            yield
+        except (sqlite3.Error, OSError) as error:
+            raise self._journal_error(verb, error) from error
+
+    def _journal_error(self, verb: str, error: sqlite3.Error | OSError) -> JournalLost:
+        return JournalLost(
+            f"the journal {self.path} cannot be {verb}: {_explain_error(error)} "
+            f"{JOURNAL_FAILURE_ADVICE}"
+        )
+
+
+def _explain_error(error: sqlite3.Error | OSError) -> str:
+    """Return the likely cause of a SQLite or file system error and how to fix it."""
+    text = str(error).lower()
+    if "malformed" in text or "not a database" in text:
+        return "it is corrupt. Move it away and run again."
+    if "full" in text or "no space" in text:
+        return "the disk is full. Free some space and run again."
+    if "i/o error" in text:
+        return (
+            "its disk has an I/O error, or was remounted read-only after one. Check `dmesg`, fix "
+            "the disk and run again."
+        )
+    if "readonly" in text or "read-only" in text or isinstance(error, PermissionError):
+        return "it is read-only. Give this user write access to it and to its directory."
+    if "locked" in text or "busy" in text:
+        return f"another process has held its lock for {BUSY_SECONDS:.0f} s. Check for a hung pawl."
+    return f"{error}."

@@ -1,0 +1,165 @@
+"""Read YAML and JSON files.
+
+pawl's own formats are read strictly: one document, no duplicate keys, and numbers as in YAML 1.2
+(`0600` is 600, `1:30` is a string). A date such as 2027-01-31 is a string, quoted or not.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from pawl.core.model.encrypted import encryption_notice
+from pawl.core.model.errors import ConfigError
+
+_TIMESTAMP = "tag:yaml.org,2002:timestamp"
+_INT, _FLOAT = "tag:yaml.org,2002:int", "tag:yaml.org,2002:float"
+_NUMBERS = {
+    _INT: re.compile(r"(?:[-+]?[0-9]+|0o[0-7]+|0x[0-9a-fA-F]+)$"),
+    _FLOAT: re.compile(
+        r"(?:[-+]?(?:\.[0-9]+|[0-9]+\.[0-9]*)(?:[eE][-+]?[0-9]+)?"
+        r"|[-+]?\.(?:inf|Inf|INF)|\.(?:nan|NaN|NAN))$"
+    ),
+}
+"""From the YAML 1.2 core schema (section 10.3.2). An exponent needs a decimal point, because
+`12e45` may be an abbreviated digest."""
+VAULTED = "<encrypted with Ansible Vault>"
+"""The placeholder for a `!vault` value."""
+MAX_DEPTH = 200
+"""Maximum nesting depth of a YAML document. A pod manifest has about ten levels."""
+
+
+@contextmanager
+def invalid_values_as_errors(path: Path) -> Iterator[None]:
+    """Raise ConfigError where the standard library rejects a value that came from `path`.
+
+    Examples are an overlong file name, an unknown `~user`, and a malformed URL.
+    """
+    try:
+        yield
+    except (OSError, ValueError, OverflowError) as error:
+        raise ConfigError(str(path), [f"contains an invalid value: {error!s:.300}"]) from error
+
+
+def read(path: Path, *, ansible: bool = False) -> Any:
+    """Return the document in a file.
+
+    Args:
+        path: The file.
+        ansible: Read it as Ansible does: YAML 1.1, duplicate keys and Ansible's tags are allowed.
+
+    Raises:
+        ConfigError: The file is unreadable, encrypted or invalid.
+    """
+    try:
+        data = path.read_bytes()
+        if encrypted := encryption_notice(data):
+            raise ConfigError(str(path), [encrypted])
+        check_nesting_depth(data)
+        return yaml.load(data, Loader=_AnsibleLoader if ansible else _Loader)
+    except OSError as error:
+        raise ConfigError(str(path), [f"cannot be read: {error.strerror}"]) from error
+    except (yaml.YAMLError, RecursionError) as error:
+        raise ConfigError(str(path), [f"is not YAML: {_describe_error(error)}"]) from error
+
+
+def check_nesting_depth(text: str | bytes) -> None:
+    """Raise `yaml.YAMLError` if a YAML document is nested deeper than `MAX_DEPTH`.
+
+    PyYAML's C parser recurses for each level, so deep nesting causes a segmentation fault.
+    """
+    depth = 0
+    for event in yaml.parse(text, Loader=_Loader):
+        depth += isinstance(event, yaml.CollectionStartEvent)
+        depth -= isinstance(event, yaml.CollectionEndEvent)
+        if depth > MAX_DEPTH:
+            raise yaml.YAMLError("nested too deeply")
+
+
+def describe_encoding_error(error: yaml.reader.ReaderError) -> str:
+    """Return an error message for a YAML file that is not valid text."""
+    if "UTF-8" in error.reason:
+        return f"not UTF-8: {error.reason}"
+    if error.character == 0:
+        return "it contains null bytes and may be UTF-16 without a byte order mark"
+    return str(error).splitlines()[0]
+
+
+def _describe_error(error: yaml.YAMLError | RecursionError) -> str:
+    match error:
+        case yaml.MarkedYAMLError():
+            mark = error.problem_mark or error.context_mark
+            place = f"line {mark.line + 1}: " if mark else ""
+            return place + " ".join(word for word in (error.context, error.problem) if word)
+        case yaml.reader.ReaderError():
+            return describe_encoding_error(error)
+        case RecursionError():
+            return "nested too deeply"
+        case _:
+            return str(error)
+
+
+class _BaseLoader(getattr(yaml, "CSafeLoader", yaml.SafeLoader)):  # type: ignore[misc]
+    """Raises only `yaml.YAMLError` for invalid input."""
+
+    def construct_object(self, node: Any, deep: bool = False) -> Any:
+        try:
+            return super().construct_object(node, deep=deep)
+        except (ValueError, LookupError, AttributeError, TypeError) as error:
+            # PyYAML's constructors do not validate their input: `!!bool x`, `!!int ""`.
+            raise _constructor_error(
+                f"the value is not a valid {node.tag.rpartition(':')[2]}", node
+            ) from error
+
+    def construct_document(self, node: Any) -> Any:
+        """Construct the document depth-first, which rejects aliases that refer to themselves.
+
+        A recursive structure would send the code that reads it into an endless loop.
+        """
+        self.deep_construct = True
+        return super().construct_document(node)
+
+
+class _Loader(_BaseLoader):
+    """The loader for pawl's own formats."""
+
+    yaml_implicit_resolvers = {  # noqa: RUF012 (PyYAML's own way)
+        first: [(tag, pattern) for tag, pattern in resolvers if tag not in (_TIMESTAMP, *_NUMBERS)]
+        + [*_NUMBERS.items()]
+        for first, resolvers in yaml.SafeLoader.yaml_implicit_resolvers.items()
+    }
+
+    def construct_integer(self, node: Any) -> int:
+        text = self.construct_scalar(node)
+        return int(text, 0 if text.startswith(("0o", "0x")) else 10)
+
+    def construct_mapping(self, node: Any, deep: bool = False) -> dict[Any, Any]:
+        seen: set[str] = set()
+        for key, _ in node.value:
+            if not isinstance(key, yaml.ScalarNode):
+                raise _constructor_error("a key must be a scalar, not a list or a mapping", key)
+            if key.value in seen and key.value != "<<":
+                raise _constructor_error(f"duplicate key `{key.value}`", key)
+            seen.add(key.value)
+        mapping: dict[Any, Any] = super().construct_mapping(node, deep=deep)
+        return mapping
+
+
+class _AnsibleLoader(_BaseLoader):
+    def construct_tagged(self, tag: str, node: Any) -> str:
+        if tag.startswith("vault"):
+            return VAULTED
+        return node.value if isinstance(node.value, str) else ""
+
+
+_Loader.add_constructor(_INT, _Loader.construct_integer)
+_AnsibleLoader.add_multi_constructor("!", _AnsibleLoader.construct_tagged)
+
+
+def _constructor_error(message: str, node: yaml.Node) -> yaml.YAMLError:
+    return yaml.constructor.ConstructorError(None, None, message, node.start_mark)

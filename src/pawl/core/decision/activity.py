@@ -1,0 +1,22 @@
+"""Describe what a run is doing or waiting for, for its heartbeat and for `pawl runs`."""
+
+from __future__ import annotations
+
+from pawl.core.model.durations import format_duration
+from pawl.core.model.run_state import RunState
+
+MAX_STEPS = 3
+"""Concurrent steps that are described; the others are only counted."""
+
+
+def current_activity(view: RunState, now: float) -> str | None:
+    """Return the longest-lasting activities and their durations on one line, or None if idle."""
+    oldest = sorted(view.activities.items(), key=lambda item: item[1].since)
+    parts = []
+    for step, activity in oldest[:MAX_STEPS]:
+        what = activity.description.partition("\n")[0].rstrip(".") or "in progress"
+        label = f"{step}: " if step and not what.startswith(step) else ""
+        parts.append(f"{label}{what} ({format_duration(max(0.0, now - activity.since))})")
+    if len(oldest) > MAX_STEPS:
+        parts.append(f"and {len(oldest) - MAX_STEPS} more")
+    return "; ".join(parts) or None

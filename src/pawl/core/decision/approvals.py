@@ -1,0 +1,57 @@
+"""Determines which approvals a run still needs, and the commands that grant them."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from itertools import takewhile
+
+from pawl.core.model.plan import Plan, Step
+from pawl.core.model.run_state import RunState
+from pawl.core.model.settings.policy import PolicyConfig
+
+
+def approval_names(plan: Plan) -> tuple[str, ...]:
+    """Return the names of a plan's approvals: "plan", then those of its points of no return."""
+    return ("plan", *dict.fromkeys(s.approval for s in plan.steps if s.approval))
+
+
+def plans_since_last_run(plans: Iterable[str], ran: Collection[str]) -> tuple[str, ...]:
+    """Return the digests in `plans` (newest first) that are newer than every plan in `ran`.
+
+    A plan that was approved before an earlier upgrade ran is obsolete.
+    """
+    return tuple(takewhile(lambda digest: digest not in ran, plans))
+
+
+def newest_approved(plans: Iterable[str], given: RunState) -> str:
+    """Return the digest of the newest approved plan, or "" if no plan is approved.
+
+    This plan runs when the operator does not name one. Newer plans without approval are ignored.
+    """
+    return next((digest for digest in plans if given.approved(digest, "plan")), "")
+
+
+def plan_blocker(plan: Plan, view: RunState, policy: PolicyConfig) -> str:
+    """Return a message if the plan still needs approval to start, otherwise ""."""
+    if "plan" not in policy.approvals or view.approved(plan.digest, "plan"):
+        return ""
+    return f"The plan needs an approval: pawl approve {plan.digest[:12]}."
+
+
+def step_blocker(plan: Plan, step: Step, view: RunState) -> str:
+    """Return a message if the step still needs approval to start, otherwise ""."""
+    if not step.approval or view.approved(plan.digest, step.approval):
+        return ""
+    return (
+        f"{step.id} needs the approval {step.approval}: pawl approve {plan.digest[:12]} "
+        f"{step.approval}."
+    )
+
+
+def missing(plan: Plan, view: RunState, policy: PolicyConfig) -> dict[str, str]:
+    """Return the approvals that the run is waiting for, as a map from name to message."""
+    if why := plan_blocker(plan, view, policy):
+        return {"plan": why}
+    done = set(view.done)
+    ready = (s for s in plan.steps if s.id not in done and done.issuperset(s.after))
+    return {s.approval: why for s in ready if (why := step_blocker(plan, s, view))}

@@ -1,0 +1,122 @@
+"""Summarizes a cluster's upgrade status as a category and a message, for fleet overviews.
+
+The status comes from the journal alone, so it sends no requests to the cluster. The message is the
+one that `decide` last returned, or would return now.
+"""
+
+from __future__ import annotations
+
+from typing import Literal, get_args
+
+import msgspec
+
+from pawl.core.decision import approvals
+from pawl.core.model.holder import describe_holder
+from pawl.core.model.plan import Plan
+from pawl.core.model.run_state import WAITING, RunState, resume_command
+from pawl.core.model.settings.policy import PolicyConfig
+from pawl.core.scheduling import scheduling
+
+Kind = Literal["failed", "stopped", "paused", "approval", "running", "waiting", "idle", "done"]
+KINDS: tuple[Kind, ...] = get_args(Kind)
+"""The status categories, most urgent first."""
+NEEDS_OPERATOR = KINDS[:4]
+"""The status categories in which a run cannot continue without an operator."""
+
+
+class ClusterStatus(msgspec.Struct, frozen=True, kw_only=True):
+    """The upgrade status of one cluster.
+
+    `asks` lists the pending approvals. `done` and `steps` count the completed and the total steps,
+    and are 0 for a run that has ended.
+    """
+
+    kind: Kind
+    why: str
+    plan: str = ""
+    run: str = ""
+    asks: tuple[str, ...] = ()
+    done: int = 0
+    steps: int = 0
+
+
+NO_PLAN = ClusterStatus(kind="idle", why="No plan exists. Make one with: pawl plan --to VERSION.")
+
+
+def status_of_plan(
+    plan: Plan, view: RunState, now: float, policy: PolicyConfig, *, alive: bool
+) -> ClusterStatus:
+    """Return the status of a cluster whose plan has not started or has not finished running.
+
+    `alive` is whether a runner process is still working on the run.
+    """
+    pending = approvals.missing(plan, view, policy)
+    kind, why = _classify(plan, view, now, policy, pending, alive)
+    return ClusterStatus(
+        kind=kind,
+        why=why,
+        plan=plan.digest,
+        run=view.run,
+        asks=tuple(pending),
+        done=sum(view.step(s.id).done for s in plan.steps),
+        steps=len(plan.steps),
+    )
+
+
+def status_after_run(view: RunState) -> ClusterStatus:
+    """Return a cluster's status after its run has ended, without loading the plan or its steps."""
+    kind: Kind = "done" if view.outcome == "done" else "idle"
+    return ClusterStatus(kind=kind, why=view.outcome_why, plan=view.plan, run=view.run)
+
+
+def accept_command(run: str) -> str:
+    """Return the command that accepts the promotion blockers of a completed run."""
+    return f"pawl approve {run} --why REASON"
+
+
+def status_awaiting_acceptance(plan: str, run: str, why: str) -> ClusterStatus:
+    """Return the status of a cluster whose completed run blocks other clusters because of `why`."""
+    why = f"The upgrade is complete, but blocks other clusters: {why}"
+    return ClusterStatus(kind="approval", why=why, plan=plan, run=run, asks=(run,))
+
+
+def orphaned_run_message(view: RunState, *, alive: bool) -> str:
+    """Return a message if an unfinished run has no runner process, otherwise ""."""
+    if alive or not view.run or view.outcome not in ("", WAITING):
+        return ""
+    problem = f"No local pawl process is running it; the last was {describe_holder(view.operator)}."
+    hint = "To complete the abort, run" if view.aborted else "To continue, run"
+    command = resume_command(view.run, "paused" if view.paused else "", aborted=bool(view.aborted))
+    return f"{problem} {hint}: {command}."
+
+
+def _classify(
+    plan: Plan,
+    view: RunState,
+    now: float,
+    policy: PolicyConfig,
+    pending: dict[str, str],
+    alive: bool,
+) -> tuple[Kind, str]:
+    if why := orphaned_run_message(view, alive=alive):
+        return "stopped", why
+    if view.paused:
+        return "paused", view.outcome_why or f"Paused by {view.paused_by}: {view.paused}"
+    if view.outcome in ("failed", "interrupted"):
+        return ("failed" if view.outcome == "failed" else "stopped"), view.outcome_why
+    if pending:
+        return "approval", next(iter(pending.values()))
+    if view.run and not view.outcome:
+        return "running", _progress_message(plan, view)
+    if held := scheduling.run_delay(plan, view, now, policy.schedule):
+        return ("waiting" if held.until else "stopped"), held.why
+    if view.outcome and view.outcome != WAITING:
+        return "stopped", view.outcome_why
+    return "waiting", f"Ready to start: pawl run {view.run or plan.digest[:12]}."
+
+
+def _progress_message(plan: Plan, view: RunState) -> str:
+    if view.waiting:
+        return view.waiting
+    steps = [plan.step(s) for s in view.running if any(s == known.id for known in plan.steps)]
+    return " ".join(f"{s.id}: {s.why or 'in progress.'}" for s in steps) or "Between two steps."

@@ -1,0 +1,95 @@
+"""Builds the notifications for a run that needs an operator, has stopped, or has finished.
+
+Each event is announced once. A pause is still the same event after its runner process dies or after
+another `pawl run`. A pause that follows `pawl resume` is a new event.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from urllib.parse import quote
+
+import msgspec
+
+from pawl.core.decision.cluster_status import ClusterStatus, accept_command
+from pawl.core.model.notification import Notification
+from pawl.core.model.run_state import RunState, resume_command
+from pawl.core.model.settings.watch import RunSubscriberConfig
+from pawl.core.model.text import single_line
+
+
+class RunAlert(msgspec.Struct, frozen=True, kw_only=True):
+    """A run event to announce, with a deduplication `key`, a heading and the next command."""
+
+    key: str
+    what: str
+    command: str
+
+
+class RunNotification(Notification, frozen=True, kw_only=True):
+    """A notification about a run. `link` is a web UI URL, or "" if there is no web UI."""
+
+    what: str
+    why: str
+    command: str
+    link: str = ""
+
+    @property
+    def subject(self) -> str:
+        return f"[pawl] {self.cluster}: {self.what}"
+
+    @property
+    def text(self) -> str:
+        out = [single_line(self.why), "", f"Command: {self.command}"]
+        return "\n".join([*out, *([f"Web UI: {self.link}"] if self.link else [])]) + "\n"
+
+
+def alert_for(standing: ClusterStatus, view: RunState) -> RunAlert | None:
+    """Return the event to announce for a cluster's status, or None if it needs no attention."""
+    plan, run = standing.plan[:12], standing.run
+    if standing.kind == "approval":
+        name = standing.asks[0]
+        if name == run:
+            what = "is upgraded, but blocks other clusters"
+            return RunAlert(key=f"{run} holds", what=what, command=accept_command(run))
+        command = f"pawl approve {plan}" + (f" {name}" if name != "plan" else "")
+        return RunAlert(
+            key=f"{plan} {name}", what=f"waits for the approval {name}", command=command
+        )
+    if standing.kind == "done":
+        return RunAlert(key=f"{run} done", what="is upgraded", command=f"pawl report {run}")
+    if not (run or plan) or standing.kind not in ("paused", "failed", "stopped"):
+        return None
+    if not run:
+        return RunAlert(key=f"{plan} stopped", what="cannot start", command=f"pawl run {plan}")
+    if standing.kind == "stopped":
+        resume = resume_command(run, "paused" if view.paused else "", aborted=bool(view.aborted))
+        return RunAlert(key=f"{run} stopped {view.epoch}", what="has stopped", command=resume)
+    what = "has failed" if standing.kind == "failed" else "is paused"
+    key = f"{run} {standing.kind} {view.resumes}"
+    return RunAlert(key=key, what=what, command=f"pawl resume {run}")
+
+
+def notification(
+    cluster: str, alert: RunAlert, standing: ClusterStatus, reader: RunSubscriberConfig, url: str
+) -> RunNotification:
+    """Build the notification of an event for one recipient.
+
+    `url` is the base URL of the web UI, or "" if there is none.
+    """
+    parts = (cluster, alert.key, reader.notifier, *reader.to)
+    cluster_url = f"{url.rstrip('/')}/cluster/{quote(cluster)}" if url else ""
+    return RunNotification(
+        id=hashlib.sha256("\0".join(parts).encode()).hexdigest()[:32],
+        kind="run",
+        cluster=cluster,
+        owner="",
+        notifier=reader.notifier,
+        to=reader.to,
+        what=alert.what,
+        why=standing.why,
+        command=alert.command,
+        link=f"{cluster_url}/plan/{standing.plan}"
+        if cluster_url and standing.kind == "approval"
+        else cluster_url,
+    )

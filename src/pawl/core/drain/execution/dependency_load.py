@@ -1,0 +1,38 @@
+"""Slows down a drain when a dependency of the moving pods is close to its CPU limit.
+
+Each client that starts opens new connections to its dependencies, which costs them CPU.
+"""
+
+from __future__ import annotations
+
+from pawl.core.drain.execution.drain_order import WorkloadDrain, workload_of
+from pawl.core.engine.context import Context
+
+POLL_INTERVAL_SECONDS = 10.0
+"""Seconds between queries of CPU usage. This is not a setting, because metrics-server only samples
+every 15 s (--metric-resolution)."""
+
+
+class DependencyLoad:
+    """Polls the CPU usage of dependencies for one drain, at a limited rate."""
+
+    def __init__(self, ctx: Context) -> None:
+        self._ctx = ctx
+        self._polled_at = float("-inf")
+
+    async def slow_down(self, settings: WorkloadDrain) -> None:
+        """Halve the number of concurrent pod starts if a dependency of the workload is short of
+        CPU."""
+        drains, now = self._ctx.drains, self._ctx.now()
+        if not settings.dependencies or now - self._polled_at < POLL_INTERVAL_SECONDS:
+            return
+        self._polled_at, threshold = now, drains.pace.busy_cpu_share
+        dependency_pods = {
+            f"{p.namespace}/{p.name}"
+            for p in drains.cache.pods.values()
+            if p.owner and workload_of(p) in settings.dependencies
+        }
+        for namespace in {name.partition("/")[0] for name in dependency_pods}:
+            for pod, load in (await self._ctx.tools.kube.cpu_utilization(namespace)).items():
+                if load > threshold and f"{namespace}/{pod}" in dependency_pods:
+                    drains.throttle.slow_down(f"{pod} uses {load:.0%} of its CPU", now)

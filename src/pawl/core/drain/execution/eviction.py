@@ -1,0 +1,51 @@
+"""Evicts pods concurrently and records each eviction in the journal."""
+
+from __future__ import annotations
+
+import anyio
+
+from pawl.core.engine.context import Context
+from pawl.core.model.errors import PawlError, Temporary, Unreachable
+from pawl.core.ports.kube import EvictionResult, Pod
+
+MAX_CONCURRENT_EVICTIONS = 8
+"""Limits the load on an API server during its upgrade. This is not a setting, because the limits in
+`policy.pace` apply first and rejected evictions are retried."""
+
+
+class _EvictionRejected(Exception):
+    """Exits the effect context so that the journal does not record a rejected eviction as done."""
+
+    def __init__(self, answer: EvictionResult) -> None:
+        self.answer = answer
+        super().__init__(answer.why)
+
+
+async def evict(ctx: Context, pods: list[Pod]) -> list[tuple[Pod, EvictionResult]]:
+    """Evict the pods concurrently and return each pod with the API server's response.
+
+    If one request fails, the others are still awaited because they may succeed. The first permanent
+    error is then raised, or else the first temporary one.
+    """
+    responses: list[tuple[Pod, EvictionResult]] = []
+    errors: list[PawlError] = []
+
+    async def evict_one(pod: Pod) -> None:
+        try:
+            async with ctx.effect("evict", f"{pod.namespace}/{pod.name}", on_host=False):
+                answer = await ctx.tools.kube.evict(pod)
+                if not answer.ok:
+                    raise _EvictionRejected(answer)
+        except _EvictionRejected as refused:
+            answer = refused.answer
+        except PawlError as error:
+            errors.append(error)
+            return
+        responses.append((pod, answer))
+
+    async with anyio.create_task_group() as group:
+        for pod in pods:
+            group.start_soon(evict_one, pod)
+    if errors:
+        raise next((e for e in errors if not isinstance(e, Temporary | Unreachable)), errors[0])
+    return responses

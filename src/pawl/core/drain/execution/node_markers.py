@@ -1,0 +1,73 @@
+"""Keep pawl's cordons and taints in place while a node is drained.
+
+A removed marker is restored once. If it is removed again, another person or tool is working against
+pawl, and the run pauses.
+"""
+
+from __future__ import annotations
+
+from itertools import takewhile
+
+from pawl.core.engine.context import Context
+from pawl.core.model.actions import TaintNodes
+from pawl.core.model.errors import Unreachable
+from pawl.core.model.facts import markers
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.ports.observer import StatePart
+
+NODES: frozenset[StatePart] = frozenset({"nodes"})
+"""The part of the cluster state that contains the Node objects and their Leases."""
+
+
+async def observe_nodes(ctx: Context) -> ClusterState:
+    """Read the nodes again, and raise `Unreachable` if that fails.
+
+    Otherwise, a node that could not be read would appear to be deleted.
+    """
+    state = await ctx.observe(parts=NODES)
+    error = next((u.why for u in state.unread if u.source == "nodes"), None)
+    if error is not None:
+        raise Unreachable(f"the nodes could not be read: {error}")
+    return state
+
+
+async def restore_markers(ctx: Context, node: str) -> None:
+    """Restore the node's cordon, and the taints that earlier steps added to other nodes.
+
+    Nodes that a later step taints are left alone, because their replacements do not exist yet. The
+    watch cache only triggers the check; changes are based on a new observation.
+    """
+    watched = ctx.drains.cache.nodes
+    earlier = takewhile(lambda s: s.id != ctx.step.id, ctx.plan.steps)
+    taint_steps = [s.action for s in earlier if isinstance(s.action, TaintNodes)]
+    untainted = {n for c in taint_steps for n in c.nodes if n in watched and not watched[n].closed}
+    uncordoned = node in watched and not watched[node].unschedulable
+    if not untainted and not uncordoned:
+        return
+    state = await ctx.observe(parts=NODES)
+    found = state.node(node)
+    if uncordoned and found is not None and not found.unschedulable:
+        pause_if_repeated(ctx, (node, "cordon"), _removed_twice_message(node, "cordon"))
+        async with ctx.effect("cordon", node, on_host=False):
+            await ctx.tools.kube.cordon(node, ctx.owner)
+    for name in sorted(untainted):
+        found = state.node(name)
+        if found is not None and not markers.has_upgrade_taint(found):
+            pause_if_repeated(ctx, (name, "taint"), _removed_twice_message(name, "taint"))
+            async with ctx.effect("taint", name, on_host=False):
+                await ctx.tools.kube.taint(name, markers.UPGRADE_TAINT)
+
+
+def _removed_twice_message(node: str, marker: str) -> str:
+    return (
+        f"pawl's {marker} was removed from node {node} again during the drain. Find out what "
+        "removes it, then run `pawl resume`."
+    )
+
+
+def pause_if_repeated(ctx: Context, marker: tuple[str, str], reason: str) -> None:
+    """Record that a marker (object, kind) is being restored, and pause the run the second time."""
+    if marker in ctx.drains.reasserted:
+        ctx.pause(reason, by="pawl")
+        ctx.safe_point()
+    ctx.drains.reasserted.add(marker)

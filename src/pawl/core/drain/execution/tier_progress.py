@@ -1,0 +1,140 @@
+"""Advances a drain from one tier of workloads to the next.
+
+    tier 0 moves ──> Ready again ──> settles, if tier 1 depends on it ──> tier 1 moves ──> ...
+
+A dependency must stay Ready for `policy.pace.settle` before its clients move, regardless of how
+many tiers are between them. That time runs while other workloads of the same tier are moving.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from pawl.core.drain.execution.drain_order import DrainOrder
+from pawl.core.engine.context import Context
+from pawl.core.ports.kube import Pod, ReplicaStatus
+
+COUNTABLE_OWNERS = ("ReplicaSet/", "StatefulSet/")
+"""Prefixes of the owners whose Ready pods can be counted."""
+
+
+class TierProgress:
+    """Tracks which tier of a node's pods may move.
+
+    Args:
+        is_moving: Returns whether a (namespace, owner) still has a replacement pod starting.
+        node_returns: Whether the node is uncordoned after the drain, so that pods may wait for it.
+    """
+
+    def __init__(
+        self,
+        ctx: Context,
+        order: DrainOrder,
+        is_moving: Callable[[str, str], bool],
+        node_returns: bool,
+    ) -> None:
+        self.ctx, self.order, self.is_moving = ctx, order, is_moving
+        self.node_returns = node_returns
+        self.current = -1
+        """The highest tier whose pods may move."""
+        self.settle_seconds = 0.0
+        """The total seconds spent only waiting for dependencies to stay Ready."""
+        self.settling: tuple[float, float] | None = None
+        """The start and end time of the current wait for a dependency to stay Ready."""
+        self._moving_owners: dict[tuple[str, str], tuple[str, int]] = {}
+        """(namespace, owner) in the current tier -> (workload, Ready pods before the move)."""
+        self._moving_workloads: set[str] = set()
+        """The workloads in the current tier."""
+        self._ready_since: dict[str, float] = {}
+        """Moved workload -> the time at which its replacement pods were all Ready."""
+
+    async def blocker(self, pods: list[Pod]) -> str:
+        """Advance to the next tier if possible. Return why it must wait, or "" if pods may move.
+
+        Three kinds of pod do not delay the next tier: terminating pods whose replacements can be
+        counted, pods that run to completion, and pods whose eviction waits for an operator. A
+        storage operator opens its PDB only after the pods that use its volumes have left.
+        """
+        blocking = [
+            p
+            for p in pods
+            if not (p.terminating and p.controller.startswith(COUNTABLE_OWNERS))
+            and not self.order.runs_to_completion(p)
+            and not (self.order.waits_for_operator(p) and self.order.of(p).tier <= self.current)
+        ]
+        tier = min((self.order.of(p).tier for p in blocking), default=self.current)
+        if tier <= self.current:
+            await self._readiness_blocker(self._moved_dependencies(blocking))
+            return ""
+        unready = await self._readiness_blocker(self._moving_workloads)
+        if unready:
+            self.settling = None
+            return unready
+        if why := self._settle_blocker(pods, tier):
+            return why
+        await self._start_tier(pods, tier)
+        return ""
+
+    def _moved_dependencies(self, blocking: list[Pod]) -> set[str]:
+        """Return the workloads of the current tier that have left the node before their clients."""
+        found = [self.order.of(p) for p in blocking]
+        needed = {provider for settings in found for provider in settings.dependencies}
+        return (self._moving_workloads & needed) - {settings.workload for settings in found}
+
+    async def _readiness_blocker(self, workloads: set[str]) -> str:
+        """Record when each moved workload became Ready again. Return why one is not Ready, or
+        ""."""
+        not_ready, reason = set[str](), ""
+        for (namespace, owner), (workload, before) in self._moving_owners.items():
+            if workload not in workloads:
+                continue
+            status = await self.ctx.tools.kube.replica_status(namespace, owner)
+            if self.node_returns and status.pending:
+                continue  # The pod is Pending until this node is uncordoned.
+            if status.ready < min(before, status.desired) or self.is_moving(namespace, owner):
+                not_ready.add(workload)
+                reason = reason or (
+                    f"waiting for {namespace}/{owner} to be Ready before moving its clients: "
+                    f"{format_readiness(status)}"
+                )
+        for workload in workloads:
+            if workload in not_ready:
+                self._ready_since.pop(workload, None)
+            else:
+                self._ready_since.setdefault(workload, self.ctx.now())
+        return reason
+
+    def _settle_blocker(self, pods: list[Pod], tier: int) -> str:
+        after = {v for p in pods if (t := self.order.of(p)).tier == tier for v in t.dependencies}
+        moved = sorted(after & self._ready_since.keys(), key=lambda w: (self._ready_since[w], w))
+        if not moved:
+            return ""
+        now, settle = self.ctx.now(), self.ctx.drains.pace.settle
+        end = self._ready_since[moved[-1]] + settle
+        since = self.settling[0] if self.settling else now
+        if now < end - 0.001:
+            self.settling = (since, end)
+            return (
+                f"waiting for {moved[-1]} to stay Ready for {settle:.0f} s "
+                "before moving its clients"
+            )
+        self.settle_seconds += now - since
+        return ""
+
+    async def _start_tier(self, pods: list[Pod], tier: int) -> None:
+        self.current, self.settling = tier, None
+        self._moving_owners, self._moving_workloads = {}, set()
+        for p in pods:
+            if self.order.of(p).tier != tier:
+                continue
+            workload, key = self.order.of(p).workload, (p.namespace, p.controller)
+            self._moving_workloads.add(workload)
+            if p.controller.startswith(COUNTABLE_OWNERS) and key not in self._moving_owners:
+                ready = (await self.ctx.tools.kube.replica_status(*key)).ready
+                self._moving_owners[key] = (workload, min(ready, self.order.of(p).ready))
+
+
+def format_readiness(status: ReplicaStatus) -> str:
+    """Return text such as "2 of 3 are Ready", followed by any unschedulable pod."""
+    pending = f"; {status.pending}" if status.pending else ""
+    return f"{status.ready} of {status.desired} are Ready{pending}"

@@ -1,0 +1,116 @@
+"""Structs for the common parts of Kubernetes API objects: metadata, owners, selectors, conditions.
+
+Field names follow the API. A missing field decodes to its zero value, and lists and mappings that
+may be null are optional.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+import msgspec
+from msgspec import field
+
+from pawl.core.drain.inventory.facts import Requirement, Selector
+from pawl.core.drain.inventory.kinds import qualified_kind
+from pawl.core.drain.inventory.owners import PARENT_POD, is_custom
+
+
+class ApiStruct(msgspec.Struct, frozen=True, kw_only=True, rename="camel", gc=False):
+    """The base of structs that decode a subset of the fields of a Kubernetes API object."""
+
+
+class OwnerPart(ApiStruct, frozen=True, kw_only=True):
+    api_version: str = ""
+    named: str = field(name="kind", default="")
+    name: str = ""
+    controller: bool | None = None
+
+    @property
+    def kind(self) -> str:
+        kind = qualified_kind(self.named, self.api_version)
+        return PARENT_POD if kind == "Pod" else kind
+
+
+class BriefMeta(ApiStruct, frozen=True, kw_only=True):
+    """Minimal metadata for large lists, where every skipped field saves time and memory."""
+
+    name: str = ""
+    namespace: str = ""
+    labels: dict[str, str] | None = None
+    owners: tuple[OwnerPart, ...] | None = field(name="ownerReferences", default=None)
+
+    @property
+    def controller(self) -> OwnerPart | None:
+        """The owner reference of the object's controller, or None."""
+        return next((o for o in self.owners or () if o.controller), None)
+
+    @property
+    def custom_owner(self) -> str:
+        """The "Kind/name" of a custom resource that owns the object, or ""."""
+        return next((f"{o.kind}/{o.name}" for o in self.owners or () if is_custom(o.kind)), "")
+
+
+class MetaPart(BriefMeta, frozen=True, kw_only=True):
+    uid: str = ""
+    resource_version: str = ""
+    generation: int = 0
+    annotations: dict[str, str] | None = None
+    deleted: str | None = field(name="deletionTimestamp", default=None)
+    """Kept as text, because the API accepts years in a template that Python cannot represent."""
+    finalizers: tuple[str, ...] | None = None
+
+
+class RequirementPart(ApiStruct, frozen=True, kw_only=True):
+    key: str = ""
+    operator: str = ""
+    values: tuple[str, ...] | None = None
+
+    def to_requirement(self) -> Requirement:
+        return Requirement(key=self.key, operator=self.operator, values=self.values or ())
+
+
+class SelectorPart(ApiStruct, frozen=True, kw_only=True):
+    match_labels: dict[str, str] | None = None
+    match_expressions: tuple[RequirementPart, ...] | None = None
+
+    def to_selector(self) -> Selector:
+        return Selector(
+            labels=tuple((self.match_labels or {}).items()),
+            expressions=tuple(e.to_requirement() for e in self.match_expressions or ()),
+        )
+
+    def matches(self, labels: Mapping[str, str]) -> bool:
+        """Return whether the selector matches these labels. An empty selector matches
+        everything."""
+        return self.to_selector().matches(labels)
+
+
+class NodeTermPart(ApiStruct, frozen=True, kw_only=True):
+    match_expressions: tuple[RequirementPart, ...] | None = None
+    match_fields: tuple[RequirementPart, ...] | None = None
+
+
+class NodeTermsPart(ApiStruct, frozen=True, kw_only=True):
+    terms: tuple[NodeTermPart, ...] | None = field(name="nodeSelectorTerms", default=None)
+
+
+class NameRef(ApiStruct, frozen=True, kw_only=True):
+    name: str = ""
+
+
+class Condition(ApiStruct, frozen=True, kw_only=True):
+    type: str = ""
+    status: str = ""
+    reason: str = ""
+    message: str = ""
+
+
+def has_ready_condition(conditions: Iterable[Condition] | None) -> bool:
+    """Return whether the conditions of a node or pod include Ready=True."""
+    return any(c.type == "Ready" and c.status == "True" for c in conditions or ())
+
+
+class ConditionPart(Condition, frozen=True, kw_only=True):
+    changed: str | None = field(name="lastTransitionTime", default=None)
+    """Kept as text, because a kubelet may report a year that Python cannot represent."""

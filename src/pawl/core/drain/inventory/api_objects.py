@@ -1,0 +1,411 @@
+"""Structs that decode the fields pawl needs from controllers, PDBs, storage and network objects,
+webhooks, quotas and nodes."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from msgspec import field
+
+from pawl.core.drain.inventory.api_common import (
+    ApiStruct,
+    ConditionPart,
+    MetaPart,
+    NameRef,
+    NodeTermsPart,
+    RequirementPart,
+    SelectorPart,
+    has_ready_condition,
+)
+from pawl.core.drain.inventory.api_pods import HostPathPart, TemplatePart
+from pawl.core.drain.inventory.facts import CONTROL_PLANE
+from pawl.core.drain.inventory.quantity import Quantity
+from pawl.core.model.facts.cluster import Taint, UnmanagedNodeKind
+
+
+class RollingPart(ApiStruct, frozen=True, kw_only=True):
+    max_surge: int | str | None = None
+    max_unavailable: int | str | None = None
+    partition: int | None = None
+
+
+class StrategyPart(ApiStruct, frozen=True, kw_only=True):
+    type: str = ""
+    rolling_update: RollingPart | None = None
+    canary: RollingPart | None = None
+
+
+class FailureRulePart(ApiStruct, frozen=True, kw_only=True):
+    action: str = ""
+    on_pod_conditions: tuple[ConditionPart, ...] | None = None
+
+
+class FailurePolicyPart(ApiStruct, frozen=True, kw_only=True):
+    rules: tuple[FailureRulePart, ...] | None = None
+
+
+class ClaimTemplatePart(ApiStruct, frozen=True, kw_only=True):
+    metadata: MetaPart = MetaPart()
+
+
+class ControllerSpecPart(ApiStruct, frozen=True, kw_only=True):
+    """The combined spec fields of Deployment, StatefulSet, DaemonSet, Job, Rollout and
+    ReplicaSet."""
+
+    replicas: int | None = None
+    template: TemplatePart = TemplatePart()
+    strategy: StrategyPart | None = None
+    update_strategy: StrategyPart | None = None
+    pod_management_policy: str = "OrderedReady"
+    claim_templates: tuple[ClaimTemplatePart, ...] | None = field(
+        name="volumeClaimTemplates", default=None
+    )
+    min_ready_seconds: float = 0.0
+    paused: bool = False
+    suspend: bool = False
+    parallelism: int | None = None
+    backoff_limit: int | None = None
+    active_deadline_seconds: float | None = None
+    pod_failure_policy: FailurePolicyPart | None = None
+
+
+class ControllerStatusPart(ApiStruct, frozen=True, kw_only=True):
+    desired_scheduled: int = field(name="desiredNumberScheduled", default=0)
+    active: int = 0
+    conditions: tuple[ConditionPart, ...] | None = None
+
+    @property
+    def is_finished(self) -> bool:
+        """Whether a Job has completed or failed, and so creates no more pods."""
+        ends = ("Complete", "Failed")
+        return any(c.type in ends and c.status == "True" for c in self.conditions or ())
+
+
+class ControllerPart(ApiStruct, frozen=True, kw_only=True):
+    metadata: MetaPart = MetaPart()
+    spec: ControllerSpecPart = ControllerSpecPart()
+    status: ControllerStatusPart = ControllerStatusPart()
+
+
+class JobTemplatePart(ApiStruct, frozen=True, kw_only=True):
+    spec: ControllerSpecPart = ControllerSpecPart()
+
+
+class CronSpecPart(ApiStruct, frozen=True, kw_only=True):
+    suspend: bool = False
+    job_template: JobTemplatePart = JobTemplatePart()
+
+
+class CronJobPart(ApiStruct, frozen=True, kw_only=True):
+    metadata: MetaPart = MetaPart()
+    spec: CronSpecPart = CronSpecPart()
+
+
+class BudgetSpecPart(ApiStruct, frozen=True, kw_only=True):
+    selector: SelectorPart | None = None
+    min_available: int | str | None = None
+    max_unavailable: int | str | None = None
+    unhealthy: str = field(name="unhealthyPodEvictionPolicy", default="")
+
+
+class BudgetStatusPart(ApiStruct, frozen=True, kw_only=True):
+    disruptions_allowed: int = 0
+    current_healthy: int = 0
+    desired_healthy: int = 0
+    expected_pods: int = 0
+    observed_generation: int | None = None
+    conditions: tuple[ConditionPart, ...] | None = None
+
+
+class BudgetPart(ApiStruct, frozen=True, kw_only=True):
+    metadata: MetaPart = MetaPart()
+    spec: BudgetSpecPart = BudgetSpecPart()
+    status: BudgetStatusPart | None = None
+    """None if the object has no status yet."""
+
+    @property
+    def allowed(self) -> int:
+        """The number of disruptions that the PDB allows now, or 0 if its status is out of date."""
+        if self.status is None or (self.status.observed_generation or 0) < self.metadata.generation:
+            return 0
+        return self.status.disruptions_allowed
+
+    @property
+    def sync_failed(self) -> str:
+        """Why the disruption controller cannot compute the PDB's status, or "" if it can."""
+        for c in (self.status.conditions if self.status else None) or ():
+            if c.type == "DisruptionAllowed" and c.reason == "SyncFailed":
+                return c.message or c.reason
+        return ""
+
+
+class ScaleRef(ApiStruct, frozen=True, kw_only=True):
+    api_version: str = ""
+    kind: str = ""
+    name: str = ""
+
+
+class AutoscalerSpecPart(ApiStruct, frozen=True, kw_only=True):
+    target: ScaleRef = field(name="scaleTargetRef", default=ScaleRef())
+    min_replicas: int | None = None
+    max_replicas: int = 1
+
+
+class AutoscalerPart(ApiStruct, frozen=True, kw_only=True):
+    metadata: MetaPart = MetaPart()
+    spec: AutoscalerSpecPart = AutoscalerSpecPart()
+
+
+class ClaimSpecPart(ApiStruct, frozen=True, kw_only=True):
+    access_modes: tuple[str, ...] | None = None
+    volume_name: str = ""
+    storage_class_name: str | None = None
+
+
+class ClaimPart(ApiStruct, frozen=True, kw_only=True):
+    metadata: MetaPart = MetaPart()
+    spec: ClaimSpecPart = ClaimSpecPart()
+
+
+class VolumeAffinityPart(ApiStruct, frozen=True, kw_only=True):
+    required: NodeTermsPart | None = None
+
+
+class CsiSource(ApiStruct, frozen=True, kw_only=True):
+    driver: str = ""
+
+
+class PersistentSpecPart(ApiStruct, frozen=True, kw_only=True):
+    node_affinity: VolumeAffinityPart | None = None
+    csi: CsiSource | None = None
+    local: dict[str, Any] | None = None
+    host_path: HostPathPart | None = None
+
+
+class PersistentVolumePart(ApiStruct, frozen=True, kw_only=True):
+    metadata: MetaPart = MetaPart()
+    spec: PersistentSpecPart = PersistentSpecPart()
+
+
+class TopologyPart(ApiStruct, frozen=True, kw_only=True):
+    expressions: tuple[RequirementPart, ...] | None = field(
+        name="matchLabelExpressions", default=None
+    )
+
+
+class StorageClassPart(ApiStruct, frozen=True, kw_only=True):
+    metadata: MetaPart = MetaPart()
+    allowed_topologies: tuple[TopologyPart, ...] | None = None
+
+
+class AllocatablePart(ApiStruct, frozen=True, kw_only=True):
+    count: int | None = None
+
+
+class CsiNodeDriverPart(ApiStruct, frozen=True, kw_only=True):
+    name: str = ""
+    allocatable: AllocatablePart | None = None
+
+
+class CsiNodeSpecPart(ApiStruct, frozen=True, kw_only=True):
+    drivers: tuple[CsiNodeDriverPart, ...] | None = None
+
+
+class CsiNodePart(ApiStruct, frozen=True, kw_only=True):
+    metadata: MetaPart = MetaPart()
+    spec: CsiNodeSpecPart = CsiNodeSpecPart()
+
+
+class CsiDriverSpecPart(ApiStruct, frozen=True, kw_only=True):
+    attach_required: bool = True
+
+
+class CsiDriverPart(ApiStruct, frozen=True, kw_only=True):
+    metadata: MetaPart = MetaPart()
+    spec: CsiDriverSpecPart = CsiDriverSpecPart()
+
+
+class ServicePortPart(ApiStruct, frozen=True, kw_only=True):
+    port: int = 0
+
+
+class ServiceSpecPart(ApiStruct, frozen=True, kw_only=True):
+    selector: dict[str, str] | None = None
+    ports: tuple[ServicePortPart, ...] | None = None
+    cluster_ips: tuple[str, ...] | None = field(name="clusterIPs", default=None)
+    type: str = "ClusterIP"
+    external_name: str = ""
+
+
+class ServicePart(ApiStruct, frozen=True, kw_only=True):
+    metadata: MetaPart = MetaPart()
+    spec: ServiceSpecPart = ServiceSpecPart()
+
+
+class PeerPart(ApiStruct, frozen=True, kw_only=True):
+    pod_selector: SelectorPart | None = None
+    namespace_selector: SelectorPart | None = None
+
+
+class EgressPart(ApiStruct, frozen=True, kw_only=True):
+    to: tuple[PeerPart, ...] | None = None
+
+
+class IngressPart(ApiStruct, frozen=True, kw_only=True):
+    peers: tuple[PeerPart, ...] | None = field(name="from", default=None)
+
+
+class PolicySpecPart(ApiStruct, frozen=True, kw_only=True):
+    pod_selector: SelectorPart | None = None
+    egress: tuple[EgressPart, ...] | None = None
+    ingress: tuple[IngressPart, ...] | None = None
+
+
+class PolicyPart(ApiStruct, frozen=True, kw_only=True):
+    metadata: MetaPart = MetaPart()
+    spec: PolicySpecPart = PolicySpecPart()
+
+
+class ConfigMapPart(ApiStruct, frozen=True, kw_only=True):
+    metadata: MetaPart = MetaPart()
+    data: dict[str, str] | None = None
+
+
+class NamespacePart(ApiStruct, frozen=True, kw_only=True):
+    metadata: MetaPart = MetaPart()
+
+
+class DependencyPart(ApiStruct, frozen=True, kw_only=True):
+    name: str = ""
+    namespace: str = ""
+
+
+class FluxSpecPart(ApiStruct, frozen=True, kw_only=True):
+    depends_on: tuple[DependencyPart, ...] | None = None
+
+
+class FluxPart(ApiStruct, frozen=True, kw_only=True):
+    metadata: MetaPart = MetaPart()
+    spec: FluxSpecPart = FluxSpecPart()
+
+
+class HookServicePart(ApiStruct, frozen=True, kw_only=True):
+    name: str = ""
+    namespace: str = ""
+
+    @property
+    def key(self) -> str:
+        return f"{self.namespace}/{self.name}"
+
+
+class HookClientPart(ApiStruct, frozen=True, kw_only=True):
+    service: HookServicePart | None = None
+    url: str | None = None
+    ca: str = field(name="caBundle", default="")
+
+
+class HookRulePart(ApiStruct, frozen=True, kw_only=True):
+    operations: tuple[str, ...] = ()
+    groups: tuple[str, ...] = field(name="apiGroups", default=())
+    versions: tuple[str, ...] = field(name="apiVersions", default=())
+    resources: tuple[str, ...] = ()
+    scope: str = "*"
+
+    def matches(self, group: str, resource: str) -> bool:
+        """Return whether the rule matches a resource such as "pods" or "pods/eviction" in an API
+        group.
+
+        "pods/*" matches both (apiserver, pkg/admission/plugin/webhook/predicates/rules/rules.go).
+        """
+        name, _, sub = resource.partition("/")
+        patterns = {resource, f"{name}/*", "*/*", f"*/{sub}" if sub else "*"}
+        if self.scope == ("Namespaced" if name == "nodes" else "Cluster"):
+            return False
+        return bool({group, "*"} & set(self.groups)) and bool(patterns & set(self.resources))
+
+
+class HookEntryPart(ApiStruct, frozen=True, kw_only=True):
+    name: str = ""
+    client_config: HookClientPart = HookClientPart()
+    failure_policy: str = "Fail"
+    rules: tuple[HookRulePart, ...] | None = None
+    namespaces: SelectorPart | None = field(name="namespaceSelector", default=None)
+    objects: SelectorPart | None = field(name="objectSelector", default=None)
+    match_conditions: tuple[NameRef, ...] | None = None
+
+
+class HooksPart(ApiStruct, frozen=True, kw_only=True):
+    metadata: MetaPart = MetaPart()
+    webhooks: tuple[HookEntryPart, ...] | None = None
+
+
+class QuotaSpecPart(ApiStruct, frozen=True, kw_only=True):
+    hard: dict[str, Quantity] | None = None
+    scopes: tuple[str, ...] | None = None
+    scope_selector: dict[str, Any] | None = None
+
+
+class QuotaStatusPart(ApiStruct, frozen=True, kw_only=True):
+    used: dict[str, Quantity] | None = None
+
+
+class QuotaPart(ApiStruct, frozen=True, kw_only=True):
+    metadata: MetaPart = MetaPart()
+    spec: QuotaSpecPart = QuotaSpecPart()
+    status: QuotaStatusPart = QuotaStatusPart()
+
+
+class NodeSpecPart(ApiStruct, frozen=True, kw_only=True):
+    unschedulable: bool = False
+    taints: tuple[Taint, ...] | None = None
+
+
+class NodeInfoPart(ApiStruct, frozen=True, kw_only=True):
+    kubelet: str = field(name="kubeletVersion", default="")
+    runtime: str = field(name="containerRuntimeVersion", default="")
+    kernel: str = field(name="kernelVersion", default="")
+    os_image: str = ""
+    machine_id: str = field(name="machineID", default="")
+    system: str = field(name="operatingSystem", default="")
+
+
+class AddressPart(ApiStruct, frozen=True, kw_only=True):
+    type: str = ""
+    address: str = ""
+
+
+class NodeStatusPart(ApiStruct, frozen=True, kw_only=True):
+    allocatable: dict[str, Quantity] | None = None
+    conditions: tuple[ConditionPart, ...] | None = None
+    node_info: NodeInfoPart = NodeInfoPart()
+    addresses: tuple[AddressPart, ...] | None = None
+    volumes_attached: tuple[dict[str, str], ...] | None = None
+
+    @property
+    def ready(self) -> bool:
+        return has_ready_condition(self.conditions)
+
+
+class NodePart(ApiStruct, frozen=True, kw_only=True):
+    metadata: MetaPart = MetaPart()
+    spec: NodeSpecPart = NodeSpecPart()
+    status: NodeStatusPart = NodeStatusPart()
+
+    @property
+    def control_plane(self) -> bool:
+        """Whether the node has a control plane label, which a kubelet is not allowed to set."""
+        return any(label in (self.metadata.labels or {}) for label in CONTROL_PLANE)
+
+    @property
+    def special_type(self) -> UnmanagedNodeKind:
+        """The node's type if it is "Windows" or "virtual", or "" for a Linux host with a kubelet.
+
+        Virtual nodes are recognized by their kubelet version or by the labels of virtual-kubelet
+        and Liqo.
+        """
+        info = self.status.node_info
+        if info.system == "windows":
+            return "Windows"
+        labels = (self.metadata.labels or {}).values()
+        virtual = "-vk-" in info.kubelet or {"virtual-kubelet", "virtual-node"} & {*labels}
+        return "virtual" if virtual else ""

@@ -1,0 +1,131 @@
+"""Classifies a workload by its type and by its role in the cluster.
+
+Roles determine the move order, starting with the services that a new pod needs: network, DNS and
+storage; then admission and ingress; then secrets and certificates; then applications. Monitoring
+moves last so that it can observe the other moves. Roles are recognized by a label or by whole words
+in an image name, so Tempo counts as monitoring and Temporal does not.
+"""
+
+from __future__ import annotations
+
+import enum
+import re
+from collections.abc import Iterable
+from typing import Literal
+
+from pawl.core.drain.inventory.collector import BARE, STATIC
+from pawl.core.drain.inventory.facts import AdmissionWebhook, Controller
+from pawl.core.drain.inventory.owners import BUILT_IN
+
+WorkloadClass = Literal[
+    "Deployment", "StatefulSet", "DaemonSet", "Job", "CronJob", "Rollout", "ReplicaSet",
+    "ReplicationController", "bare", "static", "operator",
+]  # fmt: skip
+
+
+class Category(enum.IntEnum):
+    """The role of a workload in the cluster. Lower values move first."""
+
+    NETWORK = 0
+    ADMISSION = 1
+    SECRETS = 2
+    APPLICATIONS = 3
+    MONITORING = 4
+
+    @property
+    def title(self) -> str:
+        return {
+            0: "network, DNS, volumes",
+            1: "ingress and admission",
+            2: "secrets and certificates",
+            3: "applications",
+            4: "monitoring",
+        }[self.value]
+
+
+IMAGE_KEYWORDS: tuple[tuple[Category, tuple[str, ...]], ...] = (
+    (
+        Category.NETWORK,
+        (
+            "coredns", "kube-dns", "node-cache", "calico", "cilium", "flannel", "weave-kube",
+            "antrea", "kube-ovn", "multus", "kube-proxy", "csi", "kube-vip", "metallb",
+            "longhorn-manager", "rook",
+        ),
+    ),
+    (
+        Category.ADMISSION,
+        (
+            "ingress-nginx", "nginx-ingress", "ingress-controller", "traefik", "haproxy-ingress",
+            "contour", "gatekeeper", "kyverno", "istio", "pilot", "linkerd", "kong",
+            "envoy-gateway", "opa",
+        ),
+    ),
+    (
+        Category.SECRETS,
+        (
+            "cert-manager", "external-secrets", "vault", "sealed-secrets", "trust-manager",
+            "spire",
+        ),
+    ),
+    (
+        Category.MONITORING,
+        (
+            "prometheus", "alertmanager", "grafana", "kube-state-metrics", "node-exporter",
+            "loki", "promtail", "tempo", "jaeger", "thanos", "mimir", "victoria-metrics",
+            "vmagent", "fluent-bit", "fluentd", "otel", "opentelemetry-collector",
+            "datadog", "vector",
+        ),
+    ),
+)  # fmt: skip
+"""Words in image names that identify infrastructure, from the projects' images as of 2026."""
+
+DNS_LABEL = ("k8s-app", "kube-dns")
+
+DATA_STORES = (
+    "redis", "valkey", "memcached", "postgres", "postgresql", "mysql", "mariadb", "mongodb",
+    "mongo", "cassandra", "elasticsearch", "opensearch", "kafka", "rabbitmq", "nats", "etcd",
+    "zookeeper", "clickhouse", "minio", "cockroachdb", "database", "db", "cache", "queue",
+)  # fmt: skip
+"""Values of `app.kubernetes.io/component` or `name` that identify a data store. Other workloads
+with the same `part-of` label are assumed to depend on it."""
+
+
+def class_of(controller: Controller) -> WorkloadClass:
+    """Return the class of a workload: its built-in kind, "bare", "static" or "operator"."""
+    if controller.kind == BARE:
+        return "bare"
+    if controller.kind == STATIC:
+        return "static"
+    if controller.kind not in BUILT_IN:
+        return "operator"
+    if operator_of(controller):
+        return "operator"
+    return controller.kind  # type: ignore[return-value]
+
+
+def operator_of(controller: Controller) -> str:
+    """Return "Kind/name" of the custom resource that manages the workload, or "" if there is
+    none."""
+    if controller.kind not in (*BUILT_IN, BARE, STATIC):
+        return f"{controller.kind}/{controller.name}"
+    kind = controller.owner.partition("/")[0]
+    return controller.owner if kind and kind not in (*BUILT_IN, "Node") else ""
+
+
+def category_of(
+    controller: Controller, hooks: Iterable[AdmissionWebhook], services: Iterable[str]
+) -> Category:
+    """Return the category of a workload. `services` are the keys of the Services that select it."""
+    if controller.pod_labels.get(DNS_LABEL[0]) == DNS_LABEL[1]:
+        return Category.NETWORK
+    basenames = (image.rpartition("/")[2] for image in controller.shape.images)
+    names = [f"-{re.split('[:@]', name)[0].replace('_', '-')}-" for name in basenames]
+    repositories = [image.partition(":")[0].lower() for image in controller.shape.images]
+    for tier, words in IMAGE_KEYWORDS:
+        for word in words:
+            if any(f"-{word}-" in n for n in names) or any(f"/{word}/" in w for w in repositories):
+                return tier
+    service_keys = set(services)
+    if any(h.fails_closed and h.service in service_keys for h in hooks):
+        return Category.ADMISSION
+    return Category.APPLICATIONS

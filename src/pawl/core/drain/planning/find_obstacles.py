@@ -1,0 +1,466 @@
+"""Finds obstacles to moving a workload: PDBs, local data, finalizers, operators and webhooks.
+
+Each obstacle records whether it would block `kubectl drain` forever, and how the plan resolves it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from pawl.core.drain.inventory.classify import class_of, operator_of
+from pawl.core.drain.inventory.constraints import Method, MoveConstraints
+from pawl.core.drain.inventory.facts import Claim, Controller, Pod, PodShape, has_primary_label
+from pawl.core.drain.inventory.pdb_analysis import PdbAnalysis
+from pawl.core.drain.inventory.quantity import format_bytes
+from pawl.core.drain.planning.obstacles import RETRY_REMEDY, Obstacle, Resolution
+from pawl.core.model.findings import Severity
+
+LARGE_EMPTY_DIR_BYTES = 10 << 30
+"""The emptyDir size limit from which data loss needs a waiver. Smaller limits are common for
+temporary files and caches in containers with a read-only root filesystem."""
+SYSTEM_PATHS = ("/dev/", "/etc/", "/lib/", "/proc/", "/run/", "/sys/", "/var/log/", "/var/run/")
+"""Host directories that every node has and that hold no application data."""
+JOB_TRACKING = "batch.kubernetes.io/job-tracking"
+"""The finalizer that the Job controller adds and removes itself."""
+
+
+def pdb_obstacle(
+    controller: Controller,
+    pdb: PdbAnalysis,
+    method: Method,
+    all_pods: Sequence[Pod],
+    constraints: MoveConstraints,
+    can_add_replica: bool = False,
+) -> Obstacle | None:
+    """Return the obstacle that a PDB causes for a workload, or None.
+
+    Args:
+        controller: The workload's controller.
+        pdb: The analysis of the PDB.
+        method: The method chosen for the workload.
+        all_pods: All pods of the workload.
+        constraints: The cluster objects that constrain the move.
+        can_add_replica: Whether the cluster and the quota have capacity for an extra replica.
+    """
+    operator = budget_operator(controller, pdb, all_pods, constraints)
+    all_down = bool(all_pods) and not any(p.ready for p in all_pods)
+    if pdb.max_allowed > 0 or (all_down and method != "decide" and not operator):
+        return _unhealthy_pods(controller, pdb, method, all_pods)
+    found = _resolution(controller, pdb, method, all_pods, constraints, can_add_replica) or (
+        "retry" if operator else ""
+    )
+    # One extra pod does not open a PDB that is already short of healthy pods.
+    needs_healthy = found == "scale" or (found == "surge" and method == "surge")
+    if needs_healthy and (unhealthy := _unhealthy_pods(controller, pdb, method, all_pods)):
+        return unhealthy
+    retry = found == "retry"
+    verdict = f"allows no eviction of {controller.key} until the operator of {operator} opens it"
+    return Obstacle(
+        code="W101",
+        subject=f"PodDisruptionBudget {pdb.budget}",
+        workload=controller.key,
+        forever=True,
+        message=(
+            f"{verdict if retry else f'never allows an eviction of {controller.key}'}: {pdb.why}"
+        ),
+        remedy=RETRY_REMEDY if retry else "" if found else _remedy(pdb),
+        resolution=found,
+        severity=Severity.WARNING if found else Severity.BLOCKER,
+    )
+
+
+def budget_operator(
+    controller: Controller, pdb: PdbAnalysis, all_pods: Sequence[Pod], constraints: MoveConstraints
+) -> str | None:
+    """Return the custom resource whose operator can open a PDB during a drain, or None.
+
+    Operators use a PDB that allows no disruption to intercept drains. They remove it, or move the
+    pod themselves, when the node is cordoned or the eviction is requested. Such a PDB is recognized
+    by a custom resource that owns the PDB or its pods. An eviction webhook is no evidence, because
+    those webhooks usually match every pod in the cluster.
+    """
+    if len(all_pods) == 1 and all_pods[0].primary:
+        return None  # there is no replica to fail over to
+    of_pods = operator_of(controller) if pdb.cause == "all" else ""
+    return constraints.budget_objects[pdb.budget].operator or of_pods or None
+
+
+def _unhealthy_pods(
+    controller: Controller, pdb: PdbAnalysis, method: Method, all_pods: Sequence[Pod]
+) -> Obstacle | None:
+    """Return an obstacle if pods that are not Ready use up the PDB."""
+    unready = [p for p in all_pods if not p.ready and not p.terminating]
+    if pdb.now > 0 or not unready:
+        return None
+    resolution: Resolution = ""
+    if not any(p.ready for p in all_pods):
+        # The Eviction API ignores PDBs for Pending pods.
+        if pdb.always_allow or not any(p.phase == "Running" for p in unready):
+            return None
+        resolution = "" if method == "decide" else "always-allow"
+    elif method == "surge" and pdb.healthy >= pdb.desired:
+        resolution = "surge"
+    elif pdb.always_allow or not any(p.phase == "Running" or p.waiting for p in unready):
+        return None  # the pods may become Ready on another node, or are still starting
+    reason = f" ({unready[0].waiting})" if unready[0].waiting else ""
+    return Obstacle(
+        code="W103",
+        subject=f"PodDisruptionBudget {pdb.budget}",
+        workload=controller.key,
+        forever=True,
+        message=(
+            f"allows no eviction while {len(unready)} of {len(all_pods)} pods of {controller.key} "
+            "are not "
+            f"Ready{reason}: {pdb.healthy} are healthy and "
+            f"{pdb.desired} "
+            "are "
+            "required."
+        ),
+        remedy="" if resolution else "Fix the pods, or relax the PDB for the upgrade.",
+        resolution=resolution,
+        severity=Severity.WARNING if resolution else Severity.BLOCKER,
+    )
+
+
+def _resolution(
+    controller: Controller,
+    pdb: PdbAnalysis,
+    method: Method,
+    all_pods: Sequence[Pod],
+    constraints: MoveConstraints,
+    can_add_replica: bool,
+) -> Resolution:
+    """Return the preferred resolution for a blocking PDB, or "" if it needs manual action."""
+    if method == "surge-restart" or (method == "surge" and pdb.surplus_helps):
+        # A detached pod still counts as healthy while the expected scale is unchanged, so the PDB
+        # allows exactly as many disruptions as there are surplus pods.
+        return "surge"
+    # A PDB for the primary opens after a failover, which needs a second member. The StatefulSet may
+    # not reference its operator, but a primary label in the pod template can never fail over.
+    can_fail_over = method == "operator" or not has_primary_label(controller.pod_labels)
+    if can_fail_over and pdb.pods == 1 < len(all_pods) and any(p.primary for p in all_pods):
+        return "operator"
+    scaler = constraints.autoscalers.get(controller.key)
+    autoscaler_allows = scaler is None or scaler.maximum > max(controller.replicas, scaler.minimum)
+    allows_second_pod = controller.replicas > 1 or (
+        controller.strategy != "Recreate" and controller.kind != "StatefulSet"
+    )
+    own_claims = controller.claims or controller.claim_templates
+    if (
+        pdb.surplus_helps
+        and pdb.counts_pods
+        and can_add_replica
+        and controller.kind in ("Deployment", "StatefulSet", "ReplicaSet")
+        and not own_claims
+        and allows_second_pod
+        and autoscaler_allows
+        and len(pdb.workloads) == 1
+    ):
+        return "scale"
+    return ""
+
+
+def _remedy(pdb: PdbAnalysis) -> str:
+    match pdb.cause:
+        case "no scale" | "no controller":
+            return "Set minAvailable to an integer below the number of pods, or delete the PDB."
+        case _ if pdb.counts_pods:
+            return "Set maxUnavailable: 1, run more replicas than the PDB requires, or delete it."
+        case _:
+            return "Set maxUnavailable: 1, or delete the PDB."
+
+
+def overlapping_pdb_obstacles(
+    moving: Sequence[Pod], constraints: MoveConstraints, surging: bool = False
+) -> Iterable[Obstacle]:
+    """Yield an obstacle if several PDBs select one of the moving pods.
+
+    The Eviction API returns 500 for such a pod even if all pods are healthy. After a surge, pawl
+    checks the PDBs itself and deletes the old pod.
+    """
+    for p in moving:
+        pdbs = constraints.budgets.by_pod.get(p.key, ())
+        if len(pdbs) > 1:
+            yield Obstacle(
+                code="W102",
+                workload=p.owner,
+                forever=True,
+                message=f"has pods that {len(pdbs)} PodDisruptionBudgets select "
+                f"({', '.join(pdbs)}). The Eviction API always rejects such pods.",
+                remedy=""
+                if surging
+                else "Change the selectors so that only one PDB selects these pods.",
+                resolution="surge" if surging else "",
+                severity=Severity.WARNING if surging else Severity.BLOCKER,
+            )
+            return
+
+
+def reduced_capacity_obstacle(
+    controller: Controller, all_pods: Sequence[Pod], why: str
+) -> Obstacle:
+    """Return the obstacle for a workload that cannot surge, with `why` as the reason."""
+    single_replica = len(all_pods) <= 1
+    return Obstacle(
+        code="W113",
+        workload=controller.key,
+        message=(
+            "is down while its pod moves. "
+            if single_replica
+            else "has fewer pods during the drain. "
+        )
+        + why,
+        remedy="Announce the downtime, or allow the workload to surge."
+        if single_replica
+        else "No action is needed: the drain respects its PDB.",
+        severity=Severity.WARNING if single_replica else Severity.INFO,
+    )
+
+
+def claims_of(
+    controller: Controller, pods: Iterable[Pod], constraints: MoveConstraints
+) -> list[Claim]:
+    """Return the existing PersistentVolumeClaims that the workload's template or pods use."""
+    names = dict.fromkeys([*controller.claims, *(name for p in pods for name in p.claims)])
+    found = (constraints.claims.get(f"{controller.namespace}/{n}") for n in names)
+    return [f for f in found if f is not None]
+
+
+def pod_obstacles(
+    controller: Controller, moving: Sequence[Pod], constraints: MoveConstraints
+) -> Iterable[Obstacle]:
+    """Yield the obstacles that tie a workload's pods or their data to a node."""
+    for rule in _POD_CHECKS:
+        yield from rule(controller, moving, constraints)
+
+
+def _do_not_evict(
+    controller: Controller, moving: Sequence[Pod], _: MoveConstraints
+) -> Iterable[Obstacle]:
+    kept = next((p for p in moving if p.kept and not p.waiting), None)
+    if kept is not None and class_of(controller) not in (
+        "Job",
+        "CronJob",
+    ):  # Jobs run to completion
+        yield Obstacle(
+            code="W111",
+            workload=controller.key,
+            message=f"pod {kept.key} opts out of eviction with the annotation {kept.kept}.",
+            remedy="Move the pod at a time that suits its owner, or remove the annotation.",
+        )
+
+
+def _finalizers(
+    controller: Controller, moving: Sequence[Pod], _: MoveConstraints
+) -> Iterable[Obstacle]:
+    with_finalizers = [p for p in moving if set(p.finalizers) - {JOB_TRACKING}]
+    stuck = next((p for p in with_finalizers if p.terminating), None)
+    if stuck is not None:
+        yield Obstacle(
+            code="W110",
+            subject=f"pod {stuck.key}",
+            workload=controller.key,
+            forever=True,
+            message=f"is stuck terminating because of finalizer {', '.join(stuck.finalizers)}.",
+            remedy="Check the controller that is responsible for removing the finalizer.",
+        )
+    running = next((p for p in with_finalizers if not p.terminating), None)
+    if running is not None:
+        yield Obstacle(
+            code="W110",
+            subject=f"pod {running.key}",
+            workload=controller.key,
+            message="will keep terminating after its eviction until finalizer "
+            f"{', '.join(running.finalizers)} is removed.",
+            remedy="Check that the finalizer's controller is running.",
+            severity=Severity.WARNING,
+        )
+
+
+def _long_grace_period(
+    controller: Controller, moving: Sequence[Pod], constraints: MoveConstraints
+) -> Iterable[Obstacle]:
+    grace = _shape(controller, moving).grace
+    if grace > constraints.eviction_timeout:
+        yield Obstacle(
+            code="W112",
+            workload=controller.key,
+            message=f"may take {grace:.0f} s to terminate (terminationGracePeriodSeconds), but a "
+            f"drain waits only {constraints.eviction_timeout:.0f} s.",
+            remedy="Increase policy.timeouts.eviction; pawl never shortens a grace period.",
+            severity=Severity.WARNING,
+        )
+
+
+def _claims(
+    controller: Controller, moving: Sequence[Pod], constraints: MoveConstraints
+) -> Iterable[Obstacle]:
+    named = dict.fromkeys([*controller.claims, *(n for p in moving for n in p.claims)])
+    missing = [n for n in named if f"{controller.namespace}/{n}" not in constraints.claims]
+    if missing and moving:
+        yield Obstacle(
+            code="W107",
+            workload=controller.key,
+            forever=True,
+            message=f"uses the PersistentVolumeClaim {missing[0]}, which does not exist, so a "
+            "replacement pod cannot start.",
+            remedy="Create the claim, or remove the volume from the pod template.",
+            severity=Severity.BLOCKER if any(p.ready for p in moving) else Severity.WARNING,
+        )
+    for claim in claims_of(controller, moving, constraints):
+        volume = constraints.volumes.get(claim.volume)
+        if volume is None or not volume.local or (constraints.in_place and volume.node_terms):
+            continue
+        if constraints.in_place:
+            yield Obstacle(
+                code="W106",
+                workload=controller.key,
+                message=f"claim {claim.name} is the hostPath volume {volume.name}, which has no "
+                "node affinity. After the drain, the pod can start on a node without its data.",
+                remedy="Bind the pod to its node with a nodeSelector, or move the data.",
+                severity=Severity.WARNING,
+            )
+        else:
+            yield Obstacle(
+                code="W106",
+                workload=controller.key,
+                forever=True,
+                message=f"claim {claim.name} uses the local volume {volume.name}. Its data stays "
+                "on the old node, and a replacement pod cannot start on any other node.",
+                remedy="Move the data (by replication, backup and restore, or a new claim), or "
+                "keep the node.",
+            )
+        return
+
+
+def _empty_dir_data(
+    controller: Controller, moving: Sequence[Pod], _: MoveConstraints
+) -> Iterable[Obstacle]:
+    s = _shape(controller, moving)
+    large = s.empty_dir_limit >= LARGE_EMPTY_DIR_BYTES
+    loses_data = moving and s.has_empty_dir and controller.kind not in ("Job", "CronJob")
+    if loses_data and (large or controller.kind == "StatefulSet"):
+        limit = f" of up to {format_bytes(s.empty_dir_limit)}" if s.empty_dir_limit else ""
+        yield Obstacle(
+            code="W106",
+            workload=controller.key,
+            message=f"stores data in an emptyDir{limit}, which is lost when the pod is evicted.",
+            remedy="Check that the data can be recreated, or use a persistent volume.",
+            severity=Severity.BLOCKER if large else Severity.WARNING,
+        )
+
+
+def _host_paths(
+    controller: Controller, moving: Sequence[Pod], constraints: MoveConstraints
+) -> Iterable[Obstacle]:
+    paths = _shape(controller, moving).host_paths
+    if paths and not constraints.in_place and class_of(controller) not in ("DaemonSet", "static"):
+        yield Obstacle(
+            code="W106",
+            workload=controller.key,
+            message=f"mounts the hostPath {', '.join(paths)}, which a new node may not have.",
+            remedy="Check that the path exists on new nodes, or that it may be empty.",
+            severity=Severity.WARNING,
+        )
+
+
+def _host_data(
+    controller: Controller, moving: Sequence[Pod], constraints: MoveConstraints
+) -> Iterable[Obstacle]:
+    """Find hostPath data that a pod leaves behind when an in-place upgrade moves it."""
+    s = _shape(controller, moving)
+    paths = [p for p in s.host_paths if p != "/" and not f"{p}/".startswith(SYSTEM_PATHS)]
+    unbound = not (s.node_selector or s.node_terms or controller.pinned or operator_of(controller))
+    if (
+        constraints.in_place
+        and moving
+        and paths
+        and unbound
+        and controller.kind not in ("Job", "Pod")
+    ):
+        yield Obstacle(
+            code="W106",
+            workload=controller.key,
+            message=f"mounts the hostPath {', '.join(paths)}. The drain moves its pod to another "
+            "node, where that directory has different contents.",
+            remedy="If the pod stores data there, bind it to its node with a nodeSelector.",
+            severity=Severity.WARNING,
+        )
+
+
+def start_order_obstacles(
+    controller: Controller, moving: Sequence[Pod], all_pods: Sequence[Pod]
+) -> Iterable[Obstacle]:
+    """Find healthy StatefulSet pods that are not recreated while a lower ordinal is not Ready."""
+    if controller.kind != "StatefulSet" or not controller.ordered:
+        return
+    first = min((p for p in all_pods if not p.ready), key=lambda p: p.ordinal, default=None)
+    if first and any(p.ready and p.ordinal > first.ordinal for p in moving):
+        yield Obstacle(
+            code="W122",
+            workload=controller.key,
+            message=f"starts its pods in order, and pod {first.name} is not Ready. An evicted pod "
+            "with a higher ordinal is not recreated until that changes, and the run then pauses.",
+            remedy=f"Fix pod {first.key} before the upgrade.",
+            severity=Severity.WARNING,
+        )
+
+
+def _custom_scheduler(
+    controller: Controller, moving: Sequence[Pod], _: MoveConstraints
+) -> Iterable[Obstacle]:
+    name = _shape(controller, moving).scheduler
+    if name != "default-scheduler":
+        yield Obstacle(
+            code="W120",
+            workload=controller.key,
+            message=f"uses the scheduler {name}, but pawl only simulates the default scheduler.",
+            remedy="Check manually that this scheduler can place the pods on the remaining nodes.",
+            severity=Severity.WARNING,
+        )
+
+
+_POD_CHECKS = (
+    _do_not_evict,
+    _finalizers,
+    _long_grace_period,
+    _claims,
+    _empty_dir_data,
+    _host_paths,
+    _host_data,
+    _custom_scheduler,
+)
+
+
+def _shape(controller: Controller, moving: Sequence[Pod]) -> PodShape:
+    """Return the spec of a running pod, or of the pod template if no pod is moving."""
+    return moving[0].shape if moving else controller.shape
+
+
+def operator_obstacles(
+    controller: Controller, moving: Sequence[Pod], constraints: MoveConstraints
+) -> Iterable[Obstacle]:
+    """Yield findings for an operator-managed workload: a primary that moves, or an eviction
+    webhook."""
+    eviction_webhooks = [h for h in constraints.hooks if h.evictions and h.service]
+    primaries = [p for p in moving if p.primary]
+    if primaries:
+        yield Obstacle(
+            code="W114",
+            workload=controller.key,
+            message=f"{primaries[0].key} is the primary. Its operator must switch over to a member "
+            "on a schedulable node before the pod is evicted.",
+            remedy="No action is needed: replicas move first and the primary moves last.",
+            severity=Severity.INFO,
+            resolution="operator",
+        )
+    if eviction_webhooks:
+        yield Obstacle(
+            code="W115",
+            workload=controller.key,
+            message=f"webhook {eviction_webhooks[0].name} is called for each eviction, and may "
+            "deny it in order to move the pod itself.",
+            remedy="No action is needed: pawl retries a denied eviction and never forces it.",
+            severity=Severity.WARNING,
+            resolution="operator",
+        )

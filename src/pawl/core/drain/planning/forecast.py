@@ -1,0 +1,226 @@
+"""Predicts the obstacles and durations of the node drains in an upgrade, before it is planned.
+
+An obstacle that pawl can resolve produces a warning and possibly a temporary change. Any other
+obstacle blocks the plan until an operator acts.
+
+The prediction drains one node at a time, as a run does. When nodes are replaced, each new node is
+added first and all old nodes are cordoned. In an in-place upgrade each node is uncordoned
+afterward, so pods that fit nowhere else wait for it.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING, NamedTuple
+
+import msgspec
+
+from pawl.core.drain.inventory.facts import ZONE, Workloads
+from pawl.core.drain.planning.move_plan import WorkloadPlan
+from pawl.core.drain.planning.obstacles import Obstacle
+from pawl.core.drain.planning.planner import plan_pod_moves
+from pawl.core.drain.planning.scenario import Scenario, replace_all, replacement_node
+from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL, ClusterState, Unread
+from pawl.core.model.findings import Finding, Severity
+from pawl.core.model.planned_change import PlannedChange
+from pawl.core.model.settings.pace import Pace
+from pawl.core.model.version import Minor, Version, keeps_newer_patch, minor_of
+from pawl.core.model.version_table import UNHEALTHY_EVICTION_SINCE, WIDE_NODE_SKEW_SINCE
+
+if TYPE_CHECKING:
+    from pawl.core.model.plan import Target
+
+REPORTED_ELSEWHERE = frozenset({"W101", "W102", "W109", "W113", "W116", "W119"})
+"""Codes that preflight checks already report as PAWL-W001 to W005, or that do not affect the
+plan."""
+OBSERVED_KINDS = ("Deployment", "StatefulSet", "DaemonSet")
+"""The kinds that PAWL-W003 reports. PAWL-W117 reports unhealthy workloads of other kinds."""
+
+
+class NodeBound(NamedTuple):
+    """The nodes that a workload's pods wait for, and the seconds that one pod needs to restart."""
+
+    nodes: tuple[str, ...]
+    restart_seconds: float
+
+
+class DrainForecast(msgspec.Struct, frozen=True, kw_only=True):
+    """The predicted obstacles and durations of the drains in an upgrade.
+
+    Attributes:
+        budgets: The obstacle for each PDB ("namespace/name") that would never allow an eviction.
+        pods: The obstacle for each pod ("namespace/name") that several PDBs select.
+        down: The workloads that lose capacity while they move.
+        drain_seconds: By node, the time until its pods have terminated and their replacements are
+            Ready.
+        unhealthy: The workloads with pods that are not Ready, each with the Services that select
+            it.
+        node_bound: The workloads whose pods must wait for their own node.
+        others: The remaining obstacles, which become findings of the plan.
+        unread: The resource lists that could not be read. If there are any, all other fields are
+            empty.
+        unread_objects: Individual objects that could not be read and were ignored.
+    """
+
+    budgets: dict[str, Obstacle] = {}
+    pods: dict[str, Obstacle] = {}
+    down: frozenset[str] = frozenset()
+    drain_seconds: dict[str, float] = {}
+    unhealthy: dict[str, tuple[str, ...]] = {}
+    node_bound: dict[str, NodeBound] = {}
+    others: tuple[Obstacle, ...] = ()
+    temporary_changes: tuple[PlannedChange, ...] = ()
+    unread: tuple[Unread, ...] = ()
+    unread_objects: tuple[Unread, ...] = ()
+
+    @property
+    def is_available(self) -> bool:
+        return not self.unread
+
+    def findings(self) -> Iterator[Finding]:
+        for o in self.others:
+            yield o.finding()
+
+
+def nodes_to_drain(state: ClusterState, target: Target) -> tuple[str, ...]:
+    """Return the nodes whose kubelet version the upgrade changes."""
+    if not target.kubernetes or (target.only and "nodes" not in target.only):
+        return ()
+    goal = Version.parse(target.kubernetes)
+    versions = {n.name: Version.parse(n.kubelet) for n in state.nodes if n.kubelet}
+    return tuple(
+        n.name
+        for n in state.nodes
+        if (v := versions.get(n.name)) != goal
+        and not (v and keeps_newer_patch(v, goal, versions.values()))
+        and target.pool in ("", state.pool_of(n))
+    )
+
+
+def forecast_drains(
+    facts: Workloads,
+    state: ClusterState,
+    target: Target,
+    *,
+    pace: Pace | None = None,
+    eviction_timeout: float,
+) -> DrainForecast:
+    """Predict the obstacles and durations of draining the nodes that the upgrade changes.
+
+    `eviction_timeout` is the number of seconds that a drain waits for one pod
+    (policy.timeouts.eviction).
+    """
+    if facts.gaps:
+        return DrainForecast(unread=facts.gaps)
+    nodes = nodes_to_drain(state, target)
+    if not nodes:
+        return DrainForecast()
+    replaced = target.node_strategy == "replace"
+    move_plan = plan_pod_moves(
+        facts, _scenario(facts, nodes, target), pace=pace, eviction_timeout=eviction_timeout
+    )
+    moving = [w for w in move_plan.workloads if w.moving]
+    budgets: dict[str, Obstacle] = {}
+    pods: dict[str, Obstacle] = {}
+    unhealthy: dict[str, tuple[str, ...]] = {}
+    others = []
+    for o in move_plan.obstacles:
+        if o.code == "W101":
+            previous = budgets.get(o.subject)
+            if previous is None or previous.resolution:
+                budgets[o.subject] = o
+        elif o.code == "W102":
+            pods.update({p.key: o for p in facts.pods if p.owner == o.workload})
+        elif o.code == "W117":
+            backends = move_plan.graph.backends
+            unhealthy[o.workload] = tuple(s for s in backends if o.workload in backends[s])
+            if o.workload.split("/")[1] not in OBSERVED_KINDS:
+                others.append(o)
+        elif o.resolution == "always-allow" and not _can_evict_unhealthy_pods(state, target):
+            remedy = "Fix the pods, or relax the PDB for the upgrade."
+            blocker = {"resolution": "", "severity": Severity.BLOCKER, "remedy": remedy}
+            others.append(msgspec.structs.replace(o, **blocker))
+        elif o.code not in REPORTED_ELSEWHERE:
+            others.append(o)
+    restarts = {w.key: w.seconds for w in moving}
+    if replaced:
+        others += _zone_obstacles(facts, state, nodes, moving)
+    return DrainForecast(
+        budgets={k.removeprefix("PodDisruptionBudget "): o for k, o in budgets.items()},
+        pods=pods,
+        down=frozenset(w.key for w in moving if w.dip > 0 or w.method in ("wait", "decide")),
+        drain_seconds={node: round(w.moving, 1) for w in move_plan.waves for node in w.old},
+        unhealthy=unhealthy,
+        node_bound={
+            o.workload: NodeBound(o.nodes, restarts[o.workload]) for o in others if o.nodes
+        },
+        others=tuple(others),
+        temporary_changes=tuple(sorted(_changes_for(moving))),
+        unread_objects=facts.unread,
+    )
+
+
+def _can_evict_unhealthy_pods(state: ClusterState, target: Target) -> bool:
+    """Return whether the API supports `unhealthyPodEvictionPolicy` when the first node is drained.
+
+    Nodes are drained after the control plane has reached the target. Kubelets with the narrow
+    version skew are the exception: they must be upgraded before the API servers reach 1.27.
+    """
+    kubelets = [minor for node in state.nodes if (minor := minor_of(node.kubelet or ""))]
+    if any(minor < WIDE_NODE_SKEW_SINCE for minor in kubelets):
+        return False
+    return Minor.parse(target.kubernetes) >= UNHEALTHY_EVICTION_SINCE
+
+
+def _zone_obstacles(
+    facts: Workloads, state: ClusterState, nodes: Sequence[str], moving: Sequence[WorkloadPlan]
+) -> Iterator[Obstacle]:
+    """Yield an obstacle for each workload with zonal volumes in a node pool that spans zones.
+
+    pawl passes only the pool to the machine provider, so the new node may be in a different zone.
+    """
+    pools = {n.name: state.pool_of(n) for n in state.nodes if n.name in nodes}
+    zones: dict[str, set[str]] = defaultdict(set)
+    for node in facts.nodes:
+        if pools.get(node.name, CONTROL_PLANE_POOL) != CONTROL_PLANE_POOL and ZONE in node.labels:
+            zones[pools[node.name]].add(node.labels[ZONE])
+    multi_zone_workloads = {p.owner for p in facts.pods if len(zones[pools.get(p.node, "")]) > 1}
+    for w in moving:
+        if w.zones and w.key in multi_zone_workloads:
+            yield Obstacle(
+                code="W104",
+                workload=w.key,
+                message=f"has volumes in {' and '.join(w.zones)}, but a new node of its pool may "
+                "be created in another zone.",
+                remedy="Create one pool per zone, or use --strategy nodes=in-place.",
+            )
+
+
+def unplanned_changes(
+    planned: Sequence[PlannedChange], forecast: DrainForecast
+) -> tuple[PlannedChange, ...]:
+    """Return the temporary changes that are needed now and that the plan does not contain."""
+    return tuple(x for x in forecast.temporary_changes if x not in planned)
+
+
+def _scenario(facts: Workloads, nodes: Sequence[str], target: Target) -> Scenario:
+    existing = {n.name for n in facts.nodes}
+    only = [n for n in nodes if n in existing]
+    if target.node_strategy == "replace":
+        return replace_all(facts, version=target.kubernetes, only=only, surge=1)
+    old = [n for n in facts.nodes if n.name in only]
+    upgraded = tuple(replacement_node(n, f"{n.name} again") for n in old)
+    return Scenario(old=tuple(n.name for n in old), new=upgraded, surge=1, in_place=True)
+
+
+def _changes_for(moving: Sequence[WorkloadPlan]) -> Iterator[PlannedChange]:
+    for w in moving:
+        restarts = w.method == "surge-restart"
+        if restarts:
+            yield PlannedChange(what="restart", workload=w.key)
+        # If the pods are spread over several nodes by then, a restart would move too many.
+        if restarts or "scale" in w.resolutions:
+            yield PlannedChange(what="scale", workload=w.key)
+        if "always-allow" in w.resolutions:
+            yield PlannedChange(what="always-allow", workload=w.key)

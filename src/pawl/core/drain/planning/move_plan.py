@@ -1,0 +1,131 @@
+"""The data types of a move plan: workloads, pod moves, waves and obstacles."""
+
+from __future__ import annotations
+
+from pawl.core.drain.inventory.classify import WorkloadClass
+from pawl.core.drain.inventory.constraints import Method
+from pawl.core.drain.inventory.dependency_graph import DependencyGraph
+from pawl.core.drain.inventory.facts import FrozenStruct
+from pawl.core.drain.planning.obstacles import Obstacle, Resolution
+from pawl.core.drain.planning.schedule import MoveBatch
+from pawl.core.model.findings import Severity
+
+
+class Move(FrozenStruct, frozen=True, kw_only=True):
+    """The planned move of one pod from the `source` node to another node.
+
+    Attributes:
+        target: A node on which the pod fits. The real scheduler may choose another.
+        start: The start time, in seconds from the beginning of the wave.
+        seconds: The predicted time until the replacement pod is Ready.
+    """
+
+    pod: str
+    uid: str
+    workload: str
+    method: Method
+    source: str
+    target: str
+    wave: int
+    tier: int
+    start: float
+    seconds: float
+
+
+class WorkloadPlan(FrozenStruct, frozen=True, kw_only=True):
+    """The properties of a workload and the plan for moving its pods.
+
+    Attributes:
+        tier: The workload's position in the move order, from 0.
+        tier_name: Its category, such as "ingress and admission".
+        cycle: The workloads in its dependency cycle, if it is in one.
+        moving: The number of its pods on the nodes to drain.
+        at_once: The number of pods that may move concurrently.
+        seconds: The predicted duration of one pod's move.
+        lost_pod_seconds: The capacity lost during the move, in pod-seconds.
+        restarts: The number of pod starts that the move causes.
+        apart: The topology keys of its required pod anti-affinity.
+        providers: The workloads that it depends on.
+    """
+
+    key: str
+    kind: WorkloadClass
+    operator: str
+    tier: int
+    tier_name: str
+    cycle: tuple[str, ...]
+    replicas: int
+    ready: int
+    moving: int
+    method: Method
+    why: str
+    at_once: int
+    seconds: float
+    dip: float
+    restarts: int
+    notes: tuple[str, ...]
+    resolutions: tuple[Resolution, ...]
+    strategy: str
+    budgets: tuple[str, ...]
+    autoscaler: str
+    claims: tuple[str, ...]
+    zones: tuple[str, ...]
+    grace: float
+    readiness: bool
+    min_ready: float
+    apart: tuple[str, ...]
+    spread: tuple[str, ...]
+    providers: tuple[str, ...]
+    registries: tuple[str, ...] = ()
+    """The registries of its container images."""
+    pinned: bool = False
+    """Whether its pod template sets `nodeName`, which bypasses the scheduler and the cordon."""
+
+
+class Wave(FrozenStruct, frozen=True, kw_only=True):
+    """A group of nodes that are drained together.
+
+    Attributes:
+        moving: The predicted seconds for moving the pods.
+        seconds: The predicted total, which adds creating the new nodes and removing the old ones.
+        peak: The highest number of concurrent pod starts.
+    """
+
+    old: tuple[str, ...]
+    new: tuple[str, ...]
+    moves: int
+    moving: float
+    seconds: float
+    peak: int
+
+
+class MovePlan(FrozenStruct, frozen=True, kw_only=True):
+    """The result of the move planner: workloads and pod moves in order, and all obstacles."""
+
+    workloads: tuple[WorkloadPlan, ...]
+    moves: tuple[Move, ...]
+    waves: tuple[Wave, ...]
+    obstacles: tuple[Obstacle, ...]
+    graph: DependencyGraph
+    max_concurrent_starts: int
+    clients: dict[str, int]
+    """Workload -> the number of client pods that connect to it."""
+    jobs: tuple[tuple[MoveBatch, ...], ...]
+    """The moves of each wave, by workload."""
+
+    @property
+    def seconds(self) -> float:
+        return sum(w.seconds for w in self.waves)
+
+    @property
+    def lost_pod_seconds(self) -> float:
+        return sum(w.dip for w in self.workloads)
+
+    @property
+    def blockers(self) -> tuple[Obstacle, ...]:
+        return tuple(o for o in self.obstacles if o.severity is Severity.BLOCKER)
+
+    @property
+    def permanent_obstacles(self) -> tuple[Obstacle, ...]:
+        """The obstacles that would block `kubectl drain` forever."""
+        return tuple(o for o in self.obstacles if o.forever)

@@ -1,0 +1,144 @@
+"""Plans pod moves for a set of nodes, deterministically and without side effects.
+
+All old nodes are cordoned before the first move, so each pod moves exactly once. If only some nodes
+are replaced at a time, pods move in waves, and the dependency order applies within each wave.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from pawl.core.drain.inventory.facts import Workloads
+from pawl.core.drain.inventory.webhooks import DEADLOCK, DEADLOCK_REMEDY, blocks_own_backend
+from pawl.core.drain.planning.in_place import node_bound_obstacles
+from pawl.core.drain.planning.methods import MethodChoice, choose_method
+from pawl.core.drain.planning.move_plan import MovePlan
+from pawl.core.drain.planning.obstacles import DEGRADED_REMEDY, Obstacle, obstacle_sort_key
+from pawl.core.drain.planning.predicted_times import predict_move_times
+from pawl.core.drain.planning.scenario import Scenario
+from pawl.core.drain.planning.scheduler.place_pods import place_pods
+from pawl.core.drain.planning.scope import MoveScope
+from pawl.core.drain.planning.timetable import Timetable
+from pawl.core.drain.planning.workload_summary import summarize_workload
+from pawl.core.model.findings import Severity
+from pawl.core.model.settings.pace import Pace
+
+
+def plan_pod_moves(
+    facts: Workloads,
+    scenario: Scenario,
+    *,
+    pace: Pace | None = None,
+    eviction_timeout: float = 900.0,
+) -> MovePlan:
+    """Plan how, when and in which order each pod leaves the old nodes.
+
+    Args:
+        facts: The workloads and nodes of the cluster.
+        scenario: The nodes to drain and their replacements.
+        pace: Concurrency limits and assumed durations. None selects the defaults.
+        eviction_timeout: Seconds that a drain waits for one pod (policy.timeouts.eviction).
+    """
+    pace = pace or Pace()
+    scope = MoveScope(facts, scenario)
+    constraints = scope.constraints(eviction_timeout)
+
+    def choose(key: str, no_place: str = "") -> MethodChoice:
+        moving = scope.moving[key]
+        together = len({scope.wave_of[p.node] for p in moving}) == 1
+        all_pods = scope.all_pods[key]
+        return choose_method(
+            scope.controllers[key], moving, all_pods, constraints, no_place, single_wave=together
+        )
+
+    decisions = {key: choose(key) for key in scope.positions}
+    placements = place_pods(scope, decisions, constraints)
+    for key, why in placements.cannot_surge.items():
+        decisions[key] = choose(key, f"A surge pod cannot be scheduled: {why}")
+    times = {}
+    for key, d in decisions.items():
+        moving = scope.moving[key]
+        claims = len(moving[0].claims) if moving else 0
+        c, all_pods = scope.controllers[key], scope.all_pods[key]
+        times[key] = predict_move_times(c, d.method, all_pods, claims, pace)
+    timetable = Timetable(scope, decisions, placements.nodes, times, pace)
+    timetable.plan()
+    obstacles = [o for d in decisions.values() for o in d.obstacles]
+    if scenario.in_place:
+        obstacles += node_bound_obstacles(scope, decisions, constraints)
+    else:
+        obstacles += placements.obstacles
+    obstacles += _webhook_deadlocks(scope, decisions)
+    obstacles += [*_degraded(scope), *_unknown_dependencies(scope.graph.annotation_errors)]
+    return MovePlan(
+        workloads=tuple(
+            summarize_workload(scope, d, constraints, times[k]) for k, d in decisions.items()
+        ),
+        moves=tuple(timetable.moves),
+        waves=tuple(timetable.waves),
+        obstacles=tuple(sorted(dict.fromkeys(obstacles), key=obstacle_sort_key)),
+        graph=scope.graph,
+        max_concurrent_starts=pace.starts(len(timetable.moves)),
+        clients=scope.clients,
+        jobs=tuple(timetable.jobs),
+    )
+
+
+def _webhook_deadlocks(
+    scope: MoveScope, decisions: Mapping[str, MethodChoice]
+) -> Iterable[Obstacle]:
+    """Yield the webhooks that would reject the replacement of their only backend.
+
+    A surge does not resolve this, because a drain falls back to eviction when it cannot surge.
+    """
+    for hook in scope.facts.hooks:
+        owners = scope.graph.backends.get(hook.service, ())
+        pods = [p for key in owners for p in scope.all_pods.get(key, ()) if p.ready]
+        if len({p.node for p in pods}) != 1 or pods[0].node not in scope.wave_of:
+            continue
+        name = pods[0].namespace
+        namespace = scope.facts.namespaces.get(name, {"kubernetes.io/metadata.name": name})
+        evicted = all(decisions[p.owner].method != "stay" for p in pods)
+        if evicted and blocks_own_backend(hook, namespace, [p.labels for p in pods]):
+            yield Obstacle(
+                code="W109",
+                subject=f"webhook {hook.name}",
+                workload=pods[0].owner,
+                forever=True,
+                message=DEADLOCK.format(service=hook.service, node=pods[0].node),
+                remedy=DEADLOCK_REMEDY,
+            )
+
+
+def _degraded(scope: MoveScope) -> Iterable[Obstacle]:
+    """Yield a warning for each workload that has pods that are not Ready.
+
+    The pods of a Job need not be Ready, so a Job counts only if none of its pods can run.
+    """
+    for key, pods in scope.all_pods.items():
+        unready = [p for p in pods if not p.ready and not p.terminating]
+        kind = scope.controllers[key].kind
+        if not unready or kind == "Pod" or (kind == "Job" and not all(p.waiting for p in pods)):
+            continue
+        first = unready[0]
+        state = first.waiting or ("not scheduled" if not first.node else "not Ready")
+        yield Obstacle(
+            code="W117",
+            workload=key,
+            message=f"{len(unready)} of {len(pods)} pods are not Ready before the upgrade "
+            f"({first.key}: {state}).",
+            remedy=DEGRADED_REMEDY,
+            severity=Severity.WARNING,
+        )
+
+
+def _unknown_dependencies(annotations: Iterable[str]) -> Iterable[Obstacle]:
+    for problem in annotations:
+        workload, _, message = problem.partition(" ")
+        yield Obstacle(
+            code="W116",
+            subject=workload,
+            message=message,
+            remedy="Correct the annotation. Its format is namespace/Kind/name.",
+            severity=Severity.WARNING,
+        )

@@ -1,0 +1,77 @@
+"""Predicts how long it takes to move one pod.
+
+    surge     |-- replacement starts --|-- handover --|-- old pod terminates --|
+    eviction  |-- old pod terminates --|-- volumes move --|-- replacement starts --|
+
+The startup time is the lower quartile of the startup times of the workload's current pods.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from pawl.core.drain.inventory.constraints import SURGE_METHODS, Method
+from pawl.core.drain.inventory.facts import Controller, FrozenStruct, Pod
+from pawl.core.model.settings.pace import Pace
+
+MAX_STARTUP_SECONDS = 600.0
+"""Longer startup times are ignored, because a Ready condition that flapped later inflates them."""
+MAX_SPEC_SECONDS = 86_400.0
+"""The cap on durations from a pod spec. The API accepts up to 292 billion years, which would
+overflow the predicted end date of the run."""
+
+
+class MoveTimes(FrozenStruct, frozen=True, kw_only=True):
+    """The predicted durations of one pod move, in seconds.
+
+    Attributes:
+        seconds: From the start of the move until the replacement pod is Ready.
+        handover_seconds: How long the old pod keeps serving after that.
+        gone: From the start of the move until the old pod has terminated.
+    """
+
+    seconds: float
+    handover_seconds: float = 0.0
+    gone: float = 0.0
+
+
+def predict_move_times(
+    controller: Controller, method: Method, all_pods: Sequence[Pod], claims: int, pace: Pace
+) -> MoveTimes:
+    """Predict the durations of moving one pod of a workload.
+
+    `all_pods` is all pods of the workload, and `claims` is the number of volumes that move with one
+    pod.
+    """
+    observed = _observed_startup_seconds(all_pods)
+    # An observed startup time already includes any image pulls.
+    start = observed[len(observed) // 4] if observed else _assumed_startup_seconds(controller, pace)
+    startup = pace.schedule + start + min(controller.min_ready, MAX_SPEC_SECONDS)
+    termination = _termination_seconds(controller, pace)
+    if method in SURGE_METHODS:
+        hold = _handover_seconds(controller, method, pace)
+        return MoveTimes(seconds=startup, handover_seconds=hold, gone=startup + hold + termination)
+    before_startup = termination + claims * (pace.detach + pace.attach)
+    return MoveTimes(seconds=before_startup + startup, gone=termination)
+
+
+def _observed_startup_seconds(all_pods: Sequence[Pod]) -> list[float]:
+    return sorted(
+        p.startup_seconds
+        for p in all_pods
+        if p.startup_seconds is not None and p.startup_seconds <= MAX_STARTUP_SECONDS
+    )
+
+
+def _assumed_startup_seconds(controller: Controller, pace: Pace) -> float:
+    return pace.pull + pace.ready + min(controller.shape.probe_delay_seconds, MAX_SPEC_SECONDS)
+
+
+def _handover_seconds(controller: Controller, method: Method, pace: Pace) -> float:
+    """Return the handover time, which applies only to the surge of a single-replica workload."""
+    return pace.handover if method == "surge" and controller.replicas == 1 else 0.0
+
+
+def _termination_seconds(controller: Controller, pace: Pace) -> float:
+    """Return the seconds that a pod takes to terminate, at most its grace period."""
+    return min(controller.shape.grace, MAX_SPEC_SECONDS, max(controller.shape.pre_stop, pace.stop))

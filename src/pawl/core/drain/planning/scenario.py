@@ -1,0 +1,91 @@
+"""Describes which nodes are drained, which nodes replace them, and how many at a time."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Sequence
+
+import msgspec
+
+from pawl.core.drain.inventory.facts import CONTROL_PLANE, HOSTNAME, FrozenStruct, Node, Workloads
+from pawl.core.model.facts import markers
+
+_TRANSIENT_TAINTS = (
+    "node.kubernetes.io/",
+    "node.cloudprovider.kubernetes.io/",
+    markers.UPGRADE_TAINT.key,
+    markers.DELETION_TAINT.key,
+)
+"""Prefixes of taints that reflect a node's current state. A new node does not inherit them."""
+
+
+class Scenario(FrozenStruct, frozen=True, kw_only=True):
+    """The nodes to drain and their replacements.
+
+    Attributes:
+        old: The nodes to drain, in order.
+        new: The replacement for each old node.
+        surge: The number of nodes per wave, or 0 for all at once.
+        canary: Whether the first wave is a single node.
+        in_place: Whether each replacement is the old node itself after its upgrade.
+    """
+
+    old: tuple[str, ...]
+    new: tuple[Node, ...]
+    surge: int = 0
+    canary: bool = False
+    in_place: bool = False
+
+    def waves(self) -> list[tuple[int, int]]:
+        """Return the (start, end) indexes of each wave in `old` and `new`."""
+        n = len(self.old)
+        size = self.surge or n
+        first = 1 if self.canary and n > 1 else min(size, n)
+        cuts = [0, first] if n else [0]
+        while cuts[-1] < n:
+            cuts.append(min(n, cuts[-1] + size))
+        return list(itertools.pairwise(cuts))
+
+
+def replace_all(
+    facts: Workloads,
+    *,
+    version: str = "",
+    only: Sequence[str] = (),
+    surge: int = 0,
+    canary: bool = False,
+) -> Scenario:
+    """Return a scenario that replaces each worker with a node of the same size and labels.
+
+    Nodes that already run `version` are skipped. If `only` is given, only those nodes are replaced.
+    A replacement node that already exists is used unchanged.
+    """
+    by_name = {n.name: n for n in facts.nodes}
+    old = [
+        n
+        for n in facts.nodes
+        if (n.name in only if only else not any(k in n.labels for k in CONTROL_PLANE))
+        and not (version and n.version == version)
+    ]
+    new = []
+    for n in old:
+        name = (
+            markers.successor_name(n.name, version)
+            if version
+            else f"{markers.base_name(n.name)}-new"
+        )
+        new.append(by_name.get(name) or replacement_node(n, name))
+    return Scenario(old=tuple(n.name for n in old), new=tuple(new), surge=surge, canary=canary)
+
+
+def replacement_node(node: Node, name: str) -> Node:
+    """Return a Ready, schedulable copy of a node under a new name."""
+    labels = {k: name if k == HOSTNAME and v == node.name else v for k, v in node.labels.items()}
+    return msgspec.structs.replace(
+        node,
+        name=name,
+        labels=labels,
+        taints=tuple(t for t in node.taints if not t.key.startswith(_TRANSIENT_TAINTS)),
+        unschedulable=False,
+        ready=True,
+    )

@@ -1,0 +1,103 @@
+"""Groups the pods that must move by workload and wave, as input for the move planner."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable
+from typing import Protocol, TypeVar
+
+from pawl.core.drain.inventory import dependency_graph as graph_rules
+from pawl.core.drain.inventory import pdb_analysis as budget_rules
+from pawl.core.drain.inventory.classify import category_of
+from pawl.core.drain.inventory.constraints import MoveConstraints
+from pawl.core.drain.inventory.facts import Pod, Workloads
+from pawl.core.drain.planning.scenario import Scenario
+from pawl.core.drain.planning.workload_order import order_workloads
+
+
+class _Named(Protocol):
+    @property
+    def namespace(self) -> str: ...
+
+
+N = TypeVar("N", bound=_Named)
+
+
+class MoveScope:
+    """The pods of a cluster grouped by workload and by wave, with their dependency graph."""
+
+    def __init__(self, facts: Workloads, scenario: Scenario) -> None:
+        self.facts, self.scenario = facts, scenario
+        self.controllers = {c.key: c for c in facts.controllers}
+        self.graph = graph_rules.build_graph(facts)
+        self.dependencies = self.graph.dependencies()
+        services_of: dict[str, list[str]] = defaultdict(list)
+        for service, workloads in self.graph.backends.items():
+            for w in workloads:
+                services_of[w].append(service)
+        tiers = {
+            k: int(category_of(c, facts.hooks, services_of[k])) for k, c in self.controllers.items()
+        }
+        self.positions = order_workloads(self.controllers, self.graph.edges, tiers)
+        """Workload -> its position in the move order. The entries are in that order."""
+        self.wave_of = {
+            name: i for i, (a, b) in enumerate(scenario.waves()) for name in scenario.old[a:b]
+        }
+        """Node to drain -> the index of its wave."""
+        self.all_pods: dict[str, list[Pod]] = defaultdict(list)
+        """Workload -> all its pods."""
+        self.moving: dict[str, list[Pod]] = defaultdict(list)
+        """Workload -> its pods on the nodes to drain."""
+        for p in facts.pods:
+            if p.finished:
+                continue
+            self.all_pods[p.owner].append(p)
+            if p.node in self.wave_of:
+                self.moving[p.owner].append(p)
+        self.clients: dict[str, int] = defaultdict(int)
+        """Workload -> the number of client pods that connect to it."""
+        for e in self.graph.edges:
+            self.clients[e.provider] += len(self.all_pods[e.consumer])
+        index_of = {key: i for i, key in enumerate(self.positions)}
+        self.waves: list[dict[str, list[Pod]]] = [{} for _ in scenario.waves()]
+        """For each wave, workload -> pods. Workloads and pods are in move order."""
+        for key in sorted(self.moving, key=index_of.__getitem__):
+            for p in sorted(self.moving[key], key=lambda p: (p.primary, -p.ordinal, p.key)):
+                self.waves[self.wave_of[p.node]].setdefault(key, []).append(p)
+        new_nodes = {n.name for n in scenario.new}
+        self.remaining_nodes = [
+            n.name
+            for n in facts.nodes
+            if n.name not in self.wave_of
+            and n.name not in new_nodes
+            and n.ready
+            and not n.unschedulable
+        ]
+        """The nodes that are schedulable from the start and are not drained."""
+
+    def constraints(self, eviction_timeout: float) -> MoveConstraints:
+        """Return the cluster objects that constrain pod moves.
+
+        `eviction_timeout` is the number of seconds that a drain waits for one pod.
+        """
+        f = self.facts
+        return MoveConstraints(
+            budgets=budget_rules.analyze_pdbs(f.budgets, f.pods, self.controllers),
+            budget_objects={b.key: b for b in f.budgets},
+            claims={c.key: c for c in f.claims},
+            volumes={v.name: v for v in f.volumes},
+            autoscalers={a.target: a for a in f.autoscalers},
+            services=_by_namespace(f.services),
+            policies=_by_namespace(f.policies),
+            quotas=_by_namespace(f.quotas),
+            hooks=f.hooks,
+            eviction_timeout=eviction_timeout,
+            in_place=self.scenario.in_place,
+        )
+
+
+def _by_namespace(items: Iterable[N]) -> dict[str, list[N]]:
+    found: dict[str, list[N]] = defaultdict(list)
+    for item in items:
+        found[item.namespace].append(item)
+    return found

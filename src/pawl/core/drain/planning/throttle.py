@@ -1,0 +1,126 @@
+"""Limits the number of pods that start concurrently during drains.
+
+The limit uses additive increase and multiplicative decrease, between 1 and the plan's maximum. It
+is halved when the API server throttles requests, a pod starts slowly, or a dependency is short of
+CPU. It grows by one after several batches without problems.
+
+Separate limits apply to the reconnecting clients of each dependency and the image pulls from each
+registry.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Mapping
+
+from pawl.core.drain.inventory.facts import FrozenStruct
+from pawl.core.model.plural import counted
+from pawl.core.model.settings.pace import Pace
+
+
+class PodStart(FrozenStruct, frozen=True, kw_only=True):
+    """A replacement pod that is starting.
+
+    Attributes:
+        since: The time at which the move began.
+        expected: The predicted seconds until the pod is Ready, or 0 if unknown.
+        needs: The slots that the pod occupies, for dependencies and registries.
+    """
+
+    workload: str
+    since: float
+    expected: float = 0.0
+    needs: tuple[str, ...] = ()
+
+
+class Throttle:
+    """The limit on concurrent pod starts, shared by all drains of a run.
+
+    `cap` is the maximum. `pace` defines when a start counts as slow and how fast the limit
+    recovers.
+    """
+
+    def __init__(self, cap: int, pace: Pace) -> None:
+        self.cap = max(1, cap)
+        self._pace = pace
+        self.allowed = float(self.cap)
+        self.starting: dict[str, PodStart] = {}
+        self.peak = 0
+        self.why = ""
+        """Why the limit is currently below the maximum, or "" if it is not."""
+        self._good_starts = 0
+        self._reduced_at = float("-inf")
+
+    def start_blocker(
+        self,
+        workload: str,
+        max_concurrent: int,
+        slots: Mapping[str, int],
+        dependency_problem: str = "",
+    ) -> str:
+        """Return why no pod of the workload may start now, or "" if one may.
+
+        Args:
+            workload: The workload's key.
+            max_concurrent: The number of its pods that may start concurrently.
+            slots: The slots that the pod would occupy, each with its limit.
+            dependency_problem: A problem with one of its dependencies, which blocks the start if
+                set.
+        """
+        if dependency_problem:
+            return dependency_problem
+        running = self.starting.values()
+        if sum(f.workload == workload for f in running) >= max_concurrent:
+            return f"{workload} has reached its limit of concurrent moves ({max_concurrent})"
+        if len(self.starting) >= int(self.allowed):
+            slowdown = f" ({self.why})" if self.why else ""
+            return f"{counted(len(self.starting), 'pod', 'are')} already starting{slowdown}"
+        used = Counter(n for f in running for n in f.needs)
+        exhausted = next((n for n, limit in slots.items() if used[n] >= limit), "")
+        return (
+            f"the limit on concurrent {exhausted} is reached ({used[exhausted]})"
+            if exhausted
+            else ""
+        )
+
+    def begin(self, key: str, start: PodStart) -> None:
+        """Record the start of a pod move, with the pod's UID as `key`.
+
+        Repeating the call for the same pod, as happens after a crash, has no effect.
+        """
+        self.starting.setdefault(key, start)
+        self.peak = max(self.peak, len(self.starting))
+
+    def finish(self, key: str, now: float) -> PodStart | None:
+        """Finish a pod move and adjust the limit. Return the move, or None if it was not in
+        progress."""
+        start = self.starting.pop(key, None)
+        if start is None:
+            return None
+        took = now - start.since
+        if start.expected and took > self._pace.slow_start_ratio * start.expected:
+            self.slow_down(f"a pod of {start.workload} took {took:.0f} s to be Ready", now)
+            return start
+        self._good_starts += 1
+        if (
+            self._good_starts >= self._pace.recover_after * int(self.allowed)
+            and self.allowed < self.cap
+        ):
+            self.allowed = min(float(self.cap), int(self.allowed) + 1.0)
+            self._good_starts = 0
+            if self.allowed >= self.cap:
+                self.why = ""
+        return start
+
+    def forget(self, keys: Iterable[str]) -> None:
+        """Free the slots of these pod moves without adjusting the limit."""
+        for key in keys:
+            self.starting.pop(key, None)
+
+    def slow_down(self, why: str, now: float) -> None:
+        """Halve the number of pods that may start at once, because the cluster is under strain."""
+        self._good_starts = 0
+        if now - self._reduced_at >= self._pace.backoff_interval:
+            self._reduced_at = now
+            self.allowed = max(1.0, self.allowed / 2)
+            self.why = why

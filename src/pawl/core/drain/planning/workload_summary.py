@@ -1,0 +1,95 @@
+"""Builds the entry for one workload in a move plan: its properties, method and constraints."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from pawl.core.drain.inventory.classify import Category, class_of, operator_of
+from pawl.core.drain.inventory.constraints import PASSIVE_METHODS, MoveConstraints
+from pawl.core.drain.inventory.facts import Controller
+from pawl.core.drain.planning.methods import MethodChoice, max_unavailable_pods
+from pawl.core.drain.planning.move_plan import WorkloadPlan
+from pawl.core.drain.planning.predicted_times import MoveTimes
+from pawl.core.drain.planning.scope import MoveScope
+from pawl.core.model.facts.images import registry_of
+
+
+def summarize_workload(
+    scope: MoveScope, decision: MethodChoice, constraints: MoveConstraints, times: MoveTimes
+) -> WorkloadPlan:
+    """Build the move plan's entry for a workload from its chosen method and predicted times."""
+    key = decision.workload
+    c, position = scope.controllers[key], scope.positions[key]
+    moving = len(scope.moving[key])
+    is_moved = decision.method not in PASSIVE_METHODS
+    seconds = times.seconds if is_moved and moving else 0.0
+    scaler = constraints.autoscalers.get(key)
+    claims = sorted({*c.claims, *(n for p in scope.all_pods[key] for n in p.claims)})
+    return WorkloadPlan(
+        key=key,
+        kind=class_of(c),
+        operator=operator_of(c),
+        tier=position.tier,
+        tier_name=Category(position.rank).title,
+        cycle=position.group if len(position.group) > 1 else (),
+        replicas=c.replicas,
+        ready=sum(p.ready for p in scope.all_pods[key]),
+        moving=moving,
+        method=decision.method if moving or decision.method == "stay" else "stay",
+        why=decision.why
+        if moving or decision.method == "stay"
+        else "No pod runs on a node that is drained.",
+        at_once=decision.max_concurrent,
+        seconds=seconds,
+        dip=_lost_pod_seconds(c, decision, moving, seconds),
+        restarts=moving if is_moved else 0,
+        notes=decision.notes if moving else (),
+        resolutions=decision.resolutions,
+        strategy=_strategy(c),
+        budgets=tuple(r.budget for r in constraints.budgets.selecting(scope.all_pods[key])),
+        autoscaler=f"{scaler.name} {scaler.minimum}-{scaler.maximum}" if scaler else "",
+        claims=tuple(claims),
+        zones=_zones(c, claims, constraints),
+        grace=c.shape.grace,
+        readiness=c.shape.has_readiness_probe,
+        min_ready=c.min_ready,
+        apart=tuple(t.key for t in c.shape.anti_affinity),
+        spread=tuple(f"{s.key} ±{s.max_skew}" for s in c.shape.spread),
+        providers=tuple(scope.dependencies[key]),
+        registries=tuple(sorted({registry_of(i) for i in c.shape.images})),
+        pinned=bool(c.pinned),
+    )
+
+
+def _lost_pod_seconds(c: Controller, d: MethodChoice, moving: int, seconds: float) -> float:
+    """Return the capacity that a workload loses during its move, in pod-seconds."""
+    if d.method in ("evict", "operator"):
+        return moving * seconds
+    if d.method == "surge-restart" and (missing := max_unavailable_pods(c)):
+        return min(missing, moving) * seconds * -(-moving // max(d.max_concurrent, 1))
+    return 0.0
+
+
+def _strategy(c: Controller) -> str:
+    if c.kind in ("Deployment", "Rollout"):
+        if c.strategy == "Recreate":
+            return "Recreate"
+        return (
+            f"{c.strategy or 'RollingUpdate'} +{c.max_surge or '25%'} -{c.max_unavailable or '25%'}"
+        )
+    if c.kind == "StatefulSet":
+        return f"{c.strategy or 'RollingUpdate'}, {'one by one' if c.ordered else 'parallel'}"
+    return c.strategy
+
+
+def _zones(c: Controller, claims: Sequence[str], constraints: MoveConstraints) -> tuple[str, ...]:
+    """Return the zones to which the workload's volumes restrict its pods."""
+    zones: set[str] = set()
+    for name in claims:
+        claim = constraints.claims.get(f"{c.namespace}/{name}")
+        volume = constraints.volumes.get(claim.volume) if claim else None
+        for term in volume.node_terms if volume else ():
+            for e in term.expressions:
+                if e.key.endswith("/zone"):
+                    zones.update(e.values)
+    return tuple(sorted(zones))

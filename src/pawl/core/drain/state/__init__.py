@@ -1,0 +1,1 @@
+"""The watch cache, capacity and invariants that all drains of a run share."""

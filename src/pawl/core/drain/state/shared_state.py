@@ -1,0 +1,113 @@
+"""The watch cache, throttle and invariants that all drains of a run share."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+
+import anyio
+from anyio.abc import TaskGroup
+
+from pawl.core.drain.inventory.collector import STATIC
+from pawl.core.drain.inventory.facts import Workloads
+from pawl.core.drain.planning.throttle import Throttle
+from pawl.core.drain.state.invariants import DrainInvariants
+from pawl.core.drain.state.watch_cache import WatchCache
+from pawl.core.model.actions import AddNode, RetireNode, UpgradeNode
+from pawl.core.model.plan import Plan
+from pawl.core.ports.kube import Kube
+from pawl.core.ports.temporary_changes import TemporaryChange
+
+ChangeKey = tuple[str, str]
+"""The type of a temporary change and its object: ("scale", "namespace/Kind/name")."""
+
+
+class DrainState:
+    """The state that all drains of a run share.
+
+    Args:
+        busy: Returns the nodes that running steps are working on.
+        behind: Returns the nodes that the run skips without draining them.
+        pause: Pauses the run with the given reason.
+        recovers: Seconds that a NotReady node has to recover.
+    """
+
+    def __init__(
+        self,
+        plan: Plan,
+        kube: Kube,
+        group: TaskGroup,
+        *,
+        busy_nodes: Callable[[], frozenset[str]],
+        skipped_nodes: Callable[[], set[str]],
+        pause: Callable[[str], None],
+        recovery_seconds: float,
+    ) -> None:
+        self.pace = plan.pace
+        self.cache = WatchCache(kube)
+        self.invariants = DrainInvariants(
+            self.cache,
+            kube,
+            group,
+            busy_nodes=busy_nodes,
+            leaving_nodes=self._leaving_nodes,
+            skipped_nodes=skipped_nodes,
+            pause=pause,
+            recovery_seconds=recovery_seconds,
+        )
+        self.throttle = Throttle(self.pace.min_starts, self.pace)
+        self.in_use: Counter[str] = Counter()
+        """Temporarily changed object -> the number of drains that need the change."""
+        self.temporary_changes: dict[ChangeKey, TemporaryChange] | None = None
+        """The temporary changes that are in effect, or None until they are first read from the
+        cluster."""
+        self.changes_lock = anyio.Lock()
+        """Held from applying a change until its marker is read, so that no other drain reverts it
+        in between."""
+        self.reasserted: set[tuple[str, str]] = set()
+        """The (node, marker) pairs that pawl has restored after another client removed them."""
+        self._plan, self._group = plan, group
+        self._busy_nodes = busy_nodes
+        self._nodes_to_remove = {
+            s.action.node for s in plan.steps if isinstance(s.action, RetireNode)
+        }
+        self._nodes_to_add = {s.action.machine for s in plan.steps if isinstance(s.action, AddNode)}
+        self._limit_is_set = False
+
+    async def begin(self) -> None:
+        """Start the watches, which stay open until the run ends."""
+        await self.cache.begin(self._group)
+
+    def _leaving_nodes(self) -> set[str]:
+        """Return the nodes whose pods must fit on the existing nodes.
+
+        While new nodes are still to be added, these are only the nodes being drained; afterward,
+        they are all nodes that will be removed. Nodes that are upgraded in place are excluded,
+        because their pods can return. The set is empty while a temporary change, such as an extra
+        replica, is in effect.
+        """
+        if self.temporary_changes:
+            return set()
+        nodes = self.cache.nodes
+        adds_nodes = any(name not in nodes or not nodes[name].ready for name in self._nodes_to_add)
+        return self._nodes_to_remove & self._busy_nodes() if adds_nodes else self._nodes_to_remove
+
+    def cap(self, facts: Workloads) -> None:
+        """Set the limit on concurrent pod starts from the number of pods that the plan moves.
+
+        The limit is set once per run, so that it does not shrink as pods are moved.
+        """
+        if self._limit_is_set:
+            return
+        self._limit_is_set = True
+        nodes = {
+            s.action.node
+            for s in self._plan.steps
+            if isinstance(s.action, RetireNode | UpgradeNode)
+        }
+        kinds = {c.key: c.kind for c in facts.controllers}
+        moves = sum(
+            p.node in nodes and not p.finished and kinds.get(p.owner) not in ("DaemonSet", STATIC)
+            for p in facts.pods
+        )
+        self.throttle = Throttle(self.pace.starts(moves), self.pace)

@@ -1,0 +1,1 @@
+"""The control loop, fencing, and the journaling of side effects."""

@@ -1,0 +1,30 @@
+"""The steps that a run is currently executing."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+import anyio
+
+from pawl.core.model.plan import Step
+
+
+@dataclass
+class ActiveSteps:
+    """The running steps and their outcome so far.
+
+    `over` is set when a step ends, and is replaced when the next observation starts. While it is
+    set, the cluster state does not yet reflect that step's result.
+    """
+
+    steps: dict[str, Step] = field(default_factory=dict)
+    cancelable: dict[str, anyio.CancelScope] = field(default_factory=dict)
+    window_bound: set[str] = field(default_factory=set)
+    """The steps that stop at a safe point when the maintenance window closes or a freeze begins."""
+    over: anyio.Event = field(default_factory=anyio.Event)
+    fatal: BaseException | None = None
+    failed: str = ""
+
+    def hosts(self) -> set[str]:
+        """Return the hosts that the running steps affect."""
+        return {h for s in self.steps.values() for h in s.action.affected_hosts}

@@ -1,0 +1,282 @@
+"""Collect the checksums of the binaries that a plan installs or may roll back to."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterator
+
+import msgspec
+
+from pawl.core.engine.concurrent import gather
+from pawl.core.model.actions import (
+    BackupEtcd,
+    RetireControlPlane,
+    UpgradeAddOns,
+    UpgradeControlPlaneNode,
+    UpgradeEtcdMember,
+    UpgradeNode,
+)
+from pawl.core.model.binaries import Binaries, HostComponent, approved_checksums
+from pawl.core.model.errors import ArtifactError, Unreachable
+from pawl.core.model.facts import markers, stacked
+from pawl.core.model.facts.cluster import ClusterState, FileChecksums, Host
+from pawl.core.model.plan import Plan
+from pawl.core.model.version import Version
+from pawl.core.ports.artifacts import Artifacts, ProgressCallback, ignore_progress
+from pawl.core.ports.hosts import Runtime
+from pawl.core.preflight.etcd import snapshot_tools
+
+
+async def collect_checksums(
+    plan: Plan,
+    state: ClusterState,
+    artifacts: Artifacts,
+    runtime: Runtime,
+    report: ProgressCallback = ignore_progress,
+) -> tuple[ClusterState, tuple[Binaries, ...]]:
+    """Collect the checksums to pin in `plan`.
+
+    Returns:
+        The cluster state with the checksums of the running binaries added, and the plan's
+            checksums.
+
+    Raises:
+        ArtifactError: A release is not available.
+        Unreachable: A host does not respond.
+    """
+    hosts = {h.name: h for h in state.hosts}
+    places = {place for step in plan.steps for place in step.action.installs(state)}
+    downgrades = {p for p in places if p.host in hosts and _is_staged_downgrade(p, hosts[p.host])}
+    present = downgrades | set(_current_releases(plan, state, places))
+    packaged = {p for p in present if runtime.delivery(p.component) == "packages"}
+    new = (places - downgrades) | packaged
+    rows = await _release_checksums(artifacts, new, state, report)
+    found = await _host_checksums(
+        runtime, [p for p in present if not any(r.is_for(p) for r in rows)]
+    )
+    if runtime.delivery("etcd") == "image":
+        found = [await _with_etcdutl(row, artifacts, state, report) for row in found]
+    rows += found
+    for place in sorted(present, key=str):
+        _require_rollback_checksums(place, rows, hosts[place.host], runtime)
+    changed = {(p.host, p.component) for p in places if p.host in hosts}
+    return await _with_running_checksums(state, runtime, changed), tuple(rows)
+
+
+def _require_rollback_checksums(
+    place: HostComponent, rows: list[Binaries], host: Host, runtime: Runtime
+) -> None:
+    """Raise `Unreachable` if the binaries of a static pod could not be hashed.
+
+    This happens when the pod's container is restarting. Without the checksums, the run could not
+    verify a rollback and would stop at that component.
+    """
+    installed = host.component(place.component)
+    should_run = installed.chosen == place.version and installed.state in ("up", "starting")
+    if (
+        should_run
+        and runtime.delivery(place.component) == "image"
+        and not approved_checksums(rows, place)
+    ):
+        raise Unreachable(
+            f"cannot read the binaries of {place.component} {place.version} on {place.host}, "
+            "which a rollback needs: the container is not running, or has no binaries in "
+            "/usr/local/bin. Check `crictl ps -a` on that host, then plan again."
+        )
+
+
+async def with_rollback_checksums(
+    plan: Plan, state: ClusterState, artifacts: Artifacts, runtime: Runtime
+) -> Plan:
+    """Return a rollback plan with the checksums that the original plan did not contain.
+
+    The checksums come from the files on the host or, failing that, from the artifact source.
+    Checksums that were approved with the original plan are kept. Raises the same errors as
+    `collect_checksums`.
+    """
+    installed = (place for step in plan.steps for place in step.action.installs(state))
+    needed = (*installed, *_running_releases(state, _pods_stopped_with_kubelets(plan, state)))
+    places = {place for place in needed if not approved_checksums(plan.binaries, place)}
+    hosts = {h.name: h for h in state.hosts}
+    on_host = [
+        p for p in places if p.host in hosts and p.version in _versions_on_host(p, hosts[p.host])
+    ]
+    rows = await _host_checksums(runtime, on_host)
+    known = {(r.component, r.version) for r in rows}
+    others = {p for p in places if (p.component, p.version) not in known}
+    rows += await _release_checksums(artifacts, others, state)
+    return msgspec.structs.replace(plan, binaries=(*plan.binaries, *rows)).with_digest()
+
+
+def _versions_on_host(place: HostComponent, host: Host) -> set[str]:
+    """Return the versions of the component that are staged or selected on the host."""
+    return {*host.component(place.component).ready, host.component(place.component).chosen}
+
+
+async def _release_checksums(
+    artifacts: Artifacts,
+    places: Collection[HostComponent],
+    state: ClusterState,
+    report: ProgressCallback = ignore_progress,
+) -> list[Binaries]:
+    """Return the checksums of releases from the artifact source, for each host's CPU architecture.
+
+    A new machine is assumed to have the architecture of the machine that it replaces.
+
+    Raises:
+        ArtifactError: The hosts have different architectures, and one host's is unknown.
+    """
+    by_base_name = {markers.base_name(h.name): h.processor for h in state.hosts if h.processor}
+    by_name = {h.name: h.processor for h in state.hosts if h.processor}
+    host_architectures = {
+        p.host: by_name.get(p.host) or by_base_name.get(markers.base_name(p.host), "")
+        for p in places
+    }
+    architectures = sorted(set(host_architectures.values()) - {""}) or [""]
+    is_mixed = len(architectures) > 1
+    hosts: dict[tuple[str, str, str], set[str]] = defaultdict(set)
+    for place in places:
+        architecture = host_architectures[place.host] if is_mixed else architectures[0]
+        if is_mixed and not architecture:
+            raise ArtifactError(
+                f"the hosts have different CPU architectures ({', '.join(architectures)}), and the "
+                f"architecture of {place.host} is unknown. Create one plan per architecture with "
+                "--only and --pool."
+            )
+        hosts[place.component, place.version, architecture].add(place.host)
+    rows = []
+    for (component, version, architecture), names in sorted(hosts.items()):
+        artifact = await artifacts.fetch(
+            component, version, architecture=architecture, progress=report
+        )
+        files = {f.name: f.sha256 for f in artifact.files}
+        rows.append(
+            Binaries(
+                component=component,
+                version=version,
+                files=files,
+                verified_by=artifact.verified_by,
+                hosts=tuple(sorted(names)) if is_mixed else (),
+                processor=architecture if is_mixed else msgspec.UNSET,
+            )
+        )
+    return rows
+
+
+async def _with_etcdutl(
+    row: Binaries, artifacts: Artifacts, state: ClusterState, report: ProgressCallback
+) -> Binaries:
+    """Add the release's etcdutl to the files of an etcd image that cannot restore snapshots.
+
+    Kubernetes' images up to etcd 3.6.5 have no etcdutl. Before 3.6, their etcdctl is sufficient.
+    """
+    if row.component != "etcd" or row.files.keys() & snapshot_tools(Version.parse(row.version)):
+        return row
+    places = [HostComponent(host=host, component="etcd", version=row.version) for host in row.hosts]
+    released = await _release_checksums(artifacts, places, state, report)
+    etcdutl = {n: sha256 for r in released for n, sha256 in r.files.items() if n == "etcdutl"}
+    return msgspec.structs.replace(row, files={**row.files, **etcdutl})
+
+
+def _is_staged_downgrade(place: HostComponent, host: Host) -> bool:
+    """Return whether the version is older than the selected one and is still on the host."""
+    installed = host.component(place.component)
+    is_staged = place.version in installed.ready
+    return (
+        is_staged
+        and bool(installed.chosen)
+        and Version.parse(place.version) < Version.parse(installed.chosen)
+    )
+
+
+def _current_releases(
+    plan: Plan, state: ClusterState, places: Collection[HostComponent]
+) -> Iterator[HostComponent]:
+    """Return the current releases of the components that the plan stops or uses.
+
+    A process that resumes an interrupted run may have to restart any of them, including those on
+    machines that will be retired. All etcd members are included if the plan takes a snapshot,
+    because any member may verify it.
+    """
+    components = {(p.host, p.component) for p in places} | _pods_stopped_with_kubelets(plan, state)
+    retired = {s.action.host for s in plan.steps if isinstance(s.action, RetireControlPlane)}
+    components |= {
+        (h.name, i.component) for h in state.hosts if h.name in retired for i in h.installed
+    }
+    upgraded_members = {
+        s.action.host for s in plan.steps if isinstance(s.action, UpgradeEtcdMember)
+    }
+    components |= {
+        (m.host, "kube-apiserver")
+        for m in state.members
+        if m.host in upgraded_members and stacked.is_only_etcd_endpoint(m, state)
+    }
+    for action in (s.action for s in plan.steps):
+        if isinstance(action, UpgradeControlPlaneNode):
+            components |= {(action.host, c) for c in action.restarts}
+        elif isinstance(action, UpgradeAddOns):
+            # kubeadm is installed together with the kubelet.
+            components.add((action.host, "kubelet"))
+    if any(isinstance(s.action, BackupEtcd) for s in plan.steps):
+        components |= {(m.host, "etcd") for m in state.members}
+    return _running_releases(state, components)
+
+
+def _pods_stopped_with_kubelets(plan: Plan, state: ClusterState) -> set[tuple[str, str]]:
+    """Return (host, component) for each static pod that is stopped during a kubelet upgrade."""
+    upgrades = (s.action for s in plan.steps if isinstance(s.action, UpgradeNode))
+    return {(a.on(state), pod) for a in upgrades for pod in a.pods_to_stop_first(state)}
+
+
+def _running_releases(
+    state: ClusterState, components: Collection[tuple[str, str]]
+) -> Iterator[HostComponent]:
+    """Yield the running and the selected release of each (host, component) pair."""
+    for host in state.hosts:
+        for installed in host.installed:
+            if (host.name, installed.component) in components:
+                for version in {installed.chosen, installed.runs} - {""}:
+                    yield HostComponent(
+                        host=host.name, component=installed.component, version=version
+                    )
+
+
+async def _host_checksums(runtime: Runtime, places: Collection[HostComponent]) -> list[Binaries]:
+    """Hash the binaries on the hosts. Hosts with identical files share one entry."""
+
+    async def read_checksums(place: HostComponent) -> FileChecksums:
+        return await runtime.checksums(place.host, place.component, place.version)
+
+    hosts_by_content: dict[tuple[str, str, tuple[tuple[str, str], ...]], list[str]] = defaultdict(
+        list
+    )
+    for place, files in zip(places, await gather(read_checksums, places), strict=True):
+        if files:
+            hosts_by_content[place.component, place.version, tuple(sorted(files.items()))].append(
+                place.host
+            )
+    return [
+        Binaries(component=c, version=v, files=dict(found), hosts=tuple(sorted(names)))
+        for (c, v, found), names in sorted(hosts_by_content.items())
+    ]
+
+
+async def _with_running_checksums(
+    state: ClusterState, runtime: Runtime, components: Collection[tuple[str, str]]
+) -> ClusterState:
+    async def running_checksum(where: tuple[str, str]) -> str:
+        return await runtime.running_checksum(*where)
+
+    keys = sorted(components)
+    checksums = dict(zip(keys, await gather(running_checksum, keys), strict=True))
+
+    def with_checksums(host: Host) -> Host:
+        return msgspec.structs.replace(
+            host,
+            installed=tuple(
+                msgspec.structs.replace(i, program=checksums.get((host.name, i.component), ""))
+                for i in host.installed
+            ),
+        )
+
+    return msgspec.structs.replace(state, hosts=tuple(with_checksums(h) for h in state.hosts))

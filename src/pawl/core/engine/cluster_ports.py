@@ -1,0 +1,81 @@
+"""The ports of one cluster that the engine needs.
+
+`pawl.app.wiring.Session` provides them for a real cluster, and the simulator provides its own.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Protocol
+
+from pawl.core.engine.lease_watch import LeaseWatch
+from pawl.core.model.settings.config import Config
+from pawl.core.ports.add_ons import AddOns
+from pawl.core.ports.artifacts import Artifacts
+from pawl.core.ports.balancer import Balancer
+from pawl.core.ports.clock import Clock
+from pawl.core.ports.etcd import Etcd
+from pawl.core.ports.hosts import Hosts, Kubeadm, Runtime
+from pawl.core.ports.journal import Journal
+from pawl.core.ports.kube import Kube, LeaderLeases
+from pawl.core.ports.machines import Machines
+from pawl.core.ports.observer import Observer
+from pawl.core.ports.temporary_changes import TemporaryChanges
+from pawl.core.ports.workloads import WorkloadReader
+from pawl.core.verify.checks.monitor import MetricCheckSetup
+from pawl.core.verify.checks.silencing import SilenceSetup
+
+
+class ClusterPorts(Protocol):
+    @property
+    def config(self) -> Config: ...
+    @property
+    def path(self) -> Path:
+        """Return the path of the configuration file, which is the base for its relative paths."""
+        ...
+
+    @property
+    def clock(self) -> Clock: ...
+    @property
+    def journal(self) -> Journal: ...
+    @property
+    def observer(self) -> Observer: ...
+    @property
+    def hosts(self) -> Hosts: ...
+    @property
+    def runtime(self) -> Runtime: ...
+    @property
+    def kubeadm(self) -> Kubeadm | None:
+        """Return the kubeadm port, or None if the cluster was not created by kubeadm."""
+        ...
+
+    @property
+    def etcd(self) -> Etcd: ...
+    @property
+    def kube(self) -> Kube: ...
+    @property
+    def add_ons(self) -> AddOns: ...
+    @property
+    def holders(self) -> LeaderLeases: ...
+    @property
+    def temporary_changes(self) -> TemporaryChanges: ...
+    @property
+    def workloads(self) -> WorkloadReader: ...
+    @property
+    def lease(self) -> LeaseWatch: ...
+    @property
+    def balancer(self) -> Balancer | None: ...
+    @property
+    def machines(self) -> Machines | None: ...
+    @property
+    def artifacts(self) -> Artifacts: ...
+    @property
+    def health_checks(self) -> MetricCheckSetup | None:
+        """Return the health check setup, or None if metrics are not configured or checks are
+        off."""
+        ...
+
+    @property
+    def silencing(self) -> SilenceSetup | None:
+        """Return the alert silencing setup, or None if no Alertmanager is configured."""
+        ...

@@ -1,0 +1,299 @@
+"""The engine's interface for step executors: cluster state, guarded side effects and waiting.
+
+An executor observes, acts and verifies. It never relies on state that it read before a side effect;
+`observe` reads the state again. Every wait polls a condition that returns the reason for waiting,
+or "" once the condition holds. That reason is shown to the operator.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from contextlib import AbstractAsyncContextManager
+
+import anyio
+import msgspec
+
+from pawl.core.drain.inventory.facts import Workloads
+from pawl.core.drain.state.shared_state import DrainState
+from pawl.core.engine.run_scope import RunScope
+from pawl.core.model.errors import CheckExpired, StepFailed, Unreachable
+from pawl.core.model.events import Evidence, Paused, Quarantined
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.facts.markers import OWNER_PREFIX
+from pawl.core.model.plan import Step
+from pawl.core.model.settings.policy import PolicyConfig, TimeoutConfig
+from pawl.core.planning.rollback import paths
+from pawl.core.ports.observer import ALL_PARTS, StatePart
+
+Condition = Callable[[ClusterState], str]
+"""A check of the cluster state that returns "" if it holds, and otherwise the reason for waiting.
+"""
+
+POLL_SECONDS = 0.2
+"""The default pause between polls. A poll itself takes 50-500 ms, depending on the parts that it
+reads, which limits the load on the cluster."""
+READ_ATTEMPTS, READ_RETRY_SECONDS = 3, 2.0
+"""How often an incomplete read of the workloads is attempted, and the pause between attempts."""
+CHECK_THEN_ACT_ATTEMPTS = 3
+"""How often a command is attempted when its safety check expires. Each attempt is allowed more time
+than the previous one."""
+HOSTS_ONLY: frozenset[StatePart] = frozenset()
+"""The `parts` argument for an observation that reads only the named hosts."""
+
+
+class WaitTimeout(StepFailed):
+    """A wait timed out. The message includes the last reason for waiting."""
+
+
+class Interrupted(Exception):
+    """The run received a stop request, and the step has reached a safe point."""
+
+
+class Context:
+    """The state and services that an executor uses during one attempt of a step."""
+
+    def __init__(
+        self,
+        run: RunScope,
+        step: Step,
+        state: ClusterState,
+        *,
+        stopping: Callable[[], str],
+        drains: DrainState,
+        gates: Callable[[float], str],
+    ) -> None:
+        self.plan, self.tools = run.plan, run.tools
+        self.step, self.state = step, state
+        self.drains = drains
+        self._effects, self._record = run.effects, run.record
+        self._readings, self._outages = run.cluster.readings, run.cluster.outages
+        self._stopping = stopping
+        self.gates = gates
+        """Returns why the health checks block progress for the period since a given `now` time, or
+        "" if they do not."""
+
+    @property
+    def policy(self) -> PolicyConfig:
+        return self.tools.config.policy
+
+    @property
+    def timeouts(self) -> TimeoutConfig:
+        return self.tools.config.policy.timeouts
+
+    @property
+    def run(self) -> str:
+        """Return the ID of this run."""
+        return self._record.run
+
+    @property
+    def owner(self) -> str:
+        """Return the ownership marker that this run sets on the nodes that it cordons."""
+        return f"{OWNER_PREFIX}{self._record.run}"
+
+    def now(self) -> float:
+        """Return the monotonic time in seconds, which is used for timeouts and soaks.
+
+        A jump of the wall clock therefore cannot end a soak early or time out a healthy component.
+        """
+        return anyio.current_time()
+
+    async def observe(self, *hosts: str, parts: frozenset[StatePart] = ALL_PARTS) -> ClusterState:
+        """Refresh `parts` of the cluster state and these hosts. The rest keeps its previous
+        values."""
+        self.state = await self.tools.observer.refresh(self.state, *hosts, parts=parts)
+        self._readings.note(self.now(), parts, self.state)
+        self._outages.observe(self.state, hosts)
+        return self.state
+
+    async def observe_all(self) -> ClusterState:
+        """Observe the whole cluster."""
+        self.state = await self.tools.observer.observe(self.state)
+        self._readings.note(self.now(), ALL_PARTS, self.state)
+        self._outages.observe(self.state)
+        return self.state
+
+    async def workloads(self) -> Workloads:
+        """Read all workloads, and raise `Unreachable` if that is not possible.
+
+        An incomplete read is retried, so that a transient error does not cause a pod to be evicted
+        without a surge replica.
+        """
+        for attempts_left in reversed(range(READ_ATTEMPTS)):
+            try:
+                facts = await self.tools.workloads.read()
+            except Unreachable:
+                if not attempts_left:
+                    raise
+            else:
+                if not facts.gaps or not attempts_left:
+                    return facts
+            await self.sleep(READ_RETRY_SECONDS)
+        raise AssertionError("unreachable")
+
+    def effect(
+        self, name: str, target: str, *, on_host: bool = True
+    ) -> AbstractAsyncContextManager[int]:
+        """Return a context manager that guards and journals one side effect. See
+        `Effects.effect`."""
+        return self._effects.effect(self.step.id, name, target, on_host=on_host)
+
+    async def check_then_act(self, operation: Callable[[], Awaitable[None]]) -> None:
+        """Run an operation that checks safety and then acts, and retry it if the check expires.
+
+        Retrying here avoids restarting the whole step, possibly while a component is stopped.
+        """
+        for attempts_left in reversed(range(CHECK_THEN_ACT_ATTEMPTS)):
+            try:
+                return await operation()
+            except CheckExpired as error:
+                if not attempts_left:
+                    raise
+                self.waiting(f"{error} Retrying.")
+
+    def safe_point(self) -> None:
+        """Raise `Interrupted` if the run should stop. Call this only where stopping is safe."""
+        if self._stopping():
+            raise Interrupted(self._stopping())
+
+    def pause(self, why: str, by: str) -> None:
+        """Request a pause of the run. Each step stops at its next safe point."""
+        self._record.append(Paused(why=why, by=by, **self._record.stamp()))
+
+    @property
+    def quarantined(self) -> set[str]:
+        """Return the nodes that this run has quarantined and will not upgrade."""
+        return set(self._record.view().quarantined)
+
+    def quarantine(self, node: str, why: str) -> bool:
+        """Quarantine a node, leaving it cordoned. Returns False if the policy's limit is
+        reached."""
+        if len(self.quarantined | {node}) > self.policy.limits.max_quarantined:
+            return False
+        stamp = self._record.stamp()
+        self._record.append(Quarantined(step=self.step.id, node=node, why=why, **stamp))
+        return True
+
+    def intended(self, owner: str, effect: str, target: str) -> bool:
+        """Return whether the run identified by `owner` journaled the intent to make this change."""
+        return self._record.intended(owner.removeprefix(OWNER_PREFIX), effect, target)
+
+    def unhealthy_before(self) -> tuple[str, ...]:
+        """Return the workloads that were already unhealthy at this run's preflight."""
+        return self._record.view().unhealthy_before
+
+    def pods_moved(self) -> int:
+        """Return how many pods this step has moved, over all its attempts."""
+        return self._record.view().step(self.step.id).moved
+
+    def rollback_advice(self) -> str:
+        """Return a sentence that describes the nearest available rollback."""
+        return paths.rollback_advice(self.plan, self._record.view(), self.state)
+
+    def waiting(self, why: str) -> None:
+        """Report why this step is waiting."""
+        self._record.waiting(self.step.id, why)
+
+    async def sleep(self, seconds: float) -> None:
+        await self.tools.clock.sleep(seconds)
+
+    def evidence(self, name: str, value: object) -> None:
+        """Store a value in the journal for the report."""
+        data = msgspec.json.encode(value, order="sorted").decode()
+        self._record.append(Evidence(name=name, data=data, **self._record.stamp()))
+
+    async def poll(
+        self, check: Callable[[], Awaitable[str]], seconds: float, every: float = POLL_SECONDS
+    ) -> str:
+        """Poll a condition that is not part of the cluster state until it returns "".
+
+        Returns:
+            "" on success, or the last reason if `seconds` have passed.
+        """
+        deadline = self.now() + seconds
+        while reason := await check():
+            self.waiting(reason)
+            if self.now() >= deadline:
+                break
+            await self.sleep(every)
+        return reason
+
+    async def wait_until_stable(
+        self,
+        condition: Condition,
+        *hosts: str,
+        stable_seconds: float,
+        seconds: float,
+        parts: frozenset[StatePart],
+    ) -> ClusterState:
+        """Wait until a condition has held in every observation for `stable_seconds` seconds.
+
+        Observations that earlier steps made count as well. The run may be stopped during this wait.
+        The other arguments are the same as for `until`.
+        """
+        deadline = self.now() + seconds
+        while True:
+            state = await self.until(
+                condition,
+                *hosts,
+                seconds=max(0.0, deadline - self.now()),
+                interruptible=True,
+                parts=parts,
+            )
+            since = self._readings.satisfied_since(condition, parts)
+            remaining = (
+                stable_seconds - (self.now() - since) if since is not None else stable_seconds
+            )
+            if remaining <= 0:
+                return state
+            await self.sleep(remaining)
+
+    async def until(
+        self,
+        condition: Condition,
+        *hosts: str,
+        seconds: float,
+        times: int = 1,
+        every: float = POLL_SECONDS,
+        abort_if: Condition | None = None,
+        interruptible: bool = False,
+        parts: frozenset[StatePart] = ALL_PARTS,
+        hosts_every: float = 0.0,
+    ) -> ClusterState:
+        """Poll the cluster until a condition holds, and return the last cluster state.
+
+        Args:
+            condition: The condition to wait for.
+            hosts: The hosts to refresh.
+            seconds: The timeout.
+            times: The number of consecutive polls in which the condition must hold.
+            every: The polling interval in seconds.
+            abort_if: Ends the wait early by returning a reason, for example a crash loop.
+            interruptible: Whether the run may be stopped during this wait.
+            parts: The parts of the cluster state that `condition` and `abort_if` read, other than
+                the hosts.
+            hosts_every: The interval in seconds for refreshing the hosts while the condition does
+                not hold.
+
+        Raises:
+            WaitTimeout: The timeout passed, or `abort_if` returned a reason.
+        """
+        deadline = self.now() + seconds
+        successes, hosts_due = 0, self.now()
+        while True:
+            if interruptible:
+                self.safe_point()
+            began = self.now()
+            read_hosts = successes > 0 or began >= min(hosts_due, deadline)
+            state = await self.observe(*(hosts if read_hosts else ()), parts=parts)
+            hosts_due = self.now() + hosts_every if read_hosts else hosts_due
+            reason = condition(state)
+            successes = 0 if reason else successes + 1
+            if successes >= times:
+                return state
+            if abort_if is not None and (failure := abort_if(state)):
+                raise WaitTimeout(failure)
+            if reason:
+                self.waiting(reason)
+                if read_hosts and self.now() >= deadline:
+                    raise WaitTimeout(f"{reason} This did not change for {seconds:.0f} s.")
+            await self.sleep(every if reason else max(0.0, began + every - self.now()))

@@ -1,0 +1,336 @@
+"""Fencing: continuously prove that this process still has exclusive control of the cluster.
+
+Three mechanisms cover each other's failures:
+
+- The Lease has one holder in the cluster. Its epoch increases with each new holder.
+- Each host stores the highest epoch that it has seen, and rejects commands with a lower one
+  atomically with the change. A process that was suspended past its Lease can change nothing there.
+- A lock file admits one process per workstation. If the lock is free, its last holder is dead.
+
+The Lease can be unreadable, for example while the only API server restarts or etcd has no quorum.
+Work on hosts then continues, because the hosts check the epoch. All other changes wait.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Callable, Collection, Mapping
+
+import anyio
+
+from pawl.core.engine.election import LEASE_SECONDS, Election, LeaseHeld
+from pawl.core.engine.election import NAME as LEASE
+from pawl.core.engine.lease_watch import LEASE_POLL_SECONDS, LeaseWatch
+from pawl.core.model.errors import Fenced, PawlError, Refused, StepFailed, Temporary, Unreachable
+from pawl.core.model.facts import epochs
+from pawl.core.ports.clock import Clock
+from pawl.core.ports.hosts import Hosts, OutOfServiceRecord
+from pawl.core.ports.lock import LockRecord
+
+RENEW_INTERVAL_SECONDS = 3.0
+MAX_RENEWAL_AGE_SECONDS = 0.5
+"""How long a renewal is valid for changes that no host checks, so that concurrent evictions can
+share one renewal."""
+HOST_RENEWAL_TIMEOUT_SECONDS = 2.0
+"""How long a change on a host waits for a renewal. Without etcd quorum every API request hangs, and
+the change may be the member start that restores quorum."""
+MAX_CONCURRENT_CLAIMS = 64
+"""The number of hosts that are claimed concurrently."""
+MAX_EPOCH_INCREASES = 3
+"""How often the epoch is raised above a host's epoch before pawl concludes that another process is
+active."""
+
+TRANSIENT_ERRORS = (Unreachable, Refused, StepFailed)
+"""Renewal errors that do not mean that another process holds the cluster, and are retried."""
+
+
+class Fence:
+    """Exclusive control of the cluster, held from `acquire` until `release`.
+
+    Attributes:
+        epoch: The fencing token that every command to a host must carry.
+        lost: The error that ended this process's control, if any.
+        out_of_service: The components that pawl processes have taken out of service, by host.
+    """
+
+    def __init__(
+        self,
+        lease: LeaseWatch,
+        hosts: Hosts,
+        clock: Clock,
+        holder: str,
+        known_dead: Callable[[str], bool],
+        random_below: Callable[[int], int] = secrets.randbelow,
+    ) -> None:
+        """Create a fence that holds nothing yet. `random_below` returns a random integer below a
+        limit."""
+        self.holder = holder
+        self.epoch = 0
+        self.lost: Fenced | None = None
+        self.out_of_service: dict[str, tuple[OutOfServiceRecord, ...]] = {}
+        self._election = Election(lease, holder)
+        self._hosts = hosts
+        self._clock = clock
+        self._known_dead = known_dead
+        self._random_below = random_below
+        self._epochs: set[int] = set()
+        self._claimed: set[str] = set()
+        self._renewing = anyio.Lock()
+        self._renewed = (float("-inf"), float("-inf"))
+
+    def _times(self) -> tuple[float, float]:
+        """Return the monotonic time and the wall-clock time. Only the latter advances while the
+        machine is suspended."""
+        return anyio.current_time(), self._clock.now()
+
+    def _age(self) -> float:
+        """Return the seconds since the last renewal, according to the clock that advanced more."""
+        return max(now - then for now, then in zip(self._times(), self._renewed, strict=True))
+
+    async def acquire(
+        self,
+        hosts: Mapping[str, int],
+        journal_epoch: int,
+        previous: LockRecord,
+        on_wait: Callable[[str], None] = lambda cause: None,
+    ) -> list[PawlError]:
+        """Acquire the Lease and claim the hosts.
+
+        Args:
+            hosts: The epoch that each host reports.
+            journal_epoch: The last epoch in the journal.
+            previous: The previous holder of the local lock.
+            on_wait: Receives the reason for each wait.
+
+        Returns:
+            An error for each host that could not be claimed.
+
+        Raises:
+            Refused: A live process holds the Lease, or no host could be claimed.
+        """
+        dead_holder = previous.holder if self._known_dead(previous.holder) else ""
+        journal_epoch = max(journal_epoch, previous.epoch)
+
+        def epoch_floor(lease: int) -> int:
+            return epochs.highest(max(journal_epoch, lease), hosts.values())
+
+        self.epoch = await self._acquire_lease(epoch_floor, dead_holder, on_wait)
+        errors = await self.claim(hosts)
+        if not self._claimed:
+            cause = f" ({errors[0]})" if errors else ""
+            raise Refused(
+                [
+                    f"no host is reachable over SSH{cause}, so pawl cannot lock out a second pawl "
+                    "process. Check `pawl status` and the network."
+                ]
+            )
+        return errors
+
+    async def _acquire_lease(
+        self, epoch_floor: Callable[[int], int], dead_holder: str, on_wait: Callable[[str], None]
+    ) -> int:
+        """Acquire the Lease once no live pawl process holds it, and return its epoch.
+
+        The API may be unreachable for a whole Lease duration, for example because a killed pawl
+        process left an etcd member stopped. In that case, a random higher epoch is used. The hosts
+        still admit only one process, and the Lease is acquired when the API returns. There is no
+        wait for a holder that has exited on this machine.
+        """
+        unreachable_since: float | None = None
+        last_reason = ""
+        while True:
+            requested_at = self._times()
+            try:
+                epoch = await self._election.acquire(epoch_floor, dead_holder)
+                self._renewed = requested_at
+                return epoch
+            except LeaseHeld as held:
+                if held.alive:
+                    raise
+                unreachable_since = None
+                reason = (
+                    f"{held.holder} holds the Lease of this cluster. pawl takes over unless the "
+                    f"Lease is renewed within {held.duration:.0f} s."
+                )
+            except Unreachable as error:
+                unreachable_since = (
+                    requested_at[0] if unreachable_since is None else unreachable_since
+                )
+                remaining = unreachable_since + LEASE_SECONDS - anyio.current_time()
+                if dead_holder or remaining <= 0:
+                    return epoch_floor(0) + 1 + self._random_below(epochs.RANDOM_RANGE)
+                reason = (
+                    f"Cannot read the Lease {LEASE} to check for another pawl process. pawl "
+                    f"continues without the Lease after {LEASE_SECONDS:.0f} s. {error}"
+                )
+            if reason != last_reason:
+                on_wait(reason)
+                last_reason = reason
+            await self._clock.sleep(LEASE_POLL_SECONDS)
+
+    async def claim(self, hosts: Collection[str]) -> list[PawlError]:
+        """Store this process's epoch on the hosts, and update `out_of_service` from their
+        responses.
+
+        Returns:
+            An error for each host that is unreachable or cannot store the epoch. These errors are
+                not fatal, because a full disk must not prevent an abort. Such a host is claimed by
+                the first command that it receives.
+        """
+        errors, newer = await self._claim(hosts)
+        for _ in range(MAX_EPOCH_INCREASES):
+            if newer is None:
+                break
+            await self._raise_epoch(newer)
+            errors, newer = await self._claim(hosts)
+        if newer is not None:
+            raise newer
+        return errors
+
+    def is_own(self, record: OutOfServiceRecord) -> bool:
+        """Return whether this process took the component out of service."""
+        return record.epoch in self._epochs
+
+    async def _claim(self, hosts: Collection[str]) -> tuple[list[PawlError], Fenced | None]:
+        """Claim the hosts. Returns the errors, and the rejection with the highest epoch, if any."""
+        epoch, limit = self.epoch, anyio.CapacityLimiter(MAX_CONCURRENT_CLAIMS)
+        self._epochs.add(epoch)
+        newer: list[Fenced] = []
+        errors: list[PawlError] = []
+
+        async def claim_host(host: str) -> None:
+            async with limit:
+                try:
+                    self.out_of_service[host] = await self._hosts.claim(host, epoch)
+                    self._claimed.add(host)
+                except Fenced as error:
+                    if epochs.is_implausible(error.epoch, epoch):
+                        errors.append(_invalid_epoch_error(error))
+                    else:
+                        newer.append(error)
+                except (Unreachable, StepFailed) as error:
+                    errors.append(error)
+
+        async with anyio.create_task_group() as group:
+            for host in hosts:
+                group.start_soon(claim_host, host)
+        return errors, max(newer, key=lambda e: e.epoch, default=None)
+
+    async def _raise_epoch(self, newer: Fenced) -> None:
+        """Raise this process's epoch above a host's, provided that this process still holds the
+        Lease.
+
+        The host's epoch then came from a process that has exited or cannot reach the API. If the
+        Lease is not held or cannot be renewed, `newer` is raised.
+        """
+        if self._election.held is None:
+            raise newer
+        requested_at = self._times()
+        try:
+            self.epoch = await self._election.renew(above=newer.epoch)
+        except TRANSIENT_ERRORS as error:
+            raise newer from error
+        self._renewed = requested_at
+
+    async def check(self, *, on_host: bool) -> None:
+        """Raise `Fenced` if this process has lost the cluster. Called before every side effect.
+
+        Args:
+            on_host: Whether the change is made on a host, which checks the epoch itself. Changes to
+                Kubernetes objects and machines require a freshly renewed Lease instead.
+        """
+        max_age = RENEW_INTERVAL_SECONDS + 1.0 if on_host else MAX_RENEWAL_AGE_SECONDS
+        try:
+            with anyio.fail_after(HOST_RENEWAL_TIMEOUT_SECONDS if on_host else None):
+                await self._renew(max_age)
+        except TimeoutError:
+            return  # The host checks the epoch itself.
+        except TRANSIENT_ERRORS as error:
+            if not on_host:
+                raise Temporary(
+                    f"cannot renew the Lease ({error}). Without it, pawl can only make changes "
+                    "on hosts.",
+                    RENEW_INTERVAL_SECONDS,
+                ) from error
+
+    async def handle_rejection(self, epoch: int, rejection: Fenced) -> PawlError:
+        """Return the error to raise after a host rejected `epoch`.
+
+        The error is temporary if this process's epoch has increased since, or could be increased
+        now, or if the host stores an invalid epoch. Otherwise, another process has taken over, and
+        all side effects must stop.
+        """
+        if self.lost is None and epochs.is_implausible(rejection.epoch, self.epoch):
+            return _invalid_epoch_error(rejection)
+        try:
+            async with self._renewing:
+                if self.lost is None and epoch == self.epoch:
+                    await self._raise_epoch(rejection)
+                    await self.claim(self._claimed)
+        except Fenced as error:
+            self.lost = self.lost or error
+        return self.lost or Temporary(
+            f"{rejection} This process raised the epoch itself; retrying.", 0.0
+        )
+
+    async def _renew(self, max_age: float = 0.0) -> None:
+        """Renew the Lease, unless the last renewal is less than `max_age` seconds old.
+
+        This lets concurrent side effects share one renewal.
+        """
+        async with self._renewing:
+            if self.lost is not None:
+                raise self.lost
+            if self._election.held is not None and self._age() < max_age:
+                return
+            requested_at, previous_epoch = self._times(), self.epoch
+            try:
+                if self._election.held is None:
+                    # Keep the epoch that the hosts know, unless another process held the Lease.
+                    self.epoch = await self._election.acquire(lambda lease: previous_epoch - 1)
+                else:
+                    self.epoch = await self._election.renew()
+                if self.epoch > previous_epoch:
+                    await self.claim(self._claimed)
+            except Fenced as error:
+                self.lost = error
+                raise
+            except LeaseHeld as held:
+                if held.alive:  # That process could reach the API while this one could not.
+                    self.lost = Fenced(
+                        f"{held.holder} holds the Lease of this cluster; this process must stop"
+                    )
+                raise
+            self._renewed = requested_at
+
+    async def keep(self) -> None:
+        """Renew the Lease periodically until this task is canceled or the process is fenced."""
+        while self.lost is None:
+            await self._clock.sleep(RENEW_INTERVAL_SECONDS)
+            try:
+                await self._renew()
+            except TRANSIENT_ERRORS:
+                continue
+            except Fenced:
+                return
+
+    async def release(self) -> None:
+        """Release the Lease, so that another process can acquire it immediately."""
+        if self.lost is not None:
+            return
+        with anyio.move_on_after(LEASE_SECONDS):  # The Lease expires after this time anyway.
+            try:
+                await self._election.release()
+            except TRANSIENT_ERRORS:
+                return
+
+
+def _invalid_epoch_error(rejection: Fenced) -> Temporary:
+    """Return the error for a host that stores an epoch that no pawl process can have used."""
+    return Temporary(
+        f"{rejection.host} rejects commands because it stores the epoch {rejection.epoch}, which "
+        "no pawl "
+        "process of this cluster has used. pawl cannot change this host until you run "
+        f"`rm {rejection.file}` on {rejection.host}.",
+        5.0,
+    )

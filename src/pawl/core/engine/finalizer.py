@@ -1,0 +1,105 @@
+"""End a run: revert its temporary changes and journal the outcome."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from pawl.core.decision import dead_workers
+from pawl.core.engine.context import Context, Interrupted
+from pawl.core.engine.executor import StepExecutor
+from pawl.core.engine.monitors import Monitors
+from pawl.core.engine.recovery import Recovery
+from pawl.core.engine.run_journal import expired_approvals
+from pawl.core.engine.run_scope import RunScope
+from pawl.core.engine.step_runner import ABORT_STEP, RECOVERY_STEP, StepRunner
+from pawl.core.model import run_state
+from pawl.core.model.errors import NEXT_ACTION, ArtifactError, StepFailed, Unreachable
+from pawl.core.model.events import RunEnded
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.run_state import RunState
+from pawl.core.planning.rollback import paths
+
+
+class RunFinalizer:
+    """Ends one run. It runs in the steps' task group, so that its cleanup is fenced as well."""
+
+    def __init__(
+        self,
+        run: RunScope,
+        executor: StepExecutor,
+        steps: StepRunner,
+        leftovers: Recovery,
+        watchers: Monitors,
+    ) -> None:
+        self._executor = executor
+        self._plan, self._record, self._cluster = run.plan, run.record, run.cluster
+        self._steps, self._leftovers, self._watchers = steps, leftovers, watchers
+
+    async def end(self, outcome: str, why: str) -> RunEnded:
+        """Restore components that are out of service, then journal and return the outcome."""
+        if outcome != "done":
+            ctx = self._steps.context(self._steps.internal_step(RECOVERY_STEP), self._cluster.state)
+            why = _with_notes(why, *await self._leftovers.restore_all(ctx))
+            if outcome == "failed":
+                notes = await self._executor.uncordon_unchanged_nodes(ctx, self._record.view())
+                why = _with_notes(why, *notes)
+            if outcome in ("failed", "paused") and not self._plan.is_rollback:
+                why = _with_notes(
+                    why, dead_workers.dead_worker_advice(self._plan, self._cluster.state)
+                )
+            if outcome not in run_state.ENDED and not self._plan.is_rollback:
+                ctx.evidence(paths.EVIDENCE, ctx.rollback_advice())
+        if outcome != "aborted":
+            why = _with_notes(why, *await self._resume_provider(run_ended=outcome == "done"))
+        self._watchers.finish()
+        digest = self._plan.digest
+        if outcome in run_state.ENDED and digest in dict(self._record.view().approvals):
+            self._record.append(expired_approvals(digest, self._record.stamp()["at"]))
+        ended = RunEnded(outcome=outcome, why=why, **self._record.stamp())
+        self._record.append(ended)
+        return ended
+
+    async def _resume_provider(self, *, run_ended: bool) -> list[str]:
+        """Resume the machine provider's suspended processes. A failure is returned as a note."""
+        try:
+            return await self._steps.with_retries(
+                self._steps.internal_step(RECOVERY_STEP),
+                self._cluster.state,
+                partial(self._executor.resume_provider, run_ended=run_ended),
+            )
+        except (StepFailed, Unreachable) as error:
+            return [f"Could not resume the machine provider's suspended processes: {error}"]
+
+    async def abort(self, view: RunState, state: ClusterState, why: str) -> RunEnded:
+        """Abort the run and revert its temporary changes.
+
+        A half-completed step is completed first, so that no component is left stopped.
+        """
+        step = self._steps.internal_step(ABORT_STEP)
+        notes: list[str] = []
+
+        async def revert(ctx: Context) -> str:
+            return await self._executor.revert_all(ctx, self._plan, view, notes)
+
+        try:
+            why = f"{why} {await self._steps.with_retries(step, state, revert)}"
+        except (StepFailed, Unreachable, ArtifactError) as error:
+            summary = " ".join([why, *notes])
+            return await self.end(
+                "failed",
+                f"{summary} Some changes could not be reverted: {error} Run `pawl abort` again.",
+            )
+        except Interrupted as stop:
+            summary = " ".join([why, *notes])
+            return await self.end(
+                "interrupted", f"{summary} Some changes were not reverted: {stop}"
+            )
+        return await self.end("aborted", why)
+
+
+def _with_notes(message: str, *notes: str) -> str:
+    """Add each note to a run's final message as a line. A next action remains the last line."""
+    report, marker, action = message.rpartition(NEXT_ACTION)
+    if not marker:
+        return "\n".join(filter(None, (message, *notes)))
+    return "\n".join(filter(None, (report, *notes))) + marker + action

@@ -1,0 +1,70 @@
+"""Background tasks of a run: metric health checks, and alert silences for hosts being upgraded."""
+
+from __future__ import annotations
+
+import msgspec
+from anyio.abc import TaskGroup
+
+from pawl.core.engine.run_scope import RunScope
+from pawl.core.model.actions import StageBinaries, StageImages
+from pawl.core.verify.checks.monitor import MetricCheckMonitor, with_addresses
+from pawl.core.verify.checks.silencing import Silencer
+
+
+class Monitors:
+    """Starts each background task in `group`, if its metrics server or Alertmanager is
+    configured."""
+
+    def __init__(self, group: TaskGroup, run: RunScope) -> None:
+        tools, record = run.tools, run.record
+        self._cluster, self._live = run.cluster, run.live
+        self._gates: MetricCheckMonitor | None = None
+        self._silencer: Silencer | None = None
+        if (gating := tools.health_checks) is not None:
+            if run.plan.is_rollback:
+                held = "because health checks never block a rollback."
+                gating = msgspec.structs.replace(gating, advisory_reason=held)
+            self._gates = MetricCheckMonitor(
+                gating,
+                run.plan,
+                record,
+                tools.clock,
+                tools.config.policy.gates,
+                lambda: run.cluster.state,
+                lambda: frozenset(run.live.hosts()),
+            )
+            group.start_soon(self._gates.keep)
+        if tools.silencing is not None:
+            self._silencer = Silencer(
+                tools.silencing,
+                tools.clock,
+                f"pawl:{record.run}",
+                self._hosts_in_maintenance,
+                lambda why: record.listener.progress("", why),
+            )
+            group.start_soon(self._silencer.keep)
+
+    def health_check_blocker(self, since: float) -> str:
+        """Return why the health checks block progress for the period since `since`, or ""."""
+        return self._gates.soak_blocker(since) if self._gates is not None else ""
+
+    def on_step_started(self) -> None:
+        """Update the alert silences immediately, because a step has started."""
+        if self._silencer is not None:
+            self._silencer.wake()
+
+    def finish(self) -> None:
+        if self._gates is not None:
+            self._gates.finish()
+
+    def _hosts_in_maintenance(self) -> dict[str, frozenset[str]]:
+        """Return the hosts that the running steps change, each with the names that alerts may use.
+
+        Staging binaries and images does not affect a host's services, and is excluded.
+        """
+        return {
+            host: with_addresses(self._cluster.state, {host})
+            for step in self._live.steps.values()
+            if not isinstance(step.action, StageBinaries | StageImages)
+            for host in step.action.affected_hosts
+        }

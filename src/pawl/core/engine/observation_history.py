@@ -1,0 +1,44 @@
+"""Keep the most recent observations of all steps.
+
+A condition that must have held for some time, such as "all other voting members were healthy in two
+polls 2 seconds apart", can then use the previous step's observations instead of waiting again.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.ports.observer import StatePart
+
+HISTORY_SIZE = 24
+"""The number of observations to keep. At up to four polls per second, this covers at least 6 s."""
+
+
+class ObservationHistory:
+    def __init__(self) -> None:
+        self._history: deque[tuple[float, frozenset[StatePart], ClusterState]] = deque(
+            maxlen=HISTORY_SIZE
+        )
+
+    def note(self, at: float, parts: frozenset[StatePart], state: ClusterState) -> None:
+        """Add an observation of `parts`. `at` is the monotonic time in seconds."""
+        self._history.append((at, parts, state))
+
+    def satisfied_since(
+        self, condition: Callable[[ClusterState], str], parts: frozenset[StatePart]
+    ) -> float | None:
+        """Return the time since which the condition has held in all observations that include
+        `parts`.
+
+        Returns None if there is no such observation, or if the condition does not hold in the
+        latest.
+        """
+        since = None
+        for at, observed_parts, state in reversed(self._history):
+            if parts <= observed_parts:
+                if condition(state):
+                    break
+                since = at
+        return since

@@ -1,0 +1,82 @@
+"""Records on the etcd and control plane hosts of the plans that pawl has verified and started.
+
+A half-finished plan cannot be verified by planning again, and the journal may be a database that
+others can write to. Only root can write these records, so they let another machine resume or roll
+back a run. Workers' records are never read, because a worker is less trusted than the control
+plane.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import suppress
+
+from pawl.core.engine.cluster_ports import ClusterPorts
+from pawl.core.engine.concurrent import gather
+from pawl.core.engine.run_journal import read_run_state
+from pawl.core.model.errors import PawlError, Unreachable
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.plan import Plan, digest_of
+from pawl.core.ports.hosts import Hosts, PlanStatus
+
+TRUSTED_ROLES = frozenset({"etcd", "control-plane"})
+
+
+def trusted_hosts(state: ClusterState) -> list[str]:
+    """Return the reachable hosts that keep records."""
+    return [h.name for h in state.hosts if h.reachable and TRUSTED_ROLES.intersection(h.roles)]
+
+
+async def write(
+    hosts: Hosts, names: Iterable[str], plan: Plan, status: PlanStatus, epoch: int
+) -> None:
+    """Record the plan's status on these hosts. A host that fails is skipped: one record is enough.
+
+    A plan without steps is not recorded; `pawl abort` uses one in place of an unverified plan.
+    """
+    digest = digest_of(plan)
+
+    async def record(name: str) -> None:
+        with suppress(PawlError):
+            await hosts.record_plan(name, digest, status, epoch)
+
+    await gather(record, names if plan.steps else ())
+
+
+async def end_origin(tools: ClusterPorts, names: Iterable[str], plan: Plan, epoch: int) -> None:
+    """If the plan is a rollback, record that the plan which it reverts has ended.
+
+    Otherwise that plan would count as in progress forever, and could run again unverified.
+    """
+    if plan.origin is not None:
+        with suppress(PawlError, KeyError):  # a damaged journal must not prevent a rollback
+            reverted = tools.journal.plan(read_run_state(tools.journal, plan.origin.run).plan)
+            await write(tools.hosts, names, reverted, "ended", epoch)
+
+
+async def read(tools: ClusterPorts, plan: Plan) -> set[PlanStatus]:
+    """Return the statuses that the trusted hosts have recorded for the plan.
+
+    Raises:
+        Unreachable: None of these hosts responds.
+    """
+    machines = await tools.machines.list() if tools.machines is not None else ()
+    names = {h.name for h in tools.config.hosts if TRUSTED_ROLES.intersection(h.roles)}
+    names |= {m.name for m in machines if TRUSTED_ROLES.intersection(m.roles)}
+    digest = digest_of(plan)
+    errors: list[PawlError] = []
+
+    async def status(name: str) -> PlanStatus | None:
+        try:
+            return await tools.hosts.plan_status(name, digest)
+        except PawlError as error:
+            errors.append(error)
+            return None
+
+    statuses = await gather(status, sorted(names))
+    if errors and len(errors) == len(names):
+        raise Unreachable(
+            f"Cannot verify plan {digest[:12]}, because no etcd or control plane host responds: "
+            f"{errors[0]}"
+        )
+    return {result for result in statuses if result is not None}

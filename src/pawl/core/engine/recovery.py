@@ -1,0 +1,147 @@
+"""Restore components that a pawl process took out of service, regardless of how this run ends.
+
+A process that crashes or is fenced between a stop and a start leaves an etcd member or API server
+down, and one more failure would then take down the cluster. Each host therefore records which
+components pawl has temporarily stopped, with their version and flags, and which API servers pawl
+has drained. The host returns these records to the next process that claims it.
+
+That process restores the components before doing anything else, unless its own plan is about to
+complete their upgrade. It checks again before it exits, so that a refused or failed run leaves
+nothing down. This also covers components that the run itself stopped, because a run can fail
+between a stop and a start, be interrupted while stopping static pods, or lose its journal.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from pawl.core.engine.context import Context
+from pawl.core.engine.executor import OutOfService, StepExecutor
+from pawl.core.engine.fence import Fence
+from pawl.core.model.actions.action import Swap
+from pawl.core.model.errors import Fenced
+from pawl.core.model.facts import stacked
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.plan import Plan
+from pawl.core.model.run_state import RunState
+from pawl.core.model.settings.layout import COMPONENTS
+from pawl.core.model.settings.load_balancer import LoadBalancerConfig
+
+API_SERVER = "kube-apiserver"
+
+
+class Recovery:
+    """Restores the components that the hosts have reported as out of service."""
+
+    def __init__(
+        self, guard: Fence, plan: Plan, balancer: LoadBalancerConfig | None, executor: StepExecutor
+    ) -> None:
+        self._executor = executor
+        self._guard = guard
+        self._balancer_host = balancer.host if balancer else ""
+        self._plan = plan
+        self._tried: set[OutOfService] = set()
+
+    @property
+    def hosts(self) -> tuple[str, ...]:
+        """Return the hosts on which another process left a component out of service."""
+        records, is_own = self._guard.out_of_service, self._guard.is_own
+        return tuple(
+            host for host in records if any(not is_own(record) for record in records[host])
+        )
+
+    def pending(self, view: RunState, state: ClusterState) -> list[OutOfService]:
+        """Return the components to restore now, except those whose upgrade this run will
+        complete."""
+        return [
+            outage
+            for outage in self._outages(state)
+            if outage not in self._tried
+            and _is_out_of_service(outage, state)
+            and not _is_completed_by_plan(outage, self._plan, view, state)
+        ]
+
+    async def restore(self, ctx: Context, outages: Sequence[OutOfService]) -> None:
+        """Try once to restore each component. Failures are retried when the run ends."""
+        self._tried.update(outages)
+        for note in await self._executor.restore_components(ctx, outages):
+            ctx.waiting(note)
+
+    async def restore_all(self, ctx: Context) -> list[str]:
+        """Restore all components when the run ends early, and return one sentence for each.
+
+        This includes components whose upgrade this run was going to complete, those that it stopped
+        itself, and those that a process without the Lease has stopped since the run began.
+        """
+        try:
+            await self._guard.claim(list(self._guard.out_of_service))
+        # One host may be wrong about the epoch. The other hosts check it independently.
+        except Fenced:
+            await self._executor.restore_components(ctx, self._outages(ctx.state, include_own=True))
+            raise
+        return await self._executor.restore_components(
+            ctx, self._outages(ctx.state, include_own=True)
+        )
+
+    def _outages(self, state: ClusterState, *, include_own: bool = False) -> list[OutOfService]:
+        """Return the components that are out of service, in the order in which to restore them.
+
+        A kubelet that runs static pods comes first, then etcd, then API servers. If `include_own`
+        is true, the components that this run took out of service are included.
+        """
+
+        def order(outage: OutOfService) -> tuple[bool, int, str]:
+            first = outage.component == "kubelet" and bool(
+                stacked.static_pods_of(outage.host, state)
+            )
+            return (not first, COMPONENTS.index(outage.component), outage.host)
+
+        servers = {b.name: b.host for b in state.balancer}
+        outages: dict[tuple[str, str], OutOfService] = {}
+        for host, records in self._guard.out_of_service.items():
+            for record in records:
+                is_own = self._guard.is_own(record)
+                if is_own and not include_own:
+                    continue
+                by = "this run" if is_own else "another pawl"
+                if record.what == "stopped" and record.name in COMPONENTS:
+                    outages[host, record.name] = OutOfService(host, record.name, record.version, by)
+                server_host = servers.get(record.name) if record.what == "drained" else None
+                # Other hosts are not trusted to report a drain.
+                if server_host and host in (server_host, self._balancer_host):
+                    drained = OutOfService(server_host, API_SERVER, "", by)
+                    outages.setdefault((server_host, API_SERVER), drained)
+        return sorted(outages.values(), key=order)
+
+
+def _is_out_of_service(outage: OutOfService, state: ClusterState) -> bool:
+    """Return whether the cluster state confirms that the component is out of service."""
+    if not outage.version:
+        entry = state.balancer_member(outage.host)
+        return entry is not None and entry.admin != "ready"
+    host = state.host(outage.host)
+    return host is not None and host.reachable and not host.component(outage.component).up
+
+
+def _is_completed_by_plan(
+    outage: OutOfService, plan: Plan, view: RunState, state: ClusterState
+) -> bool:
+    """Return whether this run will bring the component back as part of a step.
+
+    This is the case if the run has started a step on that host, or if its next upgrade step starts
+    from the version that is selected there. A later step would never start, because the steps
+    before it wait while any component is down. An aborted run only completes half-completed steps.
+    """
+    if len(plan.source.members) == 2 and state.installed(outage.host, "etcd").state == "down":
+        return False  # A two-member cluster has lost quorum, so end the downtime first.
+    names = {outage.host, *(n.name for n in state.nodes if n.host == outage.host)}
+    remaining = [s for s in plan.steps if not view.step(s.id).done]
+    started = [s.action for s in remaining if s.action.place in names and view.step(s.id).attempts]
+    if view.aborted and outage.version:
+        return any(action.is_half_complete(state) for action in started)
+    if started:
+        return True
+    first = next((s.action for s in remaining if isinstance(s.action, Swap)), None)
+    if first is None or first.component != outage.component or first.place not in names:
+        return False
+    return bool(outage.version) and first.source != outage.version

@@ -1,0 +1,119 @@
+"""Write a run's events to the journal and forward them to the progress display."""
+
+from __future__ import annotations
+
+from pawl.core.engine.fence import Fence
+from pawl.core.model import run_state
+from pawl.core.model.events import (
+    AnyEvent,
+    EffectDone,
+    EffectIntended,
+    Evidence,
+    StepDone,
+    StepFailed,
+    Waiting,
+)
+from pawl.core.model.run_state import RunState
+from pawl.core.ports.clock import Clock
+from pawl.core.ports.journal import Journal, Stamp
+
+APPROVALS = ""
+"""The journal stream for approvals, which refer to a plan and are given before a run exists."""
+
+
+class RunListener:
+    """Receives the progress of a run. The base class ignores it.
+
+    `event` is called for each journaled event, and `progress` with the current reason for waiting
+    after each poll.
+    """
+
+    def event(self, event: AnyEvent) -> None:
+        return
+
+    def progress(self, step: str, why: str) -> None:
+        return
+
+
+class RunJournal:
+    """The journal of one run, with a cached view of the run's state."""
+
+    def __init__(
+        self, journal: Journal, clock: Clock, guard: Fence, run: str, listener: RunListener
+    ) -> None:
+        self.run = run
+        self.listener = listener
+        self._journal = journal
+        self._clock = clock
+        self._guard = guard
+        self._waits: dict[str, str] = {}
+        self._view = RunState()
+        self._cursor = 0
+        self._intents: dict[str, tuple[set[tuple[str, str]], int]] = {}
+        self.lost = False
+        """Set when the journal has failed. Later events only go to the listener."""
+
+    def stamp(self) -> Stamp:
+        """Return the fields that every event of this run carries."""
+        return Stamp(at=self._clock.now(), run=self.run, epoch=self._guard.epoch)
+
+    def append(self, event: AnyEvent) -> None:
+        """Write the event to disk, then pass it to the listener.
+
+        The end of a step also ends all waits, so that a later wait with the same reason is timed
+        separately.
+        """
+        if isinstance(event, StepDone | StepFailed):
+            self._waits.clear()
+        elif isinstance(event, EffectDone) and event.effect not in run_state.MOVES:
+            self._waits.pop(event.step, None)  # so that `pawl runs` shows the next wait again
+        if not self.lost:
+            self._journal.append(event)
+        self.listener.event(event)
+
+    def waiting(self, step: str, why: str, *, trouble: bool = False) -> None:
+        """Show why a step waits, and journal it if the reason has changed."""
+        if self._waits.get(step) != why:
+            self._waits[step] = why
+            self.append(Waiting(step=step, why=why, trouble=trouble, **self.stamp()))
+        self.listener.progress(step, why)
+
+    def view(self) -> RunState:
+        """Return the current state of the run according to the journal.
+
+        Other processes also write to the journal (pause, abort, approvals), so each call reads the
+        new events.
+        """
+        if self.lost:
+            return self._view
+        started = bool(self._view.run)
+        events, self._cursor = self._journal.since(self._cursor, APPROVALS, self.run)
+        for event in events:
+            if started and isinstance(event, Evidence) and event.name == run_state.USED_UP:
+                continue  # another process ended the run: stop at the fence, do not await approval
+            self._view = run_state.apply(self._view, event)
+        return self._view
+
+    def intended(self, run: str, effect: str, target: str) -> bool:
+        """Return whether a run journaled the intent to make this change.
+
+        `run` comes from a label and is untrusted. It may contain characters that the database
+        rejects.
+        """
+        if not run.isprintable():
+            return False
+        known, cursor = self._intents.get(run, (set(), 0))
+        events, cursor = self._journal.since(cursor, run)
+        known |= {(e.effect, e.target) for e in events if isinstance(e, EffectIntended)}
+        self._intents[run] = known, cursor
+        return (effect, target) in known
+
+
+def expired_approvals(digest: str, at: float) -> Evidence:
+    """Return the event that ends all approvals of a plan; write it when the plan's run ends."""
+    return Evidence(at=at, run=APPROVALS, name=run_state.USED_UP, data=digest)
+
+
+def read_run_state(journal: Journal, run: str) -> RunState:
+    """Return the state of a run from the journal, including the approvals of its plan."""
+    return run_state.fold((*journal.events(APPROVALS), *journal.events(run)))

@@ -1,0 +1,281 @@
+"""The control loop that executes a plan.
+
+    acquire the lock file, the Lease and the epoch on every host
+    loop { observe -> decide -> perform -> journal }
+    release
+
+`decide` is a pure function of the current cluster state, and the runner only carries out its
+decisions. If the process dies, the next one acquires the lock, raises the epoch, observes the
+cluster and resumes. A step that was in progress starts again and skips the work that is complete.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import TypeVar
+
+import anyio
+
+from pawl.core.decision.decide import Done, Halt, Start, Wait, completed_steps, decide
+from pawl.core.engine import plan_records
+from pawl.core.engine.active_steps import ActiveSteps
+from pawl.core.engine.cluster_ports import ClusterPorts
+from pawl.core.engine.concurrent import first_exception
+from pawl.core.engine.effects import EffectHook, Effects, NoHook
+from pawl.core.engine.executor import StepExecutor
+from pawl.core.engine.fence import Fence
+from pawl.core.engine.finalizer import RunFinalizer
+from pawl.core.engine.host_outages import HostOutages
+from pawl.core.engine.monitors import Monitors
+from pawl.core.engine.recovery import Recovery
+from pawl.core.engine.run_journal import RunJournal, RunListener
+from pawl.core.engine.run_scope import RunScope
+from pawl.core.engine.state_cache import StateCache
+from pawl.core.engine.step_runner import RECOVERY_STEP, StepRunner
+from pawl.core.model import run_state as run_view
+from pawl.core.model.errors import JournalLost, PawlError, Refused
+from pawl.core.model.events import RunEnded, RunStarted, StepDone, Waiting
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.plan import Plan
+from pawl.core.model.run_state import RunState
+from pawl.core.ports.lock import LocalLock, LockRecord
+
+T = TypeVar("T")
+TICK_SECONDS = 1.0
+"""The interval between observations while the run is waiting."""
+BUSY_TICK_SECONDS = 5.0
+"""The interval while a step is running. The step makes its own observations, and the loop wakes up
+as soon as it ends."""
+MAX_STATE_AGE_SECONDS = 1.0
+"""How long one observation can be used to start several steps. Each step then observes again."""
+
+
+@dataclass
+class StopRequest:
+    """A request, usually from a signal handler, to stop the run at the next safe point."""
+
+    why: str = ""
+
+    def request(self, why: str) -> None:
+        self.why = self.why or why
+
+    def reason(self) -> str:
+        return self.why
+
+
+class Runner:
+    """Executes one plan. `run()` returns when the plan is complete or the run cannot continue."""
+
+    def __init__(
+        self,
+        *,
+        tools: ClusterPorts,
+        executor: StepExecutor,
+        plan: Plan,
+        run: str,
+        holder: str,
+        known_dead: Callable[[str], bool],
+        lock: LocalLock,
+        hook: EffectHook | None = None,
+        listener: RunListener | None = None,
+        stop: StopRequest | None = None,
+        wait_for_approval: bool = True,
+    ) -> None:
+        self._plan, self._tools = plan, tools
+        self._executor, self._lock = executor, lock
+        self._stop = stop or StopRequest()
+        self._wait_for_approval = wait_for_approval
+        self._fence = Fence(tools.lease, tools.hosts, tools.clock, holder, known_dead)
+        self._journal = RunJournal(
+            tools.journal, tools.clock, self._fence, run, listener or RunListener()
+        )
+        self._recovery = Recovery(self._fence, plan, tools.config.load_balancer, executor)
+        self._active = ActiveSteps()
+        self._cluster = StateCache(tools.observer, self._active, HostOutages(self._journal))
+        self._run = RunScope(
+            plan=plan,
+            tools=tools,
+            fence=self._fence,
+            record=self._journal,
+            effects=Effects(self._fence, self._journal, hook or NoHook()),
+            live=self._active,
+            cluster=self._cluster,
+        )
+
+    async def run(self) -> RunEnded:
+        """Execute the plan until it completes or stops, and return the final event.
+
+        Raises:
+            Refused: Another pawl process holds the cluster.
+            Fenced: Another pawl process took over during the run.
+        """
+        previous = self._lock.acquire()
+        try:
+            return await self._with_lock(previous)
+        finally:
+            self._lock.release()
+
+    async def _with_lock(self, previous: LockRecord) -> RunEnded:
+        state = await self._cluster.observe_all()
+        run_state = self._journal.view()
+        if clock_errors := self._executor.clock_blockers(
+            self._plan, run_state, state, self._tools.config
+        ):
+            raise Refused(clock_errors)
+        host_epochs = {h.name: h.epoch for h in state.hosts if h.reachable}
+        for error in await self._fence.acquire(
+            host_epochs, run_state.epoch, previous, self._report_wait
+        ):
+            self._report_wait(str(error))
+        self._lock.note(
+            LockRecord(holder=self._fence.holder, epoch=self._fence.epoch, run=self._journal.run)
+        )
+        trusted = plan_records.trusted_hosts(state)
+        await plan_records.end_origin(self._tools, trusted, self._plan, self._fence.epoch)
+        await plan_records.write(
+            self._tools.hosts, trusted, self._plan, "running", self._fence.epoch
+        )
+        self._journal.append(
+            RunStarted(
+                plan=self._plan.digest,
+                operator=self._fence.holder,
+                resumed=bool(run_state.run),
+                waits=self._wait_for_approval,
+                **self._journal.stamp(),
+            )
+        )
+        try:
+            ended = await self._with_steps(partial(self._loop, state))
+        except JournalLost as lost:
+            self._journal.lost = True
+            notes = await self._with_steps(self._restore_components)
+            await self._fence.release()
+            raise JournalLost(" ".join([str(lost), *notes])) from lost
+        except PawlError:
+            raise
+        except Exception:  # A bug in pawl has canceled all steps.
+            with suppress(Exception):
+                await self._with_steps(self._restore_components)
+                await self._fence.release()
+            raise
+        if ended.outcome in run_view.ENDED:
+            trusted = plan_records.trusted_hosts(self._cluster.state)
+            await plan_records.write(
+                self._tools.hosts, trusted, self._plan, "ended", self._fence.epoch
+            )
+        await self._fence.release()
+        return ended
+
+    async def _with_steps(self, operation: Callable[[StepRunner, Monitors], Awaitable[T]]) -> T:
+        """Run an operation with a step runner, while the Lease is renewed in the background."""
+        try:
+            async with anyio.create_task_group() as group:
+                group.start_soon(self._fence.keep)
+                watchers = Monitors(group, self._run)
+                steps = StepRunner(group, self._run, self._executor, watchers, self._stop.reason)
+                result = await operation(steps, watchers)
+                group.cancel_scope.cancel()
+        except BaseExceptionGroup as errors:
+            raise first_exception(errors) from errors
+        return result
+
+    async def _restore_components(self, steps: StepRunner, _: Monitors) -> list[str]:
+        """Restart the components that this run stopped, and return one sentence for each."""
+        return await self._recovery.restore_all(
+            steps.context(steps.internal_step(RECOVERY_STEP), self._cluster.state)
+        )
+
+    def _report_wait(self, why: str) -> None:
+        """Report a wait that occurs before the run starts, without journaling it."""
+        self._journal.listener.event(Waiting(step="", why=why, **self._journal.stamp()))
+
+    async def _loop(self, state: ClusterState, steps: StepRunner, watchers: Monitors) -> RunEnded:
+        ending = RunFinalizer(self._run, self._executor, steps, self._recovery, watchers)
+        # A component may have been stopped after the last observation.
+        if hosts := self._recovery.hosts:
+            state = await self._tools.observer.refresh(state, *hosts)
+        while True:
+            if steps.stopping():
+                for scope in self._active.cancelable.values():
+                    scope.cancel()
+            if self._active.fatal is not None:
+                raise self._active.fatal
+            if self._fence.lost is not None:
+                raise self._fence.lost
+            if self._active.over.is_set() and not steps.stopping():
+                # A step has ended since the last observation started.
+                state = await self._cluster.refresh(state)
+                continue
+            view = run_view.mark_interrupted(self._journal.view(), self._active.steps)
+            view = self._record_completed_steps(view, state)
+            if not self._active.steps:
+                if self._active.failed:  # A failure takes precedence over a stop request.
+                    return await ending.end("failed", self._active.failed)
+                if self._stop.reason() and not view.aborted:
+                    return await ending.end("interrupted", self._stop.reason())
+                if outages := self._recovery.pending(view, state):
+                    ctx = steps.context(steps.internal_step(RECOVERY_STEP), state)
+                    await self._recovery.restore(ctx, outages)
+                    state = await self._cluster.observe_all(state)
+                    continue
+            decision = decide(
+                self._plan, view, state, self._tools.clock.now(), self._tools.config.policy
+            )
+            match decision:
+                case Done():
+                    return await ending.end("done", decision.why)
+                case Halt() if not self._active.steps:
+                    if decision.outcome == "aborted":
+                        return await ending.abort(view, state, decision.why)
+                    return await ending.end(decision.outcome, decision.why)
+                case Start() if not steps.stopping() and steps.can_start(decision.step):
+                    steps.begin(decision, view, state)
+                    if self._cluster.age > MAX_STATE_AGE_SECONDS:
+                        state = await self._cluster.refresh(state)
+                    continue
+                case Wait() if self._should_pause_for_approval(decision):
+                    return await ending.end("paused", decision.why)
+                case Wait() if decision.step not in self._active.steps:
+                    self._journal.waiting(decision.step, decision.why, trouble=decision.trouble)
+            await self._sleep(decision)
+            if self._active.fatal is not None or self._fence.lost is not None:
+                continue
+            for_cluster = isinstance(decision, Wait) and decision.until is not None
+            state = await self._cluster.refresh(state, for_cluster=for_cluster)
+
+    def _should_pause_for_approval(self, decision: Wait) -> bool:
+        """Return whether the run needs only an approval and is configured not to wait for it."""
+        return not self._wait_for_approval and not self._active.steps and decision.until is None
+
+    async def _sleep(self, decision: object) -> None:
+        """Sleep until a step ends or the next observation is due."""
+        seconds = BUSY_TICK_SECONDS if self._active.steps else TICK_SECONDS
+        if isinstance(decision, Wait) and decision.until is not None:
+            seconds = min(TICK_SECONDS, max(0.1, decision.until - self._tools.clock.now()))
+        with anyio.move_on_after(seconds):
+            await self._active.over.wait()
+
+    def _record_completed_steps(self, view: RunState, state: ClusterState) -> RunState:
+        """Journal the steps whose end state already holds, and return the updated run state.
+
+        Such a step was completed manually, or by a process that died before journaling it.
+        Recording it prevents the step from appearing incomplete while a later step changes the same
+        host.
+        """
+        completed = [
+            step_id
+            for step_id in completed_steps(self._plan, view, state)
+            if not view.step(step_id).done and step_id not in self._active.steps
+        ]
+        for step in self._plan.steps:
+            if step.id in completed:
+                note = "Already done."
+                self._journal.append(StepDone(step=step.id, note=note, **self._journal.stamp()))
+        return (
+            run_view.mark_interrupted(self._journal.view(), self._active.steps)
+            if completed
+            else view
+        )

@@ -1,0 +1,87 @@
+"""Keep a run's view of the cluster state current without observing the whole cluster each time.
+
+A full observation is made periodically. In between, only the hosts that the running steps affect
+are refreshed, which is much faster.
+"""
+
+from __future__ import annotations
+
+import anyio
+
+from pawl.core.engine.active_steps import ActiveSteps
+from pawl.core.engine.host_outages import HostOutages
+from pawl.core.engine.observation_history import ObservationHistory
+from pawl.core.model.actions import ReplaceEtcdMachine, RetireControlPlane, RetireNode
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.ports.observer import ALL_PARTS, Observer
+
+FULL_INTERVAL_SECONDS = 30.0
+"""The interval between full observations while a step is running."""
+FULL_INTERVAL_WAITING_SECONDS = 5.0
+"""The interval while the run waits for the cluster, where the awaited change may be on any host."""
+FULL_INTERVAL_IDLE_SECONDS = 120.0
+"""The interval between steps. It is long, because a full observation here delays the next step."""
+MACHINE_REMOVALS = (ReplaceEtcdMachine, RetireControlPlane, RetireNode)
+"""Steps that postpone full observations, which would wait for the removed machine to time out."""
+
+
+class StateCache:
+    """Holds the latest cluster state of a run, and refreshes it according to the running steps."""
+
+    def __init__(self, observer: Observer, live: ActiveSteps, outages: HostOutages) -> None:
+        self._observer, self._live = observer, live
+        self._fully_observed_at = self._observed_at = float("-inf")
+        self._touched: set[str] = set()
+        self._state: ClusterState | None = None
+        self.readings = ObservationHistory()
+        self.outages = outages
+
+    @property
+    def state(self) -> ClusterState:
+        """Return the latest cluster state."""
+        assert self._state is not None  # Every run starts with an observation.
+        return self._state
+
+    @property
+    def age(self) -> float:
+        """Return the number of seconds since the latest observation."""
+        return anyio.current_time() - self._observed_at
+
+    def touch(self, hosts: tuple[str, ...]) -> None:
+        """Include these hosts in the next observation."""
+        self._touched |= set(hosts)
+
+    async def observe_all(self, known: ClusterState | None = None) -> ClusterState:
+        """Observe the whole cluster. Values from `known` replace those that cannot be read."""
+        self._live.over = anyio.Event()
+        state = await self._observer.observe(known)
+        self._fully_observed_at = anyio.current_time()
+        self._touched.clear()
+        self.outages.observe(state)
+        return self._store(state)
+
+    async def refresh(self, state: ClusterState, *, for_cluster: bool = False) -> ClusterState:
+        """Refresh the hosts that the steps affect, or everything if a full observation is due.
+
+        Args:
+            for_cluster: Whether the run is waiting for a change in the cluster rather than for a
+                step.
+        """
+        idle_interval = FULL_INTERVAL_WAITING_SECONDS if for_cluster else FULL_INTERVAL_IDLE_SECONDS
+        running = self._live.steps.values()
+        is_removing_machine = any(isinstance(s.action, MACHINE_REMOVALS) for s in running)
+        interval = FULL_INTERVAL_SECONDS if running and not is_removing_machine else idle_interval
+        if anyio.current_time() - self._fully_observed_at >= interval or not state.complete:
+            return await self.observe_all(state)
+        hosts = self._live.hosts()
+        touched, self._touched = self._touched | hosts, hosts
+        self._live.over = anyio.Event()
+        state = await self._observer.refresh(state, *sorted(touched))
+        self.outages.observe(state, touched)
+        return self._store(state)
+
+    def _store(self, state: ClusterState) -> ClusterState:
+        self._observed_at = anyio.current_time()
+        self.readings.note(self._observed_at, ALL_PARTS, state)
+        self._state = state
+        return state

@@ -1,0 +1,247 @@
+"""Start the steps of a run, and execute each in its own task.
+
+Errors are handled by type:
+
+- `Temporary` and `Unreachable` are retried a few times here. They then count as a failed attempt,
+  which `decide` retries up to its limit.
+- `StepFailed` is final. The run stops immediately and explains how to continue.
+- `Fenced` means that another process controls the cluster. The run stops without any cleanup.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import traceback
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import TypeVar
+
+import anyio
+import msgspec
+from anyio.abc import TaskGroup
+
+from pawl.core.decision.decide import Start
+from pawl.core.drain.state.shared_state import DrainState
+from pawl.core.engine.context import Context, Interrupted
+from pawl.core.engine.executor import StepExecutor
+from pawl.core.engine.monitors import Monitors
+from pawl.core.engine.run_scope import RunScope
+from pawl.core.model.actions import BackupEtcd, StageBinaries, StageImages, VerifyUpgrade
+from pawl.core.model.errors import (
+    ArtifactError,
+    PawlError,
+    Refused,
+    StepFailed,
+    Temporary,
+    UnexpectedState,
+    Unreachable,
+)
+from pawl.core.model.events import Evidence, Paused, StepDone, StepStarted
+from pawl.core.model.events import StepFailed as StepFailedEvent
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.plan import Step
+from pawl.core.model.run_state import RunState
+from pawl.core.preflight import invariants
+from pawl.core.scheduling import scheduling
+from pawl.core.scheduling.predict import MAX_CONCURRENT_UPLOADS
+from pawl.core.verify.checks.monitor import with_addresses
+
+T = TypeVar("T")
+TRANSIENT_ATTEMPTS = 6
+"""How often a step is attempted after transient errors before the attempt counts as failed."""
+UNREACHABLE_DELAY = 2.0
+CANCELABLE_ACTIONS = (StageBinaries, StageImages, BackupEtcd)
+"""Steps that are canceled immediately when the run stops. Their transfers can take minutes, and
+canceling leaves only a temporary directory."""
+RECOVERY_STEP = "left-out"
+"""The ID of the internal step that restores out-of-service components. It cannot be stopped."""
+ABORT_STEP = "abort"
+"""The ID of the internal step that reverts an aborted run's changes. Only a signal stops it."""
+
+
+class StepRunner:
+    """Executes the steps of one run as tasks of `group`."""
+
+    def __init__(
+        self,
+        group: TaskGroup,
+        run: RunScope,
+        executor: StepExecutor,
+        watchers: Monitors,
+        stop: Callable[[], str],
+    ) -> None:
+        self._executor = executor
+        self._group, self._run, self._watchers, self._stop = group, run, watchers, stop
+        self._plan, self._tools, self._journal = run.plan, run.tools, run.record
+        self._active, self._cluster = run.live, run.cluster
+        self._drains = DrainState(
+            run.plan,
+            run.tools.kube,
+            group,
+            busy_nodes=lambda: with_addresses(run.cluster.state, run.live.hosts()),
+            skipped_nodes=lambda: set(run.record.view().quarantined),
+            pause=self._pause,
+            recovery_seconds=run.tools.config.policy.recovery_timeout,
+        )
+
+    def _pause(self, why: str) -> None:
+        """Pause the run because an invariant is violated, unless the run is already paused."""
+        if not self._journal.view().paused:
+            self._journal.append(Paused(why=why, by="pawl", **self._journal.stamp()))
+
+    def stopping(self) -> str:
+        """Return why the run must stop at the next safe point, or "" if it can continue."""
+        if self._stop():
+            return self._stop()
+        if self._active.failed:
+            return self._active.failed
+        view = self._journal.view()
+        return view.paused or view.aborted
+
+    def _step_stop_reason(self, step: Step) -> str:
+        """Return why this step must stop at the next safe point, or "" if it can continue."""
+        closed = step.id in self._active.window_bound and self._is_outside_window()
+        return self.stopping() or ("The window has closed." if closed else "")
+
+    def _is_outside_window(self) -> bool:
+        """Return whether a maintenance window or freeze blocks the run. Both can change at any
+        time."""
+        schedule, now = self._tools.config.policy.schedule, self._tools.clock.now()
+        if scheduling.window_end(schedule, now) > now:
+            return False
+        return not scheduling.is_exempt(self._plan, self._journal.view(), schedule)
+
+    def can_start(self, step: Step) -> bool:
+        """Return whether the step can run concurrently with the running steps.
+
+        Two steps never work on the same host. Binaries are uploaded only while no host is being
+        changed, for example during a soak, because an upload slows down a restart.
+        """
+        running = self._active.steps.values()
+        uploads = [s for s in running if isinstance(s.action, StageBinaries)]
+        busy = {
+            h
+            for s in running
+            if not isinstance(s.action, StageBinaries)
+            for h in s.action.affected_hosts
+        }
+        if isinstance(step.action, StageBinaries):
+            return len(uploads) < MAX_CONCURRENT_UPLOADS and not busy
+        touches = step.action.affected_hosts
+        return not touches or (not uploads and not busy.intersection(touches))
+
+    def begin(self, start: Start, view: RunState, state: ClusterState) -> None:
+        """Journal the start of a step and execute it in a new task."""
+        step = start.step
+        self._journal.append(
+            StepStarted(
+                step=step.id,
+                attempt=view.step(step.id).attempts + 1,
+                why=start.why,
+                **self._journal.stamp(),
+            )
+        )
+        self._active.steps[step.id] = step
+        self._cluster.touch(step.action.affected_hosts)
+        # Steps that only observe, or that complete half-completed work, may run past the window.
+        if not step.action.NON_DISRUPTIVE and not self._is_outside_window():
+            self._active.window_bound.add(step.id)
+        self._watchers.on_step_started()
+        is_first_attempt = not view.step(step.id).attempts
+        scope = anyio.CancelScope()
+        if isinstance(step.action, CANCELABLE_ACTIONS):
+            self._active.cancelable[step.id] = scope
+        self._group.start_soon(self._perform, step, state, is_first_attempt, scope)
+
+    async def _perform(
+        self, step: Step, state: ClusterState, is_first_attempt: bool, scope: anyio.CancelScope
+    ) -> None:
+        try:
+            if is_first_attempt:
+                self._assert_invariants(step, state)
+            with scope:  # A canceled step stays in progress.
+                note = await self.with_retries(
+                    step, state, partial(self._executor.perform, step.action)
+                )
+                self._journal.append(StepDone(step=step.id, note=note, **self._journal.stamp()))
+        except Interrupted:
+            return  # The step stays in progress, and starts again when the run resumes.
+        except (Temporary, Unreachable) as error:
+            self._record_failure(step, str(error))
+        except (StepFailed, ArtifactError, Refused) as error:
+            self._active.failed = self._active.failed or f"{step.id}: {error}"
+            self._record_failure(step, str(error))
+        except PawlError as error:
+            self._active.fatal = error  # The process was fenced, or the journal failed.
+        # A bug must not cancel other steps while they are half complete.
+        except Exception as error:
+            why = self._record_bug(error)
+            self._active.failed = self._active.failed or f"{step.id}: {why}"
+            self._record_failure(step, why)
+        finally:
+            self._cluster.touch(step.action.affected_hosts)
+            self._active.steps.pop(step.id, None)
+            self._active.cancelable.pop(step.id, None)
+            self._active.window_bound.discard(step.id)
+            self._active.over.set()
+
+    def _record_failure(self, step: Step, why: str) -> None:
+        try:
+            self._journal.append(StepFailedEvent(step=step.id, why=why, **self._journal.stamp()))
+        except PawlError as error:
+            self._active.fatal = error
+
+    def _record_bug(self, error: Exception) -> str:
+        """Journal the traceback of an unexpected error, and return a message for the operator."""
+        with contextlib.suppress(PawlError):
+            trace = "".join(traceback.format_exception(error))
+            data = msgspec.json.encode(trace).decode()
+            self._journal.append(Evidence(name="mistake", data=data, **self._journal.stamp()))
+        return f"this is a bug in pawl: {error!r}. The traceback is in the journal."
+
+    async def with_retries(
+        self, step: Step, state: ClusterState, operation: Callable[[Context], Awaitable[T]]
+    ) -> T:
+        """Run an operation, retrying after transient errors.
+
+        The state is refreshed before each retry, because the failed call may have taken effect.
+        """
+        for attempt in range(TRANSIENT_ATTEMPTS):
+            ctx = self.context(step, state)
+            try:
+                return await operation(ctx)
+            except (Temporary, Unreachable) as error:
+                if (lost := self._run.fence.lost) is not None:
+                    raise lost from error  # Losing the fence is the root cause of the error.
+                if attempt == TRANSIENT_ATTEMPTS - 1:
+                    raise
+                delay = error.delay if isinstance(error, Temporary) else UNREACHABLE_DELAY
+                self._journal.waiting(step.id, f"{error} Retrying.")
+                await self._tools.clock.sleep(delay)
+                state = await self._tools.observer.refresh(ctx.state, *step.action.affected_hosts)
+        raise AssertionError("unreachable")
+
+    def _assert_invariants(self, step: Step, state: ClusterState) -> None:
+        """Raise unless the invariants hold during the step and after it.
+
+        The planner has already checked this. The check is repeated here against the live state.
+        """
+        broken = invariants.broken_by(step.action, state)
+        if broken and self._active.steps.keys() <= {step.id}:
+            raise UnexpectedState(f"it would break an invariant: {' '.join(broken)}")
+
+    def internal_step(self, name: str) -> Step:
+        """Return a step that is not part of the plan, for cleanup and recovery work."""
+        return Step(id=name, phase="landed", action=VerifyUpgrade())
+
+    def context(self, step: Step, state: ClusterState) -> Context:
+        """Create the context for one attempt of a step."""
+        stopping = {ABORT_STEP: self._stop, RECOVERY_STEP: lambda: ""}
+        return Context(
+            self._run,
+            step,
+            state,
+            stopping=stopping.get(step.id, lambda: self._step_stop_reason(step)),
+            drains=self._drains,
+            gates=self._watchers.health_check_blocker,
+        )

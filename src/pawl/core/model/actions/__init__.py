@@ -1,0 +1,68 @@
+"""All kinds of step, as one tagged union of plain data.
+
+An action contains only names and versions, never code, credentials or callbacks. Its class
+describes the action's effect on the cluster state (see `action.Action`). Decoding fails on an
+unknown tag, and the error gives its path.
+
+Versions are exact releases ("1.37.0"), and minor versions are written as "1.36".
+"""
+
+from __future__ import annotations
+
+from typing import get_args
+
+from pawl.core.model.actions.action import Action
+from pawl.core.model.actions.add_ons import InstallAddOn, SetAddOnImages, UpgradeAddOns
+from pawl.core.model.actions.api_server import FinalizeApiServer, UpgradeApiServer
+from pawl.core.model.actions.backup import BackupEtcd
+from pawl.core.model.actions.certificates import RenewCertificates
+from pawl.core.model.actions.checkpoints import PointOfNoReturn, Preflight, Soak, VerifyUpgrade
+from pawl.core.model.actions.control_plane import AddControlPlane, RetireControlPlane
+from pawl.core.model.actions.control_plane_node import UpgradeControlPlaneNode
+from pawl.core.model.actions.controllers import UpgradeController, UpgradeKubeProxy
+from pawl.core.model.actions.etcd_cluster import (
+    CancelEtcdDowngrade,
+    ConvergeEtcd,
+    EnableEtcdDowngrade,
+    MoveEtcdLeader,
+)
+from pawl.core.model.actions.etcd_member import ReplaceEtcdMachine, UpgradeEtcdMember
+from pawl.core.model.actions.kubeadm import StageImages, UpdateKubeadmConfig
+from pawl.core.model.actions.nodes import AddNode, RetireNode, TaintNodes, UntaintNodes, UpgradeNode
+from pawl.core.model.actions.staging import StageBinaries
+
+AnyAction = (
+    Preflight
+    | StageBinaries
+    | StageImages
+    | UpdateKubeadmConfig
+    | BackupEtcd
+    | MoveEtcdLeader
+    | UpgradeEtcdMember
+    | ReplaceEtcdMachine
+    | ConvergeEtcd
+    | EnableEtcdDowngrade
+    | CancelEtcdDowngrade
+    | RenewCertificates
+    | UpgradeApiServer
+    | FinalizeApiServer
+    | UpgradeController
+    | AddControlPlane
+    | RetireControlPlane
+    | AddNode
+    | TaintNodes
+    | UntaintNodes
+    | RetireNode
+    | UpgradeNode
+    | UpgradeControlPlaneNode
+    | UpgradeAddOns
+    | SetAddOnImages
+    | InstallAddOn
+    | UpgradeKubeProxy
+    | Soak
+    | PointOfNoReturn
+    | VerifyUpgrade
+)
+
+KINDS: dict[str, type[Action]] = {str(k.__struct_config__.tag): k for k in get_args(AnyAction)}
+"""The action classes by their JSON tag."""

@@ -1,0 +1,224 @@
+"""The base classes of actions, which describe what a step does to the cluster state.
+
+`is_complete` is the single definition of "this step is complete". The planner uses it to omit
+steps, `decide` to advance, and executors to verify their work. It is monotonic within a plan: a
+later step never makes an earlier one incomplete, so an upgrade to 1.37.0 is still complete at
+1.38.0.
+
+`during` and `after` only predict the state. pawl observes the cluster again after every real step.
+"""
+
+from __future__ import annotations
+
+from typing import ClassVar
+
+import msgspec
+
+from pawl.core.model.binaries import HostComponent
+from pawl.core.model.facts import markers
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.names import Name, OptionalName, OptionalVersion, VersionText
+from pawl.core.model.version import Minor, Version, has_reached
+
+
+class Action(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, tag_field="do"):
+    """The base class of all actions. Its defaults describe a step that changes nothing.
+
+    The JSON field `do` holds the tag.
+    """
+
+    SECONDS: ClassVar[float]
+    """The expected duration: the median measured in the lab (nine machines on two cores) or, for a
+    step that mostly waits, the length of that wait."""
+    SECONDS_WITHOUT_DRAIN: ClassVar[float] = 0.0
+    """The expected duration in seconds, excluding the time to drain the node's pods."""
+    MUST_PERSIST: ClassVar[bool] = False
+    """Whether the step's end state must still hold when the whole plan is complete."""
+    NON_DISRUPTIVE: ClassVar[bool] = False
+    """Whether the step takes nothing out of service, and can start while the cluster is
+    unhealthy."""
+    ON_CONTROL_PLANE: ClassVar[bool] = False
+    """Whether the step disrupts an etcd member or control plane node. Such steps never overlap."""
+    REMOVES_MACHINE: ClassVar[bool] = False
+    """Whether it removes a machine from its pool; the final step then checks the pool sizes."""
+
+    @property
+    def kind(self) -> str:
+        """The JSON tag of the action."""
+        return str(self.__struct_config__.tag)
+
+    @property
+    def timing_key(self) -> str:
+        """The key under which the durations of similar steps are grouped for time estimates."""
+        return self.kind
+
+    @property
+    def host(self) -> str:
+        """Return the host that the step changes, or ""."""
+        return ""
+
+    @property
+    def node(self) -> str:
+        """Return the node that the step drains, or ""."""
+        return ""
+
+    @property
+    def source(self) -> str:
+        """Return the version before the step, or "" if it is unknown or the step changes none."""
+        return ""
+
+    @property
+    def fixed_seconds(self) -> float | None:
+        """Return the duration of a step that waits for a fixed time, or None for other steps."""
+        return None
+
+    @property
+    def place(self) -> str:
+        """Return the host or node that may become unavailable during the step, or ""."""
+        return self.host or self.node
+
+    @property
+    def affected_hosts(self) -> tuple[str, ...]:
+        """Return the hosts to refresh before and after the step. Alerts about them are expected."""
+        return (self.place,) if self.place else ()
+
+    def is_complete(self, state: ClusterState) -> bool | None:
+        """Return whether the step's end state holds.
+
+        Returns None if the cluster state does not show this, because a source was unavailable or
+        only the journal records the step. Such a step is repeated after an interruption.
+        """
+        return None
+
+    def during(self, state: ClusterState) -> ClusterState:
+        """Predict the state at the step's most disruptive point, when its components are
+        stopped."""
+        return state
+
+    def after(self, state: ClusterState) -> ClusterState:
+        """Predict the state after the step."""
+        return state
+
+    def installs(self, state: ClusterState) -> tuple[HostComponent, ...]:
+        """Return the releases that the step installs."""
+        return ()
+
+    def leaves_balancer(self, state: ClusterState) -> bool:
+        """Return whether the step takes an API server out of the load balancer."""
+        return False
+
+    def enters_balancer(self, state: ClusterState) -> bool:
+        """Return whether the step adds or returns an API server to the load balancer."""
+        return self.leaves_balancer(state)
+
+    def rollout_seconds(self, state: ClusterState) -> float:
+        """Return the estimated seconds of waiting for a rolling update or a static pod to start."""
+        return 0.0
+
+    def is_half_complete(self, state: ClusterState) -> bool:
+        """Return whether the step has stopped a component and not yet restarted it."""
+        return False
+
+
+class AddMachine(Action, frozen=True, kw_only=True):
+    """Create a machine at version `target` to replace `replaces`, which runs `source`."""
+
+    machine: Name
+    pool: Name
+    target: VersionText
+    replaces: OptionalName = ""
+    source: OptionalVersion = ""
+
+    @property
+    def place(self) -> str:
+        return self.machine
+
+    def predecessor_id(self, state: ClusterState) -> str:
+        """Return the value that the provider records in `Machine.replaces`."""
+        node = state.node(self.replaces)
+        return markers.identity(state, (node.host if node else "") or self.replaces)
+
+    def during(self, state: ClusterState) -> ClusterState:
+        return self.with_machine(state, ready=False)
+
+    def after(self, state: ClusterState) -> ClusterState:
+        return self.with_machine(state, ready=True)
+
+    def with_machine(self, state: ClusterState, *, ready: bool) -> ClusterState:
+        """Return the state with the new machine added, either ready or still booting."""
+        raise NotImplementedError
+
+
+class Swap(Action, frozen=True, kw_only=True):
+    """The base class of actions that change the version of one component on one host."""
+
+    MUST_PERSIST = True
+    STATIC_POD_SECONDS: ClassVar[float] = 10.0
+    """The additional duration if the component is a static pod. Measured with three control planes
+    on two cores: 23 to 26 s in total for an etcd member, and 21 to 24 s for an API server."""
+
+    @property
+    def component(self) -> str:
+        raise NotImplementedError
+
+    @property
+    def target(self) -> str:
+        raise NotImplementedError
+
+    @property
+    def emulate(self) -> str:
+        """Return the minor version that the component should emulate, or "" for none."""
+        return ""
+
+    def runs(self, state: ClusterState) -> str | None:
+        """Return the version that is running, or None if the component does not respond."""
+        raise NotImplementedError
+
+    def reports_other_version(self, state: ClusterState) -> bool:
+        """Return whether the running component reports a version other than the planned one."""
+        return self.runs(state) not in (None, self.target)
+
+    def on(self, state: ClusterState) -> str:
+        """Return the name of the host that runs the component."""
+        return self.host
+
+    def rollout_seconds(self, state: ClusterState) -> float:
+        pod = state.installed(self.on(state), self.component).pod
+        return self.STATIC_POD_SECONDS if pod else 0.0
+
+    def is_at_target(self, state: ClusterState) -> bool | None:
+        """Return whether the running version has reached or passed the target."""
+        return has_reached(self.runs(state), self.source, self.target)
+
+    def has_planned_emulation(self, minor: Minor | None) -> bool:
+        """Return whether the effective minor version `minor` is the planned one or later.
+
+        For a rollback this is always true, because the binary version decides.
+        """
+        is_downgrade = bool(self.source) and Version.parse(self.source) > Version.parse(self.target)
+        return is_downgrade or (
+            minor is not None and minor >= Minor.parse(self.emulate or self.target)
+        )
+
+    def installs(self, state: ClusterState) -> tuple[HostComponent, ...]:
+        return host_components(self.on(state), self.target, self.component)
+
+    def is_half_complete(self, state: ClusterState) -> bool:
+        host = state.host(self.on(state))
+        return host is None or not host.reachable or not host.component(self.component).up
+
+
+def host_components(host: str, version: str, *components: str) -> tuple[HostComponent, ...]:
+    return tuple(HostComponent(host=host, component=c, version=version) for c in components)
+
+
+def all_of(*results: bool | None) -> bool | None:
+    """Return False if any is False, else None if any is None, else True."""
+    if any(a is False for a in results):
+        return False
+    return None if any(a is None for a in results) else True
+
+
+def is_unread(state: ClusterState, *sources: str) -> bool:
+    """Return whether any of these sources could not be read, so that absence proves nothing."""
+    return any(u.source in sources for u in state.unread)

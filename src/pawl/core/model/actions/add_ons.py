@@ -1,0 +1,122 @@
+"""Actions that upgrade add-ons: kubeadm's kube-proxy and CoreDNS, and those in pawl.yaml."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+from msgspec.structs import replace
+
+from pawl.core.model.actions.action import Action
+from pawl.core.model.facts import add_ons
+from pawl.core.model.facts.cluster import AddOn, ClusterState, Images
+from pawl.core.model.names import Name, VersionText, WorkloadName
+from pawl.core.model.version import Version
+
+SECONDS_PER_POD = 12.0
+"""The time to replace one pod: kube-proxy's minReadySeconds plus its startup."""
+
+
+def _rollout_seconds(workload: str, state: ClusterState) -> float:
+    """Estimate the seconds of a rolling update. A DaemonSet is updated one node at a time."""
+    return SECONDS_PER_POD * (len(state.nodes) if workload.split("/")[1] == "DaemonSet" else 1)
+
+
+class UpgradeAddOns(Action, frozen=True, kw_only=True, tag="upgrade-add-ons"):
+    """Upgrade kube-proxy and CoreDNS with the target's kubeadm, and wait for their rollouts.
+
+    kubeadm runs on the control plane `host`. `old` maps each workload that it updates to the
+    workload's previous images.
+    """
+
+    SECONDS = 3.0
+
+    host: Name
+    target: VersionText
+    old: dict[WorkloadName, Images]
+
+    @property
+    def affected_hosts(self) -> tuple[str, ...]:
+        """Return no hosts. The step mostly waits, so binaries can be staged at the same time."""
+        return ()
+
+    def after(self, state: ClusterState) -> ClusterState:
+        """Predict kube-proxy at `target`. CoreDNS gets no images, because kubeadm picks its
+        version."""
+        for workload, old in self.old.items():
+            new = add_ons.at_release(old, self.target) if workload == add_ons.KUBE_PROXY else ()
+            new = add_ons.as_kubeadm_names(new, self.target)
+            state = add_ons.with_add_on(state, AddOn(workload=workload, images=new))
+        return state
+
+    def changed(self, state: ClusterState) -> dict[str, Images]:
+        """Return the entries of `old` whose workloads now have different images."""
+        current = {a.workload: a.images for a in state.add_ons}
+        return {
+            w: previous for w, previous in self.old.items() if current.get(w, previous) != previous
+        }
+
+    def rollout_seconds(self, state: ClusterState) -> float:
+        """Estimate kube-proxy's rollout: all control planes at once, then one worker at a time."""
+        others = len(add_ons.workers(state))
+        return SECONDS_PER_POD * (1 + (others if add_ons.KUBE_PROXY in self.old else 0))
+
+
+class SetAddOnImages(Action, frozen=True, kw_only=True, tag="set-add-on-images"):
+    """Restore the previous images of a kubeadm add-on, and wait for its rollout.
+
+    The old kubeadm cannot do this, because it rejects a cluster that is newer than itself.
+    """
+
+    SECONDS = 1.0
+    MUST_PERSIST = True
+
+    workload: WorkloadName
+    images: Images
+
+    def is_complete(self, state: ClusterState) -> bool | None:
+        found = state.add_on(self.workload)
+        return found.images == self.images and not found.rolling if found else None
+
+    def after(self, state: ClusterState) -> ClusterState:
+        return add_ons.with_add_on(state, AddOn(workload=self.workload, images=self.images))
+
+    def rollout_seconds(self, state: ClusterState) -> float:
+        return _rollout_seconds(self.workload, state)
+
+
+class InstallAddOn(Action, frozen=True, kw_only=True, tag="install-add-on"):
+    """Run an add-on's install command to change it from `old` to `new`, and wait for its rollout.
+
+    `install` is the approved command from pawl.yaml, with the placeholder `{version}`.
+    """
+
+    SECONDS = 10.0
+    MUST_PERSIST = True
+
+    workload: WorkloadName
+    old: VersionText
+    new: VersionText
+    install: tuple[str, ...]
+    when: Literal["before", "after"]
+
+    @property
+    def is_rollback(self) -> bool:
+        return Version.parse(self.new) < Version.parse(self.old)
+
+    def is_complete(self, state: ClusterState) -> bool | None:
+        """Return False if another version is running, and otherwise None.
+
+        Only the journal shows whether the command has also updated the add-on's other objects.
+        """
+        running = add_ons.release_of(state.add_on(self.workload))
+        return False if running and running != self.new else None
+
+    def after(self, state: ClusterState) -> ClusterState:
+        found = state.add_on(self.workload)
+        if found is None:
+            return state
+        new = add_ons.at_release(found.images, self.new)
+        return add_ons.with_add_on(state, replace(found, images=new, rolling=""))
+
+    def rollout_seconds(self, state: ClusterState) -> float:
+        return _rollout_seconds(self.workload, state)

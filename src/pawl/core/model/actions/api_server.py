@@ -1,0 +1,83 @@
+"""Actions that change the binary or the emulated version of one API server."""
+
+from __future__ import annotations
+
+from pawl.core.model.actions.action import Swap, all_of
+from pawl.core.model.facts import edits
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.facts.effective_version import effective_api_server_minor
+from pawl.core.model.names import Name, OptionalVersion, VersionText
+from pawl.core.model.version import Minor
+
+
+class RollApiServer(Swap, frozen=True, kw_only=True):
+    """The base class of actions that restart an API server."""
+
+    SECONDS = 12.0  # 5 s shutdown delay, 1 s to close watches, 5 s for startup and hooks.
+    ON_CONTROL_PLANE = True
+
+    @property
+    def component(self) -> str:
+        return "kube-apiserver"
+
+    def runs(self, state: ClusterState) -> str | None:
+        server = state.api_server(self.host)
+        return server.version if server else None
+
+    def reports_other_version(self, state: ClusterState) -> bool:
+        """Also compare the emulated version, which API servers report from 1.33."""
+        server = state.api_server(self.host)
+        if server is None or server.version is None:
+            return False
+        expected = Minor.parse(self.emulate or self.target)
+        reported = server.emulation_version
+        return server.version != self.target or bool(reported and Minor.parse(reported) != expected)
+
+    def is_complete(self, state: ClusterState) -> bool | None:
+        server = state.api_server(self.host)
+        if server is None:
+            return False
+        if (at_target := self.is_at_target(state)) is not True:
+            return at_target
+        return all_of(
+            self.has_planned_emulation(effective_api_server_minor(server, state)),
+            state.is_serving(self.host),
+        )
+
+    def leaves_balancer(self, state: ClusterState) -> bool:
+        return True
+
+    def during(self, state: ClusterState) -> ClusterState:
+        return edits.api_server_down(state, self.host)
+
+    def after(self, state: ClusterState) -> ClusterState:
+        effective_minor = self.emulate or str(Minor.parse(self.target))
+        state = edits.emulation(state, self.host, self.component, self.emulate)
+        state = edits.api_server(
+            state, self.host, version=self.target, emulation_version=effective_minor, ready=True
+        )
+        state = edits.balancer(state, self.host, admin="ready", check="up")
+        return edits.started(state, self.host, self.component, self.target)
+
+
+class UpgradeApiServer(RollApiServer, frozen=True, kw_only=True, tag="swap-api-server"):
+    """Drain an API server from the load balancer, replace its binary, verify it and re-enable it.
+
+    `emulate` is the minor version that the new binary should emulate, or "" for none.
+    """
+
+    host: Name
+    source: OptionalVersion
+    target: VersionText
+    emulate: OptionalVersion = ""
+
+
+class FinalizeApiServer(RollApiServer, frozen=True, kw_only=True, tag="finish-emulation"):
+    """Restart an API server without `--emulated-version`, so that it serves the target's APIs."""
+
+    host: Name
+    target: VersionText
+
+    @property
+    def source(self) -> str:
+        return self.target

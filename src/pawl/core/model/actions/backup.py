@@ -1,0 +1,22 @@
+"""The action that takes an etcd snapshot."""
+
+from __future__ import annotations
+
+from pawl.core.model.actions.action import Action
+from pawl.core.model.names import Name
+
+
+class BackupEtcd(Action, frozen=True, kw_only=True, tag="backup-etcd"):
+    """Save a snapshot from the member on `host`, and verify it with a test restore."""
+
+    SECONDS = 1.0  # Measured for 126 MB: 0.9 s to save and 0.7 s to restore.
+
+    host: Name
+
+    @property
+    def place(self) -> str:
+        return ""  # The step does not disrupt the host.
+
+    @property
+    def affected_hosts(self) -> tuple[str, ...]:
+        return (self.host,)

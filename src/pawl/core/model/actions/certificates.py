@@ -1,0 +1,22 @@
+"""The action that renews kubeadm-managed certificates."""
+
+from __future__ import annotations
+
+from pawl.core.model.actions.action import Action
+from pawl.core.model.facts import certificates, edits
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.names import Name
+
+
+class RenewCertificates(Action, frozen=True, kw_only=True, tag="renew-certificates"):
+    """Renew all certificates of a control plane node with kubeadm.
+
+    The components load the new certificates when later steps restart them.
+    """
+
+    SECONDS = 2.0
+
+    host: Name
+
+    def after(self, state: ClusterState) -> ClusterState:
+        return edits.host(state, self.host, certificates=certificates.renewed(self.host, state))

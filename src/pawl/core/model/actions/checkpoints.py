@@ -1,0 +1,70 @@
+"""Actions that change nothing: preflight, soak, point of no return and final verification."""
+
+from __future__ import annotations
+
+import msgspec
+
+from pawl.core.model.actions.action import Action
+from pawl.core.model.names import Name, OptionalVersion, VersionText
+
+FINAL_SOAK = "landed"
+"""The name of the soak that follows the last nodes, and holds back no further upgrade."""
+
+
+class Preflight(Action, frozen=True, kw_only=True, tag="preflight"):
+    """Repeat all preflight checks against the live cluster, immediately before the first change."""
+
+    SECONDS = 1.0  # One full observation.
+    NON_DISRUPTIVE = True
+
+
+class CheckpointCondition(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A condition that must hold at the start and the end of a soak or approval.
+
+    `component` must run `version` or later on every host in `new`, and on no host in `held_back`.
+    If `acting_as` is set, the API servers in `new` must still emulate that minor version.
+    """
+
+    component: Name
+    version: VersionText
+    new: tuple[Name, ...] = ()
+    held_back: tuple[Name, ...] = ()
+    acting_as: OptionalVersion = ""
+
+
+class Gate(Action, frozen=True, kw_only=True):
+    """The base class of soaks and approvals, which hold back the steps that follow them."""
+
+    SECONDS = 0.0
+    NON_DISRUPTIVE = True
+
+    guards: CheckpointCondition | None = None
+
+
+class Soak(Gate, frozen=True, kw_only=True, tag="soak"):
+    """Monitor the cluster for `seconds`, and pause the run if its health degrades.
+
+    The last soak has no condition, because the final verification checks every object.
+    """
+
+    gate: str
+    seconds: float
+
+    @property
+    def fixed_seconds(self) -> float:
+        return self.seconds
+
+
+class PointOfNoReturn(Gate, frozen=True, kw_only=True, tag="point-of-no-return"):
+    """Wait for the named approval. `loses` describes the rollback that is unavailable afterward."""
+
+    approval: str
+    loses: str
+
+
+class VerifyUpgrade(Action, frozen=True, kw_only=True, tag="landed"):
+    """Verify that every component runs its target version and all temporary changes are
+    reverted."""
+
+    SECONDS = 0.8
+    NON_DISRUPTIVE = True

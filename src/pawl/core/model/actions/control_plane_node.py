@@ -1,0 +1,70 @@
+"""The action that upgrades a kubeadm control plane node's kubelet and static pods together."""
+
+from __future__ import annotations
+
+from functools import reduce
+
+from pawl.core.model.actions.action import all_of
+from pawl.core.model.actions.api_server import FinalizeApiServer
+from pawl.core.model.actions.controllers import UpgradeController
+from pawl.core.model.actions.etcd_member import UpgradeEtcdMember
+from pawl.core.model.actions.nodes import UpgradeNode
+from pawl.core.model.binaries import HostComponent
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.names import Name
+
+
+class UpgradeControlPlaneNode(
+    UpgradeNode, frozen=True, kw_only=True, tag="swap-control-plane-node"
+):
+    """Drain a control plane node, stop its static pods, and start them under the new kubelet.
+
+    A kubelet of a new minor version restarts all static pods anyway. `changes` are applied during
+    that restart at no extra cost: ending the API server's emulation, upgrading the controllers, and
+    an etcd patch upgrade.
+    """
+
+    # Measured with three control planes on two cores: 69, 69 and 85 s, the last one with two pods
+    # to move (docs/kubeadm.md).
+    SECONDS = 80.0
+    SECONDS_WITHOUT_DRAIN = 68.0
+    API_SERVER_RESTART_SECONDS = 0.0  # Already included in the times above.
+    ON_CONTROL_PLANE = True
+
+    host: Name
+    changes: tuple[FinalizeApiServer | UpgradeController | UpgradeEtcdMember, ...]
+
+    @property
+    def parts_without_api_server(
+        self,
+    ) -> tuple[UpgradeNode | UpgradeController | UpgradeEtcdMember, ...]:
+        """Return the kubelet, controller and etcd changes as separate actions.
+
+        These can be rolled back without rolling back the API server.
+        """
+        kubelet = UpgradeNode(
+            node=self.node, source=self.source, target=self.target, restarts=self.restarts
+        )
+        return (kubelet, *(c for c in self.changes if not isinstance(c, FinalizeApiServer)))
+
+    def is_complete(self, state: ClusterState) -> bool | None:
+        return all_of(super().is_complete(state), *(c.is_complete(state) for c in self.changes))
+
+    def after(self, state: ClusterState) -> ClusterState:
+        return reduce(lambda s, change: change.after(s), self.changes, super().after(state))
+
+    def installs(self, state: ClusterState) -> tuple[HostComponent, ...]:
+        others = (place for c in self.changes for place in c.installs(state))
+        return (*super().installs(state), *others)
+
+    def is_half_complete(self, state: ClusterState) -> bool:
+        """Also return True if the new kubelet is installed but the old one is still running.
+
+        The kubelet would otherwise change its version at its next, unplanned restart.
+        """
+        is_installed = state.installed(self.host, "kubelet").chosen == self.target
+        return (
+            super().is_half_complete(state)
+            or (is_installed and self.is_at_target(state) is False)
+            or any(not state.installed(self.host, c).up for c in self.restarts)
+        )

@@ -1,0 +1,85 @@
+"""Actions that upgrade a controller or kube-proxy on one host. They need no drain."""
+
+from __future__ import annotations
+
+from pawl.core.model.actions.action import Swap, all_of
+from pawl.core.model.facts import edits
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.facts.effective_version import effective_controller_minor
+from pawl.core.model.names import Name, OptionalVersion, VersionText
+
+CONTROLLERS = ("kube-controller-manager", "kube-scheduler", "cloud-controller-manager")
+
+
+class UpgradeController(Swap, frozen=True, kw_only=True, tag="swap-controller"):
+    """Upgrade kube-controller-manager, kube-scheduler or cloud-controller-manager on one host."""
+
+    SECONDS = 1.5
+    ON_CONTROL_PLANE = True
+
+    host: Name
+    component: Name
+    source: OptionalVersion
+    target: VersionText
+    emulate: OptionalVersion = ""
+
+    def runs(self, state: ClusterState) -> str | None:
+        controller = state.controller(self.component, self.host)
+        return controller.version if controller else None
+
+    def is_complete(self, state: ClusterState) -> bool | None:
+        controller, at_target = (
+            state.controller(self.component, self.host),
+            self.is_at_target(state),
+        )
+        if controller is None or at_target is not True:
+            return at_target
+        return all_of(
+            self.has_planned_emulation(effective_controller_minor(controller, state)),
+            controller.healthy,
+        )
+
+    def during(self, state: ClusterState) -> ClusterState:
+        down = {"version": None, "healthy": False, "leader": False}
+        state = edits.controller(state, self.component, self.host, **down)
+        return edits.stopped(state, self.host, self.component)
+
+    def after(self, state: ClusterState) -> ClusterState:
+        state = edits.emulation(state, self.host, self.component, self.emulate)
+        up = {"version": self.target, "healthy": True}
+        state = edits.controller(state, self.component, self.host, **up)
+        return edits.started(state, self.host, self.component, self.target)
+
+
+class UpgradeKubeProxy(Swap, frozen=True, kw_only=True, tag="swap-kube-proxy"):
+    """Upgrade kube-proxy on one host."""
+
+    SECONDS = 1.5
+
+    host: Name
+    source: OptionalVersion
+    target: VersionText
+
+    @property
+    def component(self) -> str:
+        return "kube-proxy"
+
+    def runs(self, state: ClusterState) -> str | None:
+        found = (n.kube_proxy for n in state.nodes if (n.host or n.name) == self.host)
+        return next(found, None)
+
+    def is_complete(self, state: ClusterState) -> bool | None:
+        return self.is_at_target(state)
+
+    def during(self, state: ClusterState) -> ClusterState:
+        return edits.stopped(self._with_reported_version(state, None), self.host, self.component)
+
+    def after(self, state: ClusterState) -> ClusterState:
+        state = self._with_reported_version(state, self.target)
+        return edits.started(state, self.host, self.component, self.target)
+
+    def _with_reported_version(self, state: ClusterState, version: str | None) -> ClusterState:
+        for node in state.nodes:
+            if (node.host or node.name) == self.host:
+                state = edits.node(state, node.name, kube_proxy=version)
+        return state

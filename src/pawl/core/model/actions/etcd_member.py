@@ -1,0 +1,105 @@
+"""Actions that upgrade one etcd member, in place or on a new machine with the same data disk."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from pawl.core.model.actions.action import Swap, all_of
+from pawl.core.model.actions.etcd_cluster import storage_version_of
+from pawl.core.model.facts import edits, etcd_flags, stacked
+from pawl.core.model.facts.cluster import ClusterState, Unread
+from pawl.core.model.names import Name, OptionalVersion, VersionText
+from pawl.core.model.version import Minor
+
+
+class SwapMember(Swap, frozen=True, kw_only=True):
+    """The base class of actions that change the version of an etcd member."""
+
+    ON_CONTROL_PLANE = True
+
+    @property
+    def component(self) -> str:
+        return "etcd"
+
+    def runs(self, state: ClusterState) -> str | None:
+        member = state.member(self.host)
+        return member.version if member else None
+
+    def is_complete(self, state: ClusterState) -> bool | None:
+        member = state.member(self.host)
+        return member is not None and all_of(
+            self.is_at_target(state), member.healthy and not member.learner
+        )
+
+    def after(self, state: ClusterState) -> ClusterState:
+        if edits.is_leader(state, self.host):
+            state = edits.move_leader(state, self.host)
+        others = [m for m in state.members if m.host != self.host]
+        reported = [m.cluster_version for m in (state.member(self.host), *others) if m]
+        cluster = next(filter(None, reported), None)
+        state = edits.member(
+            state,
+            self.host,
+            version=self.target,
+            healthy=True,
+            cluster_version=cluster or f"{Minor.parse(self.target)}.0",
+            storage_version=storage_version_of(self.target, cluster),
+        )
+        if state.leader is None:
+            state = edits.leader(state, self.host)
+        return edits.started(state, self.host, "etcd", self.target)
+
+
+class UpgradeEtcdMember(SwapMember, frozen=True, kw_only=True, tag="swap-etcd-member"):
+    """Stop a member, replace its binary, start it on the same data, and wait until it catches
+    up."""
+
+    # etcd waits 7 s (its request timeout) for the API servers' watches to close before it stops,
+    # and the two quorum checks are 2 s apart.
+    SECONDS = 12.0
+
+    host: Name
+    source: OptionalVersion
+    target: VersionText
+
+    def leaves_balancer(self, state: ClusterState) -> bool:
+        member = state.member(self.host)
+        return member is not None and stacked.is_only_etcd_endpoint(member, state)
+
+    def during(self, state: ClusterState) -> ClusterState:
+        if self.leaves_balancer(state):
+            state = edits.api_server_down(state, self.host)
+        return edits.etcd_down(state, self.host)
+
+    def after(self, state: ClusterState) -> ClusterState:
+        etcd = state.installed(self.host, "etcd")
+        next_flags = etcd_flags.next_start(self.target, state.members, etcd.flags, etcd)
+        return edits.installed(super().after(state), self.host, "etcd", flags=next_flags)
+
+
+class ReplaceEtcdMachine(SwapMember, frozen=True, kw_only=True, tag="replace-etcd-machine"):
+    """Recreate a member's machine from the new image, keeping its data disk and address."""
+
+    SECONDS = 20.0
+
+    host: Name
+    source: OptionalVersion
+    target: VersionText
+
+    def during(self, state: ClusterState) -> ClusterState:
+        state = edits.etcd_down(state, self.host)
+        state = edits.host(state, self.host, reachable=False, installed=())
+        state = edits.machine(state, self.host, running=False)
+        lost = Unread(source=f"host {self.host}", why=f"{self.host} is stopped")
+        return replace(state, unread=(*state.unread, lost))
+
+    def after(self, state: ClusterState) -> ClusterState:
+        state = edits.host(state, self.host, reachable=True)
+        state = edits.machine(state, self.host, running=True, versions={"etcd": self.target})
+        lost = f"host {self.host}"
+        state = replace(state, unread=tuple(u for u in state.unread if u.source != lost))
+        return super().after(state)
+
+    def is_half_complete(self, state: ClusterState) -> bool:
+        member = state.member(self.host)
+        return self.is_complete(state) is not True and not (member and member.healthy)

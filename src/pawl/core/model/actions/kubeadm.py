@@ -1,0 +1,35 @@
+"""Steps that replace the parts of `kubeadm upgrade` that pawl skips."""
+
+from __future__ import annotations
+
+from pawl.core.model.actions.action import Action
+from pawl.core.model.names import LongFlag, Name, VersionText
+
+
+class StageImages(Action, frozen=True, kw_only=True, tag="stage-images"):
+    """Pull the container images of an upgrade before anything changes.
+
+    Attributes:
+        host: The host on which the new kubeadm lists the images.
+        target: The Kubernetes version of that kubeadm.
+        hosts: The hosts that need each image, by the image's short name, such as "coredns".
+    """
+
+    SECONDS = 20.0
+    NON_DISRUPTIVE = True
+
+    host: Name
+    target: VersionText
+    hosts: dict[Name, tuple[Name, ...]]
+
+
+class UpdateKubeadmConfig(Action, frozen=True, kw_only=True, tag="update-kubeadm-config"):
+    """Add API server flags that pawl has set to `apiServer.extraArgs` in kubeadm-config.
+
+    A rollback keeps these flags in the manifests, so it also keeps them in the ConfigMap.
+    """
+
+    SECONDS = 0.5
+    NON_DISRUPTIVE = True
+
+    flags: tuple[LongFlag, ...]

@@ -1,0 +1,228 @@
+"""Actions that upgrade nodes, in place or by replacing their machines."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+from msgspec.structs import replace
+
+from pawl.core.model.actions.action import (
+    Action,
+    AddMachine,
+    Swap,
+    all_of,
+    host_components,
+    is_unread,
+)
+from pawl.core.model.binaries import HostComponent
+from pawl.core.model.facts import edits, markers
+from pawl.core.model.facts.cluster import ClusterState, Host, Node
+from pawl.core.model.names import Name, OptionalName, OptionalVersion, VersionText
+from pawl.core.model.version import Minor, has_reached
+
+_OUR_CORDON = markers.OWNER_PREFIX + "projected"
+
+
+class AddNode(AddMachine, frozen=True, kw_only=True, tag="add-node"):
+    """Create a worker. The step is complete when its node is Ready at version `target`."""
+
+    SECONDS = 3.5
+
+    def is_complete(self, state: ClusterState) -> bool | None:
+        node = state.node(self.machine)
+        if node is None:
+            return None if is_unread(state, "nodes") else False
+        return all_of(node.ready, has_reached(node.kubelet, "", self.target))
+
+    def installs(self, state: ClusterState) -> tuple[HostComponent, ...]:
+        return host_components(self.machine, self.target, *_components(state))
+
+    def with_machine(self, state: ClusterState, *, ready: bool) -> ClusterState:
+        name, version, components = self.machine, self.target, _components(state)
+        proxy = version if "kube-proxy" in components else None
+        node = Node(name=name, host=name, kubelet=version, kube_proxy=proxy, ready=ready)
+        host = Host(name=name, address="", roles=("worker",), pool=self.pool, reachable=True)
+        state = edits.add_machine(
+            state, host, version, components, replaces=self.predecessor_id(state)
+        )
+        return replace(state, nodes=(*(n for n in state.nodes if n.name != name), node))
+
+
+def _components(state: ClusterState) -> tuple[str, ...]:
+    """Return the components that run on every worker host."""
+    proxies = any(n.kube_proxy for n in state.nodes)
+    return ("kubelet", "kube-proxy") if proxies else ("kubelet",)
+
+
+class TaintNodes(Action, frozen=True, kw_only=True, tag="close-nodes"):
+    """Add pawl's NoSchedule taint to all old nodes, so that no pod has to move twice."""
+
+    SECONDS = 0.5
+
+    nodes: tuple[Name, ...]
+
+    def is_complete(self, state: ClusterState) -> bool | None:
+        if is_unread(state, "nodes"):
+            return None
+        return all(markers.has_upgrade_taint(n) for n in state.nodes if n.name in self.nodes)
+
+    def after(self, state: ClusterState) -> ClusterState:
+        for node in state.nodes:
+            if node.name in self.nodes and not markers.has_upgrade_taint(node):
+                state = edits.node(state, node.name, taints=(*node.taints, markers.UPGRADE_TAINT))
+        return state
+
+
+class UntaintNodes(Action, frozen=True, kw_only=True, tag="open-nodes"):
+    """Remove pawl's taints and cordons from these nodes, so that they are schedulable again."""
+
+    SECONDS = 0.5
+
+    nodes: tuple[Name, ...]
+
+    def is_complete(self, state: ClusterState) -> bool | None:
+        if is_unread(state, "nodes"):
+            return None
+        return not any(
+            markers.is_tainted_or_cordoned(n) for n in state.nodes if n.name in self.nodes
+        )
+
+    def after(self, state: ClusterState) -> ClusterState:
+        for node in state.nodes:
+            if node.name in self.nodes:
+                state = edits.node(state, node.name, **markers.fields_without_markers(node))
+        return state
+
+
+class RetireNode(Action, frozen=True, kw_only=True, tag="retire-node"):
+    """Cordon and drain a node, wait for its volumes to detach, and delete it and its machine.
+
+    The node runs kubelet version `source`, and `successor` is its replacement. The machine's name
+    is stored separately, because it can differ from the node's, and the Node object that links the
+    two is deleted first.
+    """
+
+    SECONDS = 15.0  # Two tiers of pods, each waiting for a replacement and taking 5 s to stop.
+    SECONDS_WITHOUT_DRAIN = 1.0
+    MUST_PERSIST = True
+    REMOVES_MACHINE = True
+
+    node: Name
+    machine: Name
+    successor: OptionalName = ""
+    source: OptionalVersion = ""
+
+    @property
+    def affected_hosts(self) -> tuple[str, ...]:
+        return (self.machine, self.node)
+
+    def is_complete(self, state: ClusterState) -> bool | None:
+        if is_unread(state, "nodes", "machines"):
+            return None
+        return state.node(self.node) is None and state.machine(self.machine) is None
+
+    def during(self, state: ClusterState) -> ClusterState:
+        return edits.node(state, self.node, unschedulable=True, cordoned_by=_OUR_CORDON)
+
+    def after(self, state: ClusterState) -> ClusterState:
+        state = replace(state, nodes=tuple(n for n in state.nodes if n.name != self.node))
+        return edits.remove_machine(state, self.machine)
+
+
+class UpgradeNode(Swap, frozen=True, kw_only=True, tag="swap-node"):
+    """Upgrade a node in place: cordon, drain, upgrade the kubelet, wait for Ready, uncordon.
+
+    Attributes:
+        restarts: The static pods that the new kubelet restarts. On a control plane node, the API
+            server first leaves the load balancer and etcd leadership is moved.
+        kubeadm: The configuration that the target's kubeadm writes first: "apply" for the cluster's
+            and this node's, "node" for this node's only, or "" without kubeadm.
+    """
+
+    SECONDS = 12.0
+    SECONDS_WITHOUT_DRAIN = 3.0
+    # The extra time if an API server restarts too. Such steps took 34 and 35 s without pods.
+    API_SERVER_RESTART_SECONDS = 30.0
+
+    node: Name
+    source: OptionalVersion
+    target: VersionText
+    drain: bool = True
+    restarts: tuple[Name, ...] = ()
+    kubeadm: Literal["", "apply", "node"] = ""
+
+    @property
+    def component(self) -> str:
+        return "kubelet"
+
+    @property
+    def restarted_pods(self) -> tuple[str, ...]:
+        """Return the static pods that the new kubelet always restarts. A patch upgrade restarts
+        none."""
+        same = self.source and Minor.parse(self.source) == Minor.parse(self.target)
+        return () if same else self.restarts
+
+    def pods_to_stop_first(self, state: ClusterState) -> tuple[str, ...]:
+        """Return the pods that pawl stops before upgrading the kubelet: the API server, then etcd.
+
+        The new kubelet would otherwise stop both at once. With a single API server or two etcd
+        members, pawl stops neither, because that would extend the downtime.
+        """
+        pods = ("kube-apiserver", "etcd")
+        redundant = len(state.api_servers) > 1 and len(state.voters) != 2
+        return pods if {*pods} <= {*self.restarted_pods} and redundant else ()
+
+    def runs(self, state: ClusterState) -> str | None:
+        node = state.node(self.node)
+        return node.kubelet if node else None
+
+    def reports_other_version(self, state: ClusterState) -> bool:
+        """Return False, because the Node object shows the old version until the next report."""
+        return False
+
+    def on(self, state: ClusterState) -> str:
+        node = state.node(self.node)
+        return (node.host if node else "") or self.node
+
+    def is_complete(self, state: ClusterState) -> bool | None:
+        node = state.node(self.node)
+        if node is None:
+            return None
+        return all_of(
+            self.is_at_target(state),
+            node.ready,
+            not markers.is_cordoned_by_pawl(node),
+            "kube-apiserver" not in self.restarts or state.is_serving(self.on(state)),
+        )
+
+    def leaves_balancer(self, state: ClusterState) -> bool:
+        return "kube-apiserver" in self.restarts
+
+    @property
+    def timing_key(self) -> str:
+        return f"{self.kind} with its API server" if self._extra_seconds else self.kind
+
+    @property
+    def _extra_seconds(self) -> float:
+        return self.API_SERVER_RESTART_SECONDS if "kube-apiserver" in self.restarts else 0.0
+
+    def rollout_seconds(self, state: ClusterState) -> float:
+        return super().rollout_seconds(state) + self._extra_seconds
+
+    def during(self, state: ClusterState) -> ClusterState:
+        host = self.on(state)
+        if "etcd" in self.restarts:
+            state = edits.etcd_down(state, host)
+        if "kube-apiserver" in self.restarts:
+            state = edits.api_server_down(state, host)
+        cordoned = {"ready": False, "unschedulable": True, "cordoned_by": _OUR_CORDON}
+        return edits.node(state, self.node, **cordoned)
+
+    def after(self, state: ClusterState) -> ClusterState:
+        node = state.node(self.node)
+        if node is None:
+            return state
+        if markers.is_cordoned_by_pawl(node):
+            state = edits.node(state, self.node, unschedulable=False, cordoned_by="")
+        state = edits.node(state, self.node, kubelet=self.target, ready=True)
+        return edits.started(state, self.on(state), "kubelet", self.target)

@@ -1,0 +1,40 @@
+"""The action that stages binaries on a host."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from pawl.core.model.actions.action import Action, host_components
+from pawl.core.model.binaries import Binaries, HostComponent, approved_checksums
+from pawl.core.model.facts import edits
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.names import Name, VersionText
+
+
+class StageBinaries(Action, frozen=True, kw_only=True, tag="stage-binaries"):
+    """Copy a component's verified binaries to a host, next to the running version.
+
+    The staged binary is also used to validate the component's current flags.
+    """
+
+    SECONDS = 3.0  # Uploading 20-130 MB, verifying the checksum and validating the flags.
+    NON_DISRUPTIVE = True
+
+    host: Name
+    component: Name
+    version: VersionText
+
+    def is_staged(self, state: ClusterState, binaries: Collection[Binaries]) -> bool:
+        """Return whether the files on the host have the plan's checksums."""
+        (place,) = self.installs(state)
+        host, expected = state.host(self.host), approved_checksums(binaries, place)
+        ready = host.component(self.component).ready if host and host.reachable else {}
+        return bool(expected) and ready.get(self.version) == expected
+
+    def after(self, state: ClusterState) -> ClusterState:
+        ready = state.installed(self.host, self.component).ready
+        ready = {self.version: {}, **ready}
+        return edits.installed(state, self.host, self.component, ready=ready)
+
+    def installs(self, state: ClusterState) -> tuple[HostComponent, ...]:
+        return host_components(self.host, self.version, self.component)

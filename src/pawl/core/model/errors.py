@@ -1,0 +1,122 @@
+"""The exceptions that pawl raises for expected failures.
+
+    PawlError                    an error with a message for the operator
+    ├── ConfigError              pawl.yaml or an option is invalid; lists all problems
+    ├── Refused                  the operation is unsafe and was not started; lists all reasons
+    │   └── Busy                 another pawl process holds the cluster; retry later
+    ├── StepFailed               a step could not complete
+    │   ├── Temporary            the step can be retried after `delay` seconds
+    │   │   └── CheckExpired     a safety check is too old; repeat it and retry
+    │   └── UnexpectedState      the cluster is in an unexpected state; pause the run
+    ├── Fenced                   another process has taken over; stop immediately
+    ├── JournalLost              the journal cannot be read or written
+    ├── Unreachable              a source did not respond in time
+    └── ArtifactError            an artifact is unavailable or has the wrong checksum
+
+Adapters and executors raise only these, so the runner does not depend on any adapter's exceptions.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+
+from pawl.core.model import similar_findings
+from pawl.core.model.text import escape_controls
+
+PASSWORD = re.compile(r"(?<=://)[^\s`/?#]*:[^\s`]*(?=@)|(?<=password=)[^&\s`]+")
+"""Matches the credentials in a URL: "user:password", or the value of a password parameter."""
+NEXT_ACTION = "\nNext: "
+"""Starts the last line of an error message, which gives the operator's next action."""
+
+
+class PawlError(Exception):
+    """The base class of all expected errors.
+
+    `str(error)` is the message for the operator. Terminal control characters are escaped, because
+    parts of it may come from untrusted sources.
+    """
+
+    def __init__(self, message: object = "") -> None:
+        super().__init__(escape_controls(str(message)))
+
+
+class ConfigError(PawlError):
+    """The configuration is invalid. `problems` has one message per error, with passwords
+    redacted."""
+
+    def __init__(self, where: str, problems: Sequence[str]) -> None:
+        self.where = where
+        self.problems = tuple(PASSWORD.sub("…", p) for p in problems)
+        super().__init__(f"{where}:\n" + "\n".join(f"  - {p}" for p in self.problems))
+
+
+class Refused(PawlError):
+    """An operation is unsafe, and nothing was changed.
+
+    `reasons` lists every reason. The error message groups reasons that differ only by object.
+    """
+
+    def __init__(self, reasons: Sequence[str]) -> None:
+        self.reasons = tuple(reasons)
+        super().__init__(
+            "refused:\n" + "\n".join(f"  - {r}" for r in similar_findings.merge_reasons(reasons))
+        )
+
+
+class Busy(Refused):
+    """Another pawl process is working on this cluster. The command can be retried later."""
+
+    RETRY_AFTER = 15.0
+    """The suggested delay in seconds. It exceeds the Lease duration, so a dead holder's Lease has
+    expired by then."""
+
+    def __init__(self, why: str) -> None:
+        super().__init__([f"{why} Retry after {self.RETRY_AFTER:.0f} s."])
+
+
+class StepFailed(PawlError):
+    """A step could not reach its end state. The run stops with this message."""
+
+
+class Temporary(StepFailed):
+    """A transient failure. The step is retried after `delay` seconds."""
+
+    def __init__(self, message: str, delay: float) -> None:
+        self.delay = delay
+        super().__init__(message)
+
+
+class CheckExpired(Temporary):
+    """A host rejected a command because its safety check was too old. Repeat the check and
+    retry."""
+
+
+class UnexpectedState(StepFailed):
+    """The cluster is in a state that pawl does not recognize. An operator must investigate."""
+
+
+class Fenced(PawlError):
+    """Another pawl process holds the Lease or has a higher epoch.
+
+    `host` is the host that rejected the command ("" for the Lease), `epoch` is the epoch that it
+    has accepted, and `file` is where it stores that epoch.
+    """
+
+    def __init__(self, message: str, *, host: str = "", epoch: int = 0, file: str = "") -> None:
+        self.host = host
+        self.epoch = epoch
+        self.file = file
+        super().__init__(message)
+
+
+class JournalLost(PawlError):
+    """The journal cannot be read or written. The run restarts any stopped components and ends."""
+
+
+class Unreachable(PawlError):
+    """A source did not respond in time. Its state is unknown, which does not mean unhealthy."""
+
+
+class ArtifactError(PawlError):
+    """An artifact is unavailable or does not match its checksum."""

@@ -1,0 +1,73 @@
+"""Add-ons that an upgrade changes: kubeadm's kube-proxy and CoreDNS, and those of pawl.yaml."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+from msgspec.structs import replace
+
+from pawl.core.model.facts.cluster import AddOn, ClusterState, Images
+from pawl.core.model.facts.images import (
+    FROZEN_REGISTRY,
+    REGISTRY,
+    image_of,
+    in_registry,
+    registry_of,
+    version_of,
+)
+from pawl.core.model.settings.config import Config
+from pawl.core.model.version import Version
+from pawl.core.model.version_table import KUBEADM_NEW_REGISTRY_SINCE
+
+KubeadmName = Literal["kube-proxy", "coredns"]
+KUBE_PROXY = "kube-system/DaemonSet/kube-proxy"
+KUBEADM_ADD_ONS: dict[str, KubeadmName] = {
+    KUBE_PROXY: "kube-proxy",
+    "kube-system/Deployment/coredns": "coredns",
+}
+"""Maps each workload to its name in `kubeadm upgrade node phase addon`."""
+
+
+def add_on_workloads(config: Config) -> tuple[str, ...]:
+    """Return the workloads that pawl observes as add-ons in this cluster."""
+    kubeadm = KUBEADM_ADD_ONS if config.layout.kind == "kubeadm" else ()
+    return (*kubeadm, *(own.workload for own in config.add_ons))
+
+
+def name_of(workload: str) -> str:
+    """Return "cilium" for "kube-system/DaemonSet/cilium"."""
+    return workload.rpartition("/")[2]
+
+
+def release_of(add_on: AddOn | None) -> str:
+    """Return the version in the image tag of the add-on's first container, or ""."""
+    return version_of(add_on.images[0][1]) if add_on and add_on.images else ""
+
+
+def at_release(images: Images, release: str) -> Images:
+    """Return the images with the first container's tag set to `release`, if that tag is a
+    version."""
+    (name, image), *others = images
+    return ((name, image_of(image, release) if version_of(image) else image), *others)
+
+
+def as_kubeadm_names(images: Images, kubeadm: str) -> Images:
+    """Return the images with the frozen registry replaced, if this kubeadm version replaces it."""
+    if Version.parse(kubeadm) < KUBEADM_NEW_REGISTRY_SINCE:
+        return images
+    return tuple(
+        (name, in_registry(image, REGISTRY) if registry_of(image) == FROZEN_REGISTRY else image)
+        for name, image in images
+    )
+
+
+def with_add_on(state: ClusterState, add_on: AddOn) -> ClusterState:
+    """Return the state with this add-on replacing the entry for the same workload."""
+    add_ons = (add_on if a.workload == add_on.workload else a for a in state.add_ons)
+    return replace(state, add_ons=tuple(add_ons))
+
+
+def workers(state: ClusterState) -> list[str]:
+    """Return the names of the worker nodes, which are the backends of Service load balancers."""
+    control_planes = {h.name for h in state.hosts if "control-plane" in h.roles}
+    return [n.name for n in state.nodes if (n.host or n.name) not in control_planes]

@@ -1,0 +1,54 @@
+"""The certificates that `kubeadm certs renew` renews on a control plane node.
+
+kubeadm renews the certificates that it has signed, but no CA
+(cmd/kubeadm/app/phases/certs/renewal/manager.go). It silently skips the certificates of an external
+etcd, and those whose CA key is not on the host.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from pawl.core.model.facts.cluster import Certificate, ClusterState, Host
+from pawl.core.model.facts.flags import value_of
+
+_DIRECTORY = "/etc/kubernetes"
+SIGNED_BY_CLUSTER_CA = frozenset(
+    (
+        *(f"{_DIRECTORY}/pki/{name}.crt" for name in ("apiserver", "apiserver-kubelet-client")),
+        *(f"{_DIRECTORY}/{name}.conf" for name in ("admin", "controller-manager", "scheduler")),
+    )
+)
+"""The files whose certificates are signed by the cluster CA."""
+SIGNED_BY_ETCD_CA = frozenset(
+    (
+        f"{_DIRECTORY}/pki/apiserver-etcd-client.crt",
+        *(f"{_DIRECTORY}/pki/etcd/{name}.crt" for name in ("server", "peer", "healthcheck-client")),
+    )
+)
+FRONT_PROXY = f"{_DIRECTORY}/pki/front-proxy-client.crt"
+SIGNING_KEY_FLAG = "--cluster-signing-key-file"
+"""kubeadm leaves this controller manager flag empty if the cluster CA's key is not on the host
+(cmd/kubeadm/app/phases/controlplane/manifests.go)."""
+YEAR = 365 * 86_400.0
+"""kubeadm's default certificate validity, in seconds."""
+
+
+def renewable(host: Host) -> tuple[Certificate, ...]:
+    """Return the host's renewable certificates, excluding the CAs embedded in kubeconfig files."""
+    authorities = {c.subject for c in host.certificates if c.where.endswith("/ca.crt")}
+    files = {FRONT_PROXY}
+    if value_of(host.component("kube-controller-manager").flags, SIGNING_KEY_FLAG) != "":
+        files |= SIGNED_BY_CLUSTER_CA
+    if host.component("etcd").pod:
+        files |= SIGNED_BY_ETCD_CA
+    return tuple(c for c in host.certificates if c.where in files and c.subject not in authorities)
+
+
+def renewed(name: str, state: ClusterState) -> tuple[Certificate, ...]:
+    """Predict the certificates of a host after kubeadm has renewed them."""
+    host = state.host(name)
+    if host is None:
+        return ()
+    old, end = renewable(host), state.taken_at + YEAR
+    return tuple(replace(c, not_after=end) if c in old else c for c in host.certificates)

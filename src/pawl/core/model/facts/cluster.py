@@ -1,0 +1,517 @@
+"""The observed state of a cluster, as immutable data with a single timestamp.
+
+A value that could not be read is `None`, and its source is listed in `ClusterState.unread`, so
+missing data is never mistaken for a healthy state. Versions are strings as the component reported
+them, without a leading "v"; use `pawl.core.model.version` to compare them. Timestamps are Unix
+time, sizes are in bytes and durations are in seconds.
+"""
+
+from __future__ import annotations
+
+from typing import Literal
+
+import msgspec
+from msgspec.structs import force_setattr
+
+from pawl.core.model.facts.etcd_settings import EtcdSettings, Setting, Source
+from pawl.core.model.facts.startup import ApiServerTrust, KubeletIdentity, StartupProblem
+from pawl.core.model.text import single_line
+
+CONTROL_PLANE_POOL = "control-plane"
+"""The role of a control plane host, which is also the name of its node pool."""
+INSPECTION_FAILED = "accepted the SSH connection, but the inspection script failed"
+NOT_ROOT = "cannot become root"
+"""Phrases in `Unread.why` that identify a host whose SSH server did answer."""
+
+
+class Fact(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=False):
+    """The base class of observed data: immutable, compared by value and serializable as JSON."""
+
+
+class Unread(Fact, frozen=True, kw_only=True):
+    """A source that could not be read. `why` explains the failure to the operator."""
+
+    source: str
+    why: str
+
+    def __post_init__(self) -> None:
+        """Escape both fields, because they contain text from hosts, servers and objects."""
+        for name in ("source", "why"):
+            force_setattr(self, name, single_line(getattr(self, name)))
+
+
+class EtcdMember(Fact, frozen=True, kw_only=True):
+    """One etcd member, as reported by its own endpoint.
+
+    `member_id` and `cluster_id` are lowercase hexadecimal, as etcdctl prints them. `healthy` means
+    that the endpoint served a linearizable read, which requires quorum. `storage_version` is empty
+    before 3.6. `version` is None for a member that is listed but unreachable.
+    """
+
+    name: str
+    host: str
+    member_id: str
+    client_url: str
+    cluster_id: str = ""
+    peer_urls: tuple[str, ...] = ()
+    version: str | None = None
+    cluster_version: str | None = None
+    storage_version: str | None = None
+    downgrade_target: str = ""
+    learner: bool = False
+    leader: bool = False
+    healthy: bool = False
+    term: int = 0
+    raft_index: int = 0
+    applied_index: int = 0
+    db_size: int = 0
+    db_in_use: int = 0
+    alarms: tuple[str, ...] = ()
+
+
+class HealthCheck(Fact, frozen=True, kw_only=True):
+    """One line of /readyz?verbose."""
+
+    name: str
+    ok: bool
+
+
+class ApiServer(Fact, frozen=True, kw_only=True):
+    """One API server, queried directly rather than through the load balancer.
+
+    `emulation_version` and `min_compatibility_version` are minor versions ("1.36") from /version
+    (KEP-4330). They are None before 1.33 or if the server does not report them.
+    """
+
+    host: str
+    url: str
+    version: str | None = None
+    emulation_version: str | None = None
+    min_compatibility_version: str | None = None
+    ready: bool = False
+    checks: tuple[HealthCheck, ...] = ()
+    inflight: int | None = None
+
+
+class Controller(Fact, frozen=True, kw_only=True):
+    """A kube-controller-manager, kube-scheduler or cloud-controller-manager on one host."""
+
+    component: str
+    host: str
+    version: str | None = None
+    healthy: bool = False
+    leader: bool = False
+
+
+class Taint(Fact, frozen=True, kw_only=True):
+    key: str
+    value: str = ""
+    effect: str = "NoSchedule"
+
+
+UnmanagedNodeKind = Literal["", "Windows", "virtual"]
+
+
+class Node(Fact, frozen=True, kw_only=True):
+    """A Kubernetes node.
+
+    `cordoned_by` is "pawl:<run>" if pawl cordoned the node, and otherwise "". `apart` is set for
+    Windows and virtual nodes, which pawl does not upgrade.
+    """
+
+    name: str
+    host: str = ""
+    kubelet: str | None = None
+    kube_proxy: str | None = None
+    runtime: str = ""
+    kernel: str = ""
+    os_image: str = ""
+    machine_id: str = ""
+    ready: bool = False
+    conditions: tuple[str, ...] = ()
+    taints: tuple[Taint, ...] = ()
+    unschedulable: bool = False
+    cordoned_by: str = ""
+    pods: int = 0
+    volumes_attached: int = 0
+    apart: UnmanagedNodeKind = ""
+
+
+class BalancerMember(Fact, frozen=True, kw_only=True):
+    """One API server backend of the load balancer.
+
+    Attributes:
+        admin: The administrative state.
+        check: The result of the load balancer's health check.
+        holds: Whether this backend's host currently holds the virtual IP address.
+        fixed: Whether the load balancer cannot add servers at runtime.
+        rewrite_blocker: Why pawl cannot add or remove servers in the configuration file.
+    """
+
+    name: str
+    address: str
+    host: str = ""
+    admin: Literal["ready", "drain", "maint"] = "ready"
+    check: Literal["up", "down", "unknown"] = "unknown"
+    sessions: int = 0
+    holds: bool = False
+    fixed: bool = False
+    rewrite_blocker: str | None = None
+
+
+Expiry = Literal["fatal", "degraded", "harmless"]
+"""The effect of a certificate's expiry: a component stops working, a feature does, or nothing."""
+
+
+class Certificate(Fact, frozen=True, kw_only=True):
+    """A certificate that a component on a host uses.
+
+    Attributes:
+        where: The file on the host that contains it.
+        not_after: The end of its validity.
+        not_before: The start of its validity; 0 if unknown.
+        component: The component that uses it; "" if unknown.
+        rotated: Whether the kubelet renews it automatically.
+    """
+
+    where: str
+    subject: str
+    not_after: float
+    not_before: float = 0.0
+    component: str = ""
+    expiry: Expiry = "fatal"
+    rotated: bool = False
+
+    def needs_renewal(self, now: float, days: float) -> bool:
+        """Return whether the certificate is needed, expires within `days`, and will not be rotated.
+
+        The kubelet rotates a certificate after 70 to 90% of its lifetime, so rotation has failed if
+        less than 10% is left (k8s.io/client-go/util/certificate, `nextRotationDeadline`).
+        """
+        left = self.not_after - now
+        on_schedule = self.rotated and left > 0.1 * (self.not_after - self.not_before)
+        return self.expiry != "harmless" and left < days * 86_400 and not on_schedule
+
+
+FileChecksums = dict[str, str]
+"""Maps file names to their SHA-256 checksums in lowercase hexadecimal."""
+
+
+ProcessState = Literal["", "up", "starting", "stopping", "down", "failed"]
+
+
+class Installed(Fact, frozen=True, kw_only=True, omit_defaults=True):
+    """One component on one host, whether it is a systemd unit, a static pod or a package.
+
+    Attributes:
+        runs: The version of the running process; "" if it is stopped or the version is unknown.
+        chosen: The version that the next start would run.
+        ready: The staged versions with their last verified checksums. The checksums are empty if
+            the files were never verified or have changed since.
+        program: The SHA-256 checksum of the running binary, if it was requested.
+        flags: The flags that pawl can edit. For etcd, `settings` covers all sources.
+        state: The process state; "" for a component that is never started, such as kubectl.
+        restarts: The number of restarts after a crash.
+        since: The time at which the component entered `state`.
+        by_pawl: Whether pawl stopped the component temporarily and it has not been started since.
+        pod: Whether the component is a static pod.
+        grace: The `terminationGracePeriodSeconds` of a static pod, if its manifest sets it.
+        pulls: How the image is referenced, if the manifest has `imagePullPolicy: Always`.
+        by_environment: Whether each flag is passed as an environment variable. The binary then
+            ignores unknown flags.
+        logs: The command that shows the component's log on the host.
+    """
+
+    component: str
+    runs: str = ""
+    chosen: str = ""
+    ready: dict[str, FileChecksums] = {}
+    program: str = ""
+    flags: tuple[str, ...] = ()
+    state: ProcessState = ""
+    restarts: int = 0
+    since: float = 0.0
+    by_pawl: bool = False
+    pod: bool = False
+    grace: float | None = None
+    pulls: Literal["", "tag", "digest"] = ""
+    by_environment: bool = False
+    logs: str = ""
+    settings: EtcdSettings | None = None
+
+    @property
+    def etcd_settings(self) -> EtcdSettings:
+        """Return etcd's settings; only those in `flags` if the other sources were not read."""
+        if self.settings is not None:
+            return self.settings
+        source: Source = "environment" if self.by_environment else "flag"
+        pairs = (flag.partition("=") for flag in self.flags)
+        return EtcdSettings(
+            given=tuple(Setting(name=n, value=v, source=source) for n, _, v in pairs)
+        )
+
+    @property
+    def fixed_settings(self) -> tuple[Setting, ...]:
+        """Return etcd's settings that are defined outside `flags`, which pawl does not edit."""
+        source = "environment" if self.by_environment else "flag"
+        editable = {(flag.partition("=")[0], source) for flag in self.flags}
+        return tuple(s for s in self.etcd_settings.given if (s.name, s.source) not in editable)
+
+    @property
+    def version(self) -> str:
+        """Return the running version or, if the component is stopped, the selected version."""
+        return self.runs or self.chosen
+
+    @property
+    def up(self) -> bool:
+        """Return whether the component runs or is starting."""
+        return self.state in ("up", "starting")
+
+    @property
+    def log_hint(self) -> str:
+        """Return a phrase that directs the operator to the component's log."""
+        return f"`{self.logs}`" if self.logs else f"the log of {self.component}"
+
+
+class Host(Fact, frozen=True, kw_only=True):
+    """The state of a host, as read over SSH.
+
+    Attributes:
+        processor: The CPU architecture as a GOARCH value, such as "amd64".
+        machine_id: An ID that changes when the machine is recreated.
+        boot_id: An ID that changes with each boot.
+        epoch: The highest fencing epoch that the host has accepted.
+        installed: The components on the host.
+        etcd_data: Identifies etcd's data disk by the inode and creation time of its data. It is ""
+            if the disk has no data, and None if the host is not an etcd member.
+        asks: The API server URL in the kubeconfig of the kubelet and of each controller.
+        manifests: The files in the kubelet's manifest directory, by the static pod they define.
+        missing: Missing files, each mapped to the component (or kubeadm) that needs it to start.
+        startup_problems: All other reasons why a component's next start would fail.
+    """
+
+    name: str
+    address: str
+    roles: tuple[str, ...] = ()
+    pool: str = "default"
+    reachable: bool = False
+    processor: str = ""
+    machine_id: str = ""
+    boot_id: str = ""
+    hostname: str = ""
+    epoch: int = 0
+    installed: tuple[Installed, ...] = ()
+    disk_free: dict[str, int] = {}
+    etcd_data: str | None = None
+    asks: dict[str, str] = {}
+    manifests: dict[str, tuple[str, ...]] = {}
+    missing: dict[str, str] = {}
+    missing_tools: tuple[str, ...] = ()
+    """Tools that pawl's scripts need. Includes crictl only if ctr cannot replace it."""
+    clock_offset: float | None = None
+    cgroup_version: int | None = None
+    kernel: str = ""
+    awaits_reboot: bool = False
+    certificates: tuple[Certificate, ...] = ()
+    startup_problems: tuple[StartupProblem, ...] = ()
+    kubelet_identity: KubeletIdentity | None = None
+    api_server_trust: ApiServerTrust | None = None
+    audit_log: str | None = None
+    """The host path of a static API server's audit log; "" if it is outside any hostPath volume."""
+
+    @property
+    def node_pool(self) -> str:
+        """Return the node pool, as used by --pool. All control plane nodes form one pool."""
+        return CONTROL_PLANE_POOL if CONTROL_PLANE_POOL in self.roles else self.pool
+
+    def component(self, component: str) -> Installed:
+        """Return the component on this host, or an empty `Installed` if it is not there."""
+        found = (i for i in self.installed if i.component == component)
+        return next(found, Installed(component=component))
+
+
+class Machine(Fact, frozen=True, kw_only=True):
+    """A machine as reported by its provider.
+
+    Attributes:
+        versions: The component versions in the machine's image.
+        replaced_by: Describes any process other than pawl that may replace the machine now, and how
+            to stop it.
+        replaces: The `Image.replaces` value that pawl created the machine with, or "".
+    """
+
+    name: str
+    address: str
+    roles: tuple[str, ...]
+    pool: str = "default"
+    identity: str = ""
+    running: bool = True
+    versions: dict[str, str] = {}
+    replaced_by: str = ""
+    replaces: str = ""
+
+
+class DisruptionBudget(Fact, frozen=True, kw_only=True):
+    """A PodDisruptionBudget and its current status (policy/v1)."""
+
+    namespace: str
+    name: str
+    allowed: int
+    healthy: int
+    desired_healthy: int
+    expected: int
+    max_unavailable: str = ""
+    min_available: str = ""
+    selected: tuple[str, ...] = ()
+    """The selected pods, as "namespace/name"."""
+    sync_failed: str = ""
+    """Why the controller cannot compute the status (condition DisruptionAllowed, reason
+    SyncFailed)."""
+    observed: bool = True
+    """Whether the controller has computed the status at least once."""
+    operator: str = ""
+    """The custom resource ("Kind/name") whose operator can open the PDB during a drain, or ""."""
+    resolvable: bool = False
+    """Whether a surge or a switchover is likely to open the PDB. The drain forecast decides."""
+
+
+class Workload(Fact, frozen=True, kw_only=True):
+    """A workload controller with its desired and ready replica counts."""
+
+    kind: str
+    namespace: str
+    name: str
+    desired: int
+    ready: int
+    nodes: tuple[str, ...] = ()
+
+
+Images = tuple[tuple[str, str], ...]
+"""The (container, image) pairs of a workload, in the order of its pod template."""
+
+
+class AddOn(Fact, frozen=True, kw_only=True):
+    """An add-on that an upgrade changes, such as "kube-system/DaemonSet/kube-proxy".
+
+    `rolling` is the reason why its rollout is incomplete, or "". `kept_by_others` is true if
+    another tool manages the add-on, in which case kubeadm must not update it.
+    """
+
+    workload: str
+    images: Images = ()
+    rolling: str = ""
+    kept_by_others: bool = False
+
+
+class Webhook(Fact, frozen=True, kw_only=True):
+    """An admission webhook with `failurePolicy: Fail`.
+
+    Attributes:
+        nodes: The nodes that run the ready pods of its backend.
+        holds: The resources that it intercepts and that moving a pod requires ("pods", "leases").
+        blocks_backend: Whether it intercepts the creation of its own backend's pods.
+        in_use: Whether its selectors match any existing object.
+    """
+
+    name: str
+    service: str
+    nodes: tuple[str, ...] = ()
+    holds: tuple[str, ...] = ("pods",)
+    blocks_backend: bool = True
+    in_use: bool = True
+
+
+class ClusterState(Fact, frozen=True, kw_only=True):
+    """The result of one observation of the cluster.
+
+    `complete` is false if any source could not be read. `left_alone` lists the Windows and virtual
+    nodes, which do not appear in any other field.
+    """
+
+    cluster: str
+    taken_at: float
+    hosts: tuple[Host, ...] = ()
+    members: tuple[EtcdMember, ...] = ()
+    api_servers: tuple[ApiServer, ...] = ()
+    controllers: tuple[Controller, ...] = ()
+    nodes: tuple[Node, ...] = ()
+    left_alone: tuple[Node, ...] = ()
+    balancer: tuple[BalancerMember, ...] = ()
+    machines: tuple[Machine, ...] = ()
+    budgets: tuple[DisruptionBudget, ...] = ()
+    workloads: tuple[Workload, ...] = ()
+    add_ons: tuple[AddOn, ...] = ()
+    webhooks: tuple[Webhook, ...] = ()
+    unread: tuple[Unread, ...] = ()
+
+    @property
+    def complete(self) -> bool:
+        return not self.unread
+
+    def host(self, name: str) -> Host | None:
+        return next((h for h in self.hosts if h.name == name), None)
+
+    def installed(self, host: str, component: str) -> Installed:
+        """Return the component on a host, or an empty `Installed` if either is unknown."""
+        found = self.host(host)
+        return found.component(component) if found else Installed(component=component)
+
+    def member(self, host: str) -> EtcdMember | None:
+        """Return the etcd member on a host. If two are listed, the running one is preferred."""
+        members = [m for m in self.members if m.host == host]
+        return max(members, key=lambda m: (m.healthy, m.version is not None), default=None)
+
+    def api_server(self, host: str) -> ApiServer | None:
+        return next((a for a in self.api_servers if a.host == host), None)
+
+    def controller(self, component: str, host: str) -> Controller | None:
+        return next(
+            (c for c in self.controllers if c.component == component and c.host == host), None
+        )
+
+    def node(self, name: str) -> Node | None:
+        return next((n for n in self.nodes if n.name == name), None)
+
+    def add_on(self, workload: str) -> AddOn | None:
+        return next((a for a in self.add_ons if a.workload == workload), None)
+
+    def pool_of(self, node: Node) -> str:
+        host = self.host(node.host or node.name)
+        return host.node_pool if host else "default"
+
+    def balancer_member(self, host: str) -> BalancerMember | None:
+        return next((b for b in self.balancer if b.host == host), None)
+
+    def is_serving(self, host: str) -> bool:
+        """Return whether the host's API server is ready and enabled in the load balancer, if
+        any."""
+        server = self.api_server(host)
+        return server is not None and server.ready and self.in_balancer(host)
+
+    def holds_address(self, host: str) -> bool:
+        """Return whether this host holds the virtual IP address, and so receives all API
+        traffic."""
+        entry = self.balancer_member(host)
+        return entry is not None and entry.holds
+
+    def in_balancer(self, host: str) -> bool:
+        """Return whether the load balancer sends traffic to this host. True if there is none."""
+        entry = self.balancer_member(host)
+        is_enabled = entry is not None and entry.admin == "ready" and entry.check != "down"
+        return is_enabled or not self.balancer
+
+    def machine(self, name: str) -> Machine | None:
+        return next((m for m in self.machines if m.name == name), None)
+
+    @property
+    def replaced_by(self) -> str:
+        """Describe any process other than pawl that may replace machines now, or return ""."""
+        return next((m.replaced_by for m in self.machines if m.replaced_by), "")
+
+    @property
+    def voters(self) -> tuple[EtcdMember, ...]:
+        return tuple(m for m in self.members if not m.learner)
+
+    @property
+    def leader(self) -> EtcdMember | None:
+        return next((m for m in self.members if m.leader), None)

@@ -1,0 +1,158 @@
+"""Functions that return a modified copy of a `ClusterState`.
+
+Actions use them to predict the state during and after a step.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import TypeVar
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from pawl.core.model.facts import flags
+from pawl.core.model.facts.cluster import ClusterState, FileChecksums, Host, Installed, Machine
+
+F = TypeVar("F", bound=Struct)
+
+
+def member(state: ClusterState, host: str, **changes: object) -> ClusterState:
+    return replace(state, members=_with(changes, state.members, "host", host))
+
+
+def host(state: ClusterState, name: str, **changes: object) -> ClusterState:
+    return replace(state, hosts=_with(changes, state.hosts, "name", name))
+
+
+def api_server(state: ClusterState, host: str, **changes: object) -> ClusterState:
+    return replace(state, api_servers=_with(changes, state.api_servers, "host", host))
+
+
+def balancer(state: ClusterState, host: str, **changes: object) -> ClusterState:
+    return replace(state, balancer=_with(changes, state.balancer, "host", host))
+
+
+def node(state: ClusterState, name: str, **changes: object) -> ClusterState:
+    return replace(state, nodes=_with(changes, state.nodes, "name", name))
+
+
+def controller(state: ClusterState, component: str, host: str, **changes: object) -> ClusterState:
+    return replace(
+        state,
+        controllers=tuple(
+            replace(c, **changes) if c.component == component and c.host == host else c
+            for c in state.controllers
+        ),
+    )
+
+
+def machine(state: ClusterState, name: str, **changes: object) -> ClusterState:
+    return replace(state, machines=_with(changes, state.machines, "name", name))
+
+
+def _with(changes: dict[str, object], facts: tuple[F, ...], key: str, value: str) -> tuple[F, ...]:
+    """Return the items, with `changes` applied to those whose field `key` equals `value`."""
+    return tuple(replace(f, **changes) if getattr(f, key) == value else f for f in facts)
+
+
+def installed(state: ClusterState, name: str, component: str, /, **changes: object) -> ClusterState:
+    """Update a component on a host, adding the component if it is not there."""
+    found = state.host(name)
+    if found is None:
+        return state
+    updated = replace(found.component(component), **changes)
+    rest = tuple(i for i in found.installed if i.component != component)
+    return host(state, name, installed=(*rest, updated))
+
+
+def started(state: ClusterState, name: str, component: str, version: str) -> ClusterState:
+    """Mark the component as running on the host at this version."""
+    return installed(state, name, component, chosen=version, runs=version, state="up")
+
+
+def stopped(state: ClusterState, name: str, component: str) -> ClusterState:
+    """Mark the component as stopped cleanly on the host."""
+    return installed(state, name, component, runs="", state="down")
+
+
+def emulation(state: ClusterState, name: str, component: str, minor: str) -> ClusterState:
+    """Set the emulated minor in the component's flags on the host; "" removes it."""
+    updated = flags.with_emulation(state.installed(name, component).flags, minor)
+    return installed(state, name, component, flags=updated)
+
+
+def is_leader(state: ClusterState, host: str) -> bool:
+    found = state.member(host)
+    return found is not None and found.leader
+
+
+def leader(state: ClusterState, host: str) -> ClusterState:
+    """Make the etcd member on this host the only leader."""
+    return replace(state, members=tuple(replace(m, leader=m.host == host) for m in state.members))
+
+
+def move_leader(state: ClusterState, source: str, prefer: tuple[str, ...] = ()) -> ClusterState:
+    """Move etcd leadership from `source` to a healthy voting member, preferring those in
+    `prefer`."""
+    others = [m.host for m in state.voters if m.host != source and m.healthy]
+    candidates = [h for h in prefer if h in others] + others
+    return leader(state, candidates[0]) if candidates else state
+
+
+def etcd_down(state: ClusterState, host: str) -> ClusterState:
+    """Mark the etcd member on this host as stopped, and move its leadership."""
+    if is_leader(state, host):
+        state = move_leader(state, host)
+    versions = dict.fromkeys(("version", "cluster_version", "storage_version"))
+    state = member(state, host, healthy=False, leader=False, **versions)
+    return stopped(state, host, "etcd")
+
+
+def api_server_down(state: ClusterState, host: str) -> ClusterState:
+    """Mark the API server on this host as stopped and drained from the load balancer."""
+    state = balancer(state, host, admin="drain", check="down")
+    state = api_server(state, host, ready=False, version=None, emulation_version=None)
+    return stopped(state, host, "kube-apiserver")
+
+
+def add_machine(
+    state: ClusterState,
+    new: Host,
+    version: str,
+    components: Collection[str],
+    component_flags: tuple[str, ...] = (),
+    replaces: str = "",
+) -> ClusterState:
+    """Add a machine that runs these components at this version."""
+    ready: dict[str, FileChecksums] = {version: {}}
+    found = tuple(
+        Installed(component=c, runs=version, chosen=version, ready=ready, flags=component_flags)
+        for c in components
+    )
+    machine = Machine(
+        name=new.name,
+        address="",
+        roles=new.roles,
+        pool=new.pool,
+        versions=dict.fromkeys(components, version),
+        replaces=replaces,
+    )
+    state = remove_machine(state, new.name)
+    return replace(
+        state,
+        hosts=(*state.hosts, replace(new, installed=found)),
+        machines=(*state.machines, machine),
+    )
+
+
+def remove_machine(state: ClusterState, name: str) -> ClusterState:
+    """Remove a machine with its control plane components and its load balancer entry."""
+    return replace(
+        state,
+        hosts=tuple(h for h in state.hosts if h.name != name),
+        api_servers=tuple(a for a in state.api_servers if a.host != name),
+        controllers=tuple(c for c in state.controllers if c.host != name),
+        balancer=tuple(b for b in state.balancer if b.host != name),
+        machines=tuple(m for m in state.machines if m.name != name),
+    )

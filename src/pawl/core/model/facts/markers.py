@@ -1,0 +1,111 @@
+"""The taints, labels and annotations with which pawl marks its temporary changes.
+
+pawl removes each marker when the run completes, fails or is aborted. It never changes markers that
+belong to other tools.
+"""
+
+from __future__ import annotations
+
+import re
+
+from pawl.core.model.facts.cluster import ClusterState, Node, Taint
+from pawl.core.model.version import Version
+
+OWNER_PREFIX = "pawl:"
+"""For a node that pawl cordoned, `Node.cordoned_by` is this prefix followed by the run ID."""
+
+CORDON = Taint(key="node.kubernetes.io/unschedulable", effect="NoSchedule")
+"""The taint that Kubernetes adds to a cordoned node."""
+
+UPGRADE_TAINT = Taint(key="pawl/closed", value="upgrade", effect="NoSchedule")
+"""Added to every old node of a pool that is being replaced, so that no pod has to move twice."""
+
+DELETION_TAINT = Taint(key="ToBeDeletedByClusterAutoscaler", value="pawl", effect="NoSchedule")
+"""Added to a node whose machine is about to be deleted. kube-proxy's health check returns 503 on a
+node with this taint key (KEP-3836), so load balancers stop sending traffic to it. The value
+distinguishes it from the Cluster Autoscaler's taint, whose value is a timestamp."""
+
+RELEASED = "pawl.dev/released"
+"""The label on a pod that pawl detached from its ReplicaSet, so that its replacement is Ready
+before it is evicted. The value is the pod template hash, which is needed to reattach it."""
+RELEASED_BY = "pawl.dev/released-by"
+RELEASED_FROM = "pawl.dev/released-from"
+"""The annotations on a detached pod: the responsible run, and the ReplicaSet's "Kind/name"."""
+
+TEMPORARY_CHANGE = "pawl.dev/temporary-change"
+"""The label on an object that pawl changes temporarily while it moves pods. Its values are "scale"
+(one extra replica), "restart" (a rolling restart), "always-allow" (a PDB that allows evicting
+unhealthy pods) and "victim" (the pod to delete when the extra replica is removed)."""
+TEMPORARY_CHANGE_BY = "pawl.dev/temporary-change-by"
+TEMPORARY_CHANGE_WAS = "pawl.dev/temporary-change-was"
+"""The labels that record the responsible run and the previous value."""
+VICTIM = "victim"
+
+_GENERATION = re.compile(r"-v1\d{3,}$")
+"""The suffix for a Kubernetes 1.x release. It does not match names such as gpu-v100."""
+
+
+def is_cordoned_by_pawl(node: Node) -> bool:
+    """Return whether the node was cordoned by pawl."""
+    return node.unschedulable and node.cordoned_by.startswith(OWNER_PREFIX)
+
+
+def has_upgrade_taint(node: Node) -> bool:
+    return any(t.key == UPGRADE_TAINT.key for t in node.taints)
+
+
+def has_deletion_taint(node: Node) -> bool:
+    """Return whether pawl has tainted the node to remove it from Service load balancers."""
+    return any(t.key == DELETION_TAINT.key and t.value == DELETION_TAINT.value for t in node.taints)
+
+
+def has_pawl_taint(node: Node) -> bool:
+    """Return whether the node has any of pawl's taints."""
+    return has_upgrade_taint(node) or has_deletion_taint(node)
+
+
+def is_tainted_or_cordoned(node: Node) -> bool:
+    """Return whether pawl has tainted or cordoned the node."""
+    return has_pawl_taint(node) or is_cordoned_by_pawl(node)
+
+
+def fields_without_markers(node: Node) -> dict[str, object]:
+    """Return the field values of the node after pawl's taints and cordon are removed."""
+    uncordoned: dict[str, object] = {"unschedulable": False, "cordoned_by": ""}
+    rest = tuple(t for t in node.taints if t.key != UPGRADE_TAINT.key and t != DELETION_TAINT)
+    return {"taints": rest, **(uncordoned if is_cordoned_by_pawl(node) else {})}
+
+
+def successor_name(name: str, version: str) -> str:
+    """Return the name of the machine that replaces `name` at `version`.
+
+    worker-1 becomes worker-1-v1370, which later becomes worker-1-v1380. The name is deterministic,
+    so planning again after a crash never creates a second replacement.
+    """
+    v = Version.parse(version)
+    return f"{_GENERATION.sub('', name)}-v{v.major}{v.minor}{v.patch}"
+
+
+def base_name(name: str) -> str:
+    """Return the name without the suffix that `successor_name` appends. A name never proves
+    ownership."""
+    return _GENERATION.sub("", name)
+
+
+def identity(state: ClusterState, host: str) -> str:
+    """Return the provider's ID of a host, or the host's name if the provider has none."""
+    machine = state.machine(host)
+    return (machine.identity if machine else "") or host
+
+
+def predecessors(state: ClusterState) -> dict[str, str]:
+    """Map each machine that pawl created to the host that it replaces, if that host still exists.
+
+    These are the unfinished replacements. They come from the provider's record
+    (`Machine.replaces`), never from the names.
+    """
+    names = (*(a.host for a in state.api_servers), *(n.host or n.name for n in state.nodes))
+    existing = {m.identity: m.name for m in state.machines if m.identity}
+    existing |= {name: name for name in names}
+    found = ((m.name, existing.get(m.replaces, m.name)) for m in state.machines)
+    return {new: old for new, old in found if old != new}

@@ -1,0 +1,30 @@
+"""Components that stop together on a kubeadm control plane node with stacked etcd.
+
+The API server uses only the local etcd member, so it cannot serve while that member is down. A
+kubelet of a new minor version also restarts every static pod, because a pod's UID is a hash of
+fields that change between minor versions (pkg/kubelet/config/common.go, kubernetes#116080).
+"""
+
+from __future__ import annotations
+
+from pawl.core.model.endpoints import LOOPBACK, host_and_port
+from pawl.core.model.facts import flags
+from pawl.core.model.facts.cluster import ClusterState, EtcdMember
+from pawl.core.model.settings.layout import STATIC_PODS
+
+
+def is_only_etcd_endpoint(member: EtcdMember, state: ClusterState) -> bool:
+    """Return whether this member is the only --etcd-servers entry of the API server on its host.
+
+    Stopping the member then also takes that API server out of service.
+    """
+    in_use = state.installed(member.host, "kube-apiserver").flags
+    endpoints = (flags.value_of(in_use, "--etcd-servers") or "").split(",")
+    hosts = {host_and_port(url)[0] for url in endpoints if url}
+    host = state.host(member.host)
+    return bool(hosts) and hosts <= {*LOOPBACK, host.address if host else ""}
+
+
+def static_pods_of(host: str, state: ClusterState) -> tuple[str, ...]:
+    """Return the static pods of a host in dependency order."""
+    return tuple(c for c in STATIC_PODS if state.installed(host, c).pod)

@@ -1,0 +1,274 @@
+"""The plan: an immutable description of an upgrade, identified by its digest.
+
+`Plan.digest` is the SHA-256 checksum of the plan's canonical JSON (sorted keys, no spaces),
+excluding the digest itself. An approval refers to this digest, so a modified plan cannot run
+without a new approval.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import shlex
+from contextlib import suppress
+from typing import Literal
+
+import msgspec
+
+from pawl.core.model.actions import AnyAction
+from pawl.core.model.binaries import Binaries
+from pawl.core.model.findings import Finding
+from pawl.core.model.graceful_stop import GracefulStop
+from pawl.core.model.names import OptionalName, OptionalVersion
+from pawl.core.model.planned_change import PlannedChange
+from pawl.core.model.release_notes import EvaluatedNote
+from pawl.core.model.settings.pace import Pace
+from pawl.core.model.waivers import Waiver
+
+Phase = Literal["preflight", "etcd", "control-plane", "nodes", "add-ons", "landed"]
+SecondsFrom = Literal["table", "pods", "runs", "setting", "itself"]
+"""The source of a step's time estimate (see `pawl.core.scheduling.predict`)."""
+SCHEMA = 17
+KEEP = "keep"
+"""The value that replaces an etcd version to leave etcd unchanged."""
+
+
+class RollbackPath(msgspec.Struct, frozen=True, kw_only=True):
+    """The rollback that `pawl rollback` performs once a step is complete.
+
+    `name` is "old-binary", "old-nodes", "old-add-on", "downgrade", "downgrade-cancel", "upgrade",
+    "best-effort", "snapshot" or "none". `how` describes it in a sentence. Both come from
+    `pawl.core.planning.rollback`.
+    """
+
+    name: str
+    how: str
+
+
+class Step(msgspec.Struct, frozen=True, kw_only=True):
+    """One step of a plan.
+
+    Attributes:
+        id: An ID, such as "etcd/swap/etcd-1", that stays the same when the work is planned again.
+        after: The IDs of the steps that must complete first.
+        why: The reason for the step and its position.
+        disruption: The expected user impact.
+        seconds: The estimated duration.
+        exit: The rollback that is available after the step.
+        approval: The additional approval that the step requires, or "".
+    """
+
+    id: str
+    phase: Phase
+    action: AnyAction
+    after: tuple[str, ...] = ()
+    why: str = ""
+    risk: str = ""
+    disruption: str = ""
+    seconds: float = 0.0
+    seconds_from: SecondsFrom = "table"
+    exit: RollbackPath = RollbackPath(name="none", how="")
+    approval: str = ""
+
+
+class Target(msgspec.Struct, frozen=True, kw_only=True):
+    """The requested upgrade. Versions are exact releases, or "" to leave that product unchanged."""
+
+    kubernetes: OptionalVersion = ""
+    etcd: OptionalVersion = ""
+    etcd_strategy: Literal["in-place", "replace"] = "in-place"
+    control_plane_strategy: Literal["in-place", "replace"] = "in-place"
+    node_strategy: Literal["in-place", "replace"] = "in-place"
+    two_step: bool = True
+    only: tuple[Literal["etcd", "control-plane", "nodes"], ...] = ()
+    pool: OptionalName = ""
+    allow_untested: bool = False
+    """Whether the target may be a minor that the release data does not cover."""
+    etcd_choice: Literal["kubeadm", "keep"] | msgspec.UnsetType = msgspec.UNSET
+    """"kubeadm" if pawl chose `etcd` by default, and "keep" if the operator opted out of that."""
+
+    @property
+    def requested(self) -> dict[str, str]:
+        """Return the versions by product as the operator stated them, without defaults."""
+        etcd = {"kubeadm": "", "keep": KEEP}.get(self.etcd_choice or "", self.etcd)
+        return {p: v for p, v in (("kubernetes", self.kubernetes), ("etcd", etcd)) if v}
+
+    @property
+    def options(self) -> str:
+        """Return the `pawl plan` options that request this target."""
+        strategies = {
+            "etcd": self.etcd_strategy,
+            "control-plane": self.control_plane_strategy,
+            "nodes": self.node_strategy,
+        }
+        etcd = self.etcd or self.requested.get("etcd", "")
+        given = [("--to", self.kubernetes), ("--etcd", etcd), ("--pool", self.pool)]
+        given += [("--only", part) for part in self.only]
+        given += [
+            ("--strategy", f"{p}={strategy}")
+            for p, strategy in strategies.items()
+            if strategy == "replace"
+        ]
+        words = [word for option, value in given if value for word in (option, value)]
+        words += ["--allow-untested"] if self.allow_untested else []
+        return shlex.join([*words, *([] if self.two_step else ["--single-step"])])
+
+
+class Source(msgspec.Struct, frozen=True, kw_only=True):
+    """The cluster state that a plan was computed from.
+
+    `fingerprint` is the SHA-256 checksum of the parts of that state that affect the plan.
+    """
+
+    taken_at: float
+    fingerprint: str
+    versions: dict[str, tuple[str, ...]]
+    members: dict[str, str] = {}
+    """The etcd member IDs by host. They must not change, unless a member is rebuilt."""
+    disks: dict[str, str] = {}
+    """`Host.etcd_data` by host. A recreated machine must have the same data disk."""
+    leaders: dict[str, str] = {}
+    """The host of each component's leader (see `pawl.core.planning.as_planned`)."""
+    cordoned: dict[str, bool] = {}
+    """For every node, whether it was cordoned."""
+    pool_sizes: dict[str, int] = {}
+    """The number of machines in each pool, which the final step checks."""
+
+    @property
+    def releases(self) -> dict[str, str]:
+        """Return the oldest running version of each product, keyed as in `Target`."""
+        named = {"kubernetes": "kube-apiserver", "etcd": "etcd"}
+        return {p: self.versions[c][0] for p, c in named.items() if self.versions.get(c)}
+
+
+class Origin(msgspec.Struct, frozen=True, kw_only=True):
+    """The run that a rollback plan reverts, and the last step of that run that it keeps."""
+
+    run: str
+    kept: str
+
+
+class SkippedCheck(msgspec.Struct, frozen=True, kw_only=True, order=True):
+    """A group of checks that was not run, such as "scan" or "changelog", and the reason."""
+
+    what: str
+    why: str
+
+
+class Plan(msgspec.Struct, frozen=True, kw_only=True):
+    """An ordered, acyclic list of steps.
+
+    Steps run one at a time in list order, unless their `after` dependencies allow concurrency.
+    `after` refers only to earlier steps.
+
+    The digest also covers the evidence at planning time: all `findings`, the `waivers` that were
+    used, every urgent release note with its verdict and acknowledgement (`notes`), the binaries
+    that validated the flags (`asked`), and the checks that were skipped (`left_out`).
+    """
+
+    schema: int = SCHEMA
+    cluster: str
+    target: Target
+    source: Source
+    origin: Origin | None = None
+    data_version: int = 0
+    """The version of the release data that the planner used."""
+    findings: tuple[Finding, ...] = ()
+    waivers: tuple[Waiver, ...] = ()
+    notes: tuple[EvaluatedNote, ...] = ()
+    asked: tuple[str, ...] = ()
+    left_out: tuple[SkippedCheck, ...] = ()
+    temporary_changes: tuple[PlannedChange, ...] = ()
+    """All temporary changes that the run may make to workloads while it moves their pods."""
+    pace: Pace = Pace()
+    """The limits on how fast pods are moved."""
+    binaries: tuple[Binaries, ...] = ()
+    """The checksums of every file that the plan installs or may roll back to. A plan made from a
+    saved state has none, so it can be reviewed but not run."""
+    restarts: dict[str, int] = {}
+    """The highest number of restarts of each static pod on any one host."""
+    graceful_stops: dict[str, GracefulStop] = {}
+    """The settings to add to each host's API server manifest during its restart."""
+    api_outages: int = 0
+    """The number of brief API outages. It is 0 if there are several control plane nodes."""
+    steps: tuple[Step, ...] = ()
+    digest: str = ""
+
+    @property
+    def releases(self) -> dict[str, str]:
+        """Return the target version of each product that the plan upgrades."""
+        found = {"kubernetes": self.target.kubernetes, "etcd": self.target.etcd}
+        return {product: release for product, release in found.items() if release}
+
+    def step(self, step_id: str) -> Step:
+        for s in self.steps:
+            if s.id == step_id:
+                return s
+        raise KeyError(step_id)
+
+    def accepts(self, code: str, subject: str, uid: str = "") -> bool:
+        """Return whether the plan waives a finding about exactly this object.
+
+        If the finding named a UID, a new object of the same name is not covered.
+        """
+        return any(
+            f.waived and (f.code, f.subject) == (code, subject) and f.uid in ("", uid)
+            for f in self.findings
+        )
+
+    def after(self, step_id: str) -> Step:
+        """Return the step that follows `step_id`, or the first step if `step_id` is ""."""
+        ids = ["", *(s.id for s in self.steps)]
+        return self.steps[ids.index(step_id)]
+
+    @property
+    def is_rollback(self) -> bool:
+        """Return whether this is a rollback plan, which health checks and packs never block."""
+        return any(s.id.startswith("back/") for s in self.steps)
+
+    def with_digest(self) -> Plan:
+        """Return the plan with its digest filled in.
+
+        Numbers are converted to their declared types first (1 becomes 1.0), so that the digest
+        survives a round trip through JSON. Invalid values are left for `decode` to reject.
+        """
+        plan = self
+        with suppress(msgspec.ValidationError):
+            plan = msgspec.json.decode(msgspec.json.encode(self), type=Plan)
+        return msgspec.structs.replace(plan, digest=digest_of(plan))
+
+
+def digest_of(plan: Plan) -> str:
+    """Return the SHA-256 (hex) of the plan's canonical JSON without its digest."""
+    bare = msgspec.structs.replace(plan, digest="")
+    return hashlib.sha256(msgspec.json.encode(bare, order="sorted")).hexdigest()
+
+
+def encode(plan: Plan) -> bytes:
+    return msgspec.json.format(msgspec.json.encode(plan, order="sorted"), indent=2) + b"\n"
+
+
+def decode(data: bytes, *, allow_other_schema: bool = False) -> Plan:
+    """Decode a plan and verify its digest.
+
+    Args:
+        data: The plan as JSON.
+        allow_other_schema: Accept a plan with another schema version, for display only. Its digest
+            is not verified, because it may cover fields that this version does not know.
+
+    Raises:
+        ValueError: The plan is malformed, has another schema version, or was modified.
+    """
+    try:
+        plan = msgspec.json.decode(data, type=Plan)
+    except msgspec.DecodeError as error:  # ValidationError carries the path
+        raise ValueError(f"not a plan that this pawl can run: {error}") from error
+    if allow_other_schema and plan.schema != SCHEMA:
+        return plan
+    if plan.schema != SCHEMA:
+        raise ValueError(f"plan schema {plan.schema}, this pawl reads schema {SCHEMA}")
+    if plan.digest != digest_of(plan):
+        raise ValueError(
+            f"the plan was changed after it was made: its digest says {plan.digest[:12]}, "
+            f"its content is {digest_of(plan)[:12]}"
+        )
+    return plan

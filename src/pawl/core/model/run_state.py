@@ -1,0 +1,449 @@
+"""Computes the state of a run by replaying its journal events.
+
+The journal records who did what, the attempts, and the timing. Whether a step's end state is in
+effect is always checked against the cluster (`Action.is_complete`). An empty journal is a run that
+has not started, so losing the journal loses history and repeats soaks and approvals, but is safe.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from typing import assert_never
+
+import msgspec
+from msgspec.structs import replace
+
+from pawl.core.model.events import (
+    Aborted,
+    AnyEvent,
+    Approved,
+    EffectDone,
+    EffectIntended,
+    Evidence,
+    HealthChecksEvaluated,
+    HealthChecksStarted,
+    Paused,
+    Quarantined,
+    Resumed,
+    RunEnded,
+    RunStarted,
+    StepDone,
+    StepFailed,
+    StepStarted,
+    Waiting,
+    decode_evidence,
+)
+
+ENDED = ("done", "aborted")
+"""The final outcomes, after which a run cannot be resumed."""
+WAITING = "waiting"
+"""The outcome of a run that resumes in its next maintenance window."""
+MOVES = ("evict", "delete")
+"""The effects that remove a pod from its node."""
+GATES = "gates"
+"""The value of `paused_by` when a metric check paused the run."""
+USED_UP = "approval-used-up"
+"""The name of the evidence that invalidates a plan's earlier approvals. Its data is the digest."""
+UNHEALTHY = "unhealthy-workloads"
+"""Name of the evidence that lists the workloads that were unhealthy at preflight."""
+
+
+class Effect(msgspec.Struct, frozen=True, kw_only=True):
+    """A change whose intent is in the journal but whose result is not, so it may have happened."""
+
+    step: str
+    effect: str
+    target: str
+
+
+class Activity(msgspec.Struct, frozen=True, kw_only=True):
+    """The wait or change that a step is currently in ("" if unknown), and its Unix start time."""
+
+    description: str
+    since: float
+
+
+class MetricCheckState(msgspec.Struct, frozen=True, kw_only=True):
+    """The latest result of a run's metric checks.
+
+    Running `pawl resume` after the checks paused or timed out the run acknowledges that result. The
+    failures known at that time become `accepted`, and an inconclusive result is `waived`.
+    """
+
+    blocking: bool = False
+    verdict: str = ""
+    why: str = ""
+    ends: int = -1
+    """The number of step completions that the last evaluation covered, or -1 before the first."""
+    failed: tuple[str, ...] = ()
+    accepted: tuple[str, ...] = ()
+    waived: bool = False
+
+    @property
+    def open(self) -> bool:
+        """Return whether the metric checks allow the run to continue."""
+        if not self.blocking or self.verdict == "pass":
+            return True
+        return self.waived and not set(self.failed) - set(self.accepted)
+
+
+class StepState(msgspec.Struct, frozen=True, kw_only=True):
+    """The history of one step, with times in Unix time.
+
+    `failures` counts from the last resume, so `pawl resume` restores the full number of attempts.
+    """
+
+    id: str
+    attempts: int = 0
+    failures: int = 0
+    running: bool = False
+    done: bool = False
+    started_at: float | None = None
+    first_started_at: float | None = None
+    ended_at: float | None = None
+    failed_at: float | None = None
+    last_failure: str = ""
+    note: str = ""
+    moved: int = 0
+    """The number of pods that the step has moved, over all attempts."""
+    number: int = 0
+    """The sequence number of the step's last completion. It orders steps even if clocks change."""
+
+    @property
+    def seconds(self) -> float | None:
+        """Return how long the last attempt took, None if it has not ended."""
+        if self.started_at is None or self.ended_at is None:
+            return None
+        return self.ended_at - self.started_at
+
+
+class RunState(msgspec.Struct, frozen=True, kw_only=True):
+    """The state of a run, derived from its journal events.
+
+    `interrupted` lists the steps that a runner process started but did not finish.
+    """
+
+    run: str = ""
+    plan: str = ""
+    operator: str = ""
+    epoch: int = 0
+    started_at: float | None = None
+    ended_at: float | None = None
+    outcome: str = ""
+    outcome_why: str = ""
+    steps: dict[str, StepState] = {}
+    ends: int = 0
+    """The number of step completions so far."""
+    resumes: int = 0
+    """The number of times that an operator has resumed the run."""
+    resumed: int = 0
+    """The value of `ends` when the current or most recent runner process started."""
+    resumed_at: float | None = None
+    """The Unix time at which that runner process started, by its own clock."""
+    waits: bool = True
+    """Whether that runner process waits for the next maintenance window instead of exiting."""
+    approvals: tuple[tuple[str, str], ...] = ()
+    """(digest, name) of every approval."""
+    paused: str = ""
+    """The reason for the pause, or "" if the run is not paused."""
+    paused_by: str = ""
+    aborted: str = ""
+    aborted_by: str = ""
+    interrupted: tuple[str, ...] = ()
+    unhealthy_before: tuple[str, ...] = ()
+    """The workloads ("namespace/Kind/name") that were unhealthy at preflight."""
+    waiting: str = ""
+    waiting_since: float | None = None
+    """The Unix time since which an unhealthy cluster has blocked the run. It is reset when a step
+    starts or completes. Waits for approvals, metric checks and retries do not count."""
+    troubled: str = ""
+    """The ID of the step that the unhealthy cluster keeps from starting."""
+    activities: dict[str, Activity] = {}
+    """The current activity of each running or waiting step, by step ID."""
+    unfinished: tuple[Effect, ...] = ()
+    drained: tuple[str, ...] = ()
+    """The hosts that the run removed, or began to remove, from the load balancer and has not
+    re-added."""
+    quarantined: dict[str, str] = {}
+    """The nodes that stay cordoned at the old version because their drain failed, with the
+    reason."""
+    gates: MetricCheckState | None = None
+    """The state of the metric checks, or None if they are not running."""
+
+    def step(self, step_id: str) -> StepState:
+        return self.steps.get(step_id) or StepState(id=step_id)
+
+    def approved(self, digest: str, name: str) -> bool:
+        return (digest, name) in self.approvals
+
+    @property
+    def done(self) -> tuple[str, ...]:
+        return tuple(s.id for s in self.steps.values() if s.done)
+
+    @property
+    def running(self) -> tuple[str, ...]:
+        return tuple(s.id for s in self.steps.values() if s.running)
+
+
+def resume_command(run: str, outcome: str, *, aborted: bool = False) -> str:
+    """Return the command that continues a run that stopped with this outcome.
+
+    Only `pawl resume` ends a pause and resets the attempts of a failed step.
+    """
+    verb = "resume" if outcome in ("paused", "failed") else "run"
+    return f"pawl {'abort' if aborted else verb} {run}"
+
+
+def fold(events: Iterable[AnyEvent]) -> RunState:
+    """Return the run state that results from replaying these events in order."""
+    view = RunState()
+    for event in events:
+        view = apply(view, event)
+    return view
+
+
+def with_approvals(view: RunState, given: RunState) -> RunState:
+    """Return the run state with the approvals in `given`, which were granted by plan digest."""
+    return replace(view, approvals=tuple(dict.fromkeys((*given.approvals, *view.approvals))))
+
+
+def mark_interrupted(view: RunState, active: Collection[str] = ()) -> RunState:
+    """Return the run state with running steps that are not in `active` marked as interrupted.
+
+    Their runner process died, or they stopped at a safe point.
+    """
+    stopped = [s for s in view.running if s not in active]
+    if not stopped:
+        return view
+    steps = {**view.steps, **{s: replace(view.step(s), running=False) for s in stopped}}
+    return replace(
+        view, steps=steps, interrupted=tuple(dict.fromkeys((*view.interrupted, *stopped)))
+    )
+
+
+def _clamp_times(view: RunState, now: float) -> RunState:
+    """Return the run state with all timestamps capped at `now`.
+
+    This applies when a new runner process takes over, because the previous runner's clock may have
+    been ahead or may have been set back since.
+    """
+
+    def past(time: float | None) -> float | None:
+        return None if time is None else min(time, now)
+
+    steps = {
+        step.id: replace(
+            step,
+            started_at=past(step.started_at),
+            first_started_at=past(step.first_started_at),
+            ended_at=past(step.ended_at),
+            failed_at=past(step.failed_at),
+        )
+        for step in view.steps.values()
+    }
+    return replace(view, steps=steps, started_at=past(view.started_at))
+
+
+def _with(view: RunState, step: StepState) -> RunState:
+    return replace(view, steps={**view.steps, step.id: step})
+
+
+def apply(view: RunState, event: AnyEvent) -> RunState:
+    """Return the run state after one more event.
+
+    Events with an outdated epoch are ignored. They come from a runner process that stalled and lost
+    the cluster lock to another process.
+    """
+    if event.epoch > view.epoch:
+        view = replace(view, epoch=event.epoch)
+    elif event.epoch and event.epoch < view.epoch:
+        return view
+    view = replace(view, activities=_activities(view, event))
+    match event:
+        case RunStarted():
+            return replace(
+                _clamp_times(mark_interrupted(view), event.at),
+                run=event.run,
+                plan=event.plan,
+                operator=event.operator,
+                resumed=view.ends,
+                resumed_at=event.at,
+                waits=event.waits,
+                started_at=view.started_at if view.started_at is not None else event.at,
+                ended_at=None,
+                outcome="",
+                outcome_why="",
+                waiting="",
+                waiting_since=None,
+            )
+        case Approved():
+            return replace(
+                view,
+                approvals=tuple(dict.fromkeys((*view.approvals, (event.digest, event.name)))),
+            )
+        case StepStarted():
+            old = view.step(event.step)
+            step = replace(
+                old,
+                attempts=max(event.attempt, old.attempts + 1),
+                running=True,
+                done=False,
+                started_at=event.at,
+                first_started_at=old.first_started_at
+                if old.first_started_at is not None
+                else event.at,
+                ended_at=None,
+            )
+            view = replace(
+                view,
+                waiting="",
+                waiting_since=None,
+                interrupted=tuple(s for s in view.interrupted if s != event.step),
+            )
+            return _with(view, step)
+        case EffectIntended():
+            effect = Effect(step=event.step, effect=event.effect, target=event.target)
+            drained = view.drained
+            if event.effect == "drain-balancer":
+                drained = tuple(dict.fromkeys((*drained, event.target)))
+            return replace(view, unfinished=(*view.unfinished, effect), drained=drained)
+        case EffectDone():
+            effect = Effect(step=event.step, effect=event.effect, target=event.target)
+            drained = view.drained
+            if event.effect in ("enable-balancer", "remove-from-balancer"):
+                drained = tuple(h for h in drained if h != event.target)
+            unfinished = tuple(e for e in view.unfinished if e != effect)
+            view = replace(view, unfinished=unfinished, drained=drained)
+            if event.effect not in MOVES:
+                return view
+            step = view.step(event.step)
+            return _with(view, replace(step, moved=step.moved + 1))
+        case Waiting():
+            view = replace(view, waiting=event.why)
+            if event.trouble:
+                since = view.waiting_since if view.waiting_since is not None else event.at
+                return replace(view, waiting_since=since, troubled=event.step)
+            recovered = event.step == view.troubled
+            return replace(view, waiting_since=None) if recovered else view
+        case StepDone():
+            view = replace(
+                view,
+                ends=view.ends + 1,
+                unfinished=tuple(e for e in view.unfinished if e.step != event.step),
+                waiting="",
+                waiting_since=None,
+            )
+            step = replace(
+                view.step(event.step),
+                running=False,
+                done=True,
+                failures=0,
+                ended_at=event.at,
+                note=event.note,
+                number=view.ends,
+            )
+            return _with(view, step)
+        case StepFailed():
+            old = view.step(event.step)
+            return _with(
+                view,
+                replace(
+                    old,
+                    running=False,
+                    failures=old.failures + 1,
+                    failed_at=event.at,
+                    ended_at=event.at,
+                    last_failure=event.why,
+                ),
+            )
+        case Paused():
+            return replace(view, paused=event.why, paused_by=event.by)
+        case Resumed():
+            view = _reopen(view)
+            steps = {k: replace(s, failures=0) for k, s in view.steps.items()}
+            gates = view.gates
+            # Resuming from a verification pack's or an operator's pause does not acknowledge the
+            # metric checks.
+            if gates is not None and view.paused_by in ("", GATES):
+                gates = _accepted(gates)
+            return replace(
+                view,
+                resumes=view.resumes + 1,
+                paused="",
+                paused_by="",
+                steps=steps,
+                waiting="",
+                waiting_since=None,
+                gates=gates,
+            )
+        case Aborted():
+            return replace(_reopen(view), aborted=event.why, aborted_by=event.by)
+        case RunEnded():
+            return replace(view, ended_at=event.at, outcome=event.outcome, outcome_why=event.why)
+        case HealthChecksStarted():
+            checks = view.gates or MetricCheckState()
+            return replace(view, gates=replace(checks, blocking=event.blocking))
+        case HealthChecksEvaluated():
+            if view.paused_by == GATES:  # Keep the result that caused the pause.
+                return view
+            checks = view.gates or MetricCheckState()
+            checks = replace(
+                checks,
+                verdict=event.verdict,
+                why=event.why,
+                ends=event.ends,
+                failed=event.failed,
+                waived=checks.waived and event.verdict != "pass",
+            )
+            return replace(view, gates=checks)
+        case Quarantined():
+            return replace(view, quarantined={**view.quarantined, event.node: event.why})
+        case Evidence(name=name, data=data) if name == USED_UP:
+            return replace(view, approvals=tuple(a for a in view.approvals if a[0] != data))
+        case Evidence(name=name) if name == UNHEALTHY:
+            found = decode_evidence([event], UNHEALTHY, tuple[str, ...])
+            return replace(view, unhealthy_before=found[0] if found else ())
+        case Evidence():
+            return view
+        case _:
+            assert_never(event)
+
+
+def _activities(view: RunState, event: AnyEvent) -> dict[str, Activity]:
+    """Return the activities after an event. An eviction does not replace the wait of its drain."""
+    activities = view.activities
+    if isinstance(event, StepStarted | StepDone | StepFailed):
+        activities = {s: a for s, a in activities.items() if view.step(s).running}
+    match event:
+        case RunStarted() | RunEnded():
+            return {}
+        case StepDone() | StepFailed():
+            return {step: a for step, a in activities.items() if step != event.step}
+        case Waiting():
+            description = event.why
+        case EffectIntended() if event.effect not in MOVES:
+            description = f"{event.effect} {event.target}"
+        case EffectDone() if event.effect not in MOVES:
+            description = ""
+        case StepStarted():
+            description = ""
+        case _:
+            return activities
+    return {**activities, event.step: Activity(description=description, since=event.at)}
+
+
+def _reopen(view: RunState) -> RunState:
+    """Clear the outcome of a stopped run after an operator command, so that a runner continues
+    it."""
+    if view.outcome in (*ENDED, WAITING):
+        return view
+    return replace(view, outcome="", outcome_why="", ended_at=None)
+
+
+def _accepted(gates: MetricCheckState) -> MetricCheckState:
+    """Mark the failed metric checks as accepted, because an operator resumed the run."""
+    return replace(
+        gates,
+        accepted=tuple(dict.fromkeys((*gates.accepted, *gates.failed))),
+        waived=gates.verdict not in ("pass", ""),
+    )

@@ -1,0 +1,63 @@
+"""The sections `ssh`, `etcd` and `api` of pawl.yaml: how pawl reaches a cluster."""
+
+from __future__ import annotations
+
+from pawl.core.model.settings.section import AccessFile, Port, SecretFile, Section
+
+
+class SshConfig(Section, frozen=True, kw_only=True):
+    """How pawl logs in to the hosts. Host keys are always verified against `known_hosts`."""
+
+    user: str = "root"
+    """SSH user name. Any user other than root needs passwordless `sudo`."""
+    port: Port = 22
+    """SSH port, the same on all hosts."""
+    key: SecretFile = ""
+    """Path to an SSH private key without a passphrase. Optional if `agent` or `config` is set. If a
+    host rejects id_ed25519, pawl also tries id_ecdsa and id_rsa from the same directory."""
+    known_hosts: AccessFile
+    """Path to the known_hosts file with the hosts' public keys. It is reread for each
+    connection."""
+    jump: str = ""
+    """Jump host (bastion) for all SSH connections, as `user@host:port`. The user and port default
+    to `ssh.user` and `ssh.port`. The jump host's key must also be in `known_hosts`."""
+    forward: bool = False
+    """Tunnel connections to etcd and the API servers through SSH, for networks where a firewall
+    blocks their ports. Requires AllowTcpForwarding in sshd. The prober does not write to etcd in
+    this mode."""
+    agent: bool = False
+    """Use keys from the SSH agent ($SSH_AUTH_SOCK). The agent must also be available when you
+    resume a run."""
+    config: AccessFile = ""
+    """Path to an OpenSSH client configuration, such as `~/.ssh/config`. Its options for the hosts'
+    addresses (HostName, IdentityFile, ProxyJump and so on) apply unless this section overrides
+    them. Jump hosts from that file are verified against `~/.ssh/known_hosts`."""
+
+
+class EtcdConfig(Section, frozen=True, kw_only=True):
+    """Client access to etcd. pawl connects to each member directly, over HTTPS only."""
+
+    ca: AccessFile
+    """Path to the CA certificate that signed the etcd members' certificates."""
+    cert: AccessFile
+    """Path to a client certificate signed by the etcd CA."""
+    key: SecretFile
+    """Path to the private key of the etcd client certificate."""
+    client_port: Port = 2379
+    """Client port of each etcd member."""
+    data_dir: str = "/var/lib/etcd"
+    """etcd data directory on the hosts. Used only if pawl cannot read a member's own
+    configuration."""
+
+
+class ApiConfig(Section, frozen=True, kw_only=True):
+    """Access to the Kubernetes API, both through the load balancer and to each API server
+    directly."""
+
+    endpoint: str
+    """HTTPS URL that clients use to reach the Kubernetes API, usually the load balancer."""
+    kubeconfig: SecretFile
+    """Path to an administrator kubeconfig, which pawl uses to read and change the cluster. If it
+    specifies no CA, the system trust store is used. `insecure-skip-tls-verify` is rejected."""
+    port: Port = 6443
+    """Port on which each API server listens at its own address."""

@@ -1,0 +1,44 @@
+"""The section `artifacts` of pawl.yaml: where binaries come from."""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal
+
+from msgspec import Meta
+
+from pawl.core.model.settings.section import LocalFile, LocalPath, Section
+
+PackageFormat = Literal["deb", "rpm"]
+
+
+class ArtifactsConfig(Section, frozen=True, kw_only=True):
+    """Sources of Kubernetes and etcd binaries. pawl uses the first source that has a release."""
+
+    local: LocalPath = ""
+    """Directory with binaries for the `local` source."""
+    sources: tuple[Literal["local", "cache", "download", "conda-forge", "build"], ...] = (
+        "local",
+        "cache",
+        "download",
+    )
+    """The sources to try, in order. `conda-forge` (needs micromamba) and `build` (compiles Go
+    modules) are for test clusters: their binaries are not the official, signed releases."""
+    go_cache: str = ""
+    """Go cache for the `build` source: empty for a private cache, `default`, or a directory."""
+    packages: str = "https://pkgs.k8s.io/core:/stable:/v{minor}/{format}"
+    """Repository URL or local directory of the kubelet packages, for `layout.kind: kubeadm`.
+    `{minor}` expands to the minor version, such as 1.37, and `{format}` to `package_format`."""
+    package_format: PackageFormat = "deb"
+    """Package format of the hosts: `deb` (installed with dpkg) or `rpm`."""
+    packages_key: LocalFile = ""
+    """Path to the public signing keys of the package repository, used to verify it with gpgv. If
+    unset, pawl relies on HTTPS alone."""
+    max_cache_gb: Annotated[float, Meta(gt=0)] = 6.0
+    """Maximum size of pawl's artifact cache in GB."""
+
+
+LAB_ARTIFACTS = ArtifactsConfig(
+    sources=("local", "cache", "download", "conda-forge", "build"), max_cache_gb=12.0
+)
+"""Artifact settings for lab clusters, which fall back to unofficial builds and use many
+releases."""

@@ -1,0 +1,105 @@
+"""Types for pawl.yaml, which describes a cluster and how pawl connects to it.
+
+The JSON Schema (`pawl config schema`) and the reference in docs/ are generated from these structs,
+so their docstrings are user documentation. Paths are relative to pawl.yaml. The file never contains
+secrets, only the paths of files that do.
+"""
+
+from __future__ import annotations
+
+import re
+
+from msgspec import field
+
+from pawl.core.model.settings.access import ApiConfig, EtcdConfig, SshConfig
+from pawl.core.model.settings.add_ons import AddOnConfig
+from pawl.core.model.settings.artifacts import ArtifactsConfig
+from pawl.core.model.settings.aws import AwsConfig
+from pawl.core.model.settings.gitops import GitopsConfig
+from pawl.core.model.settings.layout import LayoutConfig
+from pawl.core.model.settings.load_balancer import LoadBalancerConfig
+from pawl.core.model.settings.machines import HostConfig, MachinesConfig, Role
+from pawl.core.model.settings.metrics import MetricsConfig
+from pawl.core.model.settings.page import WebUiConfig
+from pawl.core.model.settings.policy import BackupConfig, PolicyConfig
+from pawl.core.model.settings.probes import ProbesConfig
+from pawl.core.model.settings.section import LocalFile, LocalPath, Section
+from pawl.core.model.settings.watch import WatchConfig
+
+CLUSTER_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
+"""Valid cluster names. The name is used in file names, both locally and on the hosts."""
+
+
+def sanitize_cluster_name(cluster: str) -> str:
+    """Convert a cluster name from a kubeconfig, which may be an ARN, to a valid pawl cluster
+    name."""
+    if CLUSTER_NAME.fullmatch(cluster):
+        return cluster
+    return re.sub(r"[^A-Za-z0-9]+", "-", cluster).strip("-")[:63] or "cluster"
+
+
+class FindingsConfig(Section, frozen=True, kw_only=True):
+    """Checks that `pawl plan` runs in addition to inspecting the live cluster state. All are
+    enabled by default, and every plan lists the disabled ones. `waivers`, `corrections` and
+    `addons` are file paths (see docs/findings.md, docs/knowledge.md and docs/inventory.md). A
+    missing waivers file is treated as empty."""
+
+    scan: bool = True
+    """Scan API objects, their field managers, Helm releases, metrics and audit logs, like `pawl
+    scan`."""
+    hosts: bool = True
+    """Check the flags and configuration files in use on the hosts."""
+    binaries: bool = True
+    """Validate the configuration in use against the target version's binaries, if they are
+    available locally."""
+    changelog: bool = True
+    """Report urgent release notes between the current and the target version."""
+    inventory: bool = True
+    """Check that add-ons and charts are compatible with each minor version in the upgrade, like
+    `pawl inventory`."""
+    addons: tuple[LocalFile, ...] = ()
+    """Files with your own add-on compatibility entries. `pawl inventory` and `pawl watch` also use
+    them."""
+    waivers: LocalPath = ".pawl-waivers.yaml"
+    """File that lists accepted findings, each with an owner and an expiry date."""
+    corrections: LocalFile = ""
+    """File with your corrections to pawl's built-in release data."""
+
+
+class Config(Section, frozen=True, kw_only=True):
+    """The top level of pawl.yaml."""
+
+    cluster: str
+    """Cluster name, made of letters, digits, `.`, `_` and `-`. A plan is valid only for the cluster
+    it names, and hosts shared by several clusters use the name to distinguish them."""
+    hosts: tuple[HostConfig, ...]
+    """All hosts of the cluster."""
+    ssh: SshConfig
+    etcd: EtcdConfig
+    api: ApiConfig
+    load_balancer: LoadBalancerConfig | None = None
+    machines: MachinesConfig = field(default_factory=MachinesConfig)
+    aws: AwsConfig = field(default_factory=AwsConfig)
+    layout: LayoutConfig = field(default_factory=LayoutConfig)
+    add_ons: tuple[AddOnConfig, ...] = ()
+    """The CNI and other add-ons that are upgraded with the cluster, in this order."""
+    artifacts: ArtifactsConfig = field(default_factory=ArtifactsConfig)
+    backup: BackupConfig = field(default_factory=BackupConfig)
+    policy: PolicyConfig = field(default_factory=PolicyConfig)
+    findings: FindingsConfig = field(default_factory=FindingsConfig)
+    probes: ProbesConfig = field(default_factory=ProbesConfig)
+    watch: WatchConfig = field(default_factory=WatchConfig)
+    page: WebUiConfig = field(default_factory=WebUiConfig)
+    metrics: MetricsConfig | None = None
+    gitops: GitopsConfig = field(default_factory=GitopsConfig)
+    state: str = ".pawl/{cluster}"
+    """Directory for the journal and evidence files (mode 0700). `{cluster}` expands to the cluster
+    name, so that several clusters can share a parent directory."""
+    store: str = ""
+    """URL of a PostgreSQL database that stores the journals of many clusters, so that several
+    runners can share them: `postgresql://pawl@db.example/pawl`. The server's TLS certificate is
+    verified (`sslmode=verify-full`) unless the URL specifies another mode. By default the journal
+    is a file in `state`."""
+
+    def with_role(self, role: Role) -> tuple[HostConfig, ...]:
+        return tuple(h for h in self.hosts if role in h.roles)

@@ -1,0 +1,27 @@
+"""The section `gitops` of pawl.yaml: how pull requests upgrade a cluster."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+from pawl.core.model.settings.section import LocalPath, Seconds, Section
+
+
+class GitopsConfig(Section, frozen=True, kw_only=True):
+    """Settings for upgrading this cluster through pull requests. See docs/gitops.md."""
+
+    branch: str = "main"
+    """The target branch of the pull requests that `promote` and `revert` prepare. `pawl gitops
+    apply` ignores it and takes `--branch` from the CI job."""
+    versions: LocalPath = "versions.auto.tfvars.json"
+    """The file that an upgrade pull request changes, with content such as `{"etcd": "3.6.14",
+    "kubernetes": "1.37.0"}`. It may contain other values too."""
+    replaces: tuple[Literal["etcd", "control-plane", "nodes"], ...] = ()
+    """Parts of the cluster that are upgraded by replacing their machines. The other parts are
+    upgraded in place."""
+    soak: Seconds = 0.0
+    """Seconds that a version must run in this cluster before it is promoted to the next
+    environment."""
+    allow_untested: bool = False
+    """Plan a minor version that the release data does not cover, like `pawl plan
+    --allow-untested`."""

@@ -1,0 +1,128 @@
+"""The `layout` section of pawl.yaml: how components are installed and run on the hosts."""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal
+
+import msgspec
+from msgspec import Meta, field
+
+from pawl.core.model.facts import kubeadm_flags
+from pawl.core.model.settings.section import Section
+
+CONTROL_PLANE = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
+WORKER = ("kubelet", "kube-proxy")
+COMPONENTS_BY_ROLE = {"control-plane": CONTROL_PLANE, "worker": WORKER}
+"""The Kubernetes components that run on a host of each role."""
+COMPONENTS = ("etcd", *CONTROL_PLANE, "cloud-controller-manager", *WORKER)
+STATIC_PODS = ("etcd", *CONTROL_PLANE)
+"""The components that kubeadm runs as static pods (cmd/kubeadm/app/constants)."""
+RESTORE_MANIFESTS = "/etc/kubernetes/pawl-restore"
+"""Where static pod manifests are kept while an etcd restore has the pods stopped."""
+
+
+KubeletInstallMethod = Literal["program", "programs", "packages"]
+"""How the kubelet is installed: as a single binary (`program`), as binaries together with kubeadm
+and kubectl (`programs`), or from the packages of all three (`packages`)."""
+
+
+KUBELET_CONFIG = "/var/lib/kubelet/config.yaml"
+"""The kubelet configuration file that kubeadm writes (10-kubeadm.conf)."""
+KUBEADM_FLAGS = (kubeadm_flags.FILE, "KUBELET_KUBEADM_ARGS")
+"""The file and the variable in which kubeadm stores the kubelet's flags."""
+
+
+class BinaryConfig(Section, frozen=True, kw_only=True):
+    """A component whose systemd unit runs a binary at a fixed path, such as /usr/local/bin/etcd
+    with kubespray. pawl replaces the binary with an atomic rename and keeps the old one under
+    `layout.root`."""
+
+    file: str
+    """Path to the binary. The file name must match the component name."""
+    flags: str = ""
+    """The unit's EnvironmentFile, which holds the flags. Optional for etcd: without it, pawl reads
+    etcd's settings but never edits them."""
+    variable: str = "FLAGS"
+    """Variable in the EnvironmentFile that holds the flags. If each flag has its own variable, set
+    this to their common prefix, such as `ETCD_` for ETCD_NAME."""
+    unit: str = ""
+    """Name of the component's systemd unit, if it differs from `layout.unit`."""
+
+
+class LayoutConfig(Section, frozen=True, kw_only=True):
+    """How components are installed and run on the hosts. `{component}` expands to the component
+    name."""
+
+    kind: Literal["units", "kubeadm"] = "units"
+    """`units`: each component is a systemd unit, with binaries under `root` and flags in a file.
+    `kubeadm`: etcd and the control plane are static pods, and the kubelet is installed from a
+    package (see docs/kubeadm.md)."""
+    manifests: str = "/etc/kubernetes/manifests"
+    """Directory of the static pod manifests, for `kind: kubeadm`."""
+    root: str = "/opt/pawl"
+    """Installation directory. Binaries are stored in ROOT/COMPONENT/VERSION, next to a `current`
+    symlink. With `kind: kubeadm`, pawl stores verified artifacts here."""
+    flags: str = "/etc/kubernetes/{component}.env"
+    """File that holds a component's flags."""
+    etcd_flags: str = "/etc/etcd/etcd.env"
+    """File that holds etcd's flags."""
+    flags_variable: str = "FLAGS"
+    """Variable in the flags file that holds the flags."""
+    unit: str = "{component}.service"
+    """Name of a component's systemd unit."""
+    programs: dict[str, BinaryConfig] = field(default_factory=dict)
+    """Overrides, by component name, for components that are not installed the way `kind` implies.
+    See docs/kubespray.md."""
+    epoch: str = "/var/lib/pawl/{cluster}.epoch"
+    """File in which a host stores the highest fencing epoch that it has accepted (see
+    docs/concepts.md). `{cluster}` expands to the cluster name, because two clusters can share a
+    load balancer host."""
+    kube_proxy_health_port: Annotated[int, Meta(ge=1, le=65535)] = 10256
+    """Port at which kube-proxy answers health checks (its --healthz-bind-address)."""
+
+    def is_pod(self, component: str) -> bool:
+        """Return whether the component runs as a static pod."""
+        pods = self.kind == "kubeadm" and component in STATIC_PODS
+        return pods and component not in self.programs
+
+    @property
+    def kubelet(self) -> KubeletInstallMethod:
+        """Return how the kubelet is installed."""
+        if self.kind != "kubeadm":
+            return "program"
+        return "programs" if "kubelet" in self.programs else "packages"
+
+    def binary_path(self, component: str) -> str:
+        """Return the fixed path of the component's binary, or "" if it is not listed in
+        `programs`."""
+        program = self.programs.get(component)
+        return program.file if program else ""
+
+    def flags_file(self, component: str) -> str:
+        """Return the file that holds a component's flags, which is the manifest for a static
+        pod."""
+        if program := self.programs.get(component):
+            return program.flags
+        if self.is_pod(component):
+            return f"{self.manifests}/{component}.yaml"
+        if self.kind == "kubeadm" and component == "kubelet":
+            return KUBEADM_FLAGS[0]
+        return self.etcd_flags if component == "etcd" else self.flags.format(component=component)
+
+    def variable_of(self, component: str) -> str:
+        """Return the variable, or variable prefix, that holds the component's flags."""
+        if program := self.programs.get(component):
+            return program.variable
+        kubeadm = self.kind == "kubeadm" and component == "kubelet"
+        return KUBEADM_FLAGS[1] if kubeadm else self.flags_variable
+
+    def unit_of(self, component: str) -> str:
+        """Return the component's systemd unit, or "" for a static pod."""
+        if (program := self.programs.get(component)) and program.unit:
+            return program.unit
+        return "" if self.is_pod(component) else self.unit.format(component=component)
+
+    def for_cluster(self, cluster: str) -> LayoutConfig:
+        """Return the layout with `{cluster}` expanded in its paths."""
+        epoch = self.epoch.replace("{cluster}", cluster)
+        return msgspec.structs.replace(self, epoch=epoch)

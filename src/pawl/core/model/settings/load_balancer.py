@@ -1,0 +1,89 @@
+"""The `load_balancer` section of pawl.yaml: the load balancer in front of the API servers."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import msgspec
+from msgspec import Meta
+
+from pawl.core.model.settings import balancing
+from pawl.core.model.settings.section import Seconds, Section
+
+_SHUTDOWN_CHECKS = ("/readyz", "/readyz/shutdown")
+
+
+class LoadBalancerConfig(Section, frozen=True, kw_only=True):
+    """The load balancer in front of the API servers. `haproxy`: pawl controls HAProxy through its
+    runtime socket over SSH. `health`: any load balancer that pawl cannot drain, such as a cloud
+    provider's. If it checks /readyz, it removes an API server during that server's shutdown delay.
+    If `address` is also set, the load balancer runs on each control plane node, and pawl moves the
+    virtual IP away before it changes a node. `local`: a proxy that tries the next API server when a
+    connection is refused, such as kubespray's per-node proxy or nginx (`stream`). `address`: a
+    virtual IP managed by keepalived or kube-vip, which pawl moves off a node before it stops the
+    API server. `aws-nlb` and `aws-elb`: an AWS Network or Classic Load Balancer, whose targets pawl
+    deregisters and registers through the AWS API (see docs/aws.md)."""
+
+    kind: balancing.Kind = "haproxy"
+    """Type of the load balancer."""
+    host: str = ""
+    """Name of the HAProxy host in `hosts`."""
+    address: str = ""
+    """The virtual IP address, for the kinds `address` and `health`."""
+    mover: str = "keepalived.service"
+    """The service that assigns the virtual IP to a control plane node: a systemd unit, or a static
+    pod manifest such as /etc/kubernetes/manifests/kube-vip.yaml."""
+    name: str = ""
+    """On AWS: the ARN of the API servers' target group, or the name of the classic load
+    balancer."""
+    detection_time: Seconds = 10.0
+    """Seconds that a load balancer not controlled by pawl needs to detect a change in an API
+    server's readiness: its health check interval times its threshold."""
+    health_check: Annotated[str, Meta(pattern=r"^(/[A-Za-z0-9_./-]*|tcp|none)$")] = "/readyz"
+    """For the kind `health`: the path that the load balancer checks on API servers, `tcp` for a
+    connection check, or `none`. Only /readyz fails during an API server's shutdown delay."""
+    backend: str = "apiservers"
+    """Name of the HAProxy backend that contains the API servers."""
+    socket: str = "/run/haproxy/admin.sock"
+    """Path to HAProxy's runtime socket, which must have `level admin`."""
+    config: str = "/etc/haproxy/haproxy.cfg"
+    """Path to HAProxy's configuration file. pawl updates it when it adds or removes servers."""
+    leaves: Seconds | None = None
+    """Minimum seconds that an API server keeps serving after it is drained. The defaults of this
+    and the next three settings depend on `kind`: 1, 0.2, 10 and 0 for `haproxy`; 180, 30, 300 and
+    240 for `aws-nlb`; 30, 30, 300 and 30 for `aws-elb`."""
+    silent: Seconds | None = None
+    """Seconds that a drained API server must receive no new connections before it is stopped."""
+    gives_up: Seconds | None = None
+    """Seconds after which a drained API server is stopped even if it still receives new
+    connections."""
+    returns: Seconds | None = None
+    """Seconds until the load balancer sends connections to an API server that is ready again. Used
+    for the plan's duration estimate."""
+
+    @property
+    def is_managed(self) -> bool:
+        """Return whether pawl drains API servers from this load balancer explicitly."""
+        return self.kind not in ("health", "local")
+
+    @property
+    def detects_shutdown(self) -> bool:
+        """Return whether the load balancer removes an API server during its shutdown delay."""
+        return self.kind == "health" and self.health_check.rstrip("/") in _SHUTDOWN_CHECKS
+
+    @property
+    def misses_shutdown(self) -> bool:
+        """Return whether the load balancer sends connections to an API server until it exits."""
+        return self.kind == "health" and not self.detects_shutdown
+
+    @property
+    def times(self) -> balancing.BalancerTiming:
+        """Return the default timing for this kind of load balancer, with overrides applied."""
+        configured = {
+            "leaves": self.leaves,
+            "silent": self.silent,
+            "gives_up": self.gives_up,
+            "returns": self.returns if self.is_managed else self.detection_time,
+        }
+        overrides = {name: value for name, value in configured.items() if value is not None}
+        return msgspec.structs.replace(balancing.DEFAULT_TIMING[self.kind], **overrides)

@@ -1,0 +1,68 @@
+"""The `hosts` and `machines` sections of pawl.yaml: the cluster's hosts and their provider."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+from pawl.core.model.settings.section import LocalPath, Section
+
+Role = Literal["etcd", "control-plane", "worker", "load-balancer"]
+
+
+class TerraformConfig(Section, frozen=True, kw_only=True):
+    """The Terraform or OpenTofu configuration that declares the machines. See docs/terraform.md."""
+
+    directory: LocalPath
+    """Directory of the cluster's root module, in which you ran `terraform init`."""
+    command: tuple[str, ...] = ("terraform",)
+    """The Terraform executable and any leading arguments, such as `[tofu]`."""
+    var_files: tuple[LocalPath, ...] = ()
+    """Variable files that Terraform does not load automatically."""
+    environment: tuple[str, ...] = ()
+    """Additional environment variables to pass to Terraform, by name or glob pattern
+    (`VAULT_*`)."""
+
+
+class MachinesConfig(Section, frozen=True, kw_only=True):
+    """The provider that creates and deletes machines. With `none`, pawl upgrades only in place."""
+
+    provider: Literal["none", "lab", "terraform", "aws"] = "none"
+    """`lab`: machines of a local test cluster. `terraform`: machines declared in Terraform or
+    OpenTofu. `aws`: control plane and worker instances in Auto Scaling groups."""
+    lab: str = ""
+    """Name of the lab cluster, for the `lab` provider."""
+    terraform: TerraformConfig | None = None
+    """The Terraform configuration, for the `terraform` provider."""
+
+    @property
+    def can_add_machines(self) -> bool:
+        """Return whether pawl may add and remove machines.
+
+        Machines that are declared in Terraform can only be recreated.
+        """
+        return self.provider not in ("none", "terraform")
+
+    @property
+    def can_recreate_machines(self) -> bool:
+        """Return whether the provider can recreate a machine with the same disk and address."""
+        return self.provider not in ("none", "aws")
+
+
+class HostConfig(Section, frozen=True, kw_only=True):
+    """A host of the cluster."""
+
+    name: str
+    """Name of the host in pawl's plans and output."""
+    address: str
+    """Address at which pawl reaches the host's SSH server and cluster components."""
+    roles: tuple[Role, ...]
+    """Roles of the host."""
+    pool: str = "default"
+    """Node pool. The nodes of a pool are upgraded together, after a canary node. Control plane
+    nodes are always in the `control-plane` pool."""
+    node: str = ""
+    """Kubernetes node name, if it differs from `name`."""
+
+    @property
+    def node_name(self) -> str:
+        return self.node or self.name

@@ -1,0 +1,124 @@
+"""The `metrics` section of pawl.yaml: a Prometheus-compatible server and its health checks."""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal
+
+from msgspec import Meta, field
+
+from pawl.core.model.settings.section import AccessFile, LocalFile, Seconds, SecretFile, Section
+
+Kind = Literal["compare", "trend", "limit"]
+By = Literal["pod", "node", "cluster"]
+Worse = Literal["up", "down", "both"]
+Level = Literal["median", "mean"]
+Unit = Literal["s", "bytes", "ratio", "cores", "1/s", "count"]
+
+
+class GateConfig(Section, frozen=True, kw_only=True):
+    """A metric-based health check. Use the name of a built-in check to override its settings;
+    omitted settings keep their defaults. A custom check requires `kind` and `query`. See
+    docs/verify.md for the effect of each threshold."""
+
+    enabled: bool = True
+    """Set to false to disable the check."""
+    kind: Kind | None = None
+    """`compare` compares upgraded nodes with old nodes, `trend` checks the growth over time, and
+    `limit` checks a fixed threshold."""
+    query: str | None = None
+    """PromQL query. `$window` expands to the range for rate functions."""
+    by: By | None = None
+    """Whether the query returns a series per pod, per node or for the whole cluster."""
+    worse: Worse | None = None
+    """Direction of change that counts as a regression."""
+    ratio: Annotated[float, Meta(gt=0)] | None = None
+    """Maximum allowed ratio of treatment (upgraded) to control (old). For a `trend` check, the
+    maximum growth per hour."""
+    ratio_down: Annotated[float, Meta(gt=0)] | None = None
+    """Like `ratio`, but for a decrease of the metric."""
+    change: Annotated[float, Meta(ge=0)] | None = None
+    """Differences smaller than this value, in the query's unit, never fail the check."""
+    limit: float | None = None
+    """Threshold of a `limit` check. The check fails if the metric crosses it twice in a row."""
+    level: Level | None = None
+    """Statistic of each series to compare."""
+    spread: Annotated[float, Meta(gt=0)] | None = None
+    """Expected variation between identical nodes, as a fraction of the median or mean."""
+    unit: Unit | None = None
+    """Unit in which the metric's values are displayed."""
+    required: bool | None = None
+    """Block the run if the query returns no data, even if it never has. Defaults to true for custom
+    checks."""
+
+
+class MetricsConfig(Section, frozen=True, kw_only=True):
+    """A Prometheus-compatible server (Prometheus, Thanos, Mimir, VictoriaMetrics) that pawl queries
+    for health checks during a run and in `pawl verify`. pawl never writes to it. Without this
+    section, metric-based health checks are disabled."""
+
+    url: str
+    """Base URL of the server without /api/v1, such as https://prometheus.shop.example:9090."""
+    ca: AccessFile = ""
+    """Path to the CA certificate of the metrics server. Defaults to the system trust store."""
+    cert: AccessFile = ""
+    """Path to a client certificate, if the metrics server requires one."""
+    key: SecretFile = ""
+    """Path to the private key of the client certificate."""
+    token_file: SecretFile = ""
+    """File that contains a bearer token. The token is reread for each request and sent only over
+    HTTPS."""
+    user: str = ""
+    """User name for basic authentication."""
+    password_file: SecretFile = ""
+    """File that contains the password for basic authentication. It is handled like `token_file`."""
+    tenant: str = ""
+    """Tenant ID, sent in the X-Scope-OrgID header (Mimir, Cortex, Loki gateways)."""
+    labels: dict[str, str] = field(default_factory=dict)
+    """Labels that identify this cluster's series on a server shared by several clusters, such as
+    {cluster: shop}. All queries and silences are restricted to these labels."""
+    timeout: Annotated[float, Meta(gt=0)] = 30.0
+    """Timeout in seconds for one query."""
+    step: Annotated[float, Meta(ge=1)] = 15.0
+    """Seconds between samples. Use the scrape interval or a multiple of it."""
+    rate_window: Annotated[float, Meta(ge=1)] = 60.0
+    """Value of `$window` in queries, in seconds. Use four times the scrape interval."""
+    warm_up: Annotated[float, Meta(ge=0)] = 120.0
+    """Seconds after a pod starts during which its metrics are ignored. `trend` checks wait 2.5
+    times as long."""
+    node_label: str = "node"
+    """Label that holds the node name in per-node series."""
+    placement: str = (
+        "kube_pod_info unless on (namespace, pod) "
+        '(kube_pod_status_phase{phase=~"Succeeded|Failed"} == 1)'
+    )
+    """PromQL query that maps pods to nodes. Its series must have the labels namespace, pod and
+    node."""
+    gates: dict[str, GateConfig] = field(default_factory=dict)
+    """Custom health checks and overrides of built-in ones, by name. See docs/verify.md."""
+    gates_file: AccessFile = ""
+    """File with health checks in the same format as `gates`. Entries in pawl.yaml take
+    precedence."""
+    rules: tuple[LocalFile, ...] = ()
+    """Files with Prometheus alerting rules to evaluate as health checks. Their `for` clauses are
+    ignored."""
+    server_rules: bool = False
+    """Also use the server's own alerting rules as health checks. Pending alerts count as well as
+    firing ones."""
+    expected_alerts: tuple[str, ...] = ("Watchdog", "InfoInhibitor", "KubeVersionMismatch")
+    """Alerts that are expected during an upgrade. KubeVersionMismatch, for example, fires in every
+    upgrade."""
+    alertmanager: str = ""
+    """URL of an Alertmanager in which pawl silences a host's alerts while it upgrades that host.
+    pawl uses the same CA and credentials as for the metrics server."""
+    silenced_alerts: tuple[str, ...] = (
+        "KubeNodeNotReady",
+        "KubeNodeUnreachable",
+        "KubeletDown",
+        "TargetDown",
+        "NodeDown",
+        "etcdMembersDown",
+    )
+    """Alerts to silence. Each silence applies only to the host that is being upgraded."""
+    silence_after: Seconds = 300.0
+    """Seconds that a silence stays active after the host's upgrade. Set it to the longest lookback
+    of your alerting rules."""

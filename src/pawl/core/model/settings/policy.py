@@ -1,0 +1,178 @@
+"""The `policy` and `backup` sections of pawl.yaml: approvals, limits, timeouts and snapshots."""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal
+
+from msgspec import Meta, field
+
+from pawl.core.model.settings.pace import Pace
+from pawl.core.model.settings.schedule import Freeze, Schedule, Window
+from pawl.core.model.settings.section import LocalFile, LocalPath, Seconds, Section
+
+
+class BackupConfig(Section, frozen=True, kw_only=True):
+    """Storage of etcd snapshots. A backup directory is required for every plan that changes etcd or
+    passes a point of no return, because those plans take a snapshot."""
+
+    directory: LocalPath = ""
+    """Local directory in which pawl stores etcd snapshots."""
+    keep: Annotated[int, Meta(ge=1)] = 10
+    """Number of most recent snapshots to keep for this cluster. pawl never deletes other clusters'
+    snapshots or a snapshot that a run may still need."""
+    max_age: Seconds = 600.0
+    """Maximum age in seconds of the snapshot at a point of no return. If the latest snapshot is
+    older, for example after a late approval, pawl takes a new one."""
+
+
+class SoakConfig(Section, frozen=True, kw_only=True):
+    """Soak times in seconds: how long pawl monitors the cluster before a run continues."""
+
+    etcd: Seconds = 900.0
+    """Soak time before the last etcd member is upgraded, while a binary rollback is still
+    possible."""
+    control_plane: Seconds = 900.0
+    """Soak time while the control plane runs the new binaries and emulates the old version."""
+    node: Seconds = 300.0
+    """Soak time after the canary node of a pool. Health checks include a pod only once it has run
+    for `metrics.warm_up`."""
+    add_on: Seconds = 300.0
+    """Soak time after each add-on in `add_ons` is upgraded."""
+    final: Seconds = 300.0
+    """Soak time after the last nodes are upgraded, if metric-based health checks are enabled.
+    Without it, those nodes are never checked. Set it to 0 to complete the run immediately."""
+
+
+class TimeoutConfig(Section, frozen=True, kw_only=True):
+    """Timeouts in seconds. After a timeout, pawl treats the outcome as unknown rather than failed,
+    and checks the state again."""
+
+    read: Seconds = 5.0
+    """Timeout for reading one data source. Also the SSH login timeout, which is at least 5
+    seconds."""
+    check_ttl: Seconds = 1.0
+    """Maximum time between checking the health of the other replicas and stopping an etcd member or
+    API server. The host rejects a stop command that arrives later, and pawl repeats the check.
+    After a rejection, the limit for that host doubles, up to four times this value."""
+    stop: Seconds = 120.0
+    """Timeout for a component to stop. An API server without
+    --shutdown-watch-termination-grace-period waits 60 s for open watches."""
+    member_healthy: Seconds = 60.0
+    """Timeout for an upgraded etcd member to serve requests."""
+    member_caught_up: Seconds = 300.0
+    """Timeout for an etcd member to catch up with the leader."""
+    apiserver_ready: Seconds = 120.0
+    """Timeout for an API server's /readyz to succeed at its own address."""
+    node_ready: Seconds = 300.0
+    """Timeout for a node to become Ready."""
+    daemonsets_ready: Seconds = 300.0
+    """Timeout for the DaemonSet pods on a new machine to become Ready before workloads move there.
+    A DaemonSet that is not Ready on any other node is ignored. Also the longest time that an add-on
+    rollout may go without a new pod. 0 disables the check."""
+    kube_proxy_ready: Seconds = 30.0
+    """Timeout for kube-proxy on a new machine to pass its health check, which happens shortly after
+    the node is Ready (half a second in test clusters). After the timeout, pawl reports the delay
+    and moves pods there anyway. 0 disables the check."""
+    eviction: Seconds = 900.0
+    """How long a drain waits without any pod leaving the node. pawl waits for pods of Jobs to
+    complete."""
+    volume_detach: Seconds = 300.0
+    """Timeout for all volumes to detach from a node before its machine is deleted. After the
+    timeout, pawl keeps the machine so that you can inspect the VolumeAttachments."""
+    machine_ready: Seconds = 600.0
+    """Timeout for a recreated machine to become reachable."""
+    etcd_converge: Seconds = 30.0
+    """Timeout for etcd's cluster version or storage version to change."""
+    stage: Seconds = 300.0
+    """Timeout for one upload or one long-running operation on a host."""
+
+
+class LimitConfig(Section, frozen=True, kw_only=True):
+    """Thresholds for preflight and safety checks."""
+
+    certificate_days: Annotated[float, Meta(ge=0)] = 30.0
+    """Minimum remaining validity of each certificate, in days."""
+    certificate_renewal: Annotated[float, Meta(ge=0)] = 180.0
+    """In a kubeadm cluster, certificates that expire within this many days are renewed just before
+    the control plane restarts for its upgrade. 0 disables renewal."""
+    clock_offset: Seconds = 1.0
+    """Maximum clock skew of a host, in seconds."""
+    disk_free_ratio_of_db: Annotated[float, Meta(ge=1)] = 3.0
+    """Minimum free disk space on an etcd member, as a multiple of its database size."""
+    disk_free_bytes: Annotated[int, Meta(ge=0)] = 2_000_000_000
+    """Minimum free disk space on every host, in bytes."""
+    etcd_quota_ratio: Annotated[float, Meta(gt=0, le=1)] = 0.8
+    """Maximum size of an etcd database, as a fraction of its quota."""
+    etcd_lag_entries: Annotated[int, Meta(ge=0)] = 5000
+    """Maximum number of Raft entries by which an etcd member may lag behind the leader."""
+    min_api_servers: Annotated[int, Meta(ge=1)] = 2
+    """Minimum number of API servers that must remain in the load balancer while one is being
+    upgraded. A cluster with a single API server is upgraded with announced downtime instead."""
+    max_unavailable: Annotated[int, Meta(ge=1)] = 1
+    """Maximum number of nodes that are upgraded in place at the same time."""
+    max_surge: Annotated[int, Meta(ge=1)] = 1
+    """Maximum number of new nodes that are added at a time when nodes are replaced."""
+    max_quarantined: Annotated[int, Meta(ge=0)] = 0
+    """Maximum number of nodes that may be left cordoned on the old version because they could not
+    be drained. pawl reports each one and continues. If the limit is exceeded, the run pauses."""
+
+
+class GatesConfig(Section, frozen=True, kw_only=True):
+    """Whether metric-based health checks can pause a run. Has no effect unless `metrics` is set.
+
+    `off`: the checks do not run. `watch`: results are reported but never pause the run. `block`: a
+    failed or inconclusive check pauses the run. `proven`: like `watch` until `pawl verify
+    --history` shows a false alarm rate of at most `false_alarms` on historical data, then like
+    `block`.
+    """
+
+    mode: Literal["off", "watch", "proven", "block"] = "proven"
+    """How health check results affect a run: `off`, `watch`, `proven` or `block`."""
+    false_alarms: Annotated[float, Meta(ge=0, le=1)] = 0.02
+    """Maximum fraction of historical time windows with a false alarm, for the `proven` mode."""
+    interval: Annotated[float, Meta(ge=1)] = 30.0
+    """Seconds between evaluations of the health checks. A failure counts only if the next
+    evaluation confirms it."""
+    window: Annotated[float, Meta(ge=60)] = 3600.0
+    """Maximum lookback of a health check evaluation, in seconds."""
+    soak_extension: Seconds = 900.0
+    """Maximum seconds by which a soak is extended while the health checks are inconclusive. After
+    that, an operator must decide."""
+    on_fail: Literal["pause", "roll-back-nodes"] = "pause"
+    """Action when a health check fails. `pause` pauses the run. `roll-back-nodes` automatically
+    rolls back the nodes that run the new kubelet."""
+
+
+class PolicyConfig(Section, frozen=True, kw_only=True):
+    """The approvals, soak times, timeouts and limits that apply to a run."""
+
+    approvals: tuple[Literal["plan", "etcd-last-member", "control-plane-finish"], ...] = (
+        "plan",
+        "etcd-last-member",
+        "control-plane-finish",
+    )
+    """Approvals that you must give with `pawl approve`. In an upgrade across several minor
+    versions, each point of no return needs its own approval."""
+    soak: SoakConfig = field(default_factory=SoakConfig)
+    timeouts: TimeoutConfig = field(default_factory=TimeoutConfig)
+    limits: LimitConfig = field(default_factory=LimitConfig)
+    gates: GatesConfig = field(default_factory=GatesConfig)
+    pace: Pace = field(default_factory=Pace)
+    window: tuple[Window, ...] = ()
+    freeze: tuple[Freeze, ...] = ()
+    packs: tuple[LocalFile, ...] = ()
+    """Verification packs to execute before, during and after each run. See docs/verify.md."""
+    durations: dict[str, Seconds] = field(default_factory=dict)
+    """Estimated duration in seconds by step kind (such as "swap-api-server"). Overrides the
+    estimates that pawl has learned from earlier runs."""
+    attempts: Annotated[int, Meta(ge=1)] = 3
+    """Maximum number of attempts for a failing step before the run halts."""
+    retry_delay: Seconds = 5.0
+    """Seconds to wait before retrying a failed step."""
+    recovery_timeout: Seconds = 600.0
+    """Seconds that a run waits for the cluster to become healthy again before it halts."""
+
+    @property
+    def schedule(self) -> Schedule:
+        """Return the maintenance windows and change freezes as a schedule."""
+        return Schedule(windows=self.window, freezes=self.freeze)

@@ -1,0 +1,54 @@
+"""The section `probes` of pawl.yaml: the traffic that the prober sends."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from msgspec import Meta
+
+from pawl.core.model.settings.section import Seconds, Section
+
+
+class ServiceProbe(Section, frozen=True, kw_only=True):
+    """A workload to which the prober sends HTTP requests, each on a new connection.
+
+    Set either `urls`, which are requested in rotation, or `node_port`. With `node_port`, the prober
+    acts like a cloud load balancer and spreads requests over the nodes that are Ready and accept
+    new connections.
+    """
+
+    name: str
+    """Name of the service in the report."""
+    urls: tuple[str, ...] = ()
+    """URLs to request in rotation. HTTPS certificates must be trusted by the system that runs
+    pawl."""
+    node_port: Annotated[int, Meta(ge=0, le=65535)] = 0
+    """NodePort of the service, or 0 if `urls` is used."""
+    path: str = "/"
+    """HTTP path to request on the NodePort."""
+
+
+class ProbesConfig(Section, frozen=True, kw_only=True):
+    """Request rates and time limits of the prober, which sends test traffic during a run."""
+
+    services: tuple[ServiceProbe, ...] = ()
+    """Workloads to probe."""
+    api_per_second: Annotated[float, Meta(ge=0)] = 10.0
+    """Kubernetes API requests per second on new connections. The prober sends the same number on
+    persistent connections."""
+    service_per_second: Annotated[float, Meta(ge=0)] = 5.0
+    """Requests per second to each probed service."""
+    etcd_writes_per_second: Annotated[float, Meta(ge=0)] = 50.0
+    """Total etcd writes per second across all writers."""
+    etcd_writers: Annotated[int, Meta(ge=1)] = 6
+    """Number of concurrent etcd writers."""
+    deadline: Seconds = 10.0
+    """Seconds after which a probe request counts as failed."""
+    baseline: Seconds = 10.0
+    """Seconds of traffic to measure before a run starts. The report compares the run with this
+    baseline."""
+    max_hours: Annotated[float, Meta(gt=0)] = 12.0
+    """Hours after which the prober exits automatically."""
+    give_up: Seconds = 1800.0
+    """The prober exits after this many seconds without any response, because the cluster may have
+    been deleted. `pawl resume` restarts it."""

@@ -1,0 +1,81 @@
+"""Group findings that differ only by object, so that 100 nodes produce one line."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from pawl.core.model.facts.cluster import Unread
+
+MAX_NAMES = 3
+"""The number of additional objects that are listed by name. The rest are only counted."""
+_FIGURE = re.compile(
+    r"[+-]?(?<![\d.,])[.,]*+\d[\d.,]*(?= ?(?:(?:ms|s|min|h|days?|[kMG]i?B|pods?|entries)\b|%))"
+    r"|(?<=:)\d+(?=\)?$)",
+    re.MULTILINE,
+)
+"""Matches measured values and line numbers, which are ignored when texts are compared."""
+_SUBJECT = re.compile(r"(?:(.*?) )?(\S+)( \([^()]*\))?")
+"""Splits a subject into kind, name and location: "kubelet on", "worker-1", "
+(worker-1:/x.env:2)"."""
+_SOURCE = re.compile(r"(?:(PAWL-\S+(?: \w+ of)?) )?(.+?)( \([^()]*\))?")
+"""Splits the subject of an unavailable source. Its kind is the code and the check ("scan of")."""
+
+
+def merge_unread(unread: Iterable[Unread]) -> list[tuple[str, str]]:
+    """Return (source, reason) for unavailable sources, grouping those with the same cause."""
+    return merge_similar(((u.source, u.why) for u in unread), unread=True)
+
+
+def describe_unread(unread: Iterable[Unread]) -> str:
+    """Describe unavailable sources on one line: "nodes and 1 more (pods): timeout; host a: …"."""
+    return "; ".join(f"{source}: {why}" for source, why in merge_unread(unread))
+
+
+def merge_similar(
+    pairs: Iterable[tuple[str, str]], *, unread: bool = False
+) -> list[tuple[str, str]]:
+    """Merge (subject, text) pairs that differ only by object, preserving their order.
+
+    A subject ends with the object's name ("node worker-1"), optionally followed by a location in
+    parentheses. Texts are merged if they differ only in that name or in measured values, and the
+    first text is kept: ("node worker-1 and 99 more (worker-2, worker-3, worker-4 …)", "is not
+    Ready.").
+    """
+    pairs = list(pairs)
+    causes = Counter(why for _, why in pairs if unread or why.startswith("could not be read: "))
+    groups: dict[tuple[str, str, int], list[tuple[str, str, str]]] = {}
+    seen: Counter[tuple[str, str]] = Counter()
+    for subject, text in pairs:
+        found = (_SOURCE if causes[text] > 1 else _SUBJECT).fullmatch(subject)
+        kind, name, place = found.groups("") if found else ("", "", subject)
+        same = _FIGURE.sub("#", _without(name, f"{place}\n{text}"))
+        seen[subject, same] += 1  # Findings about the same object are never merged.
+        groups.setdefault((kind, same, seen[subject, same]), []).append((name, place, text))
+    joined = []
+    for (kind, *_), members in groups.items():
+        (first, place, text), *others = members
+        subject = f"{kind} {first}{place}".strip()
+        if others:
+            names = ", ".join(name for name, *_ in others[:MAX_NAMES]) + (
+                " …" if others[MAX_NAMES:] else ""
+            )
+            subject += f" and {len(others)} more ({names})"
+        joined.append((subject, text))
+    return joined
+
+
+def _without(name: str, text: str) -> str:
+    return re.sub(rf"(?<![\w.-]){re.escape(name)}(?![\w-])", "\0", text) if name else text
+
+
+def merge_reasons(messages: Iterable[str]) -> list[str]:
+    """Return the reasons of a refusal, with findings that differ only by object merged."""
+    pairs = []
+    for reason in messages:
+        subject, _, text = reason.partition(": ")
+        pairs.append((subject, text) if subject.startswith("PAWL-") else ("", reason))
+    return [f"{subject}: {text}" if subject else text for subject, text in merge_similar(pairs)]

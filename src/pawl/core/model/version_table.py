@@ -1,0 +1,92 @@
+"""The version table: every Kubernetes release at which pawl's behavior changes.
+
+Each row is a release and its source. Code compares a version with a row and never with a literal,
+and shell scripts contain no versions. Paths are relative to kubernetes/kubernetes; `kubeadm/` is
+short for cmd/kubeadm/app/. Review the kubeadm rows for each new minor version, because kubeadm
+keeps most migrations for one release only and a node can skip that release.
+
+API, flag and feature gate removals are release data (`core/release_data`), and the rules for etcd
+versions are in `core/preflight/etcd`.
+"""
+
+from __future__ import annotations
+
+from pawl.core.model.version import Minor, Version
+
+OLDEST_SUPPORTED = Minor(1, 24)
+"""The oldest minor version that pawl upgrades: the first without dockershim, and the first with
+packages on pkgs.k8s.io (https://kubernetes.io/blog/2023/08/15/pkgs-k8s-io-introduction/)."""
+
+# The API server
+
+WATCH_TERMINATION_SINCE = Minor(1, 27)
+"""--shutdown-watch-termination-grace-period exists (compat/knowledge/data/flags.json)."""
+UNHEALTHY_EVICTION_SINCE = Minor(1, 27)
+"""A PodDisruptionBudget accepts `unhealthyPodEvictionPolicy` by default (KEP-3017). Earlier API
+servers drop the field."""
+EMULATION_FLOOR = Minor(1, 31)
+"""The oldest minor version that a binary can emulate, so --emulated-version is useful from the
+next one (staging/src/k8s.io/apiserver/pkg/util/compatibility/version.go)."""
+EMULATION_RANGE = 3
+"""A binary emulates at most this many earlier minor versions (same source)."""
+
+# The kubelet
+
+DOCKERSHIM_REMOVED = Minor(1, 24)
+"""The kubelet cannot use Docker Engine directly (KEP-2221)."""
+WIDE_NODE_SKEW_SINCE = Minor(1, 25)
+"""A kubelet or kube-proxy may be three minor versions behind the API server instead of two
+(https://kubernetes.io/releases/version-skew-policy/)."""
+CRI_V1_REQUIRED_SINCE = Minor(1, 26)
+"""The kubelet requires CRI v1, which containerd provides from 1.6 (CHANGELOG-1.26.md)."""
+CGROUP_V1_REJECTED_SINCE = Minor(1, 35)
+"""The kubelet rejects cgroup v1 unless `failCgroupV1` is false (kubernetes/kubernetes#134298)."""
+
+# kubeadm
+
+KUBEADM_NEW_REGISTRY_SINCE = Version.parse("1.24.9")
+"""The default registry is registry.k8s.io, and CoreDNS has its nested path only there. Only
+kubeadm 1.25 and late 1.24 releases migrate kubeadm-config (`MutateImageRepository` in
+kubeadm/phases/uploadconfig)."""
+KUBEADM_MASTER_TAINT_REMOVED = Minor(1, 25)
+"""Control plane nodes lose the node-role.kubernetes.io/master taint. Only kubeadm 1.25 removes it
+(`RemoveOldControlPlaneTaint` in kubeadm/phases/upgrade/postupgrade.go)."""
+KUBEADM_CLUSTER_ADMINS_MIGRATION = Minor(1, 29)
+"""The only kubeadm whose certificate renewal moves the API server's kubelet client certificate from
+system:masters to kubeadm:cluster-admins, a group that needs a ClusterRoleBinding
+(`loadCertConfigMutators` in kubeadm/phases/certs/renewal/manager.go)."""
+KUBEADM_UPGRADE_PHASES_SINCE = Minor(1, 32)
+"""`upgrade apply` has phases, and `upgrade node` has an addon phase
+(kubernetes/kubernetes#126032)."""
+KUBEADM_PATCH_TARGETS = {
+    "kubeletconfiguration": Minor(1, 25),
+    "corednsdeployment": Minor(1, 31),
+    "kubeproxydaemonset": Minor(1, 37),
+}
+"""The first kubeadm that accepts each patch target (kubeadm/util/patches/patches.go)."""
+KUBEADM_CONFIG_APIS_REMOVED = {"v1beta2": Minor(1, 27), "v1beta3": Minor(1, 37), "v1beta4": None}
+"""The first kubeadm that cannot read each configuration API version, oldest version first
+(`validateSupportedVersion` in kubeadm/util/config/common.go)."""
+KUBEADM_KUBELET_FLAGS_REMOVED = {
+    "container-runtime": Minor(1, 26),
+    "pod-infra-container-image": Minor(1, 35),
+}
+"""Flags that an earlier kubeadm wrote to kubeadm-flags.env and that kubelets later reject, with
+the only kubeadm that removes each (kubeadm/phases/upgrade/postupgrade.go)."""
+KUBEADM_COREDNS = {
+    Minor(1, 24): "1.8.6",
+    Minor(1, 25): "1.9.3",
+    Minor(1, 26): "1.9.3",
+    Minor(1, 27): "1.10.1",
+    Minor(1, 28): "1.10.1",
+    Minor(1, 29): "1.11.1",
+    Minor(1, 30): "1.11.1",
+    Minor(1, 31): "1.11.1",
+    Minor(1, 32): "1.11.3",
+    Minor(1, 33): "1.12.0",
+    Minor(1, 34): "1.12.1",
+    Minor(1, 35): "1.13.1",
+    Minor(1, 36): "1.14.2",
+    Minor(1, 37): "1.14.6",
+}
+"""`CoreDNSVersion` in kubeadm/constants of each minor version's first release."""

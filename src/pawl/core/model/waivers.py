@@ -1,0 +1,216 @@
+"""Waivers, with which an operator accepts a finding until an expiry date.
+
+A waived finding no longer blocks the plan, but it stays in the plan and its digest, with its
+severity and the waiver's reason. Findings that protect the run itself, such as an unhealthy etcd
+member, a version skew violation or a full disk, cannot be waived. Their codes start with one of the
+prefixes in `UNWAIVABLE_PREFIXES`.
+"""
+
+from __future__ import annotations
+
+import fnmatch
+import re
+import shlex
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any, TypeVar
+
+import msgspec
+
+from pawl.core.model.dates import is_iso_date
+from pawl.core.model.errors import ConfigError
+from pawl.core.model.findings import Finding, Severity
+
+UNWAIVABLE_PREFIXES = ("PAWL-E", "PAWL-C", "PAWL-H", "PAWL-N", "PAWL-P", "PAWL-W")
+WAIVABLE_EXCEPTIONS = (
+    "PAWL-H019",
+    "PAWL-H023",
+    "PAWL-H025",
+    "PAWL-C010",
+    "PAWL-W000",
+    "PAWL-W003",
+    "PAWL-W105",
+    "PAWL-W106",
+    "PAWL-W110",
+    "PAWL-W111",
+)
+"""Codes that can be waived despite their prefix. The operator may know more about a host or binary
+than pawl can observe, and a workload's owner decides which pods and data may be lost."""
+UNUSED, EXPIRED = "PAWL-K004", "PAWL-K005"
+RELEASE_NOTE, UNKNOWN_TARGET = "PAWL-K001", "PAWL-K003"
+"""These are accepted by an acknowledgement and by `--allow-untested`, not by waivers."""
+UNSUPPORTED_VERSION = "PAWL-H032"
+
+
+def is_waivable(code: str) -> bool:
+    """Return whether an operator may accept a finding with this code instead of fixing it."""
+    if code in (RELEASE_NOTE, UNKNOWN_TARGET):
+        return False
+    return code in WAIVABLE_EXCEPTIONS or not code.startswith(UNWAIVABLE_PREFIXES)
+
+
+def format_blocker(blocker: Finding) -> str:
+    """Return the text of a blocker, followed by the command that waives it if it can be waived."""
+    text = blocker.sentence()
+    if not is_waivable(blocker.code) or "pawl waive" in blocker.remedy:
+        return text
+    # The subject comes from the cluster. It must be neither a wildcard, an option nor shell syntax.
+    pattern = re.sub(r"[*?[]|^-", r"[\g<0>]", blocker.subject)
+    command = f"pawl waive {blocker.code} {shlex.quote(pattern)} --reason TEXT"
+    return f"{text} To accept the risk instead, run `{command}`."
+
+
+class BaseWaiver(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, order=True):
+    """The fields shared by plan waivers (by finding code) and lint and scan waivers (by rule).
+
+    `expires` is the last UTC day on which the waiver applies, such as "2027-01-31".
+    """
+
+    owner: str
+    expires: str
+    reason: str
+
+    @property
+    def sentence(self) -> str:
+        return f"waived by {self.owner} until {self.expires}: {self.reason}"
+
+    def covers(self, finding: Any) -> bool:
+        """Return whether this waiver matches the finding."""
+        raise NotImplementedError
+
+
+class Waiver(BaseWaiver, frozen=True, kw_only=True, order=True):
+    """A waiver for a plan finding. `code` must match exactly; `subject` and `where` are glob
+    patterns."""
+
+    code: str
+    subject: str = "*"
+    where: str = "*"
+
+    def covers(self, finding: Finding) -> bool:
+        return (
+            self.code == finding.code
+            and fnmatch.fnmatchcase(finding.subject, self.subject)
+            and fnmatch.fnmatchcase(finding.where, self.where)
+        )
+
+
+E = TypeVar("E", bound=BaseWaiver)
+F = TypeVar("F", bound=msgspec.Struct)
+
+
+def parse_waivers(
+    data: object, where: str, kind: type[E], key: str, validate: Callable[[E], str]
+) -> tuple[E, ...]:
+    """Return the waivers of one kind from a parsed document of the form {"waivers": [...]}.
+
+    Args:
+        data: The parsed document.
+        where: The name of the file, for error messages.
+        kind: The waiver class.
+        key: The key that identifies entries of this kind, "code" or "rule".
+        validate: Returns an error message for an invalid waiver, and otherwise "".
+
+    Raises:
+        ConfigError: Lists all invalid entries.
+    """
+    items = data.get("waivers") if isinstance(data, dict) else data
+    if not isinstance(items, list):
+        raise ConfigError(where, ["expected a list under `waivers`; see docs/findings.md, Waivers"])
+    waivers: list[E] = []
+    problems: list[str] = []
+    for number, entry in enumerate(items, 1):
+        if isinstance(entry, dict) and key not in entry and {"code", "rule"} & entry.keys():
+            continue
+        try:
+            waiver = msgspec.convert(entry, type=kind)
+        except msgspec.ValidationError as error:
+            problems.append(f"waiver {number}: {error}")
+            continue
+        if problem := validate(waiver):
+            problems.append(f"waiver {number}: {problem}")
+        if not waiver.owner.strip() or not waiver.reason.strip():
+            problems.append(f"waiver {number}: owner and reason must not be empty")
+        if not is_iso_date(waiver.expires):
+            problems.append(
+                f"waiver {number}: expires must be a day such as 2027-01-31, not {waiver.expires!r}"
+            )
+        waivers.append(waiver)
+    if problems:
+        raise ConfigError(where, problems)
+    return tuple(waivers)
+
+
+def decode(data: object, where: str, codes: Iterable[str]) -> tuple[Waiver, ...]:
+    """Return the finding waivers from a parsed document. `codes` are all valid finding codes."""
+    known = set(codes)
+
+    def validate(waiver: Waiver) -> str:
+        if waiver.code not in known:
+            return f"there is no finding {waiver.code}"
+        if waiver.code == RELEASE_NOTE:
+            command = "pawl changelog FROM TO --ack ID --by NAME"
+            return f"a release note is acknowledged (`{command}`), not waived"
+        if waiver.code == UNKNOWN_TARGET:
+            return f"{waiver.code} cannot be waived: pass --allow-untested to `pawl plan`"
+        if not is_waivable(waiver.code):
+            return f"{waiver.code} protects the run itself and cannot be waived: fix its cause"
+        return ""
+
+    return parse_waivers(data, where, Waiver, "code", validate)
+
+
+def mark(
+    findings: Iterable[F], waivers: Sequence[E], today: str
+) -> tuple[tuple[F, ...], set[E], set[E], set[E]]:
+    """Set `waived` on each finding that has a valid waiver on the date `today`.
+
+    Returns:
+        All findings, and three sets of waivers: used, expired but matching, and matching nothing.
+    """
+    marked: list[F] = []
+    used, expired, unused = set[E](), set[E](), set(waivers)
+    for finding in findings:
+        covering = [w for w in waivers if w.covers(finding)]
+        unused.difference_update(covering)
+        expired.update(w for w in covering if w.expires < today)
+        if valid := next((w for w in covering if w.expires >= today), None):
+            used.add(valid)
+            finding = msgspec.structs.replace(finding, waived=valid.sentence)
+        marked.append(finding)
+    return tuple(marked), used, expired, unused
+
+
+def apply(
+    findings: Iterable[Finding], waivers: Sequence[Waiver], today: str
+) -> tuple[tuple[Finding, ...], tuple[Waiver, ...]]:
+    """Apply the waivers, and return all findings and the waivers that were used.
+
+    Expired and unused waivers are reported as warnings, because a stale waiver can hide a new
+    problem.
+    """
+    marked, used, expired, unused = mark(findings, waivers, today)
+    notes = [_waiver_warning(w, EXPIRED, f"ended on {w.expires}", "Renew it, or fix the cause.")
+             for w in sorted(expired)]  # fmt: skip
+    notes += [
+        _waiver_warning(w, UNUSED, "covers no finding", "Take it out.") for w in sorted(unused)
+    ]
+    return (*marked, *notes), tuple(sorted(used))
+
+
+def _waiver_warning(waiver: Waiver, code: str, problem: str, remedy: str) -> Finding:
+    return Finding(
+        code=code,
+        severity=Severity.WARNING,
+        subject=f"waiver of {waiver.code} by {waiver.owner}",
+        message=f"{problem} ({waiver.reason}).",
+        remedy=remedy,
+    )
+
+
+def expiry_errors(waivers: Iterable[Waiver], today: str) -> tuple[str, ...]:
+    """Return an error for each waiver that has expired. Such a plan must not start."""
+    return tuple(
+        f"the waiver of {w.code} by {w.owner} ended on {w.expires}; make a new plan"
+        for w in waivers
+        if w.expires < today
+    )

@@ -1,0 +1,114 @@
+"""Predicts the user impact of stopping an API server, and plans its graceful shutdown."""
+
+from __future__ import annotations
+
+from pawl.core.model.actions import AnyAction
+from pawl.core.model.actions.action import Swap
+from pawl.core.model.actions.api_server import RollApiServer
+from pawl.core.model.facts import edits, flags
+from pawl.core.model.facts.cluster import ClusterState, Installed
+from pawl.core.model.graceful_stop import GracefulStop
+from pawl.core.model.settings.config import Config
+from pawl.core.model.settings.load_balancer import LoadBalancerConfig
+from pawl.core.model.version import minor_of
+from pawl.core.preflight import graceful_stop
+
+API_SERVER = "kube-apiserver"
+QUORUM_LOST = (
+    "the API is down during the restart, because two etcd members need each other for quorum"
+)
+
+
+def disruption(host: str, state: ClusterState, config: Config) -> str:
+    """Describe the user impact of restarting the API server on `host`."""
+    balancer = config.load_balancer
+    if len(state.api_servers) == 1:
+        return "the API is down during the restart"
+    if balancer is None:
+        return f"clients that connect directly to {host} wait until the restart is complete"
+    if balancer.kind == "local":
+        return "existing connections are closed, and new ones go to another API server"
+    failover = (  # measured with kube-vip: docs/kubeadm.md
+        f"if this host holds the virtual IP {balancer.address}, the address fails over first: "
+        "requests are delayed by a few seconds, and in-flight writes fail"
+    )
+    if balancer.kind == "address":
+        return failover
+    if balancer.kind != "health":
+        return "none through the load balancer: the server is drained first and re-added when ready"
+    impact = _health_check_impact(state.installed(host, API_SERVER), balancer)
+    return f"{impact}; {failover}" if balancer.address else impact
+
+
+def with_api_server_impact(impact: str, host: str, state: ClusterState, config: Config) -> str:
+    """Extend the impact description `impact` with the impact of an API server restart.
+
+    This applies to steps that restart the API server on `host` together with another component.
+    """
+    balancer = config.load_balancer
+    if len(state.api_servers) > 1 and balancer and balancer.is_managed and not balancer.address:
+        return f"{impact}, while the host is out of the load balancer"
+    return f"{impact}: {disruption(host, state, config).removeprefix('none: ')}"
+
+
+def _health_check_impact(server: Installed, balancer: LoadBalancerConfig) -> str:
+    """Describe the user impact when only the load balancer's health check removes a server."""
+    if balancer.misses_shutdown:
+        return graceful_stop.missed_shutdown_impact(balancer)
+    delay = graceful_stop.effective_delay_seconds(server)
+    if delay >= balancer.detection_time:
+        return f"none: the load balancer removes the server during its {delay:g} s shutdown delay"
+    return (
+        f"new connections may be refused for up to {balancer.detection_time - delay:g} s, until "
+        "the load balancer's health check fails; existing connections are closed"
+    )
+
+
+def extra_shutdown_seconds(action: AnyAction, state: ClusterState) -> float:
+    """Return the extra seconds that a step takes because of an API server's shutdown delay.
+
+    The baseline (`RollApiServer.SECONDS`) was measured with a delay of
+    `graceful_stop.DEFAULT_DELAY_SECONDS`.
+    """
+    if not action.leaves_balancer(state):
+        return 0.0
+    host = action.on(state) if isinstance(action, Swap) else action.host
+    server = state.installed(host, API_SERVER)
+    return max(
+        0.0, graceful_stop.effective_delay_seconds(server) - graceful_stop.DEFAULT_DELAY_SECONDS
+    )
+
+
+def missing_shutdown_settings(
+    action: AnyAction, state: ClusterState, config: Config
+) -> GracefulStop | None:
+    """Return the graceful shutdown settings to add to the manifest of an API server that stops.
+
+    Return None if the step stops no API server pod or if no setting is missing. A cluster's only
+    API server gets no shutdown delay, because the delay would extend every outage.
+    """
+    server = state.installed(action.host, API_SERVER)
+    stops = server.pod and not action.during(state).installed(action.host, API_SERVER).up
+    if not stops or len(state.api_servers) == 1:
+        return None
+    versions = [server.version]
+    if isinstance(action, RollApiServer):
+        versions += [action.source, action.target]
+    minors = [minor for text in versions if (minor := minor_of(text))]
+    return (
+        graceful_stop.missing_settings(server, config.load_balancer, min(minors))
+        if minors
+        else None
+    )
+
+
+def with_shutdown_settings(state: ClusterState, host: str, settings: GracefulStop) -> ClusterState:
+    """Return the cluster state after adding shutdown settings to the API server on `host`."""
+    server = state.installed(host, API_SERVER)
+    return edits.installed(
+        state,
+        host,
+        API_SERVER,
+        flags=flags.with_defaults(server.flags, settings.flags),
+        grace=float(settings.grace) if settings.grace else server.grace,
+    )

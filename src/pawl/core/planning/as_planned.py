@@ -1,0 +1,55 @@
+"""The facts that change on their own and affect only the order of a plan's steps.
+
+A plan records them in its `Source`. The verification of a stored plan applies these values to
+the live state, so that an election or a new node does not make the plan look forged. The values
+come from an untrusted plan: add a fact here only if a wrong value is as harmless as a real change
+between planning and running.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from pawl.core.model.facts import edits, markers
+from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL, ClusterState, Node
+from pawl.core.model.plan import Source
+
+ADDRESS = "address"
+"""The key in `Source.leaders` for the host that holds the virtual IP address of the API."""
+
+
+def leaders(state: ClusterState) -> dict[str, str]:
+    """Return the leading host of etcd, of each controller, and of the virtual IP address."""
+    found = [("etcd", m.host) for m in state.members if m.leader]
+    found += [(c.component, c.host) for c in state.controllers if c.leader]
+    found += [(ADDRESS, b.host) for b in state.balancer if b.holds]
+    return dict(found)
+
+
+def as_planned(state: ClusterState, source: Source | None) -> ClusterState:
+    """Return the state with the leaders and cordons of `source`, and without newer workers."""
+    if source is None:
+        return state
+    planned_leaders = source.leaders
+    if any(m.host == planned_leaders.get("etcd") for m in state.voters):
+        state = edits.leader(state, planned_leaders["etcd"])
+
+    def cordoned_as_before(node: Node) -> Node:
+        if markers.is_cordoned_by_pawl(node):
+            return node
+        return replace(node, unschedulable=source.cordoned.get(node.name, False), cordoned_by="")
+
+    return replace(
+        state,
+        controllers=tuple(
+            replace(c, leader=c.host == planned_leaders.get(c.component)) for c in state.controllers
+        ),
+        balancer=tuple(
+            replace(b, holds=b.host == planned_leaders.get(ADDRESS)) for b in state.balancer
+        ),
+        nodes=tuple(
+            cordoned_as_before(n)
+            for n in state.nodes
+            if n.name in source.cordoned or state.pool_of(n) == CONTROL_PLANE_POOL
+        ),
+    )

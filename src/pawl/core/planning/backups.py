@@ -1,0 +1,62 @@
+"""Plans etcd snapshots: one before etcd changes, and one before each point of no return.
+
+After a point of no return, restoring that snapshot may be the only rollback path, so the snapshot
+must exist, be verified, and lack at most the last few minutes of writes.
+`ways_back.ways.with_rollback_paths` refers to a snapshot only if an earlier step of the same plan
+takes it. If the approval is delayed, `steps.backup.refresh_snapshot` takes a new snapshot.
+"""
+
+from __future__ import annotations
+
+from pawl.core.model.actions import BackupEtcd, PointOfNoReturn
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.planning.draft import Draft
+
+
+def back_up(draft: Draft, step: str, why: str, prefer: str = "") -> None:
+    """Add a step that takes an etcd snapshot, from the member on host `prefer` if it is healthy."""
+    host = _snapshot_host(draft.state, prefer)
+    if not host:
+        draft.refuse(
+            "Cannot take a snapshot because no etcd member is healthy. Repair etcd first.", "P002"
+        )
+        return
+    draft.add(
+        step,
+        BackupEtcd(host=host),
+        why=why,
+    )
+
+
+def _snapshot_host(state: ClusterState, prefer: str) -> str:
+    """Return the host to take a snapshot from, or "" if no member is healthy.
+
+    Unless `prefer` is healthy, choose a follower, which keeps the read load off the leader.
+    """
+    healthy = sorted((m for m in state.voters if m.healthy), key=lambda m: (m.leader, m.host))
+    if any(m.host == prefer for m in healthy):
+        return prefer
+    return healthy[0].host if healthy else ""
+
+
+def add_point_of_no_return(
+    draft: Draft, base: str, action: PointOfNoReturn, note: str = "", prefer: str = ""
+) -> None:
+    """Add a point of no return, preceded by an etcd snapshot.
+
+    Args:
+        draft: The plan to extend.
+        base: The prefix of the step IDs.
+        action: The point of no return.
+        note: Text to append to the step's description.
+        prefer: The preferred host to take the snapshot from.
+    """
+    if not draft.steps or not isinstance(draft.steps[-1].action, BackupEtcd):
+        back_up(
+            draft,
+            f"{base}/backup-before-{action.approval}",
+            "Takes another etcd snapshot, so that all writes up to this point can be restored.",
+            prefer,
+        )
+    why = f"{action.loses} {note}".rstrip()
+    draft.add(f"{base}/point-of-no-return", action, why=why, approval=action.approval)

@@ -1,0 +1,514 @@
+"""Plans the control plane upgrade: API servers, finalization, and then the controllers.
+
+If the new binary can emulate the previous minor version (1.32 and later), the upgrade has two
+steps. Every API server first runs the new binary with `--emulated-version` set to the old minor.
+After a soak and an approval, pawl finalizes the upgrade by ending the emulation. Until then, a
+rollback to the old binary is safe, because nothing unknown to it has been served or stored.
+
+Without emulation, one canary API server is upgraded first and soaks (`pawl.core.preflight.canary`).
+The point of no return comes before the second API server.
+
+kube-controller-manager, kube-scheduler and cloud-controller-manager are upgraded after *every* API
+server is finalized. The skew policy forbids them to be newer than the version that the oldest API
+server emulates (KEP-4330), and always allows them to be one minor older, so an earlier upgrade has
+no benefit. Controllers that connect only to their local API server may share its restart
+(`control_plane_nodes`).
+
+Replacing a control plane machine upgrades all of its components at once. In that case the
+controllers also emulate the old minor and are finalized after the API servers. Replacement without
+emulation is refused, because the new controller manager would be newer than the oldest API server.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from pawl.core.model.actions import (
+    AddControlPlane,
+    FinalizeApiServer,
+    PointOfNoReturn,
+    RenewCertificates,
+    RetireControlPlane,
+    Soak,
+    UpgradeApiServer,
+    UpgradeController,
+)
+from pawl.core.model.actions.checkpoints import CheckpointCondition
+from pawl.core.model.actions.controllers import CONTROLLERS
+from pawl.core.model.facts import edits, markers
+from pawl.core.model.facts.cluster import ApiServer, ClusterState, Controller, Node
+from pawl.core.model.facts.effective_version import effective_api_server_minor
+from pawl.core.model.version import Minor, Version
+from pawl.core.planning.api_server_stops import API_SERVER, disruption
+from pawl.core.planning.backups import add_point_of_no_return, back_up
+from pawl.core.planning.control_plane_nodes import (
+    combined_restart_node,
+    emulates,
+    finalize_with_kubelet,
+)
+from pawl.core.planning.draft import STAGE_DESCRIPTION, Draft
+from pawl.core.planning.kubeadm import plan_config_update
+from pawl.core.preflight import canary, renewal, skew
+from pawl.core.preflight.versions import mixed_direction_blocker, version_of
+
+FINALIZE_APPROVAL = "control-plane-finish"
+Versions = Mapping[tuple[str, str], Version]
+"""A version for each (component, host)."""
+
+
+def plan_control_plane(draft: Draft, target: Version) -> None:
+    """Add the steps that move API servers and controllers to `target`, at most one minor up."""
+    versions = [v for a in draft.state.api_servers if (v := version_of(API_SERVER, a, draft.state))]
+    if not versions:
+        draft.refuse(
+            "Cannot determine the version of any API server. Fix the errors that `pawl status` "
+            "reports first.",
+            "P002",
+        )
+        return
+    if problem := mixed_direction_blocker("API servers", versions, target):
+        draft.refuse(problem)
+        return
+    if target < max(versions):
+        servers = [(API_SERVER, a.host) for a in draft.state.api_servers]
+        controllers = [(c.component, c.host) for c in draft.state.controllers]
+        roll_back_control_plane(draft, dict.fromkeys((*servers, *controllers), target))
+        running = [version_of(c.component, c, draft.state) for c in draft.state.controllers]
+        if any(
+            v is not None and v < target for v in running
+        ):  # Only the API servers were upgraded.
+            _stage(draft, target)
+            _upgrade_controllers(draft, target)
+        return
+    old = _oldest_effective(draft.state, versions)
+    finalizing = _any_serves(draft.state, target.minor_line)
+    two_step = draft.target.two_step and skew.can_emulate(target, old) and not finalizing
+    emulate = str(old) if two_step else ""
+    is_minor_upgrade = old < target.minor_line
+    vip_holders = _hosts_losing_vip(draft.state, target)
+    if draft.target.control_plane_strategy == "replace":
+        if is_minor_upgrade and not two_step and not finalizing:
+            draft.refuse(
+                f"Replacing control plane machines would run a {target.minor_line} controller "
+                f"manager against {old} API servers, which violates the skew policy. Use "
+                "--strategy control-plane=in-place, or the two-step upgrade.",
+                "P003",
+            )
+            return
+        _replace(draft, target, emulate)
+    else:
+        _stage(draft, target)
+        if _needs_canary(draft, target, versions):
+            _plan_canary(draft, target)
+        _upgrade_all(draft, target, emulate)
+        plan_config_update(draft, "control-plane")
+    _finalize(draft, target, old, vip_holders)
+    _upgrade_controllers(draft, target)
+
+
+def _oldest_effective(state: ClusterState, versions: list[Version]) -> Minor:
+    span = skew.api_range(state)
+    return span[0] if span is not None else min(versions).minor_line
+
+
+def _any_serves(state: ClusterState, minor: Minor) -> bool:
+    """Return whether any API server already serves `minor`, which means finalization has begun."""
+    return any(
+        (m := effective_api_server_minor(a, state)) is not None and m >= minor
+        for a in state.api_servers
+    )
+
+
+def _api_server_hosts(state: ClusterState) -> tuple[str, ...]:
+    return tuple(sorted(a.host for a in state.api_servers))
+
+
+def _in_upgrade_order(state: ClusterState) -> list[ApiServer]:
+    """Return the API servers in upgrade order, with interrupted and unready servers first.
+
+    The holder of the virtual IP comes last, so that the address fails over only once, to a server
+    that is already upgraded.
+    """
+    return sorted(
+        state.api_servers,
+        key=lambda a: (
+            a.ready and state.in_balancer(a.host),
+            state.holds_address(a.host),
+            a.host,
+        ),
+    )
+
+
+def _hosts_losing_vip(state: ClusterState, target: Version) -> set[str]:
+    """Return the hosts that hold the virtual IP and will lose it when upgraded to `target`."""
+    behind = (a for a in state.api_servers if version_of(API_SERVER, a, state) != target)
+    return {a.host for a in behind if state.holds_address(a.host)}
+
+
+def _stage(draft: Draft, target: Version) -> None:
+    """Add the steps that stage the new binaries on the control plane hosts.
+
+    If etcd runs on separate hosts and has a soak, the uploads run during that soak to save time.
+    """
+    earlier = None
+    stacked = {m.host for m in draft.state.members} & {a.host for a in draft.state.api_servers}
+    if draft.before_soak is not None and not stacked:
+        earlier, draft.before_soak = draft.before_soak, None
+    with draft.parallel(earlier):
+        for server in sorted(draft.state.api_servers, key=lambda a: a.host):
+            components: dict[str, ApiServer | Controller | Node] = {API_SERVER: server}
+            components |= {c.component: c for c in draft.state.controllers if c.host == server.host}
+            if node := combined_restart_node(draft, server.host, target):
+                components["kubelet"] = node
+            for component, fact in sorted(components.items()):
+                if version_of(component, fact, draft.state) != target:
+                    draft.stage("control-plane", server.host, component, target, STAGE_DESCRIPTION)
+
+
+def _controllers_on(state: ClusterState, host: str) -> list[str]:
+    """Return the names of the controllers that run on `host`."""
+    return sorted(c.component for c in state.controllers if c.host == host)
+
+
+def _needs_canary(draft: Draft, target: Version, versions: list[Version]) -> bool:
+    """Return whether this is a minor upgrade without emulation that is not past its canary."""
+    new = target.minor_line
+    if emulates(draft.target, target):
+        return False
+    return max(versions).minor_line < new or canary.canary_host(draft.state, new) is not None
+
+
+def _plan_canary(draft: Draft, target: Version) -> None:
+    """Plan a snapshot, the canary API server, its soak and the point of no return.
+
+    A new plan for a cluster that already has its canary resumes with the soak.
+    """
+    base, new = f"control-plane/{target}", target.minor_line
+    host = canary.canary_host(draft.state, new)
+    if host is None:
+        host = _in_upgrade_order(draft.state)[0].host
+        back_up(
+            draft,
+            f"{base}/{canary.BACKUP}",
+            f"Takes the last snapshot that contains no data written by {new}.",
+        )
+    server = next(a for a in draft.state.api_servers if a.host == host)
+    _renew(draft, server, target)
+    _upgrade_api_server(draft, server, target, "")
+    guards = CheckpointCondition(
+        component=API_SERVER,
+        version=str(target),
+        new=(host,),
+        held_back=tuple(name for name in _api_server_hosts(draft.state) if name != host),
+    )
+    draft.add(
+        f"{base}/soak",
+        Soak(gate="control-plane", seconds=draft.config.policy.soak.control_plane, guards=guards),
+        why=f"Monitors the cluster while only the canary API server on {host} runs {new}. Rolling "
+        "it back to the old binary is best effort.",
+    )
+    add_point_of_no_return(
+        draft,
+        base,
+        PointOfNoReturn(
+            approval=FINALIZE_APPROVAL,
+            loses=f"After this step, only an etcd snapshot rolls the API servers back from {new}. "
+            f"Before it, the canary on {host} can return to the old binary as a best effort.",
+            guards=guards,
+        ),
+    )
+
+
+def _upgrade_all(draft: Draft, target: Version, emulate: str) -> None:
+    for server in _in_upgrade_order(draft.state):
+        current = version_of(API_SERVER, server, draft.state)
+        if current is None or current <= target:
+            _renew(draft, server, target)
+            _upgrade_api_server(draft, server, target, emulate)
+
+
+def _renew(draft: Draft, server: ApiServer, target: Version) -> None:
+    """Add a step that renews expiring certificates just before the restart that loads them."""
+    host = draft.state.host(server.host)
+    due = renewal.due(host, draft.state, draft.target, draft.config) if host else ()
+    if due:
+        draft.add(
+            f"control-plane/{target}/renew/{server.host}",
+            RenewCertificates(host=server.host),
+            why="Renews the host's certificates. Its components load them when they restart in "
+            "the next steps.",
+            risk="kubeadm signs the certificates with the CAs on the host.",
+        )
+
+
+def _upgrade_api_server(draft: Draft, server: ApiServer, target: Version, emulate: str) -> None:
+    current = version_of(API_SERVER, server, draft.state)
+    served = effective_api_server_minor(server, draft.state)
+    if current == target and served is not None and served < target.minor_line:
+        emulate = str(served)  # Already upgraded; only finalization remains.
+    draft.add(
+        f"control-plane/{target}/swap/{server.host}",
+        UpgradeApiServer(
+            host=server.host,
+            source=str(current) if current else "",
+            target=str(target),
+            emulate=emulate,
+        ),
+        why=f"Restarts the API server with the new binary, emulating {emulate}. It does not serve "
+        "or store new APIs yet."
+        if emulate
+        else "Restarts the API server with the new binary.",
+        disruption=disruption(server.host, draft.state, draft.config),
+    )
+
+
+def _replace(draft: Draft, target: Version, emulate: str) -> None:
+    servers = _in_upgrade_order(draft.state)
+    old = [
+        a for a in servers if (v := version_of(API_SERVER, a, draft.state)) is None or v < target
+    ]
+    for server in old:
+        host = draft.state.host(server.host)
+        pool = host.pool if host else "default"
+        name = markers.successor_name(server.host, str(target))
+        if name == server.host:  # Created for this release, then rolled back in place.
+            for component in (API_SERVER, *_controllers_on(draft.state, server.host)):
+                draft.stage("control-plane", server.host, component, target)
+            _upgrade_api_server(draft, server, target, emulate)
+            continue
+        source = str(version_of(API_SERVER, server, draft.state) or "")
+        draft.add(
+            f"control-plane/{target}/add/{name}",
+            AddControlPlane(
+                machine=name,
+                pool=pool,
+                target=str(target),
+                emulate=emulate,
+                replaces=server.host,
+                source=source,
+            ),
+            why="Creates the replacement machine, verifies it, and adds it to the load balancer.",
+            risk="The provider must have capacity for an additional machine.",
+        )
+        draft.add(
+            f"control-plane/{target}/retire/{server.host}",
+            RetireControlPlane(host=server.host, successor=name, source=source),
+            why="Removes the old machine from the load balancer, waits for its requests to "
+            "complete, and deletes it.",
+            disruption=disruption(server.host, draft.state, draft.config),
+        )
+
+
+def _finalize(draft: Draft, target: Version, old: Minor, previous_vip_holders: set[str]) -> None:
+    """Add the steps that end the emulation of the old minor, in reverse upgrade order.
+
+    Clients keep a connection until the server closes it, so the most recently restarted server has
+    almost no connections. With three servers, reversing the order interrupts a long-lived
+    connection (and each watch on it) 2.8 times on average over both rounds, instead of 3.6 times. A
+    host whose restart includes the etcd leader comes late, so that leadership moves only once, to a
+    finalized host.
+
+    The holder of the virtual IP also comes late. The holder after the first round cannot be
+    predicted, but it is not the host that lost the address at the end of that round. That host goes
+    first, so that the address can fail over to a finalized host. With three servers, the address
+    then moves 1.25 times on average, compared with 1.9 times if that host goes last.
+    """
+
+    def leads(host: str) -> bool:
+        return edits.is_leader(draft.state, host) and bool(
+            combined_restart_node(draft, host, target)
+        )
+
+    emulating = [
+        a
+        for a in sorted(
+            draft.state.api_servers,
+            key=lambda a: (
+                a.host in previous_vip_holders,
+                not draft.state.holds_address(a.host),
+                not leads(a.host),
+                a.host,
+            ),
+            reverse=True,
+        )
+        if version_of(API_SERVER, a, draft.state) == target
+        and FinalizeApiServer(host=a.host, target=str(target)).is_complete(draft.state) is not True
+    ]
+    if not emulating:
+        return
+    if not _any_serves(draft.state, target.minor_line):
+        guards = CheckpointCondition(
+            component="kube-apiserver",
+            version=str(target),
+            new=_api_server_hosts(draft.state),
+            acting_as=str(old),
+        )
+        draft.add(
+            f"control-plane/{target}/soak",
+            Soak(
+                gate="control-plane",
+                seconds=draft.config.policy.soak.control_plane,
+                guards=guards,
+            ),
+            why=f"Monitors the cluster. While all API servers emulate {old}, they can be rolled "
+            "back to the old binary.",
+        )
+        add_point_of_no_return(
+            draft,
+            f"control-plane/{target}",
+            PointOfNoReturn(
+                approval=FINALIZE_APPROVAL,
+                loses=f"After this step, the API servers serve and store {target.minor_line} APIs, "
+                f"and a rollback to the {old} binary is no longer safe.",
+                guards=guards,
+            ),
+        )
+    for server in emulating:
+        if node := combined_restart_node(draft, server.host, target):
+            finalize_with_kubelet(draft, server, node, target)
+            continue
+        draft.add(
+            f"control-plane/{target}/finish/{server.host}",
+            FinalizeApiServer(host=server.host, target=str(target)),
+            why=f"Restarts the API server without emulation, so it serves {target.minor_line}.",
+            disruption=disruption(server.host, draft.state, draft.config),
+        )
+
+
+def _upgrade_controllers(draft: Draft, target: Version) -> None:
+    for component in CONTROLLERS:
+        instances = [c for c in draft.state.controllers if c.component == component]
+        for c in sorted(instances, key=lambda c: (c.healthy, c.leader, c.host)):
+            current = version_of(c.component, c, draft.state)
+            if current is not None and current > target:
+                continue
+            draft.add(
+                f"control-plane/{target}/{component}/{c.host}",
+                UpgradeController(
+                    component=component,
+                    host=c.host,
+                    source=str(current) if current else "",
+                    target=str(target),
+                ),
+                why="Restarts the component with the new binary, now that all API servers serve "
+                "the new minor version. The leader is upgraded last.",
+                disruption="control loops pause for a few seconds, until a new leader is elected",
+            )
+
+
+def roll_back_control_plane(draft: Draft, to: Versions, *, best_effort: bool = False) -> None:
+    """Add the steps that roll each (component, host) back to the version that `to` gives.
+
+    A replacement machine whose predecessor still exists is retired instead.
+
+    Args:
+        draft: The plan to extend. It is refused if an API server already serves a newer minor.
+        to: The old version for each (component, host).
+        best_effort: Roll back a canary API server although it serves a newer minor.
+    """
+    state = draft.state
+    too_new = [
+        a.host
+        for a in state.api_servers
+        if (target := to.get((API_SERVER, a.host))) is not None
+        and (m := effective_api_server_minor(a, state)) is not None
+        and m > target.minor_line
+    ]
+    if too_new and not best_effort:
+        draft.refuse(
+            f"API server {', '.join(too_new)} already serves a newer minor than "
+            f"{min(to.values()).minor_line}, so the old binary might not be able to read all "
+            "stored data. Run `pawl rollback` to list the rollback paths of the upgrade run.",
+            "P005",
+        )
+        return
+    retired = set()
+    for component, host in to:
+        old = markers.predecessors(state).get(host) if component == API_SERVER else None
+        if old and (not state.balancer or state.balancer_member(old) is not None):
+            _reinstate_old_machine(draft, old, host)
+            retired.add(host)
+        elif old:
+            _retire(draft, old, host, "Completes the removal of a machine that is out of service.")
+    remaining = {(name, host): old for (name, host), old in to.items() if host not in retired}
+    # Controllers must not be newer than an API server, so they normally roll back first. A canary
+    # is a minor ahead of them already, and would be two ahead after their rollback.
+    parts = (_roll_back_controllers, _roll_back_api_servers)
+    for roll_back in reversed(parts) if best_effort else parts:
+        roll_back(draft, state, remaining)
+
+
+def _roll_back_controllers(draft: Draft, state: ClusterState, to: Versions) -> None:
+    for component in CONTROLLERS:
+        for c in state.controllers:
+            current, target = version_of(c.component, c, state), to.get((component, c.host))
+            if c.component == component and current and target and current > target:
+                _roll_back_controller(draft, c, current, target)
+
+
+def _roll_back_api_servers(draft: Draft, state: ClusterState, to: Versions) -> None:
+    for server in _in_upgrade_order(state):
+        current, target = version_of(API_SERVER, server, state), to.get((API_SERVER, server.host))
+        if target is None:
+            continue
+        action = UpgradeApiServer(host=server.host, source=str(current or ""), target=str(target))
+        if current == target and action.is_complete(draft.state):
+            continue
+        serves = effective_api_server_minor(server, state)
+        draft.stage("control-plane", server.host, API_SERVER, target)
+        draft.add(
+            f"control-plane/{target}/swap/{server.host}",
+            action,
+            why="Restarts the canary API server with the old binary (best effort)."
+            if serves and serves > target.minor_line
+            else "Restarts the API server with the old binary, which can read all stored data.",
+            disruption=disruption(server.host, draft.state, draft.config),
+        )
+
+
+def _reinstate_old_machine(draft: Draft, old: str, new: str) -> None:
+    """Add the steps that return machine `old` to service and retire its replacement `new`.
+
+    An interrupted retirement may already have stopped the old machine's components.
+    """
+    server = draft.state.api_server(old)
+    version = version_of(API_SERVER, server, draft.state) if server else None
+    if version is None:
+        draft.refuse(f"The version of API server {old} is unknown. Start it first.", "P002")
+        return
+    for c in draft.state.controllers:
+        if c.host == old:
+            _roll_back_controller(draft, c, version, version)
+    draft.add(
+        f"control-plane/{version}/swap/{old}",
+        UpgradeApiServer(host=old, source=str(version), target=str(version)),
+        why="Returns the API server to service, because its retirement is being rolled back.",
+    )
+    _retire(draft, new, old, f"Removes the replacement machine, because {old} still exists.")
+
+
+def _retire(draft: Draft, host: str, successor: str, why: str) -> None:
+    server = draft.state.api_server(successor)
+    version = str(version_of(API_SERVER, server, draft.state) or "") if server else ""
+    draft.add(
+        f"control-plane/{version}/retire/{host}",
+        RetireControlPlane(host=host, successor=successor, source=version),
+        why=why,
+        disruption=disruption(host, draft.state, draft.config),
+    )
+
+
+def _roll_back_controller(
+    draft: Draft, controller: Controller, current: Version, target: Version
+) -> None:
+    draft.stage("control-plane", controller.host, controller.component, target)
+    draft.add(
+        f"control-plane/{target}/{controller.component}/{controller.host}",
+        UpgradeController(
+            component=controller.component,
+            host=controller.host,
+            source=str(current),
+            target=str(target),
+        ),
+        why="Rolls back the controller, which must not be newer than any API server.",
+    )

@@ -1,0 +1,117 @@
+"""Combines the static pod upgrades on a kubeadm control plane node with its kubelet upgrade.
+
+Upgrading the kubelet to another minor version restarts every static pod on its host. After the
+point of no return, the API server's finalization, the controller upgrades and the kubelet upgrade
+need no separate rollback paths. They therefore share one restart, and the host leaves the load
+balancer only once.
+
+This requires the kubelet and the controllers to connect only to their local API server, as kubeadm
+configures them, so that they are never newer than the server they use. Components that connect
+through the load balancer must wait until every API server serves the new minor.
+"""
+
+from __future__ import annotations
+
+from pawl.core.model.actions import (
+    FinalizeApiServer,
+    UpgradeController,
+    UpgradeControlPlaneNode,
+    UpgradeEtcdMember,
+)
+from pawl.core.model.facts import stacked
+from pawl.core.model.facts.cluster import (
+    CONTROL_PLANE_POOL,
+    ApiServer,
+    ClusterState,
+    Controller,
+    Node,
+)
+from pawl.core.model.plan import Target
+from pawl.core.model.version import Minor, Version
+from pawl.core.planning.draft import Draft
+from pawl.core.planning.nodes import disruption, kubeadm_subcommand
+from pawl.core.preflight import skew
+from pawl.core.preflight.versions import version_of
+
+
+def emulates(goal: Target, hop: Version) -> bool:
+    """Return whether the API servers emulate their predecessor first in the upgrade to `hop`."""
+    return goal.two_step and skew.can_emulate(hop, Minor(hop.major, hop.minor - 1))
+
+
+def combined_restart_node(draft: Draft, host: str, target: Version) -> Node | None:
+    """Return the node on `host` if its kubelet and static pods are upgraded in a single restart.
+
+    Return None if the kubelet is upgraded in separate steps.
+    """
+    state, goal = draft.state, draft.target
+    node = next((n for n in state.nodes if (n.host or n.name) == host), None)
+    current = version_of("kubelet", node, state) if node else None
+    last_hop = emulates(goal, target) and target == Version.parse(goal.kubernetes)
+    in_scope = draft.includes("nodes") and goal.pool in ("", CONTROL_PLANE_POOL) and last_hop
+    clients = ("kubelet", *(c.component for c in _controllers(host, state)))
+    return (
+        node
+        if in_scope
+        and current is not None
+        and current.minor_line < target.minor_line
+        and {"kube-apiserver", *clients[1:]} <= set(stacked.static_pods_of(host, state))
+        and all(skew.uses_local_api_server(host, c, state) for c in clients)
+        else None
+    )
+
+
+def finalize_with_kubelet(draft: Draft, server: ApiServer, node: Node, target: Version) -> None:
+    """Add one step that finalizes an API server and upgrades its host's kubelet and controllers.
+
+    The step also upgrades the local etcd member if that upgrade was deferred to this restart.
+    """
+    state, host, etcd = draft.state, server.host, draft.etcd_with_kubelets
+    member = state.member(host) if etcd else None
+    etcd_version = version_of("etcd", member, state) if member else None
+    restarts = stacked.static_pods_of(host, state)
+    outdated = [
+        (c.component, current)
+        for c in _controllers(host, state)
+        if (current := version_of(c.component, c, state)) is None or current < target
+    ]
+    draft.add(
+        f"control-plane/{target}/finish/{host}",
+        UpgradeControlPlaneNode(
+            node=node.name,
+            host=host,
+            source=str(version_of("kubelet", node, state) or ""),
+            target=str(target),
+            restarts=restarts,
+            kubeadm=kubeadm_subcommand(draft, node, target),
+            changes=(
+                FinalizeApiServer(host=host, target=str(target)),
+                *(
+                    UpgradeController(
+                        component=component,
+                        host=host,
+                        source=str(current or ""),
+                        target=str(target),
+                    )
+                    for component, current in outdated
+                ),
+                *(
+                    (
+                        UpgradeEtcdMember(
+                            host=host, source=str(etcd_version or ""), target=str(etcd)
+                        ),
+                    )
+                    if member and etcd_version != etcd
+                    else ()
+                ),
+            ),
+        ),
+        why="Drains the node and, in a single restart, upgrades the kubelet and the controllers"
+        f"{f', upgrades etcd to {etcd}' if member else ''} and ends the API server's emulation, so "
+        f"it serves {target.minor_line}.",
+        disruption=disruption(draft, host, restarts),
+    )
+
+
+def _controllers(host: str, state: ClusterState) -> list[Controller]:
+    return [c for c in state.controllers if c.host == host]

@@ -1,0 +1,221 @@
+"""A plan under construction: its steps, their dependencies, and the projected cluster state.
+
+Each added step advances the projected state. The next step is planned for that state and checked
+against the safety invariants there. A step whose result is already in place is omitted, so a plan
+made after a crash contains exactly the remaining steps, with the same IDs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from typing import cast
+
+from pawl.core.model.actions import AnyAction, StageBinaries
+from pawl.core.model.actions.action import AddMachine
+from pawl.core.model.binaries import Binaries
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.graceful_stop import GracefulStop
+from pawl.core.model.plan import Phase, Step, Target
+from pawl.core.model.settings.config import Config
+from pawl.core.model.version import Minor, Version
+from pawl.core.planning import api_server_stops
+from pawl.core.preflight import interrupted, invariants
+from pawl.core.scheduling import predict
+from pawl.core.scheduling.step_durations import DurationHistory
+
+STAGE_DESCRIPTION = (
+    "Stages the new binary on the host and checks that it accepts the current flags, before any "
+    "component is stopped."
+)
+"""The description of a step that stages binaries on a host."""
+
+
+@dataclass
+class Draft:
+    """Collects the steps of a plan while tracking the projected cluster state.
+
+    `frontier` holds the IDs of the steps that the next step depends on. `problems` holds every
+    reason why no plan is possible, each with its remedy.
+    """
+
+    state: ClusterState
+    target: Target
+    config: Config
+    releases: Mapping[Minor, Version]
+    drain_seconds: Mapping[str, float] = field(default_factory=dict)
+    """Seconds until each node's evicted pods are Ready on other nodes, if known."""
+    experience: DurationHistory = field(default_factory=dict)
+    """How long steps took in earlier runs of this cluster."""
+    binaries: tuple[Binaries, ...] = ()
+    """The checksums of the binaries to install, if already known."""
+    graceful_stops: dict[str, GracefulStop] = field(default_factory=dict)
+    """The graceful shutdown settings that the plan adds to API server manifests, by host."""
+    kubeadm_flags: tuple[str, ...] | None = None
+    """The API server flags in kubeadm-config, or None if the ConfigMap is unavailable."""
+    steps: list[Step] = field(default_factory=list)
+    frontier: tuple[str, ...] = ()
+    etcd_with_kubelets: Version | None = None
+    """The etcd version that members are upgraded to during their host's kubelet upgrade."""
+    before_soak: tuple[str, ...] | None = None
+    """The frontier before the etcd soak. Steps that may run during the soak depend only on it."""
+    problems: list[str] = field(default_factory=list)
+    _parallel_group: list[str] | None = None
+    """The IDs of the steps in the parallel group that is being built, if any."""
+
+    def includes(self, part: str) -> bool:
+        """Return whether the target includes this part ("etcd", "control-plane", "nodes")."""
+        return not self.target.only or part in self.target.only
+
+    def refuse(self, problem: str, code: str = "P001") -> None:
+        """Record why no plan is possible.
+
+        Args:
+            problem: The cause, followed by the remedy.
+            code: A finding code without its "PAWL-" prefix (see
+                `pawl.core.preflight.checks.CODES`).
+        """
+        reason = f"PAWL-{code} {problem}"
+        if reason not in self.problems:
+            self.problems.append(reason)
+
+    def add(
+        self,
+        step_id: str,
+        action: AnyAction,
+        *,
+        why: str,
+        phase: Phase | None = None,
+        risk: str = "",
+        disruption: str = "none",
+        approval: str = "",
+        keep: bool = False,
+    ) -> None:
+        """Add a step, unless the projected cluster is already in the step's end state.
+
+        Args:
+            step_id: The step's ID.
+            action: The change that the step makes.
+            why: The description that the plan shows.
+            phase: The step's phase. Defaults to the first segment of `step_id`.
+            risk: The risk that the plan shows.
+            disruption: The expected user impact.
+            approval: The approval that the step requires, if the policy enables it.
+            keep: Add the step even if its end state is reached, because that state will not last.
+        """
+        if isinstance(action, AddMachine):
+            self._assert_name_is_free(action)
+        satisfied = (
+            action.is_staged(self.state, self.binaries)
+            if isinstance(action, StageBinaries)
+            else action.is_complete(self.state)
+        )
+        if satisfied and not keep:
+            return
+        balancer, durations = self.config.load_balancer, self.config.policy.durations
+        extra_seconds = predict.load_balancer_seconds(
+            action, self.state, balancer.times if balancer else None
+        )
+        extra_seconds += action.rollout_seconds(
+            self.state
+        ) + api_server_stops.extra_shutdown_seconds(action, self.state)
+        seconds, seconds_from = predict.predict_step_seconds(
+            action, durations, self.drain_seconds, self.experience, extra_seconds
+        )
+        self._assert_invariants(step_id, action)
+        self.steps.append(
+            Step(
+                id=step_id,
+                phase=phase or cast("Phase", step_id.partition("/")[0]),
+                action=action,
+                after=self.frontier,
+                why=why,
+                risk=risk,
+                disruption=disruption,
+                seconds=seconds,
+                seconds_from=seconds_from,
+                approval=approval if approval in self.config.policy.approvals else "",
+            )
+        )
+        self._write_manifest(action)
+        self.state = action.after(self.state)
+        if self._parallel_group is None:
+            self.frontier = (step_id,)
+        else:
+            self._parallel_group.append(step_id)
+
+    def _assert_name_is_free(self, action: AddMachine) -> None:
+        """Refuse a replacement whose name belongs to a machine that replaces another host, or none.
+
+        That machine would be mistaken for the replacement, and the pool would lose a machine.
+        """
+        state, name = self.state, action.machine
+        machine = state.machine(name)
+        if machine and machine.replaces in (action.replaces, action.predecessor_id(state)):
+            return
+        if machine or state.node(name) or state.api_server(name):
+            part = "control-plane" if action.ON_CONTROL_PLANE else "nodes"
+            self.refuse(
+                f"The replacement for {action.replaces} would be named {name}, but another machine "
+                f"has or gets that name. Plan with `--strategy {part}=in-place`, or rename one of "
+                "the machines.",
+                "P007",
+            )
+
+    def _assert_invariants(self, step_id: str, action: AnyAction) -> None:
+        """Refuse a step that would violate a safety invariant.
+
+        If the cause is another host that an interrupted run left out of service, report only that
+        cause.
+        """
+        violations = invariants.broken_by(action, self.state)
+        stopped_hosts = interrupted.out_of_service(self.state, self.target) if violations else []
+        if stopped := next((host for host in stopped_hosts if host != action.place), ""):
+            self.refuse(f"{stopped} {interrupted.NEEDED} {interrupted.END_FIRST}", "P004")
+            return
+        for violation in violations:
+            self.refuse(
+                f"Step {step_id} is unsafe: {violation} Check the components with `pawl status`, "
+                "then repair or upgrade the affected ones first.",
+                "P004",
+            )
+
+    def _write_manifest(self, action: AnyAction) -> None:
+        """Record the shutdown settings that an API server's manifest gets at its first stop."""
+        settings = api_server_stops.missing_shutdown_settings(action, self.state, self.config)
+        if settings and action.host not in self.graceful_stops:
+            self.graceful_stops[action.host] = settings
+            self.state = api_server_stops.with_shutdown_settings(self.state, action.host, settings)
+
+    def stage(
+        self,
+        phase: Phase,
+        host: str,
+        component: str,
+        version: Version,
+        why: str = "Verifies that the old binary kept on the host matches the plan's checksum.",
+    ) -> None:
+        """Add a step that stages a component's binaries on a host."""
+        part = "" if component == phase else f"{component}/"
+        action = StageBinaries(host=host, component=component, version=str(version))
+        self.add(f"{phase}/{version}/stage/{part}{host}", action, why=why)
+
+    @contextmanager
+    def parallel(self, earlier: tuple[str, ...] | None = None) -> Iterator[None]:
+        """Make the steps added inside this context run in parallel.
+
+        The steps depend on the preceding steps but not on each other, and later steps depend on all
+        of them.
+
+        Args:
+            earlier: Step IDs to depend on instead of the current frontier, for an earlier start.
+        """
+        before, self._parallel_group = self.frontier, []
+        self.frontier = before if earlier is None else earlier
+        yield
+        added, self._parallel_group = tuple(self._parallel_group), None
+        if self.frontier != before:
+            self.frontier = (*before, *added)
+        elif added:
+            self.frontier = added

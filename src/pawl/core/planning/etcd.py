@@ -1,0 +1,442 @@
+"""Plans etcd upgrades and downgrades.
+
+Each hop runs in this order:
+
+1. Stage the binaries on all hosts, so that no step waits for a transfer while a member is down.
+2. Take a snapshot and verify it with a test restore.
+3. Upgrade the followers one at a time, starting with any member whose upgrade was interrupted.
+4. Transfer leadership to an upgraded member and verify the transfer. This is the only election.
+5. Soak. The cluster version advances only when *every* member is upgraded, so until then each
+   upgraded member can roll back to the old binary and keep its data.
+6. Take another snapshot, pass the point of no return (a separate approval), upgrade the last
+   member, and wait for the cluster version to converge.
+
+If all members are static pods whose kubelets are also upgraded, a patch release needs no separate
+rolling upgrade. A patch release can be rolled back at any time, so each member is upgraded during
+the restart that the kubelet upgrade causes anyway.
+"""
+
+from __future__ import annotations
+
+from pawl.core.model.actions import (
+    AnyAction,
+    CancelEtcdDowngrade,
+    ConvergeEtcd,
+    EnableEtcdDowngrade,
+    MoveEtcdLeader,
+    PointOfNoReturn,
+    ReplaceEtcdMachine,
+    Soak,
+    UpgradeEtcdMember,
+)
+from pawl.core.model.actions.checkpoints import CheckpointCondition
+from pawl.core.model.facts import stacked
+from pawl.core.model.facts.cluster import ClusterState, EtcdMember
+from pawl.core.model.plan import Phase
+from pawl.core.model.version import Minor, Version, minor_of
+from pawl.core.planning.api_server_stops import API_SERVER, QUORUM_LOST, with_api_server_impact
+from pawl.core.planning.backups import add_point_of_no_return, back_up
+from pawl.core.planning.control_plane_nodes import combined_restart_node
+from pawl.core.planning.draft import STAGE_DESCRIPTION, Draft
+from pawl.core.preflight import etcd, quorum
+from pawl.core.preflight.versions import mixed_direction_blocker, version_of
+
+LAST_MEMBER = "etcd-last-member"
+_REDUCED_TOLERANCE_RISK = "etcd tolerates one fewer member failure until this member has caught up."
+
+
+def cluster_minor(state: ClusterState) -> Minor | None:
+    """Return the highest etcd cluster version that any member reports, or None if none does."""
+    reported = [
+        m for e in state.members if e.cluster_version and (m := minor_of(e.cluster_version))
+    ]
+    return max(reported) if reported else None
+
+
+def pending_cluster_minor(state: ClusterState) -> Minor | None:
+    """Return the etcd cluster version that the members will converge on within seconds.
+
+    The cluster version follows the oldest running binary, unless a downgrade pins it.
+    """
+    reported = cluster_minor(state)
+    running = [minor_of(m.version or "") for m in state.members]
+    known = [m for m in running if m is not None]
+    if (
+        reported is None
+        or len(known) < len(running)
+        or any(m.downgrade_target for m in state.members)
+    ):
+        return reported
+    return max(reported, min(known, default=reported))
+
+
+def needs_downgrade(state: ClusterState, target: Version) -> bool:
+    """Return whether reaching `target` requires etcd's online downgrade procedure.
+
+    It does once the cluster version is past the target's minor. A downgrade never replaces
+    machines.
+    """
+    lowest = min((v for m in state.members if (v := version_of("etcd", m, state))), default=target)
+    return target.minor_line < (pending_cluster_minor(state) or lowest.minor_line)
+
+
+def plan_etcd(draft: Draft) -> None:
+    """Add the steps that move etcd to `draft.target.etcd`."""
+    if not draft.target.etcd:
+        return
+    target = Version.parse(draft.target.etcd)
+    state = draft.state
+    versions = [v for m in state.members if (v := version_of("etcd", m, state)) is not None]
+    if not versions:
+        draft.refuse(
+            "Cannot determine the version of any etcd member. Fix the errors that `pawl status` "
+            "reports first.",
+            "P002",
+        )
+        return
+    if quorum.restart_causes_outage(state) and draft.target.etcd_strategy == "replace":
+        draft.refuse(
+            "etcd has fewer than three members, so replacing a machine would break quorum and pawl "
+            "could not hold its Lease. Use --strategy etcd=in-place, or add members first.",
+            "P003",
+        )
+        return
+    highest, lowest = max(versions), min(versions)
+    if why := mixed_direction_blocker("etcd members", versions, target):
+        draft.refuse(why)
+        return
+    if target < highest and needs_downgrade(state, target):
+        _downgrade(draft, target, highest)
+        return
+    if target < highest:
+        _roll_back(draft, target)
+        return
+    if any(m.downgrade_target for m in state.members):
+        draft.add(
+            "etcd/cancel-downgrade",
+            CancelEtcdDowngrade(),
+            why="Cancels the active etcd downgrade, which pins the cluster version below the "
+            "target.",
+        )
+    path, problems = etcd.hops(lowest, target, draft.releases)
+    for problem in problems:
+        draft.refuse(problem)
+    if path == (target,) and _upgrades_with_kubelets(draft, target):
+        draft.etcd_with_kubelets = target
+        _stage(draft, _members_to_upgrade(state, target), target)
+        return
+    for hop in path or (target,):
+        _hop(draft, hop)
+    _converge(draft, target)
+
+
+def _upgrades_with_kubelets(draft: Draft, target: Version) -> bool:
+    """Return whether every member can be upgraded to `target` during its kubelet upgrade."""
+    state, goal = draft.state, draft.target
+    return (
+        bool(goal.kubernetes)
+        and draft.includes("control-plane")
+        and goal.etcd_strategy == "in-place"
+        and not _is_minor_upgrade(state, target)
+        and all(
+            state.installed(m.host, "etcd").pod
+            and combined_restart_node(draft, m.host, Version.parse(goal.kubernetes))
+            for m in _members_to_upgrade(state, target)
+        )
+    )
+
+
+def complete_etcd(draft: Draft) -> None:
+    """Add the remaining etcd steps after the control plane kubelets are upgraded."""
+    target = draft.etcd_with_kubelets
+    if target and _members_to_upgrade(draft.state, target):
+        _hop(draft, target)  # An API server was finalized without its kubelet.
+    elif target:
+        _converge(draft, target, keep=True, phase="control-plane")
+
+
+def _members_to_upgrade(state: ClusterState, target: Version) -> list[EtcdMember]:
+    """Return the members that are older than `target` or unhealthy, in upgrade order."""
+    todo = [
+        m
+        for m in state.members
+        if (v := version_of("etcd", m, state)) is None
+        or (v != target and not v > target)
+        or not m.healthy
+    ]
+    return sorted(todo, key=lambda m: (m.healthy, m.leader, m.host))
+
+
+def _members_not_at(state: ClusterState, target: Version) -> list[EtcdMember]:
+    """Return the members that are unhealthy or run any version but `target`, in restart order."""
+    todo = [m for m in state.members if version_of("etcd", m, state) != target or not m.healthy]
+    return sorted(todo, key=lambda m: (m.healthy, m.leader, m.host))
+
+
+def _upgrade_action(draft: Draft, member: EtcdMember, target: Version) -> AnyAction:
+    current = version_of("etcd", member, draft.state)
+    source = str(current) if current is not None else ""
+    if draft.target.etcd_strategy == "replace":
+        return ReplaceEtcdMachine(host=member.host, source=source, target=str(target))
+    return UpgradeEtcdMember(host=member.host, source=source, target=str(target))
+
+
+def _stage(draft: Draft, todo: list[EtcdMember], target: Version) -> None:
+    with draft.parallel():
+        for member in sorted(todo, key=lambda m: m.host):
+            draft.stage("etcd", member.host, "etcd", target, STAGE_DESCRIPTION)
+
+
+def _stage_and_back_up(draft: Draft, todo: list[EtcdMember], target: Version) -> None:
+    already_staged = draft.etcd_with_kubelets == target
+    if draft.target.etcd_strategy == "in-place" and not already_staged:
+        _stage(draft, todo, target)
+    back_up(
+        draft,
+        f"etcd/{target}/backup",
+        "Takes an etcd snapshot and verifies it with a test restore before any member changes.",
+    )
+
+
+def _transfer_leadership(draft: Draft, leader: EtcdMember, target: Version) -> None:
+    upgraded = tuple(
+        sorted(
+            m.host
+            for m in draft.state.voters
+            if m.host != leader.host and m.healthy and version_of("etcd", m, draft.state) == target
+        )
+    )
+    draft.add(
+        f"etcd/{target}/move-leader/{leader.host}",
+        MoveEtcdLeader(away_from=leader.host, prefer=upgraded),
+        why="Transfers leadership to a member that already runs the target version. Stopping the "
+        "leader without a transfer can stall all writes for 7 s.",
+        disruption="writes pause for about 50 ms; an in-flight write may fail after 7 s",
+    )
+
+
+def _hop(draft: Draft, target: Version) -> None:
+    """Add the steps that upgrade every outdated member to `target`, which is one hop away."""
+    todo = _members_to_upgrade(draft.state, target)
+    if not todo:
+        return
+    base = f"etcd/{target}"
+    single = len(draft.state.voters) == 1
+    minor_hop = _is_minor_upgrade(draft.state, target)
+    floor = etcd.floor_for(target.minor_line) if minor_hop else None
+    unknown = [m.name for m in todo if version_of("etcd", m, draft.state) is None]
+    if floor is not None and unknown:
+        draft.refuse(
+            f"Upgrading to etcd {target.minor_line} requires every member to run {floor.at_least} "
+            f"or newer, but the version of {', '.join(unknown)} is unknown. Start it first.",
+            "P002",
+        )
+    _stage_and_back_up(draft, todo, target)
+    for member in todo[:-1]:
+        draft.add(
+            f"{base}/swap/{member.host}",
+            _upgrade_action(draft, member, target),
+            why=_follower_description(member),
+            risk=_REDUCED_TOLERANCE_RISK,
+            disruption=_disruption(draft, member),
+        )
+    last = todo[-1]
+    leader = draft.state.leader
+    if leader is not None and leader.host == last.host and not single:
+        _transfer_leadership(draft, leader, target)
+    if minor_hop:
+        _add_soak_and_approval(draft, last, target, single=single)
+    draft.add(
+        f"{base}/swap/{last.host}",
+        _upgrade_action(draft, last, target),
+        why="Upgrades the last etcd member, keeping its data.",
+        risk="" if single else _REDUCED_TOLERANCE_RISK,
+        disruption=_disruption(draft, last),
+    )
+    _converge(draft, target, keep=True)
+
+
+def _disruption(draft: Draft, member: EtcdMember) -> str:
+    """Describe the user impact of restarting an etcd member.
+
+    With static pods, an API server that connects only to this member restarts too.
+    """
+    host, state = member.host, draft.state
+    if len(state.voters) == 2:
+        return QUORUM_LOST
+    if len(state.voters) == 1:
+        return "etcd and all API servers are down for a few seconds during the restart"
+    impact = "clients of this endpoint reconnect; writes pause for at most 150 ms"
+    pods = stacked.static_pods_of(host, state)
+    if not {"etcd", API_SERVER} <= set(pods) or not stacked.is_only_etcd_endpoint(member, state):
+        return impact
+    impact = f"{impact}; the API server on the same host restarts"
+    return with_api_server_impact(impact, host, state, draft.config)
+
+
+def _follower_description(member: EtcdMember) -> str:
+    if not member.healthy:
+        return "Upgrades this etcd member first, because an interrupted step left it stopped."
+    return (
+        "Upgrades this etcd follower, keeping its data. The leader is upgraded last, so that "
+        "leadership moves only once."
+    )
+
+
+def _is_minor_upgrade(state: ClusterState, target: Version) -> bool:
+    cluster = cluster_minor(state)
+    return cluster is None or cluster < target.minor_line
+
+
+def _add_soak_and_approval(
+    draft: Draft, last: EtcdMember, target: Version, *, single: bool
+) -> None:
+    base = f"etcd/{target}"
+    guards = CheckpointCondition(
+        component="etcd",
+        version=str(target),
+        new=tuple(sorted(m.host for m in draft.state.members if m.host != last.host)),
+        held_back=(last.host,),
+    )
+    if not single and last.healthy:
+        draft.before_soak = draft.frontier
+        draft.add(
+            f"{base}/soak",
+            Soak(gate="etcd", seconds=draft.config.policy.soak.etcd, guards=guards),
+            why=f"Monitors the cluster. Until {last.host} is upgraded, every member can be rolled "
+            "back to the old version.",
+        )
+    previous = target.minor_line + -1
+    only_snapshot = (
+        ""
+        if etcd.downgrade_rule(target.minor_line, previous)
+        else f" There is no online downgrade to {previous}: a rollback then needs a snapshot "
+        "restore, which loses all later writes."
+    )
+    add_point_of_no_return(
+        draft,
+        base,
+        PointOfNoReturn(
+            approval=LAST_MEMBER,
+            loses=f"Once the last member is upgraded, etcd's cluster version is "
+            f"{target.minor_line}, and the old binary can no longer start.{only_snapshot}",
+            guards=guards,
+        ),
+        ""
+        if single or last.healthy
+        else f"There is no soak, because an interrupted step already stopped the last member, "
+        f"{last.host}. To roll back instead, start the old binary on that host.",
+        prefer=last.host,  # It still runs the old binary, which can restore its own snapshots.
+    )
+
+
+def _converge(
+    draft: Draft,
+    target: Version,
+    *,
+    down: bool = False,
+    keep: bool = False,
+    phase: Phase = "etcd",
+) -> None:
+    draft.add(
+        f"etcd/{target}/converge",
+        ConvergeEtcd(minor=str(target.minor_line), down=down),
+        why="Waits until all members report the same cluster version and their original IDs.",
+        phase=phase,
+        keep=keep,
+    )
+
+
+def _roll_back(draft: Draft, target: Version) -> None:
+    """Add the steps that roll members back to the old binary while keeping their current data."""
+    state = draft.state
+    todo = _members_not_at(state, target)
+    if any(m.downgrade_target for m in state.members):
+        _restart_with_older(draft, todo, target)
+        return
+    _stage_and_back_up(draft, todo, target)
+    _restart_with_older(draft, todo, target)
+
+
+def _restart_with_older(draft: Draft, todo: list[EtcdMember], target: Version) -> None:
+    _restart_each(
+        draft,
+        todo,
+        target,
+        "Restarts the etcd member with the older binary, keeping its data. Followers go first.",
+    )
+    _converge(draft, target, down=True, keep=bool(todo))
+
+
+def _restart_each(draft: Draft, todo: list[EtcdMember], target: Version, why: str) -> None:
+    """Add a step that moves each member to `target`, transferring leadership away if necessary."""
+    for member in todo:
+        leader = draft.state.leader
+        if leader is not None and leader.host == member.host and len(draft.state.voters) > 1:
+            _transfer_leadership(draft, leader, target)
+        draft.add(
+            f"etcd/{target}/swap/{member.host}",
+            _upgrade_action(draft, member, target),
+            why=why,
+            risk=_REDUCED_TOLERANCE_RISK,
+            disruption=_disruption(draft, member),
+        )
+
+
+def undo_downgrade(draft: Draft) -> None:
+    """Add the steps that return downgraded members to `draft.target.etcd`.
+
+    The cluster ran that version before, so there is no soak and no point of no return.
+    """
+    target, state = Version.parse(draft.target.etcd), draft.state
+    if any(m.downgrade_target for m in state.members):
+        draft.add(
+            "etcd/cancel-downgrade",
+            CancelEtcdDowngrade(),
+            why="Cancels the etcd downgrade, which pins the cluster version to the older minor.",
+            keep=True,
+        )
+    todo = _members_not_at(state, target)
+    why = "Restarts the etcd member with the newer binary. Followers go first."
+    _restart_each(draft, todo, target, why)
+    _converge(draft, target, keep=True)
+
+
+def _downgrade(draft: Draft, target: Version, highest: Version) -> None:
+    """Plan an online etcd downgrade by one minor version, or refuse if etcd does not support it."""
+    rule = etcd.downgrade_rule(highest.minor_line, target.minor_line)
+    if rule is None:
+        draft.refuse(
+            f"etcd does not support an online downgrade from {highest.minor_line} to "
+            f"{target.minor_line}. Only 3.6 and later can be downgraded, by one minor version. "
+            "Restore a snapshot on all members instead.",
+            "P005",
+        )
+        return
+    if target < rule.at_least:
+        draft.refuse(
+            f"etcd {target} cannot read data written by {highest.minor_line}. Downgrade to "
+            f"{rule.at_least} or newer.",
+            "P005",
+        )
+        return
+    if draft.target.etcd_strategy == "replace":
+        draft.refuse(
+            "Machines cannot be replaced during an etcd downgrade, because members must not send "
+            "each other snapshots (etcd#19147). Use --strategy etcd=in-place.",
+            "P003",
+        )
+        return
+    state = draft.state
+    todo = _members_not_at(state, target)
+    _stage_and_back_up(draft, todo, target)
+    if cluster_minor(state) != pending_cluster_minor(state):
+        _converge(draft, highest, keep=True)  # The last member was upgraded seconds ago.
+    draft.add(
+        f"etcd/{target}/enable-downgrade",
+        EnableEtcdDowngrade(minor=str(target.minor_line)),
+        why="Enables the etcd downgrade, which lowers the storage version so that the older "
+        "binary can start.",
+        risk="The cluster version stays pinned until the downgrade is completed or canceled.",
+    )
+    _restart_with_older(draft, todo, target)

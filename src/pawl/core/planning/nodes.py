@@ -1,0 +1,441 @@
+"""Plans node upgrades: a canary first, then batches, and finally kube-proxy.
+
+The in-place strategy cordons and drains a node, upgrades its kubelet, and waits until it is Ready.
+The replace strategy waits until a new machine is Ready before it removes an old one, and cordons
+all old nodes first so that no pod moves twice.
+
+The first node of each pool is a canary and soaks with real pods on it. After the canary, pawl
+upgrades `max_unavailable` nodes at a time in place, or creates `max_surge` nodes at a time. Control
+plane hosts that run a kubelet are always upgraded in place, one at a time, before the workers. If
+metric checks are enabled, the last batch also soaks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Literal
+
+from pawl.core.model.actions import (
+    AddNode,
+    RetireNode,
+    Soak,
+    TaintNodes,
+    UntaintNodes,
+    UpgradeKubeProxy,
+    UpgradeNode,
+)
+from pawl.core.model.actions.checkpoints import FINAL_SOAK, CheckpointCondition
+from pawl.core.model.facts import edits, markers, stacked
+from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL, Node
+from pawl.core.model.version import Version, keeps_newer_patch
+from pawl.core.planning import add_ons, api_server_stops
+from pawl.core.planning.draft import STAGE_DESCRIPTION, Draft
+from pawl.core.preflight import skew
+from pawl.core.preflight.versions import version_of
+
+_DRAIN_IMPACT = "the node's pods are evicted, respecting their PodDisruptionBudgets"
+
+
+def plan_nodes(draft: Draft, target: Version) -> None:
+    """Add the steps that move kubelets and kube-proxy to `target`, one pool at a time."""
+    span = skew.api_range(draft.state)
+    if span is not None and target.minor_line > span[0]:
+        if not draft.problems:  # Otherwise control plane planning already gave the cause.
+            draft.refuse(
+                f"Cannot upgrade nodes to {target} while an API server serves {span[0]}. Upgrade "
+                "the control plane first (omit --only nodes)."
+            )
+        return
+    pools = sorted({draft.state.pool_of(n) for n in draft.state.nodes})
+    if draft.target.pool:
+        if draft.target.pool not in pools:
+            draft.refuse(
+                f"Pool {draft.target.pool} does not exist. Pass an existing pool to --pool: "
+                f"{', '.join(pools) or 'none'}."
+            )
+            return
+        pools = [draft.target.pool]
+    pools.sort(key=lambda p: (p != CONTROL_PLANE_POOL, p))
+    rolled_back, earlier = False, None
+    for pool in pools:
+        replace = draft.target.node_strategy == "replace" and pool != CONTROL_PLANE_POOL
+        if newer := _too_new(draft, pool, target):
+            roll_back_nodes(draft, newer, target, replace=replace)
+            rolled_back = True
+        if replace:
+            _replace(draft, pool, target)
+        else:
+            _in_place(draft, pool, target, earlier)
+        earlier = _add_ons(draft, target) if pool == CONTROL_PLANE_POOL else None
+    _plan_kube_proxies(draft, pools, target)
+    if not rolled_back:
+        _last_soak(draft, target)
+
+
+def _last_soak(draft: Draft, target: Version) -> None:
+    """Add a final soak, so that metric checks also cover the last batch of nodes."""
+    policy = draft.config.policy
+    checks_enabled = draft.config.metrics is not None and policy.gates.mode != "off"
+    changed = any(isinstance(s.action, UpgradeNode | RetireNode) for s in draft.steps)
+    if checks_enabled and changed and policy.soak.final:
+        draft.add(
+            f"nodes/{target}/soak",
+            Soak(gate=FINAL_SOAK, seconds=policy.soak.final),
+            phase="landed",
+            why="Evaluates the metric checks for the last nodes before the run completes.",
+        )
+
+
+def _in_pool(draft: Draft, pool: str) -> list[Node]:
+    return [n for n in draft.state.nodes if draft.state.pool_of(n) == pool]
+
+
+def _cordon_sort_key(node: Node) -> tuple[bool, bool, str]:
+    """Return the sort key that orders nodes by their cordon status.
+
+    Nodes that an interrupted step left cordoned come first. Nodes that an operator cordoned come
+    last, because they receive no pods and would be useless as canaries.
+    """
+    return (
+        not markers.is_cordoned_by_pawl(node),
+        node.unschedulable and not markers.is_cordoned_by_pawl(node),
+        node.name,
+    )
+
+
+def _nodes_to_upgrade(draft: Draft, pool: str, target: Version) -> list[Node]:
+    todo = []
+    for node in _in_pool(draft, pool):
+        current = version_of("kubelet", node, draft.state)
+        if current is None or current < target or markers.is_cordoned_by_pawl(node):
+            todo.append(node)
+
+    return _in_order(draft, todo)
+
+
+def _in_order(draft: Draft, nodes: Sequence[Node]) -> list[Node]:
+    """Return the nodes in upgrade order.
+
+    The etcd leader comes late, and a node whose restart releases the virtual IP comes last, so that
+    leadership and the address each move only once.
+    """
+
+    def late(node: Node) -> tuple[bool, bool]:
+        if markers.is_cordoned_by_pawl(node):
+            return False, False
+        holds = bool(_restarts(draft, node)) and draft.state.holds_address(node.host)
+        return holds, edits.is_leader(draft.state, node.host)
+
+    return sorted(sorted(nodes, key=_cordon_sort_key), key=late)
+
+
+def _at_target(draft: Draft, pool: str, target: Version) -> tuple[str, ...]:
+    return tuple(
+        sorted(
+            n.name
+            for n in _in_pool(draft, pool)
+            if (v := version_of("kubelet", n, draft.state))
+            and v >= target
+            and not markers.is_cordoned_by_pawl(n)
+        )
+    )
+
+
+def _soak(draft: Draft, pool: str, target: Version, canary: str) -> None:
+    draft.add(
+        f"nodes/{target}/{pool}/soak",
+        Soak(
+            gate="node",
+            seconds=draft.config.policy.soak.node,
+            guards=CheckpointCondition(
+                component="kubelet", version=str(target), new=_at_target(draft, pool, target)
+            ),
+        ),
+        why=f"Monitors {canary}, the canary of pool {pool}, while it runs pods and before other "
+        "nodes are upgraded.",
+    )
+
+
+def _too_new(draft: Draft, pool: str, target: Version) -> list[Node]:
+    """Return the nodes of a pool that must be rolled back to `target`."""
+    versions = {
+        n.name: v for n in draft.state.nodes if (v := version_of("kubelet", n, draft.state))
+    }
+    return [
+        n
+        for n in _in_pool(draft, pool)
+        if (v := versions.get(n.name, target)) > target
+        and not keeps_newer_patch(v, target, versions.values())
+    ]
+
+
+def roll_back_nodes(draft: Draft, nodes: Sequence[Node], target: Version, *, replace: bool) -> None:
+    """Add the steps that roll these nodes back to an older kubelet version.
+
+    The skew policy must allow that version. There is no canary, because the cluster ran the version
+    before.
+
+    With `replace`, pawl first uncordons the old nodes that it cordoned. A new machine whose
+    predecessor still exists is simply retired. Any other is replaced by a machine with the old
+    image.
+    """
+    todo = _in_order(draft, nodes)
+    if replace:
+        _uncordon_remaining(draft, todo, target)
+    for node in todo:
+        current = version_of("kubelet", node, draft.state)
+        if not replace:
+            draft.stage("nodes", node.host or node.name, "kubelet", target)
+            draft.add(
+                f"nodes/{target}/swap/{node.name}",
+                UpgradeNode(
+                    node=node.name,
+                    source=str(current),
+                    target=str(target),
+                    restarts=_restarts(draft, node),
+                ),
+                why="Drains the node, restores its previous kubelet, and uncordons it.",
+                risk="An older kubelet may not understand state that a newer minor version wrote.",
+                disruption=disruption(draft, node.host or node.name, _restarts(draft, node)),
+            )
+            continue
+        old = markers.predecessors(draft.state).get(node.host or node.name)
+        if not any((n.host or n.name) == old for n in draft.state.nodes):
+            _add_batch(draft, draft.state.pool_of(node), [node], target)
+        _retire_batch(draft, [node], target)
+
+
+def _uncordon_remaining(draft: Draft, leaving: Sequence[Node], target: Version) -> None:
+    staying = {n.name for n in draft.state.nodes} - {n.name for n in leaving}
+    cordoned = [
+        n.name for n in draft.state.nodes if n.name in staying and markers.is_tainted_or_cordoned(n)
+    ]
+    if cordoned:
+        draft.add(
+            f"nodes/{target}/open",
+            UntaintNodes(nodes=tuple(sorted(cordoned))),
+            why="Uncordons the remaining old nodes, so that they can run pods again.",
+        )
+
+
+def _in_place(
+    draft: Draft, pool: str, target: Version, earlier: tuple[str, ...] | None = None
+) -> None:
+    """Add the steps that upgrade a pool's nodes in place.
+
+    If `earlier` is given, staging the binaries depends only on those steps.
+    """
+    todo = _nodes_to_upgrade(draft, pool, target)
+    if not todo:
+        return
+    with draft.parallel(earlier):
+        for node in sorted(_in_pool(draft, pool), key=lambda n: n.name):
+            for component in ("kubelet", "kube-proxy"):
+                current = version_of(component, node, draft.state)
+                if current is not None and current < target:
+                    draft.stage(
+                        "nodes", node.host or node.name, component, target, STAGE_DESCRIPTION
+                    )
+    upgraded = len(_at_target(draft, pool, target))
+    size = 1 if pool == CONTROL_PLANE_POOL else draft.config.policy.limits.max_unavailable
+    if upgraded == 0:
+        _upgrade_batch(draft, pool, todo[:1], target)
+        rest, canary = todo[1:], todo[0].name
+    else:
+        rest, canary = todo, "the first node"
+    if rest and upgraded <= 1 and pool != CONTROL_PLANE_POOL:
+        _soak(draft, pool, target, canary)
+    for i in range(0, len(rest), size):
+        _upgrade_batch(draft, pool, rest[i : i + size], target)
+
+
+def _upgrade_batch(draft: Draft, pool: str, nodes: list[Node], target: Version) -> None:
+    """Add steps that upgrade these nodes in parallel, after all preceding steps."""
+    with draft.parallel():
+        for node in nodes:
+            host, restarts = node.host or node.name, _restarts(draft, node)
+            draft.add(
+                f"nodes/{target}/swap/{node.name}",
+                UpgradeNode(
+                    node=node.name,
+                    source=_kubelet_version(node, draft),
+                    target=str(target),
+                    restarts=restarts,
+                    kubeadm=kubeadm_subcommand(draft, node, target),
+                ),
+                why="Upgrades this node first, because an interrupted step left it cordoned."
+                if markers.is_cordoned_by_pawl(node)
+                else f"Drains the node (pool {pool}), upgrades its kubelet, and uncordons it.",
+                risk="Other nodes need spare capacity for the evicted pods.",
+                disruption=disruption(draft, host, restarts),
+            )
+
+
+def _restarts(draft: Draft, node: Node) -> tuple[str, ...]:
+    return stacked.static_pods_of(node.host or node.name, draft.state)
+
+
+def disruption(draft: Draft, host: str, restarts: tuple[str, ...]) -> str:
+    """Describe the user impact of draining a node and restarting its static pods.
+
+    Besides the components in `restarts`, this covers third-party static pods such as a load
+    balancer.
+    """
+    facts = draft.state.host(host)
+    others = sorted(set(facts.manifests if facts else ()) - set(restarts))
+    if not restarts and not others:
+        return _DRAIN_IMPACT
+    pods = (*restarts, *others)
+    restart = "restart" if len(pods) > 1 else "restarts"
+    impact = f"{_DRAIN_IMPACT}; {', '.join(pods)} {restart} with the kubelet"
+    if "etcd" in restarts and len(draft.state.voters) == 2:
+        return f"{impact}: {api_server_stops.QUORUM_LOST}"
+    if api_server_stops.API_SERVER not in restarts:
+        return impact
+    return api_server_stops.with_api_server_impact(impact, host, draft.state, draft.config)
+
+
+def kubeadm_subcommand(draft: Draft, node: Node, target: Version) -> Literal["", "apply", "node"]:
+    """Return how kubeadm upgrades the node: "apply" on the first control plane, else "node".
+
+    "apply" also writes the cluster's configuration. Return "" if kubeadm does not manage the
+    cluster.
+    """
+    if draft.config.layout.kind != "kubeadm":
+        return ""
+    first = draft.state.pool_of(node) == CONTROL_PLANE_POOL
+    return "apply" if first and not _at_target(draft, CONTROL_PLANE_POOL, target) else "node"
+
+
+def _add_ons(draft: Draft, target: Version) -> tuple[str, ...]:
+    """Add the kubeadm add-on step, and return the frontier from before that step.
+
+    Steps that only upload binaries can depend on that frontier, so they do not have to wait for the
+    kube-proxy rollout.
+    """
+    before = draft.frontier
+    upgraded = any(isinstance(s.action, UpgradeNode) and s.action.kubeadm for s in draft.steps)
+    pending = any(
+        _nodes_to_upgrade(draft, p, target)
+        for p in {draft.state.pool_of(n) for n in draft.state.nodes}
+    )
+    if draft.config.layout.kind == "kubeadm":
+        add_ons.plan_kubeadm_add_ons(draft, target, nodes_change=upgraded or pending)
+    return before
+
+
+def _replace(draft: Draft, pool: str, target: Version) -> None:
+    old = [
+        n
+        for n in _in_pool(draft, pool)
+        if (v := version_of("kubelet", n, draft.state)) is None or v < target
+    ]
+    old.sort(key=_cordon_sort_key)
+    for node in [n for n in old if markers.successor_name(n.name, str(target)) == n.name]:
+        old.remove(node)  # Created for this release, then rolled back in place.
+        draft.stage("nodes", node.host or node.name, "kubelet", target)
+        _upgrade_batch(draft, pool, [node], target)
+    if not old:
+        return
+    upgraded = len(_at_target(draft, pool, target))
+    canary = old[:1] if upgraded <= 1 else []
+    cordon = TaintNodes(nodes=tuple(sorted(n.name for n in old)))
+    if canary:
+        _add_batch(draft, pool, canary, target)
+    _cordon_old_nodes(draft, pool, cordon, target)
+    if canary:
+        _retire_batch(draft, canary, target)
+    rest = old[len(canary) :]
+    if rest and upgraded <= 1:
+        _soak(draft, pool, target, markers.successor_name(old[0].name, str(target)))
+    surge = draft.config.policy.limits.max_surge
+    for i in range(0, len(rest), surge):
+        _add_batch(draft, pool, rest[i : i + surge], target)
+        _retire_batch(draft, rest[i : i + surge], target)
+
+
+def _cordon_old_nodes(draft: Draft, pool: str, action: TaintNodes, target: Version) -> None:
+    draft.add(
+        f"nodes/{target}/{pool}/close",
+        action,
+        why="Cordons the old nodes, so that evicted pods do not have to move twice.",
+        risk="Only the new nodes accept pods during the replacement, so they need enough capacity.",
+    )
+
+
+def _add_batch(draft: Draft, pool: str, nodes: list[Node], target: Version) -> None:
+    with draft.parallel():
+        for node in nodes:
+            name = markers.successor_name(node.name, str(target))
+            draft.add(
+                f"nodes/{target}/add/{name}",
+                AddNode(
+                    machine=name,
+                    pool=pool,
+                    target=str(target),
+                    replaces=node.name,
+                    source=_kubelet_version(node, draft),
+                ),
+                why="Creates a new node for the evicted pods and waits until it is Ready.",
+                risk="The provider must have capacity for an additional machine.",
+            )
+
+
+def _kubelet_version(node: Node, draft: Draft) -> str:
+    return str(version_of("kubelet", node, draft.state) or "")
+
+
+def _retire_batch(draft: Draft, nodes: list[Node], target: Version) -> None:
+    with draft.parallel():
+        for node in nodes:
+            successor = markers.successor_name(node.name, str(target))
+            draft.add(
+                f"nodes/{target}/retire/{node.name}",
+                RetireNode(
+                    node=node.name,
+                    machine=node.host or node.name,
+                    successor=successor,
+                    source=_kubelet_version(node, draft),
+                ),
+                why="Drains the old node and removes its machine.",
+                disruption=_DRAIN_IMPACT,
+            )
+
+
+def _plan_kube_proxies(draft: Draft, pools: list[str], target: Version) -> None:
+    for node in sorted(draft.state.nodes, key=lambda n: n.name):
+        if draft.state.pool_of(node) not in pools:
+            continue
+        current = version_of("kube-proxy", node, draft.state)
+        kubelet = version_of("kubelet", node, draft.state)
+        stays = draft.target.node_strategy == "replace" or (
+            kubelet is not None and kubelet > target
+        )
+        if current is None or current == target or (current > target and stays):
+            continue
+        plan_kube_proxy(draft, node, target)
+
+
+def plan_kube_proxy(draft: Draft, node: Node, target: Version) -> None:
+    """Add the step that moves a node's kube-proxy to `target`.
+
+    For a rollback, also add the step that stages the older binary.
+    """
+    host, current = node.host or node.name, version_of("kube-proxy", node, draft.state)
+    if current is not None and current > target:
+        draft.stage("nodes", host, "kube-proxy", target)
+    draft.add(
+        f"add-ons/{target}/kube-proxy/{host}",
+        UpgradeKubeProxy(host=host, source=str(current or ""), target=str(target)),
+        why="Restarts kube-proxy with this version. It must not be newer than any API server.",
+        disruption="existing Service connections are kept; Service updates lag by a few seconds",
+    )
+
+
+def remove_orphaned_machine(draft: Draft, name: str, target: Version) -> None:
+    """Add a step that deletes a partly created or partly removed machine that has no node."""
+    draft.add(
+        f"nodes/{target}/retire/{name}",
+        RetireNode(node=name, machine=name),
+        why="Deletes a machine that an interrupted step left behind.",
+    )

@@ -1,0 +1,132 @@
+"""Compare a stored plan with the plan that this machine's planner produces for the same target.
+
+Every field must be equal, including fields that are added later, unless `_comparable` exempts it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import zip_longest
+
+from msgspec import UNSET, Struct
+from msgspec.structs import replace
+
+from pawl.core.model.binaries import Binaries, HostComponent, approved_checksums
+from pawl.core.model.dates import iso_date
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.plan import Plan, RollbackPath, Source, Step
+from pawl.core.model.waivers import Waiver
+
+
+def differences(
+    stored: Plan, local: Plan, state: ClusterState, waivers: Sequence[Waiver]
+) -> list[str]:
+    """Return one sentence for each way in which `stored` would act differently from `local`.
+
+    Args:
+        stored: The untrusted plan.
+        local: The plan that this machine has just made for the same target.
+        state: The live cluster state.
+        waivers: The waivers in this machine's waiver file.
+    """
+    left, right = _comparable(stored), _comparable(local)
+    found = [f"Its `{name}` differs." for name in _unequal(left, right) if name != "steps"]
+    found += _first_step_difference(left.steps, right.steps)
+    found += _checksum_differences(stored, local, state)
+    found += _waiver_differences(stored, local, waivers)
+    return list(dict.fromkeys(found))
+
+
+def _comparable(plan: Plan) -> Plan:
+    """Return the plan without the fields that need not be equal.
+
+    Descriptions, estimates and findings are only displayed. `binaries` and waivers have their own
+    comparisons below. `temporary_changes` depends on where pods run, and it only narrows what the
+    drain itself finds necessary.
+    """
+    no_exit = RollbackPath(name="", how="")
+    steps = tuple(
+        replace(s, why="", risk="", disruption="", seconds=0.0, seconds_from="table", exit=no_exit)
+        for s in plan.steps
+    )
+    source = Source(
+        taken_at=0.0,
+        fingerprint="",
+        versions=plan.source.versions,
+        members=plan.source.members,
+        disks=plan.source.disks,
+    )
+    return replace(
+        plan,
+        cluster="",  # compared with pawl.yaml before a run
+        target=replace(plan.target, etcd_choice=UNSET),  # only the resulting version matters
+        source=source,
+        data_version=0,  # other data matters only if it leads to other steps or checksums
+        findings=(),
+        waivers=(),
+        notes=(),
+        asked=(),
+        left_out=(),
+        temporary_changes=(),
+        binaries=(),
+        steps=steps,
+        digest="",
+    )
+
+
+def _unequal(left: Struct, right: Struct) -> list[str]:
+    return [name for name in left.__struct_fields__ if getattr(left, name) != getattr(right, name)]
+
+
+def _first_step_difference(stored: Sequence[Step], own: Sequence[Step]) -> list[str]:
+    stored_ids, own_ids = [s.id for s in stored], [s.id for s in own]
+    if missing := [name for name in own_ids if name not in stored_ids]:
+        return [f"It lacks the step {missing[0]}."]
+    for step, expected in zip_longest(stored, own):
+        if expected is None or step.id not in own_ids:
+            return [f"It has the additional step {step.id!r}."]
+        if step.id != expected.id:
+            return [f"Its step {step.id} comes too early."]
+        if fields := _unequal(step, expected):
+            return [f"Its step {step.id} differs in `{fields[0]}`."]
+    return []
+
+
+def _checksum_differences(stored: Plan, local: Plan, state: ClusterState) -> Iterator[str]:
+    """Yield a message for each release whose checksums match neither the source nor the host."""
+    needed = [p for step in local.steps for p in step.action.installs(state)]
+    needed += [p for row in local.binaries for p in _places(row)]
+    wrong = [
+        p
+        for p in needed
+        if approved_checksums(stored.binaries, p) != approved_checksums(local.binaries, p)
+    ]
+    for row in stored.binaries:
+        for place in _places(row):
+            on_host = state.installed(place.host, place.component).ready.get(place.version)
+            if row not in local.binaries and row.files not in (
+                approved_checksums(local.binaries, place),
+                on_host,
+            ):
+                wrong.append(place)
+    for place in wrong:
+        yield f"Its checksums for {place.component} {place.version} differ."
+
+
+def _places(row: Binaries) -> list[HostComponent]:
+    return [
+        HostComponent(host=h, component=row.component, version=row.version)
+        for h in row.hosts or [""]
+    ]
+
+
+def _waiver_differences(stored: Plan, local: Plan, waivers: Sequence[Waiver]) -> Iterator[str]:
+    """Yield a message for each waiver in `stored` that the local waiver file does not grant."""
+    current = [w for w in waivers if w.expires >= iso_date(local.source.taken_at)]
+    for found in stored.findings:
+        covered = local.accepts(found.code, found.subject) or any(w.covers(found) for w in current)
+        if found.waived and not covered:
+            yield f"It waives {found.code!r} for {found.subject}, and the waiver file does not."
+    for waiver in stored.waivers:
+        if waiver not in waivers:
+            yield f"Its waiver of {waiver.code!r} is not in the waiver file."

@@ -1,0 +1,349 @@
+"""Computes a plan from the cluster state, the target and the configuration.
+
+Planning is pure and deterministic, and `state.taken_at` is its only source of time. The order is
+fixed: preflight, add-ons, etcd, API servers, controllers, nodes, kube-proxy, add-ons, and final
+verification. The module that plans each part explains its position. Changes that are already in
+place produce no step, so replanning after a crash yields exactly the remaining steps, with the same
+IDs.
+
+An upgrade across several minor versions first takes etcd through all of its hops, and then the
+control plane through each minor. Nodes are upgraded at the end, and in between only if the skew
+policy requires it.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections import Counter
+from collections.abc import Mapping, Sequence
+
+import msgspec
+
+from pawl.core.model import waivers as accept
+from pawl.core.model.actions import PointOfNoReturn, Preflight, VerifyUpgrade
+from pawl.core.model.binaries import Binaries
+from pawl.core.model.dates import iso_date
+from pawl.core.model.errors import Refused
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.facts.effective_version import (
+    effective_api_server_minor,
+    effective_controller_minor,
+)
+from pawl.core.model.findings import Finding
+from pawl.core.model.plan import Plan, Source, Step, Target, decode
+from pawl.core.model.release_notes import URGENT
+from pawl.core.model.settings.config import Config
+from pawl.core.model.version import Minor, Version
+from pawl.core.planning import add_ons, kubeadm, restarts
+from pawl.core.planning.as_planned import as_planned, leaders
+from pawl.core.planning.control_plane import plan_control_plane
+from pawl.core.planning.downtime import with_downtime
+from pawl.core.planning.draft import Draft
+from pawl.core.planning.etcd import complete_etcd, plan_etcd
+from pawl.core.planning.nodes import plan_nodes
+from pawl.core.planning.rollback.paths import with_rollback_paths
+from pawl.core.preflight import checks, skew
+from pawl.core.preflight.plan_evidence import PlanEvidence
+from pawl.core.preflight.pool_sizes import pool_sizes
+from pawl.core.preflight.root_causes import OUTAGES, root_causes
+from pawl.core.preflight.versions import running, version_of
+from pawl.core.release_data import bundle
+from pawl.core.release_data.rows import latest_patches_by_minor
+from pawl.core.release_data.store import ReleaseData, default_release_data
+from pawl.core.scheduling.step_durations import DurationHistory
+
+
+def plan(
+    state: ClusterState,
+    target: Target,
+    config: Config,
+    *,
+    releases: Mapping[str, str] | None = None,
+    complaints: Sequence[checks.FlagRejection] = (),
+    evidence: PlanEvidence | None = None,
+    waivers: Sequence[accept.Waiver] = (),
+    knowledge: ReleaseData | None = None,
+    binaries: Sequence[Binaries] = (),
+    experience: DurationHistory | None = None,
+    as_of: Source | None = None,
+) -> Plan:
+    """Return the plan that moves the cluster from `state` to `target`.
+
+    Args:
+        state: The observed cluster state.
+        target: The requested versions and strategies.
+        config: The cluster's pawl.yaml.
+        releases: The release to use for each intermediate minor, such as {"1.37": "1.37.3"} or
+            {"3.5": "3.5.33"}. etcd defaults to the newest release in the release data.
+        complaints: The flags in use that the target binaries rejected.
+        evidence: The results of the other lookups made before planning.
+        waivers: The waivers to apply to findings.
+        knowledge: The release data. Defaults to the data shipped with pawl.
+        binaries: The checksums of the binaries that may be installed. Without them, the plan only
+            names the binaries that it needs.
+        experience: Step durations from earlier runs on this cluster.
+        as_of: The source of a stored plan that is being verified. Steps are then ordered as they
+            were when that plan was made.
+
+    Raises:
+        Refused: No plan is possible. The error lists every blocker from the checks and the planner.
+    """
+    data = knowledge or default_release_data()
+    facts = checks.Facts(
+        state=state,
+        target=target,
+        config=config,
+        complaints=tuple(complaints),
+        evidence=evidence,
+        knowledge=data,
+        moves=evidence.moves if evidence else None,
+        binaries=tuple(binaries),
+    )
+    findings, used = accept.apply(checks.run(facts), tuple(waivers), iso_date(state.taken_at))
+    blockers = [f for f in findings if f.is_blocking]
+    for code in (accept.UNSUPPORTED_VERSION, accept.UNKNOWN_TARGET):
+        if unsupported := [f.sentence() for f in blockers if f.code == code]:
+            raise Refused(unsupported)  # Other findings are incomplete for such a version.
+    state = as_planned(state, as_of)  # only after the checks, which need the live facts
+    draft = Draft(
+        state=state,
+        target=target,
+        config=config,
+        releases={
+            **latest_patches_by_minor(r for r in data.releases if r.project == "etcd"),
+            **{Minor.parse(m): Version.parse(v) for m, v in (releases or {}).items()},
+        },
+        drain_seconds=facts.moves.drain_seconds if facts.moves else {},
+        experience=experience or {},
+        binaries=facts.binaries,
+    )
+    if evidence and evidence.kubeadm:
+        draft.kubeadm_flags = evidence.kubeadm.extra_args.get("kube-apiserver", ())
+    _steps(draft)
+    kubeadm.prepend_image_staging(draft, state)
+    expired_waivers = (
+        [f.sentence() for f in findings if f.code == accept.EXPIRED] if blockers else []
+    )
+    reasons = (
+        [
+            accept.format_blocker(f)
+            for f in root_causes(blockers, state, evidence.notes if evidence else ())
+        ]
+        + expired_waivers
+        + [p for p in draft.problems if not _is_already_reported(p, blockers)]
+    )
+    if reasons:
+        raise Refused(reasons)
+    steps = _with_unique_approvals(_with_preflight(draft.steps))
+    sealed = Plan(
+        cluster=state.cluster,
+        target=target,
+        source=source_of(state),
+        data_version=bundle.version(),
+        findings=with_downtime(findings, steps, facts.moves),
+        waivers=used,
+        notes=tuple(j for j in evidence.notes if j.item.category in URGENT) if evidence else (),
+        asked=evidence.asked if evidence else (),
+        left_out=evidence.left_out if evidence else (),
+        temporary_changes=evidence.moves.temporary_changes if evidence and evidence.moves else (),
+        pace=config.policy.pace,
+        binaries=facts.binaries,
+        restarts=restarts.count_pod_restarts(steps, state),
+        graceful_stops=draft.graceful_stops,
+        api_outages=restarts.count_api_outages(steps, state),
+        steps=with_rollback_paths(steps, state),
+    ).with_digest()
+    try:
+        return decode(msgspec.json.encode(sealed))
+    except ValueError as error:
+        raise Refused(
+            [
+                f"PAWL-P001 A name or version contains a character that is not allowed ({error}). "
+                "Use letters, digits, dots, dashes and underscores."
+            ]
+        ) from error
+
+
+def _is_already_reported(problem: str, blockers: Sequence[Finding]) -> bool:
+    """Return whether a check already reported this planning problem."""
+    if problem.startswith("PAWL-P004") and any(f.code in OUTAGES for f in blockers):
+        return True  # while a component is down, every step that stops another one is unsafe
+    bare = problem.partition(" ")[2].split(" is unsafe: ")[-1].split(" Check the components ")[0]
+    return any(bare in f.message or bare.endswith(f"{f.message} {f.remedy}") for f in blockers)
+
+
+def _steps(draft: Draft) -> None:
+    add_ons.plan_configured_add_ons(draft, "before")
+    if draft.includes("etcd"):
+        plan_etcd(draft)
+    if draft.target.kubernetes:
+        _kubernetes(draft, Version.parse(draft.target.kubernetes))
+    add_ons.plan_configured_add_ons(draft, "after")
+    kubeadm.plan_config_update(draft, "landed")
+    draft.add(
+        "landed",
+        VerifyUpgrade(),
+        why="Verifies that every component runs its new version and that pawl has reverted its "
+        "temporary changes.",
+    )
+
+
+def _with_preflight(steps: list[Step]) -> tuple[Step, ...]:
+    """Insert a preflight step at the start, unless the plan has nothing to do."""
+    if len(steps) <= 1:
+        return tuple(steps)
+    first = Step(
+        id="preflight",
+        phase="preflight",
+        action=Preflight(),
+        why="Runs all checks again, because the cluster may have changed since planning.",
+        seconds=2.0,
+    )
+    return (
+        first,
+        *(s if s.after else msgspec.structs.replace(s, after=(first.id,)) for s in steps),
+    )
+
+
+def _with_unique_approvals(steps: tuple[Step, ...]) -> tuple[Step, ...]:
+    """Give each point of no return a unique approval name when a plan has several hops.
+
+    The release is appended to the name, as in "etcd-last-member-3.7.1", so that a single approval
+    cannot cover several hops.
+    """
+    counts = Counter(s.approval for s in steps if s.approval)
+
+    def own(step: Step) -> Step:
+        if counts[step.approval] < 2 or not step.approval:
+            return step
+        name = f"{step.approval}-{step.id.split('/')[1]}"
+        action = step.action
+        if isinstance(action, PointOfNoReturn):
+            action = msgspec.structs.replace(action, approval=name)
+        return msgspec.structs.replace(step, action=action, approval=name)
+
+    return tuple(own(s) for s in steps)
+
+
+def _kubernetes(draft: Draft, target: Version) -> None:
+    if not draft.includes("control-plane"):
+        if draft.includes("nodes"):
+            plan_nodes(draft, target)
+        return
+    path = _upgrade_path(draft, target)
+    if not path:
+        return
+    for hop in path:
+        if draft.includes("nodes"):
+            _upgrade_lagging_nodes(draft, hop)
+        plan_control_plane(draft, hop)
+    complete_etcd(draft)
+    if draft.includes("nodes"):
+        plan_nodes(draft, target)
+
+
+def _upgrade_path(draft: Draft, target: Version) -> list[Version]:
+    """Return the releases that the control plane is upgraded through, ending with `target`.
+
+    If the release of an intermediate minor is unknown, refuse the plan and return an empty list.
+    """
+    span = skew.api_range(draft.state)
+    known = [
+        v
+        for a in draft.state.api_servers
+        if (v := version_of("kube-apiserver", a, draft.state)) is not None
+    ]
+    if span is not None:
+        oldest = span[0]
+    elif known:
+        oldest = min(known).minor_line
+    else:
+        return [target]
+    path: list[Version] = []
+    if known and _controllers_behind(draft.state, oldest):
+        path.append(min(known))  # Complete an unfinished earlier hop first.
+    minor = oldest + 1
+    while minor < target.minor_line:
+        between = draft.releases.get(minor)
+        if between is None:
+            draft.refuse(
+                f"The upgrade from {oldest} to {target.minor_line} goes through {minor}, but no "
+                f"release of {minor} is known. Choose one with --release {minor}=X.Y.Z."
+            )
+            return []
+        path.append(between)
+        minor = minor + 1
+    return path if path and path[-1] == target else [*path, target]
+
+
+def _controllers_behind(state: ClusterState, minor: Minor) -> bool:
+    """Return whether any controller runs or emulates a minor version older than `minor`."""
+    for c in state.controllers:
+        emulated = effective_controller_minor(c, state)
+        version = version_of(c.component, c, state)
+        if (emulated is not None and emulated < minor) or (
+            version is not None and version.minor_line < minor
+        ):
+            return True
+    return False
+
+
+def _upgrade_lagging_nodes(draft: Draft, hop: Version) -> None:
+    """Upgrade the nodes first if they would violate the skew policy with API servers at `hop`."""
+    span = skew.api_range(draft.state)
+    if span is None:
+        return
+    too_old = [
+        n.name
+        for n in draft.state.nodes
+        for v in (version_of("kubelet", n, draft.state), version_of("kube-proxy", n, draft.state))
+        if v is not None and hop.minor_line - v.minor_line > skew.max_node_skew(v.minor_line)
+    ]
+    if too_old:
+        present = [
+            v
+            for a in draft.state.api_servers
+            if (v := version_of("kube-apiserver", a, draft.state))
+        ]
+        plan_nodes(draft, min(present))
+
+
+def source_of(state: ClusterState) -> Source:
+    """Summarize the cluster state that a plan is based on, including versions and a fingerprint."""
+    return Source(
+        taken_at=state.taken_at,
+        fingerprint=fingerprint(state),
+        versions=running(state),
+        members={m.host: m.member_id for m in state.members},
+        disks={h.name: h.etcd_data for h in state.hosts if h.etcd_data},
+        leaders=leaders(state),
+        pool_sizes=pool_sizes(state),
+        cordoned={n.name: n.unschedulable for n in state.nodes},
+    )
+
+
+def fingerprint(state: ClusterState) -> str:
+    """Return the SHA-256 of the facts that shape a plan: machines, versions, roles, flags."""
+    facts: list[object] = [
+        sorted(
+            [m.host, m.member_id, m.version or "", m.cluster_version or "", m.leader, m.learner]
+            for m in state.members
+        ),
+        sorted(
+            [a.host, a.version or "", str(effective_api_server_minor(a, state) or "")]
+            for a in state.api_servers
+        ),
+        sorted([c.component, c.host, c.version or ""] for c in state.controllers),
+        sorted(
+            [n.name, n.host, n.kubelet or "", n.kube_proxy or "", state.pool_of(n)]
+            for n in state.nodes
+        ),
+        sorted(
+            [
+                h.name,
+                sorted([i.component, i.chosen, list(i.flags)] for i in h.installed if i.chosen),
+            ]
+            for h in state.hosts
+        ),
+    ]
+    return hashlib.sha256(msgspec.json.encode(facts)).hexdigest()

@@ -1,0 +1,273 @@
+"""Renders a plan as plain text, which the CLI may then color.
+
+There are three levels of detail: `summary` (a few lines), `table` (one line per step), and `text`
+(everything to review before approval: description, risk, duration, user impact and rollback path).
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable
+from itertools import chain, groupby
+
+from msgspec.structs import asdict
+
+from pawl.core.decision import gate_condition
+from pawl.core.drain.planning.obstacles import RESOLUTIONS
+from pawl.core.model.actions import InstallAddOn, PointOfNoReturn, SetAddOnImages, Soak
+from pawl.core.model.durations import format_duration
+from pawl.core.model.facts.add_ons import name_of
+from pawl.core.model.findings import Finding
+from pawl.core.model.plan import Phase, Plan, Step
+from pawl.core.model.plural import counted
+from pawl.core.model.settings.pace import Pace
+from pawl.core.model.similar_findings import merge_similar
+from pawl.core.model.text import single_line as escaped
+from pawl.core.planning.api_server_stops import API_SERVER
+from pawl.core.release_data.rows import minor_sort_key
+from pawl.core.scheduling import predict
+
+PHASES: dict[Phase, str] = {
+    "preflight": "Preflight",
+    "etcd": "etcd",
+    "control-plane": "Control plane",
+    "nodes": "Nodes",
+    "add-ons": "Add-ons",
+    "landed": "Verification",
+}
+
+
+MAX_SIMILAR_STEPS, SHOWN_SIMILAR_STEPS = 12, 4
+"""More than `MAX_SIMILAR_STEPS` similar steps in a row are shortened to the first
+`SHOWN_SIMILAR_STEPS`."""
+
+TEMPORARY_CHANGES = {
+    "scale": RESOLUTIONS["scale"],
+    "restart": "one rolling restart",
+    "always-allow": RESOLUTIONS["always-allow"],
+}
+
+
+def describe_target(plan: Plan) -> str:
+    """Return a plan's goal: "Kubernetes 1.36.0 -> 1.37.0, etcd 3.5.33 -> 3.6.14 (in-place)"."""
+    t = plan.target
+    parts = []
+    if t.kubernetes:
+        current = ", ".join(plan.source.versions.get("kube-apiserver", ())) or "unknown"
+        parts.append(f"Kubernetes {current} -> {t.kubernetes}")
+    if t.etcd:
+        current = ", ".join(plan.source.versions.get("etcd", ())) or "unknown"
+        parts.append(f"etcd {current} -> {t.etcd} ({t.etcd_strategy})")
+    for action in (s.action for s in plan.steps):
+        if isinstance(action, InstallAddOn):
+            parts.append(f"{name_of(action.workload)} {action.old} -> {action.new}")
+        elif isinstance(action, SetAddOnImages):
+            parts.append(f"{name_of(action.workload)} -> previous image")
+    if t.only:
+        parts.append(f"only {', '.join(t.only)}")
+    if t.pool:
+        parts.append(f"pool {t.pool}")
+    if t.allow_untested:
+        parts.append("untested versions allowed")
+    return ", ".join(parts) or "no changes requested"
+
+
+def summary(plan: Plan) -> list[str]:
+    """Return summary lines with a plan's target, duration, restarts and points of no return."""
+    soaks = sum(s.action.fixed_seconds or 0.0 for s in plan.steps)
+    wall = predict.wall_seconds(plan.steps)
+    lines = [
+        f"Plan {plan.digest[:12]} for {plan.cluster}: {describe_target(plan)}",
+        f"{counted(len(plan.steps), 'step')}, about {format_duration(wall)}"
+        + (f", of which {format_duration(soaks)} is soaking." if soaks else "."),
+    ]
+    if plan.restarts:
+        counts = ", ".join(f"{name} {n}×" for name, n in plan.restarts.items())
+        lines.append(f"Maximum static pod restarts per control plane node: {counts}.")
+        if plan.restarts.get(API_SERVER):
+            lines.append(  # measured: docs/kubeadm.md
+                "The leading controller restarts whenever its local API server does, which leaves "
+                "no leader for about 20 s."
+            )
+    hosts_by_settings: dict[str, list[str]] = {}
+    for host, settings in sorted(plan.graceful_stops.items()):
+        hosts_by_settings.setdefault(str(settings), []).append(host)
+    for settings_text, hosts in hosts_by_settings.items():
+        lines.append(
+            f"Adds these missing settings to the kube-apiserver manifest on {', '.join(hosts)}: "
+            f"{settings_text}."
+        )
+    if plan.api_outages:
+        lines.append(
+            f"API downtime: {counted(plan.api_outages, 'outage')}, each as long as one restart."
+        )
+    return lines + points_of_no_return(plan)
+
+
+def points_of_no_return(plan: Plan) -> list[str]:
+    """Return one line for each point of no return, stating its consequences."""
+    gates = [s.action for s in plan.steps if isinstance(s.action, PointOfNoReturn)]
+    return [f"Point of no return {g.approval}: {g.loses}" for g in gates]
+
+
+def prediction_sources(plan: Plan) -> str:
+    """Return a line that names the sources of the predicted durations, or "" if all are
+    defaults."""
+    counts = Counter(str(s.seconds_from) for s in plan.steps)
+    sources = {"runs": "earlier runs of this cluster", "setting": "policy.durations"}
+    parts = [f"{counted(counts[k], 'step')} from {how}" for k, how in sources.items() if counts[k]]
+    return f"Predicted times: {', '.join(parts)}." if parts else ""
+
+
+def findings(found: Iterable[Finding]) -> list[str]:
+    """Return the lines that show each finding with its location and its remedy or waiver.
+
+    Findings about the current state come first, followed by those of each hop. Identical findings
+    about many objects are merged.
+    """
+    entries: list[tuple[str, str]] = []
+    ordered = sorted(found, key=lambda f: minor_sort_key(f.minor) if f.minor else (0, 0))
+    for f in ordered:
+        at = f"at {f.minor}: " if f.minor else ""
+        word = "waived" if f.waived else f.severity.value
+        text = [f.message]
+        if f.where and f.where not in f.subject:
+            text.append(f"{'':<8} see {f.where}")
+        text.append(f"{'':<8} {f.waived or f.remedy}")
+        entries.append((f"{word:<8} {f.code}  {at}{f.subject}", "\n".join(text)))
+    return [
+        line
+        for subject, text in merge_similar(entries)
+        for line in f"{subject}: {text}".split("\n")
+    ]
+
+
+def notes(plan: Plan) -> list[str]:
+    """Return the lines that show the plan's urgent release notes, with verdicts and evidence."""
+    lines: list[str] = []
+    for j in plan.notes:
+        lines.append(f"{j.item.version} {j.item.id}  {j.item.title}")
+        if j.warns and j.verdict != "applies":
+            lines.append(f"  advisory: concerns {j.advisory}")
+            continue
+        status = f"acknowledged by {j.acknowledged}" if j.acknowledged else j.verdict
+        lines.append(f"  {status}: {'; '.join(j.evidence)}" if j.evidence else f"  {status}")
+    return lines
+
+
+def columns(plan: Plan) -> list[tuple[str, str, str, str, str]]:
+    """Return (number, step ID, predicted duration, rollback path, approval) for each step."""
+    return [
+        (
+            str(number),
+            step.id,
+            format_duration(step.seconds) if step.seconds else "",
+            "" if step.exit.name == "none" else step.exit.name,
+            step.approval,
+        )
+        for number, step in enumerate(plan.steps, 1)
+    ]
+
+
+def table(plan: Plan) -> str:
+    """Return the plan's steps as a plain-text table."""
+    head = ("#", "STEP", "TIME", "ROLLBACK", "APPROVAL")
+    rows = [head, *columns(plan)]
+    widths = [max(len(r[i]) for r in rows) for i in range(len(head))]
+    return "\n".join(
+        "  ".join(cell.ljust(w) for cell, w in zip(row, widths, strict=True)).rstrip()
+        for row in rows
+    )
+
+
+def installs(plan: Plan) -> list[str]:
+    """Return one line for each release that is installed, with checksums and verification."""
+    return [
+        f"{b.component} {b.version}{f' for {b.processor}' if b.processor else ''}: "
+        + ", ".join(
+            f"{'' if name == b.component else f'{name} '}{sha256[:12]}…"
+            for name, sha256 in sorted(b.files.items())
+        )
+        + (f" (verified by {escaped(b.verified_by)})" if b.verified_by else "")
+        for b in plan.binaries
+        if b.released
+    ]
+
+
+def pace_overrides(plan: Plan) -> list[str]:
+    """Return the eviction pace settings that differ from the defaults, such as "settle 20"."""
+    pace = asdict(plan.pace).items()
+    return [f"{name} {value:g}" for name, value in pace if value != getattr(Pace(), name)]
+
+
+def _step_lines(number: int, step: Step, shown: dict[str, list[str]]) -> list[str]:
+    """Return the lines that describe a step, omitting repeated details.
+
+    `shown` holds the last rollback path shown and the last details shown for each kind of step.
+    This function updates it.
+    """
+    time = f"  [{format_duration(step.seconds)}]" if step.seconds else ""
+    guards = step.action.guards if isinstance(step.action, Soak) else None
+    fields = {
+        "approval": step.approval,
+        "while": f"{gate_condition.describe_condition(guards)}." if guards else "",
+        "risk": step.risk,
+        "disruption": "" if step.disruption == "none" else step.disruption,
+    }
+    details = [f"      {step.why}", *(f"      {k:<11}{v}" for k, v in fields.items() if v)]
+    rollback = "" if step.exit.name == "none" else f"{step.exit.name}: {step.exit.how}"
+    lines = [f"{number:>4}. {step.id}{time}"]
+    if shown.get(step.action.kind) != details:
+        lines += details
+    if rollback and shown["exit"] != [rollback]:
+        lines.append(f"      {'rollback':<11}{rollback}")
+    shown |= {step.action.kind: details, "exit": [rollback]}
+    return lines
+
+
+def _shortened(rendered: Iterable[tuple[type, list[str]]]) -> list[str]:
+    """Join the lines of (action type, lines) pairs, truncating long runs of similar steps."""
+    lines: list[str] = []
+    for (_, bare), row in groupby(rendered, key=lambda s: (s[0], len(s[1]) == 1)):
+        steps = [step_lines for _, step_lines in row]
+        if not bare or len(steps) <= MAX_SIMILAR_STEPS:
+            lines += chain.from_iterable(steps)
+            continue
+        lines += chain.from_iterable(steps[:SHOWN_SIMILAR_STEPS])
+        lines.append(
+            f"      and {len(steps) - SHOWN_SIMILAR_STEPS} more like these; -o table lists all"
+        )
+    return lines
+
+
+def text(plan: Plan) -> str:
+    """Return the whole plan as text. Details that repeat between steps are shown once."""
+    lines = summary(plan)
+    if sources := prediction_sources(plan):
+        lines += [sources]
+    if plan.findings:
+        lines += ["", "Findings", *(f"  {line}" for line in findings(plan.findings))]
+    if plan.temporary_changes:
+        lines += ["", "Temporary changes (reverted after the pods have moved)"]
+        lines += [f"  {x.workload}: {TEMPORARY_CHANGES[x.what]}" for x in plan.temporary_changes]
+    if overrides := pace_overrides(plan):
+        lines += ["", f"Custom eviction pace: {', '.join(overrides)} (policy.pace)"]
+    if plan.notes:
+        lines += ["", "Urgent release notes", *(f"  {line}" for line in notes(plan))]
+    if new := installs(plan):
+        lines += ["", "Binaries to install (SHA-256)", *(f"  {line}" for line in new)]
+    if plan.asked:
+        lines += ["", f"Tested against the current configuration: {', '.join(plan.asked)}"]
+    for skipped in plan.left_out:
+        lines += ["", f"Not checked: {skipped.what} ({skipped.why})"]
+    shown: dict[str, list[str]] = {"exit": []}
+    number, when = 0, predict.schedule(plan.steps)
+    for phase, row in groupby(plan.steps, key=lambda s: s.phase):
+        steps = list(row)
+        total = format_duration(predict.busy_seconds(when[s.id] for s in steps))
+        lines += ["", f"{PHASES[phase]}  ({counted(len(steps), 'step')}, {total})"]
+        shown = {"exit": shown["exit"]}
+        numbered = enumerate(steps, number + 1)
+        lines += _shortened([(type(s.action), _step_lines(i, s, shown)) for i, s in numbered])
+        number += len(steps)
+    return "\n".join([*lines, "", f"Digest {plan.digest}"])

@@ -1,0 +1,55 @@
+"""Predicts how often a plan restarts static pods and how often it causes API downtime."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable
+
+from pawl.core.model.actions import UpgradeNode
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.plan import Step
+from pawl.core.preflight import quorum
+
+
+def count_pod_restarts(steps: Iterable[Step], state: ClusterState) -> dict[str, int]:
+    """Return the maximum number of restarts on any one host for each static pod component.
+
+    `state` is the cluster before the first step. The result is empty if it has no static pods.
+    """
+    if not any(i.pod for h in state.hosts for i in h.installed):
+        return {}
+    stops: Counter[tuple[str, str]] = Counter()
+    for step in steps:
+        worst = step.action.during(state)
+        for host in (h for h in state.hosts if h.name in step.action.affected_hosts):
+            if isinstance(step.action, UpgradeNode):
+                stops.update((host.name, c) for c in step.action.restarted_pods)
+                continue
+            for installed in host.installed:
+                if (
+                    installed.pod
+                    and installed.up
+                    and not worst.installed(host.name, installed.component).up
+                ):
+                    stops[host.name, installed.component] += 1
+        state = step.action.after(state)
+    most: dict[str, int] = {}
+    for (_, component), times in sorted(stops.items(), key=lambda s: s[0][1]):
+        most[component] = max(times, most.get(component, 0))
+    return most
+
+
+def count_api_outages(steps: Iterable[Step], state: ClusterState) -> int:
+    """Return the number of steps during which the Kubernetes API is unavailable.
+
+    Such steps occur in clusters with a single API server or a single etcd member.
+    """
+    times = 0
+    for step in steps:
+        times += _is_api_available(state) and not _is_api_available(step.action.during(state))
+        state = step.action.after(state)
+    return times
+
+
+def _is_api_available(state: ClusterState) -> bool:
+    return quorum.has_quorum(state) and any(state.is_serving(a.host) for a in state.api_servers)

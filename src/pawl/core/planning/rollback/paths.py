@@ -1,0 +1,170 @@
+"""Lists the available rollback paths, for each step of a plan and at any moment of a run.
+
+A rollback path reverts everything after the last step that it keeps. The cheapest path comes first
+and reverts only the most recent part of the plan. Later paths revert more. If a step cannot be
+rolled back without data loss, the last path restores the snapshot taken before that step.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import takewhile
+
+import msgspec
+from msgspec.structs import replace
+
+from pawl.core.model.actions import BackupEtcd
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.plan import Plan, RollbackPath, Step
+from pawl.core.model.run_state import RunState
+from pawl.core.planning.rollback.undo import StepRollback, rollback_of
+from pawl.core.preflight import canary
+
+NOTHING = RollbackPath(name="none", how="Nothing has changed yet, so no rollback is needed.")
+SNAPSHOT = "snapshot"
+EVIDENCE = "way-back"
+"""The journal evidence name for the rollback advice (`rollback_advice`) of a run that stops
+early."""
+
+
+class RollbackOption(msgspec.Struct, frozen=True, kw_only=True):
+    """An available rollback path. `kept` is the ID of the last step not reverted, or "" for
+    none."""
+
+    exit: RollbackPath
+    kept: str
+
+    @property
+    def restores(self) -> bool:
+        """Return whether this path restores the etcd snapshot that step `kept` took."""
+        return self.exit.name == SNAPSHOT
+
+
+def with_rollback_paths(steps: Sequence[Step], state: ClusterState) -> tuple[Step, ...]:
+    """Return the steps, each annotated with the rollback path that is available after it.
+
+    `state` is the cluster before the first step. Each path is the first that `available_rollbacks`
+    would return.
+    """
+    path, annotated = NOTHING, []
+    backups: list[str] = []
+    for step in steps:
+        state = step.action.after(state)
+        if isinstance(step.action, BackupEtcd):
+            backups.append(step.id)
+        if rollback := rollback_of(step.action, state):
+            restores = _snapshots(rollback.exit.how, backups) if rollback.closed else []
+            path = restores[0].exit if restores else rollback.exit
+        annotated.append(replace(step, exit=path))
+    return tuple(annotated)
+
+
+def _snapshots(why: str, backups: Sequence[str]) -> list[RollbackOption]:
+    """Return the rollback paths that restore a snapshot, the newest snapshot first.
+
+    Args:
+        why: The reason why a snapshot is needed.
+        backups: The IDs of the steps that took a snapshot before the change, oldest first.
+
+    Returns:
+        The path to the last snapshot. If a canary API server ran before that snapshot was taken,
+        also the path to the snapshot from before the canary.
+    """
+    if not backups:
+        return []
+    *earlier, last = backups
+    before_canary = f"{last.rpartition('/')[0]}/{canary.BACKUP}"
+    if before_canary not in earlier:
+        return [_snapshot(why, last)]
+    caveat = " It contains the canary's writes, which the old binary reads only as a best effort."
+    return [_snapshot(why, last, caveat), _snapshot(why, before_canary)]
+
+
+def _snapshot(why: str, backup: str, caveat: str = "") -> RollbackOption:
+    how = (
+        f"{why} The snapshot from step {backup} is restored: all later writes are lost, and the "
+        f"API is down during the restore.{caveat}"
+    )
+    return RollbackOption(exit=RollbackPath(name=SNAPSHOT, how=how), kept=backup)
+
+
+def available_rollbacks(
+    plan: Plan, view: RunState, state: ClusterState
+) -> tuple[RollbackOption, ...]:
+    """Return the rollback paths that are currently available for this run, cheapest first."""
+    paths: list[RollbackOption] = []
+    later_parts: list[RollbackPath] = []
+    blocker = ("", "")  # The first step that cannot be fully rolled back, and the reason.
+    for kept, steps in _parts(plan):
+        newest: RollbackPath | None = None
+        for step, rollback in steps_to_undo(steps, view, state):
+            if rollback.closed:
+                if newest:
+                    paths.append(
+                        RollbackOption(exit=_combine([*later_parts, newest]), kept=step.id)
+                    )
+                blocker = blocker if blocker[0] else (step.id, rollback.exit.how)
+                return (*paths, *_restored(plan, view, *blocker))
+            newest = newest or rollback.exit
+            blocker = (step.id, rollback.stays) if rollback.stays else blocker
+            if rollback.best_effort:
+                newest, blocker = (
+                    rollback.exit,
+                    (step.id, "Use this if the best-effort rollback fails."),
+                )
+        if newest:
+            later_parts.append(newest)
+            paths.append(RollbackOption(exit=_combine(later_parts), kept=kept))
+    return (*paths, *_restored(plan, view, *blocker))
+
+
+def _restored(plan: Plan, view: RunState, step_id: str, why: str) -> list[RollbackOption]:
+    """Return the rollback paths that restore a snapshot from before this step ("" for no step)."""
+    if not step_id:
+        return []
+    before = takewhile(lambda step: step.id != step_id, plan.steps)
+    backups = [s.id for s in before if isinstance(s.action, BackupEtcd) and view.step(s.id).done]
+    return _snapshots(why, backups)
+
+
+def rollback_advice(plan: Plan, view: RunState, state: ClusterState) -> str:
+    """Describe the cheapest rollback path of a stopped run, and the command that executes it."""
+    paths = available_rollbacks(plan, view, state)
+    if not paths:
+        return "No rollback is needed, or none is available. Run `pawl rollback` for details."
+    how = paths[0].exit.how
+    if paths[0].restores:
+        return f"Only a snapshot can roll this back. {how} `pawl rollback` prints the commands."
+    return f"A rollback is available: {how} Review it with `pawl rollback`; add --yes to run it."
+
+
+def steps_to_undo(
+    steps: Sequence[Step], view: RunState, state: ClusterState
+) -> Iterator[tuple[Step, StepRollback]]:
+    """Yield each step whose changes are still in effect, with its rollback, newest first."""
+    for step in reversed(steps):
+        progress = view.step(step.id)
+        if (progress.attempts or progress.done) and (rollback := rollback_of(step.action, state)):
+            yield step, rollback
+
+
+def _parts(plan: Plan) -> Iterator[tuple[str, list[Step]]]:
+    """Yield (ID of the preceding step, steps) for each part of the plan, last part first.
+
+    A part is one hop of one component, such as "etcd/3.6.14".
+    """
+    parts: list[tuple[str, list[Step]]] = []
+    name = ("", "")
+    for before, step in zip(("", *(s.id for s in plan.steps)), plan.steps, strict=False):
+        phase, hop = [*step.id.split("/"), ""][:2]
+        begins = ("nodes" if phase == "add-ons" else phase, hop)  # kube-proxy belongs to the nodes.
+        if begins != name or not parts:
+            parts.append((before, []))
+            name = begins
+        parts[-1][1].append(step)
+    yield from reversed(parts)
+
+
+def _combine(exits: Sequence[RollbackPath]) -> RollbackPath:
+    """Combine consecutive rollback paths into a single path."""
+    return RollbackPath(name=exits[-1].name, how=" ".join(e.how for e in exits))

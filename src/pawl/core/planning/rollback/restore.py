@@ -1,0 +1,352 @@
+"""The procedure that restores an etcd snapshot on every member.
+
+`pawl etcd restore` runs these commands, and `pawl rollback` prints them as a script:
+
+    lay       restore the snapshot next to each member's data, while the cluster still runs
+    stop      stop the API servers, then etcd
+    put       move the current data aside and the restored data into its place
+    choose    for a rollback, select the binaries that ran when the snapshot was taken
+    start     start etcd
+    verify    check that every member serves the restored data
+    start     start the control plane, and restart the components that cache API objects
+
+Every command is safe to repeat, so an interrupted restore continues when it is run again.
+Reference: https://etcd.io/docs/v3.6/op-guide/recovery/
+"""
+
+from __future__ import annotations
+
+import hashlib
+import posixpath
+import shlex
+import time
+from collections.abc import Iterator, Sequence
+from importlib import resources
+from typing import Literal
+
+import msgspec
+
+from pawl.core.model.actions import AddControlPlane, UpgradeApiServer
+from pawl.core.model.backup import BackupRecord
+from pawl.core.model.errors import Refused
+from pawl.core.model.facts import markers
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.plan import Plan
+from pawl.core.model.settings import openssh
+from pawl.core.model.settings.config import Config
+from pawl.core.model.version import Minor, Version
+from pawl.core.planning.api_server_stops import API_SERVER
+from pawl.core.planning.rollback import pods
+from pawl.core.planning.rollback.steps import RestoredVersions
+
+_ADD_HOST = "Add the host under `hosts`."
+MEMBER_SCRIPT = resources.files("pawl.core.planning.rollback").joinpath("restore.sh").read_text()
+BUMP = 1_000_000_000
+"""Added to the restored revision so that clients discard their caches (etcd-io/etcd#16029). The
+number is from etcd's recovery guide: a week of 1,500 writes per second."""
+BUMP_SINCE = {Minor(3, 4): Version.parse("3.4.28"), Minor(3, 5): Version.parse("3.5.10")}
+"""The first releases with `--bump-revision` (etcd's CHANGELOG-3.4 and CHANGELOG-3.5)."""
+UPLOAD = (
+    'umask 077; mkdir -p -- "${1%/*}" && dd bs=1M iflag=fullblock oflag=dsync status=none of="$1"'
+)
+"""Flushes each block, because one large flush would stall a member on the same disk."""
+PLACE = 'cp -- "$1" "$2.pawl"; chmod 0755 "$2.pawl"; mv -f -- "$2.pawl" "$2"'
+"""Replaces the binary $2, which may be running, with $1."""
+
+
+class RestoreStep(msgspec.Struct, frozen=True, kw_only=True):
+    """One step of the etcd snapshot restore procedure on one host."""
+
+    host: str
+    do: Literal["lay", "stop", "put", "choose", "start", "verify"]
+    component: str = "etcd"
+    version: str = ""
+
+
+class Member(msgspec.Struct, frozen=True, kw_only=True):
+    """A member to restore. Paths are host paths; `wal_dir` is empty if it is in `member_dir`."""
+
+    host: str
+    name: str
+    peer_urls: tuple[str, ...]
+    member_dir: str
+    wal_dir: str = ""
+
+
+class Restore(msgspec.Struct, frozen=True, kw_only=True):
+    """The parameters of one restore, which must not change when it is resumed.
+
+    Attributes:
+        sha256: The checksum of the snapshot.
+        at: The Unix time that identifies this restore.
+        bump: The number to add to the snapshot's revision.
+        members: The members of the restored cluster.
+    """
+
+    sha256: str
+    at: float
+    bump: int
+    members: tuple[Member, ...]
+
+    @property
+    def stamp(self) -> str:
+        """Return `at` as it appears in directory names."""
+        return time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(self.at))
+
+    @property
+    def token(self) -> str:
+        """Return the cluster token, from which etcd derives the restored members' IDs."""
+        return f"pawl-{self.stamp}"
+
+
+class Command(msgspec.Struct, frozen=True, kw_only=True):
+    """A command to run as root on a host. Its input is the snapshot, `MEMBER_SCRIPT` or empty."""
+
+    argv: Sequence[str]
+    stdin: Literal["snapshot", "script", ""] = ""
+
+
+def versions_after_restore(
+    plan: Plan, state: ClusterState, snapshot: BackupRecord
+) -> RestoredVersions:
+    """Return the version that each (component, host) must run after this snapshot is restored.
+
+    etcd returns to the version that took the snapshot. Control plane components return to the
+    version that they ran before the snapshot's hop.
+    """
+    versions = {("etcd", m.host): snapshot.backup.etcd for m in state.members}
+    hop = f"{snapshot.backup.step.rpartition('/')[0]}/"
+    before = {
+        markers.base_name(_host(step.action)): step.action.source
+        for step in plan.steps
+        if step.id.startswith(hop) and isinstance(step.action, UpgradeApiServer | AddControlPlane)
+    }
+    for server in state.api_servers:  # The original machine may have been replaced since.
+        if source := before.get(markers.base_name(server.host)):
+            controllers = [c.component for c in state.controllers if c.host == server.host]
+            versions |= {(c, server.host): source for c in (API_SERVER, *controllers)}
+    return versions
+
+
+def _host(action: UpgradeApiServer | AddControlPlane) -> str:
+    return action.host if isinstance(action, UpgradeApiServer) else action.machine
+
+
+def bump_for(version: str, current_revision: int = 0) -> int:
+    """Return how far to raise the restored revision; 0 if this etcd release cannot raise it.
+
+    The current revision is included because an earlier restore may already have raised it.
+    """
+    release = Version.parse(version)
+    return BUMP + current_revision if release >= BUMP_SINCE.get(release.minor_line, release) else 0
+
+
+def member_id(peer_urls: Sequence[str], token: str) -> int:
+    """Return the ID that a restore with this token gives to the member with these peer URLs.
+
+    Source: etcd, server/etcdserver/api/membership/member.go, `computeMemberID`.
+    """
+    digest = hashlib.sha1("".join([*sorted(peer_urls), token]).encode(), usedforsecurity=False)
+    return int.from_bytes(digest.digest()[:8])
+
+
+def members_of(state: ClusterState, config: Config) -> tuple[Member, ...]:
+    """Return the members to restore, from etcd's member list or, without quorum, their settings.
+
+    Raises:
+        Refused: A member's host, identity or storage is unknown or unsupported.
+    """
+    if unknown := [m.name for m in state.members if state.host(m.host) is None]:
+        raise Refused(
+            [
+                f"PAWL-P009 etcd member {name} runs on no host in pawl.yaml. {_ADD_HOST}"
+                for name in unknown
+            ]
+        )
+    hosts = {m.host for m in state.members} | {h.name for h in state.hosts if "etcd" in h.roles}
+    return tuple(_member(host, state, config) for host in sorted(hosts))
+
+
+def _member(host: str, state: ClusterState, config: Config) -> Member:
+    installed, listed = state.installed(host, "etcd"), state.member(host)
+    settings = installed.etcd_settings
+    member_dir, wal_dir = settings.member_dir, settings.wal_dir
+    if not member_dir and not settings.error and not (installed.pod and installed.settings):
+        member_dir = f"{settings.value('--data-dir') or config.etcd.data_dir}/member"
+        wal_dir = wal_dir or settings.value("--wal-dir") or f"{member_dir}/wal"
+    name = listed.name if listed else settings.value("--name") or "default"
+    advertised = settings.value("--initial-advertise-peer-urls").split(",")
+    peer_urls = listed.peer_urls if listed else tuple(filter(None, advertised))
+    separate = wal_dir != f"{member_dir}/wal"
+    problem = None
+    if not member_dir.startswith("/") or not wal_dir.startswith("/"):
+        problem = settings.error or "its data is not in a known directory of the host"
+    elif settings.snap_dir not in ("", f"{member_dir}/snap"):
+        problem = f"its database is mounted separately, from {settings.snap_dir}"
+    elif separate and posixpath.commonpath([member_dir, wal_dir]) in (member_dir, wal_dir):
+        problem = f"its WAL directory {wal_dir} overlaps {member_dir}"
+    elif not peer_urls:
+        problem = "its peer URLs are unknown; set --initial-advertise-peer-urls"
+    if problem:
+        raise Refused(
+            [
+                f"PAWL-P009 pawl cannot restore etcd on {host}: {problem}. Correct the member's "
+                "settings, or restore it manually with `etcdutl snapshot restore`."
+            ]
+        )
+    return Member(
+        host=host,
+        name=name,
+        peer_urls=peer_urls,
+        member_dir=member_dir,
+        wal_dir=wal_dir if separate else "",
+    )
+
+
+def restore_steps(
+    state: ClusterState, versions: RestoredVersions, members: Sequence[str] = ()
+) -> tuple[RestoreStep, ...]:
+    """Return the steps of a restore.
+
+    Args:
+        state: The cluster. Its API may be down.
+        versions: The binaries to select, by component and host. Empty to keep the current ones.
+        members: The hosts of the etcd members; by default those in etcd's member list.
+    """
+    members = members or sorted(m.host for m in state.members)
+    servers = sorted(a.host for a in state.api_servers)
+    etcd = versions.get(("etcd", members[0]), "")
+    steps = [RestoreStep(host=h, do="lay", version=etcd) for h in members]
+    steps += [RestoreStep(host=h, do="stop", component=API_SERVER) for h in servers]
+    steps += [RestoreStep(host=h, do="stop") for h in members]
+    steps += [RestoreStep(host=h, do="put", version=etcd) for h in members]
+    steps += [
+        RestoreStep(host=host, do="choose", component=component, version=version)
+        for (component, host), version in versions.items()
+    ]
+    steps += [RestoreStep(host=h, do="start") for h in members]
+    steps += [RestoreStep(host=members[0], do="verify")]
+    steps += [RestoreStep(host=h, do="start", component=API_SERVER) for h in servers]
+    steps += [
+        RestoreStep(host=c.host, do="start", component=c.component) for c in state.controllers
+    ]
+    nodes = {n.host or n.name: bool(n.kube_proxy) for n in state.nodes} or {
+        h.name: h.component("kube-proxy").up for h in state.hosts if h.component("kubelet").up
+    }
+    for host, has_proxy in nodes.items():
+        parts = ("kubelet", "kube-proxy") if has_proxy else ("kubelet",)
+        steps += [RestoreStep(host=host, do="start", component=c) for c in parts]
+    return tuple(steps)
+
+
+def describe(order: RestoreStep) -> str:
+    """Return a progress message for a step."""
+    return {
+        "lay": f"Restoring the snapshot next to the current data on {order.host}",
+        "stop": f"Stopping {order.component} on {order.host}",
+        "put": f"Moving the current data aside and activating the restored data on {order.host}",
+        "choose": f"Selecting {order.component} {order.version} on {order.host}",
+        "start": f"Starting {order.component} on {order.host}",
+        "verify": "Verifying the restored revision on every member",
+    }[order.do]
+
+
+def commands(
+    order: RestoreStep, restore: Restore, config: Config, tools: str = ""
+) -> Iterator[Command]:
+    """Yield the commands of a step. "verify" has none, because it runs on the workstation.
+
+    `tools` is the host's directory with etcdutl; by default that of the staged `order.version`.
+    """
+    layout = config.layout
+    root = f"{layout.root}/{order.component}"
+    match order.do:
+        case "stop" | "choose" | "start" if layout.is_pod(order.component):
+            yield Command(argv=pods.command(order.do, order.component, order.version, layout))
+        case "stop":
+            yield Command(argv=["systemctl", "stop", layout.unit_of(order.component)])
+        case "start":
+            unit = layout.unit_of(order.component)
+            # A unit that crashed in a loop has reached its start limit.
+            yield Command(argv=["sh", "-c", 'systemctl reset-failed "$1" || :', "sh", unit])
+            yield Command(argv=["systemctl", "--no-block", "restart", unit])
+        case "choose" if file := layout.binary_path(order.component):
+            binary = f"{root}/{order.version}/{order.component}"
+            yield Command(argv=["sh", "-ec", PLACE, "sh", binary, file])
+        case "choose":
+            yield Command(argv=["ln", "-sfn", order.version, f"{root}/current"])
+        case "lay" | "put":
+            member = next(m for m in restore.members if m.host == order.host)
+            place = [restore.stamp, member.member_dir, member.wal_dir]
+            if order.do == "put":
+                yield Command(argv=["sh", "-s", "--", "activate", *place], stdin="script")
+                return
+            upload = f"{member.member_dir.rpartition('/')[0]}/pawl-{restore.stamp}.db"
+            yield Command(argv=["sh", "-c", UPLOAD, "sh", upload], stdin="snapshot")
+            source = [tools or f"{root}/{order.version}", restore.sha256]
+            argv = ["sh", "-s", "--", "restore", *place, *source, *_identity(member, restore)]
+            yield Command(argv=argv, stdin="script")
+
+
+def _identity(member: Member, restore: Restore) -> list[str]:
+    """Return the flags of `etcdutl snapshot restore` for one member of the restored cluster."""
+    cluster = ",".join(f"{m.name}={url}" for m in restore.members for url in m.peer_urls)
+    return [
+        f"--name={member.name}",
+        f"--initial-cluster={cluster}",
+        f"--initial-cluster-token={restore.token}",
+        f"--initial-advertise-peer-urls={','.join(member.peer_urls)}",
+        *([f"--bump-revision={restore.bump}", "--mark-compacted"] if restore.bump else []),
+    ]
+
+
+def script(
+    state: ClusterState,
+    config: Config,
+    snapshot: BackupRecord,
+    versions: RestoredVersions,
+    verifier: Sequence[str] = ("pawl", "etcd", "verify"),
+) -> str:
+    """Return the restore as a shell script for the workstation.
+
+    `verifier` is the command line of `pawl etcd verify` for this cluster.
+    """
+    backup = snapshot.backup
+    restore = Restore(
+        sha256=backup.sha256,
+        at=snapshot.at,
+        bump=bump_for(backup.etcd),
+        members=members_of(state, config),
+    )
+    origin = " ".join(f"run {snapshot.run} took at {restore.stamp} (step {backup.step})".split())
+    lines = [
+        "#!/bin/sh",
+        f"# Restores the etcd snapshot that {origin}.",
+        "# All later writes are lost, and the API is down for some minutes.",
+        "# Review this file, and run it while no other operator is changing the cluster.",
+        "# If it fails, fix the cause and run the same file again to continue.",
+        "set -eu",
+        f'on() {{ {shlex.join(openssh.command(config.ssh))} "$@"; }}',
+        f"member_script() {{ cat <<'END_OF_SCRIPT'\n{MEMBER_SCRIPT}END_OF_SCRIPT\n}}",
+        f"echo {shlex.quote(f'{backup.sha256}  {backup.path}')} | sha256sum --check --quiet",
+    ]
+    sudo = [] if config.ssh.user == "root" else ["sudo", "-n", "--"]
+    for order in restore_steps(state, versions, [m.host for m in restore.members]):
+        host = state.host(order.host)
+        if host is None:
+            raise Refused([f"PAWL-P009 Host {order.host} is not in pawl.yaml. {_ADD_HOST}"])
+        lines += ["", shlex.join(["echo", describe(order)])]
+        if order.do == "verify":
+            expected = [f"--revision={backup.revision + restore.bump}", f"--token={restore.token}"]
+            lines.append(shlex.join([*verifier, *expected]))
+        for command in commands(order, restore, config):
+            remote = shlex.join([*sudo, *command.argv])
+            line = shlex.join(["on", f"{config.ssh.user}@{host.address}", remote])
+            if command.stdin == "script":
+                lines.append(f"member_script | {line}")
+            else:
+                lines.append(
+                    f"{line} <{shlex.quote(backup.path if command.stdin else '/dev/null')}"
+                )
+    done = "The snapshot is restored and verified. Check `pawl status`, then make a new plan."
+    return "\n".join([*lines, "", shlex.join(["echo", done]), ""])

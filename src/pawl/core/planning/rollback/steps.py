@@ -1,0 +1,311 @@
+"""Builds the plan that executes a rollback.
+
+A rollback is an ordinary plan with its own digest. The regular planners build it with the previous
+versions as their target, and the same runner executes it under the same invariants. It therefore
+handles crashes, pauses and approvals like any other plan. The most recent changes are rolled back
+first.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from msgspec.structs import replace
+
+from pawl.core.model.actions import (
+    AddControlPlane,
+    AddNode,
+    AnyAction,
+    EnableEtcdDowngrade,
+    InstallAddOn,
+    ReplaceEtcdMachine,
+    RetireControlPlane,
+    RetireNode,
+    StageBinaries,
+    TaintNodes,
+    UntaintNodes,
+    UpgradeAddOns,
+    UpgradeApiServer,
+    UpgradeController,
+    UpgradeControlPlaneNode,
+    UpgradeKubeProxy,
+    UpgradeNode,
+    VerifyUpgrade,
+)
+from pawl.core.model.actions.etcd_member import SwapMember
+from pawl.core.model.errors import Refused
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.findings import Finding, Severity
+from pawl.core.model.plan import Origin, Plan, Step, Target
+from pawl.core.model.run_state import RunState
+from pawl.core.model.settings.config import Config
+from pawl.core.model.version import Version
+from pawl.core.planning import add_ons as plan_add_ons
+from pawl.core.planning import control_plane as plan_control_plane
+from pawl.core.planning import etcd as plan_etcd
+from pawl.core.planning import nodes as plan_nodes
+from pawl.core.planning.api_server_stops import API_SERVER
+from pawl.core.planning.draft import Draft
+from pawl.core.planning.planner import source_of
+from pawl.core.planning.rollback.paths import NOTHING, steps_to_undo
+from pawl.core.planning.rollback.undo import StepRollback, old_and_new_machine
+from pawl.core.preflight import canary
+
+PREFIX = "back/"
+
+RestoredVersions = Mapping[tuple[str, str], str]
+"""The version that each (component, host) runs after a snapshot restore."""
+
+
+def plan_rollback(
+    plan: Plan, view: RunState, state: ClusterState, config: Config, kept: str = ""
+) -> Plan:
+    """Return a plan that rolls back the changes that `plan` made after step `kept`.
+
+    An empty `kept` rolls back the whole run.
+
+    Raises:
+        Refused: A step cannot be rolled back without data loss, or there is nothing to roll back.
+    """
+    changed = _changed_after(plan, view, state, kept)
+    if blockers := [rollback.exit.how for _, rollback in changed if rollback.closed]:
+        raise Refused(
+            [
+                f"PAWL-P008 {reason.rstrip('.')}. Run `pawl rollback` to list the remaining "
+                "rollback paths."
+                for reason in dict.fromkeys(blockers)
+            ]
+        )
+    actions = [a for step, _ in changed for a in _split(step.action)]
+    warnings = tuple(
+        _best_effort_warning(step, rollback) for step, rollback in changed if rollback.best_effort
+    )
+    rollback_plan = _plan(
+        plan, Origin(run=view.run, kept=kept), actions, state, config, warnings=warnings
+    )
+    if rollback_plan is None:
+        raise Refused(
+            [
+                f"PAWL-P008 There is nothing to roll back: nothing was changed after "
+                f"{kept or 'the start'}. Run `pawl abort` to end the run and revert its temporary "
+                "changes."
+            ]
+        )
+    return rollback_plan
+
+
+def _best_effort_warning(step: Step, rollback: StepRollback) -> Finding:
+    backup = f"{step.id.partition('/swap/')[0]}/{canary.BACKUP}"
+    return Finding(
+        code="PAWL-C029",
+        severity=Severity.WARNING,
+        subject="control plane",
+        message=rollback.exit.how,
+        remedy=f"If the old binary fails, restore the etcd snapshot of step {backup}.",
+    )
+
+
+def plan_before_restore(
+    plan: Plan,
+    view: RunState,
+    state: ClusterState,
+    config: Config,
+    kept: str,
+    restored: RestoredVersions,
+) -> Plan | None:
+    """Return the plan to run before restoring the snapshot of step `kept`, or None if not needed.
+
+    The plan rolls back all later changes that can be reverted without data loss, and stages the
+    binaries in `restored`. It skips etcd members, because the restore replaces their data anyway.
+    """
+    changed = _changed_after(plan, view, state, kept)
+    actions: list[AnyAction] = [
+        action
+        for step, rollback in changed
+        if not (rollback.closed or rollback.best_effort) and step.phase != "etcd"
+        for action in _split(step.action)
+        if not isinstance(action, SwapMember)
+    ]
+    return _plan(plan, Origin(run=view.run, kept=kept), actions, state, config, restored)
+
+
+def _split(action: AnyAction) -> tuple[AnyAction, ...]:
+    """Split a combined action into the parts that are rolled back separately."""
+    return (
+        action.parts_without_api_server
+        if isinstance(action, UpgradeControlPlaneNode)
+        else (action,)
+    )
+
+
+def _changed_after(
+    plan: Plan, view: RunState, state: ClusterState, kept: str
+) -> list[tuple[Step, StepRollback]]:
+    ids = [s.id for s in plan.steps]
+    if kept and kept not in ids:
+        raise Refused(
+            [
+                f"PAWL-P008 The plan has no step {kept}. Run `pawl rollback` to list the "
+                "rollback paths."
+            ]
+        )
+    after = plan.steps[ids.index(kept) + 1 :] if kept else plan.steps
+    return list(steps_to_undo(after, view, state))
+
+
+def _plan(
+    plan: Plan,
+    origin: Origin,
+    actions: list[AnyAction],
+    state: ClusterState,
+    config: Config,
+    to_stage: RestoredVersions | None = None,
+    warnings: tuple[Finding, ...] = (),
+) -> Plan | None:
+    """Return a plan that reverts `actions` (newest first) and stages the binaries in `to_stage`.
+
+    Return None if the plan would have no steps.
+    """
+    draft = Draft(
+        state=state,
+        target=_target(plan, actions, state),
+        config=config,
+        releases={},
+        binaries=plan.binaries,
+    )
+    _add_ons(draft, actions, "after")
+    _kube_proxies(draft, actions)
+    _nodes(draft, actions)
+    _control_plane(draft, actions, best_effort=bool(warnings))
+    _etcd(draft, actions)
+    _add_ons(draft, actions, "before")
+    for (component, host), version in (to_stage or {}).items():
+        facts = draft.state.host(host)
+        if facts is None or facts.component(component).chosen == version:
+            continue  # The host is being retired, or already has this version.
+        draft.add(
+            f"restore/stage/{component}/{host}",
+            StageBinaries(host=host, component=component, version=version),
+            phase="etcd" if component == "etcd" else "control-plane",
+            why="Stages the binary that will run after the snapshot is restored.",
+        )
+    if draft.problems:
+        raise Refused(draft.problems)
+    if not draft.steps:
+        return None
+    draft.add(
+        "landed", VerifyUpgrade(), why="Verifies that every component runs its previous version."
+    )
+    return Plan(
+        cluster=plan.cluster,
+        target=draft.target,
+        source=source_of(state),
+        origin=origin,
+        findings=warnings,
+        pace=config.policy.pace,
+        binaries=plan.binaries,
+        graceful_stops=draft.graceful_stops,
+        steps=tuple(_as_rollback_step(s) for s in draft.steps),
+    ).with_digest()
+
+
+def _as_rollback_step(step: Step) -> Step:
+    """Return the step with prefixed IDs that distinguish it from the upgrade's steps."""
+    no_rollback = replace(
+        NOTHING, how="This is already a rollback. To upgrade again, make a new plan."
+    )
+    return replace(
+        step, id=PREFIX + step.id, after=tuple(PREFIX + a for a in step.after), exit=no_rollback
+    )
+
+
+def _target(plan: Plan, actions: list[AnyAction], state: ClusterState) -> Target:
+    """Return a target with the versions that the cluster ran before these actions.
+
+    `actions` is ordered newest first, so the oldest action determines each version. Replaced etcd
+    machines are replaced again with the old image, except in an online downgrade, which must be
+    done in place.
+    """
+    etcd = kubernetes = ""
+    for action in actions:
+        if isinstance(action, SwapMember):
+            etcd = action.source
+        elif isinstance(action, EnableEtcdDowngrade):
+            etcd = max(plan.source.versions["etcd"], key=Version.parse)
+        elif source := action.source:
+            kubernetes = source
+    without_downgrade = bool(etcd) and not plan_etcd.needs_downgrade(state, Version.parse(etcd))
+    rebuilt = without_downgrade and any(isinstance(a, ReplaceEtcdMachine) for a in actions)
+    return replace(
+        plan.target,
+        kubernetes=kubernetes,
+        etcd=etcd,
+        etcd_strategy="replace" if rebuilt else "in-place",
+        only=(),
+    )
+
+
+def _add_ons(draft: Draft, actions: list[AnyAction], when: str) -> None:
+    """Roll back the add-ons that were upgraded `when` ("before" or "after") the control plane."""
+    for action in actions:
+        if isinstance(action, InstallAddOn) and action.when == when:
+            plan_add_ons.roll_back_configured_add_on(draft, action)
+        elif isinstance(action, UpgradeAddOns) and when == "after":
+            plan_add_ons.roll_back_kubeadm_add_ons(draft, action)
+
+
+def _kube_proxies(draft: Draft, actions: list[AnyAction]) -> None:
+    sources = {a.host: a.source for a in actions if isinstance(a, UpgradeKubeProxy)}
+    for node in draft.state.nodes:
+        if source := sources.get(node.host or node.name):
+            plan_nodes.plan_kube_proxy(draft, node, Version.parse(source))
+
+
+def _nodes(draft: Draft, actions: list[AnyAction]) -> None:
+    in_place = {a.node: a.source for a in actions if isinstance(a, UpgradeNode)}
+    replaced = {}
+    for action in actions:
+        if isinstance(action, AddNode | RetireNode):
+            old, new = old_and_new_machine(action)
+            replaced[new] = action.source
+            for name in (old, new):
+                if draft.state.node(name) is None and draft.state.machine(name) is not None:
+                    plan_nodes.remove_orphaned_machine(draft, name, Version.parse(action.source))
+    cordoned = [n for a in actions if isinstance(a, TaintNodes) for n in a.nodes]
+    if cordoned:
+        draft.add(
+            "nodes/open",
+            UntaintNodes(nodes=tuple(n for n in cordoned if draft.state.node(n) is not None)),
+            why="Uncordons the remaining old nodes, so that they can run pods again.",
+        )
+    for sources, replace_them in ((replaced, True), (in_place, False)):
+        for source in dict.fromkeys(sources.values()):
+            nodes = [n for n in draft.state.nodes if sources.get(n.name) == source]
+            plan_nodes.roll_back_nodes(draft, nodes, Version.parse(source), replace=replace_them)
+
+
+def _control_plane(draft: Draft, actions: list[AnyAction], *, best_effort: bool) -> None:
+    to: dict[tuple[str, str], Version] = {}
+    for action in actions:
+        match action:
+            case UpgradeApiServer():
+                to[API_SERVER, action.host] = Version.parse(action.source)
+            case UpgradeController():
+                to[action.component, action.host] = Version.parse(action.source)
+            case AddControlPlane() | RetireControlPlane():
+                _, new = old_and_new_machine(action)
+                for c in draft.state.controllers:
+                    if c.host == new:
+                        to[c.component, new] = Version.parse(action.source)
+                to[API_SERVER, new] = Version.parse(action.source)
+    if to:
+        plan_control_plane.roll_back_control_plane(draft, to, best_effort=best_effort)
+
+
+def _etcd(draft: Draft, actions: list[AnyAction]) -> None:
+    swaps = [a for a in actions if isinstance(a, SwapMember)]
+    downgraded = any(Version.parse(a.source) > Version.parse(a.target) for a in swaps)
+    if downgraded or any(isinstance(a, EnableEtcdDowngrade) for a in actions):
+        plan_etcd.undo_downgrade(draft)
+    elif swaps:
+        plan_etcd.plan_etcd(draft)

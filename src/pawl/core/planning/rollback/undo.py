@@ -1,0 +1,290 @@
+"""Determines how to roll back each kind of step, given the current cluster state.
+
+These events end a rollback path:
+
+- etcd: the old binary cannot start once the cluster version is past its minor. After that, only
+  an online downgrade remains, if etcd supports one.
+- API servers: once any of them serves the new minor without emulation, etcd may contain objects
+  that the old binary cannot read. Until then, the old binary can be restored.
+- A canary API server: without emulation, the first API server can be rolled back as a best effort
+  until a second component is upgraded.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from pawl.core.model.actions import (
+    AddControlPlane,
+    AddNode,
+    EnableEtcdDowngrade,
+    FinalizeApiServer,
+    InstallAddOn,
+    RetireControlPlane,
+    RetireNode,
+    TaintNodes,
+    UpgradeAddOns,
+    UpgradeApiServer,
+    UpgradeController,
+    UpgradeControlPlaneNode,
+    UpgradeNode,
+)
+from pawl.core.model.actions.action import Action, Swap
+from pawl.core.model.actions.etcd_member import SwapMember
+from pawl.core.model.facts import markers
+from pawl.core.model.facts.add_ons import name_of, release_of
+from pawl.core.model.facts.cluster import ApiServer, ClusterState
+from pawl.core.model.facts.effective_version import effective_api_server_minor
+from pawl.core.model.plan import RollbackPath
+from pawl.core.model.version import Minor, Version, minor_of
+from pawl.core.planning.etcd import pending_cluster_minor
+from pawl.core.preflight import etcd, skew
+from pawl.core.preflight.canary import canary_host
+from pawl.core.preflight.versions import version_of
+
+AddedOrRetired = AddNode | RetireNode | AddControlPlane | RetireControlPlane
+BEST_EFFORT = "best-effort"
+"""The name of the rollback path of a canary API server."""
+
+
+class StepRollback(NamedTuple):
+    """Describes whether and how a step can be rolled back.
+
+    Attributes:
+        exit: The rollback path.
+        has_upgrade_taint: Whether a rollback would lose data. If so, `exit.how` gives the reason.
+        stays: The reason why part of the step cannot be rolled back, or "" if all of it can.
+    """
+
+    exit: RollbackPath
+    closed: bool = False
+    stays: str = ""
+
+    @property
+    def best_effort(self) -> bool:
+        return self.exit.name == BEST_EFFORT
+
+
+def _available(name: str, how: str) -> StepRollback:
+    return StepRollback(RollbackPath(name=name, how=how))
+
+
+def _unavailable(why: str) -> StepRollback:
+    return StepRollback(RollbackPath(name="none", how=why), closed=True)
+
+
+def rollback_of(action: Action, state: ClusterState) -> StepRollback | None:
+    """Return how to roll back an action, or None if none of its changes are in effect."""
+    match action:
+        case FinalizeApiServer():
+            return _blocked_if_serving(action.host, Minor.parse(action.target), state)
+        case UpgradeControlPlaneNode():
+            return _control_plane_node(action, state)
+        case Swap() if not _has_effect(action, state):
+            return None
+        case SwapMember():
+            return _etcd(action, state)
+        case UpgradeApiServer():
+            return _api_server(action, state)
+        case UpgradeController():
+            return _controller(action, state)
+        case UpgradeNode():
+            how = f"Nodes are drained again and rolled back to kubelet {action.source}."
+            return _available("old-binary", how)
+        case Swap():
+            how = f"{action.component} is rolled back to {action.source}, one node at a time."
+            return _available("old-binary", how)
+        case EnableEtcdDowngrade():
+            return _CANCEL if _is_downgrading(state) else None
+        case AddControlPlane() | RetireControlPlane():
+            return _control_plane_machine(action, state)
+        case AddNode() | RetireNode():
+            return _node_machine(action, state)
+        case TaintNodes():
+            cordoned = any(
+                markers.has_upgrade_taint(n) for n in state.nodes if n.name in action.nodes
+            )
+            return _OLD_NODES if cordoned else None
+        case UpgradeAddOns() if changed := action.changed(state):
+            names = " and ".join(map(name_of, changed))
+            return _available("old-add-on", f"The previous images of {names} are restored.")
+        case InstallAddOn() if release_of(state.add_on(action.workload)) == action.new:
+            how = f"{name_of(action.workload)} is rolled back to {action.old} by its installer."
+            return _available("old-add-on", how)
+    return None
+
+
+def _has_effect(action: Swap, state: ClusterState) -> bool:
+    """Return whether an in-place upgrade has left any change to revert, even a partial one."""
+    if action.source in ("", action.target):
+        return False
+    overrides = {"emulate": ""} if action.emulate else {}
+    reverse = replace(action, source=action.target, target=action.source, **overrides)
+    return reverse.is_complete(state) is not True
+
+
+# -- etcd ------------------------------------------------------------------------------------------
+
+
+def _etcd(action: SwapMember, state: ClusterState) -> StepRollback:
+    source, target = Version.parse(action.source), Version.parse(action.target)
+    if source > target:  # The step was a downgrade.
+        if _is_downgrading(state):
+            return _CANCEL
+        return _available("upgrade", f"etcd is upgraded to {source} again.")
+    cluster = pending_cluster_minor(state) or source.minor_line
+    if cluster <= source.minor_line:
+        return _available(
+            "old-binary",
+            f"etcd members are rolled back to {source} one at a time, keeping their data.",
+        )
+    rule = etcd.downgrade_rule(cluster, source.minor_line)
+    if rule is not None and source >= rule.at_least:
+        return _available("downgrade", f"etcd is rolled back to {source} with an online downgrade.")
+    return _unavailable(
+        f"etcd's cluster version is {cluster}, so etcd {source} cannot start, and there is no "
+        "online downgrade to that version."
+    )
+
+
+def _is_downgrading(state: ClusterState) -> bool:
+    """Return whether a downgrade is enabled and a member still runs the newer binary."""
+    pinned = [m for x in state.members if (m := minor_of(x.downgrade_target or ""))]
+    running = [m for x in state.members if (m := minor_of(x.version or ""))]
+    return bool(pinned) and (len(running) < len(state.members) or max(running) > min(pinned))
+
+
+_CANCEL = _available(
+    "downgrade-cancel",
+    "The etcd downgrade is canceled, and downgraded members return to the newer binary.",
+)
+
+
+# -- the control plane -----------------------------------------------------------------------------
+
+
+def _server(host: str, state: ClusterState) -> ApiServer | None:
+    """Return the API server on `host`, or on the machine that has replaced it."""
+    same = (a for a in state.api_servers if markers.base_name(a.host) == markers.base_name(host))
+    return state.api_server(host) or next(same, None)
+
+
+def _blocked_if_serving(host: str, minor: Minor, state: ClusterState) -> StepRollback | None:
+    """Return an unavailable rollback if the host's API server serves `minor` or later, else
+    None."""
+    server = _server(host, state)
+    if server is not None and server.version is None:  # Stopped: use its last known version.
+        last = version_of("kube-apiserver", server, state)
+        server = replace(server, version=str(last) if last else None)
+    served = effective_api_server_minor(server, state) if server else None
+    if served is None or served < minor:
+        return None
+    return _unavailable(
+        f"API servers serve {served} without emulation and may have stored data that older "
+        "binaries cannot read."
+    )
+
+
+def _api_server(action: UpgradeApiServer, state: ClusterState) -> StepRollback:
+    source, target = Version.parse(action.source), Version.parse(action.target)
+    if source.minor_line > target.minor_line:
+        return _unavailable(f"This is already a rollback. To return to {source}, make a new plan.")
+    server = state.api_server(action.host)
+    if action.emulate and server is not None and server.version is None:
+        return _control_plane(source)  # It is stopped, and only ever starts with emulation.
+    crosses = source.minor_line < target.minor_line and not action.emulate
+    if crosses and canary_host(state, target.minor_line) == action.host:
+        return _available(
+            BEST_EFFORT,
+            f"The canary API server on {action.host} returns to {source} on the current data. "
+            "This is best effort: Kubernetes does not support downgrades, and fields that only "
+            f"{target.minor_line} knows may be lost.",
+        )
+    return _blocked_if_serving(action.host, source.minor_line + 1, state) or _control_plane(source)
+
+
+def _controller(action: UpgradeController, state: ClusterState) -> StepRollback:
+    source, target = Version.parse(action.source), Version.parse(action.target)
+    if source.minor_line > target.minor_line:
+        return _unavailable(f"This is already a rollback. To return to {source}, make a new plan.")
+    span = skew.api_range(state)
+    if span is not None and span[1] > source.minor_line:
+        how = f"Controllers are rolled back to {source}; API servers keep their version."
+        return _available("old-binary", how)
+    return _control_plane(source)
+
+
+def _control_plane_node(
+    action: UpgradeControlPlaneNode, state: ClusterState
+) -> StepRollback | None:
+    blocked = _blocked_if_serving(action.host, Minor.parse(action.target), state)
+    if not any(_has_effect(part, state) for part in action.parts_without_api_server):
+        return blocked
+    how = (
+        "Control plane nodes are drained again, and their kubelets and controllers are rolled back "
+        f"to {action.source}"
+    )
+    if etcd := next((c.source for c in action.changes if isinstance(c, SwapMember)), ""):
+        how = f"{how}, and etcd to {etcd}"
+    if blocked is None:
+        return _available("old-binary", f"{how}.")
+    how = f"{how}; API servers keep their version."
+    return StepRollback(RollbackPath(name="old-binary", how=how), stays=blocked.exit.how)
+
+
+def _control_plane(source: Version) -> StepRollback:
+    how = f"API servers and controllers are rolled back to {source}, which can read all their data."
+    return _available("old-binary", how)
+
+
+def _control_plane_machine(
+    action: AddControlPlane | RetireControlPlane, state: ClusterState
+) -> StepRollback | None:
+    old, new = old_and_new_machine(action)
+    if not action.source:
+        return None
+    source = Version.parse(action.source)
+    if closed := _blocked_if_serving(new, source.minor_line + 1, state):
+        return closed
+    server = state.api_server(new)
+    if server is None:
+        return None
+    if server.version == action.source and state.machine(old) is None:
+        return None  # Already rolled back.
+    return _available(
+        "old-binary",
+        f"The control plane is rolled back to {source}. A new machine is retired if its "
+        "predecessor still exists, and otherwise restarts with the old binary.",
+    )
+
+
+# -- nodes -----------------------------------------------------------------------------------------
+
+
+def _node_machine(action: AddNode | RetireNode, state: ClusterState) -> StepRollback | None:
+    old, new = old_and_new_machine(action)
+    old_node = state.node(old)
+    new_exists = state.node(new) is not None or state.machine(new) is not None
+    if not new_exists and not (old_node is not None and markers.is_tainted_or_cordoned(old_node)):
+        return None
+    return _OLD_NODES
+
+
+_OLD_NODES = _available(
+    "old-nodes",
+    "Remaining old nodes are uncordoned, deleted ones are recreated at the old version, and the "
+    "new nodes are retired.",
+)
+
+
+def old_and_new_machine(action: AddedOrRetired) -> tuple[str, str]:
+    """Return the names of the old machine and its replacement."""
+    match action:
+        case AddNode() | AddControlPlane():
+            return action.replaces, action.machine
+        case RetireNode():
+            return action.node, action.successor
+        case RetireControlPlane():
+            return action.host, action.successor

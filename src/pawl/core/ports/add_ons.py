@@ -1,0 +1,23 @@
+"""The port for reading and upgrading cluster add-ons."""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+from pawl.core.model.facts.cluster import AddOn, Images
+from pawl.core.model.settings.add_ons import AddOnConfig
+
+
+class AddOns(Protocol):
+    async def read(self, workload: str) -> AddOn | None:
+        """Return the add-on "NAMESPACE/KIND/NAME", or None if it does not exist."""
+        ...
+
+    async def set_images(self, workload: str, images: Images) -> None:
+        """Set the container images of the workload, which makes its controller replace the pods."""
+        ...
+
+    async def install(self, add_on: AddOnConfig, version: str, *, dry_run: bool = False) -> None:
+        """Run the add-on's configured install command. Raises `StepFailed` on a nonzero exit
+        code."""
+        ...

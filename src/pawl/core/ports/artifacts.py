@@ -1,0 +1,94 @@
+"""The port that provides binaries to the engine and the lab.
+
+An artifact is the set of binaries of one component at one version. Each binary is verified against
+its SHA-256 checksum when it is returned. The source (a local path, the cache, the official release
+or a Go build) is recorded, but does not affect the caller.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import Protocol
+
+import msgspec
+
+from pawl.core.model.version import Version
+
+
+class ArtifactFile(msgspec.Struct, frozen=True, kw_only=True):
+    """One binary. `path` is a content-addressed file in the cache, and must not be modified."""
+
+    name: str
+    path: Path
+    sha256: str
+    size: int
+
+
+class Artifact(msgspec.Struct, frozen=True, kw_only=True):
+    """The binaries of a component, or of all components of a bundle such as "kubernetes".
+
+    `source` is the name of the source that added the artifact to the cache, followed by its
+    location.
+    """
+
+    component: str
+    version: Version
+    files: tuple[ArtifactFile, ...]
+    source: str
+    verified_by: str = ""
+    """What the files were verified against when they entered the cache, as a noun phrase."""
+
+    def file(self, name: str) -> ArtifactFile:
+        for candidate in self.files:
+            if candidate.name == name:
+                return candidate
+        raise KeyError(f"{self.component} {self.version} holds no binary {name}")
+
+
+class ArtifactProgress(msgspec.Struct, frozen=True, kw_only=True):
+    """A progress message, with the estimated remaining time in seconds if it is known.
+
+    `transient` marks a transient message, such as a counter, that the next message replaces.
+    """
+
+    text: str
+    eta: float | None = None
+    transient: bool = False
+
+
+ProgressCallback = Callable[[ArtifactProgress], None]
+
+
+def ignore_progress(_: ArtifactProgress) -> None:
+    """Discard a progress message."""
+
+
+class Artifacts(Protocol):
+    """Resolves artifacts by trying each configured source in order."""
+
+    async def fetch(
+        self,
+        component: str,
+        version: Version | str,
+        *,
+        architecture: str = "",
+        progress: ProgressCallback = ignore_progress,
+    ) -> Artifact:
+        """Return the verified binaries of a component ("kubelet") or bundle ("kubernetes").
+
+        With `layout.kind: kubeadm`, the kubelet artifact consists of `kubelet`, `kubeadm` and the
+        Debian packages `kubelet.deb`, `kubeadm.deb` and `kubectl.deb`.
+
+        Args:
+            architecture: The hosts' CPU architecture, such as "amd64". Defaults to this machine's.
+
+        Raises:
+            ArtifactError: No source has the artifact; the message gives the reason for each source.
+                A checksum mismatch is raised immediately, without trying the next source.
+        """
+        ...
+
+    async def local_versions(self, component: str) -> tuple[Version, ...]:
+        """Return the versions that are available without a download or build, oldest first."""
+        ...

@@ -1,0 +1,39 @@
+"""The port for the load balancer in front of the API servers.
+
+The time that a server needs to leave and rejoin depends only on the kind of load balancer
+(`core/model/settings/balancing.py`), so the planner can estimate it without using this port.
+"""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+from pawl.core.model.facts.cluster import BalancerMember
+
+
+class Balancer(Protocol):
+    async def members(self) -> tuple[BalancerMember, ...]: ...
+
+    async def connection_count(self, name: str) -> int | None:
+        """Return a counter of the connections that the load balancer has sent to the server.
+
+        The counter starts at an arbitrary value and never decreases. A caller polls it to detect
+        that no new connections arrive. Returns None if the load balancer has no such counter, in
+        which case a drained server keeps serving for the maximum drain time.
+        """
+        ...
+
+    async def drain(self, name: str, epoch: int, since: float | None = None) -> None:
+        """Stop sending new connections to the server. Existing connections stay open.
+
+        `since` has the same meaning as in `Hosts.stop`, and refers to the load balancer's host.
+        """
+        ...
+
+    async def enable(self, name: str, epoch: int) -> None: ...
+
+    async def add(self, name: str, address: str, epoch: int) -> None:
+        """Add a health-checked server persistently. It stays in maintenance until `enable`."""
+        ...
+
+    async def remove(self, name: str, epoch: int) -> None: ...

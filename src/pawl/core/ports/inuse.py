@@ -1,0 +1,41 @@
+"""Interfaces for validating the hosts' component configuration against local target binaries."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Protocol
+
+import msgspec
+
+from pawl.core.preflight.checks import FlagRejection
+from pawl.core.preflight.host_config.facts import HostUse
+
+
+class HostConfigSnapshot(msgspec.Struct, frozen=True, kw_only=True):
+    """The component configuration that was read from one host.
+
+    `contents` holds the non-secret configuration files, keyed by the path that the component uses.
+    They are only passed to a binary for validation and are never stored.
+    """
+
+    use: HostUse
+    contents: dict[str, bytes] = {}
+
+
+class FlagValidator(Protocol):
+    """Validates flags and configuration files by running a release's binary locally."""
+
+    async def validate(
+        self, readings: Sequence[HostConfigSnapshot], component: str, version: str
+    ) -> tuple[FlagRejection, ...] | None:
+        """Check whether a component's release accepts the flags and files of the given hosts.
+
+        The binary runs locally, never as a server, and does not connect to anything.
+
+        Returns:
+            The rejected settings, or None if the binary is not available locally.
+
+        Raises:
+            Unreachable: The binary did not produce a result.
+        """
+        ...

@@ -1,0 +1,91 @@
+"""The append-only journal of plans, approvals and events."""
+
+from __future__ import annotations
+
+from typing import Protocol, TypedDict
+
+from pawl.core.model.events import AnyEvent, Evidence
+from pawl.core.model.plan import Plan
+from pawl.core.model.run_state import RunState
+
+
+class OwnPlans(Protocol):
+    """A set of keys that identify the plans made on this machine. It is never shared."""
+
+    def __contains__(self, key: str, /) -> bool: ...
+
+    def add(self, key: str, /) -> None: ...
+
+    def discard(self, key: str, /) -> None: ...
+
+
+class Journal(Protocol):
+    """The journal port. It is synchronous, so that `append` returns only once the event is on
+    disk."""
+
+    def append(self, event: AnyEvent) -> None: ...
+
+    def events(self, run: str) -> tuple[AnyEvent, ...]: ...
+
+    def since(self, cursor: int, *runs: str) -> tuple[tuple[AnyEvent, ...], int]:
+        """Return the events of these runs after the cursor `cursor`, and the new cursor.
+
+        Reads are incremental, because a run that lasts a day writes about 100,000 events and polls
+        the journal several times per second.
+        """
+        ...
+
+    def change_token(self) -> int:
+        """Return a number that changes with each new event or plan.
+
+        It may be up to half a second out of date, and is meant for polling many journals cheaply.
+        """
+        ...
+
+    def first_and_last(self, run: str, last: int) -> tuple[AnyEvent, ...]:
+        """Return the first event of a run and its `last` most recent events, oldest first."""
+        ...
+
+    def runs(self) -> tuple[str, ...]:
+        """Return the IDs of all runs, newest first."""
+        ...
+
+    def evidence(self, name: str) -> tuple[Evidence, ...]:
+        """Return the evidence of this name from every run, oldest first."""
+        ...
+
+    def save_plan(self, plan: Plan) -> None: ...
+
+    def plan(self, digest: str, *, past: bool = False) -> Plan:
+        """Return the plan with this digest, or with this unique prefix of at least 6 digits.
+
+        Args:
+            past: Also accept a plan from another pawl version that can be displayed but not
+                executed.
+
+        Raises:
+            KeyError: There is no such plan.
+        """
+        ...
+
+    def plans(self) -> tuple[str, ...]:
+        """Return the digests of all plans, newest first."""
+        ...
+
+
+class Stamp(TypedDict):
+    """The fields that every event of a run carries."""
+
+    at: float
+    run: str
+    epoch: int
+
+
+class RunLog(Protocol):
+    """The journal of one run, for the monitors that write to it."""
+
+    def stamp(self) -> Stamp: ...
+
+    def append(self, event: AnyEvent) -> None: ...
+
+    def view(self) -> RunState: ...

@@ -1,0 +1,41 @@
+"""The port for reading and writing the cluster-wide lock, the Lease kube-system/pawl.
+
+`pawl.core.engine.election` decides when the Lease can be acquired.
+"""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+import msgspec
+
+NAMESPACE, NAME = "kube-system", "pawl"
+LEASES = f"/apis/coordination.k8s.io/v1/namespaces/{NAMESPACE}/leases"
+
+
+class LeaseRecord(msgspec.Struct, frozen=True, kw_only=True):
+    """The fields of the Lease that pawl uses.
+
+    `holder` is "" if the Lease is free, `epoch` is leaseTransitions, `duration` is in seconds, and
+    `version` changes with every write. The timestamps are omitted, because they come from the
+    holder's clock.
+    """
+
+    holder: str
+    epoch: int
+    duration: float
+    version: str = ""
+
+
+class Lease(Protocol):
+    async def read(self) -> LeaseRecord | None:
+        """Return the current Lease, or None if it does not exist."""
+        ...
+
+    async def write(self, wanted: LeaseRecord, over: LeaseRecord | None) -> LeaseRecord | None:
+        """Replace `over` with `wanted`, or create the Lease if `over` is None.
+
+        Returns the written record, or None if the Lease was changed or deleted since `over` was
+        read.
+        """
+        ...

@@ -1,0 +1,80 @@
+"""The events of the Kubernetes watches that a drain uses instead of polling.
+
+A watch starts with a full list of each kind and continues with individual changes. If it cannot
+resume (410 Gone), it sends a new list that replaces all previous objects of that kind.
+"""
+
+from __future__ import annotations
+
+from typing import Literal
+
+import msgspec
+
+from pawl.core.ports.kube import Pod
+
+WatchKind = Literal["pods", "nodes", "budgets", "volumes"]
+
+
+class WatchedNode(msgspec.Struct, frozen=True, kw_only=True):
+    """The fields of a node that a drain needs.
+
+    `closed` is true if the node has pawl's taint. `cpu` (millicores), `memory` (bytes) and `pods`
+    are the allocatable resources, or 0 if the node does not report them.
+    """
+
+    name: str
+    ready: bool = True
+    unschedulable: bool = False
+    closed: bool = False
+    cpu: int = 0
+    memory: int = 0
+    pods: int = 0
+
+
+class WatchedBudget(msgspec.Struct, frozen=True, kw_only=True):
+    """The number of disruptions that a PodDisruptionBudget currently allows."""
+
+    namespace: str
+    name: str
+    allowed: int
+
+
+class WatchedVolume(msgspec.Struct, frozen=True, kw_only=True):
+    """A VolumeAttachment and its node."""
+
+    name: str
+    node: str
+
+
+WatchedObject = Pod | WatchedNode | WatchedBudget | WatchedVolume
+
+
+class Listed(msgspec.Struct, frozen=True, kw_only=True):
+    """The complete list of a kind, which replaces all previously known objects of that kind."""
+
+    what: WatchKind
+    items: tuple[WatchedObject, ...]
+
+
+class Upserted(msgspec.Struct, frozen=True, kw_only=True):
+    """An object was created or updated."""
+
+    what: WatchKind
+    item: WatchedObject
+
+
+class Deleted(msgspec.Struct, frozen=True, kw_only=True):
+    """An object was deleted. `item` is its last known state."""
+
+    what: WatchKind
+    item: WatchedObject
+
+
+class WatchLost(msgspec.Struct, frozen=True, kw_only=True):
+    """The watch of a kind was interrupted, and will reconnect automatically."""
+
+    what: WatchKind
+    why: str
+
+
+WatchEvent = Listed | Upserted | Deleted | WatchLost

@@ -1,0 +1,16 @@
+"""The port for reading the workloads and the dependencies between them."""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+from pawl.core.drain.inventory.facts import Workloads
+
+
+class WorkloadReader(Protocol):
+    async def read(self) -> Workloads:
+        """Return the current workloads, from the watch cache if a drain is in progress.
+
+        The result lists any sources that could not be read.
+        """
+        ...

@@ -1,0 +1,1 @@
+"""Preflight checks, and the rules for version skew, etcd and quorum."""

@@ -1,0 +1,30 @@
+"""Selects the add-ons in pawl.yaml that a plan upgrades."""
+
+from __future__ import annotations
+
+from pawl.core.model.facts.add_ons import release_of
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.plan import Target
+from pawl.core.model.settings.add_ons import AddOnConfig
+from pawl.core.model.settings.config import Config
+from pawl.core.model.version import has_reached
+
+
+def add_ons_in_scope(target: Target, config: Config) -> list[AddOnConfig]:
+    """Return the configured add-ons that an upgrade to `target` includes.
+
+    Add-ons with `when: before` are included if the control plane is upgraded. The others are
+    included if the nodes of all pools are upgraded.
+    """
+
+    def in_scope(add_on: AddOnConfig) -> bool:
+        part = "control-plane" if add_on.when == "before" else "nodes"
+        included = not target.only or part in target.only
+        return bool(target.kubernetes) and included and not (part == "nodes" and target.pool)
+
+    return [add_on for add_on in config.add_ons if in_scope(add_on)]
+
+
+def is_outdated(add_on: AddOnConfig, state: ClusterState) -> bool:
+    """Return whether the add-on is known to run an older release than pawl.yaml specifies."""
+    return has_reached(release_of(state.add_on(add_on.workload)), "", add_on.release) is False

@@ -1,0 +1,30 @@
+"""The canary API server of a minor upgrade that cannot use `--emulated-version`.
+
+One API server runs the new minor during a soak, while the others and all controllers stay old. The
+canary can write fields and storage versions that the old release does not know, and Kubernetes does
+not support downgrades. A rollback to the old binary is therefore only best effort.
+"""
+
+from __future__ import annotations
+
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.version import Minor
+from pawl.core.preflight.versions import version_of
+
+BACKUP = "backup-before-canary"
+"""The last part of the ID of the step that takes a snapshot before the canary starts."""
+
+
+def canary_host(state: ClusterState, minor: Minor) -> str | None:
+    """Return the host of the canary for `minor`, or None if the cluster has no such canary.
+
+    An API server is the canary if no other API server and no controller has a binary of `minor` or
+    later. A stopped component counts with the binary that it would start.
+    """
+    servers = [(a.host, version_of("kube-apiserver", a, state)) for a in state.api_servers]
+    upgraded = [(host, v.minor_line) for host, v in servers if v and v.minor_line >= minor]
+    controllers = (version_of(c.component, c, state) for c in state.controllers)
+    if len(upgraded) != 1 or any(v and v.minor_line >= minor for v in controllers):
+        return None
+    host, running = upgraded[0]
+    return host if running == minor else None

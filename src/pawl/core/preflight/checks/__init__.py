@@ -1,0 +1,78 @@
+"""Preflight checks: pure functions that turn cluster facts into findings with stable codes.
+
+To add a check, write a function decorated with `@check(CODE="title")` in the module for its
+subject, and add a section to docs/findings.md.
+"""
+
+from __future__ import annotations
+
+from pawl.core.model.findings import Finding
+from pawl.core.preflight.checks import (
+    add_ons,
+    api_server_stops,
+    control_plane,
+    etcd,
+    etcd_version,
+    hosts,
+    in_use,
+    nodes,
+    notes,
+    prerequisites,
+    release_data,
+    requirements,
+    startup,
+    static_pods,
+    workloads,
+)
+from pawl.core.preflight.checks.facts import REGISTRY, Facts, FlagRejection
+
+__all__ = ["CODES", "Facts", "FlagRejection", "run"]
+
+SUBJECTS = (
+    hosts,
+    startup,
+    prerequisites,
+    static_pods,
+    etcd,
+    etcd_version,
+    control_plane,
+    api_server_stops,
+    nodes,
+    add_ons,
+    workloads,
+    in_use,
+    requirements,
+    notes,
+    release_data,
+)
+"""The modules that register their checks on import."""
+
+CODES: dict[str, str] = {
+    **REGISTRY.codes,
+    "PAWL-C029": "the rollback is best effort",
+    "PAWL-P001": "the target cannot be reached as requested",
+    "PAWL-P002": "the planner needs a component that is down",
+    "PAWL-P003": "the strategy cannot be used on this cluster",
+    "PAWL-P004": "a step would violate a safety invariant",
+    "PAWL-P005": "a downgrade is not possible",
+    "PAWL-P006": "a stored plan cannot be verified",
+    "PAWL-P007": "the name of a replacement machine is taken",
+    "PAWL-P008": "a run cannot be rolled back as requested",
+    "PAWL-P009": "an etcd member cannot be restored",
+    "PAWL-K004": "a waiver matches no finding",
+    "PAWL-K005": "a waiver has expired",
+    "PAWL-K009": "a release data bundle is older than the data in use",
+    "PAWL-K010": "the plan was made with other release data",
+}
+"""The title of every finding code. The planner reports the P codes, and `pawl.core.model.waivers`
+reports K004 and K005."""
+
+
+def run(facts: Facts) -> tuple[Finding, ...]:
+    """Run all checks and return their findings, deduplicated and with blockers first.
+
+    The result includes the findings about workload moves (PAWL-W103 and above, docs/workloads.md).
+    """
+    found = {f for check in REGISTRY.checks for f in check(facts)}
+    found.update(facts.moves.findings() if facts.moves else ())
+    return tuple(sorted(found, key=lambda f: (f.severity.rank, f)))

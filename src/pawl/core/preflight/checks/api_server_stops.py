@@ -1,0 +1,97 @@
+"""Checks that API servers shut down gracefully, so that clients see no errors."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from pawl.core.model.facts import flags
+from pawl.core.model.facts.cluster import Installed
+from pawl.core.model.findings import Finding, finding
+from pawl.core.model.settings.load_balancer import LoadBalancerConfig
+from pawl.core.preflight import graceful_stop
+from pawl.core.preflight.checks.facts import Facts, check
+
+BY_PLAN = "No action is required: the plan sets it during the first restart"
+
+
+@check(C012="an API server's shutdown delay is missing or insufficient")
+def shutdown_delay(facts: Facts) -> Iterator[Finding]:
+    if not facts.touches_control_plane or len(facts.state.api_servers) < 2:
+        return
+    for a in facts.state.api_servers:
+        server = facts.state.installed(a.host, "kube-apiserver")
+        if problem := _shutdown_problem(server, facts.config.load_balancer):
+            yield finding(
+                "C012",
+                f"API server {a.host}",
+                *problem,
+                warn=True,
+                where=facts.flags_at(a.host, "kube-apiserver"),
+            )
+
+
+@check(C028="the load balancer does not check /readyz")
+def readiness_check(facts: Facts) -> Iterator[Finding]:
+    balancer = facts.config.load_balancer
+    restarts = facts.touches_control_plane and len(facts.state.api_servers) > 1
+    if not restarts or balancer is None or not balancer.misses_shutdown:
+        return
+    known = {"tcp": "checks only the TCP connection", "none": "has no health check"}
+    checks = known.get(balancer.health_check, f"checks {balancer.health_check}")
+    yield finding(
+        "C028",
+        "load balancer",
+        f"{checks}, so it cannot detect an API server's shutdown delay. At each API server "
+        f"restart, {graceful_stop.missed_shutdown_impact(balancer)}. Clients that do not retry "
+        "will see errors.",
+        "Make it check /readyz over HTTPS. In HAProxy's backend, replace the current check with "
+        "`option httpchk GET /readyz`, give each server `check check-ssl verify none` (or your "
+        "ca-file), and reload. Then set load_balancer.health_check to /readyz in pawl.yaml.",
+        warn=True,
+    )
+
+
+def _shutdown_problem(
+    server: Installed, balancer: LoadBalancerConfig | None
+) -> tuple[str, str] | None:
+    """Return (message, remedy) for a problem with an API server's shutdown settings, or None.
+
+    For a static pod, the plan itself adds settings that are unset (`planning.api_stops`).
+    """
+    configured = flags.value_of(server.flags, graceful_stop.DELAY)
+    delay, grace_period = (
+        graceful_stop.delay_seconds(server),
+        graceful_stop.grace_period_seconds(server),
+    )
+    needed, recommended = (
+        graceful_stop.required_delay_seconds(balancer),
+        graceful_stop.recommended_settings(server, balancer),
+    )
+    if not server.flags:
+        return None
+    if not configured:
+        fits = server.grace is None or needed + graceful_stop.EXIT_SECONDS <= server.grace
+        return (
+            "has no --shutdown-delay-duration, so it refuses connections as soon as it receives "
+            "SIGTERM.",
+            f"{BY_PLAN}. To make that restart graceful too, take the server out of the load "
+            f"balancer and set these beforehand: {recommended}."
+            if server.pod and fits
+            else f"Set {recommended}.",
+        )
+    if balancer and balancer.detects_shutdown and delay < needed:
+        return (
+            f"stops {configured} after SIGTERM, but the load balancer needs {needed} s to detect "
+            "the shutdown. New connections are refused in between.",
+            f"Set {recommended}, or correct load_balancer.detection_time.",
+        )
+    if delay + graceful_stop.EXIT_SECONDS > grace_period:
+        grace = graceful_stop.grace_for(delay)
+        return (
+            f"is killed {grace_period:g} s after SIGTERM, but its shutdown delay alone is "
+            f"{configured}, so in-flight requests are interrupted.",
+            f"{BY_PLAN} (terminationGracePeriodSeconds: {grace})."
+            if server.grace is None
+            else f"Set terminationGracePeriodSeconds: {grace} in its manifest.",
+        )
+    return None

@@ -1,0 +1,470 @@
+"""Checks of the API servers, the controllers, and the API load balancer."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from pawl.core.model.actions.controllers import CONTROLLERS
+from pawl.core.model.endpoints import host_and_port
+from pawl.core.model.facts import flags, stacked
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.findings import Finding, finding
+from pawl.core.model.version import Version, minor_of
+from pawl.core.model.version_table import EMULATION_FLOOR
+from pawl.core.preflight import interrupted, skew
+from pawl.core.preflight.checks.facts import Facts, check
+
+
+def _etcd_goes_first(facts: Facts) -> bool:
+    if not facts.touches_etcd:
+        return False
+    target = Version.parse(facts.target.etcd)
+    return any(m.version and Version.parse(m.version) != target for m in facts.state.members)
+
+
+@check(
+    C001="an API server is not ready",
+    C008="an interrupted step left a control plane component stopped",
+)
+def servers_ready(facts: Facts) -> Iterator[Finding]:
+    """Report API servers that are not ready.
+
+    A plan can restore a server that an interrupted step left out of service, but only if the plan
+    starts with the control plane. An etcd or node step would wait for that server forever.
+    """
+    blocks = _etcd_goes_first(facts) or not facts.touches_control_plane
+    for a in facts.state.api_servers:
+        if interrupted.is_server_interrupted(a, facts.state):
+            yield finding(
+                "C008",
+                f"API server {a.host}",
+                interrupted.NEEDED
+                if blocks
+                else "was left out of service by an interrupted upgrade step.",
+                interrupted.END_FIRST if blocks else interrupted.RESUMED_BY_PLAN,
+                warn=not blocks,
+            )
+        elif not a.ready or a.version is None:
+            failing = ", ".join(c.name for c in a.checks if not c.ok)
+            yield finding(
+                "C001",
+                f"API server {a.host}",
+                f"is not ready{f' ({failing})' if failing else ''}.",
+                f"Check {facts.state.installed(a.host, 'kube-apiserver').log_hint} on {a.host}, "
+                "and repair the API server before upgrading.",
+            )
+
+
+@check(
+    C002="too few API servers are in the load balancer",
+    C003="there is a single API server",
+    C009="no load balancer is configured",
+)
+def balanced(facts: Facts) -> Iterator[Finding]:
+    """Report a load balancer with too few API servers to take one out of service.
+
+    While one server is out, `limits.min_api_servers` others must keep serving. The replace strategy
+    adds the new machine first, so it needs one server fewer.
+    """
+    state = facts.state
+    if not facts.touches_control_plane:
+        return
+    servers = state.api_servers
+    replacing = facts.target.control_plane_strategy == "replace"
+    if len(servers) == 1 and not replacing:
+        yield finding(
+            "C003",
+            "control plane",
+            "has a single API server, so its restart causes a few seconds of API downtime.",
+            "Announce the downtime. Workloads keep running.",
+            warn=True,
+        )
+        return
+    if not state.balancer:
+        if len(servers) > 1 and facts.config.load_balancer is None:
+            yield finding(
+                "C009",
+                "control plane",
+                f"has {len(servers)} API servers, but no load balancer is configured.",
+                "Set load_balancer in pawl.yaml, so that servers are drained before they stop. Use "
+                "`kind: health` for a load balancer that only polls /readyz.",
+                warn=True,
+            )
+        return
+    serving = [
+        a.host
+        for a in servers
+        if state.in_balancer(a.host) or interrupted.is_server_interrupted(a, state)
+    ]
+    minimum = facts.config.policy.limits.min_api_servers
+    if minimum == len(servers) == len(serving) == 2 and not replacing:
+        yield finding(
+            "C002",
+            "load balancer",
+            "has two API servers, so one handles all requests while the other restarts.",
+            "Check that one API server can handle the full load, or add a third.",
+            warn=True,
+        )
+        return
+    needed = minimum if replacing else minimum + 1
+    if replacing and len(servers) == 1:
+        needed = 1
+    drained = [b.host for b in state.balancer if b.admin != "ready" and b.host not in serving]
+    if len(serving) < needed:
+        yield finding(
+            "C002",
+            "load balancer",
+            f"has {len(serving)} API servers in service ({', '.join(serving) or 'none'}), but "
+            f"{minimum} must remain while one restarts.",
+            f"Re-enable {', '.join(drained)} in the load balancer. If an interrupted run drained "
+            "it, use `pawl run` or `pawl abort`."
+            if drained
+            else "Add API servers, use --strategy control-plane=replace, or lower "
+            "policy.limits.min_api_servers.",
+        )
+
+
+@check(C004="the cluster already violates the version skew policy")
+def skew_now(facts: Facts) -> Iterator[Finding]:
+    """Report existing violations of the version skew policy.
+
+    If the plan resolves all violations, they are only warnings, because completing a partial
+    upgrade is the fix.
+    """
+    resolved = not skew.skew_violations(_upgraded(facts))
+    for violation in skew.skew_violations(facts.state):
+        yield finding(
+            "C004",
+            "version skew",
+            violation,
+            "No action is required: this plan resolves the violation."
+            if resolved
+            else "Resolve it first. See https://kubernetes.io/releases/version-skew-policy/.",
+            warn=resolved,
+        )
+
+
+def _upgraded(facts: Facts) -> ClusterState:
+    """Return the cluster state with the versions that it will run after the upgrade."""
+    state, target = facts.state, facts.target.kubernetes
+    if facts.touches_control_plane:
+        minor = str(Version.parse(target).minor_line)
+        servers = (replace(a, version=target, emulation_version=minor) for a in state.api_servers)
+        controllers = (replace(c, version=target) for c in state.controllers)
+        state = replace(state, api_servers=tuple(servers), controllers=tuple(controllers))
+    if facts.touches_nodes and not facts.target.pool:
+        nodes = (
+            replace(n, kubelet=target, kube_proxy=n.kube_proxy and target) for n in state.nodes
+        )
+        state = replace(state, nodes=tuple(nodes))
+    return state
+
+
+@check(C005="the two-step upgrade is not available")
+def two_step(facts: Facts) -> Iterator[Finding]:
+    if not facts.touches_control_plane:
+        return
+    target = Version.parse(facts.target.kubernetes)
+    span = skew.api_range(facts.state)
+    if span is None or span[0] >= target.minor_line:
+        return
+    if not facts.target.two_step:
+        last, why = target.minor_line, "--single-step disables API server emulation"
+        remedy = f"For targets after {EMULATION_FLOOR}, omit --single-step to keep a safe rollback."
+    elif span[0] < EMULATION_FLOOR:
+        last = min(target.minor_line, EMULATION_FLOOR)
+        why = f"API servers cannot emulate a version before {EMULATION_FLOOR}"
+        remedy = "Check the canary during its soak, before you approve the point of no return."
+    else:
+        return
+    yield finding(
+        "C005",
+        "control plane",
+        f"{why}, so each minor upgrade up to {last} starts with a canary API server. Rolling the "
+        "canary back to the old binary is best effort. After the point of no return, only an etcd "
+        "snapshot rolls the API servers back.",
+        remedy,
+        warn=True,
+    )
+
+
+@check(C015="alpha features are enabled during version emulation")
+def alpha(facts: Facts) -> Iterator[Finding]:
+    """Report alpha APIs and feature gates that would be enabled with `--emulated-version`.
+
+    Upstream calls this "unsupported, proceed at your own risk" (apiserver `api_enablement.go`,
+    component-base `compatibility/registry.go`).
+    """
+    if not facts.touches_control_plane or not facts.target.two_step:
+        return
+    target = Version.parse(facts.target.kubernetes)
+    span = skew.api_range(facts.state)
+    if span is None or not skew.can_emulate(target, span[0]):
+        return
+    for a in facts.state.api_servers:
+        in_use = facts.state.installed(a.host, "kube-apiserver").flags
+        served = (flags.value_of(in_use, "--runtime-config") or "").split(",")
+        gates = (flags.value_of(in_use, "--feature-gates") or "").split(",")
+        enabled = [w for w in served if "alpha" in w and not w.endswith(("=false", "=0"))]
+        enabled += [g for g in gates if g.split(":")[-1] == "AllAlpha=true"]
+        if enabled:
+            yield finding(
+                "C015",
+                f"API server {a.host}",
+                f"enables {', '.join(enabled)}, which Kubernetes does not support together with "
+                "--emulated-version.",
+                "Disable the alpha features until the upgrade is finalized, or accept the risk.",
+                warn=True,
+                where=facts.flags_at(a.host, "kube-apiserver"),
+            )
+
+
+@check(C021="a flag cannot be rewritten safely")
+def writable(facts: Facts) -> Iterator[Finding]:
+    """Report flags that systemd would split or expand when pawl rewrites a unit's flags.
+
+    pawl rewrites the flags to add and remove `--emulated-version`.
+    """
+    span = skew.api_range(facts.state)
+    if not facts.touches_control_plane or span is None:
+        return
+    minor = Version.parse(facts.target.kubernetes).minor_line
+    emulates = facts.target.two_step and minor > max(span[0], EMULATION_FLOOR)
+    replaces = facts.target.control_plane_strategy == "replace"  # Controllers then emulate too.
+    for server in facts.state.api_servers:
+        for component in ("kube-apiserver", *(CONTROLLERS if replaces else ())):
+            installed = facts.state.installed(server.host, component)
+            unsafe = next((f for f in installed.flags if not flags.is_safe_for_systemd(f)), "")
+            if unsafe and not installed.pod and (emulates or flags.emulated_minor(installed.flags)):
+                yield finding(
+                    "C021",
+                    f"{component} on {server.host}",
+                    f"has the flag {unsafe!r}, which systemd would split or expand when pawl "
+                    f"rewrites the flags to set {flags.EMULATED_VERSION}.",
+                    "Move the setting to a configuration file, or use --single-step, which "
+                    "changes no flags but has no safe rollback.",
+                    where=facts.flags_at(server.host, component),
+                )
+
+
+@check(C007="a controller is unhealthy")
+def controllers(facts: Facts) -> Iterator[Finding]:
+    for c in facts.state.controllers:
+        subject = f"{c.component} on {c.host}"
+        installed = facts.state.installed(c.host, c.component)
+        if interrupted.is_controller_interrupted(c, facts.state):
+            yield finding(
+                "C008",
+                subject,
+                "was left stopped by an interrupted upgrade step.",
+                interrupted.RESUMED_BY_PLAN,
+                warn=True,
+            )
+        elif c.healthy and installed.pod and not installed.chosen:
+            continue  # H018 reports why the version is unknown.
+        elif not c.healthy or c.version is None:
+            yield finding(
+                "C007",
+                subject,
+                "is not healthy." if not c.healthy else "does not report its version.",
+                f"Check {installed.log_hint} on {c.host}.",
+            )
+
+
+@check(C010="a target binary rejects the current configuration")
+def complaints(facts: Facts) -> Iterator[Finding]:
+    """Report flags that the target version's binary rejected in a trial run."""
+    for c in facts.complaints:
+        yield finding(
+            "C010",
+            f"{c.component} on {c.host}",
+            f"{c.component} {c.version} rejects the current flags: {c.complaint}",
+            "Correct the file on the host, in a way that the running version also accepts.",
+            where=c.where,
+        )
+
+
+@check(C011="an API server has only one etcd endpoint")
+def endpoints(facts: Facts) -> Iterator[Finding]:
+    """Report API servers that use a single etcd member and become unready when it restarts.
+
+    A member on the same host, as kubeadm configures it, is not reported, because the upgrade step
+    takes both out of service together.
+    """
+    if not facts.touches_etcd or len(facts.state.voters) < 2:
+        return
+    for a in facts.state.api_servers:
+        in_use = facts.state.installed(a.host, "kube-apiserver").flags
+        servers = flags.value_of(in_use, "--etcd-servers")
+        local = facts.state.member(a.host)
+        if (
+            servers
+            and "," not in servers
+            and not (local and stacked.is_only_etcd_endpoint(local, facts.state))
+        ):
+            yield finding(
+                "C011",
+                f"API server {a.host}",
+                f"has only one etcd endpoint ({servers}), so it is unready when that member "
+                "restarts.",
+                "List all members in --etcd-servers.",
+                warn=True,
+                where=facts.flags_at(a.host, "kube-apiserver"),
+            )
+
+
+@check(
+    C017="a kubelet connects directly to a single API server",
+    C018="clients connect directly to a single API server",
+)
+def direct(facts: Facts) -> Iterator[Finding]:
+    """Report clients that bypass the load balancer and so cannot fail over during a restart.
+
+    A control plane node's kubelet is exempt, because kubeadm points it at the local API server by
+    design (kubernetes#127316).
+    """
+    servers = {h.address: h.name for h in facts.state.hosts if facts.state.api_server(h.name)}
+    if not facts.touches_control_plane or len(servers) < 2:
+        return
+    for host in facts.state.hosts:
+        server = servers.get(host_and_port(host.asks.get("kubelet", ""))[0], host.name)
+        if server != host.name:
+            file = flags.value_of(host.component("kubelet").flags, "--kubeconfig")
+            yield finding(
+                "C017",
+                f"kubelet on {host.name}",
+                f"connects directly to the API server on {server}. While that server restarts, no "
+                f"pods can start on {host.name}, and the node may become NotReady.",
+                "Set `server` in its kubeconfig to the load balancer, and restart the kubelet.",
+                warn=True,
+                where=f"{host.name}:{file or '/etc/kubernetes/kubelet.conf'}",
+            )
+    if endpoint_host := servers.get(host_and_port(facts.config.api.endpoint)[0], ""):
+        yield finding(
+            "C018",
+            "api.endpoint",
+            f"points directly at the API server on {endpoint_host}, so clients must wait while "
+            "that server restarts.",
+            "Put a load balancer in front of the API servers, or announce the downtime.",
+            warn=True,
+        )
+
+
+@check(C020="several manifests define the same static pod")
+def manifests(facts: Facts) -> Iterator[Finding]:
+    """Report duplicate manifests in the kubelet's static pod directory.
+
+    The kubelet runs the first manifest by name, and the next as soon as the first is removed. pawl
+    could not stop the pod, and an outdated control plane component would start instead.
+    """
+    balancer = facts.config.load_balancer
+    mover = balancer.mover if balancer else ""
+    for host in facts.state.hosts:
+        for pod, files in sorted(host.manifests.items()):
+            if len(files) > 1 and (host.component(pod).pod or mover in files):
+                yield finding(
+                    "C020",
+                    f"{pod} on {host.name}",
+                    f"is defined in {' and '.join(files)}. The kubelet runs one of these "
+                    "manifests, and starts another as soon as pawl removes that one.",
+                    "Move the copies out of the directory. The kubelet reads every file in it "
+                    "whose name does not start with a dot.",
+                )
+
+
+@check(C019="static pods use a runtime other than containerd or CRI-O")
+def runtimes(facts: Facts) -> Iterator[Finding]:
+    """Report static pods whose images pawl cannot verify against the plan before they start.
+
+    Verification uses core/adapters/hosts/extract.sh, which supports only containerd and CRI-O.
+    """
+    if not facts.touches_control_plane and not facts.touches_etcd:
+        return
+    for node in facts.state.nodes:
+        known = not node.runtime or node.runtime.startswith(("containerd:", "cri-o:"))
+        if not known and stacked.static_pods_of(node.host, facts.state):
+            yield finding(
+                "C019",
+                f"node {node.name}",
+                f"runs its static pods in {node.runtime.replace('://', ' ')}. pawl can inspect "
+                "images only in containerd and CRI-O, so it could not verify the new images.",
+                "Upgrade with `kubeadm upgrade`. You can still use pawl scan, lint and inventory.",
+            )
+
+
+@check(C027="servers in haproxy.cfg cannot be replaced safely")
+def haproxy_rewrite(facts: Facts) -> Iterator[Finding]:
+    """Check that pawl can add and remove servers, if the plan replaces control plane machines."""
+    balancer = facts.config.load_balancer
+    problem = next((m.rewrite_blocker for m in facts.state.balancer if m.rewrite_blocker), None)
+    if problem and facts.touches_control_plane and facts.target.control_plane_strategy == "replace":
+        yield finding(
+            "C027",
+            "load balancer",
+            f"cannot be updated with the new control plane machines: {problem}.",
+            "Give all servers of the backend the same options, outside any .if block, and remove "
+            "per-server options such as id and addr. Or use --strategy control-plane=in-place.",
+            where=f"{balancer.host}:{balancer.config}" if balancer else "",
+        )
+
+
+@check(C013="control plane machines cannot be replaced")
+def replaceable(facts: Facts) -> Iterator[Finding]:
+    if not facts.touches_control_plane or facts.target.control_plane_strategy != "replace":
+        return
+    if not facts.config.machines.can_add_machines:
+        yield finding(
+            "C013",
+            "control plane",
+            "machines cannot be replaced, because pawl.yaml configures no provider that can create "
+            "and delete machines.",
+            "Set machines.provider, or use --strategy control-plane=in-place.",
+        )
+    if any(m.fixed for m in facts.state.balancer):
+        yield finding(
+            "C013",
+            "load balancer",
+            "is an HAProxy that cannot add servers at runtime: it is older than 2.6, or its "
+            "backend uses a static algorithm (static-rr or a map-based hash).",
+            "Upgrade HAProxy, configure `balance leastconn` or `hash-type consistent`, or use "
+            "--strategy control-plane=in-place.",
+        )
+    kubelets = {n.host or n.name for n in facts.state.nodes}
+    for host in facts.state.hosts:
+        if "control-plane" not in host.roles:
+            continue
+        if "etcd" in host.roles:
+            yield finding(
+                "C013",
+                f"host {host.name}",
+                "also runs an etcd member, which would be lost if the machine were replaced.",
+                "Use --strategy control-plane=in-place.",
+            )
+        if host.name in kubelets:
+            yield finding(
+                "C013",
+                f"host {host.name}",
+                "runs a kubelet; a new machine's kubelet would be newer than the oldest API "
+                "server.",
+                "Use --strategy control-plane=in-place.",
+            )
+
+
+@check(C014="kubectl on a host is outside the supported version skew")
+def kubectl(facts: Facts) -> Iterator[Finding]:
+    """Report kubectl binaries that are more than one minor from the target (skew policy)."""
+    if not facts.touches_control_plane:
+        return
+    target = Version.parse(facts.target.kubernetes).minor_line
+    for host in facts.state.hosts:
+        minor = minor_of(host.component("kubectl").chosen)
+        if minor is not None and abs(target - minor) > 1:
+            yield finding(
+                "C014",
+                f"kubectl on {host.name}",
+                f"is {minor}, more than one minor away from {target}.",
+                f"Install kubectl {target}.",
+                warn=True,
+            )

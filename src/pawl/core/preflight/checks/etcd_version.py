@@ -1,0 +1,88 @@
+"""Compare the etcd version that a plan ends with against the target Kubernetes version."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from pawl.core.model.findings import Finding, Severity, finding
+from pawl.core.model.version import Minor, Version
+from pawl.core.preflight import etcd
+from pawl.core.preflight.checks.facts import Facts, check
+from pawl.core.preflight.default_etcd import DEFAULT, MINIMUM, is_managed, pinned_version, required
+from pawl.core.release_data.rows import latest_patches_by_minor
+
+
+@check(
+    E033="the plan upgrades etcd by default",
+    E034="kubeadm-config pins another etcd version",
+)
+def kubeadm_etcd(facts: Facts) -> Iterator[Finding]:
+    """Explain an etcd target that pawl chose, and warn if `imageTag` differs from the target."""
+    if not facts.touches_etcd:
+        return
+    target = Version.parse(facts.target.etcd)
+    pinned = pinned_version(facts.evidence.kubeadm if facts.evidence else None)
+    if facts.target.etcd_choice == "kubeadm":
+        minor = Minor.parse(facts.target.kubernetes)
+        default = pinned or required(facts.knowledge, DEFAULT, minor) or target
+        origin = (
+            "etcd.local.imageTag in kubeadm-config is" if pinned else f"kubeadm {minor} installs"
+        )
+        bugs = ", a release with known bugs" if etcd.known_bugs(default) else ""
+        explanation = finding(
+            "E033",
+            "etcd",
+            f"is upgraded to {target}, because {origin} {default}{bugs}.",
+            "To leave etcd unchanged, pass `--etcd keep`. To choose another release, pass it "
+            "with `--etcd`.",
+        )
+        yield replace(explanation, severity=Severity.INFO)
+    if pinned and pinned != target:
+        yield finding(
+            "E034",
+            "ConfigMap kube-system/kubeadm-config",
+            f"sets etcd.local.imageTag to {pinned}, but this plan installs etcd {target}. A "
+            f"control plane that joins later would run {pinned}.",
+            "After the run, update or remove the setting with "
+            "`kubectl -n kube-system edit configmap kubeadm-config`.",
+            warn=True,
+        )
+
+
+@check(E025="etcd stays on an outdated release")
+def outdated_etcd(facts: Facts) -> Iterator[Finding]:
+    """Warn once if etcd stays older than the target's kubeadm expects, or has a known bug.
+
+    This is not a blocker: kube-apiserver starts with an older etcd, and kubeadm enforces its
+    minimum version only in `init` and `join` (`ExternalEtcdVersionCheck`).
+    """
+    running = [Version.parse(m.version) for m in facts.state.members if m.version]
+    if not facts.touches_control_plane or not running:
+        return
+    final = Version.parse(facts.target.etcd) if facts.touches_etcd else min(running)
+    minor = Minor.parse(facts.target.kubernetes)
+    config = facts.evidence.kubeadm if facts.evidence else None
+    unpinned = is_managed(facts.state, config) and not (config and config.etcd_image_tag)
+    problems, needed = [], final
+    if (minimum := required(facts.knowledge, MINIMUM, minor)) and final < minimum:
+        problems.append(f"kubeadm {minor} supports only etcd {minimum} or later.")
+        needed = minimum
+    if unpinned and (default := required(facts.knowledge, DEFAULT, minor)) and final < default:
+        problems.append(
+            f"kubeadm {minor} installs etcd {default}, also on control planes that join later."
+        )
+        needed = max(needed, default)
+    if not facts.touches_etcd:  # otherwise E010 and E011 report the bugs
+        problems += [f"Known bug: {row.fault} ({row.source})." for row in etcd.known_bugs(final)]
+    if problems:
+        latest = latest_patches_by_minor(r for r in facts.knowledge.releases if r.project == "etcd")
+        release = max(needed, latest.get(needed.minor_line, needed))
+        yield finding(
+            "E025",
+            "etcd",
+            f"runs {final} after this plan. {' '.join(problems)}",
+            f"To upgrade etcd too, pass `--etcd {release}`.",
+            warn=True,
+        )

@@ -1,0 +1,122 @@
+"""The input of preflight checks, and the registry of checks.
+
+A check is a pure function from facts to findings. Its decorator declares the codes that it can
+report, and a test compares them with docs/findings.md. All checks always run, so that a refused
+plan lists every problem at once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+
+from pawl.core.drain.planning.forecast import DrainForecast
+from pawl.core.model.binaries import Binaries
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.findings import Finding
+from pawl.core.model.plan import Target
+from pawl.core.model.settings.config import Config
+from pawl.core.model.version import Version
+from pawl.core.preflight import skew
+from pawl.core.preflight.plan_evidence import PlanEvidence
+from pawl.core.release_data.store import ReleaseData, default_release_data
+
+
+@dataclass(frozen=True, slots=True)
+class FlagRejection:
+    """An error that a target binary printed when it was tested with the flags in use on `host`.
+
+    `where` is the location of the rejected setting, or "" if the error does not identify it.
+    """
+
+    host: str
+    component: str
+    version: str
+    complaint: str
+    where: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Facts:
+    """The input of every preflight check.
+
+    `evidence` is None when only the live cluster state is checked, such as at the start of a run.
+    """
+
+    state: ClusterState
+    target: Target
+    config: Config
+    complaints: tuple[FlagRejection, ...] = ()
+    evidence: PlanEvidence | None = None
+    knowledge: ReleaseData = field(default_factory=default_release_data)
+    moves: DrainForecast | None = None
+    """The predicted effects of draining the nodes, or None if workloads were not analyzed."""
+    binaries: tuple[Binaries, ...] = ()
+    """The checksums of the binaries that the plan installs or may roll back to, if known."""
+
+    def flags_at(self, host: str, component: str) -> str:
+        """Return the "host:file" location of a component's flags, for `Finding.where`.
+
+        For a static pod, the file is its manifest.
+        """
+        return f"{host}:{self.config.layout.flags_file(component)}"
+
+    @property
+    def touches_etcd(self) -> bool:
+        return bool(self.target.etcd) and (not self.target.only or "etcd" in self.target.only)
+
+    @property
+    def touches_control_plane(self) -> bool:
+        return self._kubernetes("control-plane")
+
+    @property
+    def makes_backup(self) -> bool:
+        """Return whether the plan contains an etcd snapshot.
+
+        It does if it touches etcd, or if API servers will serve a newer minor.
+        """
+        if self.touches_etcd:
+            return True
+        span = skew.api_range(self.state)
+        return (
+            self.touches_control_plane
+            and span is not None
+            and span[1] < Version.parse(self.target.kubernetes).minor_line
+        )
+
+    @property
+    def touches_nodes(self) -> bool:
+        return self._kubernetes("nodes")
+
+    def _kubernetes(self, part: str) -> bool:
+        included = not self.target.only or part in self.target.only
+        return bool(self.target.kubernetes) and included
+
+
+Check = Callable[[Facts], Iterable[Finding]]
+
+
+@dataclass
+class Registry:
+    """All checks in declaration order, and the title of every finding code that they report."""
+
+    checks: list[Check] = field(default_factory=list)
+    codes: dict[str, str] = field(default_factory=dict)
+
+    def check(self, **codes: str) -> Callable[[Check], Check]:
+        """Register a check with its codes: `@check(E001="a member is down")`."""
+
+        def register(function: Check) -> Check:
+            for code, title in codes.items():
+                name = f"PAWL-{code}"
+                if name in self.codes:
+                    raise ValueError(f"finding code {name} is declared twice")
+                self.codes[name] = title
+            self.checks.append(function)
+            return function
+
+        return register
+
+
+REGISTRY = Registry()
+check = REGISTRY.check

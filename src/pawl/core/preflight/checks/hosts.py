@@ -1,0 +1,228 @@
+"""Checks of the hosts: reachability, disk space, clocks, and installed binaries."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from pawl.core.model.binaries import HostComponent, approved_checksums, installed_checksums
+from pawl.core.model.facts import epochs
+from pawl.core.model.facts.cluster import INSPECTION_FAILED, NOT_ROOT, ClusterState, Host
+from pawl.core.model.findings import Finding, finding
+from pawl.core.model.plan import Target
+from pawl.core.model.settings.config import Config
+from pawl.core.preflight import interrupted
+from pawl.core.preflight.checks.facts import Facts, check
+
+
+@check(H001="part of the cluster state could not be read")
+def complete(facts: Facts) -> Iterator[Finding]:
+    """Report data sources that could not be read, because a plan needs the complete state."""
+    for u in interrupted.unexplained(facts.state, facts.target):
+        yield finding(
+            "H001",
+            u.source,
+            f"could not be read: {u.why}",
+            "Fix the cause, and check that `pawl status` reports no errors.",
+        )
+
+
+@check(H016="another process is replacing machines")
+def replaced(facts: Facts) -> Iterator[Finding]:
+    if by := facts.state.replaced_by:
+        remedy = "Wait until the replacement finishes, or cancel it."
+        yield finding("H016", "machines", f"are being replaced by {by}.", remedy)
+
+
+@check(H002="a host cannot be reached")
+def reachable(facts: Facts) -> Iterator[Finding]:
+    for host in facts.state.hosts:
+        if host.reachable:
+            continue
+        m = facts.state.member(host.name)
+        if m is not None and interrupted.is_member_interrupted(m, facts.state, facts.target):
+            continue
+        a = facts.state.api_server(host.name)
+        if a is not None and interrupted.is_server_interrupted(a, facts.state):
+            continue
+        causes = [u.why for u in facts.state.unread if u.source == f"host {host.name}"]
+        if any(INSPECTION_FAILED in why or NOT_ROOT in why for why in causes):
+            continue  # SSH works, and H001 reports the actual cause
+        yield finding(
+            "H002",
+            f"host {host.name}",
+            f"does not respond over SSH at {host.address}.",
+            "Check that the host is up, and check the SSH user, key and known_hosts in pawl.yaml.",
+        )
+
+
+@check(H004="a disk is too full")
+def disks(facts: Facts) -> Iterator[Finding]:
+    """Report disks with too little space for the new binaries, or for copies of etcd's database."""
+    limits = facts.config.policy.limits
+    for host in facts.state.hosts:
+        m = facts.state.member(host.name)
+        settings = host.component("etcd").etcd_settings
+        database = f"{settings.snap_dir or facts.config.etcd.data_dir}/"
+        parents = [path for path in host.disk_free if database.startswith(f"{path.rstrip('/')}/")]
+        database_disk = max(parents, key=len, default=None)
+        for path, free in sorted(host.disk_free.items()):
+            need = limits.disk_free_bytes
+            if m is not None and path == database_disk:
+                need = max(need, int(limits.disk_free_ratio_of_db * m.db_size))
+            if free < need:
+                yield finding(
+                    "H004",
+                    f"disk {path} on {host.name}",
+                    f"has {free / 1e9:.1f} GB free; {need / 1e9:.1f} GB are needed.",
+                    "Free up space by deleting old versions under layout.root, logs, or unused "
+                    "images.",
+                )
+
+
+def disk_blockers(
+    host: Host, state: ClusterState, target: Target, config: Config
+) -> tuple[Finding, ...]:
+    """Return the disks of a host that are too full to restart a component during a run.
+
+    Half of the space required at plan time is enough, because pawl has staged binaries since.
+    """
+    limits = replace(
+        config.policy.limits,
+        disk_free_bytes=config.policy.limits.disk_free_bytes // 2,
+        disk_free_ratio_of_db=config.policy.limits.disk_free_ratio_of_db / 2,
+    )
+    facts = Facts(
+        state=replace(state, hosts=(host,)),
+        target=target,
+        config=replace(config, policy=replace(config.policy, limits=limits)),
+    )
+    return tuple(disks(facts))
+
+
+@check(H005="a host's clock is out of sync", H006="a host's clock could not be read")
+def clocks(facts: Facts) -> Iterator[Finding]:
+    """Report hosts with clock skew, which affects the expiry of Leases and certificates."""
+    limit = facts.config.policy.limits.clock_offset
+    for host in facts.state.hosts:
+        if not host.reachable:
+            continue
+        if host.clock_offset is None:
+            yield finding(
+                "H006",
+                f"host {host.name}",
+                "did not report its time.",
+                "Run the check again. Leases depend on accurate clocks.",
+                warn=True,
+            )
+        elif abs(host.clock_offset) > limit:
+            yield finding(
+                "H005",
+                f"host {host.name}",
+                f"has a clock offset of {host.clock_offset:+.1f} s (limit {limit:.1f} s).",
+                "Set up time synchronization (chrony or systemd-timesyncd) first.",
+            )
+
+
+@check(H015="a host has a pending reboot")
+def reboots(facts: Facts) -> Iterator[Finding]:
+    for host in facts.state.hosts:
+        if host.awaits_reboot:
+            yield finding(
+                "H015",
+                f"host {host.name}",
+                "has a pending reboot. A tool such as kured or unattended-upgrades may reboot it "
+                "while pawl is upgrading another host.",
+                "Reboot the host first, or suspend automatic reboots until the run is complete.",
+                warn=True,
+            )
+
+
+@check(H007="a component would restart with a different version")
+def selected_versions(facts: Facts) -> Iterator[Finding]:
+    """Report components whose installed version differs from the running version."""
+    state = facts.state
+    running: list[tuple[str, str, str]] = [
+        ("etcd", m.host, m.version) for m in state.members if m.version
+    ]
+    running += [("kube-apiserver", a.host, a.version) for a in state.api_servers if a.version]
+    running += [(c.component, c.host, c.version) for c in state.controllers if c.version]
+    running += [("kubelet", n.host or n.name, n.kubelet) for n in state.nodes if n.kubelet]
+    for component, name, version in running:
+        chosen = state.installed(name, component).chosen
+        if chosen and chosen != version:
+            yield finding(
+                "H007",
+                f"{component} on {name}",
+                f"runs {version}, but would start as {chosen}.",
+                "The version was changed without a restart, or a step was interrupted. The plan "
+                "moves the component to the target version.",
+                warn=True,
+            )
+
+
+@check(H010="a host has an invalid fencing epoch")
+def fences(facts: Facts) -> Iterator[Finding]:
+    """Report hosts whose fencing epoch is implausibly high, so they reject every pawl process."""
+    reached = [h for h in facts.state.hosts if h.reachable]
+    highest = epochs.highest(0, [h.epoch for h in reached])
+    for host in reached:
+        if epochs.is_implausible(host.epoch, highest):
+            yield finding(
+                "H010",
+                f"host {host.name}",
+                f"has the fencing epoch {host.epoch}, but the other hosts have at most {highest}.",
+                "If no other pawl process is working on this cluster, run "
+                f"`rm {facts.config.layout.epoch}` on the host.",
+                warn=True,
+            )
+
+
+@check(H011="a running binary is no longer on disk", H012="a running binary is a different build")
+def running_binaries(facts: Facts) -> Iterator[Finding]:
+    """Report running binaries whose checksum differs from the file on disk or from the release.
+
+    A rollback needs the running binary on disk, and a release must be identical on all hosts.
+    """
+    for host in facts.state.hosts:
+        for current in host.installed:
+            component, version, running = current.component, current.version, current.program
+            place = HostComponent(host=host.name, component=component, version=version)
+            expected = approved_checksums(facts.binaries, place).get(component, "")
+            if not running or running == expected:
+                continue
+            subject = f"{component} on {host.name}"
+            if installed_checksums(facts.binaries, place):
+                yield finding(
+                    "H012",
+                    subject,
+                    f"reports version {version}, but its SHA-256 is {running[:12]}…, while the "
+                    f"release that this plan installs has {expected[:12]}…",
+                    "Find out where this build came from. The plan does not replace it.",
+                    warn=True,
+                )
+            else:
+                yield finding(
+                    "H011",
+                    subject,
+                    f"runs a binary (SHA-256 {running[:12]}…) that differs from the {version} "
+                    f"binary on disk ({expected[:12] or 'none'}), so pawl could not roll back to "
+                    "it.",
+                    "Restore the running binary (copy it from /proc/PID/exe), or restart the "
+                    "component with the file on disk. The systemd unit must start the binary "
+                    "directly or `exec` it.",
+                )
+
+
+@check(H009="a component has failed")
+def failed(facts: Facts) -> Iterator[Finding]:
+    for host in facts.state.hosts:
+        for component in host.installed:
+            if component.chosen and component.state == "failed":
+                yield finding(
+                    "H009",
+                    f"{component.component} on {host.name}",
+                    "has failed.",
+                    f"Check {component.log_hint} on the host, and start the component.",
+                )

@@ -1,0 +1,200 @@
+"""Checks of node readiness, cordons, and the capacity to drain nodes."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+
+from pawl.core.drain.planning.forecast import nodes_to_drain
+from pawl.core.model.findings import Finding, finding
+from pawl.core.model.plural import abbreviate, counted
+from pawl.core.model.version import minor_of
+from pawl.core.preflight import interrupted, skew
+from pawl.core.preflight.checks.facts import Facts, check
+from pawl.core.preflight.checks.workloads import never_allows
+from pawl.core.verify.analysis.checks import first_sample_deadline
+
+_PRESSURE = ("MemoryPressure", "DiskPressure", "PIDPressure", "NetworkUnavailable")
+
+
+@check(N001="a node is not Ready", N003="an interrupted step left a node partly upgraded")
+def ready(facts: Facts) -> Iterator[Finding]:
+    for n in facts.state.nodes:
+        if interrupted.is_node_interrupted(n, facts.state):
+            yield finding(
+                "N003",
+                f"node {n.name}",
+                "is in the middle of an upgrade (cordoned by pawl, or new and not Ready).",
+                interrupted.RESUMED_BY_PLAN,
+                warn=True,
+            )
+        elif not n.ready:
+            yield finding(
+                "N001",
+                f"node {n.name}",
+                "is not Ready.",
+                "Repair or remove the node first. Draining other nodes needs its capacity.",
+                warn=not facts.touches_nodes,
+            )
+
+
+@check(N002="a node was cordoned outside pawl")
+def cordoned(facts: Facts) -> Iterator[Finding]:
+    for n in facts.state.nodes:
+        if n.unschedulable and not interrupted.is_node_interrupted(n, facts.state):
+            yield finding(
+                "N002",
+                f"node {n.name}",
+                f"is cordoned{f' by {n.cordoned_by}' if n.cordoned_by else ''}, not by pawl.",
+                "No action is required: pawl upgrades the node and leaves it cordoned.",
+                warn=True,
+            )
+
+
+@check(N004="a node is under pressure")
+def pressure(facts: Facts) -> Iterator[Finding]:
+    for n in facts.state.nodes:
+        conditions = [c for c in n.conditions if c in _PRESSURE]
+        if conditions:
+            yield finding(
+                "N004",
+                f"node {n.name}",
+                f"reports {', '.join(conditions)}.",
+                "Resolve the condition before evicted pods are scheduled on this node.",
+                warn=True,
+            )
+
+
+@check(N005="a node's version is unknown")
+def versions(facts: Facts) -> Iterator[Finding]:
+    if not facts.touches_nodes:
+        return
+    for n in facts.state.nodes:
+        if not n.kubelet and not interrupted.is_node_interrupted(n, facts.state):
+            yield finding(
+                "N005",
+                f"node {n.name}",
+                "does not report its kubelet version.",
+                "Check that its kubelet reports to the API server.",
+            )
+
+
+@check(N006="nodes cannot be replaced")
+def replaceable(facts: Facts) -> Iterator[Finding]:
+    if (
+        facts.touches_nodes
+        and facts.target.node_strategy == "replace"
+        and not facts.config.machines.can_add_machines
+    ):
+        yield finding(
+            "N006",
+            "nodes",
+            "cannot be replaced, because pawl.yaml configures no provider that can create and "
+            "delete machines.",
+            "Set machines.provider, or use --strategy nodes=in-place.",
+        )
+
+
+@check(N007="no other node can run the evicted pods")
+def spare_capacity(facts: Facts) -> Iterator[Finding]:
+    """Find clusters without a second schedulable node for the pods of a drained one."""
+    if not facts.touches_nodes or facts.target.node_strategy != "in-place":
+        return
+    schedulable = [
+        n
+        for n in facts.state.nodes
+        if n.ready and not n.unschedulable and all(t.effect == "PreferNoSchedule" for t in n.taints)
+    ]
+    if len(facts.state.nodes) > 0 and len(schedulable) < 2:
+        pdbs = [
+            f"{b.namespace}/{b.name}"
+            for b in facts.state.budgets
+            if b.selected and (b.desired_healthy or never_allows(b))
+        ]
+        pdb_note, pdb_remedy = (
+            (
+                f", and these PodDisruptionBudgets block the drain: {abbreviate(pdbs, 5)}",
+                " and temporarily set these PDBs to minAvailable: 0",
+            )
+            if pdbs
+            else ("", "")
+        )
+        yield finding(
+            "N007",
+            "nodes",
+            f"{counted(len(schedulable), 'node', 'accept')} pods, so evicted pods stay Pending "
+            f"until the drained node is uncordoned{pdb_note}.",
+            f"Announce the downtime{pdb_remedy}, add a node, or use --strategy nodes=replace.",
+            warn=True,
+        )
+
+
+@check(N009="a node runs on an unknown host")
+def known_hosts(facts: Facts) -> Iterator[Finding]:
+    """Report nodes to upgrade whose host is not in pawl.yaml, where the run would stop midway.
+
+    The check applies only at plan time, because a run ignores nodes that joined after planning.
+    """
+    for name in nodes_to_drain(facts.state, facts.target) if facts.evidence else ():
+        node = facts.state.node(name)
+        if facts.state.host((node.host if node else "") or name) is None:
+            yield finding(
+                "N009",
+                f"node {name}",
+                "does not match any host in pawl.yaml, so its kubelet cannot be upgraded.",
+                "Add its host under `hosts`, and set `node` if the names differ. If the host no "
+                "longer exists, delete the node.",
+            )
+
+
+@check(N010="a node is not a Linux machine")
+def unsupported_nodes(facts: Facts) -> Iterator[Finding]:
+    """Report the Windows and virtual nodes that the plan does not upgrade.
+
+    A Windows kubelet that would be too old for the target API servers is a blocker. The version of
+    a virtual node is meaningless and is ignored.
+    """
+    target = minor_of(facts.target.kubernetes or "") if facts.touches_control_plane else None
+    found: dict[tuple[str, bool], list[str]] = defaultdict(list)
+    for n in facts.state.left_alone:
+        minor = minor_of(n.kubelet or "") if n.apart == "Windows" else None
+        too_old = bool(minor and target and target - minor > skew.max_node_skew(minor))
+        found[n.apart, too_old].append(n.name)
+    for (kind, too_old), names in sorted(found.items()):
+        yield finding(
+            "N010",
+            f"{kind} nodes",
+            f"are not upgraded by pawl: {abbreviate(names, 5)}."
+            + (f" Their kubelets are too old for {target} API servers." if too_old else ""),
+            "Upgrade them first, with their own tooling."
+            if too_old
+            else "Upgrade them afterward, with their own tooling.",
+            warn=not too_old,
+        )
+
+
+@check(N008="a soak is too short to measure the pods on upgraded nodes")
+def soak_lengths(facts: Facts) -> Iterator[Finding]:
+    """Report soaks that end before metric checks can measure the pods on upgraded nodes.
+
+    A final soak of 0 seconds is accepted, because that value disables the soak on purpose.
+    """
+    metrics, policy = facts.config.metrics, facts.config.policy
+    if metrics is None or policy.gates.mode in ("off", "watch") or not facts.touches_nodes:
+        return
+    needs = first_sample_deadline(metrics)
+    soaks = {
+        "node": ("the canary", policy.soak.node),
+        "final": ("the last nodes", policy.soak.final),
+    }
+    for name, (where, seconds) in soaks.items():
+        if seconds < needs and (seconds or name == "node"):
+            yield finding(
+                "N008",
+                f"policy.soak.{name}",
+                f"is {seconds:g} s, but pods on {where} are first measured {needs:g} s after they "
+                f"start (warm-up {metrics.warm_up:g} s, rate window {metrics.rate_window:g} s, "
+                f"poll interval {metrics.step:g} s).",
+                f"Set policy.soak.{name} to {needs:g} or more, or lower metrics.warm_up.",
+                warn=True,
+            )

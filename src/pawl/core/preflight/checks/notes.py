@@ -1,0 +1,116 @@
+"""Reports the results of the release note, scan and inventory lookups made before planning."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from pawl.core.model.facts.cluster import Unread
+from pawl.core.model.findings import Finding, finding
+from pawl.core.model.release_notes import EvaluatedNote
+from pawl.core.model.version import Minor
+from pawl.core.preflight.checks.facts import Facts, check
+from pawl.core.preflight.plan_evidence import PlanEvidence
+
+
+@check(K001="an urgent release note needs an acknowledgement", K006="a release note is an advisory")
+def release_notes(facts: Facts) -> Iterator[Finding]:
+    """Report the urgent release notes that need an acknowledgement, and the advisories."""
+    yield from note_findings(facts.evidence.notes if facts.evidence else ())
+
+
+@check(K002="release notes for the upgrade are unavailable")
+def notes_read(facts: Facts) -> Iterator[Finding]:
+    """Report releases in the upgrade path whose release notes are unavailable.
+
+    A missing minor release is a blocker. A patch release that is newer than the release data is
+    only a warning, because patch releases rarely contain urgent notes.
+    """
+    known = facts.evidence or PlanEvidence()
+    remedy = (
+        "Download them with `pawl changelog FROM TO` (use --source FILE without network access), "
+        "then plan again."
+    )
+    for message in known.notes_unread:
+        yield finding("K002", "release notes", message, remedy)
+    for message in known.notes_newer:
+        yield finding("K002", "release notes", message, remedy, warn=True)
+
+
+def _unreadable_source(code: str, command: str, unread: Unread) -> Finding:
+    """Return the finding for a source that the scan or the inventory could not read.
+
+    `command` is "scan" or "inventory", which is also the name of its docs page and its --no-
+    option.
+    """
+    return finding(
+        code,
+        f"{command} of {unread.source}",
+        f"could not be read: {unread.why}",
+        f"Grant pawl read access (docs/{command}.md), waive this finding, or plan with "
+        f"--no-{command}, "
+        "which is recorded in the plan.",
+        where=unread.source,
+    )
+
+
+@check(S000="the scan could not read a source")
+def scan_read(facts: Facts) -> Iterator[Finding]:
+    """Find sources that the scan could not read."""
+    for unread in facts.evidence.scan_unread if facts.evidence else ():
+        yield _unreadable_source("S000", "scan", unread)
+
+
+@check()
+def scanned(facts: Facts) -> Iterator[Finding]:
+    """Yield what `pawl scan` found; `pawl.check.scan.rules` declares its codes."""
+    yield from facts.evidence.scan if facts.evidence else ()
+
+
+@check(A000="the inventory could not read a source")
+def inventory_read(facts: Facts) -> Iterator[Finding]:
+    """Find sources that the inventory could not read: they may hide an add-on."""
+    for unread in facts.evidence.inventory_unread if facts.evidence else ():
+        yield _unreadable_source("A000", "inventory", unread)
+
+
+@check()
+def inventoried(facts: Facts) -> Iterator[Finding]:
+    """Yield what `pawl inventory` found; `pawl.check.inventory.inventory_checks` declares its
+    codes."""
+    yield from facts.evidence.inventory if facts.evidence else ()
+
+
+@check(U013="a target binary could not be tested")
+def untested_binaries(facts: Facts) -> Iterator[Finding]:
+    for binary in facts.evidence.not_asked if facts.evidence else ():
+        yield finding(
+            "U013",
+            binary.source,
+            f"was not tested against the current flags and configuration: {binary.why}. Only the "
+            "release data was checked.",
+            "Run `pawl artifact fetch COMPONENT VERSION`, then plan again on a Linux system that "
+            "supports Landlock.",
+            warn=True,
+        )
+
+
+def note_findings(notes: Iterable[EvaluatedNote]) -> Iterator[Finding]:
+    """Yield a blocker for each note that needs an acknowledgement, and a warning for each advisory.
+
+    A note is skipped if a preflight check reports the same cause with a more precise remedy.
+    """
+    for note in notes:
+        item, minor = note.item, Minor.parse(note.item.version)
+        command = f"pawl changelog {minor.major}.{minor.minor - 1} {minor}"
+        if note.warns:
+            remedy = f"This note concerns {note.advisory}. `{command}` prints the full text."
+            yield finding("K006", item.subject, item.title, remedy, warn=True, minor=str(minor))
+        elif note.blocks and not note.enforced_by:
+            yield finding(
+                "K001",
+                item.subject,
+                f"{item.title} [{note.verdict}: {'; '.join(note.evidence)}]",
+                f"Read the note with `{command}`, act on it, and then run "
+                f"`{command} --ack {item.id} --by NAME --note TEXT`.",
+                minor=str(minor),
+            )

@@ -1,0 +1,99 @@
+"""Check the cluster's version, the tools on its hosts, and kubeadm's prerequisites."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from pawl.core.model.facts import stacked
+from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS
+from pawl.core.model.facts.images import FROZEN_REGISTRY, REGISTRY, registry_of
+from pawl.core.model.findings import Finding, finding
+from pawl.core.model.version import Minor
+from pawl.core.model.version_table import OLDEST_SUPPORTED
+from pawl.core.preflight import coredns, skew
+from pawl.core.preflight.checks.facts import Facts, check
+
+
+@check(H032="the cluster is older than pawl supports")
+def supported_version(facts: Facts) -> Iterator[Finding]:
+    """Refuse a Kubernetes upgrade while an API server is older than the oldest supported minor."""
+    span = skew.api_range(facts.state)
+    upgrades = facts.touches_control_plane or facts.touches_nodes
+    if upgrades and span is not None and span[0] < OLDEST_SUPPORTED:
+        yield finding(
+            "H032",
+            f"Kubernetes {span[0]}",
+            f"is older than {OLDEST_SUPPORTED}, the oldest version that pawl upgrades.",
+            f"Upgrade to {OLDEST_SUPPORTED} with the tool that installed the cluster. "
+            "`pawl watch-upgrade` measures the user impact of that upgrade.",
+        )
+
+
+@check(H033="images come from the frozen registry k8s.gcr.io")
+def frozen_registry(facts: Facts) -> Iterator[Finding]:
+    """Warn if the upgrade moves the cluster's images from k8s.gcr.io to the current registry."""
+    if facts.config.layout.kind != "kubeadm" or not facts.target.kubernetes:
+        return
+    add_ons = (a for a in facts.state.add_ons if a.workload in KUBEADM_ADD_ONS)
+    if any(registry_of(image) == FROZEN_REGISTRY for a in add_ons for _, image in a.images):
+        yield finding(
+            "H033",
+            FROZEN_REGISTRY,
+            f"is frozen, so the upgrade pulls new images from {REGISTRY}, as kubeadm does.",
+            f"Allow {REGISTRY} in firewalls and registry mirrors. If an image cannot be pulled, "
+            "the run stops before it changes anything.",
+            warn=True,
+        )
+
+
+@check(H030="the container runtime cannot be queried without crictl")
+def runtime_client(facts: Facts) -> Iterator[Finding]:
+    """Find kubeadm nodes that have neither crictl nor a containerd that `ctr` can reach."""
+    if facts.config.layout.kind != "kubeadm":
+        return
+    for node in facts.state.nodes:
+        host = facts.state.host(node.host)
+        if host is None or "crictl" not in host.missing_tools or "ctr" in host.missing_tools:
+            continue
+        static_pods = bool(stacked.static_pods_of(host.name, facts.state))
+        effect = "inspect its static pods" if static_pods else "pull images on it in advance"
+        yield finding(
+            "H030",
+            f"host {host.name}",
+            f"has no crictl and no containerd socket for ctr, so pawl cannot {effect}.",
+            "Install crictl (the cri-tools package).",
+            warn=not static_pods or node.runtime.startswith("containerd:"),
+        )
+
+
+@check(H031="a required tool is not installed on a host")
+def required_tools(facts: Facts) -> Iterator[Finding]:
+    """Find hosts without a tool that pawl's scripts run. Only static pods need `ctr`."""
+    for host in facts.state.hosts:
+        optional = (
+            {"crictl"} if stacked.static_pods_of(host.name, facts.state) else {"crictl", "ctr"}
+        )
+        if tools := ", ".join(tool for tool in host.missing_tools if tool not in optional):
+            yield finding(
+                "H031",
+                f"host {host.name}",
+                f"lacks tools that the upgrade runs: {tools}.",
+                f"Install {tools} on the host.",
+            )
+
+
+@check(C022="kubeadm cannot upgrade CoreDNS")
+def coredns_migration(facts: Facts) -> Iterator[Finding]:
+    """Warn if the plan leaves CoreDNS unchanged because kubeadm would fail to migrate it."""
+    found = facts.state.add_on(coredns.WORKLOAD)
+    configured = any(add_on.workload == coredns.WORKLOAD for add_on in facts.config.add_ons)
+    if not facts.touches_nodes or found is None or found.kept_by_others or configured:
+        return
+    if obstacle := coredns.migration_obstacle(facts.state, Minor.parse(facts.target.kubernetes)):
+        yield finding(
+            "C022",
+            "CoreDNS",
+            f"{obstacle}, so the plan leaves it unchanged.",
+            "No action is needed. To upgrade it with pawl, list it under `add_ons` in pawl.yaml.",
+            warn=True,
+        )

@@ -1,0 +1,238 @@
+"""Checks of the target's host requirements: container runtime, cgroups, kernel, cloud provider.
+
+The requirements and their sources are in the `demands` table of `pawl.core.release_data`. An unmet
+requirement is a blocker if a component would not start, and a warning if it only ends support.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+from pawl.core.model.facts.cluster import Node
+from pawl.core.model.findings import Finding, finding
+from pawl.core.model.version import Minor
+from pawl.core.model.version_table import (
+    CGROUP_V1_REJECTED_SINCE,
+    CRI_V1_REQUIRED_SINCE,
+    DOCKERSHIM_REMOVED,
+)
+from pawl.core.preflight.checks.facts import Facts, check
+from pawl.core.preflight.checks.in_use import target_minor, upgraded_components
+from pawl.core.preflight.host_config.facts import HostUse, place
+from pawl.core.preflight.host_config.removed import gates
+from pawl.core.release_data.rows import VersionRequirement, minor_sort_key
+
+_RUNTIME = re.compile(r"^(?P<name>[\w-]+)(?:://| )v?(?P<version>\d+\.\d+(?:\.\d+)?)")
+
+
+@check(U008="the container runtime is too old for the target")
+def runtimes(facts: Facts) -> Iterator[Finding]:
+    target = target_minor(facts)
+    if not target or facts.evidence is None:
+        return
+    for node in _nodes(facts):
+        match = _RUNTIME.match(node.runtime)
+        if match is None:
+            continue
+        name, version = match["name"], _numbers(match["version"])
+        subject = f"{name} {match['version']} on {node.name}"
+        if name == "docker":
+            # Newer kubelets reach Docker Engine through cri-dockerd.
+            if (
+                _numbers(node.kubelet or "")[:2]
+                < minor_sort_key(str(DOCKERSHIM_REMOVED))
+                <= minor_sort_key(target)
+            ):
+                yield finding(
+                    "U008",
+                    subject,
+                    "uses dockershim, which was removed in 1.24, so the kubelet would not start.",
+                    "Migrate the node to containerd or CRI-O first, or install cri-dockerd.",
+                    minor=str(DOCKERSHIM_REMOVED),
+                    where=node.name,
+                )
+        elif (
+            name == "containerd"
+            and version < (1, 6)
+            and Minor.parse(target) >= CRI_V1_REQUIRED_SINCE
+        ):
+            yield finding(
+                "U008",
+                subject,
+                "does not support CRI v1, which a 1.26 kubelet needs to register its node.",
+                "Upgrade containerd to 1.6 or newer first.",
+                minor=str(CRI_V1_REQUIRED_SINCE),
+                where=node.name,
+            )
+        elif unmet := _unmet(facts, name, version, node.kubelet or "", target):
+            yield finding(
+                "U008",
+                subject,
+                f"is older than Kubernetes {unmet.minor} supports ({unmet.value}: {unmet.demand}).",
+                f"Upgrade the runtime before or soon after this upgrade. See {unmet.source}.",
+                minor=unmet.minor,
+                where=node.name,
+                warn=True,
+            )
+
+
+def _nodes(facts: Facts) -> Iterator[Node]:
+    """Yield the nodes whose kubelet the plan upgrades."""
+    for node in facts.state.nodes if facts.touches_nodes else ():
+        if facts.target.pool in ("", facts.state.pool_of(node)):
+            yield node
+
+
+def _unmet(
+    facts: Facts, name: str, version: tuple[int, ...], kubelet: str, target: str
+) -> VersionRequirement | None:
+    """Return a requirement that the runtime version does not meet, or None.
+
+    Prefer the first requirement introduced after the kubelet's current minor. Otherwise return the
+    newest requirement that is already unmet.
+    """
+    rows = [
+        row
+        for row in sorted(facts.knowledge.demands, key=lambda r: minor_sort_key(r.minor))
+        if row.on == name
+        and minor_sort_key(row.minor) <= minor_sort_key(target)
+        and not _meets(version, row.value)
+    ]
+    current = _numbers(kubelet)[:2]
+    ahead = [row for row in rows if minor_sort_key(row.minor) > current]
+    return ahead[0] if ahead else rows[-1] if rows else None
+
+
+def _meets(version: tuple[int, ...], value: str) -> bool:
+    """Return whether a version meets a requirement such as "2.2.0+, 1.7.28+".
+
+    The version must reach the minimum listed for its own minor, or be newer than all listed minors.
+    """
+    floors = [_numbers(word.strip().rstrip("+")) for word in value.split(",")]
+    same_minor = [f for f in floors if f[:2] == version[:2]]
+    return version >= same_minor[0] if same_minor else version[:2] > max(f[:2] for f in floors)
+
+
+def _numbers(text: str) -> tuple[int, ...]:
+    return tuple(int(n) for n in re.findall(r"\d{1,9}", text)[:3])
+
+
+@check(U009="the kubelet will reject cgroup v1")
+def cgroups(facts: Facts) -> Iterator[Finding]:
+    target = target_minor(facts)
+    if not target or Minor.parse(target) < CGROUP_V1_REJECTED_SINCE:
+        return
+    for use, component in upgraded_components(facts):
+        host = facts.state.host(use.host)
+        if component != "kubelet" or host is None or host.cgroup_version != 1:
+            continue
+        allowed, where = _allows_v1(use)
+        if allowed:
+            yield finding(
+                "U009",
+                f"kubelet on {use.host}",
+                "runs on the deprecated cgroup v1, which failCgroupV1: false still allows.",
+                "Migrate the node to cgroup v2 during one of the next upgrades.",
+                where=where,
+                warn=True,
+            )
+        else:
+            yield finding(
+                "U009",
+                f"kubelet on {use.host}",
+                f"runs on cgroup v1, which a {CGROUP_V1_REJECTED_SINCE} kubelet rejects by "
+                "default.",
+                "Boot the host with cgroup v2, or set failCgroupV1: false in its configuration.",
+                minor=str(CGROUP_V1_REJECTED_SINCE),
+                where=where,
+            )
+
+
+def _allows_v1(use: HostUse) -> tuple[bool, str]:
+    """Return whether the kubelet accepts cgroup v1 (failCgroupV1: false), and where that is set.
+
+    The flag overrides the files, and a later file overrides an earlier one.
+    """
+    allowed, where = False, use.host
+    for document in use.config("kubelet"):
+        where = place(use.host, document.path, document.line) if where == use.host else where
+        if setting := document.setting("failCgroupV1"):
+            allowed = setting.value.lower() == "false"
+            where = place(use.host, document.path, setting.line)
+    for flag in use.of("kubelet"):
+        if flag.name == "fail-cgroupv1":
+            allowed = flag.value.lower() == "false"
+            where = place(use.host, flag.path, flag.line)
+    return allowed, where
+
+
+@check(U010="the kernel is too old for an enabled feature")
+def kernels(facts: Facts) -> Iterator[Finding]:
+    """Report kernels that are older than an enabled Kubernetes feature requires."""
+    target = target_minor(facts)
+    if not target:
+        return
+    for use, component in upgraded_components(facts):
+        host = facts.state.host(use.host)
+        kernel = _numbers(host.kernel)[:2] if host else ()
+        if not kernel:
+            continue
+        for row in facts.knowledge.demands:
+            if (
+                row.on != "kernel"
+                or minor_sort_key(row.minor) > minor_sort_key(target)
+                or kernel >= _numbers(row.value)
+            ):
+                continue
+            if where := _enabled_at(use, component, row.demand):
+                yield finding(
+                    "U010",
+                    f"kernel {host.kernel if host else ''} on {use.host}",
+                    f"is older than {row.value}, which {component} requires for an enabled feature "
+                    f"({row.demand}).",
+                    "Upgrade the kernel, or disable the feature.",
+                    minor=row.minor,
+                    where=where,
+                    warn=True,
+                )
+
+
+def _enabled_at(use: HostUse, component: str, demand: str) -> str:
+    """Return the file location that enables a kernel-dependent feature, or "" if it is off."""
+    if demand == "nftables kube proxy" and component == "kube-proxy":
+        for flag in use.of(component):
+            if flag.name == "proxy-mode" and flag.value == "nftables":
+                return place(use.host, flag.path, flag.line)
+        for document in use.config(component):
+            mode = document.setting("mode")
+            if mode and mode.value == "nftables":
+                return place(use.host, document.path, mode.line)
+    if demand == "Memory QoS min" and component == "kubelet":
+        return next((g.where for g in gates(use, component) if g.name == "MemoryQoS" and g.on), "")
+    return ""
+
+
+@check(U011="a flag uses a cloud provider that the upgrade removes")
+def providers(facts: Facts) -> Iterator[Finding]:
+    target = target_minor(facts)
+    if not target:
+        return
+    removed = {
+        row.name: row
+        for row in facts.knowledge.in_tree
+        if row.what == "cloud provider" and minor_sort_key(row.removed) <= minor_sort_key(target)
+    }
+    for use, component in upgraded_components(facts):
+        for flag in use.of(component):
+            row = removed.get(flag.value) if flag.name == "cloud-provider" else None
+            if row is not None:
+                yield finding(
+                    "U011",
+                    f"{component} on {use.host}",
+                    f"--cloud-provider={row.name} is an in-tree provider that was removed in "
+                    f"{row.removed}, so the component would not start.",
+                    "Migrate to an external cloud controller (--cloud-provider=external) first.",
+                    minor=row.removed,
+                    where=place(use.host, flag.path, flag.line),
+                )

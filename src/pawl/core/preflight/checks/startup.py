@@ -1,0 +1,336 @@
+"""Checks that each component on a host could start again after a stop.
+
+They run when the plan is made, at preflight, and through `restart_blockers` before each stop.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator
+
+from msgspec.structs import replace
+
+from pawl.core.drain.planning.forecast import nodes_to_drain
+from pawl.core.model.facts.cluster import Certificate, ClusterState, Host
+from pawl.core.model.facts.startup import StartupProblem
+from pawl.core.model.findings import Finding, Severity, finding
+from pawl.core.model.plan import Target
+from pawl.core.model.plural import counted
+from pawl.core.model.settings.config import Config
+from pawl.core.model.settings.layout import WORKER
+from pawl.core.preflight import renewal
+from pawl.core.preflight.checks.etcd import setting_sources
+from pawl.core.preflight.checks.facts import Facts, check
+
+_DAY = 86_400.0
+_CLOCK_SKEW = 300.0
+"""Seconds that a new certificate's start may be in the future, because clocks differ."""
+_ADMIN_REMEDY = (
+    "Copy it from another control plane node, or generate it with "
+    "`kubeadm init phase kubeconfig admin`."
+)
+_HOST_REMEDIES = {
+    "kernel-defaults": "Set these parameters with `sysctl -w` and in /etc/sysctl.d.",
+    "checkpoint": "Restore the previous policy, or drain the node, delete the state file and "
+    "restart the kubelet.",
+    "cgroup-driver": "Restore the previous cgroupDriver. It must match SystemdCgroup in "
+    "containerd's configuration.",
+    "runtime-socket": "Set it to the socket of the container runtime that the node uses.",
+    "static-pod-path": "Set it to that directory.",
+}
+
+
+def _restart_test(facts: Facts) -> Callable[[Host, str], bool]:
+    """Return a function that tests whether the upgrade may restart a component on a host.
+
+    It is always true for control plane components, which restart when etcd or the API server does.
+    """
+    names = set(nodes_to_drain(facts.state, facts.target))
+    upgraded = {node.host or node.name for node in facts.state.nodes if node.name in names}
+
+    def restarts(host: Host, component: str) -> bool:
+        if component not in (*WORKER, "kubeadm"):
+            return True
+        if not facts.touches_nodes:
+            return False
+        if component == "kubeadm":
+            return True
+        if facts.target.node_strategy == "replace" and "control-plane" not in host.roles:
+            return False
+        if component == "kubelet":
+            return host.name in upgraded
+        return facts.target.pool in ("", host.node_pool)
+
+    return restarts
+
+
+@check(H003="a certificate has expired or expires soon", H013="the upgrade renews certificates")
+def certificates(facts: Facts) -> Iterator[Finding]:
+    """Find certificates that expire soon and that neither the kubelet nor the plan renews."""
+    limit, now = facts.config.policy.limits.certificate_days, facts.state.taken_at
+    restarts = _restart_test(facts)
+    for host in facts.state.hosts:
+        renewed = renewal.due(host, facts.state, facts.target, facts.config)
+        if renewed:
+            yield _renewed(host, renewed, now)
+        for c in host.certificates:
+            days = (c.not_after - now) / _DAY
+            if c.not_before > now + _CLOCK_SKEW and c.expiry != "harmless":
+                when = "is not valid yet."
+            elif c in renewed or not c.needs_renewal(now, limit):
+                continue
+            elif days < 0:
+                when = "has expired."
+            else:
+                when = f"expires in {counted(round(days), 'day')}; the minimum is {limit:.0f} days."
+            yield finding(
+                "H003",
+                f"certificate {c.where} on {host.name}",
+                f"({c.subject}) {when}",
+                _renewal_remedy(c, host, now),
+                warn=c.expiry != "fatal" or not restarts(host, c.component),
+            )
+
+
+def _renewal_remedy(certificate: Certificate, host: Host, now: float) -> str:
+    identity = host.kubelet_identity
+    if identity and certificate.where == identity.certificate_file and certificate.not_after < now:
+        return (
+            "The kubelet cannot renew an expired client certificate. Create a new kubelet.conf on "
+            "a control plane node with `kubeadm kubeconfig user --org system:nodes --client-name "
+            f"system:node:{identity.certificate_node or 'NODE'}`, copy it to this host, delete "
+            "kubelet-client* from the kubelet's pki directory, and restart the kubelet."
+        )
+    if certificate.rotated:
+        return (
+            "The kubelet has not rotated it. Check `kubectl get csr` for pending requests and "
+            "`journalctl -u kubelet` for errors."
+        )
+    current = next(
+        (c for c in host.certificates if identity and c.where == identity.certificate_file), None
+    )
+    if (
+        current
+        and current.rotated
+        and current.not_after > now
+        and certificate.subject.startswith(("CN=system:node", "O=system:nodes"))
+    ):
+        return (
+            "The kubelet runs with a rotated certificate, but needs this one to start. Set "
+            f"client-certificate and client-key in its kubeconfig to {current.where}, and remove "
+            "client-certificate-data and client-key-data."
+        )
+    return "Renew it, and restart the components that use it."
+
+
+def _renewed(host: Host, renewed: Collection[Certificate], now: float) -> Finding:
+    """Return the finding that lists the certificates that the plan renews, by expiry date."""
+    days: dict[int, list[str]] = {}
+    for c in sorted(renewed, key=lambda c: (c.not_after, c.where)):
+        names = days.setdefault(round((c.not_after - now) / _DAY), [])
+        names.append(c.where.rpartition("/")[2])
+    ends = "; ".join(f"in {counted(day, 'day')}: {', '.join(names)}" for day, names in days.items())
+    return finding(
+        "H013",
+        f"certificates on {host.name}",
+        f"expire {ends}. kubeadm renews them just before a planned restart.",
+        "No action is required. To skip the renewal, set policy.limits.certificate_renewal to 0.",
+        warn=True,
+    )
+
+
+@check(
+    H014="a file that a component needs is missing",
+    H020="a file that a component reads at startup is invalid",
+)
+def files(facts: Facts) -> Iterator[Finding]:
+    """Find missing or invalid files that a component needs to start, or that kubeadm needs."""
+    restarts = _restart_test(facts)
+    for host in facts.state.hosts:
+        missing = [
+            StartupProblem(component=component, kind="missing", path=path, detail="does not exist")
+            for path, component in sorted(host.missing.items())
+        ]
+        broken: dict[str, StartupProblem] = {}
+        for problem in (*missing, *host.startup_problems):
+            if problem.kind in ("missing", "invalid"):
+                earlier = broken.setdefault(problem.path, problem)
+                if earlier.warning or not restarts(host, earlier.component):
+                    broken[problem.path] = problem
+        for problem in broken.values():
+            effect, remedy = f"{problem.component} would not start again", "Restore the file."
+            if problem.component == "kubeadm":
+                effect, remedy = "`kubeadm upgrade` would fail", _ADMIN_REMEDY
+            elif problem.warning:
+                effect = problem.warning
+            yield finding(
+                "H014" if problem.kind == "missing" else "H020",
+                f"{problem.path} on {host.name}",
+                f"{problem.detail}, so {effect}.",
+                remedy,
+                warn=bool(problem.warning) or not restarts(host, problem.component),
+            )
+
+
+@check(H021="a kubelet would restart with a different node name")
+def node_names(facts: Facts) -> Iterator[Finding]:
+    """Find kubelets whose hostname, `--hostname-override` or certificate is for another node."""
+    restarts = _restart_test(facts)
+    nodes = {node.host: node.name for node in facts.state.nodes}
+    for host in facts.state.hosts:
+        identity, node = host.kubelet_identity, nodes.get(host.name)
+        if identity is None or node is None:
+            continue
+        if identity.node_name not in ("", node):
+            where = identity.override_file or "/etc/hostname"
+            source = "--hostname-override" if identity.override_file else "the hostname"
+            message = f"would restart as node {identity.node_name}, not {node}: {source} changed."
+            remedy = f"Restore {source}, or set --hostname-override={node} in the kubelet's flags."
+            if identity.override_file:
+                remedy = f"Set --hostname-override={node}."
+        elif identity.certificate_node not in ("", node):
+            where = identity.certificate_file
+            message = (
+                f"would restart with the client certificate of node {identity.certificate_node}, "
+                f"which is not authorized for node {node}."
+            )
+            remedy = f"Install a client certificate for system:node:{node}."
+        else:
+            continue
+        yield finding(
+            "H021",
+            f"kubelet on {host.name}",
+            message,
+            remedy,
+            warn=not restarts(host, "kubelet"),
+            where=f"{host.name}:{where}",
+        )
+
+
+@check(H025="a kubelet and the API servers would not trust each other")
+def mutual_trust(facts: Facts) -> Iterator[Finding]:
+    """Find kubelets whose credentials on disk belong to another certificate authority."""
+    servers = [host.api_server_trust for host in facts.state.hosts if host.api_server_trust]
+    restarts = _restart_test(facts)
+    for host in facts.state.hosts if servers else ():
+        identity = host.kubelet_identity
+        if identity is None:
+            continue
+        accepted = not identity.unknown_issuers or any(
+            not server.client_cas
+            or any(ca.matches(i) for ca in server.client_cas for i in identity.unknown_issuers)
+            for server in servers
+        )
+        verifies = not identity.server_cas or any(
+            not server.serving_anchors or set(server.serving_anchors) & set(identity.server_cas)
+            for server in servers
+        )
+        if not accepted:
+            where = identity.certificate_file
+            message = "the API servers do not trust the CA that issued its client certificate"
+            remedy = "Install a client certificate that the cluster's CA has signed."
+        elif not verifies:
+            where = identity.kubeconfig
+            message = "the CA in its kubeconfig did not issue the API servers' certificates"
+            remedy = "Put the cluster's CA certificate into the kubeconfig."
+        else:
+            continue
+        yield finding(
+            "H025",
+            f"kubelet on {host.name}",
+            f"could not connect after a restart: {message}.",
+            remedy,
+            warn=not restarts(host, "kubelet"),
+            where=f"{host.name}:{where}",
+        )
+
+
+@check(
+    H022="swap is on and the kubelet does not allow it",
+    H023="a kubelet setting does not match its host",
+)
+def host_requirements(facts: Facts) -> Iterator[Finding]:
+    """Find kubelets whose configuration requires something that is no longer true of the host."""
+    restarts = _restart_test(facts)
+    runtimes = {node.host: node.runtime for node in facts.state.nodes}
+    for host in facts.state.hosts:
+        # Newer runtimes report their cgroup driver, and the kubelet ignores its own setting.
+        uses_own_driver = runtimes.get(host.name, "").startswith("containerd://1.")
+        for problem in host.startup_problems:
+            if problem.kind == "swap":
+                code = "H022"
+                remedy = (
+                    "Run `swapoff -a` and remove swap from /etc/fstab, or set failSwapOn: false in "
+                    "the kubelet configuration and remove any --fail-swap-on flag."
+                )
+            elif problem.kind in _HOST_REMEDIES:
+                code, remedy = "H023", _HOST_REMEDIES[problem.kind]
+            else:
+                continue
+            if problem.kind != "cgroup-driver" or uses_own_driver:
+                yield finding(
+                    code,
+                    f"kubelet on {host.name}",
+                    f"would fail after a restart: {problem.detail}.",
+                    remedy,
+                    warn=not restarts(host, "kubelet"),
+                    where=f"{host.name}:{problem.path}",
+                )
+
+
+@check(H024="a static pod manifest cannot be edited safely")
+def manifest_edits(facts: Facts) -> Iterator[Finding]:
+    """Find manifests in which a trial edit changed more than the image and the flags."""
+    edited = {
+        "etcd": facts.touches_etcd,
+        "kube-apiserver": facts.touches_etcd or facts.touches_control_plane,
+    }
+    for host in facts.state.hosts:
+        for problem in host.startup_problems:
+            if problem.kind == "manifest" and edited.get(
+                problem.component, facts.touches_control_plane
+            ):
+                yield finding(
+                    "H024",
+                    f"{problem.component} on {host.name}",
+                    f"has a manifest that pawl cannot edit safely: {problem.detail}.",
+                    "List the binary and each flag as separate items of `command` or `args`, "
+                    "without a shell or YAML anchors. Saving the file restarts the pod, so edit "
+                    "one host at a time.",
+                    where=f"{host.name}:{problem.path}",
+                )
+
+
+def restart_blockers(
+    host: Host, state: ClusterState, target: Target, config: Config
+) -> tuple[Finding, ...]:
+    """Return the blockers that would keep a running component of the host from starting again.
+
+    During a run, a certificate blocks only once it has expired. Components that are not running
+    are left out, because refusing to start them would only prolong their downtime.
+    """
+    down = {
+        installed.component for installed in host.installed if installed.state not in ("", "up")
+    }
+    running = replace(
+        host,
+        certificates=tuple(c for c in host.certificates if c.component not in down),
+        missing={path: by for path, by in host.missing.items() if by not in down},
+        startup_problems=tuple(p for p in host.startup_problems if p.component not in down),
+        kubelet_identity=None if "kubelet" in down else host.kubelet_identity,
+    )
+    # Other hosts contribute only the authorities of their API servers.
+    others = (
+        Host(name=h.name, address=h.address, api_server_trust=h.api_server_trust)
+        for h in state.hosts
+        if h.api_server_trust and h.name != host.name
+    )
+    limits = replace(config.policy.limits, certificate_days=0.0, certificate_renewal=0.0)
+    facts = Facts(
+        state=replace(state, hosts=(running, *others)),
+        target=target,
+        config=replace(config, policy=replace(config.policy, limits=limits)),
+    )
+    checks = [files, certificates, node_names, mutual_trust, host_requirements, manifest_edits]
+    if "etcd" not in down:
+        checks.append(setting_sources)
+    return tuple(f for each in checks for f in each(facts) if f.severity is Severity.BLOCKER)

@@ -1,0 +1,117 @@
+"""Checks of kubeadm's static pod manifests: manual edits, image tags and pull policies."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from pawl.core.model.facts.flags import name_of
+from pawl.core.model.findings import Finding, finding
+from pawl.core.model.version import Version, minor_of
+from pawl.core.preflight import etcd
+from pawl.core.preflight.checks.facts import Facts, check
+from pawl.core.preflight.graceful_stop import managed_flags
+from pawl.core.preflight.kubeadm_manifests import manual_flags
+
+
+@check(H017="static pod flags do not match kubeadm-config")
+def unknown_to_kubeadm(facts: Facts) -> Iterator[Finding]:
+    """Report, in a single finding, the flags that a manual `kubeadm upgrade` would drop.
+
+    Flags that pawl itself adds whenever they are missing are not reported.
+    """
+    config = facts.evidence.kubeadm if facts.evidence else None
+    if config is None:
+        return
+    found: dict[tuple[str, tuple[str, ...]], list[str]] = {}
+    for host in facts.state.hosts:
+        for installed in host.installed:
+            managed = managed_flags(installed, facts.config.load_balancer)
+            others = [flag for flag in installed.flags if flag not in managed]
+            if installed.pod and (names := manual_flags(installed.component, others, config)):
+                found.setdefault((installed.component, names), []).append(host.name)
+    if found:
+        details = "; ".join(
+            f"{component} on {', '.join(hosts)} {', '.join(names)}"
+            for (component, names), hosts in found.items()
+        )
+        yield finding(
+            "H017",
+            "ConfigMap kube-system/kubeadm-config",
+            f"lacks these flags or has different values: {details}. This upgrade keeps them, but "
+            "new control plane nodes would not get them, and a manual `kubeadm upgrade` drops "
+            "them.",
+            "Run `kubectl -n kube-system edit configmap kubeadm-config`. Add the flags to each "
+            "component's `extraArgs`, and the files that they use to `extraVolumes`.",
+            warn=True,
+        )
+    yield from _old_flags(facts, config.extra_args.get("etcd", ()))
+
+
+def _old_flags(facts: Facts, extra: tuple[str, ...]) -> Iterator[Finding]:
+    """Report etcd flags in kubeadm-config that would keep a newly joined member from starting.
+
+    pawl migrates such flags in existing manifests, but not in the ConfigMap.
+    """
+    versions = [
+        installed.version for host in facts.state.hosts if (installed := host.component("etcd")).pod
+    ]
+    versions += [facts.target.etcd] if facts.touches_etcd else []
+    newest = max((Version.parse(text) for text in versions if minor_of(text)), default=None)
+    if newest and (rejected := etcd.dropped_flags(extra, newest)):
+        names = ", ".join(name_of(flag) for flag, _ in rejected)
+        remedies = "; ".join(
+            f"for {name_of(flag)} {etcd.remedy(flag, row, newest)}" for flag, row in rejected
+        )
+        yield finding(
+            "H017",
+            "ConfigMap kube-system/kubeadm-config, etcd.local.extraArgs",
+            f"has flags that etcd {newest.minor_line} rejects: {names}. pawl updates only the "
+            "manifests, so etcd would not start on a control plane node that joins later.",
+            f"Run `kubectl -n kube-system edit configmap kubeadm-config`: {remedies}.",
+            warn=True,
+        )
+
+
+@check(H018="a static pod's image has no version tag")
+def released(facts: Facts) -> Iterator[Finding]:
+    """Report static pods whose target image cannot be derived from the current image."""
+    for host in facts.state.hosts:
+        for installed in host.installed:
+            touched = (
+                facts.touches_etcd if installed.component == "etcd" else facts.touches_control_plane
+            )
+            if touched and installed.pod and not installed.chosen:
+                yield finding(
+                    "H018",
+                    f"{installed.component} on {host.name}",
+                    "has an image without a version tag: the manifest specifies only a digest, or "
+                    "a tag that is not a version.",
+                    "Use the running version as the image tag, as kubeadm does (`kubeadm config "
+                    "images list`). A digest may follow the tag.",
+                    where=facts.flags_at(host.name, installed.component),
+                )
+
+
+@check(H019="a static pod pulls its image at each start")
+def pulled_again(facts: Facts) -> Iterator[Finding]:
+    """Report static pods that would pull their image again after pawl has verified it.
+
+    A digest prevents this only while the version is unchanged, because pawl refers to the new
+    version by tag alone.
+    """
+    for host in facts.state.hosts:
+        for installed in host.installed:
+            is_etcd = installed.component == "etcd"
+            touched = facts.touches_etcd if is_etcd else facts.touches_control_plane
+            goal = facts.target.etcd if is_etcd else facts.target.kubernetes
+            pinned = installed.pulls == "digest" and installed.version == installed.chosen == goal
+            if touched and installed.pulls and not pinned:
+                yield finding(
+                    "H019",
+                    f"{installed.component} on {host.name}",
+                    "has `imagePullPolicy: Always`. The kubelet would pull the new tag again after "
+                    "pawl has verified the image, so an unverified image could run.",
+                    "Set `imagePullPolicy: IfNotPresent` in the manifest, as kubeadm does. Saving "
+                    "the file restarts the pod, so edit one host at a time.",
+                    where=facts.flags_at(host.name, installed.component),
+                )

@@ -1,0 +1,97 @@
+"""Chooses the default etcd target for clusters in which kubeadm manages etcd.
+
+`kubeadm upgrade apply` upgrades a stacked etcd along with the control plane, and never downgrades
+it (kubeadm, `phases/upgrade/staticpods.go`). pawl follows the same rule.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from msgspec.structs import replace
+
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.plan import Target
+from pawl.core.model.version import Minor, Version, minor_of
+from pawl.core.preflight import etcd, versions
+from pawl.core.preflight.kubeadm_manifests import KubeadmConfig
+from pawl.core.release_data.store import ReleaseData
+
+MINIMUM = "kubeadm minimum external"
+DEFAULT = "kubeadm default"
+"""Row names in the `demands` table of the release data."""
+
+
+def required(knowledge: ReleaseData, demand: str, minor: Minor) -> Version | None:
+    """Return the etcd version that the release data row `demand` gives for a Kubernetes minor."""
+    for row in knowledge.demands:
+        if (row.on, row.demand, minor_of(row.minor)) == ("etcd", demand, minor):
+            return Version.parse(row.value)
+    return None
+
+
+def is_managed(state: ClusterState, config: KubeadmConfig | None) -> bool:
+    """Return whether etcd runs as kubeadm's static pods on the control plane hosts."""
+    return not (config and config.external_etcd) and all(
+        state.installed(m.host, "etcd").pod and state.api_server(m.host) for m in state.members
+    )
+
+
+def pinned_version(config: KubeadmConfig | None) -> Version | None:
+    """Return the version in `etcd.local.imageTag`, or None if that is not set to a version."""
+    try:
+        return Version.parse(config.etcd_image_tag.partition("-")[0] if config else "")
+    except ValueError:
+        return None
+
+
+def with_default(
+    target: Target,
+    state: ClusterState,
+    config: KubeadmConfig | None,
+    knowledge: ReleaseData,
+    releases: Mapping[str, str],
+) -> Target:
+    """Return the target with the etcd upgrade that its kubeadm would make, if there is one.
+
+    Args:
+        target: The target that the operator requested.
+        state: The cluster.
+        config: The contents of kubeadm-config, or None if they are unknown.
+        knowledge: The release data.
+        releases: The releases from `--release`, which replace the default patch release.
+    """
+    running = [v for m in state.members if (v := versions.version_of("etcd", m, state))]
+    if not running or not _follows_kubeadm(target, state) or not is_managed(state, config):
+        return target
+    pinned = bool(config and config.etcd_image_tag)
+    minor = Minor.parse(target.kubernetes)
+    version = pinned_version(config) if pinned else required(knowledge, DEFAULT, minor)
+    if version is None or version <= min(running):
+        return target
+    version = max(version, *running)
+    if not pinned:
+        requested = releases.get(str(version.minor_line))
+        version = max(Version.parse(requested), *running) if requested else _nearest_safe(version)
+    return replace(target, etcd=str(version), etcd_choice="kubeadm")
+
+
+def _follows_kubeadm(target: Target, state: ClusterState) -> bool:
+    """Return whether the target upgrades Kubernetes and leaves the choice of etcd to pawl."""
+    if not target.kubernetes or target.etcd or target.etcd_choice == "keep":
+        return False
+    if target.only and not {"etcd", "control-plane"} <= set(target.only):
+        return False
+    if any(m.downgrade_target for m in state.members):
+        return False  # a newer target would cancel the operator's downgrade
+    goal, running = Version.parse(target.kubernetes), versions.running(state)
+    servers = [Version.parse(v) for v in running.get("kube-apiserver", ())]
+    kubelets = [Version.parse(v) for v in running.get("kubelet", ())]
+    return all(v <= goal for v in servers) and any(v < goal for v in (*servers, *kubelets))
+
+
+def _nearest_safe(version: Version) -> Version:
+    """Return the oldest patch release from `version` on that has no known bug."""
+    while bugs := etcd.known_bugs(version):
+        version = Version.parse(f"{version.minor_line}.{max(b.last for b in bugs).patch + 1}")
+    return version

@@ -1,0 +1,77 @@
+"""Detects changes made to the cluster outside pawl while a plan is waiting or running.
+
+If an external change reaches a step's planned end state, the step simply counts as done. If a
+component runs a version that is neither the plan's source nor its target, the step order may no
+longer be safe, so the run halts and a new plan is required.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+
+from pawl.core.model.actions import ReplaceEtcdMachine
+from pawl.core.model.actions.action import Action, Swap
+from pawl.core.model.facts.cluster import ClusterState, Unread
+from pawl.core.model.plan import Plan, Step
+from pawl.core.model.version import Version
+
+
+def is_still_applied(action: Action, state: ClusterState) -> bool:
+    """Return whether the version that a completed step installed is still in place.
+
+    An unhealthy component is not drift, because the next step waits for it to recover. The result
+    is always True for steps that change no version.
+    """
+    return not isinstance(action, Swap) or action.is_at_target(state) is not False
+
+
+def detect_drift(plan: Plan, pending: Sequence[Step], state: ClusterState) -> str:
+    """Describe an external change that invalidates the pending steps, or return "" if none does."""
+    ids = {m.host: m.member_id for m in state.members}
+    rebuilt = {s.action.host for s in plan.steps if isinstance(s.action, ReplaceEtcdMachine)}
+    for host, member_id in plan.source.members.items():
+        if ids and host not in ids and host not in rebuilt:
+            return (
+                f"etcd member {host} was removed from the member list after the plan was made. "
+                "Check the etcd membership, then make a new plan."
+            )
+        if host in ids and member_id and ids[host] != member_id and host not in rebuilt:
+            return (
+                f"etcd member {host} has the ID {ids[host]} instead of {member_id}, so it was "
+                "removed and added again. Check the etcd membership, then make a new plan."
+            )
+    checked: set[tuple[str, str]] = set()
+    for step in pending:
+        action = step.action
+        if not isinstance(action, Swap) or (action.component, action.place) in checked:
+            continue  # Only a component's first pending hop has a current source.
+        if action.is_at_target(state):
+            continue  # Reached early, or by a later hop.
+        checked.add((action.component, action.place))
+        source, version = action.source, action.runs(state)
+        if source and version is not None and Version.parse(version) != Version.parse(source):
+            return (
+                f"{action.component} on {action.place} runs {version}, but the plan moves it from "
+                f"{source} to {action.target}. It was changed outside pawl. Make a new plan."
+            )
+    return ""
+
+
+def unread_elsewhere(actions: Sequence[Action], state: ClusterState) -> tuple[Unread, ...]:
+    """Return the unreadable sources, except those on the hosts that these actions are changing."""
+    hosts = [action.place for action in actions if action.place]
+    return tuple(u for u in state.unread if not any(is_about_host(u, name) for name in hosts))
+
+
+def is_about_host(unread: Unread, name: str) -> bool:
+    """Return whether an unreadable source belongs to host `name` (cp-1 does not match cp-10)."""
+    return bool(re.search(rf"(?<![\w.-]){re.escape(name)}(?![\w-])", unread.source))
+
+
+def read_error_suffix(component: str, host: str, state: ClusterState) -> str:
+    """Return why a component could not be read, formatted as " (timed out)", or "" if unknown."""
+    errors = (
+        u.why for u in state.unread if u.source.startswith(component) and is_about_host(u, host)
+    )
+    return next((f" ({why.rstrip('.')})" for why in errors), "")

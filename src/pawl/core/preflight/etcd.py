@@ -1,0 +1,116 @@
+"""Applies etcd's upgrade rules: hops, minimum patches, known bugs, removed flags, downgrades.
+
+The rules themselves are release data (`pawl.core.release_data.etcd_rules`).
+"""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Mapping
+
+from pawl.core.model.facts import etcd_flags
+from pawl.core.model.facts import flags as flag_list
+from pawl.core.model.version import Minor, Version
+from pawl.core.release_data import bundle, etcd_rules
+from pawl.core.release_data.etcd_rules import BadRange, Downgrade, Floor
+from pawl.core.release_data.etcd_rules import RemovedEtcdFlag as RemovedEtcdFlag
+
+WITHOUT_ETCDUTL = Minor(3, 4)
+"""The only supported minor version that has no etcdutl (CHANGELOG-3.5)."""
+ETCDCTL_RESTORE_REMOVED = Minor(3, 6)
+"""The first minor version whose etcdctl cannot restore snapshots (CHANGELOG-3.6)."""
+
+
+def snapshot_tools(version: Version) -> tuple[str, ...]:
+    """Return the binaries of a release that can restore a snapshot, the preferred one first."""
+    etcdutl = ("etcdutl",) if version.minor_line > WITHOUT_ETCDUTL else ()
+    return (*etcdutl, "etcdctl") if version.minor_line < ETCDCTL_RESTORE_REMOVED else etcdutl
+
+
+@functools.cache
+def rules() -> etcd_rules.EtcdRules:
+    """Return the etcd upgrade rules from the release data."""
+    return etcd_rules.decode(bundle.table_json("etcd_rules"))
+
+
+def floor_for(into: Minor) -> Floor | None:
+    """Return the minimum version that members need before an upgrade to `into`, if any."""
+    return next((f for f in rules().floors if f.into == into), None)
+
+
+def known_bugs(version: Version) -> tuple[BadRange, ...]:
+    return tuple(r for r in rules().bad if r.first <= version <= r.last)
+
+
+def dropped_flags(
+    flags: tuple[str, ...], target: Version
+) -> tuple[tuple[str, RemovedEtcdFlag], ...]:
+    """Return the flags in use that a binary of `target` rejects, each with its rule."""
+    found = []
+    for flag in flags:
+        name = flag_list.name_of(flag)
+        for row in rules().dropped:
+            hit = name.startswith(row.name) if row.prefix else row.name in (name, flag)
+            if hit and target.minor_line >= row.since:
+                found.append((flag, row))
+                break  # The first matching rule has the remedy.
+    return tuple(found)
+
+
+def remedy(flag: str, row: RemovedEtcdFlag, target: Version) -> str:
+    """Return the remedy for a flag that etcd `target` rejects, such as "use --x=1"."""
+    (replacement,) = etcd_flags.for_version(str(target), (flag,))
+    return row.remedy if replacement == flag else f"use {replacement}"
+
+
+def downgrade_rule(source: Minor, target: Minor) -> Downgrade | None:
+    return next(
+        (d for d in rules().downgrades if d.source_minor == source and d.target_minor == target),
+        None,
+    )
+
+
+def hops(
+    lowest: Version, target: Version, releases: Mapping[Minor, Version]
+) -> tuple[tuple[Version, ...], tuple[str, ...]]:
+    """Return the releases to upgrade etcd through, from `lowest` to `target`.
+
+    Each hop crosses one minor version. A patch release of the current minor is added only if the
+    next minor requires it.
+
+    Args:
+        lowest: The version of the oldest member.
+        target: The final version.
+        releases: The release to use for each intermediate minor.
+
+    Returns:
+        The releases in order, and error messages that are empty unless the upgrade is impossible.
+    """
+    path: list[Version] = []
+    current = lowest
+    while current.minor_line < target.minor_line:
+        into = current.minor_line + 1
+        floor = floor_for(into)
+        if floor is not None and current < floor.at_least:
+            patch = releases.get(current.minor_line)
+            if patch is None or patch < floor.at_least:
+                return tuple(path), (
+                    f"etcd {into} requires every member to run {floor.at_least} or newer "
+                    f"({floor.why}), and no such release of {current.minor_line} is known. "
+                    f"Upgrade to it first with --etcd {floor.at_least}.",
+                )
+            path.append(patch)
+        if into == target.minor_line:
+            release: Version | None = target
+        else:
+            release = releases.get(into)
+        if release is None:
+            return tuple(path), (
+                f"No intermediate release of etcd {into} is known. Choose one with --release "
+                f"{into}={into}.Z.",
+            )
+        path.append(release)
+        current = release
+    if current < target:
+        path.append(target)
+    return tuple(path), ()

@@ -1,0 +1,124 @@
+"""The component configuration of each host (`HostUse`), with the location of every setting.
+
+These facts never contain secrets. They include only the kinds and provider names of an encryption
+configuration, only the exec plugin API version of a kubeconfig, and only those environment
+variables that change a component's behavior (`KUBE_…`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Literal
+
+from pawl.core.model.facts import flags as flag_rules
+from pawl.core.model.facts.cluster import Fact, Unread
+
+SELinux = Literal["", "disabled", "permissive", "enforcing"]
+
+
+class FlagUse(Fact, frozen=True, kw_only=True):
+    """A component flag in the form "--a=b". `line` is 0 if it was read from a running process."""
+
+    component: str
+    flag: str
+    path: str
+    line: int = 0
+
+    @property
+    def name(self) -> str:
+        """The flag name without dashes: "feature-gates" for "--feature-gates=A=true"."""
+        return flag_rules.name_of(self.flag).lstrip("-").replace("_", "-")
+
+    @property
+    def value(self) -> str:
+        return self.flag.partition("=")[2]
+
+
+class Setting(Fact, frozen=True, kw_only=True):
+    """A scalar in a configuration file. `key` is its path: "featureGates.A", "plugins[0].name"."""
+
+    key: str
+    value: str
+    line: int = 0
+
+
+class Document(Fact, frozen=True, kw_only=True):
+    """A configuration file that a Kubernetes component reads.
+
+    `role` is the file's purpose, such as "config", "audit policy", "encryption", "admission" or
+    "exec plugin".
+    """
+
+    component: str
+    role: str
+    path: str
+    api_version: str = ""
+    kind: str = ""
+    line: int = 1
+    settings: tuple[Setting, ...] = ()
+
+    def setting(self, key: str) -> Setting | None:
+        return next((s for s in self.settings if s.key == key), None)
+
+    def objects(self) -> Iterator[tuple[str, str, int]]:
+        """Yield the (apiVersion, kind, line) of the document and of every nested object."""
+        if self.api_version or self.kind:
+            yield self.api_version, self.kind, self.line
+        kinds = {s.key.removesuffix(".kind"): s for s in self.settings if s.key.endswith(".kind")}
+        for s in self.settings:
+            if s.key.endswith(".apiVersion"):
+                kind = kinds.get(s.key.removesuffix(".apiVersion"))
+                yield s.value, kind.value if kind else "", s.line
+
+
+class Variable(Fact, frozen=True, kw_only=True):
+    """An environment variable that changes the behavior of a Kubernetes component."""
+
+    component: str
+    name: str
+    value: str
+    path: str
+    line: int = 0
+
+
+class ApiReference(Fact, frozen=True, kw_only=True):
+    """A field of a static pod manifest that refers to an API object, such as a Secret."""
+
+    field: str
+    path: str
+    line: int = 0
+
+
+class HostUse(Fact, frozen=True, kw_only=True):
+    """The flags, configuration files and environment variables of the components on one host.
+
+    `runtime` is the container runtime, such as "containerd 2.1.4", or "" if unknown.
+    """
+
+    host: str
+    flags: tuple[FlagUse, ...] = ()
+    documents: tuple[Document, ...] = ()
+    variables: tuple[Variable, ...] = ()
+    api_references: tuple[ApiReference, ...] = ()
+    runtime: str = ""
+    selinux: SELinux = ""
+    last_subordinate_id: int = 0
+    """The highest ID that /etc/subuid or /etc/subgid assigns to the user `kubelet`; 0 for none."""
+    unread: tuple[Unread, ...] = ()
+
+    @property
+    def components(self) -> tuple[str, ...]:
+        named = [f.component for f in self.flags] + [d.component for d in self.documents]
+        return tuple(dict.fromkeys(n for n in named if n))
+
+    def of(self, component: str) -> tuple[FlagUse, ...]:
+        return tuple(f for f in self.flags if f.component == component)
+
+    def config(self, component: str) -> tuple[Document, ...]:
+        """Return the component's own configuration: the base file first, then its drop-ins."""
+        return tuple(d for d in self.documents if d.component == component and d.role == "config")
+
+
+def place(host: str, path: str, line: int) -> str:
+    """Format a location as "worker-1:/etc/kubernetes/kubelet.env:1"; line 0 is omitted."""
+    return f"{host}:{path}:{line}" if line else f"{host}:{path}"

@@ -1,0 +1,49 @@
+"""The results of the lookups that pawl makes before planning, in addition to the cluster state.
+
+The checks turn this evidence into findings. Skipped lookups are listed in `left_out`, with the
+reason, and become part of the plan, so that a skipped check is never mistaken for a passed one.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+from pawl.core.drain.planning.forecast import DrainForecast
+from pawl.core.model.facts.cluster import Unread
+from pawl.core.model.findings import Finding
+from pawl.core.model.plan import SkippedCheck
+from pawl.core.model.release_notes import EvaluatedNote
+from pawl.core.preflight.host_config.facts import HostUse
+from pawl.core.preflight.kubeadm_manifests import KubeadmConfig
+
+
+class PlanEvidence(msgspec.Struct, frozen=True, kw_only=True):
+    """The evidence that the preflight checks use in addition to the cluster state.
+
+    Attributes:
+        uses: The flags and configuration in use on each host.
+        notes: The evaluated release notes.
+        notes_unread: Messages about minor releases whose notes are unavailable.
+        notes_newer: Messages about patch releases that are newer than the available notes.
+        scan: The findings of the cluster scan.
+        inventory: The findings of the add-on inventory.
+        asked: The target binaries that were tested on the runner, such as "kubelet 1.37.0".
+        not_asked: The target binaries that could not be tested.
+        left_out: The lookups that were skipped.
+    """
+
+    uses: tuple[HostUse, ...] = ()
+    notes: tuple[EvaluatedNote, ...] = ()
+    notes_unread: tuple[str, ...] = ()
+    notes_newer: tuple[str, ...] = ()
+    scan: tuple[Finding, ...] = ()
+    scan_unread: tuple[Unread, ...] = ()
+    kubeadm: KubeadmConfig | None = None
+    """The contents of the kubeadm-config ConfigMap, if the cluster has one."""
+    inventory: tuple[Finding, ...] = ()
+    inventory_unread: tuple[Unread, ...] = ()
+    moves: DrainForecast | None = None
+    """The predicted effects of draining the nodes."""
+    asked: tuple[str, ...] = ()
+    not_asked: tuple[Unread, ...] = ()
+    left_out: tuple[SkippedCheck, ...] = ()

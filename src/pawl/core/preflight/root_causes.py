@@ -1,0 +1,139 @@
+"""Reduce the blockers of a refusal to one per cause.
+
+Preflight checks are independent, so one fault often triggers several of them: a powered-off worker
+is unreachable, unreadable and not Ready. The operator has one thing to fix and gets one finding.
+Apply this after waivers, so that a waived cause never hides a blocker.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Sequence
+
+from msgspec.structs import replace
+
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.findings import Finding
+from pawl.core.model.plural import abbreviate
+from pawl.core.model.release_notes import EvaluatedNote
+
+UNREACHABLE, UNREAD, UNREAD_CONFIGURATION = "PAWL-H002", "PAWL-H001", "PAWL-U012"
+OUTAGES = (UNREACHABLE, *(f"PAWL-{c}" for c in ("H009", "E001", "C001", "C007", "N001")))
+"""Findings that report an outage on one machine. An earlier one can cause any later one."""
+REJECTED_SETTINGS = {f"PAWL-{c}" for c in ("U001", "U002", "U003", "U004", "U005", "U011", "E012")}
+"""Findings from the release data that the target binary also reports, as PAWL-C010."""
+CERTIFICATE = "PAWL-H003"
+BROKEN_FILES = ("PAWL-H014", "PAWL-H020")
+"""Findings about a missing or invalid file, which also makes it unreadable (PAWL-U012)."""
+
+
+def root_causes(
+    blockers: Iterable[Finding], state: ClusterState, notes: Iterable[EvaluatedNote] = ()
+) -> list[Finding]:
+    """Return the blockers with symptoms merged into the finding for their cause.
+
+    Args:
+        blockers: Findings that refuse a plan or a run.
+        state: The cluster state, which maps nodes and etcd members to hosts.
+        notes: The release notes on which the PAWL-K001 findings are based.
+    """
+    remaining = _without_undecided_notes(list(blockers), notes)
+    remaining = _merge_certificate_copies(remaining, state)
+    if any(f.code == "PAWL-C001" for f in remaining):
+        # An API server that is not ready is also missing from the load balancer.
+        remaining = [f for f in remaining if f.code != "PAWL-C002"]
+    remaining = _merge_confirmations(remaining)
+    broken_files = {f.subject for f in remaining if f.code in BROKEN_FILES}
+    remaining = [
+        f
+        for f in remaining
+        if f.code != UNREAD_CONFIGURATION or re.sub(r" \(.*\)", "", f.subject) not in broken_files
+    ]
+    remaining = _without_pdbs_of_lost_nodes(remaining, state)
+    hosts = {n.name: n.host or n.name for n in state.nodes}
+    hosts |= {m.name: m.host for m in state.members} | {h.name: h.name for h in state.hosts}
+    by_host: dict[str, list[Finding]] = {}
+    for found in remaining:
+        if host := hosts.get(found.subject.rpartition(" ")[2]):
+            by_host.setdefault(host, []).append(found)
+    merged: dict[Finding, Finding | None] = {}
+    for findings in by_host.values():
+        merged |= _merge_outage(findings)
+    return [kept for found in remaining if (kept := merged.get(found, found))]
+
+
+def _merge_certificate_copies(blockers: list[Finding], state: ClusterState) -> list[Finding]:
+    """Report a certificate once, with the other files that contain it. A CA is on every host."""
+    by_subject = {
+        (f.subject, f.message.rpartition(")")[0]): f for f in blockers if f.code == CERTIFICATE
+    }
+    copies: dict[tuple[str, float, float], dict[Finding, tuple[str, str]]] = {}
+    for host in state.hosts:
+        for c in host.certificates:
+            if found := by_subject.get((f"certificate {c.where} on {host.name}", f"({c.subject}")):
+                identity = c.subject, c.not_before, c.not_after
+                copies.setdefault(identity, {})[found] = c.where, host.name
+    merged: dict[Finding, Finding | None] = {}
+    for places in copies.values():
+        first, *others = places
+        hosts: dict[str, list[str]] = {}
+        for other in others:
+            path, name = places[other]
+            hosts.setdefault(path, []).append(name)
+            merged[other] = None
+        if listed := "; ".join(f"{path} on {abbreviate(names)}" for path, names in hosts.items()):
+            merged[first] = replace(first, message=f"{first.message} It is also in {listed}.")
+    return [kept for found in blockers if (kept := merged.get(found, found))]
+
+
+def _without_undecided_notes(
+    blockers: list[Finding], notes: Iterable[EvaluatedNote]
+) -> list[Finding]:
+    """Drop the release notes that could be ruled out if the unavailable sources were readable."""
+    if not {f.code for f in blockers} & {UNREACHABLE, UNREAD, UNREAD_CONFIGURATION}:
+        return blockers
+    undecided = {note.item.subject for note in notes if note.verdict != "applies"}
+    return [f for f in blockers if f.code != "PAWL-K001" or f.subject not in undecided]
+
+
+def _merge_confirmations(blockers: list[Finding]) -> list[Finding]:
+    """Merge each error of a target binary into the finding for the setting at the same place."""
+    merged = [f for f in blockers if f.code != "PAWL-C010"]
+    for error in (f for f in blockers if f.code == "PAWL-C010"):
+        for index, cause in enumerate(merged):
+            same_place = (cause.subject, cause.where) == (error.subject, error.where)
+            if same_place and cause.code in REJECTED_SETTINGS:
+                confirmation = f"{error.message.rstrip('.')} ({error.code})."
+                merged[index] = replace(cause, message=f"{cause.message} {confirmation}")
+                break
+        else:
+            merged.append(error)
+    return merged
+
+
+def _without_pdbs_of_lost_nodes(blockers: list[Finding], state: ClusterState) -> list[Finding]:
+    """Drop the PDBs (PAWL-W103) that are used up by a workload with a pod on a NotReady node."""
+    lost = {f.subject.rpartition(" ")[2] for f in blockers if f.code == "PAWL-N001"}
+    affected = {f"{w.namespace}/{w.kind}/{w.name}" for w in state.workloads if lost & set(w.nodes)}
+    # The message of PAWL-W103 names the workload.
+    return [f for f in blockers if f.code != "PAWL-W103" or affected.isdisjoint(f.message.split())]
+
+
+def _merge_outage(findings: Sequence[Finding]) -> dict[Finding, Finding | None]:
+    """Map the cause of one machine's outage to its merged finding, and each symptom to None."""
+    outages = sorted(
+        (f for f in findings if f.code in OUTAGES), key=lambda f: OUTAGES.index(f.code)
+    )
+    if not outages:
+        return {}
+    cause, *symptoms = outages
+    errors = [f for f in findings if f.code == UNREAD]
+    if cause.code == UNREACHABLE:
+        errors += [f for f in findings if f.code == UNREAD_CONFIGURATION]
+    # Read errors repeat each other. The one about the same subject explains the cause best.
+    quoted = sorted(errors, key=lambda f: f.subject != cause.subject)[:1]
+    details = "; ".join(
+        f"{f.subject} {f.message.rstrip('.')} ({f.code})" for f in (*quoted, *symptoms)
+    )
+    message = f"{cause.message} On the same machine: {details}." if details else cause.message
+    return {**dict.fromkeys((*errors, *symptoms)), cause: replace(cause, message=message)}

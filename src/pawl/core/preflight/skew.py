@@ -1,0 +1,164 @@
+"""Implements the Kubernetes version skew policy.
+
+The rules come from https://kubernetes.io/releases/version-skew-policy/ and, for emulation,
+KEP-4330:
+
+- kube-apiserver: all instances are within one minor of each other.
+- kube-controller-manager, kube-scheduler, cloud-controller-manager: not newer than the oldest API
+  server, and at most one minor older.
+- kubelet, kube-proxy: not newer than the oldest API server, and at most three minors older than
+  the newest (two if the component is older than 1.25).
+- kube-proxy: within three minors of the kubelet on its node (two before 1.25).
+
+An API server counts as the version that it *emulates*: 1.37.0 with `--emulated-version=1.36` serves
+the APIs and features of 1.36. "Oldest" and "newest" cover all API servers, because a load balancer
+may route a component to any of them. A kubelet or controller whose kubeconfig points at its local
+API server, as kubeadm configures on control plane nodes, is compared only with that server.
+
+The policy ignores patch releases.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from pawl.core.model.endpoints import host_and_port
+from pawl.core.model.facts.cluster import ClusterState, Controller, Node
+from pawl.core.model.facts.effective_version import (
+    effective_api_server_minor,
+    effective_controller_minor,
+)
+from pawl.core.model.version import Minor, Version, minor_of
+from pawl.core.model.version_table import EMULATION_FLOOR, EMULATION_RANGE, WIDE_NODE_SKEW_SINCE
+
+API_SERVER_SPREAD = 1
+CONTROLLER_OLDER = 1
+NODE_OLDER = 3
+NODE_OLDER_BEFORE_1_25 = 2
+
+
+def can_emulate(target: Version, minor: Minor) -> bool:
+    """Return whether the binary of `target` can emulate `minor`."""
+    return (
+        minor >= EMULATION_FLOOR
+        and minor < target.minor_line
+        and target.minor_line - minor <= EMULATION_RANGE
+    )
+
+
+def api_range(state: ClusterState) -> tuple[Minor, Minor] | None:
+    """Return the oldest and the newest API server's minor; None if no version is known."""
+    minors = [
+        m for a in state.api_servers if (m := effective_api_server_minor(a, state)) is not None
+    ]
+    return (min(minors), max(minors)) if minors else None
+
+
+def uses_local_api_server(host: str, component: str, state: ClusterState) -> bool:
+    """Return whether the component connects only to the API server on its own host.
+
+    If that server is a static pod, a different port on the same host is assumed to be a load
+    balancer.
+    """
+    facts, server = state.host(host), state.api_server(host)
+    if facts is None or server is None:
+        return False
+    endpoint, port = host_and_port(facts.asks.get(component, ""))
+    name, server_port = host_and_port(server.url)
+    if facts.component("kube-apiserver").pod and port != server_port:
+        return False
+    return endpoint != "" and endpoint in (facts.address, name)
+
+
+def _local_api_ranges(state: ClusterState) -> dict[tuple[str, str], tuple[Minor, Minor] | None]:
+    """Return the API version range for each (host, component) that uses only its local API server.
+
+    The range is (oldest, newest), or None while that server does not respond.
+    """
+    found: dict[tuple[str, str], tuple[Minor, Minor] | None] = {}
+    for server in state.api_servers:
+        minor, host = effective_api_server_minor(server, state), state.host(server.host)
+        for component in host.asks if host else ():
+            if uses_local_api_server(server.host, component, state):
+                found[server.host, component] = (minor, minor) if minor else None
+    return found
+
+
+def max_node_skew(component_minor: Minor) -> int:
+    """Return how many minors a kubelet or kube-proxy of this version may lag the API server."""
+    return NODE_OLDER if component_minor >= WIDE_NODE_SKEW_SINCE else NODE_OLDER_BEFORE_1_25
+
+
+def controller_allowed(minor: Minor, oldest: Minor, newest: Minor) -> bool:
+    return minor <= oldest and newest - minor <= CONTROLLER_OLDER
+
+
+def skew_violations(state: ClusterState) -> tuple[str, ...]:
+    """Return a message for each violation of the version skew policy.
+
+    Components with an unknown version are skipped, because a separate check reports them.
+    """
+    span = api_range(state)
+    if span is None:
+        return ()
+    oldest, newest = span
+    local_ranges = _local_api_ranges(state)
+    found: list[str] = []
+    if newest - oldest > API_SERVER_SPREAD:
+        found.append(f"API servers span {oldest} to {newest}, but may differ by one minor at most.")
+    for controller in state.controllers:
+        minor = effective_controller_minor(controller, state)
+        reached = local_ranges.get((controller.host, controller.component), span)
+        if minor is not None and reached and not controller_allowed(minor, *reached):
+            found.append(_controller_sentence(controller, minor, *reached))
+    cache: dict[object, tuple[str, ...]] = {}
+    for node in state.nodes:  # Large clusters have few distinct versions, so cache them.
+        reached = local_ranges.get((node.host or node.name, "kubelet"), span)
+        key = (node.kubelet, node.kube_proxy, reached)
+        if key not in cache:
+            cache[key] = _node_sentences(node, {"kubelet": reached, "kube-proxy": span})
+        found.extend(s.format(node=node.name) for s in cache[key])
+    return tuple(found)
+
+
+def _controller_sentence(c: Controller, minor: Minor, oldest: Minor, newest: Minor) -> str:
+    if minor > oldest:
+        return f"{c.component} on {c.host} is {minor}, newer than the oldest API server ({oldest})."
+    return (
+        f"{c.component} on {c.host} is {minor}, more than {CONTROLLER_OLDER} minor older than the "
+        f"newest API server ({newest})."
+    )
+
+
+def _node_sentences(
+    node: Node, reached: Mapping[str, tuple[Minor, Minor] | None]
+) -> tuple[str, ...]:
+    """Return the skew violations of a node's kubelet and kube-proxy.
+
+    The messages contain a "{node}" placeholder for the node name. `reached` maps each component to
+    the oldest and newest API server version that it may connect to.
+    """
+    found: list[str] = []
+    kubelet = minor_of(node.kubelet) if node.kubelet else None
+    proxy = minor_of(node.kube_proxy) if node.kube_proxy else None
+    for name, minor in (("kubelet", kubelet), ("kube-proxy", proxy)):
+        if minor is None or (span := reached[name]) is None:
+            continue
+        oldest, newest = span
+        if minor > oldest:
+            found.append(
+                f"{name} of node {{node}} is {minor}, newer than the oldest API server ({oldest})."
+            )
+        elif minor.major < newest.major or newest - minor > max_node_skew(minor):
+            found.append(
+                f"{name} of node {{node}} is {minor}, more than {max_node_skew(minor)} minors "
+                f"older than the newest API server ({newest})."
+            )
+    if kubelet is not None and proxy is not None:
+        lag = max_node_skew(min(kubelet, proxy))
+        if kubelet.major != proxy.major or abs(kubelet - proxy) > lag:
+            found.append(
+                f"kube-proxy ({proxy}) of node {{node}} is more than {lag} minors away from its "
+                f"kubelet ({kubelet})."
+            )
+    return tuple(found)

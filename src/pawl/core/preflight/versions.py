@@ -1,0 +1,68 @@
+"""Determines the component versions that planning is based on."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from pawl.core.model.facts.cluster import ApiServer, ClusterState, Controller, EtcdMember, Node
+from pawl.core.model.version import Version
+
+
+def version_of(
+    component: str, fact: EtcdMember | ApiServer | Controller | Node, state: ClusterState
+) -> Version | None:
+    """Return a component's version, or None if it is unknown or invalid.
+
+    A running component reports its version. A stopped component counts as the version that it would
+    start with, and an etcd member whose machine is being rebuilt as the version in the machine's
+    image.
+
+    Args:
+        component: The component's name, such as "kubelet".
+        fact: The observed etcd member, API server, controller or node.
+        state: The cluster state.
+    """
+    if isinstance(fact, Node):
+        reported = fact.kube_proxy if component == "kube-proxy" else fact.kubelet
+    else:
+        reported = fact.version
+    host = fact.host or getattr(fact, "name", "")
+    text = reported or state.installed(host, component).chosen
+    if not text and isinstance(fact, EtcdMember) and (machine := state.machine(host)):
+        text = machine.versions.get(component, "")
+    try:
+        version = Version.parse(text)
+    except ValueError:
+        return None
+    return None if isinstance(fact, Node) and version.major != 1 else version
+
+
+def mixed_direction_blocker(components: str, versions: Collection[Version], target: Version) -> str:
+    """Return an error message if `target` lies between the running versions, otherwise "".
+
+    Such a target would upgrade some components by a minor version, which needs a soak and an
+    approval, and downgrade others, which has neither.
+    """
+    low, high = min(versions), max(versions)
+    if low.minor_line == target.minor_line or not low < target < high:
+        return ""
+    return (
+        f"{components} run {low} to {high}, and {target} is between them. Choose {high} or newer, "
+        "so "
+        "that none is downgraded."
+    )
+
+
+def running(state: ClusterState) -> dict[str, tuple[str, ...]]:
+    """Return the distinct running versions of each component, oldest first."""
+    reported = [
+        *(("etcd", m.version) for m in state.members),
+        *(("kube-apiserver", a.version) for a in state.api_servers),
+        *((c.component, c.version) for c in state.controllers),
+        *(("kubelet", n.kubelet) for n in state.nodes),
+        *(("kube-proxy", n.kube_proxy) for n in state.nodes),
+    ]
+    found: dict[str, set[str]] = {}
+    for component, version in sorted((c, v) for c, v in reported if v):
+        found.setdefault(component, set()).add(version)
+    return {c: tuple(sorted(v, key=Version.parse)) for c, v in found.items()}

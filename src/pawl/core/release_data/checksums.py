@@ -1,0 +1,58 @@
+"""The checksums of known releases. They are release data, so no mirror can change them.
+
+A user's corrections do not apply to them. Custom builds need a SHA256SUMS file (docs/artifacts.md).
+"""
+
+from __future__ import annotations
+
+import functools
+from typing import Annotated
+
+import msgspec
+
+from pawl.core.model.version import Version
+from pawl.core.release_data import bundle
+from pawl.core.release_data.rows import Row
+from pawl.core.release_data.table import table
+
+SHA256 = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{64}$")]
+Archive = Annotated[str, msgspec.Meta(pattern="^(sha256:[0-9a-f]{64}|sha512:[0-9a-f]{128}|)$")]
+
+
+class ReleaseChecksums(Row, frozen=True, kw_only=True):
+    """The checksums of one release for one platform, such as "linux-amd64".
+
+    Attributes:
+        binaries: The SHA-256 of each binary that is published separately, by name.
+        archive: The checksum of the release archive, prefixed with the algorithm ("sha512:…").
+    """
+
+    project: str
+    version: str
+    platform: str
+    binaries: dict[str, SHA256] = msgspec.field(default_factory=dict)
+    archive: Archive = ""
+
+
+@functools.cache
+def _checksums_by_release() -> dict[tuple[str, str, str], ReleaseChecksums]:
+    rows = table("sums", ReleaseChecksums)
+    if bundle.installed():  # a bundle can add checksums, but cannot override built-in ones
+        rows += msgspec.json.decode(
+            bundle.BUILT_IN["sums"].read_bytes(), type=tuple[ReleaseChecksums, ...]
+        )
+    return {(row.project, row.version, row.platform): row for row in rows}
+
+
+def published_checksums(project: str, version: str, platform: str) -> ReleaseChecksums | None:
+    """Return the checksums of a release ("kubernetes", "1.37.0", "linux-amd64"), or None."""
+    return _checksums_by_release().get((project, version, platform))
+
+
+def published_releases(project: str, platform: str) -> set[Version]:
+    """Return the releases of a project that have checksums for the platform."""
+    return {
+        Version.parse(v)
+        for name, v, built in _checksums_by_release()
+        if (name, built) == (project, platform)
+    }

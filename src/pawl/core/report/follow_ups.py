@@ -1,0 +1,113 @@
+"""List what the operator still has to do after a run."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from pawl.core.model.events import AnyEvent, EffectDone, Quarantined, RunEnded
+from pawl.core.model.findings import Severity
+from pawl.core.model.plan import Plan
+from pawl.core.model.plural import abbreviate
+from pawl.core.model.settings.layout import LayoutConfig
+from pawl.core.model.similar_findings import merge_similar
+from pawl.core.model.version import Minor
+from pawl.core.report.incidents import incidents
+from pawl.core.report.temporary_changes import TemporaryChangeRow
+
+LASTING_WARNINGS = {
+    f"PAWL-{code}" for code in ("C014", "E025", "H015", "H017", "N010", "U008", "U009")
+}
+"""Plan warnings whose cause the upgrade does not remove and that affect the next upgrade."""
+
+
+def follow_ups(
+    plan: Plan,
+    events: Sequence[AnyEvent],
+    changes: Sequence[TemporaryChangeRow],
+    layout: LayoutConfig,
+    *,
+    completed: bool,
+) -> tuple[str, ...]:
+    """Return the remaining tasks, the most urgent first.
+
+    Args:
+        plan: The plan of the run.
+        events: The journal of the run.
+        changes: The run's temporary changes.
+        layout: How the components are installed, which determines where versions are recorded.
+        completed: Whether every step of the plan has completed.
+    """
+    tasks = [
+        f"Restore SSH access to host {i.subject}. It was still unreachable when the run ended."
+        for i in incidents(events)
+        if i.kind == "lost host" and i.until is None
+    ]
+    if not completed:
+        tasks.append(_next_command(events))
+    if open_changes := [f"{c.what} {c.target}" for c in changes if c.reverted_at is None]:
+        task = f"Revert the temporary changes that remain: {abbreviate(open_changes, 5)}."
+        resumable = not completed and not _aborted(events)
+        tasks.append(f"{task} `pawl resume` or `pawl abort` does that." if resumable else task)
+    tasks += [
+        f"Node {e.node} is still cordoned and was not upgraded. Fix its drain, then plan again."
+        for e in events
+        if isinstance(e, Quarantined)
+    ]
+    if completed:
+        tasks += _after_completion(plan, layout)
+    effects = [e.effect for e in events if isinstance(e, EffectDone)]
+    if "renew-certificates" in effects:
+        tasks.append("Replace your copies of admin.conf. They keep their old expiry date.")
+    if "snapshot" in effects:
+        tasks.append(
+            "Protect the etcd snapshots in backup.directory, because they contain every Secret. "
+            "Delete them when you no longer need them for a rollback."
+        )
+    return tuple(tasks)
+
+
+def _aborted(events: Sequence[AnyEvent]) -> bool:
+    ends = [e for e in events if isinstance(e, RunEnded)]
+    return bool(ends) and ends[-1].outcome == "aborted"
+
+
+def _next_command(events: Sequence[AnyEvent]) -> str:
+    if _aborted(events):
+        return "The run was aborted. Check the versions with `pawl status`, then make a new plan."
+    return "Finish the run with `pawl resume`, or review the rollback with `pawl rollback`."
+
+
+def _after_completion(plan: Plan, layout: LayoutConfig) -> Iterator[str]:
+    target = plan.target
+    if target.kubernetes and (target.only or target.pool) and not plan.is_rollback:
+        yield (
+            "This plan covered only part of the cluster. Check what remains with "
+            f"`pawl plan --to {target.kubernetes}`."
+        )
+    kubelets = {Minor.parse(version) for version in plan.source.versions.get("kubelet", ())}
+    upgrades_nodes = bool(target.kubernetes) and (not target.only or "nodes" in target.only)
+    if layout.kubelet == "packages" and upgrades_nodes:
+        minor = Minor.parse(target.kubernetes)
+        if kubelets != {minor}:
+            yield (
+                f"Point the Kubernetes package repository on each host at v{minor} "
+                "(in /etc/apt/sources.list.d or /etc/yum.repos.d). pawl does not change it."
+            )
+    if plan.releases:
+        versions = " and ".join(f"{name} {version}" for name, version in plan.releases.items())
+        versions = versions.replace("kubernetes", "Kubernetes")
+        place = (
+            "kubespray's inventory (kube_version, etcd_version)"
+            if layout.kubelet == "programs"
+            else "your configuration management and machine images"
+        )
+        yield f"Record {versions} in {place}, so that the previous versions are not reinstalled."
+    lasting = (
+        (f"{f.code} {f.subject}", f"{f.message} {f.remedy}")
+        for f in plan.findings
+        if f.code in LASTING_WARNINGS and f.severity is Severity.WARNING
+    )
+    yield from (f"{subject}: {text}" for subject, text in merge_similar(lasting))
+    if plan.waivers:
+        codes = sorted({waiver.code for waiver in plan.waivers})
+        yield f"Remove the waivers that only this upgrade needed: {abbreviate(codes, 5)}."

@@ -1,0 +1,71 @@
+"""Render a report as a self-contained HTML page without scripts or external resources."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from pawl.core.model.page import render_template
+from pawl.core.model.plural import counted
+from pawl.core.report.report import Report
+from pawl.core.report.svg import timeline
+from pawl.core.report.tables import RESULT_LABELS, format_run_time, incident_heading, notes, tables
+from pawl.core.verify.analysis import charts
+from pawl.core.verify.analysis.results import WORST_FIRST
+
+MAX_CHARTS = 24
+"""Maximum number of metric check charts in a report."""
+_TEMPLATES = Path(__file__).parent / "templates"
+_RESULT_CLASSES = {True: "good", False: "bad", None: "open"}
+
+
+def render(report: Report) -> str:
+    """Return the report as an HTML document."""
+    checks, redundancy = report.gates, report.redundancy
+    return render_template(
+        _TEMPLATES / "report.html",
+        title=f"{report.cluster}: {report.goal}",
+        byline=_byline(report),
+        verdict=report.verdict.sentence,
+        verdict_class=_RESULT_CLASSES[report.verdict.good],
+        redundancy=redundancy.sentence() if redundancy else None,
+        incidents=[
+            (incident_heading(incident, report.start), incident.detail.splitlines())
+            for incident in report.incidents
+        ],
+        indicators=[
+            (f.name, f.value, f.target, RESULT_LABELS[f.ok], _RESULT_CLASSES[f.ok])
+            for f in report.figures
+        ],
+        **timeline(report),
+        checks_verdict=checks.verdict if checks else None,
+        checks_summary=checks.why if checks else "",
+        charts=_charts(report),
+        tables=[table for table in tables(report) if table.title != "Indicators"],
+        notes=notes(report),
+        follow_ups=report.follow_ups,
+    )
+
+
+def svg(report: Report) -> str:
+    """Return the timeline of a run as a standalone SVG document."""
+    return render_template(_TEMPLATES / "timeline.svg", standalone=True, **timeline(report))
+
+
+def _byline(report: Report) -> str:
+    """Return the line below the title: the run, its plan, its operator and its duration."""
+    if not report.plan:
+        return f"Run {report.run} · {report.operator} · {format_run_time(report)}"
+    return (
+        f"Run {report.run} · plan {report.plan[:12]} · {report.operator} · "
+        f"{format_run_time(report)} · "
+        f"{report.effects} effects · resumed {counted(report.resumed, 'time')}"
+    )
+
+
+def _charts(report: Report) -> list[tuple[str, str]]:
+    """Return (SVG markup, caption) for each metric check, failed checks first."""
+    if report.gates is None:
+        return []
+    results = [x for x in report.gates.readings if x.new and (x.verdict != "absent" or x.known)]
+    results.sort(key=lambda x: (WORST_FIRST.index(x.verdict), not x.known, x.gate))
+    return [(charts.svg(x), f"{x.verdict}: {x.why}") for x in results[:MAX_CHARTS]]

@@ -1,0 +1,201 @@
+"""Derive the incidents of a run from its journal: everything that did not go as planned."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from typing import Literal
+
+import msgspec
+
+from pawl.core.model import events as journal
+from pawl.core.model.events import AnyEvent, HostStatus, Rollback, decode_evidence
+from pawl.core.model.holder import describe_holder
+from pawl.core.model.plural import counted
+
+Kind = Literal[
+    "failed attempt",
+    "rollback",
+    "failed rollback",
+    "lost host",
+    "reboot",
+    "etcd member outage",
+    "health wait",
+    "pause",
+    "interruption",
+    "quarantined node",
+    "halt",
+    "abort",
+]
+HEALTH_WAIT = 30.0
+"""Seconds. Shorter waits for cluster health are routine after a component restarts."""
+MACHINE_EFFECTS = ("add-machine", "remove-machine", "replace-machine")
+"""Effects after which a host is expected to be unreachable."""
+
+
+class Incident(msgspec.Struct, frozen=True, kw_only=True):
+    """One unplanned event. `at` and `until` are Unix times; `until` is None if it never ended."""
+
+    kind: Kind
+    at: float
+    until: float | None
+    subject: str
+    detail: str
+
+
+def incidents(events: Sequence[AnyEvent]) -> list[Incident]:
+    """Return the incidents in the journal of one run, oldest first."""
+    collected = [*_step_incidents(events), *_host_incidents(events), *_run_incidents(events)]
+    return sorted(collected, key=lambda incident: incident.at)
+
+
+def summary(run_incidents: Sequence[Incident]) -> str:
+    """Return the number of incidents by kind, such as "2 incidents (1 pause, 1 lost host)"."""
+    kinds = Counter(incident.kind for incident in run_incidents)
+    listed = ", ".join(counted(count, kind) for kind, count in kinds.items())
+    return f"{counted(len(run_incidents), 'incident')} ({listed})"
+
+
+def _next_event_time(
+    events: Sequence[AnyEvent], index: int, matches: Callable[[AnyEvent], bool]
+) -> float | None:
+    """Return the time of the first event after `index` that matches, or None."""
+    return next((events[i].at for i in range(index + 1, len(events)) if matches(events[i])), None)
+
+
+def _step_incidents(events: Sequence[AnyEvent]) -> Iterator[Incident]:
+    """Yield failed attempts, automatic rollbacks, quarantined nodes and long waits for health."""
+    waited_until = 0.0
+    for index, event in enumerate(events):
+        if isinstance(event, journal.StepFailed):
+            until = _completion_time(events, index, event.step)
+            yield Incident(
+                kind="failed attempt",
+                at=event.at,
+                until=until,
+                subject=event.step,
+                detail=event.why,
+            )
+        elif isinstance(event, journal.Quarantined):
+            yield Incident(
+                kind="quarantined node",
+                at=event.at,
+                until=None,
+                subject=event.node,
+                detail=event.why,
+            )
+        elif isinstance(event, journal.Waiting) and event.trouble and event.at >= waited_until:
+            ended = _next_event_time(events, index, partial(_ends_health_wait, event.step))
+            waited_until = events[-1].at if ended is None else ended
+            if waited_until - event.at >= HEALTH_WAIT:
+                yield Incident(
+                    kind="health wait",
+                    at=event.at,
+                    until=ended,
+                    subject=event.step,
+                    detail=event.why,
+                )
+        for rollback in decode_evidence([event], Rollback.EVIDENCE, Rollback):
+            outcome = rollback.error or "It is healthy again."
+            yield Incident(
+                kind="failed rollback" if rollback.error else "rollback",
+                at=rollback.started,
+                until=_completion_time(events, index, rollback.step)
+                if rollback.error
+                else event.at,
+                subject=f"{rollback.component} on {rollback.host}",
+                detail=f"Automatic rollback to {rollback.version}. {outcome}",
+            )
+
+
+def _ends_health_wait(step: str, event: AnyEvent) -> bool:
+    """Return whether the event shows that `step` no longer waits for cluster health."""
+    if isinstance(event, journal.Waiting):  # for example for an approval or a maintenance window
+        return event.step == step and not event.trouble
+    return isinstance(event, journal.StepStarted | journal.Paused | journal.RunEnded)
+
+
+def _completion_time(events: Sequence[AnyEvent], index: int, step: str) -> float | None:
+    return _next_event_time(
+        events, index, lambda e: isinstance(e, journal.StepDone) and e.step == step
+    )
+
+
+def _host_incidents(events: Sequence[AnyEvent]) -> Iterator[Incident]:
+    """Yield the hosts that were lost or rebooted, except for machines that the run replaces."""
+    replacing: dict[str, str] = {}
+    removed: set[str] = set()
+    lost: dict[str, float] = {}
+
+    def outage(host: str, until: float | None, detail: str) -> Incident:
+        detail = f"The host was unreachable over SSH{detail}."
+        return Incident(
+            kind="lost host", at=lost.pop(host), until=until, subject=host, detail=detail
+        )
+
+    for event in events:
+        if isinstance(event, journal.EffectIntended) and event.effect in MACHINE_EFFECTS:
+            host = event.target.split()[0]
+            replacing[host] = event.step
+            if event.effect == "remove-machine":
+                removed.add(host)
+        elif isinstance(event, journal.StepDone):
+            # A host that was lost before this process started has no event for its return.
+            for host in [h for h in lost if event.step.endswith(f"/{h}")]:
+                yield outage(host, event.at, "")
+            replacing = {host: step for host, step in replacing.items() if step != event.step}
+        for status in decode_evidence([event], HostStatus.EVIDENCE, HostStatus):
+            if status.host in lost and status.reachable:
+                yield outage(status.host, event.at, " and rebooted" if status.rebooted else "")
+            elif status.host in replacing or status.host in removed:
+                continue
+            elif not status.reachable:
+                lost.setdefault(status.host, event.at)
+            elif status.rebooted:
+                detail = "The host rebooted between two polls."
+                yield Incident(
+                    kind="reboot", at=event.at, until=event.at, subject=status.host, detail=detail
+                )
+    for host in list(lost):
+        yield outage(host, None, "")
+
+
+def _run_incidents(events: Sequence[AnyEvent]) -> Iterator[Incident]:
+    """Yield pauses, aborts, halts, and the times when the pawl process was stopped or killed."""
+    process: journal.RunStarted | None = None
+    last_activity, step_failed = 0.0, False
+
+    def run_incident(kind: Kind, at: float, until: float | None, detail: str) -> Incident:
+        return Incident(kind=kind, at=at, until=until, subject="run", detail=detail)
+
+    for index, event in enumerate(events):
+        match event:
+            case journal.RunStarted():
+                if process is not None:
+                    detail = (
+                        f"pawl ({describe_holder(process.operator)}) ended unexpectedly. "
+                        f"The run was resumed by {describe_holder(event.operator)}."
+                    )
+                    yield run_incident("interruption", last_activity, event.at, detail)
+                process, step_failed = event, False
+            case journal.StepFailed():
+                step_failed = True
+            case journal.Paused():
+                until = _next_event_time(
+                    events, index, lambda e: isinstance(e, journal.Resumed | journal.Aborted)
+                )
+                yield run_incident("pause", event.at, until, f"Paused by {event.by}: {event.why}")
+            case journal.Aborted():
+                yield run_incident(
+                    "abort", event.at, event.at, f"Aborted by {event.by}: {event.why}"
+                )
+            case journal.RunEnded() if process is not None and event.epoch >= process.epoch:
+                process = None
+                until = _next_event_time(events, index, lambda e: isinstance(e, journal.RunStarted))
+                if event.outcome == "interrupted":
+                    yield run_incident("interruption", event.at, until, event.why)
+                elif event.outcome == "failed" and not step_failed:
+                    yield run_incident("halt", event.at, until, event.why)
+        if process is not None and event.epoch == process.epoch and event.run == process.run:
+            last_activity = event.at

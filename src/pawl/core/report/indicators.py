@@ -1,0 +1,240 @@
+"""The service level indicators by which a run is evaluated, and their targets.
+
+Latency is evaluated by a percentile and by a count of slow requests, never by a single maximum. The
+limits are added to the latency before the run, so that a busy cluster is not blamed on the upgrade.
+An indicator without data has `ok=None` and the value "not measured".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import msgspec
+from msgspec.structs import replace
+
+from pawl.core.model.durations import format_duration
+from pawl.core.model.plural import counted
+from pawl.core.report.lanes import SLOW_MS, Lane
+from pawl.core.report.measured import EtcdStats, ProbeResults, WatchStats
+
+P99_MS = 1000.0
+"""The Kubernetes API call latency SLO for single objects (kubernetes/community,
+sig-scalability/slos/api_call_latency.md)."""
+SLOW_REQUESTS = 5
+"""Requests per lane that may exceed `SLOW_MS`. This is half a second of traffic at the default
+rate, so a stall is detected even if the run is too long for it to affect the 99th percentile."""
+WRITE_STALL_MS = 2000.0
+"""Twice etcd's default election timeout: longer than a leader change should take."""
+LONG_OUTAGE = 60.0
+"""Downtime of an etcd member, in seconds, above which the report shows the duration next to the
+number of members down."""
+MIN_BASELINE_FAILURES = 5
+"""Number of failed requests before the run at which a probe lane counts as already failing."""
+WRITES_LOST, ETCD_CONSISTENCY = "acknowledged etcd writes lost", "etcd member ids and HashKV"
+DATA_INTEGRITY_INDICATORS = (WRITES_LOST, ETCD_CONSISTENCY)
+"""The indicators that detect lost or inconsistent etcd data."""
+INCONSISTENT_MESSAGE = "member ids changed, or HashKV differs between members"
+
+
+class Indicator(msgspec.Struct, frozen=True, kw_only=True):
+    """One service level indicator of a run, compared with its target.
+
+    `ok` is None if the result is inconclusive. `description` describes the result in words, such as
+    "0 of 5,120 acknowledged etcd writes lost".
+    """
+
+    name: str
+    value: str
+    target: str
+    ok: bool | None
+    description: str
+
+
+def is_data_integrity_failure(description: str) -> bool:
+    """Return whether the description of a missed target reports lost or inconsistent etcd data. An
+    operator cannot accept such a failure."""
+    return WRITES_LOST in description or INCONSISTENT_MESSAGE in description
+
+
+def _indicator(name: str, value: str, target: str, ok: bool | None, description: str) -> Indicator:
+    if ok is None:
+        value, description = "not measured", f"{name}: not measured"
+    return Indicator(name=name, value=value, target=target, ok=ok, description=description)
+
+
+def evaluate_indicators(
+    measured: ProbeResults | None, *, unreverted_changes: int | None
+) -> tuple[Indicator, ...]:
+    """Return all indicators of a run in report order, including those that were not measured.
+
+    Args:
+        measured: The prober's results, or None if it did not run.
+        unreverted_changes: The number of temporary changes that pawl has not reverted, or None if
+            another tool performed the upgrade.
+    """
+    lanes = {lane.name: lane for lane in measured.lanes} if measured else {}
+    indicators = [_coverage(measured), *_etcd((measured and measured.etcd) or EtcdStats())]
+    for name, label in (("api new", "new connections"), ("api reused", "reused connections")):
+        lane = lanes.pop(name, Lane(name=name))
+        label = f"API through the load balancer, {label}"
+        indicators += [_failed_requests(lane, label), _latency(lane, label)]
+    indicators.append(_watch((measured and measured.watch) or WatchStats()))
+    indicators += [_failed_requests(lane, name) for name, lane in sorted(lanes.items())]
+    if unreverted_changes is not None:
+        ok = unreverted_changes == 0
+        description = "all temporary changes were reverted"
+        description = (
+            description if ok else f"{counted(unreverted_changes, 'change', 'were')} not reverted"
+        )
+        indicators.append(
+            _indicator("changes not reverted", str(unreverted_changes), "0", ok, description)
+        )
+    return tuple(indicators)
+
+
+def _coverage(measured: ProbeResults | None) -> Indicator:
+    name, target = "time measured", "all of the run"
+    if measured is None:
+        return _indicator(name, "", target, None, "")
+    total = max(measured.end - measured.start, 1e-9)
+    missing = sum(h.seconds for h in measured.holes)
+    share = f"{int(100 * (1 - min(missing / total, 1)))} %"  # Round down: 100 % means no gaps.
+    if missing:
+        description = f"{format_duration(missing)} of {format_duration(total)} were not measured"
+        return Indicator(name=name, value=share, target=target, ok=None, description=description)
+    if lines := measured.unreadable_lines:
+        description = f"{counted(lines, 'line')} of the prober's output cannot be read"
+        return Indicator(
+            name=name, value=description, target=target, ok=None, description=description
+        )
+    return _indicator(
+        name, share, target, True, f"the prober measured all {format_duration(total)} of the run"
+    )
+
+
+def _etcd(etcd: EtcdStats) -> Iterator[Indicator]:
+    wrote = etcd.acked + etcd.failed > 0
+    none_lost = etcd.acked > 0 and etcd.lost == 0 and not etcd.read_back_errors
+    yield _indicator(
+        WRITES_LOST,
+        f"{etcd.lost} of {etcd.acked:,}",
+        "0",
+        False if etcd.lost else none_lost or None,
+        f"{etcd.lost} of {etcd.acked:,} acknowledged etcd writes lost, read back from "
+        f"{etcd.read_back_from} members",
+    )
+    name = "etcd writes failed by their deadline"
+    ok = etcd.failed == 0 if wrote else None
+    yield _inconclusive_if_idle(
+        _indicator(name, str(etcd.failed), "0", ok, f"{etcd.failed} {name}"), etcd.idle_seconds
+    )
+    yield _write_stalls(etcd)
+    changes = etcd.leader_changes
+    description = f"etcd's leader changed {'once' if changes == 1 else f'{changes} times'}"
+    yield _at_most_one("etcd leader changes", changes, description)
+    description = f"at most {counted(etcd.most_down or 0, 'etcd member', 'were')} down at once"
+    down = _at_most_one("etcd members down at once", etcd.most_down, description)
+    longest = max((outage.seconds for outage in etcd.down), default=0.0)
+    if longest >= LONG_OUTAGE:
+        down = replace(down, value=f"{down.value}, for up to {format_duration(longest)}")
+    yield down
+    known = etcd.ids_unchanged is not None and etcd.hashes_equal is not None
+    same = bool(etcd.ids_unchanged and etcd.hashes_equal)
+    yield _indicator(
+        ETCD_CONSISTENCY,
+        "unchanged, equal" if same else "differ",
+        "unchanged, equal",
+        same if known else None,
+        "member ids are unchanged and HashKV is equal on all members"
+        if same
+        else INCONSISTENT_MESSAGE,
+    )
+
+
+def _at_most_one(name: str, count: int | None, description: str) -> Indicator:
+    return _indicator(name, str(count), "≤ 1", None if count is None else count <= 1, description)
+
+
+def _watch(watch: WatchStats) -> Indicator:
+    events = watch.delivered + watch.missed
+    value = f"{watch.missed} of {events:,}"
+    ok = watch.missed == 0 if events else None
+    return _indicator("watch events missed", value, "0", ok, f"{value} watch events missed")
+
+
+def _failed_requests(lane: Lane, label: str) -> Indicator:
+    """Evaluate the failed requests of a probe lane. The result is inconclusive if the failure rate
+    was at least as high before the run."""
+    value, name = f"{lane.failed} of {lane.requests:,}", f"{label}: requests failed"
+    baseline = lane.before
+    if (
+        baseline
+        and baseline.failed >= MIN_BASELINE_FAILURES
+        and baseline.failed * lane.requests >= lane.failed * baseline.requests
+    ):
+        baseline_text = f"before the run {baseline.failed} of {baseline.requests:,}"
+        description = f"{label}: {value} requests failed, {baseline_text}"
+        return Indicator(
+            name=name,
+            value=f"{value}, {baseline_text}",
+            target="0",
+            ok=None,
+            description=description,
+        )
+    during = f" during {lane.lost_seconds} s" if lane.failed else ""
+    result = _indicator(
+        name,
+        f"{value}{during}; {lane.retried:,} retried",
+        "0",
+        lane.failed == 0 if lane.requests else None,
+        f"{label}: {value} requests failed",
+    )
+    return _inconclusive_if_idle(result, lane.idle_seconds)
+
+
+def _inconclusive_if_idle(figure: Indicator, idle_seconds: float) -> Indicator:
+    """Mark a passing indicator as inconclusive if its probe sent no requests for `idle_seconds`
+    seconds, because an idle probe cannot detect failures."""
+    if not figure.ok or not idle_seconds:
+        return figure
+    suffix = f", but nothing was sent for {idle_seconds:.0f} s"
+    return replace(
+        figure, ok=None, value=figure.value + suffix, description=figure.description + suffix
+    )
+
+
+def _latency(lane: Lane, label: str) -> Indicator:
+    """Evaluate the 99th percentile and the number of slow requests against the baseline."""
+    baseline = (lane.before and lane.before.p90_ms) or 0.0
+    limit, threshold = P99_MS + baseline, f"{(SLOW_MS + baseline) / 1000:.1f} s"
+    target = f"p99 ≤ {limit:,.0f} ms, ≤ {SLOW_REQUESTS} over {threshold}"
+    p99 = lane.p99_ms or 0.0
+    value = f"p99 {p99:,.0f} ms, {lane.over_threshold:,} over {threshold}"
+    ok = p99 <= limit and lane.over_threshold <= SLOW_REQUESTS if lane.requests else None
+    description = (
+        f"{label}: the 99th percentile was {p99:,.0f} ms, and "
+        f"{counted(lane.over_threshold, 'request')} took longer than {threshold}"
+    )
+    return _indicator(f"{label}: latency", value, target, ok, description)
+
+
+def _write_stalls(etcd: EtcdStats) -> Indicator:
+    """Count the long intervals in which etcd acknowledged no write.
+
+    The result is inconclusive if such an interval also occurred before the run.
+    """
+    name, limit = "etcd write stalls", f"{WRITE_STALL_MS / 1000:.0f} s"
+    stalls = sum(gap.ms > WRITE_STALL_MS for gap in etcd.gaps)
+    longest = f"longest {etcd.worst_gap_ms or 0.0:,.0f} ms"
+    value = f"{stalls} over {limit} ({longest})"
+    description = (
+        f"etcd acknowledged no write for more than {limit} {counted(stalls, 'time')} ({longest})"
+    )
+    if stalls and (etcd.gap_before_ms or 0.0) > WRITE_STALL_MS:
+        suffix = ", as before the run"
+        return Indicator(
+            name=name, value=value + suffix, target="0", ok=None, description=description + suffix
+        )
+    return _indicator(
+        name, value, "0", None if etcd.worst_gap_ms is None else not stalls, description
+    )

@@ -1,0 +1,253 @@
+"""Aggregate the requests of a probe lane, which is one stream of synthetic requests to one target.
+
+Requests are aggregated as they are read, because twelve hours produce three million of them.
+"""
+
+from __future__ import annotations
+
+from array import array
+from bisect import bisect_right
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from itertools import chain
+
+import msgspec
+
+from pawl.core.report.evidence import STALL_MS, Interval, Request, percentile, unmeasured_intervals
+
+BUCKETS = 240
+"""Number of time buckets in the latency chart of a probe lane."""
+MIN_BASELINE_REQUESTS = 20
+"""Minimum number of requests before the run that is needed to compute a baseline latency."""
+SLOW_MS = 2000.0
+"""Latency in milliseconds above which a request counts as slow. This is twice the one-second
+Retry-After that an API server normally returns while it shuts down."""
+MAX_SAMPLES = 12
+"""Number of sample requests to keep per probe lane: failed requests first, then the slowest."""
+IDLE_THRESHOLD = 30.0
+"""Seconds without a request after which a probe lane counts as idle. Lanes with a low request rate
+get a longer threshold."""
+
+
+class Bucket(msgspec.Struct, frozen=True, kw_only=True):
+    """One time bucket of a latency chart: request and failure counts, and median and maximum
+    latency."""
+
+    at: float
+    requests: int
+    failed: int
+    p50_ms: float
+    worst_ms: float
+
+
+class RequestSample(msgspec.Struct, frozen=True, kw_only=True):
+    """A failed or slow probe request. `control_ms` is the prober's own longest delay at that
+    time."""
+
+    at: float
+    op: str
+    ms: float
+    rules: tuple[str, ...]
+    error: str
+    control_ms: float | None
+
+
+class LaneBaseline(msgspec.Struct, frozen=True, kw_only=True):
+    """The baseline of a probe lane, measured before the run changed anything.
+
+    `p90_ms` and `worst_ms` describe the successful requests, and are None if there were too few.
+    """
+
+    requests: int
+    failed: int
+    worst_ms: float | None
+    p90_ms: float | None = None
+
+
+class Lane(msgspec.Struct, frozen=True, kw_only=True):
+    """The request statistics of one probe lane during a run.
+
+    Attributes:
+        retried: Requests that succeeded only after a retry.
+        over_threshold: Requests that took more than `SLOW_MS` longer than the baseline's p90.
+        lost_seconds: Wall-clock seconds in which at least one request failed.
+        idle_seconds: Seconds in which the prober was running but this lane sent no requests.
+        before: The baseline, or None if there were too few requests before the run.
+    """
+
+    name: str
+    requests: int = 0
+    failed: int = 0
+    retried: int = 0
+    stalled: int = 0
+    over_threshold: int = 0
+    lost_seconds: int = 0
+    idle_seconds: float = 0.0
+    p50_ms: float | None = None
+    p99_ms: float | None = None
+    worst_ms: float | None = None
+    rules: dict[str, int] = {}
+    slowest: tuple[RequestSample, ...] = ()
+    errors: dict[str, int] = {}
+    buckets: tuple[Bucket, ...] = ()
+    before: LaneBaseline | None = None
+
+
+class LatencyBuckets:
+    """Collects request latencies into the time buckets of a chart."""
+
+    def __init__(self, start: float, end: float) -> None:
+        self._start, self._width = start, max((end - start) / BUCKETS, 1e-9)
+        self._ms: dict[int, array[float]] = {}
+        self._failed = Counter[int]()
+
+    def add(self, at: float, ms: float, *, failed: bool = False) -> None:
+        column = min(int((at - self._start) / self._width), BUCKETS - 1)
+        if column not in self._ms:
+            self._ms[column] = array("d")
+        self._ms[column].append(ms)
+        if failed:
+            self._failed[column] += 1
+
+    def all_ms(self) -> list[float]:
+        return sorted(chain.from_iterable(self._ms.values()))
+
+    def buckets(self) -> tuple[Bucket, ...]:
+        return tuple(
+            Bucket(
+                at=round(self._start + column * self._width, 3),
+                requests=len(ms),
+                failed=self._failed[column],
+                p50_ms=percentile(ms, 0.5) or 0.0,
+                worst_ms=max(ms),
+            )
+            for column, ms in sorted(self._ms.items())
+        )
+
+
+class LaneActivity:
+    """Tracks the seconds in which a probe lane had a request in flight."""
+
+    def __init__(self) -> None:
+        self._seconds = set[int]()
+
+    def add(self, at: float, ms: float) -> None:
+        self._seconds.update(range(int(at), int(at + ms / 1000) + 1))
+
+    def idle_seconds(
+        self, start: float, end: float, holes: Sequence[Interval], rate: float
+    ) -> float:
+        """Return the number of seconds in which the probe lane sent no requests.
+
+        This detects a crashed lane, which would otherwise report no failures.
+
+        Args:
+            start: The start of the period, in Unix time.
+            end: The end of the period, in Unix time.
+            holes: Intervals in which the whole prober was not running. They are not counted.
+            rate: The expected requests per second, or 0 if unknown.
+        """
+        if not rate:
+            return 0.0
+        unmeasured = (range(int(h.start), int(h.end) + 1) for h in holes)
+        accounted = self._seconds.union(*unmeasured)
+        return sum(
+            h.seconds
+            for h in unmeasured_intervals(accounted, start, end, max(IDLE_THRESHOLD, 10 / rate))
+        )
+
+
+class LaneAggregator:
+    """Aggregates one probe lane's requests during the run (`start` to `end`) and before it."""
+
+    def __init__(self, start: float, end: float) -> None:
+        self._start, self._end = start, end
+        self._buckets, self._activity = LatencyBuckets(start, end), LaneActivity()
+        self._stalled = self._failed = self._retried = 0
+        self._failed_seconds = set[int]()
+        self._rules, self._errors = Counter[str](), Counter[str]()
+        self._samples: list[Request] = []
+        self._baseline_failed = 0
+        self._baseline_ms = array("d")
+
+    def add(self, r: Request) -> None:
+        self._buckets.add(r.at, r.ms, failed=bool(r.error))
+        self._activity.add(r.at, r.ms)
+        self._retried += r.ok and (r.tries > 1 or bool(r.rules))
+        if r.rules:
+            self._rules.update(r.rules)
+        if r.error:
+            self._failed += 1
+            self._failed_seconds.add(int(r.at))
+            self._errors[r.error] += 1
+        if r.error or r.ms > STALL_MS:
+            self._stalled += r.ms > STALL_MS
+            self._samples.append(r)
+            if len(self._samples) > 100 * MAX_SAMPLES:
+                self._samples = self._slowest()
+
+    def add_baseline(self, r: Request) -> None:
+        """Add a request from before the run to the baseline."""
+        if r.ok:
+            self._baseline_ms.append(r.ms)
+        else:
+            self._baseline_failed += 1
+
+    def lane(
+        self, name: str, control: Mapping[int, float], holes: Sequence[Interval], rate: float
+    ) -> Lane:
+        """Return the statistics of the lane. `control` maps each second to the prober's own longest
+        delay in milliseconds."""
+        times, before = self._buckets.all_ms(), self._baseline()
+        threshold = SLOW_MS + ((before and before.p90_ms) or 0.0)
+        return Lane(
+            name=name,
+            requests=len(times),
+            failed=self._failed,
+            retried=self._retried,
+            stalled=self._stalled,
+            over_threshold=len(times) - bisect_right(times, threshold),
+            lost_seconds=len(self._failed_seconds),
+            idle_seconds=self._activity.idle_seconds(self._start, self._end, holes, rate),
+            p50_ms=percentile(times, 0.5),
+            p99_ms=percentile(times, 0.99),
+            worst_ms=max(times, default=None),
+            rules=dict(self._rules),
+            slowest=tuple(
+                RequestSample(
+                    at=r.at,
+                    op=r.op,
+                    ms=r.ms,
+                    rules=r.rules,
+                    error=r.error,
+                    control_ms=_control_during(control, r.at, r.at + r.ms / 1000),
+                )
+                for r in self._slowest()
+            ),
+            errors=dict(self._errors.most_common(8)),
+            buckets=self._buckets.buckets(),
+            before=before,
+        )
+
+    def _slowest(self) -> list[Request]:
+        return sorted(self._samples, key=lambda r: (r.ok, -r.ms))[:MAX_SAMPLES]
+
+    def _baseline(self) -> LaneBaseline | None:
+        requests = len(self._baseline_ms) + self._baseline_failed
+        if requests < MIN_BASELINE_REQUESTS:
+            return None
+        times = self._baseline_ms if len(self._baseline_ms) >= MIN_BASELINE_REQUESTS else ()
+        return LaneBaseline(
+            requests=requests,
+            failed=self._baseline_failed,
+            worst_ms=max(times, default=None),
+            p90_ms=percentile(times, 0.9),
+        )
+
+
+def _control_during(control: Mapping[int, float], start: float, end: float) -> float | None:
+    """Return the prober's own longest delay between `start` and `end`, in milliseconds.
+
+    A heartbeat is written at the end of the second that it covers, so one extra second is included.
+    """
+    return max((control[s] for s in range(int(start), int(end) + 2) if s in control), default=None)

@@ -1,0 +1,66 @@
+"""Render a report as Markdown, for use in a ticket, a pull request or a terminal."""
+
+from __future__ import annotations
+
+import re
+
+from pawl.core.model.plural import counted
+from pawl.core.model.text import code, markdown
+from pawl.core.report.report import Report
+from pawl.core.report.tables import Table, format_run_time, incident_heading, notes, tables
+
+
+def table(t: Table) -> list[str]:
+    clean = [[markdown(c) for c in row] for row in t.rows]
+    lines = ["| " + " | ".join(t.head) + " |", "|" + " --- |" * len(t.head)]
+    return [*lines, *("| " + " | ".join(row) + " |" for row in clean), ""]
+
+
+def _with_commands(text: str) -> str:
+    """Return escaped Markdown in which the parts between backticks are code spans."""
+    parts = enumerate(re.split(r"(?<!`)`([^`]+)`(?!`)", text))
+    return "".join(code(part) if index % 2 else markdown(part) for index, part in parts)
+
+
+def _incidents(report: Report) -> list[str]:
+    if report.redundancy is None:
+        return []
+    lines = ["## Incidents", ""]
+    for incident in report.incidents:
+        lines.append(f"- **{markdown(incident_heading(incident, report.start))}**")
+        details = (line.strip() for line in incident.detail.splitlines() if line.strip())
+        lines += [f"  - {_with_commands(line)}" for line in details]
+    return [
+        *lines,
+        *([] if report.incidents else ["None."]),
+        "",
+        markdown(report.redundancy.sentence()),
+        "",
+    ]
+
+
+def render(report: Report) -> str:
+    lines = [
+        f"# {markdown(f'{report.cluster}: {report.goal}')}",
+        "",
+        f"**{markdown(report.verdict.sentence)}**",
+        "",
+    ]
+    plan, effects = (
+        (
+            f", plan `{report.plan[:12]}`",
+            f", {report.effects} effects, resumed {counted(report.resumed, 'time')}",
+        )
+        if report.plan
+        else ("", "")
+    )
+    by = f"by {markdown(report.operator)}; {format_run_time(report)}"
+    lines += [f"Run `{report.run}`{plan}, {by}{effects}.", ""]
+    lines += _incidents(report)
+    for t in tables(report):
+        lines += [f"## {t.title}", "", *table(t)]
+    lines += ["## Notes", "", *(f"- {markdown(n)}" for n in notes(report)), ""]
+    if report.follow_ups:
+        lines += ["## What you still have to do", ""]
+        lines += [*(f"- [ ] {_with_commands(task)}" for task in report.follow_ups), ""]
+    return "\n".join(lines)

@@ -1,0 +1,427 @@
+"""Compute statistics for a time interval from the prober's records.
+
+Records are aggregated as they are read, because twelve hours of records would need gigabytes of
+memory. A value without data is None ("not measured"), never 0. Intervals without a prober heartbeat
+are listed in `holes`, and no conclusions are drawn about them. This module performs no I/O.
+"""
+
+from __future__ import annotations
+
+import itertools
+import math
+from array import array
+from collections.abc import Iterable, Sequence
+from typing import Any, TypeVar
+
+import msgspec
+
+from pawl.core.report.evidence import (
+    STALL_MS,
+    AnyRecord,
+    EtcdWrite,
+    HashSeen,
+    Interval,
+    MemberSeen,
+    MemberStatus,
+    Note,
+    OrphanedWrites,
+    ReadBack,
+    Record,
+    Request,
+    Started,
+    Stopped,
+    Tick,
+    Unreadable,
+    WatchOpened,
+    WatchSeen,
+    down_intervals,
+    leader_changes,
+    max_concurrently_down,
+    unmeasured_intervals,
+    write_gaps,
+)
+from pawl.core.report.lanes import (
+    MIN_BASELINE_REQUESTS,
+    Bucket,
+    Lane,
+    LaneActivity,
+    LaneAggregator,
+    LatencyBuckets,
+)
+
+WARM_UP = 2.0
+"""Seconds after the prober starts that are excluded from the baseline, because its first
+connections are always slow."""
+INTERNAL_LANES = frozenset({"api prober"})
+"""Probe lanes that carry the prober's own housekeeping requests and are excluded from reports."""
+
+
+class WriteGap(msgspec.Struct, frozen=True, kw_only=True):
+    at: float
+    ms: float
+
+
+class Leader(msgspec.Struct, frozen=True, kw_only=True):
+    """The etcd leader from time `at`. `host` is empty if no member reported this member ID as its
+    own."""
+
+    at: float
+    member_id: str
+    host: str
+    term: int
+
+
+class MemberDowntime(msgspec.Struct, frozen=True, kw_only=True):
+    host: str
+    at: float
+    seconds: float
+
+
+class EtcdStats(msgspec.Struct, frozen=True, kw_only=True):
+    """Statistics of etcd from a client's point of view.
+
+    Attributes:
+        lost: Acknowledged writes that are missing or have a different value on a member, or None if
+            the writes were not read back.
+        idle_seconds: Seconds in which the prober was running but sent no writes.
+    """
+
+    acked: int = 0
+    failed: int = 0
+    stalled: int = 0
+    idle_seconds: float = 0.0
+    lost: int | None = None
+    read_back_from: int = 0
+    read_back_errors: tuple[str, ...] = ()
+    worst_gap_ms: float | None = None
+    gaps: tuple[WriteGap, ...] = ()
+    gap_before_ms: float | None = None
+    """The longest gap between writes before the run changed anything, or None without enough
+    data."""
+    leaders: tuple[Leader, ...] = ()
+    leader_changes: int | None = None
+    most_down: int | None = None
+    down: tuple[MemberDowntime, ...] = ()
+    ids_before: dict[str, str] = {}
+    ids_after: dict[str, str] = {}
+    ids_unchanged: bool | None = None
+    hashes_equal: bool | None = None
+
+
+class WatchStats(msgspec.Struct, frozen=True, kw_only=True):
+    delivered: int = 0
+    missed: int = 0
+    worst_lag_ms: float | None = None
+    reopened: int = 0
+    relisted: int = 0
+
+
+class ProbeResults(msgspec.Struct, frozen=True, kw_only=True):
+    """All results that the prober measured between `start` and `end`."""
+
+    start: float
+    end: float
+    holes: tuple[Interval, ...]
+    exited_cleanly: bool
+    """Whether every prober process exited cleanly."""
+    lanes: tuple[Lane, ...]
+    etcd: EtcdStats | None
+    watch: WatchStats | None
+    control_worst_ms: float | None
+    control_buckets: tuple[Bucket, ...]
+    cpu_share: float | None
+    """The prober's CPU usage during the interval, in CPU seconds per second."""
+    notes: tuple[str, ...]
+    unreadable_lines: int = 0
+
+
+R = TypeVar("R", bound=Record)
+
+
+class _ProberRecords:
+    """The records of one prober process.
+
+    etcd writes are too numerous to keep as objects, so only their numbers are stored. The
+    infrequent record types are kept in `by_type`.
+    """
+
+    def __init__(self, started_at: float) -> None:
+        self.warm_up_end = started_at + WARM_UP
+        self.overlaps_interval = False
+        self.has_writes = False
+        self.acked = array("q")
+        """A flat array of (writer, sequence number, revision) for each acknowledged write."""
+        self.by_type: dict[type, list[Any]] = {}
+
+    def only(self, kind: type[R]) -> list[R]:
+        return self.by_type.get(kind, [])
+
+
+class _RecordAggregator:
+    """Aggregates the records of all prober processes in a single pass."""
+
+    def __init__(self, start: float, end: float, baseline: Interval | None) -> None:
+        self.start, self.end = start, end
+        self.baseline = baseline or Interval(math.inf, -math.inf)
+        self.probers: list[_ProberRecords] = []
+        self.lanes: dict[str, LaneAggregator] = {}
+        self.acks, self.acks_before = array("d"), array("d")
+        self.failed = self.stalled = 0
+        self.write_activity = LaneActivity()
+        self.delivered = self.missed = 0
+        self.lag: float | None = None
+
+    def add(self, record: AnyRecord) -> None:
+        if isinstance(record, Started) or not self.probers:
+            self.probers.append(_ProberRecords(record.at))
+        prober = self.probers[-1]
+        inside = self.start <= record.at <= self.end
+        prober.overlaps_interval = prober.overlaps_interval or inside
+        match record:
+            case Request():
+                self._request(record, prober, inside)
+            case EtcdWrite():
+                self._write(record, prober, inside)
+            case WatchSeen():
+                if inside and record.missed:
+                    self.missed += 1
+                elif inside:
+                    self.delivered += 1
+                    self.lag = max(self.lag or 0.0, record.lag_ms)
+            case _:
+                prober.by_type.setdefault(type(record), []).append(record)
+
+    def _request(self, r: Request, prober: _ProberRecords, inside: bool) -> None:
+        if r.lane in INTERNAL_LANES:
+            return
+        if r.lane not in self.lanes:
+            self.lanes[r.lane] = LaneAggregator(self.start, self.end)
+        if inside:
+            self.lanes[r.lane].add(r)
+        if (
+            max(self.baseline.start, prober.warm_up_end) <= r.at
+            and r.at + r.ms / 1000 < self.baseline.end
+        ):
+            self.lanes[r.lane].add_baseline(r)
+
+    def _write(self, w: EtcdWrite, prober: _ProberRecords, inside: bool) -> None:
+        acked_at = w.acked_at
+        if inside:
+            self.write_activity.add(w.at, w.ms)
+            self.stalled += w.ms > STALL_MS
+            self.failed += not w.ok
+        if not w.ok:
+            return
+        prober.has_writes = True
+        if inside:
+            self.acks.append(acked_at)
+        if w.at <= self.end:
+            prober.acked.extend((w.writer, w.seq, w.revision))
+        if max(self.baseline.start, prober.warm_up_end) <= acked_at < self.baseline.end:
+            self.acks_before.append(acked_at)
+
+    def all(self, kind: type[R]) -> list[R]:
+        """Return the records of one type from all prober processes."""
+        return [record for prober in self.probers for record in prober.only(kind)]
+
+    def within(self, kind: type[R]) -> list[R]:
+        """Return the records of one type that fall within the measured interval."""
+        return [record for record in self.all(kind) if self.start <= record.at <= self.end]
+
+
+def measure(
+    records: Iterable[AnyRecord], start: float, end: float, baseline: Interval | None = None
+) -> ProbeResults | None:
+    """Compute the probe results for [start, end], or return None if the interval contains no
+    records.
+
+    `baseline` is the period before the run changed anything, which serves as the baseline.
+    """
+    aggregator = _RecordAggregator(start, end, baseline)
+    for record in records:
+        aggregator.add(record)
+    probers = [p for p in aggregator.probers if p.overlaps_interval]
+    if not probers:
+        return None
+    ticks = sorted(aggregator.within(Tick), key=lambda t: t.at)
+    holes = (
+        *unmeasured_intervals([t.at for t in ticks], start, end),
+        *_clock_rewinds(probers, start, end),
+    )
+    control = {int(t.at): max(t.control_ms, t.loop_ms) for t in ticks}
+    control_latency = LatencyBuckets(start, end)
+    for t in ticks:
+        control_latency.add(t.at, max(t.control_ms, t.loop_ms))
+    rates = {n: rate for p in probers for s in p.only(Started) for n, rate in s.lanes.items()}
+    for name, rate in rates.items():
+        if rate and name != "etcd":
+            aggregator.lanes.setdefault(name, LaneAggregator(start, end))
+    lanes = [
+        requests.lane(name, control, holes, rates.get(name, 0.0))
+        for name, requests in aggregator.lanes.items()
+    ]
+    opened = aggregator.within(WatchOpened)
+    watch = None
+    if aggregator.delivered or aggregator.missed or opened:
+        watch = WatchStats(
+            delivered=aggregator.delivered,
+            missed=aggregator.missed,
+            worst_lag_ms=aggregator.lag,
+            reopened=sum(o.how == "resume" for o in opened),
+            relisted=sum(o.how == "relist" for o in opened),
+        )
+    return ProbeResults(
+        start=start,
+        end=end,
+        holes=holes,
+        exited_cleanly=all(p.only(Stopped) for p in probers),
+        lanes=tuple(lane for lane in lanes if lane.requests or rates.get(lane.name)),
+        etcd=_etcd(aggregator, probers, holes, rates.get("etcd", 0.0)),
+        watch=watch,
+        control_worst_ms=max(control.values(), default=None),
+        control_buckets=control_latency.buckets(),
+        cpu_share=_cpu_share(probers),
+        notes=tuple(dict.fromkeys(f"{n.lane}: {n.text}" for p in probers for n in p.only(Note))),
+        unreadable_lines=len(aggregator.within(Unreadable)),
+    )
+
+
+def _clock_rewinds(probers: Sequence[_ProberRecords], start: float, end: float) -> list[Interval]:
+    """Return the intervals that occurred twice because the system clock was set back. Events in
+    these intervals cannot be ordered."""
+    return [
+        Interval(max(b.at, start), min(a.at, end))
+        for prober in probers
+        for a, b in itertools.pairwise(prober.only(Tick))
+        if b.at < min(a.at, end) and a.at > start
+    ]
+
+
+def _cpu_share(probers: Sequence[_ProberRecords]) -> float | None:
+    ticks = [series for p in probers if len(series := p.only(Tick)) > 1]
+    seconds = sum(series[-1].at - series[0].at for series in ticks)
+    used = sum(series[-1].cpu - series[0].cpu for series in ticks)
+    return round(used / seconds, 3) if seconds > 0 else None
+
+
+def _etcd(
+    aggregator: _RecordAggregator,
+    probers: Sequence[_ProberRecords],
+    holes: tuple[Interval, ...],
+    rate: float,
+) -> EtcdStats | None:
+    start, end = aggregator.start, aggregator.end
+    statuses = sorted((s for s in aggregator.all(MemberStatus) if s.at <= end), key=lambda s: s.at)
+    if not aggregator.acks and not aggregator.failed and not statuses:
+        return None
+    gaps = write_gaps(aggregator.acks, holes)
+    read_backs = [_read_back(p, aggregator.all(OrphanedWrites)) for p in probers if p.has_writes]
+    successful = [[b for b in results if not b.error] for results in read_backs]
+    names = {s.member_id: s.host for s in statuses}
+    terms = leader_changes(statuses)
+    before = [t for t in terms if t[0] < start]
+    within = [t for t in terms if t[0] >= start]
+    # If no leader was observed before the interval, the first observed leader is not a change.
+    initial = [before[-1]] if before else within[:1]
+    changes = within if before else within[1:]
+    members = [m for m in aggregator.all(MemberSeen) if m.at <= end]
+    spans = down_intervals(members, start, end)
+    last = {s.host: s.member_id for s in statuses}
+    first = {s.host: s.member_id for s in reversed(statuses)}
+    first |= {s.host: s.member_id for s in statuses if s.at <= start}
+    return EtcdStats(
+        acked=len(aggregator.acks),
+        failed=aggregator.failed,
+        stalled=aggregator.stalled,
+        idle_seconds=aggregator.write_activity.idle_seconds(start, end, holes, rate),
+        lost=_total_lost([[b.lost + b.wrong for b in results] for results in successful]),
+        read_back_from=min(map(len, successful), default=0),
+        read_back_errors=tuple(
+            f"{b.endpoint}: {b.error}" for results in read_backs for b in results if b.error
+        ),
+        worst_gap_ms=round(gaps[0].seconds * 1000, 1) if gaps else None,
+        gaps=tuple(WriteGap(at=g.start, ms=round(g.seconds * 1000, 1)) for g in gaps),
+        gap_before_ms=_gap_before(aggregator),
+        leaders=tuple(
+            Leader(at=max(at, start), member_id=member, host=names.get(member, ""), term=term)
+            for at, member, term in initial + changes
+        ),
+        leader_changes=len(changes) if initial else None,
+        most_down=max_concurrently_down(spans) if members else None,
+        down=tuple(
+            MemberDowntime(host=host, at=i.start, seconds=round(i.seconds, 3))
+            for host, intervals in sorted(spans.items())
+            for i in intervals
+        ),
+        ids_before=dict(sorted(first.items())),
+        ids_after=dict(sorted(last.items())),
+        ids_unchanged=(first == last) if statuses else None,
+        hashes_equal=_hashes_equal([results for p in probers if (results := p.only(HashSeen))]),
+    )
+
+
+def _read_back(prober: _ProberRecords, orphaned: Sequence[OrphanedWrites]) -> Sequence[ReadBack]:
+    """Return the results of verifying one prober's etcd writes on each member.
+
+    The writes were read back either by that prober or by a later prober of the same upgrade, which
+    then deleted them. Writes made after that check cannot be verified.
+    """
+    names = {s.writes for s in prober.only(Started) if s.writes}
+    checks = [check for check in orphaned if check.writes in names]
+    if not checks:
+        return prober.only(ReadBack)
+    rows: dict[int, list[range]] = {}
+    for check in checks:
+        for writer, first, last in check.held:
+            rows.setdefault(writer, []).append(range(first, last + 1))
+    missing = [
+        revision
+        for writer, seq, revision in zip(*(prober.acked[i::3] for i in range(3)), strict=True)
+        if not any(seq in row for row in rows.get(writer, ()))
+    ]
+    newest = max(checks, key=lambda check: check.revision)
+    lost = sum(revision <= newest.revision for revision in missing)
+    if missing and not lost:
+        return ()
+    result = ReadBack(
+        at=newest.at,
+        endpoint="",
+        revision=newest.revision,
+        acked=len(prober.acked) // 3,
+        lost=lost,
+        wrong=0,
+    )
+    return [result] * len(newest.endpoints)
+
+
+def _total_lost(lost_per_member: Sequence[Sequence[int]]) -> int | None:
+    """Return the total number of lost etcd writes, counting the worst member for each prober.
+
+    Returns None if no loss was found but at least one prober did not verify its writes.
+    """
+    total = sum(max(counts, default=0) for counts in lost_per_member)
+    return total if total or (lost_per_member and all(lost_per_member)) else None
+
+
+def _hashes_equal(hashes_by_prober: Sequence[Sequence[HashSeen]]) -> bool | None:
+    """Return whether all etcd members had the same HashKV at every check, or None if the last check
+    was inconclusive.
+
+    Each prober hashes at a different revision, so only hashes from the same prober are compared.
+    """
+    results = [
+        len({h.hash for h in hashes}) == 1
+        if len({(h.error, h.compact_revision) for h in hashes}) == 1 and not hashes[0].error
+        else None
+        for hashes in hashes_by_prober
+    ]
+    return False if False in results else next(reversed(results), None)
+
+
+def _gap_before(aggregator: _RecordAggregator) -> float | None:
+    acks = aggregator.acks_before
+    if len(acks) < MIN_BASELINE_REQUESTS:
+        return None
+    unmeasured = unmeasured_intervals((t.at for t in aggregator.all(Tick)), min(acks), max(acks))
+    gaps = write_gaps(acks, unmeasured)
+    return round(gaps[0].seconds * 1000, 1) if gaps else None

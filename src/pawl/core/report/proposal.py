@@ -1,0 +1,130 @@
+"""Render a pull request comment that previews the upgrade that a merge would trigger."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import msgspec
+
+from pawl.core.model import similar_findings
+from pawl.core.model.actions import PointOfNoReturn
+from pawl.core.model.durations import format_duration
+from pawl.core.model.plan import Plan
+from pawl.core.model.plural import counted
+from pawl.core.model.text import code, markdown
+from pawl.core.planning import render
+from pawl.core.scheduling import predict
+
+COLLAPSE_ABOVE_STEPS = 40
+"""Number of steps above which the step table in a pull request comment is collapsed."""
+MAX_STEPS = 300
+"""Maximum number of steps in a pull request comment. GitHub limits comments to 65,536
+characters."""
+
+
+class Proposal(msgspec.Struct, frozen=True, kw_only=True):
+    """The upgrade that merging a pull request would trigger in one environment.
+
+    Attributes:
+        environment: The name of the environment.
+        commit: The commit from which the files were read, or "" if they are not in a commit.
+        desired_versions: The desired version of each component.
+        plan: The upgrade plan, or None if pawl rejects the upgrade.
+        refused: The reasons why pawl rejects the upgrade.
+        applied: Terraform changes, other than to machines, that are applied before the upgrade.
+        policy_violations: Violations of the Terraform policy, which block the merge.
+    """
+
+    environment: str
+    commit: str = ""
+    desired_versions: dict[str, str]
+    plan: Plan | None = None
+    refused: tuple[str, ...] = ()
+    applied: tuple[str, ...] = ()
+    policy_violations: tuple[str, ...] = ()
+
+    @property
+    def nothing(self) -> bool:
+        """Whether the cluster already runs the desired versions."""
+        return self.plan is not None and len(self.plan.steps) <= 1
+
+
+def render_comment(proposal: Proposal) -> str:
+    """Return the pull request comment as Markdown."""
+    return "\n".join(_lines(proposal))
+
+
+def _lines(p: Proposal) -> Iterator[str]:
+    versions = ", ".join(
+        f"{product} {version}" for product, version in sorted(p.desired_versions.items())
+    )
+    yield f"### {markdown(p.environment)}: {markdown(versions)}"
+    yield ""
+    if p.policy_violations:
+        yield "**Do not merge.** pawl would refuse to apply this Terraform plan:"
+        yield ""
+        yield from (f"- {markdown(t)}" for t in p.policy_violations)
+        yield ""
+        yield "pawl's docs/terraform.md describes the policy and how to acknowledge a change."
+        yield ""
+    if p.refused:
+        yield "**Do not merge.** pawl refuses to run this:"
+        yield ""
+        yield from (f"- {markdown(r)}" for r in similar_findings.merge_reasons(p.refused))
+        yield ""
+    elif p.nothing:
+        yield "The cluster already runs these versions, so merging does not start an upgrade."
+        yield ""
+    elif p.plan is not None:
+        yield from _plan_lines(p.plan)
+    if p.applied:
+        yield "Terraform applies these changes before the upgrade starts:"
+        yield ""
+        yield from (f"- {markdown(a)}" for a in p.applied)
+        yield ""
+    if p.commit:
+        yield f"Planned from {markdown(p.commit)}. Each later push gets a new plan."
+        yield ""
+
+
+def _plan_lines(plan: Plan) -> Iterator[str]:
+    wall = format_duration(predict.wall_seconds(plan.steps))
+    steps = counted(len(plan.steps), "step")
+    yield f"Merging rolls out **{markdown(render.describe_target(plan))}**: {steps}, about {wall}."
+    yield ""
+    irreversible = [s.action for s in plan.steps if isinstance(s.action, PointOfNoReturn)]
+    if irreversible:
+        yield "Merging also approves these points of no return:"
+        yield ""
+        yield from (f"- {markdown(g.loses)}" for g in irreversible)
+        yield ""
+    impacts = dict.fromkeys(s.disruption for s in plan.steps if s.disruption not in ("", "none"))
+    yield f"User impact: {markdown('; '.join(impacts)) if impacts else 'none expected'}."
+    yield ""
+    if plan.findings:
+        yield "```"
+        yield from (line.replace("```", "'''") for line in render.findings(plan.findings))
+        yield "```"
+        yield ""
+    rows = render.columns(plan)
+    if len(rows) > COLLAPSE_ABOVE_STEPS:
+        yield f"<details><summary>{len(rows)} steps</summary>"
+        yield ""
+    yield "| # | step | time | rollback after this step |"
+    yield "| --- | --- | --- | --- |"
+    yield from (
+        f"| {n} | {code(step)} | {time} | {markdown(rollback)} |"
+        for n, step, time, rollback, _ in rows[:MAX_STEPS]
+    )
+    yield ""
+    if len(rows) > MAX_STEPS:
+        yield f"{len(rows) - MAX_STEPS} more steps are not shown; `pawl plan` prints them all."
+        yield ""
+    if len(rows) > COLLAPSE_ABOVE_STEPS:
+        yield "</details>"
+        yield ""
+    yield (
+        f"Plan {code(plan.digest[:12])} is based on the current cluster state. After the merge, "
+        "pawl plans again to include any changes made in the meantime."
+    )
+    yield ""

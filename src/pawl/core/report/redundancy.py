@@ -1,0 +1,150 @@
+"""Compute how long a run left etcd or the API servers with one instance fewer than usual."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+import msgspec
+
+from pawl.core.model import events as journal
+from pawl.core.model.durations import format_duration
+from pawl.core.model.events import AnyEvent, Rollback, decode_evidence
+from pawl.core.report.incidents import Incident
+from pawl.core.report.measured import MemberDowntime, ProbeResults
+from pawl.core.scheduling.predict import busy_seconds
+
+ETCD, API_SERVER = "etcd", "kube-apiserver"
+DISRUPTING_EFFECTS = {"drain-balancer": API_SERVER, "replace-machine": ETCD}
+"""Effects on a host that take a component out of service, in addition to `stop`."""
+
+
+class Outage(msgspec.Struct, frozen=True, kw_only=True):
+    """An etcd member or API server that was out of service from `at` (Unix time) for `seconds`."""
+
+    component: str
+    host: str
+    at: float
+    seconds: float
+
+    @property
+    def until(self) -> float:
+        return self.at + self.seconds
+
+
+class Redundancy(msgspec.Struct, frozen=True, kw_only=True):
+    """The periods of reduced control plane redundancy. `seconds` is the total time during which at
+    least one outage was in progress."""
+
+    seconds: float = 0.0
+    outages: tuple[Outage, ...] = ()
+
+    def sentence(self) -> str:
+        """Describe the total time at reduced redundancy, and the total and longest outage of each
+        component."""
+        parts = []
+        for component, name in ((ETCD, "an etcd member"), (API_SERVER, "an API server")):
+            if affected := [o for o in self.outages if o.component == component]:
+                longest = max(affected, key=lambda o: o.seconds)
+                parts.append(
+                    f"{name} was out of service for {format_duration(_union_seconds(affected))} "
+                    f"(longest: {format_duration(longest.seconds)} on {longest.host})"
+                )
+        if not parts:
+            return "No etcd member or API server was out of service."
+        return (
+            f"Time at reduced redundancy: {format_duration(self.seconds)}; {', and '.join(parts)}."
+        )
+
+
+def redundancy(
+    events: Sequence[AnyEvent],
+    measured: ProbeResults | None,
+    lost_hosts: Sequence[Incident],
+    hosts: dict[str, set[str]],
+) -> Redundancy:
+    """Return the outages of etcd members and API servers, planned and unplanned.
+
+    The prober measures etcd exactly. Everything else comes from the journal and is an upper bound,
+    because an outage counts until pawl has verified the component.
+
+    Args:
+        events: The journal of the run.
+        measured: The prober's results, if it ran.
+        lost_hosts: The incidents in which a host was unreachable.
+        hosts: The names of the hosts that run each component.
+    """
+    end = max(event.at for event in events)
+    outages = [*_planned_outages(events, end)]
+    outages += [
+        Outage(component=component, host=i.subject, at=i.at, seconds=(i.until or end) - i.at)
+        for i in lost_hosts
+        for component in (ETCD, API_SERVER)
+        if i.subject in hosts.get(component, ())
+    ]
+    if measured and measured.etcd and measured.etcd.most_down is not None:
+        if not measured.holes:
+            outages = [o for o in outages if o.component != ETCD]
+        outages += [
+            Outage(component=ETCD, host=d.host, at=d.at, seconds=d.seconds)
+            for d in measured.etcd.down
+        ]
+    return Redundancy(
+        seconds=_union_seconds(outages), outages=tuple(sorted(outages, key=lambda o: o.at))
+    )
+
+
+def unplanned_etcd_outages(
+    events: Sequence[AnyEvent], down: Sequence[MemberDowntime]
+) -> Iterator[Incident]:
+    """Yield an incident for each measured outage of a member that the run had not stopped."""
+    stops = [o for o in _planned_outages(events, max(e.at for e in events)) if o.component == ETCD]
+    for outage in down:
+        if not any(o.host == outage.host and o.at <= outage.at <= o.until for o in stops):
+            yield Incident(
+                kind="etcd member outage",
+                at=outage.at,
+                until=outage.at + outage.seconds,
+                subject=outage.host,
+                detail="The member did not respond to the prober, and pawl had not stopped it.",
+            )
+
+
+def _planned_outages(events: Sequence[AnyEvent], end: float) -> Iterator[Outage]:
+    """Yield the intervals from taking a component out of service until it was verified again."""
+    out: dict[tuple[str, str], journal.EffectIntended] = {}
+    for event in events:
+        if isinstance(event, journal.EffectIntended):
+            host, _, component = event.target.split(" ")[0].partition("/")
+            component = (
+                component if event.effect == "stop" else DISRUPTING_EFFECTS.get(event.effect, "")
+            )
+            if component in (ETCD, API_SERVER):
+                out.setdefault((host, component), event)
+        for (host, component), cause in list(out.items()):
+            if _restores(event, cause, host, component):
+                del out[host, component]
+                yield Outage(
+                    component=component, host=host, at=cause.at, seconds=event.at - cause.at
+                )
+    for (host, component), cause in out.items():
+        yield Outage(component=component, host=host, at=cause.at, seconds=end - cause.at)
+
+
+def _restores(event: AnyEvent, cause: journal.EffectIntended, host: str, component: str) -> bool:
+    """Return whether the event shows that the component that `cause` took out of service has
+    recovered."""
+    if isinstance(event, journal.StepDone):
+        return event.step == cause.step
+    if isinstance(event, journal.EffectDone):
+        # A restart does not re-enable the load balancer backend.
+        if cause.effect == "drain-balancer":
+            return (event.effect, event.target) == ("enable-balancer", host)
+        return (event.effect, event.target) == ("revive", f"{host}/{component}")
+    return any(
+        r.host == host and not r.error
+        for r in decode_evidence([event], Rollback.EVIDENCE, Rollback)
+    )
+
+
+def _union_seconds(outages: Sequence[Outage]) -> float:
+    return busy_seconds((o.at, o.until) for o in outages)

@@ -1,0 +1,480 @@
+"""Build the report of a run from its plan, its journal events and the prober's results.
+
+This module computes the report's data without I/O; the Markdown and HTML renderers only format it.
+A value that was not measured is None and is mentioned in the verdict, so that a failed measurement
+can never make a report look better.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import chain
+from typing import Literal
+
+import msgspec
+
+from pawl.core.model import actions
+from pawl.core.model.events import (
+    AnyEvent,
+    Approved,
+    EffectDone,
+    EffectIntended,
+    Evidence,
+    RunEnded,
+    RunStarted,
+    StepDone,
+    StepFailed,
+    StepStarted,
+    Waiting,
+    decode_evidence,
+)
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.holder import describe_holder
+from pawl.core.model.plan import Plan
+from pawl.core.model.plural import abbreviate
+from pawl.core.model.settings.layout import LayoutConfig
+from pawl.core.planning.rollback import paths
+from pawl.core.report.drain_times import DrainTimes, drain_times, summarize_drains
+from pawl.core.report.evidence import Interval
+from pawl.core.report.follow_ups import follow_ups
+from pawl.core.report.incidents import Incident, incidents, summary
+from pawl.core.report.indicators import Indicator, evaluate_indicators
+from pawl.core.report.inventory import InventoryRow, compare
+from pawl.core.report.measured import ProbeResults
+from pawl.core.report.redundancy import (
+    API_SERVER,
+    ETCD,
+    Redundancy,
+    redundancy,
+    unplanned_etcd_outages,
+)
+from pawl.core.report.temporary_changes import TemporaryChangeRow, list_temporary_changes
+from pawl.core.report.tracks import Track, tracks_from_actions
+from pawl.core.scheduling.predict import busy_seconds, schedule
+from pawl.core.verify.analysis.pack import Outcome as PackOutcome
+from pawl.core.verify.analysis.pack import final_outcomes
+from pawl.core.verify.analysis.results import MetricEvaluation
+
+Outcome = Literal["done", "failed", "not finished", "waiting"]
+ROLLBACK_LIMITS = ("PAWL-C005", "PAWL-C029")
+"""The warnings about a best-effort rollback, which the report repeats."""
+BASELINE_SECONDS = 600.0
+"""Length of the period before a run's first change that is used as the latency baseline."""
+
+
+class Wait(msgspec.Struct, frozen=True, kw_only=True):
+    start: float
+    end: float
+    why: str
+
+
+class StepRow(msgspec.Struct, frozen=True, kw_only=True):
+    """The timing and outcome of one step.
+
+    `start` is None if the step never started. `waited` is the number of seconds spent waiting for
+    an operator.
+    """
+
+    id: str
+    phase: str
+    kind: str
+    why: str
+    predicted: float
+    start: float | None = None
+    end: float | None = None
+    state: Literal["done", "failed", "running", "not started", "was so already"] = "not started"
+    attempts: int = 0
+    waited: float = 0.0
+    waits: tuple[Wait, ...] = ()
+    note: str = ""
+
+    @property
+    def seconds(self) -> float | None:
+        if self.start is None or self.end is None:
+            return None
+        return self.end - self.start - self.waited
+
+
+class PhaseRow(msgspec.Struct, frozen=True, kw_only=True):
+    """The predicted and actual duration of a phase in seconds, excluding waits for approvals.
+    `actual` is None until the phase has ended."""
+
+    name: str
+    steps: int
+    predicted: float
+    actual: float | None
+    waited: float
+    start: float | None
+    end: float | None
+
+
+class ApprovalRow(msgspec.Struct, frozen=True, kw_only=True):
+    at: float
+    name: str
+    by: str
+
+
+class Verdict(msgspec.Struct, frozen=True, kw_only=True):
+    """The overall result of a run, with the indicators that passed, failed or were inconclusive."""
+
+    good: bool | None
+    sentence: str
+    passed: tuple[str, ...]
+    broken: tuple[str, ...]
+    unmeasured: tuple[str, ...]
+
+
+class Report(msgspec.Struct, frozen=True, kw_only=True):
+    """All data that the report of one run contains."""
+
+    cluster: str
+    run: str
+    plan: str
+    """The digest of the plan, or "" if another tool performed the upgrade."""
+    goal: str
+    operator: str
+    start: float
+    end: float
+    outcome: Outcome
+    outcome_why: str
+    resumed: int
+    verdict: Verdict
+    figures: tuple[Indicator, ...]
+    phases: tuple[PhaseRow, ...]
+    steps: tuple[StepRow, ...]
+    approvals: tuple[ApprovalRow, ...]
+    tracks: tuple[Track, ...]
+    ledger: tuple[TemporaryChangeRow, ...]
+    effects: int
+    inventory: tuple[InventoryRow, ...]
+    measured: ProbeResults | None
+    notes: tuple[str, ...] = ()
+    gates: MetricEvaluation | None = None
+    """The last failed evaluation of the metric checks, or else the last evaluation. None if they
+    were never evaluated."""
+    packs: tuple[PackOutcome, ...] = ()
+    drained: tuple[DrainTimes, ...] = ()
+    incidents: tuple[Incident, ...] = ()
+    redundancy: Redundancy | None = None
+    """None if another tool performed the upgrade."""
+    follow_ups: tuple[str, ...] = ()
+
+    @property
+    def seconds(self) -> float:
+        return self.end - self.start
+
+
+def measurement_window(events: Sequence[AnyEvent], now: float) -> tuple[float, float]:
+    """Return the interval that the report measures: from the start of the first step to the last
+    step event."""
+    starts = [e.at for e in events if isinstance(e, StepStarted)]
+    ends = [e.at for e in events if isinstance(e, StepDone | StepFailed | EffectDone)]
+    start = min(starts, default=min((e.at for e in events), default=now))
+    return start, max([start, *ends])
+
+
+def baseline_interval(events: Sequence[AnyEvent], earlier: float = 0.0) -> Interval:
+    """Return the baseline period before the run's first change. Preflight is read-only, so it
+    counts as baseline.
+
+    The period is at most `BASELINE_SECONDS` seconds long and starts no earlier than `earlier`, the
+    Unix time of the previous run's last event.
+    """
+    changed = [e.at for e in events if isinstance(e, EffectIntended)]
+    until = min(changed, default=measurement_window(events, 0.0)[0])
+    return Interval(max(until - BASELINE_SECONDS, earlier), until)
+
+
+def build(
+    plan: Plan,
+    events: Sequence[AnyEvent],
+    measured: ProbeResults | None,
+    layout: LayoutConfig | None = None,
+) -> Report:
+    """Build the report for one run.
+
+    `events` must contain the events of the run in order, including the approvals of its plan.
+    """
+    started = next(e for e in events if isinstance(e, RunStarted))
+    start, end = measurement_window(events, started.at)
+    steps = _steps(plan, events, end)
+    ends = [e for e in reversed(events) if isinstance(e, RunEnded)]
+    ended = max(ends, key=lambda e: e.epoch, default=None)  # Ignore a stale, fenced process.
+    all_steps_done = bool(steps) and all(s.state in ("done", "was so already") for s in steps)
+    outcome, why = _outcome(ended, all_steps_done)
+    inventory_notes: list[str] = []
+    before = _recorded_state(events, "before", inventory_notes)
+    after = _recorded_state(events, "after", inventory_notes)
+    changes = list_temporary_changes(events)
+    drains = drain_times(events)
+    figures = evaluate_indicators(
+        measured, unreverted_changes=sum(r.reverted_at is None for r in changes)
+    )
+    gates = _metric_evaluation(events)
+    failed = gates.why if gates and gates.verdict == "fail" else ""
+    run_events = [e for e in events if e.run == started.run]
+    down = measured.etcd.down if measured and measured.etcd else ()
+    unplanned = sorted(
+        [*incidents(run_events), *unplanned_etcd_outages(run_events, down)], key=lambda i: i.at
+    )
+    lost_hosts = [incident for incident in unplanned if incident.kind == "lost host"]
+    hosts = {ETCD: set(plan.source.members)}
+    hosts[API_SERVER] = {server.host for server in before.api_servers} if before else set()
+    opening = _opening(plan, outcome, why, unplanned)
+    return Report(
+        cluster=plan.cluster,
+        run=started.run,
+        plan=plan.digest,
+        goal=_goal(plan),
+        operator=describe_holder(started.operator),
+        start=start,
+        end=end,
+        outcome=outcome,
+        outcome_why=why,
+        resumed=sum(isinstance(e, RunStarted) and e.resumed for e in events),
+        verdict=build_verdict(outcome, opening, figures, measured, failed),
+        figures=figures,
+        phases=_phases(plan, steps),
+        steps=steps,
+        approvals=tuple(
+            ApprovalRow(at=e.at, name=e.name, by=f"{e.by}: {e.why}" if e.why else e.by)
+            for e in events
+            if isinstance(e, Approved)
+        ),
+        tracks=tracks_from_actions(before, start, _completed_actions(plan, steps)),
+        ledger=changes,
+        effects=sum(isinstance(e, EffectDone) for e in events),
+        inventory=compare(before, after),
+        measured=measured,
+        notes=(
+            *inventory_notes,
+            *filter(None, [summarize_drains(drains)]),
+            *(f.message for f in plan.findings if f.code in ROLLBACK_LIMITS),
+            *(_rollback_note(events) if outcome != "done" else []),
+        ),
+        drained=drains,
+        gates=gates,
+        packs=_packs(events),
+        incidents=tuple(unplanned),
+        redundancy=redundancy(run_events, measured, lost_hosts, hosts),
+        follow_ups=follow_ups(
+            plan, run_events, changes, layout or LayoutConfig(), completed=outcome == "done"
+        ),
+    )
+
+
+def _rollback_note(events: Sequence[AnyEvent]) -> list[str]:
+    """Return a note on the rollback path that was available when the run last stopped."""
+    return [
+        f"When the run stopped: {description}"
+        for description in decode_evidence(events, paths.EVIDENCE, str)[-1:]
+    ]
+
+
+def _metric_evaluation(events: Sequence[AnyEvent]) -> MetricEvaluation | None:
+    evaluations = decode_evidence(events, "gates", MetricEvaluation)
+    failed = [j for j in evaluations if j.verdict == "fail"]
+    return next(reversed(failed or evaluations), None)
+
+
+def _packs(events: Sequence[AnyEvent]) -> tuple[PackOutcome, ...]:
+    return final_outcomes(
+        chain.from_iterable(decode_evidence(events, "packs", tuple[PackOutcome, ...]))
+    )
+
+
+def _goal(plan: Plan) -> str:
+    t = plan.target
+    parts = [
+        f"Kubernetes {t.kubernetes}" if t.kubernetes else "",
+        f"etcd {t.etcd}" if t.etcd else "",
+    ]
+    return " and ".join(p for p in parts if p) or "nothing"
+
+
+def _outcome(ended: RunEnded | None, all_steps_done: bool) -> tuple[Outcome, str]:
+    if ended is None:
+        return "not finished", "The journal has no end event: the run is in progress or was killed."
+    if ended.outcome == "done" and all_steps_done:
+        return "done", ended.why
+    if ended.outcome == "done":
+        return "not finished", ended.why or "The run is marked done, but some steps are incomplete."
+    if ended.outcome in ("paused", "waiting", "interrupted"):
+        return "waiting", ended.why
+    return "failed", ended.why
+
+
+def _steps(plan: Plan, events: Sequence[AnyEvent], end: float) -> tuple[StepRow, ...]:
+    """Return the timing and outcome of each step. A wait lasts until the step's next event."""
+    by_step: dict[str, list[AnyEvent]] = {s.id: [] for s in plan.steps}
+    for e in events:
+        step = getattr(e, "step", None)
+        if step in by_step:
+            by_step[step].append(e)
+    rows: list[StepRow] = []
+    for s in plan.steps:
+        step_events = by_step[s.id]
+        starts = [e.at for e in step_events if isinstance(e, StepStarted)]
+        done = next((e for e in step_events if isinstance(e, StepDone)), None)
+        failed = [e for e in step_events if isinstance(e, StepFailed)]
+        finish = done.at if done else (failed[-1].at if failed else None)
+        waits = tuple(
+            Wait(
+                start=e.at,
+                end=step_events[i + 1].at if i + 1 < len(step_events) else max(e.at, finish or end),
+                why=e.why,
+            )
+            for i, e in enumerate(step_events)
+            if isinstance(e, Waiting)
+        )
+        begin = min([*starts, *(w.start for w in waits)], default=None)
+        state: Literal["done", "failed", "running", "not started", "was so already"]
+        if done:
+            state = "done" if begin is not None else "was so already"
+        elif failed and (not starts or failed[-1].at >= starts[-1]):
+            state = "failed"
+        else:
+            state = "running" if begin is not None else "not started"
+        # Before a step starts, only an operator or an approval can delay it.
+        needs_approval = isinstance(s.action, actions.PointOfNoReturn)
+        first = starts[0] if starts else (finish or end)
+        waited = sum(w.end - w.start for w in waits if needs_approval or w.end <= first)
+        rows.append(
+            StepRow(
+                id=s.id,
+                phase=s.phase,
+                kind=s.action.kind,
+                why=s.why,
+                predicted=s.seconds,
+                start=begin,
+                end=finish if state != "running" else None,
+                state=state,
+                attempts=max(len(starts), 1 if begin is not None else 0),
+                waited=waited,
+                waits=waits,
+                note=done.note if done else (failed[-1].why if failed else ""),
+            )
+        )
+    return tuple(rows)
+
+
+def _phases(plan: Plan, steps: Sequence[StepRow]) -> tuple[PhaseRow, ...]:
+    """Return the predicted and actual duration of each phase.
+
+    The actual duration is the time during which at least one step was running, so parallel steps
+    count once. Waits for an operator are excluded.
+    """
+    predicted = schedule(plan.steps, {s.id for s in steps if s.state == "was so already"})
+    names = list(dict.fromkeys(s.phase for s in steps))
+    rows = []
+    for name in names:
+        phase_steps = [s for s in steps if s.phase == name]
+        intervals = sorted(
+            (s.start, s.end) for s in phase_steps if s.start is not None and s.end is not None
+        )
+        busy = busy_seconds(intervals)
+        waited = sum(s.waited for s in phase_steps)
+        is_complete = all(s.state in ("done", "was so already") for s in phase_steps)
+        rows.append(
+            PhaseRow(
+                name=name,
+                steps=len(phase_steps),
+                predicted=busy_seconds(predicted[s.id] for s in phase_steps if s.id in predicted),
+                actual=max(0.0, busy - waited) if is_complete and intervals else None,
+                waited=waited,
+                start=intervals[0][0] if intervals else None,
+                end=max((b for _, b in intervals), default=None),
+            )
+        )
+    return tuple(rows)
+
+
+def _recorded_state(events: Sequence[AnyEvent], name: str, notes: list[str]) -> ClusterState | None:
+    recorded = [e for e in events if isinstance(e, Evidence) and e.name == name]
+    if not recorded:
+        notes.append(f"The inventory {name!r} was not recorded.")
+        return None
+    try:
+        return msgspec.json.decode(
+            (recorded[0] if name == "before" else recorded[-1]).data, type=ClusterState
+        )
+    except msgspec.DecodeError as error:
+        notes.append(f"The inventory {name!r} could not be read: {error}")
+        return None
+
+
+def _completed_actions(
+    plan: Plan, steps: Sequence[StepRow]
+) -> list[tuple[float, actions.AnyAction]]:
+    """Return (end time, action) for each completed step, oldest first."""
+    completed = [
+        (row.end, step.action)
+        for row, step in zip(steps, plan.steps, strict=True)
+        if row.state == "done" and row.end is not None
+    ]
+    return sorted(completed, key=lambda pair: pair[0])
+
+
+def _opening(plan: Plan, outcome: Outcome, why: str, unplanned: Sequence[Incident]) -> str:
+    """Return how the run ended and how many incidents it had."""
+    why = why.partition("\n")[0]  # the incidents contain the log excerpts
+    match outcome:
+        case "done":
+            subject = "The rollback" if plan.is_rollback else "The upgrade"
+            detail = f"with {summary(unplanned)}" if unplanned else "without incidents"
+            return f"{subject} completed {detail}."
+        case "waiting":
+            ending = f"The run is waiting ({why.rstrip('.') or 'paused'})."
+        case "not finished":
+            ending = f"The run has not finished. {why}"
+        case "failed":
+            ending = f"The run stopped: {why.rstrip('.') or 'no reason was recorded'}."
+    return f"{ending} It had {summary(unplanned)}. So far:" if unplanned else f"{ending} So far:"
+
+
+def build_verdict(
+    outcome: Outcome,
+    opening: str,
+    figures: Sequence[Indicator],
+    measured: ProbeResults | None,
+    metric_failure: str = "",
+) -> Verdict:
+    """Return the overall verdict for a run.
+
+    Args:
+        outcome: How the run ended.
+        opening: The first sentence of the verdict, which describes the outcome.
+        figures: The evaluated indicators.
+        measured: The prober's results, or None if it did not run.
+        metric_failure: The failure that a metric check reported, or "". The upgrade may not have
+            caused it, but it makes the verdict inconclusive.
+    """
+    passed = tuple(f.description for f in figures if f.ok is True)
+    missed = tuple(f.description for f in figures if f.ok is False)
+    missing = tuple(f.description for f in figures if f.ok is None)
+    if measured is None:
+        conclusion = "No prober was running, so the user impact is unknown."
+    elif missed:
+        conclusion = "Targets were missed: " + "; ".join(missed) + "."
+    elif metric_failure:
+        conclusion = "The prober detected no failures."
+    elif missing:
+        conclusion = (
+            f"No failures were detected, but not everything was measured: {abbreviate(missing)}."
+        )
+    else:
+        conclusion = "No data was lost, and the user impact stayed within the targets."
+    if metric_failure:
+        conclusion += f" A metric check failed: {metric_failure}"
+    good: bool | None = True
+    if outcome == "failed" or missed:
+        good = False
+    elif outcome != "done" or missing or measured is None or metric_failure:
+        good = None
+    return Verdict(
+        good=good,
+        sentence=f"{opening} {conclusion}",
+        passed=passed,
+        broken=missed,
+        unmeasured=missing,
+    )

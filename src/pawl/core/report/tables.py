@@ -1,0 +1,216 @@
+"""Build the tables and notes of a report, which the Markdown and HTML renderers share."""
+
+from __future__ import annotations
+
+import datetime
+from collections.abc import Sequence
+from functools import partial
+from typing import NamedTuple
+
+from pawl.core.model.durations import format_duration
+from pawl.core.model.plural import counted
+from pawl.core.report.incidents import Incident
+from pawl.core.report.report import Report, StepRow
+
+Row = tuple[str, ...]
+SAMPLES_PER_LANE = 5
+"""Number of failed or slow requests to list for each probe lane. The JSON report contains more."""
+RESULT_LABELS = {True: "ok", False: "MISSED", None: "inconclusive"}
+"""The label for an indicator that met its target, missed it, or could not be evaluated."""
+
+
+class Table(NamedTuple):
+    title: str
+    head: Row
+    rows: Sequence[Row]
+
+
+def format_time(at: float | None, start: float) -> str:
+    """Format a Unix time as a UTC time of day, adding the date if it differs from the date of
+    `start`."""
+    if at is None:
+        return "never"
+    moment, first = (datetime.datetime.fromtimestamp(t, datetime.UTC) for t in (at, start))
+    return f"{moment:{'%H:%M:%S' if moment.date() == first.date() else '%m-%d %H:%M:%S'}}"
+
+
+def format_run_time(report: Report) -> str:
+    """Return the run's duration and its full start date and time, to which the report's other times
+    refer."""
+    start = datetime.datetime.fromtimestamp(report.start, datetime.UTC)
+    return f"{format_duration(report.seconds)}, started {start:%Y-%m-%d %H:%M} UTC"
+
+
+def format_seconds(seconds: float | None) -> str:
+    return "not measured" if seconds is None else format_duration(seconds)
+
+
+def format_milliseconds(value: float | None) -> str:
+    return "not measured" if value is None else f"{value:,.1f} ms"
+
+
+def _state(step: StepRow, report: Report) -> str:
+    """Return the state of a step, including the failures that preceded its completion."""
+    failures = sum(i.kind == "failed attempt" and i.subject == step.id for i in report.incidents)
+    if step.state == "done" and failures:
+        return f"done after {counted(failures, 'failed attempt')}"
+    return step.state
+
+
+def incident_heading(incident: Incident, start: float) -> str:
+    """Return the time, kind, subject and duration of an incident on one line."""
+    heading = f"{format_time(incident.at, start)} {incident.kind}: {incident.subject}"
+    if incident.until is None:
+        return f"{heading} (not resolved)"
+    seconds = incident.until - incident.at
+    return f"{heading} (resolved after {format_duration(seconds)})" if seconds > 0 else heading
+
+
+def tables(report: Report) -> list[Table]:
+    """Return the non-empty tables of a report, in display order."""
+    at = partial(format_time, start=report.start)
+    etcd = report.measured.etcd if report.measured else None
+    all_tables = [
+        Table(
+            "Indicators",
+            ("indicator", "measured", "target", ""),
+            [(f.name, f.value, f.target, RESULT_LABELS[f.ok]) for f in report.figures],
+        ),
+        Table(
+            "Predicted and actual durations",
+            ("phase", "steps", "predicted", "actual", "waited for an operator"),
+            [
+                (
+                    p.name,
+                    str(p.steps),
+                    format_duration(p.predicted),
+                    format_seconds(p.actual),
+                    format_duration(p.waited),
+                )
+                for p in report.phases
+            ],
+        ),
+        Table(
+            "Probe lanes",
+            (
+                "lane",
+                "requests",
+                "failed",
+                "retried",
+                "over 100 ms",
+                "p50",
+                "p99",
+                "slowest",
+                "retry reasons",
+            ),
+            [
+                (
+                    lane.name,
+                    f"{lane.requests:,}",
+                    str(lane.failed),
+                    str(lane.retried),
+                    str(lane.stalled),
+                    *map(format_milliseconds, (lane.p50_ms, lane.p99_ms, lane.worst_ms)),
+                    ", ".join(f"{k} ×{v}" for k, v in lane.rules.items()) or "none",
+                )
+                for lane in (report.measured.lanes if report.measured else ())
+            ],
+        ),
+        Table(
+            "Failed and slow requests",
+            ("at", "lane", "request", "took", "error", "the prober's own delay"),
+            [
+                (
+                    at(x.at),
+                    lane.name,
+                    x.op,
+                    format_milliseconds(x.ms),
+                    x.error or "none",
+                    format_milliseconds(x.control_ms),
+                )
+                for lane in (report.measured.lanes if report.measured else ())
+                for x in lane.slowest[:SAMPLES_PER_LANE]
+            ],
+        ),
+        Table(
+            "etcd leaders",
+            ("since", "leader", "term"),
+            [
+                (at(x.at), x.host or x.member_id, str(x.term))
+                for x in (etcd.leaders if etcd else ())
+            ],
+        ),
+        Table(
+            "Metric checks",
+            ("check", "group", "verdict", "details"),
+            [
+                (x.gate, x.group, "known" if x.known else x.verdict, x.why)
+                for x in (report.gates.readings if report.gates else ())
+                if x.verdict != "absent" or x.known
+            ],
+        ),
+        Table(
+            "Verification packs",
+            ("check", "phase", "verdict", "details"),
+            [(x.check, x.phase, x.verdict, x.why) for x in report.packs],
+        ),
+        Table(
+            "Approvals",
+            ("at", "approval", "by"),
+            [(at(a.at), a.name, a.by) for a in report.approvals],
+        ),
+        Table(
+            "Inventory before and after",
+            ("kind", "name", "before", "after"),
+            [
+                (i.kind, i.name, i.before or "unknown", i.after or "unknown")
+                for i in report.inventory
+            ],
+        ),
+        Table(
+            "Temporary changes",
+            ("change", "target", "changed at", "reverted at", "by"),
+            [
+                (x.what, x.target, at(x.at), at(x.reverted_at), x.by or "nothing")
+                for x in report.ledger
+            ],
+        ),
+        Table(
+            "Steps",
+            ("step", "state", "at", "took", "predicted", "note"),
+            [
+                (
+                    s.id,
+                    _state(s, report),
+                    at(s.start),
+                    format_seconds(s.seconds) if s.start else "",
+                    format_duration(s.predicted) if report.plan else "",
+                    s.note,
+                )
+                for s in report.steps
+            ],
+        ),
+    ]
+    return [table for table in all_tables if table.rows]
+
+
+def notes(report: Report) -> list[str]:
+    """Return the report's notes, including caveats about the measurement."""
+    lines, at = list(report.notes), partial(format_time, start=report.start)
+    if m := report.measured:
+        lines += m.notes
+        if not m.exited_cleanly and (m.etcd is None or m.etcd.lost is None):
+            lines.append("A prober did not exit cleanly, so its etcd writes were not read back.")
+        errors = m.etcd.read_back_errors if m.etcd else ()
+        lines += [f"etcd writes could not be read back from {error}" for error in errors]
+        lines.append(
+            "The prober's own longest delay (control lane) was "
+            f"{format_milliseconds(m.control_worst_ms)}. "
+            "Latencies below this value may be caused by the prober rather than the cluster."
+        )
+        lines += [
+            f"Not measured from {at(h.start)} to {at(h.end)}: the prober did not run, its disk was "
+            "full, or its clock was changed."
+            for h in m.holes
+        ]
+    return lines

@@ -1,0 +1,84 @@
+"""Derive a run's temporary changes, and whether they were reverted, from the effects in its
+journal."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import msgspec
+from msgspec.structs import replace
+
+from pawl.core.model.events import AnyEvent, EffectDone, EffectIntended, StepDone
+
+
+class TemporaryChangeRow(msgspec.Struct, frozen=True, kw_only=True):
+    """A temporary change that pawl made. `reverted_at` is the Unix time when it was reverted, or
+    None."""
+
+    what: str
+    target: str
+    at: float
+    reverted_at: float | None = None
+    by: str = ""
+
+
+REVERTING_EFFECTS: dict[str, tuple[str, ...]] = {
+    "drain-balancer": ("enable-balancer", "remove-from-balancer"),
+    "cordon": ("uncordon", "delete-node"),
+    "leave-load-balancers": ("return-to-load-balancers", "delete-node"),
+    "taint": ("untaint", "delete-node"),
+    "stop": ("start", "revive", "replace-machine", "remove-machine"),
+    "enable-downgrade": ("cancel-downgrade",),
+    "scale": ("give-back-scale",),
+    "restart": ("give-back-restart",),
+    "always-allow": ("give-back-always-allow",),
+}
+"""Maps each effect that makes a temporary change to the effects that revert it. Deleting an object,
+such as a replaced node, also removes its cordon."""
+SELF_REVERTING_EFFECTS = frozenset({"enable-downgrade"})
+"""Effects that need no revert. etcd ends a downgrade automatically once the last member is
+downgraded; the report's inventory shows the result."""
+
+
+def list_temporary_changes(events: Sequence[AnyEvent]) -> tuple[TemporaryChangeRow, ...]:
+    """Return each temporary change of a run, and when it was reverted.
+
+    A change that was started but never confirmed counts as made, because it may have happened. A
+    revert that was interrupted by a crash counts as done once its step completes, because the
+    resuming process has verified the step's end state.
+    """
+    rows: dict[tuple[str, str], TemporaryChangeRow] = {}
+    reverted: list[TemporaryChangeRow] = []
+    unconfirmed: dict[tuple[str, str], EffectIntended] = {}
+
+    def mark_reverted(key: tuple[str, str], by: str, at: float) -> None:
+        reverted.append(replace(rows.pop(key), reverted_at=at, by=by))
+        unconfirmed.pop(key, None)
+
+    for e in events:
+        if isinstance(e, StepDone):
+            for key, revert in list(unconfirmed.items()):
+                if revert.step == e.step:
+                    mark_reverted(key, revert.effect, e.at)
+        if not isinstance(e, EffectIntended | EffectDone):
+            continue
+        target = e.target.split(" ")[0]
+        if e.effect in REVERTING_EFFECTS:
+            changed = e.effect, target
+            rows.setdefault(changed, TemporaryChangeRow(what=e.effect, target=target, at=e.at))
+            unconfirmed.pop(changed, None)
+        for key in [
+            k for k in rows if e.effect in REVERTING_EFFECTS[k[0]] and _covers_target(k[1], target)
+        ]:
+            if isinstance(e, EffectDone):
+                mark_reverted(key, e.effect, e.at)
+            else:
+                unconfirmed[key] = e
+    remaining = [r for r in rows.values() if r.what not in SELF_REVERTING_EFFECTS]
+    return tuple(sorted([*reverted, *remaining], key=lambda r: r.at))
+
+
+def _covers_target(changed: str, reverted: str) -> bool:
+    """Return whether the target of a revert is the changed object itself or the host that it runs
+    on."""
+    return changed == reverted or changed.split("/")[0] == reverted

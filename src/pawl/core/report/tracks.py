@@ -1,0 +1,134 @@
+"""Build the version history of each component on each host, for the report's timeline."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+
+import msgspec
+
+from pawl.core.model.actions import (
+    AddControlPlane,
+    AddNode,
+    RetireControlPlane,
+    RetireNode,
+    UpgradeControlPlaneNode,
+)
+from pawl.core.model.actions.action import Action, Swap
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.settings.layout import CONTROL_PLANE, WORKER
+
+GONE = "gone"
+ComponentVersion = tuple[str, str, str | None]
+"""The version of a component on a host, as (component, host, version)."""
+
+
+class VersionChange(msgspec.Struct, frozen=True, kw_only=True):
+    """The version that a component ran from Unix time `at` onward."""
+
+    at: float
+    version: str
+
+
+class Track(msgspec.Struct, frozen=True, kw_only=True):
+    """The version history of one component on one host."""
+
+    component: str
+    host: str
+    changes: tuple[VersionChange, ...]
+
+
+def tracks_from_actions(
+    before: ClusterState | None, start: float, completed: Iterable[tuple[float, Action]]
+) -> tuple[Track, ...]:
+    """Return the version history of each component, based on the actions of a run.
+
+    Args:
+        before: The cluster state at `start`, or None if it was not recorded.
+        start: Unix time when the run started.
+        completed: The completed actions, each with its end time.
+    """
+    running = [(start, entry) for entry in _running_versions(before)] if before is not None else []
+    return _build_tracks(
+        [*running, *((at, entry) for at, action in completed for entry in _versions_after(action))]
+    )
+
+
+def tracks_from_observations(states: Sequence[ClusterState]) -> tuple[Track, ...]:
+    """Return the version history of each component, based on successive observations of the
+    cluster.
+
+    Only nodes are marked as removed, when a later node list omits them. Other missing components
+    may just have been unreachable.
+    """
+    return _build_tracks(
+        (state.taken_at, entry)
+        for before, state in zip([None, *states], states, strict=False)
+        for entry in (
+            *_running_versions(state),
+            *(_removed_components(before, state) if before and state.nodes else ()),
+        )
+    )
+
+
+def _removed_components(before: ClusterState, state: ClusterState) -> Iterator[ComponentVersion]:
+    names = {n.name for n in state.nodes}
+    for node in before.nodes:
+        if node.name not in names:
+            yield from ((c, node.host or node.name, GONE) for c in WORKER)
+
+
+def _build_tracks(entries: Iterable[tuple[float, ComponentVersion]]) -> tuple[Track, ...]:
+    history: dict[tuple[str, str], list[VersionChange]] = {}
+    for at, (component, host, version) in entries:
+        changes = history.setdefault((component, host), [])
+        if version == GONE and not changes:
+            continue
+        if version and (not changes or changes[-1].version != version):
+            changes.append(VersionChange(at=at, version=version))
+    return tuple(
+        Track(component=component, host=host, changes=tuple(changes))
+        for (component, host), changes in history.items()
+        if changes
+    )
+
+
+def _running_versions(state: ClusterState) -> Iterator[ComponentVersion]:
+    for m in state.members:
+        yield "etcd", m.host, m.version
+    for s in state.api_servers:
+        yield (
+            "kube-apiserver",
+            s.host,
+            s.version and _version_label(s.version, s.emulation_version or ""),
+        )
+    for c in state.controllers:
+        yield c.component, c.host, c.version
+    for n in state.nodes:
+        yield "kubelet", n.host or n.name, n.kubelet
+        yield "kube-proxy", n.host or n.name, n.kube_proxy
+
+
+def _versions_after(action: Action) -> Iterator[ComponentVersion]:
+    match action:
+        case UpgradeControlPlaneNode():
+            yield action.component, action.place, action.target
+            for change in action.changes:
+                yield from _versions_after(change)
+        case Swap():
+            yield action.component, action.place, _version_label(action.target, action.emulate)
+        case AddControlPlane() as a:
+            yield from ((c, a.machine, a.target) for c in CONTROL_PLANE[1:])
+            yield CONTROL_PLANE[0], a.machine, _version_label(a.target, a.emulate)
+        case RetireControlPlane() as a:
+            yield from ((c, a.host, GONE) for c in CONTROL_PLANE)
+        case AddNode() as a:
+            yield "kubelet", a.machine, a.target
+        case RetireNode() as a:
+            yield from ((c, a.node, GONE) for c in WORKER)
+
+
+def _version_label(version: str, emulates: str) -> str:
+    """Return a label such as "1.37.0 as 1.36" for an emulated version, or else the plain
+    version."""
+    is_native = not emulates or version.startswith(f"{emulates}.")
+    return version if is_native else f"{version} as {emulates}"

@@ -1,0 +1,1 @@
+"""Maintenance windows, freezes and time estimates."""

@@ -1,0 +1,131 @@
+"""Predicts the duration of steps and runs.
+
+A step's duration comes from the first available source (`Step.seconds_from`):
+
+    itself    the configured length of a soak
+    setting   `policy.durations` in pawl.yaml, by kind of step
+    runs      steps of the same kind in earlier runs of this cluster (`experience`)
+    pods      for a drain, the time until the node's pods are Ready on other nodes
+    table     the `SECONDS` default of the step's kind, measured on a test cluster
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+from statistics import median
+
+from pawl.core.model.actions import AnyAction, StageBinaries
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.plan import SecondsFrom, Step
+from pawl.core.model.run_state import RunState
+from pawl.core.model.settings.balancing import BalancerTiming
+from pawl.core.scheduling.step_durations import DurationHistory, blend_duration, rounded
+
+MAX_CONCURRENT_UPLOADS = 2
+"""The number of binaries staged at once, so that one uploads while the other is verified on its
+host. More would not be faster, because uploads are limited by one CPU core of the runner."""
+
+
+def predict_step_seconds(
+    action: AnyAction,
+    settings: Mapping[str, float],
+    drain_seconds: Mapping[str, float],
+    experience: DurationHistory,
+    extra_seconds: float = 0.0,
+) -> tuple[float, SecondsFrom]:
+    """Return a step's predicted duration in seconds, and the source of the prediction.
+
+    Args:
+        action: The step's action.
+        settings: The durations from `policy.durations`, by kind of step.
+        drain_seconds: The seconds that each node's pods need to become Ready on other nodes.
+        experience: The durations from earlier runs. They are scaled by the node's drain time
+            relative to the median node.
+        extra_seconds: Additional seconds of waiting for the load balancer or for rolling updates.
+    """
+    if action.fixed_seconds is not None:
+        return action.fixed_seconds, "itself"
+    if action.kind in settings:
+        return settings[action.kind], "setting"
+    estimate = typical = action.SECONDS + extra_seconds
+    pods = action.node in drain_seconds
+    if pods:
+        estimate = drain_seconds[action.node] + action.SECONDS_WITHOUT_DRAIN + extra_seconds
+        typical = median(drain_seconds.values()) + action.SECONDS_WITHOUT_DRAIN + extra_seconds
+    if times := experience.get(action.timing_key):
+        blended = blend_duration(typical, times)
+        return rounded(blended * estimate / typical if typical else blended), "runs"
+    return estimate, "pods" if pods else "table"
+
+
+def load_balancer_seconds(
+    action: AnyAction, state: ClusterState, times: BalancerTiming | None
+) -> float:
+    """Return the seconds that a step waits for an API server to leave and rejoin the load balancer.
+
+    `times` is None if the cluster has no load balancer.
+    """
+    if times is None:
+        return 0.0
+    leaves = max(times.leaves, times.silent) if action.leaves_balancer(state) else 0.0
+    return leaves + (times.returns if action.enters_balancer(state) else 0.0)
+
+
+def schedule(
+    steps: Iterable[Step],
+    done: Collection[str] = (),
+    spent: Mapping[str, float] | None = None,
+    durations: Mapping[str, float] | None = None,
+) -> dict[str, tuple[float, float]]:
+    """Return (start, end) for each remaining step, in seconds from now.
+
+    Steps run in parallel where their dependencies allow it, with at most `MAX_CONCURRENT_UPLOADS`
+    concurrent uploads.
+
+    Args:
+        steps: The steps of the plan.
+        done: The IDs of the completed steps.
+        spent: The seconds that each running step has already taken.
+        durations: Corrected durations in seconds, which replace the plan's predictions.
+    """
+    free = [0.0] * MAX_CONCURRENT_UPLOADS
+    found: dict[str, tuple[float, float]] = {}
+    for step in steps:
+        if step.id in done:
+            continue
+        begin = max((found[a][1] for a in step.after if a in found), default=0.0)
+        total = step.seconds if durations is None else durations[step.id]
+        remaining = max(0.0, total - (spent or {}).get(step.id, 0.0))
+        if isinstance(step.action, StageBinaries):
+            lane = min(range(MAX_CONCURRENT_UPLOADS), key=free.__getitem__)
+            begin = max(begin, free[lane])
+            free[lane] = begin + remaining
+        found[step.id] = (begin, begin + remaining)
+    return found
+
+
+def wall_seconds(steps: Iterable[Step], done: Collection[str] = ()) -> float:
+    """Return the predicted length of a run of these steps."""
+    return max((end for _, end in schedule(steps, done).values()), default=0.0)
+
+
+def worked_seconds(view: RunState, now: float) -> float:
+    """Return the seconds that a run has spent executing steps, as of `now`.
+
+    This excludes waits for approvals and maintenance windows, which predictions do not cover.
+    """
+    until = view.ended_at or now
+    return busy_seconds(
+        (s.started_at, s.ended_at or (until if s.running else s.started_at))
+        for s in view.steps.values()
+        if s.started_at is not None
+    )
+
+
+def busy_seconds(intervals: Iterable[tuple[float, float]]) -> float:
+    """Return the total length of the union of these (start, end) intervals."""
+    total, last = 0.0, float("-inf")
+    for begin, end in sorted(intervals):
+        total += max(0.0, end - max(begin, last))
+        last = max(last, end)
+    return total

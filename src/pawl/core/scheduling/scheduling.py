@@ -1,0 +1,153 @@
+"""Decides whether maintenance windows and freezes allow a run to proceed, and if not, when.
+
+A run starts only if it is predicted to finish within one window. A run that has already started
+continues in the next window, and each disruptive step starts only if it fits. A run that takes
+longer than predicted therefore stops between two steps, where versions satisfy the skew policy.
+
+Windows and freezes do not apply to rollbacks, half-done steps, or runs started with `--now`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import msgspec
+
+from pawl.core.model.durations import format_duration
+from pawl.core.model.plan import Plan, Step
+from pawl.core.model.run_state import WAITING, RunState
+from pawl.core.model.settings.schedule import Schedule
+from pawl.core.scheduling.predict import wall_seconds
+from pawl.core.scheduling.windows import (
+    FOREVER,
+    MONTH,
+    Opening,
+    bounds,
+    format_local_time,
+    openings,
+)
+
+OVERRIDE_APPROVAL = "outside-windows"
+"""The name of the approval that lets a plan run regardless of windows and freezes."""
+
+_OVERRIDE_HINT = 'or override the schedule: pawl run --now "REASON".'
+
+
+class ScheduleDelay(msgspec.Struct, frozen=True, kw_only=True):
+    """The reason why work must wait for a maintenance window, and the Unix time of that window.
+
+    `until` is None if no window within a year is long enough.
+    """
+
+    why: str
+    until: float | None
+
+
+def run_delay(plan: Plan, view: RunState, now: float, schedule: Schedule) -> ScheduleDelay | None:
+    """Return why the schedule keeps the run from starting or resuming now, or None if it may."""
+    pending = [s for s in plan.steps if not view.step(s.id).done]
+    return step_delay(plan, pending[0], pending, view, now, schedule) if pending else None
+
+
+def step_delay(
+    plan: Plan, step: Step, pending: Sequence[Step], view: RunState, now: float, schedule: Schedule
+) -> ScheduleDelay | None:
+    """Return why the schedule keeps a step from starting now, or None if it may start.
+
+    `pending` lists all steps that are not done. A step that only monitors may outlast the window,
+    and so may the run if only such steps remain.
+    """
+    if is_exempt(plan, view, schedule):
+        return None
+    if not has_started(plan, view):
+        return delay_for(schedule, wall_seconds(pending), now)
+    if all(s.action.NON_DISRUPTIVE for s in pending):
+        return None
+    seconds = 0.0 if step.action.NON_DISRUPTIVE else step.seconds
+    return delay_for(schedule, seconds, now, what=step.id, verb="continues")
+
+
+def should_resume(plan: Plan, view: RunState, now: float, schedule: Schedule) -> bool:
+    """Return whether a started run that has no runner process should be resumed now.
+
+    A run resumes unless it needs an operator or must wait for a window. Runs that are aborted or
+    have a half-done step ignore windows.
+    """
+    if view.outcome not in ("", WAITING):
+        return False
+    half_done = bool(view.running) and not view.outcome
+    return half_done or bool(view.aborted) or run_delay(plan, view, now, schedule) is None
+
+
+def has_started(plan: Plan, view: RunState) -> bool:
+    """Return whether the run has started any step."""
+    return any(view.step(s.id).attempts for s in plan.steps)
+
+
+def is_exempt(plan: Plan, view: RunState, schedule: Schedule) -> bool:
+    """Return whether this run is exempt from maintenance windows and freezes."""
+    return (
+        schedule == Schedule() or plan.is_rollback or view.approved(plan.digest, OVERRIDE_APPROVAL)
+    )
+
+
+def window_end(schedule: Schedule, now: float) -> float:
+    """Return the Unix time at which the current window closes, or `now` if no window is open."""
+    return next((o.end for o in openings(schedule, now) if o.begin <= now), now)
+
+
+def delay_for(
+    schedule: Schedule, seconds: float, now: float, *, what: str = "it", verb: str = "begins"
+) -> ScheduleDelay | None:
+    """Return why work that takes `seconds` cannot start now, or None if it fits the open window.
+
+    `what` and `verb` are used in the message.
+    """
+    ahead, present = openings(schedule, now), None
+    if ahead and ahead[0].begin <= now:
+        present, ahead = ahead[0], ahead[1:]
+        if now + seconds <= present.end:
+            return None
+    later = next((o for o in ahead if o.begin + seconds <= o.end), None)
+    why = _closed(schedule, now) if present is None else _short(schedule, seconds, now, present)
+    if later is None and not ahead and present is None:
+        never = "No maintenance window opens within a year. Correct the windows and freezes"
+        return ScheduleDelay(why=f"{why} {never}, {_OVERRIDE_HINT}", until=None)
+    if later is None:
+        why = f"{why} {_too_long('within a year', schedule, seconds, what)}"
+        return ScheduleDelay(why=why, until=None)
+    why = f"{why} The run {verb} on {format_local_time(later.begin, schedule.zone)}."
+    if later != ahead[0] and later.begin > now + MONTH:  # For example, a long DST night.
+        why = f"{why} {_too_long('before', schedule, seconds, what)}"
+    return ScheduleDelay(why=why, until=later.begin)
+
+
+def _too_long(when: str, schedule: Schedule, seconds: float, what: str) -> str:
+    window = "policy.window, or the fleet's" if schedule.outer else "policy.window"
+    return (
+        f"No window {when} is open for {format_duration(seconds)}, which {what} is predicted to "
+        "take. "
+        f"Extend {window}, plan a smaller upgrade (--only, --pool), {_OVERRIDE_HINT}"
+    )
+
+
+def _closed(schedule: Schedule, now: float) -> str:
+    for freeze in schedule.freezes:
+        begin, end = bounds(freeze, schedule.zone)
+        if begin <= now < end:
+            return (
+                f"Frozen until {format_local_time(end, schedule.zone)}: "
+                f"{freeze.reason.rstrip('.')}."
+            )
+    return "No maintenance window is open."
+
+
+def _short(schedule: Schedule, seconds: float, now: float, present: Opening) -> str:
+    assert present.end < FOREVER  # Otherwise the work would fit.
+    begins = [f for f in schedule.freezes if bounds(f, schedule.zone)[0] == present.end]
+    cause = f"a freeze begins ({begins[0].reason})" if begins else "the window closes"
+    return (
+        f"{format_duration(seconds)} are needed, and {cause} on "
+        f"{format_local_time(present.end, schedule.zone)}, in "
+        f"{format_duration(present.end - now)}."
+    )

@@ -1,0 +1,36 @@
+"""The executors of the steps, with one module per subject as in `pawl.core.model.actions`.
+
+Each executor observes, acts and verifies, and can be run again after a crash at any point.
+Importing a module registers its executors. This package is the engine's `StepExecutor`.
+"""
+
+from __future__ import annotations
+
+from pawl.core.steps import (
+    add_ons,  # noqa: F401
+    api_server,  # noqa: F401
+    backup,  # noqa: F401
+    certificates,  # noqa: F401
+    control_plane,  # noqa: F401
+    control_plane_node,  # noqa: F401
+    controllers,  # noqa: F401
+    etcd_cluster,  # noqa: F401
+    etcd_member,  # noqa: F401
+    etcd_replace,  # noqa: F401
+    kubeadm,  # noqa: F401
+    nodes,  # noqa: F401
+    staging,  # noqa: F401
+)
+from pawl.core.steps.abort import resume_provider, revert_all
+from pawl.core.steps.checkpoints import clock_blockers
+from pawl.core.steps.executors import perform
+from pawl.core.steps.recovery import restore_components, uncordon_unchanged_nodes
+
+__all__ = [
+    "clock_blockers",
+    "perform",
+    "restore_components",
+    "resume_provider",
+    "revert_all",
+    "uncordon_unchanged_nodes",
+]

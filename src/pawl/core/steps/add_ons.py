@@ -1,0 +1,122 @@
+"""Upgrade add-ons with kubeadm or a configured command, and wait for their rollouts."""
+
+from __future__ import annotations
+
+from pawl.core.engine.context import Context
+from pawl.core.model.actions import InstallAddOn, SetAddOnImages, UpgradeAddOns
+from pawl.core.model.binaries import HostComponent
+from pawl.core.model.errors import StepFailed
+from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS, name_of, release_of
+from pawl.core.model.facts.cluster import AddOn
+from pawl.core.model.settings.add_ons import AddOnConfig
+from pawl.core.steps import component, staging
+from pawl.core.steps.executors import performs
+
+
+@performs(UpgradeAddOns)
+async def upgrade_add_ons(action: UpgradeAddOns, ctx: Context) -> str:
+    """Upgrade the installed kubeadm add-ons. kube-proxy goes first, because its rollout is slower.
+
+    Missing add-ons are skipped. kubeadm would reinstall them, even if a network plugin has replaced
+    kube-proxy (kubernetes/kubeadm#3137).
+    """
+    kubeadm, host, version = ctx.tools.kubeadm, action.host, action.target
+    if kubeadm is None:
+        raise StepFailed("`layout.kind` is no longer kubeadm. Create a new plan with `pawl plan`.")
+    await staging.ensure_staged(ctx, HostComponent(host=host, component="kubelet", version=version))
+    release = component.approved_release(ctx, host, "kubelet", version)
+    found = [await ctx.tools.add_ons.read(w) for w in KUBEADM_ADD_ONS if w in action.old]
+    managed = {a.workload: KUBEADM_ADD_ONS[a.workload] for a in found if a and not a.kept_by_others}
+    for name in managed.values():
+        async with ctx.effect("kubeadm-upgrade", f"{host} {name} {version}") as epoch:
+            await kubeadm.upgrade(host, name, release, epoch)
+    for workload in reversed(managed):
+        await _wait_for_rollout(ctx, workload)
+    if not managed:
+        return "this cluster no longer has a kube-proxy or CoreDNS that kubeadm manages."
+    return f"upgraded {' and '.join(sorted(managed.values()))} with kubeadm {version}."
+
+
+@performs(SetAddOnImages)
+async def set_add_on_images(action: SetAddOnImages, ctx: Context) -> str:
+    workload = action.workload
+    if (await _read(ctx, workload)).images != action.images:
+        async with ctx.effect("set-images", workload, on_host=False):
+            await ctx.tools.add_ons.set_images(workload, action.images)
+    await _wait_for_rollout(ctx, workload)
+    return f"{name_of(workload)} runs {', '.join(image for _, image in action.images)} everywhere."
+
+
+@performs(InstallAddOn)
+async def install_add_on(action: InstallAddOn, ctx: Context) -> str:
+    """Install the new release, once the add-on is healthy and dry runs of both versions pass.
+
+    A rollback skips these checks, because the add-on may be broken.
+    """
+    workload, name, settings = (
+        action.workload,
+        name_of(action.workload),
+        _approved_settings(action, ctx),
+    )
+    running = release_of(await _read(ctx, workload))
+    if running not in (action.old, action.new):
+        raise StepFailed(
+            f"{name} runs {running or 'an image without a version'}, but the plan changes it from "
+            f"{action.old} to {action.new}. It was changed outside pawl. Create a new plan."
+        )
+    if running == action.old and not action.is_rollback:
+        await _wait_for_rollout(ctx, workload)
+        for version in (action.old, action.new):
+            ctx.waiting(f"a dry run of the command that installs {name} {version}.")
+            await ctx.tools.add_ons.install(settings, version, dry_run=True)
+        ctx.safe_point()
+    ctx.waiting(f"the command that installs {name} {action.new} is running.")
+    async with ctx.effect("install-add-on", f"{workload} {action.new}", on_host=False):
+        await ctx.tools.add_ons.install(settings, action.new)
+    if (running := release_of(await _read(ctx, workload))) != action.new:
+        raise StepFailed(
+            f"the command that installs {name} {action.new} succeeded, but {workload} runs "
+            f"{running or 'an image without a version'}. Check the add-on's `install` in pawl.yaml."
+        )
+    await _wait_for_rollout(ctx, workload)
+    return f"{name} runs {action.new} everywhere."
+
+
+def _approved_settings(action: InstallAddOn, ctx: Context) -> AddOnConfig:
+    """Return the add-on's settings. Raises `StepFailed` if its command differs from the plan's."""
+    for settings in ctx.tools.config.add_ons:
+        if (settings.workload, settings.install) == (action.workload, action.install):
+            return settings
+    raise StepFailed(
+        f"the install command for {action.workload} in pawl.yaml differs from the approved one. "
+        "Restore it, or create a new plan."
+    )
+
+
+async def _read(ctx: Context, workload: str) -> AddOn:
+    found = await ctx.tools.add_ons.read(workload)
+    if found is None:
+        raise StepFailed(f"{workload} no longer exists. Find out why, then create a new plan.")
+    return found
+
+
+async def _wait_for_rollout(ctx: Context, workload: str) -> None:
+    """Wait until the workload's rollout is complete.
+
+    Raises `StepFailed` if no new pod becomes available for `timeouts.daemonsets_ready` seconds.
+    """
+
+    async def blocker() -> str:
+        ctx.safe_point()
+        return (await _read(ctx, workload)).rolling
+
+    seconds, previous = ctx.timeouts.daemonsets_ready, ""
+    while seconds and (reason := await ctx.poll(blocker, seconds)):
+        if reason == previous:
+            namespace, kind, name = workload.split("/")
+            await ctx.observe_all()
+            raise StepFailed(
+                f"{reason}, with no progress for {seconds:.0f} s. Check `kubectl -n {namespace} "
+                f"describe {kind.lower()}/{name}`, then run `pawl resume`. {ctx.rollback_advice()}"
+            )
+        previous = reason

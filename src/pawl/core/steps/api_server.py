@@ -1,0 +1,330 @@
+"""Change the binary or emulated version of one API server without failing a request.
+
+The server is drained from the load balancer before it stops, and closes its remaining connections
+during its shutdown delay. It rejoins only after it reports ready, with the planned version and
+emulation, at its own address.
+
+The old binary remains a valid rollback as long as no data is stored in a newer format, which
+emulation ensures. If a server fails to start during finalization, the rollback re-enables emulation
+on the new binary.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import partial
+
+from pawl.core.drain.execution.node_markers import pause_if_repeated
+from pawl.core.engine.context import Condition, Context, Interrupted, WaitTimeout
+from pawl.core.model.actions import FinalizeApiServer, UpgradeApiServer
+from pawl.core.model.actions.api_server import RollApiServer
+from pawl.core.model.errors import StepFailed, Temporary, Unreachable
+from pawl.core.model.facts import flags
+from pawl.core.model.facts.cluster import BalancerMember, ClusterState, Host
+from pawl.core.model.plural import abbreviate
+from pawl.core.model.settings.balancing import BalancerTiming
+from pawl.core.model.version import Minor
+from pawl.core.ports.balancer import Balancer
+from pawl.core.ports.observer import StatePart
+from pawl.core.preflight import drift
+from pawl.core.steps import component
+from pawl.core.steps.executors import performs
+from pawl.core.steps.reachability import wait_for_host
+
+COMPONENT = "kube-apiserver"
+SERVING: frozenset[StatePart] = frozenset({"api", "balancer"})
+"""The parts of the cluster state that show whether the API servers are serving traffic."""
+
+
+@performs(UpgradeApiServer)
+async def upgrade_api_server(action: UpgradeApiServer, ctx: Context) -> str:
+    installed = (await wait_for_host(ctx, action.host)).component(COMPONENT)
+    is_old = installed.chosen == action.source
+    await _restart(ctx, action, flags.emulated_minor(installed.flags) if is_old else "")
+    emulates = f", emulates {action.emulate}" if action.emulate else ""
+    return f"API server {action.host} runs {action.target}{emulates} and is ready."
+
+
+@performs(FinalizeApiServer)
+async def finalize_api_server(action: FinalizeApiServer, ctx: Context) -> str:
+    host = await wait_for_host(ctx, action.host)
+    await _restart(ctx, action, previous_emulation_of(ctx, host))
+    return f"API server {action.host} serves {action.target} without emulation."
+
+
+async def _restart(ctx: Context, action: RollApiServer, previous_emulation: str) -> None:
+    """Restart the API server with the action's version and emulation, or roll it back."""
+    host = action.host
+    server = component.Upgrade(
+        ctx,
+        action,
+        parts=SERVING,
+        timeout=ctx.timeouts.apiserver_ready,
+        flags=partial(flags.with_emulation, minor=action.emulate),
+        previous_flags=partial(flags.with_emulation, minor=previous_emulation),
+    )
+    try:
+        while await server.needs_stop():
+            await server.prepare()
+            await _drain(ctx, host)
+            await server.stop(partial(stop_blocker, host))
+        await server.install()
+        try:
+            await server.start()
+            await server.wait_until(partial(unready_reason, host, action.target, action.emulate))
+        except WaitTimeout as cause:
+            async with server.rollback(cause) as version:
+                await server.restart_previous()
+                await server.wait_until(partial(unready_reason, host, version, previous_emulation))
+        await server.verify_checksum()
+    except component.RolledBack:
+        await enter_balancer(ctx, host)
+        raise
+    await enter_balancer(ctx, host)
+
+
+async def _drain(ctx: Context, host: str) -> None:
+    """Drain the API server from the load balancer, and re-enable it if the drain times out."""
+    try:
+        await leave_balancer(ctx, host)
+    except WaitTimeout:
+        with suppress(StepFailed, Unreachable):
+            await enter_balancer(ctx, host)
+        raise
+
+
+def previous_emulation_of(ctx: Context, host: Host) -> str:
+    """Return the minor version that the host's API server emulated before this step.
+
+    If an earlier attempt has already removed its flag, the other API servers' value is used.
+    """
+    if own := flags.emulated_minor(host.component(COMPONENT).flags):
+        return own
+    others = {flags.emulated_minor(h.component(COMPONENT).flags) for h in ctx.state.hosts} - {""}
+    return min(others, default="")
+
+
+def unready_reason(host: str, version: str, emulate: str, state: ClusterState) -> str:
+    """Return why the API server is not ready with this version and emulation, or ""."""
+    server = state.api_server(host)
+    if server is None or server.version is None:
+        return (
+            f"API server {host} does not respond "
+            f"yet{drift.read_error_suffix(COMPONENT, host, state)}."
+        )
+    if server.version != version:
+        return f"API server {host} reports version {server.version}, not {version}."
+    # Servers before 1.33 do not report their emulated version. Their flags were compared instead.
+    expected = Minor.parse(emulate or version)
+    if server.emulation_version and Minor.parse(server.emulation_version) != expected:
+        return f"API server {host} emulates {server.emulation_version}, not {expected}."
+    if not server.ready:
+        failing = abbreviate([c.name for c in server.checks if not c.ok], 1)
+        return f"API server {host} is not ready yet{f' ({failing})' if failing else ''}."
+    return ""
+
+
+async def balancer_entry(
+    balancer: Balancer, host: str, state: ClusterState
+) -> BalancerMember | None:
+    """Return the server's entry in the load balancer, or None if it has none.
+
+    If the cluster state has no entry, the load balancer is queried directly, so that an unreachable
+    one raises `Unreachable` instead of appearing empty.
+    """
+    found = state.balancer_member(host)
+    if found is not None:
+        return found
+    return next((m for m in await balancer.members() if m.host == host), None)
+
+
+def stop_blocker(host: str, state: ClusterState) -> str:
+    """Return why this API server cannot be stopped, or "" if all the others are serving."""
+    unavailable = [
+        a.host
+        for a in state.api_servers
+        if a.host != host and not (a.ready and state.in_balancer(a.host))
+    ]
+    return (
+        f"API server {', '.join(unavailable)} is not serving, so {host} must keep running."
+        if unavailable
+        else ""
+    )
+
+
+async def leave_balancer(ctx: Context, host: str) -> None:
+    """Drain the API server from the load balancer, and wait for in-flight requests to finish.
+
+    The last serving API server is never drained. If this one is already drained and another has
+    failed since, it is re-enabled until the other recovers. In a cluster with a single API server,
+    nothing is drained.
+    """
+    state = await ctx.observe(parts=SERVING)
+    if [a.host for a in state.api_servers] == [host]:
+        return
+    member, server = state.balancer_member(host), state.api_server(host)
+    if stop_blocker(host, state) and member and member.admin != "ready" and server and server.ready:
+        await enter_balancer(ctx, host)
+    state = await ctx.until(
+        partial(stop_blocker, host),
+        seconds=ctx.policy.recovery_timeout,
+        interruptible=True,
+        parts=SERVING,
+    )
+    balancer = ctx.tools.balancer
+    if balancer is None:
+        return
+    entry = await balancer_entry(balancer, host, state)
+    if entry is None:
+        return
+    drained = entry.admin != "ready"
+    seconds = min(ctx.timeouts.apiserver_ready, ctx.policy.recovery_timeout)
+
+    async def check_and_drain() -> None:
+        async with ctx.effect("drain-balancer", host) as epoch:
+            since = await _balancer_uptime(ctx)
+            if why := stop_blocker(host, await ctx.observe(parts=SERVING)):
+                raise Temporary(why, 1.0)
+            await balancer.drain(entry.name, epoch, since)
+
+    while True:
+        if not drained:
+            await ctx.check_then_act(check_and_drain)
+        try:
+            await ctx.until(partial(_confirm_drained, host), seconds=seconds, parts=SERVING)
+            await _wait_for_idle(ctx, balancer, entry)
+            return
+        except DrainReverted:
+            pause_if_repeated(
+                ctx,
+                (host, "drain"),
+                f"The load balancer sends traffic to {host} again, although pawl has drained it "
+                "twice. Find out what re-enables it, then run `pawl resume`.",
+            )
+            drained = False
+
+
+class DrainReverted(Exception):
+    """A drained server receives new connections again, for example after a load balancer
+    restart."""
+
+
+def _confirm_drained(host: str, state: ClusterState) -> str:
+    """Return why the drain cannot be confirmed yet, or "". Raises `DrainReverted` if it was
+    undone."""
+    member = state.balancer_member(host)
+    if member is None:
+        return f"the load balancer does not report whether {host} is drained."
+    if member.admin == "ready":
+        raise DrainReverted
+    return ""
+
+
+async def _balancer_uptime(ctx: Context) -> float | None:
+    """Return the uptime of the load balancer's host, or None if pawl has no SSH access to it."""
+    config = ctx.tools.config.load_balancer
+    return await ctx.tools.hosts.uptime(config.host) if config and config.host else None
+
+
+async def _wait_for_idle(ctx: Context, balancer: Balancer, entry: BalancerMember) -> None:
+    """Wait until no new connections arrive and in-flight requests have had time to finish.
+
+    Clients such as kubelets and controllers reuse their HTTP/2 connections indefinitely, so a busy
+    server never becomes idle. It closes those connections with a GOAWAY after its shutdown delay;
+    waiting for them would only prolong the reduced redundancy.
+
+    Some load balancers keep sending new connections for minutes after they report a server as
+    drained, so pawl counts the connections. If the run is stopped during this wait, the server is
+    re-enabled first.
+    """
+    host, times = entry.host, _balancer_times(ctx)
+    drained_at = last_connection_at = ctx.now()
+    last_count: int | None = None
+    while True:
+        _confirm_drained(host, await ctx.observe(parts=SERVING))
+        count = await balancer.connection_count(entry.name)
+        now = ctx.now()
+        if count is None or count != last_count:
+            last_count, last_connection_at = count, now
+        elapsed = now - drained_at
+        if elapsed >= times.leaves and now - last_connection_at >= times.silent:
+            return
+        if elapsed >= times.gives_up:
+            verb = "may still be" if count is None else "are still"
+            ctx.waiting(
+                f"New connections {verb} arriving {elapsed:.0f} s after {host} was drained. "
+                "Stopping it anyway; its graceful shutdown will close them."
+            )
+            return
+        ctx.waiting(f"waiting for the load balancer to stop sending new connections to {host}.")
+        try:
+            ctx.safe_point()
+        except Interrupted:
+            async with ctx.effect("enable-balancer", host) as epoch:
+                await balancer.enable(entry.name, epoch)
+            raise
+        await ctx.sleep(times.apart)
+
+
+def _balancer_times(ctx: Context) -> BalancerTiming:
+    """Return the delays of the configured kind of load balancer."""
+    config = ctx.tools.config.load_balancer
+    return config.times if config else BalancerTiming()
+
+
+async def start(ctx: Context, host: str) -> None:
+    """Start the API server if it is not running."""
+    if not (await wait_for_host(ctx, host)).component(COMPONENT).up:
+        await component.start(ctx, host, COMPONENT)
+
+
+async def start_and_rejoin(ctx: Context, host: str) -> None:
+    """Start the API server if needed, and return it to the load balancer once it is ready."""
+    await start(ctx, host)
+    await enter_balancer(ctx, host)
+
+
+async def enter_balancer(ctx: Context, host: str) -> None:
+    """Return the API server to the load balancer once it is ready, and wait until it is in use.
+
+    A load balancer that pawl does not control is given time to notice through its health check.
+    """
+    state = await ctx.observe(parts=SERVING)
+    balancer, config = ctx.tools.balancer, ctx.tools.config.load_balancer
+
+    def ready(current: ClusterState) -> str:
+        server = current.api_server(host)
+        is_ready = server is not None and server.ready
+        return "" if is_ready else f"API server {host} is not ready to rejoin the load balancer."
+
+    entry = await balancer_entry(balancer, host, state) if balancer else None
+    if balancer and entry:
+        await _join(ctx, balancer, entry, ready)
+    if config and not config.is_managed:
+        seconds = config.detection_time
+        timeout = ctx.timeouts.apiserver_ready + seconds
+        await ctx.wait_until_stable(ready, stable_seconds=seconds, seconds=timeout, parts=SERVING)
+
+
+async def _join(ctx: Context, balancer: Balancer, entry: BalancerMember, ready: Condition) -> None:
+    """Enable a server in the load balancer once it is ready, and wait for its health check."""
+    host = entry.host
+    await ctx.until(ready, seconds=ctx.timeouts.apiserver_ready, parts=SERVING)
+    if entry.admin != "ready":
+        async with ctx.effect("enable-balancer", host) as epoch:
+            await balancer.enable(entry.name, epoch)
+
+    def up(state: ClusterState) -> str:
+        member = state.balancer_member(host)
+        if member is None or member.admin != "ready":
+            return f"{host} is not in the load balancer yet."
+        return "" if member.check == "up" else f"the load balancer still reports {host} as down."
+
+    times = _balancer_times(ctx)
+    await ctx.until(
+        up,
+        seconds=ctx.timeouts.apiserver_ready + 2 * times.returns,
+        times=times.looks,
+        every=times.apart,
+        parts=SERVING,
+    )

@@ -1,0 +1,119 @@
+"""Save, verify, refresh and prune etcd snapshots."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from pawl.core.engine.context import Context
+from pawl.core.model import backup, run_state
+from pawl.core.model.actions import BackupEtcd
+from pawl.core.model.backup import Backup, BackupRecord
+from pawl.core.model.binaries import HostComponent
+from pawl.core.model.errors import StepFailed
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.version import Version
+from pawl.core.preflight.etcd import snapshot_tools
+from pawl.core.preflight.versions import version_of
+from pawl.core.steps import etcd_health, staging
+from pawl.core.steps.executors import performs
+
+
+def backup_directory(ctx: Context) -> Path:
+    configured = ctx.tools.config.backup.directory
+    if not configured:
+        raise StepFailed("pawl.yaml does not configure a backup directory. Set backup.directory.")
+    return (ctx.tools.path.parent / configured).resolve()
+
+
+@performs(BackupEtcd)
+async def backup_etcd(action: BackupEtcd, ctx: Context) -> str:
+    return await _back_up(action, ctx, ctx.step.id)
+
+
+async def _back_up(action: BackupEtcd, ctx: Context, step: str) -> str:
+    """Save a snapshot, verify it with a test restore, and record it as the backup of `step`."""
+    directory = backup_directory(ctx)
+    state = await ctx.observe(parts=etcd_health.ETCD)
+    host = _source(state, action.host)
+    cluster = ctx.tools.config.cluster
+    async with ctx.effect("snapshot", host, on_host=False):
+        snapshot = await ctx.tools.etcd.snapshot(host, directory, cluster)
+    version = version_of("etcd", member, state) if (member := state.member(host)) else None
+    if version and ctx.tools.runtime.delivery("etcd") in ("image", "file"):
+        for each in state.voters:  # its etcdutl lies elsewhere; each member may need it
+            await staging.stage(
+                ctx, HostComponent(host=each.host, component="etcd", version=str(version))
+            )
+    async with ctx.effect("restore-proof", host) as epoch:
+        proof = await ctx.tools.hosts.restore_snapshot(
+            host, snapshot.path, snapshot.revision, epoch, _tool_checksums(ctx)
+        )
+    record = Backup(
+        step=step,
+        path=str(snapshot.path),
+        sha256=snapshot.sha256,
+        size=snapshot.size,
+        revision=snapshot.revision,
+        etcd=str(version or ""),
+        proof=proof,
+    )
+    ctx.evidence(backup.EVIDENCE, record)
+    await _prune(ctx, directory)
+    return f"{snapshot.path.name}: revision {snapshot.revision}, {snapshot.size} bytes. {proof}"
+
+
+def _tool_checksums(ctx: Context) -> frozenset[str]:
+    """Return the SHA-256 of every binary in the plan that can restore a snapshot."""
+    return frozenset(
+        row.files[name]
+        for row in ctx.plan.binaries
+        if row.component == "etcd"
+        for name in row.files.keys() & snapshot_tools(Version.parse(row.version))
+    )
+
+
+def _source(state: ClusterState, planned: str) -> str:
+    """Return the planned member or, if it is down, another healthy one, preferably a follower."""
+    healthy = sorted((m for m in state.voters if m.healthy), key=lambda m: (m.leader, m.host))
+    if not healthy or any(m.host == planned for m in healthy):
+        return planned
+    return healthy[0].host
+
+
+async def refresh_snapshot(ctx: Context) -> str:
+    """Take a new snapshot if the preceding step's is older than `backup.max_age`.
+
+    Returns a note about the new snapshot, or "" if none was needed.
+    """
+    for step in ctx.plan.steps:
+        if isinstance(step.action, BackupEtcd) and step.id in ctx.step.after:
+            own = [
+                k
+                for k in await _existing_backups(ctx)
+                if (k.run, k.backup.step) == (ctx.run, step.id)
+            ]
+            age = ctx.tools.clock.now() - own[-1].at if own else float("inf")
+            if not 0 <= age <= ctx.tools.config.backup.max_age:
+                note = await _back_up(step.action, ctx, step.id)
+                return f"Its snapshot was too old, so there is a new one: {note}"
+    return ""
+
+
+async def _existing_backups(ctx: Context) -> list[BackupRecord]:
+    """Return the recorded backups of all runs whose files still exist."""
+    records = backup.recorded_backups(ctx.tools.journal.evidence(backup.EVIDENCE))
+    etcd = ctx.tools.etcd
+    return [k for k in records if await etcd.snapshot_exists(Path(k.backup.path), k.backup.size)]
+
+
+async def _prune(ctx: Context, directory: Path) -> None:
+    """Delete this cluster's expired backups in `directory`."""
+    existing = [k for k in await _existing_backups(ctx) if Path(k.backup.path).parent == directory]
+    journal = ctx.tools.journal
+    open_runs = {
+        run
+        for run in {k.run for k in existing}
+        if run_state.fold(journal.events(run)).outcome not in run_state.ENDED
+    }
+    for old in backup.expired_backups(existing, ctx.tools.config.backup.keep, open_runs):
+        await ctx.tools.etcd.discard(Path(old.backup.path), old.backup.sha256)

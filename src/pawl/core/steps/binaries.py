@@ -1,0 +1,102 @@
+"""Compare the files on a host with the checksums that the plan approves."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from pawl.core.engine.concurrent import gather
+from pawl.core.engine.context import Context
+from pawl.core.model.actions import StageBinaries
+from pawl.core.model.actions.action import Action
+from pawl.core.model.binaries import HostComponent, approved_checksums, contains_files
+from pawl.core.model.errors import StepFailed
+from pawl.core.model.facts.cluster import FileChecksums
+
+STARTUP_SECONDS = 60.0
+"""The timeout for all components on a new machine to start."""
+
+
+def require_checksums(ctx: Context, place: HostComponent) -> FileChecksums:
+    """Return the plan's checksums for a release on a host; raise `StepFailed` if it has none."""
+    files = approved_checksums(ctx.plan.binaries, place)
+    if not files:
+        raise StepFailed(
+            f"the plan has no checksums for {place.component} {place.version} on {place.host}, "
+            "so pawl will not run it. Create a new plan."
+        )
+    return files
+
+
+def is_recorded_as_staged(ctx: Context, place: HostComponent) -> bool:
+    """Return whether the host's records show the approved files as staged and unchanged."""
+    ready = ctx.state.installed(place.host, place.component).ready
+    return contains_files(ready.get(place.version, {}), require_checksums(ctx, place))
+
+
+async def has_image(ctx: Context, place: HostComponent) -> bool:
+    """Return whether the verified image is still on the host. True if there is no image."""
+    return await ctx.tools.runtime.has_image(place.host, place.component, place.version)
+
+
+async def is_staged(ctx: Context, place: HostComponent) -> bool:
+    """Return whether the approved files are on the host, hashing them if they are not recorded."""
+    if not is_recorded_as_staged(ctx, place):
+        found = await ctx.tools.runtime.checksums(place.host, place.component, place.version)
+        if not contains_files(found, require_checksums(ctx, place)):
+            return False
+    return await has_image(ctx, place)
+
+
+async def checksum_mismatch(ctx: Context, place: HostComponent) -> str:
+    """Return why the running binary is not the approved one, or "" if it is."""
+    expected = require_checksums(ctx, place).get(place.component, "")
+    actual = await ctx.tools.runtime.running_checksum(place.host, place.component)
+    if actual == expected:
+        return ""
+    if not actual:
+        return f"{place.component} on {place.host} is not running."
+    return (
+        f"{place.component} on {place.host} runs a binary that differs from the {place.version} in "
+        f"the plan: its SHA-256 is {actual[:12]}…, not {expected[:12]}…"
+    )
+
+
+async def require_approved(ctx: Context, place: HostComponent) -> None:
+    """Raise `StepFailed` unless the running binary is the approved one."""
+    if mismatch := await checksum_mismatch(ctx, place):
+        raise StepFailed(f"{mismatch} Find out what changed it, then run `pawl resume`.")
+
+
+async def verify_new_machine(ctx: Context, action: Action) -> None:
+    """Raise `StepFailed` unless a new machine runs the approved binaries."""
+    for place in action.installs(ctx.state):
+
+        async def mismatch(place: HostComponent = place) -> str:
+            return await checksum_mismatch(ctx, place)
+
+        if reason := await ctx.poll(mismatch, STARTUP_SECONDS):
+            raise StepFailed(
+                f"{reason} Build the machine image from the same files, or add their location to "
+                "`artifacts`, and create a new plan."
+            )
+
+
+async def all_mismatches(ctx: Context, quarantined: set[str]) -> list[str]:
+    """Return a message for each running binary that differs from the last one the plan installs.
+
+    The nodes in `quarantined` are skipped.
+    """
+    last: dict[tuple[str, str], HostComponent] = {}
+    for action in (s.action for s in ctx.plan.steps):
+        if action.node not in quarantined and not isinstance(action, StageBinaries):
+            last.update({(p.host, p.component): p for p in action.installs(ctx.state)})
+    found = await gather(
+        partial(_host_mismatches, ctx),
+        [[p for p in last.values() if p.host == host.name] for host in ctx.state.hosts],
+    )
+    return [reason for reasons in found for reason in reasons]
+
+
+async def _host_mismatches(ctx: Context, places: list[HostComponent]) -> list[str]:
+    """Hash one binary at a time, so that the host's API server is not starved of CPU."""
+    return [reason for place in places if (reason := await checksum_mismatch(ctx, place))]

@@ -1,0 +1,431 @@
+"""Steps that change nothing: preflight, soak, point of no return and final verification."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import msgspec
+
+from pawl.core.decision import gate_condition
+from pawl.core.drain.execution import surge, temporary_changes
+from pawl.core.drain.planning.forecast import (
+    DrainForecast,
+    forecast_drains,
+    nodes_to_drain,
+    unplanned_changes,
+)
+from pawl.core.engine import ownership
+from pawl.core.engine.context import Context
+from pawl.core.model import waivers
+from pawl.core.model.actions import (
+    PointOfNoReturn,
+    Preflight,
+    RetireControlPlane,
+    Soak,
+    VerifyUpgrade,
+)
+from pawl.core.model.actions.checkpoints import FINAL_SOAK, Gate
+from pawl.core.model.actions.controllers import CONTROLLERS
+from pawl.core.model.dates import iso_date
+from pawl.core.model.errors import StepFailed, Temporary, Unreachable
+from pawl.core.model.facts import markers
+from pawl.core.model.facts.cluster import ClusterState, Installed
+from pawl.core.model.findings import Finding, Severity
+from pawl.core.model.plan import Plan, Step
+from pawl.core.model.plural import abbreviate, counted
+from pawl.core.model.run_state import UNHEALTHY, RunState
+from pawl.core.model.settings.config import Config
+from pawl.core.model.similar_findings import describe_unread
+from pawl.core.model.version import Version
+from pawl.core.ports.observer import StatePart
+from pawl.core.preflight import checks, interrupted, invariants, skew
+from pawl.core.preflight.checks import hosts
+from pawl.core.preflight.drift import is_about_host
+from pawl.core.preflight.pool_sizes import shrinkage_blocker, shrunken_pools
+from pawl.core.preflight.root_causes import root_causes
+from pawl.core.steps import binaries, etcd_health, startup
+from pawl.core.steps.backup import refresh_snapshot
+from pawl.core.steps.executors import performs
+
+CHECK_INTERVAL_SECONDS = 5.0
+VERSION_PARTS: frozenset[StatePart] = frozenset({"etcd", "api", "nodes"})
+"""The parts of the cluster state that a checkpoint's condition reads."""
+HASH_INTERVAL_SECONDS = 60.0
+"""The interval between comparisons of the etcd members' data during a soak."""
+CONTROLLER_RECOVERY_SECONDS = 120.0
+"""How long after an API server starts a controller that lost it may still restart. The kubelet
+retries after 10, 20 and 40 seconds."""
+TRANSIENT_SECONDS = 15.0
+"""How long a problem must last before it fails a preflight, soak or verification. Leader elections,
+disk stalls and probe timeouts end sooner, and controller Leases last this long."""
+_HEALTH = "C001 C002 C007 E001 E002 E005 E006 N001 N012 W001 W003 W004 W103 W104 W109"
+RECOVERABLE_CODES = frozenset(f"PAWL-{code}" for code in _HEALTH.split())
+"""Findings about health and drainability. If these checks passed at planning time, they usually
+pass again soon, for example after a Deployment rollout or a node reboot."""
+
+
+@performs(Preflight)
+async def preflight(action: Preflight, ctx: Context) -> str:
+    """Repeat all preflight checks against the live cluster, immediately before the first change."""
+    if not ctx.plan.binaries and any(s.action.installs(ctx.state) for s in ctx.plan.steps):
+        raise StepFailed(
+            "the plan was created from a saved state and has no checksums, so it is only for "
+            "review. Create a plan from the live cluster with `pawl plan`."
+        )
+    began = blocked_since = ctx.now()
+    recovery_timeout = max(TRANSIENT_SECONDS, ctx.policy.recovery_timeout)
+    while True:
+        ctx.safe_point()
+        reasons, is_recoverable, note = await _run_preflight_checks(ctx)
+        if not reasons:
+            break
+        blocked_since = ctx.now() if is_recoverable else blocked_since
+        if ctx.now() - blocked_since >= TRANSIENT_SECONDS or ctx.now() - began >= recovery_timeout:
+            details = "\n".join(f"  - {reason}" for reason in reasons)
+            raise StepFailed(f"preflight checks failed:\n{details}")
+        ctx.waiting(reasons[0])
+        await ctx.sleep(CHECK_INTERVAL_SECONDS)
+    if len(ctx.state.members) > 1:
+        await etcd_health.compare_hashes(ctx)
+    ctx.evidence("before", ctx.state)
+    return note
+
+
+def clock_blockers(plan: Plan, view: RunState, state: ClusterState, config: Config) -> list[str]:
+    """Return the clock errors that would fail the preflight step, if that step is still pending.
+
+    This runs before the Lease is acquired, so that a run that cannot start does not take over from
+    another pawl process.
+    """
+    pending = (isinstance(s.action, Preflight) and not view.step(s.id).done for s in plan.steps)
+    if view.aborted or not any(pending):
+        return []
+    facts = checks.Facts(state=state, target=plan.target, config=config)
+    return [f.sentence() for f in _unwaived_blockers(plan, hosts.clocks(facts))]
+
+
+def _unwaived_blockers(plan: Plan, findings: Iterable[Finding]) -> list[Finding]:
+    """Return the blockers that the plan does not waive."""
+    return [
+        f
+        for f in findings
+        if f.severity is Severity.BLOCKER and not plan.accepts(f.code, f.subject, f.uid)
+    ]
+
+
+async def _run_preflight_checks(ctx: Context) -> tuple[list[str], bool, str]:
+    """Run the checks once.
+
+    Returns:
+        The reasons that block the run, whether all of them may resolve on their own, and the step's
+            note for the case that there are none.
+    """
+    state = await ctx.observe_all()
+    unread = [u for u in state.unread if not interrupted.explained(u, state, ctx.plan.target)]
+    if unread:
+        details = describe_unread(unread)
+        raise Temporary(f"cannot start, because some sources could not be read: {details}", 5.0)
+    moves = await _forecast(ctx, state)
+    findings = checks.run(
+        checks.Facts(state=state, target=ctx.plan.target, config=ctx.tools.config, moves=moves)
+    )
+    blockers = _unwaived_blockers(ctx.plan, findings)
+    expired = waivers.expiry_errors(ctx.plan.waivers, iso_date(ctx.tools.clock.now()))
+    is_recoverable = not expired and {f.code for f in blockers} <= RECOVERABLE_CODES
+    reasons = [f.sentence() for f in root_causes(blockers, state)]
+    reasons += [
+        f"{x.workload} now needs a temporary change ({x.what}) that the plan does not include. "
+        "Create a new plan."
+        for x in (unplanned_changes(ctx.plan.temporary_changes, moves) if moves else ())
+    ]
+    reasons += expired
+    unhealthy = {f"{w.namespace}/{w.kind}/{w.name}" for w in state.workloads if w.ready < w.desired}
+    unhealthy.update(moves.unhealthy if moves else ())
+    if unhealthy and not reasons:
+        ctx.evidence(UNHEALTHY, sorted(unhealthy))
+    warnings = sum(f.severity is Severity.WARNING for f in findings)
+    note = f"preflight checks passed; {counted(warnings, 'warning')}."
+    return reasons, is_recoverable, note
+
+
+async def _forecast(ctx: Context, state: ClusterState) -> DrainForecast | None:
+    """Forecast the drains from the current workloads. Returns None if unavailable or not needed."""
+    if not nodes_to_drain(state, ctx.plan.target):
+        return None
+    try:
+        facts = await ctx.workloads()
+    except (Unreachable, Temporary):
+        return None
+    patience = ctx.timeouts.eviction
+    return forecast_drains(
+        facts, state, ctx.plan.target, pace=ctx.plan.pace, eviction_timeout=patience
+    )
+
+
+@performs(PointOfNoReturn)
+async def point_of_no_return(action: PointOfNoReturn, ctx: Context) -> str:
+    """Record the approval, and refresh the etcd snapshot if the approval came much later.
+
+    The checkpoint's condition is verified both before and after the snapshot.
+    """
+    await _require_condition(action, ctx)
+    await startup.require_restartable(ctx, *(server.host for server in ctx.state.api_servers))
+    snapshot_note = await refresh_snapshot(ctx)
+    condition = await _require_condition(action, ctx)
+    note = f"passed with the approval {action.approval}{condition}. {action.loses} {snapshot_note}"
+    return note.rstrip()
+
+
+async def _require_condition(action: Gate, ctx: Context) -> str:
+    """Fail unless the checkpoint's condition holds now, and return it for the step's note."""
+    if action.guards is None:
+        return ""
+    hosts = tuple(name for name in action.guards.new if name not in ctx.quarantined)
+    guards = msgspec.structs.replace(action.guards, new=hosts)
+    if not hosts and not guards.held_back:
+        return ""
+    state = await ctx.observe(parts=VERSION_PARTS)
+    if unknown := gate_condition.unknown_version_message(guards, state):
+        raise Temporary(f"{unknown} This step cannot continue without it.", CHECK_INTERVAL_SECONDS)
+    if violation := gate_condition.unmet(guards, state):
+        raise StepFailed(
+            f"{violation} This step requires: {gate_condition.describe_condition(guards)}. The "
+            "cluster was "
+            "changed outside pawl. Create a new plan."
+        )
+    return f", while {gate_condition.describe_condition(guards)}"
+
+
+@performs(Soak)
+async def soak(action: Soak, ctx: Context) -> str:
+    """Monitor the cluster for the soak duration, and verify the condition at both ends.
+
+    The time restarts with each attempt, because unmonitored time does not count. With metric health
+    checks, the soak continues until an evaluation that started after the soak time passes. If the
+    results stay inconclusive, the run pauses for the operator. The final soak never pauses: it runs
+    for at most twice its duration and then reports the inconclusive checks.
+    """
+    await _require_condition(action, ctx)
+    hosts = tuple(h.name for h in ctx.state.hosts)
+    state = await ctx.observe(*hosts)
+    initial = _regressions(state, state)
+    if initial:
+        raise Temporary(f"the soak cannot begin: {initial[0]}", CHECK_INTERVAL_SECONDS)
+    baseline, began, regressions = state, ctx.now(), initial
+    ends_at = began + action.seconds
+    hashed_at = healthy_at = stable_at = began
+    recovery_timeout = max(TRANSIENT_SECONDS, ctx.policy.recovery_timeout)
+    is_final, extension = action.gate == FINAL_SOAK, ctx.policy.gates.soak_extension
+    while True:
+        remaining = ends_at - ctx.now()
+        blocker = ctx.gates(ends_at) if remaining <= 0 else ""
+        gives_up = is_final and remaining <= -min(extension, action.seconds)
+        if remaining <= 0 and not regressions and (gives_up or not blocker):
+            condition = await _require_condition(action, ctx)
+            suffix = f", but {blocker}" if blocker else "."
+            return f"{action.seconds:.0f} s without a regression{condition}{suffix}"
+        if blocker and not is_final and remaining <= -extension:
+            ctx.pause(
+                f"The soak is over, but {blocker} Check with `pawl verify`, and if the cluster is "
+                "healthy, run `pawl resume`.",
+                by="gates",
+            )
+        ctx.safe_point()
+        status = f"soaked, but {blocker}" if blocker else _progress(action, ctx.now() - began)
+        ctx.waiting(regressions[0] if regressions else status)
+        await ctx.sleep(
+            1.0
+            if regressions
+            else min(CHECK_INTERVAL_SECONDS, remaining if remaining > 0 else CHECK_INTERVAL_SECONDS)
+        )
+        state = await ctx.observe(*hosts)
+        regressions = _regressions(state, baseline)
+        lasting = _regressions(_without_rebooted(state, baseline), baseline)
+        healthy_at = healthy_at if regressions else ctx.now()
+        stable_at = stable_at if lasting else ctx.now()
+        if ctx.now() - stable_at >= TRANSIENT_SECONDS or ctx.now() - healthy_at >= recovery_timeout:
+            raise StepFailed(
+                f"{(lasting or regressions)[0]} It was seen {ctx.now() - began:.0f} s into the "
+                "soak. "
+                f"{ctx.rollback_advice()}"
+            )
+        if not regressions and ctx.now() - hashed_at >= HASH_INTERVAL_SECONDS:
+            await etcd_health.compare_hashes(ctx, only_ready=True)
+            hashed_at = ctx.now()
+
+
+def _progress(action: Soak, elapsed: float) -> str:
+    """Describe the soak's progress in steps of 10%, to limit the number of journal entries."""
+    percent = int(10 * elapsed / action.seconds) * 10 if action.seconds else 100
+    return f"soaking: {percent} % of {action.seconds:.0f} s."
+
+
+def _regressions(state: ClusterState, baseline: ClusterState) -> list[str]:
+    """Return the problems that have appeared since `baseline`, including unavailable sources."""
+    problems = [f"etcd raises {a}." for a in sorted({a for m in state.members for a in m.alarms})]
+    problems += [f"etcd member {m.name} is not healthy." for m in state.members if not m.healthy]
+    problems += [f"API server {a.host} is not ready." for a in state.api_servers if not a.ready]
+    problems += [
+        f"the load balancer does not send traffic to {b.host or b.name}."
+        for b in state.balancer
+        if b.admin == "ready" and b.check == "down"
+    ]
+    for node in state.nodes:
+        previous = baseline.node(node.name)
+        if previous is not None and previous.ready and not node.ready:
+            problems.append(f"node {node.name} is no longer Ready.")
+    for host in state.hosts:
+        before = baseline.host(host.name)
+        if before is not None and before.reachable and not host.reachable:
+            problems.append(f"host {host.name} is unreachable over SSH.")
+        for installed in host.installed:
+            old = before.component(installed.component) if before else installed
+            crashed = old.state and host.reachable and installed.restarts > old.restarts
+            if crashed and not _restarted_by_api_outage(host.name, installed, state):
+                problems.append(f"{installed.component} on {host.name} has crashed and restarted.")
+    known = {u.source for u in baseline.unread}
+    problems += [
+        f"{u.source} could not be read ({u.why})." for u in state.unread if u.source not in known
+    ]
+    return problems
+
+
+def _without_rebooted(state: ClusterState, baseline: ClusterState) -> ClusterState:
+    """Return the state without the hosts that are down or have rebooted since the soak began.
+
+    Their components are omitted too, because a rebooted host recovers automatically.
+    """
+    boot_ids = {h.name: h.boot_id for h in baseline.hosts}
+    rebooted = [h.name for h in state.hosts if not h.reachable or h.boot_id != boot_ids.get(h.name)]
+    return msgspec.structs.replace(
+        state,
+        members=tuple(m for m in state.members if m.host not in rebooted),
+        api_servers=tuple(a for a in state.api_servers if a.host not in rebooted),
+        balancer=tuple(b for b in state.balancer if b.host not in rebooted),
+        nodes=tuple(n for n in state.nodes if n.host not in rebooted),
+        hosts=tuple(h for h in state.hosts if h.name not in rebooted),
+        unread=tuple(u for u in state.unread if not any(is_about_host(u, h) for h in rebooted)),
+    )
+
+
+def _restarted_by_api_outage(host: str, installed: Installed, state: ClusterState) -> bool:
+    """Return whether a controller exited because its only API server was unavailable.
+
+    A controller that uses the local or only API server loses its Lease during that server's
+    restart, and keeps exiting until the server is back.
+    """
+    if installed.component not in CONTROLLERS:
+        return False
+    if len(state.voters) == 2:  # With two members, all API servers are down while either restarts.
+        members = (state.installed(m.host, "etcd").since for m in state.voters)
+        if installed.since < max(members) + CONTROLLER_RECOVERY_SECONDS:
+            return True
+    if len(state.api_servers) == 1:
+        host = state.api_servers[0].host
+    elif not skew.uses_local_api_server(host, installed.component, state):
+        return False
+    return (
+        installed.since
+        < state.installed(host, "kube-apiserver").since + CONTROLLER_RECOVERY_SECONDS
+    )
+
+
+@performs(VerifyUpgrade)
+async def verify_upgrade(action: VerifyUpgrade, ctx: Context) -> str:
+    """Verify every component against one full observation, and return the step's note.
+
+    A rollback plan first reverts the original run's temporary changes to workloads.
+    """
+    if ctx.plan.is_rollback:
+        await surge.reattach_pods(ctx)
+        await temporary_changes.revert_changes(ctx, include_in_use=True)
+
+    async def blocker() -> str:
+        ctx.safe_point()
+        return await _verification_blocker(action, ctx)
+
+    if reason := await ctx.poll(blocker, TRANSIENT_SECONDS, CHECK_INTERVAL_SECONDS):
+        raise StepFailed(reason)
+    await etcd_health.compare_hashes(ctx, only_ready=True)
+    ctx.evidence("after", ctx.state)
+    return (
+        "every component runs the planned version, and all temporary changes are reverted."
+        f"{_late_nodes_note(ctx)}{''.join(f' {it}' for it in shrunken_pools(ctx.plan, ctx.state))}"
+    )
+
+
+def _late_nodes_note(ctx: Context) -> str:
+    """Return a note about nodes that joined during the run with an older kubelet, or ""."""
+    target, state = ctx.plan.target, ctx.state
+    pending = () if ctx.plan.is_rollback else nodes_to_drain(state, target)
+    old = [
+        n.name
+        for n in state.nodes
+        if n.name in {*pending} - ctx.quarantined
+        and n.kubelet
+        and Version.parse(n.kubelet) < Version.parse(target.kubernetes)
+    ]
+    note = (
+        f" An older kubelet runs on {abbreviate(old)}, which joined during the run. Create a new "
+        "plan."
+    )
+    return note if old else ""
+
+
+def _persistent_steps(plan: Plan) -> list[Step]:
+    """Return the steps whose result must hold at the end of the run.
+
+    Steps on a control-plane machine that a later hop replaced are left out.
+    """
+    lasting = [s for s in plan.steps if s.action.MUST_PERSIST]
+    retired = {s.action.host for s in lasting if isinstance(s.action, RetireControlPlane)}
+    return [
+        s
+        for s in lasting
+        if isinstance(s.action, RetireControlPlane) or s.action.place not in retired
+    ]
+
+
+async def _verification_blocker(action: VerifyUpgrade, ctx: Context) -> str:
+    state = await ctx.observe_all()
+    if not state.complete:
+        details = describe_unread(state.unread)
+        raise Temporary(
+            f"cannot verify the upgrade; some sources could not be read: {details}", 5.0
+        )
+    quarantined = ctx.quarantined
+    incomplete = [
+        s.id
+        for s in _persistent_steps(ctx.plan)
+        if s.action.node not in quarantined and s.action.is_complete(state) is False
+    ]
+    if incomplete:
+        return (
+            f"these steps are incomplete: {', '.join(incomplete)}. Check them, then run `pawl "
+            "resume`."
+        )
+    if shrunken := shrinkage_blocker(ctx.plan, state):
+        return shrunken
+    marked = [
+        n.name
+        for n in state.nodes
+        if n.name not in quarantined and (n.cordoned_by == ctx.owner or markers.has_pawl_taint(n))
+    ]
+    if marked:
+        return f"node {', '.join(marked)} is still cordoned or tainted by pawl."
+    # A terminated pod's object can remain long after its node is deleted.
+    detached = [p for p in await ownership.released_pods(ctx) if not (p.terminating or p.finished)]
+    if detached:
+        pods = ", ".join(f"{p.namespace}/{p.name}" for p in detached)
+        return f"pod {pods} was detached by pawl and still exists."
+    if changes := await ownership.temporary_changes(ctx):
+        changed = ", ".join(x.name for x in changes)
+        return f"{changed} still has a temporary change. Run `pawl resume` to revert it."
+    if mismatches := await binaries.all_mismatches(ctx, quarantined):
+        return " ".join(mismatches)
+    drained = [b.name for b in state.balancer if b.admin != "ready"]
+    if drained:
+        return f"API server {', '.join(drained)} is not back in the load balancer."
+    if broken := invariants.violations(state):
+        return f"the cluster violates an invariant: {' '.join(broken)}"
+    return ""

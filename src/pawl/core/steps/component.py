@@ -1,0 +1,440 @@
+"""The operations for changing the version or flags of one component on a host.
+
+An executor calls the methods of `Upgrade` in order, and adds its own operations between them:
+
+    while await upgrade.needs_stop():
+        await upgrade.prepare()
+        await upgrade.stop()
+    await upgrade.install()
+    await upgrade.start()
+    await upgrade.wait_until(healthy)
+
+Each method acts on the observed state of the host and skips work that is already done. The whole
+sequence can therefore be repeated after a crash, a reboot, a lost response or a manual change. If
+the new version does not become healthy, `Upgrade.rollback` restores the old one on the same data
+and fails the step.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from functools import partial
+
+from msgspec.structs import replace
+
+from pawl.core.engine.context import HOSTS_ONLY, Condition, Context, WaitTimeout
+from pawl.core.model.actions.action import Swap
+from pawl.core.model.binaries import HostComponent
+from pawl.core.model.errors import ArtifactError, StepFailed, Temporary, Unreachable
+from pawl.core.model.events import Rollback
+from pawl.core.model.facts import flags
+from pawl.core.model.facts.cluster import ClusterState, Host, Installed
+from pawl.core.model.graceful_stop import GracefulStop
+from pawl.core.ports.hosts import HostRelease
+from pawl.core.ports.observer import StatePart
+from pawl.core.steps import binaries, staging, startup, startup_failure
+from pawl.core.steps.reachability import unreachable_reason, wait_for_host
+from pawl.core.steps.startup_failure import CRASHES
+
+HOST_POLL_SECONDS = 1.0
+"""The interval in seconds for polling a host while a component with its own health endpoint starts.
+Each poll uses about 0.1 s of the host's CPU time (measured), which slows down the start."""
+MAX_OBSERVATIONS = 12
+"""An upgrade needs four observations. Many more mean that another process undoes its changes."""
+KUBELET_POLLS = 6
+"""The number of polls, one second apart, in which a kubelet must be up after a rollback."""
+
+FlagEditor = Callable[[tuple[str, ...]], tuple[str, ...]]
+"""An idempotent function from a component's current flags to those for its next start."""
+
+
+class RolledBack(StepFailed):
+    """The step failed, and the component is healthy again at its previous version."""
+
+
+class FailedBeforeStop(StepFailed):
+    """The step failed before it stopped anything, so a drained node can be uncordoned."""
+
+
+def _unchanged(current: tuple[str, ...]) -> tuple[str, ...]:
+    return current
+
+
+class Upgrade:
+    """One attempt to change the component of `action`.
+
+    Args:
+        parts: The parts of the cluster state that the conditions read, other than the host.
+        timeout: The time in seconds for the component to become healthy.
+        flags: Computes the flags for the new version.
+        previous_flags: Computes the flags for a rollback.
+    """
+
+    def __init__(
+        self,
+        ctx: Context,
+        action: Swap,
+        *,
+        parts: frozenset[StatePart],
+        timeout: float,
+        flags: FlagEditor = _unchanged,
+        previous_flags: FlagEditor = _unchanged,
+    ) -> None:
+        self._ctx, self._action = ctx, action
+        self._parts, self._timeout = parts, timeout
+        self._flags, self._previous_flags = flags, previous_flags
+        self._name, self._host_name = action.component, action.on(ctx.state)
+        self._host = Host(name=self._host_name, address="")
+        self._observations = 0
+
+    @property
+    def installed(self) -> Installed:
+        """Return the component as it was last observed on the host."""
+        return self._host.component(self._name)
+
+    async def needs_stop(self) -> bool:
+        """Return whether the component is running with the wrong version, flags or binary."""
+        await self._observe()
+        if not self.installed.up:
+            return False
+        target = self._action.target
+        if not (self.installed.chosen == self.installed.version == target and self._has_flags()):
+            return True
+        state = await self._ctx.observe(self._host_name, parts=self._parts)
+        return self._action.reports_other_version(state) or bool(
+            await binaries.checksum_mismatch(self._ctx, self._place(target))
+        )
+
+    async def prepare(self, *, can_roll_back: bool = True) -> None:
+        """Stage the new and the old binaries, and verify that the component can start again.
+
+        Raises:
+            FailedBeforeStop: Stopping the component would leave it down.
+        """
+        ctx, action = self._ctx, self._action
+        try:
+            await staging.ensure_staged(ctx, self._place(action.target))
+            if can_roll_back and self._changes_binary():
+                await staging.ensure_staged(ctx, self._place(action.source))
+            await startup.require_restartable(ctx, self._host_name)
+            if ctx.tools.runtime.delivery(self._name) == "packages":
+                await _wait_for_package_manager(ctx, self._host_name)
+        except Temporary:
+            raise
+        except (ArtifactError, StepFailed) as error:
+            raise FailedBeforeStop(str(error)) from error
+
+    async def stop(self, blocker: Condition | None = None) -> None:
+        """Stop the component, unless `blocker` returns a reason immediately before the stop."""
+        version = self.installed.runs or self._action.source
+        await stop(self._ctx, self._host_name, self._name, version, blocker, self._parts)
+
+    async def install(self) -> None:
+        """Select the new version and write its flags, unless it is already running."""
+        ctx, target = self._ctx, self._action.target
+        while not self.installed.up:
+            is_selected = self.installed.chosen == target
+            if not (is_selected and await binaries.is_staged(ctx, self._place(target))):
+                await select_version(ctx, self._host_name, self._name, target)
+            elif not self._has_flags():
+                await set_flags(ctx, self._host, self._name, self._flags)
+            else:
+                return
+            if await self.needs_stop():
+                raise Temporary(f"{self._label} was started before it was configured.", delay=1.0)
+
+    async def start(self) -> None:
+        """Start the component if it is stopped. Raises `WaitTimeout` if it does not start."""
+        if not self.installed.up:
+            await start(self._ctx, self._host_name, self._name)
+
+    async def wait_until(self, healthy: Condition) -> None:
+        """Wait until `healthy` holds in three consecutive polls.
+
+        Raises:
+            WaitTimeout: The timeout passed, or the component exited or is in a crash loop.
+        """
+        await self._ctx.until(
+            healthy,
+            self._host_name,
+            seconds=self._timeout,
+            times=3,
+            abort_if=start_failure_check(self._host, self._name),
+            parts=self._parts,
+            hosts_every=HOST_POLL_SECONDS if self._parts else 0.0,
+        )
+
+    async def verify_checksum(self) -> None:
+        """Raise `StepFailed` unless the running binary is the approved one."""
+        await binaries.require_approved(self._ctx, self._place(self._action.target))
+
+    @asynccontextmanager
+    async def rollback(
+        self, cause: WaitTimeout, blocker: Condition | None = None
+    ) -> AsyncIterator[str]:
+        """Diagnose a failed start, and journal the rollback that the block performs.
+
+        Args:
+            cause: The error from `start` or `wait_until`.
+            blocker: Returns why the previous version can no longer run, or "".
+
+        Yields:
+            The version to roll back to.
+
+        Raises:
+            RolledBack: The block succeeded. The step always fails after a rollback.
+            StepFailed: A rollback is not possible, or it failed too.
+        """
+        ctx, host, name = self._ctx, self._host_name, self._name
+        state = await ctx.observe(host, parts=self._parts)
+        summary = f"{name} {self._action.target} on {host} did not become healthy: {cause}"
+        failure = await startup_failure.diagnose(ctx, host, name, summary, cause)
+        current = state.installed(host, name).flags
+        if not self._changes_binary() and flags.are_equivalent(
+            current, self._previous_flags(current)
+        ):
+            raise StepFailed(failure.message("There is no older binary to roll back to."))
+        if blocker and (reason := blocker(state)):
+            raise StepFailed(failure.message(f"A rollback is not possible: {reason}"))
+
+        version = self._previous_version
+        ctx.waiting(f"{failure.report}\nRolling back to {name} {version}.")
+        started = ctx.tools.clock.now()
+        record = Rollback(
+            step=ctx.step.id, host=host, component=name, version=version, started=started
+        )
+        try:
+            yield version
+            if name == "kubelet":
+                await _wait_for_stable_kubelet(ctx, self._host, self._timeout)
+        except Temporary:
+            raise
+        except (StepFailed, Unreachable) as error:
+            ctx.evidence(Rollback.EVIDENCE, replace(record, error=str(error)))
+            detail = " in the same way." if str(error) == str(cause) else f": {error}"
+            outcome = f"The rollback to {version} failed{detail}"
+            raise StepFailed(failure.message(outcome)) from error
+        ctx.evidence(Rollback.EVIDENCE, record)
+        outcome = f"Rolled back: {name} {version} runs there again, healthy, on the same data."
+        raise RolledBack(failure.message(outcome))
+
+    async def restart_previous(self) -> None:
+        """Stop the component, and start it with its previous version and flags."""
+        ctx, host, name = self._ctx, self._host_name, self._name
+        await stop(ctx, host, name, self._previous_version)
+        await select_version(ctx, host, name, self._previous_version)
+        self._host = await wait_for_host(ctx, host)
+        await set_flags(ctx, self._host, name, self._previous_flags)
+        await start(ctx, host, name)
+
+    async def _observe(self) -> None:
+        """Read the host, first waiting for any stop that is in progress."""
+        while self._observations < MAX_OBSERVATIONS:
+            self._observations += 1
+            self._host = await wait_for_host(self._ctx, self._host_name)
+            if self.installed.state != "stopping":
+                return
+            await _wait_until_stopped(self._ctx, self._host_name, self._name)
+        raise StepFailed(
+            f"{self._label} keeps being changed outside pawl. Find out what changes it, then run "
+            "`pawl resume`."
+        )
+
+    @property
+    def _label(self) -> str:
+        return f"{self._name} on {self._host_name}"
+
+    @property
+    def _previous_version(self) -> str:
+        return self._action.source or self._action.target
+
+    def _changes_binary(self) -> bool:
+        return self._previous_version != self._action.target
+
+    def _has_flags(self) -> bool:
+        return flags.are_equivalent(self.installed.flags, self._flags(self.installed.flags))
+
+    def _place(self, version: str) -> HostComponent:
+        return HostComponent(host=self._host_name, component=self._name, version=version)
+
+
+def start_failure_check(before_start: Host, component: str) -> Condition:
+    """Return a check that detects that the component has exited or is in a crash loop.
+
+    `before_start` is the host as observed before the start. A reboot invalidates that comparison,
+    so the check then raises `Temporary` and the step is retried.
+    """
+    host = before_start.name
+
+    def check(state: ClusterState) -> str:
+        found = state.host(host)
+        if found is None or not found.reachable:
+            return ""
+        if found.boot_id != before_start.boot_id:
+            raise Temporary(f"{host} was rebooted while {component} started.", delay=2.0)
+        it = found.component(component)
+        if it.restarts >= CRASHES:
+            return f"{component} on {host} crashed {it.restarts} times after its start."
+        if it.state in ("failed", "down", ""):
+            return f"{component} on {host} exited right after its start ({it.state or 'gone'})."
+        return ""
+
+    return check
+
+
+async def _wait_for_stable_kubelet(ctx: Context, host: Host, timeout: float) -> None:
+    """Wait until the kubelet has stayed up after a rollback. `host` is from before its start.
+
+    The Node object cannot prove this. It keeps the old version and the Ready condition for about 50
+    seconds after the last heartbeat, even if no kubelet has run since.
+    """
+
+    def is_up(state: ClusterState) -> str:
+        up = state.installed(host.name, "kubelet").state == "up"
+        return "" if up else f"kubelet on {host.name} is not running yet."
+
+    await ctx.until(
+        is_up,
+        host.name,
+        seconds=timeout,
+        times=KUBELET_POLLS,
+        every=1.0,
+        abort_if=start_failure_check(host, "kubelet"),
+        parts=HOSTS_ONLY,
+    )
+
+
+async def _wait_for_package_manager(ctx: Context, host: str) -> None:
+    """Wait until no other process holds the package manager's lock.
+
+    unattended-upgrades can hold it for minutes, during which a stopped component would stay down.
+    """
+
+    async def blocker() -> str:
+        ctx.safe_point()
+        other = await ctx.tools.hosts.active_package_manager(host)
+        return f"{other} is installing packages on {host}." if other else ""
+
+    seconds = ctx.policy.recovery_timeout
+    if reason := await ctx.poll(blocker, seconds, every=1.0):
+        raise StepFailed(
+            f"{reason} It did not finish within {seconds:.0f} s. Nothing was stopped on {host}. "
+            "Find out why it is stuck, then run `pawl resume`."
+        )
+
+
+async def _wait_until_stopped(ctx: Context, host: str, component: str) -> None:
+    """Wait for a stop that is already in progress, whoever requested it."""
+
+    def has_stopped(state: ClusterState) -> str:
+        stopping = state.installed(host, component).state == "stopping"
+        return unreachable_reason(host, state) or (
+            f"{component} on {host} is stopping." if stopping else ""
+        )
+
+    try:
+        await ctx.until(has_stopped, host, seconds=ctx.timeouts.stop, parts=HOSTS_ONLY)
+    except WaitTimeout as timeout:
+        raise Temporary(str(timeout), delay=5.0) from timeout
+
+
+async def stop(
+    ctx: Context,
+    host: str,
+    component: str,
+    restart_version: str = "",
+    blocker: Condition | None = None,
+    parts: frozenset[StatePart] = HOSTS_ONLY,
+) -> None:
+    """Stop a component after a final safety check.
+
+    Args:
+        restart_version: The version that another pawl process should restart if it takes over, or
+            "" if the component is stopped permanently.
+        blocker: Returns why the component must not be stopped. It is checked immediately before
+            the stop, and the host rejects the command if that check is too old.
+        parts: The parts of the cluster state that `blocker` reads.
+    """
+    restart_release = (
+        approved_release(ctx, host, component, restart_version) if restart_version else None
+    )
+
+    async def check_and_stop() -> None:
+        since = None
+        async with ctx.effect("stop", f"{host}/{component}") as epoch:
+            if blocker is not None:
+                since = await ctx.tools.hosts.uptime(host)
+                state = await ctx.observe(parts=parts)
+                if why := blocker(state):
+                    raise Temporary(f"{why} {component} on {host} was not stopped.", delay=1.0)
+                if max(len(state.voters), len(state.api_servers)) == 1:
+                    since = None  # No other member or server can have failed since the check.
+            await ctx.tools.runtime.stop(
+                host,
+                component,
+                ctx.timeouts.stop,
+                epoch,
+                restart_release=restart_release,
+                checked_at_uptime=since,
+            )
+
+    await ctx.check_then_act(check_and_stop)
+
+
+def approved_release(ctx: Context, host: str, component: str, version: str) -> HostRelease:
+    """Return a release with the plan's checksums. Raises `StepFailed` if the plan has none."""
+    place = HostComponent(host=host, component=component, version=version)
+    return HostRelease(
+        component=component, version=version, files=binaries.require_checksums(ctx, place)
+    )
+
+
+async def select_version(ctx: Context, host: str, component: str, version: str) -> None:
+    """Select a version for the next start, staging it first if it is not on the host."""
+    await staging.ensure_staged(ctx, HostComponent(host=host, component=component, version=version))
+    selected = approved_release(ctx, host, component, version)
+    async with ctx.effect("switch", f"{host}/{component} to {version}") as epoch:
+        await ctx.tools.runtime.switch(host, selected, epoch)
+
+
+async def set_flags(ctx: Context, host: Host, component: str, compute_flags: FlagEditor) -> None:
+    """Write the flags for the next start, unless they are already set."""
+    in_use = host.component(component).flags
+    after = compute_flags(in_use)
+    if flags.are_equivalent(in_use, after):
+        return
+    target = f"{host.name}/{component} {flags.difference(in_use, after)}"
+    async with ctx.effect("set-flags", target) as epoch:
+        await ctx.tools.runtime.set_flags(host.name, component, after, epoch)
+
+
+async def _add_graceful_stop(
+    ctx: Context, host: str, component: str, settings: GracefulStop
+) -> None:
+    """Add the plan's graceful shutdown settings to the manifest of a stopped API server.
+
+    The old binary supports these flags too, so a rollback keeps them.
+    """
+    installed = (await wait_for_host(ctx, host)).component(component)
+    new_flags = flags.with_defaults(installed.flags, settings.flags)
+    grace = settings.grace if installed.grace is None else 0
+    if not installed.up and (new_flags != installed.flags or grace):
+        async with ctx.effect("set-flags", f"{host}/{component} {settings}") as epoch:
+            await ctx.tools.runtime.set_flags(host, component, new_flags, epoch, grace)
+
+
+async def start(ctx: Context, host: str, component: str) -> None:
+    """Start a component. Raises `WaitTimeout` if the start fails, so that the caller rolls back."""
+    if component == "kube-apiserver" and (settings := ctx.plan.graceful_stops.get(host)):
+        await _add_graceful_stop(ctx, host, component, settings)
+    async with ctx.effect("start", f"{host}/{component}") as epoch:
+        try:
+            begin = partial(ctx.tools.runtime.start, host, component, epoch)
+            await startup_failure.unless_crashing(ctx, host, component, begin)
+        except (Temporary, WaitTimeout):
+            raise
+        except StepFailed as error:
+            # If a static pod does not start at all, the reason is in the log of the kubelet.
+            culprit = "kubelet" if ctx.tools.config.layout.is_pod(component) else component
+            raise startup_failure.StartFailed(str(error), culprit) from error

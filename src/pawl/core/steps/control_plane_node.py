@@ -1,0 +1,144 @@
+"""Upgrade a kubeadm control plane node: its kubelet and all static pods in one restart.
+
+The static pods stop under the old kubelet and start under the new one, so each restarts only once.
+After a crash, the next attempt observes which components are running and which versions are
+selected, and continues from there. If the new kubelet or any pod fails to start, the whole node is
+rolled back, so that no component is newer than the local API server.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from functools import partial
+
+from pawl.core.drain.execution.node_markers import NODES
+from pawl.core.engine.concurrent import gather
+from pawl.core.engine.context import Context, WaitTimeout
+from pawl.core.model.actions import UpgradeControlPlaneNode
+from pawl.core.model.binaries import HostComponent
+from pawl.core.model.facts import etcd_flags, flags
+from pawl.core.model.facts.cluster import ClusterState, Host
+from pawl.core.model.plural import counted
+from pawl.core.steps import api_server, binaries, component, nodes, staging, startup, static_pods
+from pawl.core.steps.executors import performs
+from pawl.core.steps.reachability import wait_for_host
+
+
+@dataclass(frozen=True)
+class PodConfiguration:
+    """The versions and flags of the static pods, by component, for their next start."""
+
+    versions: dict[str, str]
+    flags: dict[str, component.FlagEditor]
+
+
+@performs(UpgradeControlPlaneNode)
+async def upgrade_control_plane_node(action: UpgradeControlPlaneNode, ctx: Context) -> str:
+    """Drain, configure, leave the load balancer, stop, install, start, verify and rejoin."""
+    host, pods = action.host, action.restarts
+    before = await wait_for_host(ctx, host)
+    new, old = _pod_configurations(ctx, action, before)
+    kubelet = component.Upgrade(
+        ctx, action, parts=NODES | static_pods.PARTS, timeout=ctx.timeouts.node_ready
+    )
+
+    # kubeadm needs the API, so it runs before anything is stopped.
+    all_running = all(before.component(name).up for name in ("kubelet", *pods))
+    if all_running and before.component("kubelet").runs != action.target:
+        await startup.require_restartable(ctx, host)
+        await nodes.cordon_and_drain(ctx, action.node, will_delete=False, required=True)
+        await nodes.run_kubeadm(ctx, host, action)
+
+    async with nodes.return_to_service_on_failure(ctx, host, action, healthy_polls=1):
+        while await kubelet.needs_stop():
+            await kubelet.prepare()
+            await _stage_images(ctx, action)
+            await static_pods.leave_service(ctx, host, action)
+            await _install_kubelet_package(ctx, action)
+            await static_pods.stop_pods(ctx, host, pods)
+            await _write_manifests(ctx, action, new)
+            await kubelet.stop()
+        await kubelet.install()
+        try:
+            await kubelet.start()
+            await static_pods.start_pods(ctx, host, pods)
+            await kubelet.wait_until(partial(_unhealthy_reason, action, action.target))
+        except WaitTimeout as cause:
+            async with kubelet.rollback(cause):
+                await _stage_images(ctx, action)
+                await static_pods.stop_pods(ctx, host, pods)
+                await _write_manifests(ctx, action, old)
+                await kubelet.restart_previous()
+                await static_pods.start_pods(ctx, host, pods)
+                await kubelet.wait_until(partial(_unhealthy_reason, action, action.source))
+        await kubelet.verify_checksum()
+
+    await gather(partial(binaries.require_approved, ctx), action.installs(ctx.state))
+    await static_pods.rejoin(ctx, host, action, times=1)
+    await nodes.uncordon(ctx, action.node)
+    moved = counted(ctx.pods_moved(), "pod", "were")
+    return f"control plane {action.node} and its kubelet run {action.target}; {moved} moved."
+
+
+def _pod_configurations(
+    ctx: Context, action: UpgradeControlPlaneNode, host: Host
+) -> tuple[PodConfiguration, PodConfiguration]:
+    """Return the configuration of the static pods for the upgrade, and for its rollback."""
+    etcd = host.component("etcd")
+    targets = {change.component: change.target for change in action.changes}
+    etcd_target = targets.get("etcd", etcd.version)
+    emulated = api_server.previous_emulation_of(ctx, host)
+    new = PodConfiguration(
+        versions=targets,
+        flags={
+            api_server.COMPONENT: partial(flags.with_emulation, minor=""),
+            "etcd": partial(etcd_flags.next_start, etcd_target, ctx.state.members, etcd=etcd),
+        },
+    )
+    old = PodConfiguration(
+        versions={change.component: change.source for change in action.changes},
+        flags={
+            api_server.COMPONENT: partial(flags.with_emulation, minor=emulated),
+            "etcd": partial(etcd_flags.for_rollback, etcd.version, etcd.flags),
+        },
+    )
+    return new, old
+
+
+async def _stage_images(ctx: Context, action: UpgradeControlPlaneNode) -> None:
+    """Ensure that the old and new images of the static pods are on the host."""
+    places = [
+        HostComponent(host=action.host, component=change.component, version=version)
+        for change in action.changes
+        for version in sorted({change.source, change.target} - {""})
+    ]
+    staged = await gather(partial(binaries.is_staged, ctx), places)
+    for place, is_staged in zip(places, staged, strict=True):
+        if not is_staged:
+            await staging.ensure_staged(ctx, place)
+
+
+async def _install_kubelet_package(ctx: Context, action: UpgradeControlPlaneNode) -> None:
+    """Install the new kubelet while the old one still runs, which shortens the pods' downtime."""
+    if (await wait_for_host(ctx, action.host)).component("kubelet").chosen != action.target:
+        await component.select_version(ctx, action.host, "kubelet", action.target)
+
+
+async def _write_manifests(
+    ctx: Context, action: UpgradeControlPlaneNode, configuration: PodConfiguration
+) -> None:
+    """Set the image and flags of each stopped static pod."""
+    for name in action.restarts:
+        host = await wait_for_host(ctx, action.host)
+        version = configuration.versions.get(name)
+        if version and host.component(name).chosen != version:
+            await component.select_version(ctx, action.host, name, version)
+        if name in configuration.flags:
+            await component.set_flags(ctx, host, name, configuration.flags[name])
+
+
+def _unhealthy_reason(action: UpgradeControlPlaneNode, version: str, state: ClusterState) -> str:
+    """Return why the node is not Ready at this kubelet version with healthy static pods, or ""."""
+    return nodes.node_unready_reason(action.node, version, state) or static_pods.unhealthy_reason(
+        action.host, action.restarts, state
+    )

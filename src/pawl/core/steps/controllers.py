@@ -1,0 +1,141 @@
+"""Upgrade the controller manager, scheduler, cloud controller manager or kube-proxy on one host.
+
+These components need no drain. Another replica takes over a controller's Lease, and kube-proxy's
+rules stay in place during its restart. A controller manager does not release its Lease when it
+exits, which would stall pod creation and endpoint updates for 15 seconds. pawl therefore releases
+the Lease once the process has exited, and waits for a new leader.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+from pawl.core.drain.execution.node_markers import observe_nodes
+from pawl.core.engine.context import HOSTS_ONLY, Context, WaitTimeout
+from pawl.core.model.actions import UpgradeController, UpgradeKubeProxy
+from pawl.core.model.errors import StepFailed
+from pawl.core.model.facts import flags
+from pawl.core.model.facts.cluster import ClusterState, Node
+from pawl.core.model.facts.lease_identity import belongs_to, names_of
+from pawl.core.steps import component
+from pawl.core.steps.executors import performs
+from pawl.core.steps.reachability import wait_for_host
+
+CONTROLLER_SECONDS = 60.0
+LEADER_ELECTION_SECONDS = 60.0
+"""The timeout for a new leader. An unreleased Lease lasts 15 s, and standbys poll every 2 s."""
+
+
+@performs(UpgradeController)
+async def upgrade_controller(action: UpgradeController, ctx: Context) -> str:
+    name, host = action.component, action.host
+    installed = (await wait_for_host(ctx, host)).component(name)
+    emulated = flags.emulated_minor(installed.flags) if installed.chosen == action.source else ""
+    controller = component.Upgrade(
+        ctx,
+        action,
+        parts=HOSTS_ONLY,
+        timeout=CONTROLLER_SECONDS,
+        flags=partial(flags.with_emulation, minor=action.emulate),
+        previous_flags=partial(flags.with_emulation, minor=emulated),
+    )
+
+    while await controller.needs_stop():
+        await controller.prepare()
+        await controller.stop()
+    is_replaced = not controller.installed.up and controller.installed.chosen != action.target
+    former_leader = await release_lease(ctx, name, host) if is_replaced else None
+    await controller.install()
+    await _start(controller, action, partial(_controller_unhealthy_reason, name, host))
+
+    if former_leader is not None:
+        await _wait_for_leader(ctx, name, host, former_leader)
+    return f"{name} on {host} runs {action.target}."
+
+
+@performs(UpgradeKubeProxy)
+async def upgrade_kube_proxy(action: UpgradeKubeProxy, ctx: Context) -> str:
+    host = action.host
+    if _node_of(host, ctx.state) is None and _node_of(host, await observe_nodes(ctx)) is None:
+        raise StepFailed(f"no node runs on {host}, so it has no kube-proxy to upgrade.")
+    proxy = component.Upgrade(ctx, action, parts=HOSTS_ONLY, timeout=CONTROLLER_SECONDS)
+
+    while await proxy.needs_stop():
+        await proxy.prepare()
+        await proxy.stop()
+    await proxy.install()
+    await _start(proxy, action, partial(_proxy_unhealthy_reason, host))
+    return f"kube-proxy on {host} runs {action.target}."
+
+
+async def _start(
+    upgrade: component.Upgrade,
+    action: UpgradeController | UpgradeKubeProxy,
+    unhealthy_reason: Callable[[str, ClusterState], str],
+) -> None:
+    """Start and verify the new version, or roll back. `unhealthy_reason` takes a version."""
+    try:
+        await upgrade.start()
+        await upgrade.wait_until(partial(unhealthy_reason, action.target))
+    except WaitTimeout as cause:
+        async with upgrade.rollback(cause) as version:
+            await upgrade.restart_previous()
+            await upgrade.wait_until(partial(unhealthy_reason, version))
+    await upgrade.verify_checksum()
+
+
+async def release_lease(ctx: Context, name: str, host: str) -> str | None:
+    """Release the Lease of a controller that was stopped on this host, so that another can lead.
+
+    Returns:
+        The identity of the former holder, "" if the Lease was already free, or None if it does not
+        exist or belongs to another host.
+    """
+    holder = await ctx.tools.holders.holder(name)
+    names = names_of(host, ctx.state.hosts, ctx.state.nodes)
+    if holder is None or (holder and not belongs_to(holder, *names)):
+        return None
+    if holder:
+        async with ctx.effect("free-lease", f"{name} of {host}", on_host=False):
+            await ctx.tools.holders.free(name, holder)
+    return holder
+
+
+async def _wait_for_leader(ctx: Context, name: str, host: str, former_leader: str) -> None:
+    """Wait until a running controller holds the Lease."""
+
+    async def has_leader() -> str:
+        holder = await ctx.tools.holders.holder(name)
+        if holder in ("", former_leader):
+            return f"{name} has no leader; its Lease holder is {holder or 'empty'}."
+        return ""
+
+    if await ctx.poll(has_leader, LEADER_ELECTION_SECONDS):
+        raise WaitTimeout(
+            f"{name} has had no leader for {LEADER_ELECTION_SECONDS:.0f} s. Check "
+            f"{ctx.state.installed(host, name).log_hint} on the control plane nodes, then run "
+            "`pawl resume`."
+        )
+
+
+def _controller_unhealthy_reason(name: str, host: str, version: str, state: ClusterState) -> str:
+    controller = state.controller(name, host)
+    if controller is None or controller.version is None:
+        return f"{name} on {host} does not respond yet."
+    if controller.version != version:
+        return f"{name} on {host} reports version {controller.version}, not {version}."
+    return "" if controller.healthy else f"{name} on {host} is not healthy yet."
+
+
+def _node_of(host: str, state: ClusterState) -> Node | None:
+    return next((n for n in state.nodes if (n.host or n.name) == host), None)
+
+
+def _proxy_unhealthy_reason(host: str, version: str, state: ClusterState) -> str:
+    node = _node_of(host, state)
+    if node is None or node.kube_proxy is None:
+        return f"kube-proxy on {host} does not respond yet."
+    if node.kube_proxy != version:
+        return f"kube-proxy on {host} reports version {node.kube_proxy}, not {version}."
+    return ""

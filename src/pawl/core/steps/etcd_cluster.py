@@ -1,0 +1,134 @@
+"""Steps on the etcd cluster as a whole: leadership transfer, convergence and downgrade."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from pawl.core.engine.context import Condition, Context
+from pawl.core.model.actions import (
+    CancelEtcdDowngrade,
+    ConvergeEtcd,
+    EnableEtcdDowngrade,
+    MoveEtcdLeader,
+)
+from pawl.core.model.errors import StepFailed, Temporary, UnexpectedState
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.version import Minor, minor_of
+from pawl.core.steps import etcd_health
+from pawl.core.steps.executors import performs
+
+
+@performs(MoveEtcdLeader)
+async def move_etcd_leader(action: MoveEtcdLeader, ctx: Context) -> str:
+    await etcd_health.leave_leadership(ctx, action.away_from, action.prefer)
+    state = await etcd_health.observe_members(ctx)
+    if state.leader is None:
+        raise Temporary("etcd has no leader.", 1.0)
+    if state.leader.host == action.away_from:
+        raise Temporary(f"etcd member {action.away_from} is the leader again.", 1.0)
+    return f"{state.leader.host} is now the etcd leader."
+
+
+async def _wait_for_version(
+    ctx: Context, condition: Condition, abort_if: Condition | None = None
+) -> ClusterState:
+    """Wait for a version change that etcd makes automatically, and return the resulting state."""
+    seconds = ctx.timeouts.etcd_converge
+    return await ctx.until(
+        condition,
+        seconds=seconds,
+        every=0.5,
+        parts=etcd_health.ETCD,
+        abort_if=abort_if,
+        interruptible=True,
+    )
+
+
+def _convergence_blocker(action: ConvergeEtcd, state: ClusterState) -> str:
+    """Describe a member whose minor version prevents the cluster version change, or return ""."""
+    target = Minor.parse(action.minor)
+    for member in state.members:
+        running = minor_of(member.version or "")
+        if running is not None and (running > target if action.down else running < target):
+            return (
+                f"etcd member {member.name} runs {member.version}, so the cluster version cannot "
+                f"become {action.minor}. It was changed outside pawl. Create a new plan."
+            )
+    return ""
+
+
+@performs(ConvergeEtcd)
+async def converge_etcd(action: ConvergeEtcd, ctx: Context) -> str:
+    """Wait for the new cluster version on all members, then check their IDs and alarms."""
+
+    def converged(state: ClusterState) -> str:
+        if action.is_complete(state) is True:
+            return ""
+        unreachable = [m.name for m in state.members if m.version is None]
+        if unreachable:
+            return (
+                f"etcd member {', '.join(unreachable)} does not respond, which blocks the change."
+            )
+        versions = sorted({m.cluster_version or "?" for m in state.members})
+        return f"etcd's cluster version is {', '.join(versions)}, not {action.minor} yet."
+
+    state = await _wait_for_version(ctx, converged, partial(_convergence_blocker, action))
+    if blocker := _convergence_blocker(action, state):
+        raise StepFailed(blocker)
+    for member in state.members:
+        etcd_health.require_same_member(ctx, member.host, state)
+    alarms = sorted({a for m in state.members for a in m.alarms})
+    if alarms:
+        raise UnexpectedState(f"etcd raises {', '.join(alarms)} after the upgrade. Fix the cause.")
+    return f"cluster version {action.minor} on all members."
+
+
+@performs(EnableEtcdDowngrade)
+async def enable_etcd_downgrade(action: EnableEtcdDowngrade, ctx: Context) -> str:
+    """Enable the downgrade if needed, and wait for the lower storage version."""
+
+    def downgraded(state: ClusterState) -> str:
+        if action.is_complete(state) is True:
+            return ""
+        versions = sorted({m.storage_version or "?" for m in state.members})
+        return f"etcd's storage version is {', '.join(versions)}, not {action.minor} yet."
+
+    state = await etcd_health.observe_members(ctx)
+    if not any(m.downgrade_target for m in state.members):
+        await ctx.tools.etcd.downgrade("validate", action.minor)
+        async with ctx.effect("enable-downgrade", action.minor, on_host=False):
+            await ctx.tools.etcd.downgrade("enable", action.minor)
+    await _wait_for_version(ctx, downgraded)
+    return f"every storage version is {action.minor}: the older binary may start."
+
+
+@performs(CancelEtcdDowngrade)
+async def cancel_etcd_downgrade(action: CancelEtcdDowngrade, ctx: Context) -> str:
+    state = await etcd_health.observe_members(ctx)
+    if any(m.downgrade_target for m in state.members):
+        async with ctx.effect("cancel-downgrade", "etcd", on_host=False):
+            await ctx.tools.etcd.downgrade("cancel")
+
+    def canceled(now: ClusterState) -> str:
+        if not now.members:
+            return "etcd's members could not be read."
+        pinned = [m.name for m in now.members if m.downgrade_target]
+        if pinned:
+            return f"etcd member {', '.join(pinned)} still reports a downgrade."
+        return _storage_behind(now)
+
+    await _wait_for_version(ctx, canceled)
+    return "the downgrade is canceled."
+
+
+def _storage_behind(state: ClusterState) -> str:
+    """Return why the storage version has not been raised again yet, or "".
+
+    The leader raises it within 4 seconds if all members run the same minor version, and leaves it
+    unchanged otherwise.
+    """
+    minors = {minor_of(m.version or "") for m in state.members}
+    if len(minors) > 1:
+        return ""
+    low = {s for m in state.members if (s := m.storage_version) and minor_of(s) not in minors}
+    return f"etcd's storage version is still {', '.join(sorted(low))}." if low else ""

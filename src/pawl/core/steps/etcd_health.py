@@ -1,0 +1,226 @@
+"""The checks before an etcd member stops and after it restarts.
+
+docs/safety.md gives the sources of the limits: quorum must have held for 2 seconds, a new leader
+may lag by 100 entries, and a leadership transfer has failed if it takes over 5 seconds.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from functools import partial
+
+from pawl.core.engine.context import Context, WaitTimeout
+from pawl.core.model.errors import Temporary, UnexpectedState, Unreachable
+from pawl.core.model.facts.cluster import ClusterState, EtcdMember, Host
+from pawl.core.ports.observer import StatePart
+from pawl.core.preflight import quorum
+
+STABLE_QUORUM_SECONDS = 2.0
+MOVE_SECONDS = 5.0
+TRANSFER_LAG = 100
+CAUGHT_UP_LAG = 100
+ETCD: frozenset[StatePart] = frozenset({"etcd"})
+"""The part of the cluster state that contains etcd's member status."""
+
+
+async def observe_members(ctx: Context) -> ClusterState:
+    """Read etcd's state again, and raise `Unreachable` if there is no member list.
+
+    Without quorum the list is empty, which must not be mistaken for a cluster without members.
+    """
+    state = await ctx.observe(parts=ETCD)
+    if not state.members:
+        raise Unreachable("etcd's members could not be read.")
+    return state
+
+
+def lag(member: EtcdMember, state: ClusterState) -> int:
+    """Return the number of the leader's Raft entries that the member has not applied yet."""
+    leader = state.leader
+    return max(0, leader.raft_index - member.applied_index) if leader else 0
+
+
+def unhealthy_reason(host: str, state: ClusterState) -> str:
+    member = state.member(host)
+    return "" if member and member.healthy else f"etcd member {host} is not healthy."
+
+
+def disk_mismatch(ctx: Context, host: Host | None) -> str:
+    """Return "another data disk" or "an empty data disk" if the host's disk differs from the
+    plan's.
+
+    Returns "" if the disk matches or is unknown.
+    """
+    expected = ctx.plan.source.disks.get(host.name, "") if host else ""
+    if not expected or host is None or host.etcd_data in (None, expected):
+        return ""
+    return "another data disk" if host.etcd_data else "an empty data disk"
+
+
+def _quorum_blocker(host: str, limit: int, state: ClusterState) -> str:
+    """Return why stopping the member is unsafe regardless of leadership, or ""."""
+    if reason := quorum.stop_blocker(state, host):
+        return reason
+    slow = [m.name for m in state.voters if m.host != host and lag(m, state) > limit]
+    if slow:
+        return f"etcd member {', '.join(slow)} is more than {limit} entries behind."
+    if state.leader is None and not quorum.restart_causes_outage(state):
+        return "etcd has no leader."
+    return ""
+
+
+def stop_blocker(host: str, limit: int, state: ClusterState) -> str:
+    """Return why the member cannot be stopped now, or "".
+
+    `limit` is the number of Raft entries by which another member may lag.
+    """
+    member = state.member(host)
+    if member is not None and member.leader and len(state.voters) > 1:
+        return f"etcd member {host} leads."
+    return _quorum_blocker(host, limit, state)
+
+
+async def prepare_stop(ctx: Context, host: str, prefer: tuple[str, ...] = ()) -> None:
+    """Wait until this member can be stopped safely, and move leadership away from it."""
+    limit = ctx.policy.limits.etcd_lag_entries
+    while True:
+        await ctx.wait_until_stable(
+            partial(_quorum_blocker, host, limit),
+            host,
+            stable_seconds=STABLE_QUORUM_SECONDS,
+            seconds=ctx.policy.recovery_timeout,
+            parts=ETCD,
+        )
+        await leave_leadership(ctx, host, prefer)
+        if not stop_blocker(host, limit, await ctx.observe(host, parts=ETCD)):
+            return
+
+
+async def leave_leadership(ctx: Context, host: str, prefer: tuple[str, ...] = ()) -> None:
+    """Transfer leadership away from this member, if it is the leader.
+
+    A failed transfer stalls all writes for 7 seconds, so the new leader must be healthy and up to
+    date. Members in `prefer`, which run the newer binary, are tried first.
+
+    Raises:
+        Temporary: No member qualifies, or two transfers failed. A slow disk is a common cause.
+    """
+    tried: list[str] = []
+    for _ in range(2):
+        state = await ctx.observe(host, parts=ETCD)
+        leader = state.leader
+        if leader is None or leader.host != host or len(state.voters) == 1:
+            return
+        transferee = _transferee(state, host, prefer, tried)
+        if transferee is None:
+            raise Temporary(
+                f"etcd member {host} leads, and no other voter is healthy and within "
+                f"{TRANSFER_LAG} entries to take over{_tried_suffix(tried)}.",
+                STABLE_QUORUM_SECONDS,
+            )
+        tried.append(transferee.host)
+        async with ctx.effect("move-leader", f"{host} to {transferee.host}") as _:
+            try:
+                await ctx.tools.etcd.move_leader(host, transferee.host, MOVE_SECONDS)
+            except (Temporary, Unreachable) as error:
+                ctx.waiting(f"leadership did not move to {transferee.host}: {error}")
+
+        def moved(current: ClusterState) -> str:
+            if current.leader is None:
+                return "etcd has no leader."
+            return "" if current.leader.host != host else f"etcd member {host} still leads."
+
+        try:
+            await ctx.until(moved, seconds=MOVE_SECONDS, parts=ETCD)
+            return
+        except WaitTimeout:
+            continue
+    raise Temporary(
+        f"etcd member {host} is still the leader after two transfers{_tried_suffix(tried)}, and "
+        "pawl "
+        "does not stop a leader. Check the members' logs.",
+        MOVE_SECONDS,
+    )
+
+
+def _tried_suffix(tried: list[str]) -> str:
+    return f" (tried {', '.join(tried)})" if tried else ""
+
+
+def _transferee(
+    state: ClusterState, source: str, prefer: tuple[str, ...], tried: list[str]
+) -> EtcdMember | None:
+    candidates = [
+        m
+        for m in state.voters
+        if m.host != source and m.healthy and m.host not in tried and lag(m, state) < TRANSFER_LAG
+    ]
+    order = {host: i for i, host in enumerate(prefer)}
+    return min(candidates, key=lambda m: (order.get(m.host, len(order)), m.host), default=None)
+
+
+def require_same_member(ctx: Context, host: str, state: ClusterState) -> None:
+    """Raise `UnexpectedState` unless the member has the ID that the plan recorded."""
+    expected = ctx.plan.source.members.get(host, "")
+    member = state.member(host)
+    if member is None:
+        raise UnexpectedState(
+            f"etcd no longer has a member on {host}. Check `etcdctl member list`."
+        )
+    if expected and member.member_id != expected:
+        raise UnexpectedState(
+            f"etcd member {host} came back with the id {member.member_id}, not {expected}: it has "
+            "lost its data or rejoined the cluster. pawl makes no further changes."
+        )
+
+
+async def wait_until_caught_up(ctx: Context, host: str) -> None:
+    """Wait until the member has caught up with the leader, then compare its data with one peer's.
+
+    The peer is a follower if possible. Other members are not queried, because hashing blocks
+    writes.
+    """
+
+    def is_caught_up(state: ClusterState) -> str:
+        member = state.member(host)
+        if member is None or not member.healthy:
+            return unhealthy_reason(host, state)
+        behind = lag(member, state)
+        return "" if behind < CAUGHT_UP_LAG else f"etcd member {host} is {behind} entries behind."
+
+    state = await ctx.until(
+        is_caught_up, seconds=ctx.timeouts.member_caught_up, parts=ETCD, interruptible=True
+    )
+    require_same_member(ctx, host, state)
+    others = [m for m in state.voters if m.healthy and m.host != host]
+    if others:
+        other = min(others, key=lambda m: (m.leader, m.host))
+        await compare_hashes(ctx, (host, other.host))
+
+
+async def compare_hashes(
+    ctx: Context, hosts: Collection[str] = (), *, only_ready: bool = False
+) -> None:
+    """Compare the HashKV values of the members on these hosts, or of all members.
+
+    A difference is checked again, because a concurrent compaction changes the hashes. With
+    `only_ready`, only cached hashes are compared (see `Etcd.hashes`).
+    """
+    for attempt in (1, 2, 3):
+        hashes = await ctx.tools.etcd.hashes(hosts, only_ready=only_ready)
+        if not hashes and only_ready:
+            return
+        if len(hashes) < max(1, len(hosts)):
+            raise Temporary("not every etcd member returned its hash.", 1.0)
+        if len({h.compact_revision for h in hashes}) == len({h.hash for h in hashes}) == 1:
+            return
+        if attempt < 3:
+            await ctx.sleep(1.0)
+    if len({h.compact_revision for h in hashes}) > 1:
+        raise Temporary("etcd is being compacted, so hashes cannot be compared yet.", 5.0)
+    details = ", ".join(f"{h.host} {h.hash}" for h in hashes)
+    raise UnexpectedState(
+        f"etcd members hold different data at revision {hashes[0].revision} ({details}): one is "
+        "corrupt. pawl makes no further changes. Keep the data directories as evidence, and see "
+        "https://etcd.io/docs/v3.6/op-guide/data_corruption/."
+    )

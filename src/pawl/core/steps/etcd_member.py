@@ -1,0 +1,134 @@
+"""Upgrade an etcd member in place, keeping its data and member ID.
+
+After a crash, the next attempt continues from the observed process state, selected version, health
+and leadership. A member that is already stopped is completed first, because no other member may
+stop while it is down.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import partial
+
+from pawl.core.engine.context import Context, WaitTimeout
+from pawl.core.model.actions import UpgradeEtcdMember
+from pawl.core.model.errors import StepFailed, Unreachable
+from pawl.core.model.facts import etcd_flags, stacked
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.version import Minor, minor_of
+from pawl.core.preflight import drift
+from pawl.core.steps import api_server, component, etcd_health, static_pods
+from pawl.core.steps.executors import performs
+
+
+@performs(UpgradeEtcdMember)
+async def upgrade_etcd_member(action: UpgradeEtcdMember, ctx: Context) -> str:
+    """Upgrade one member. An API server that uses only this member is out of service with it."""
+    host, member = action.host, ctx.state.member(action.host)
+    with_api_server = member is not None and stacked.is_only_etcd_endpoint(member, ctx.state)
+    try:
+        await _restart(ctx, action, with_api_server)
+    except StepFailed:
+        if with_api_server and not etcd_health.unhealthy_reason(host, ctx.state):
+            with suppress(StepFailed, Unreachable):
+                await api_server.start_and_rejoin(ctx, host)
+        raise
+    await etcd_health.wait_until_caught_up(ctx, host)
+    if with_api_server:
+        await api_server.start_and_rejoin(ctx, host)
+    return f"etcd member {host} runs {action.target} on its own data."
+
+
+async def _restart(ctx: Context, action: UpgradeEtcdMember, with_api_server: bool) -> None:
+    """Restart the member with the new binary, or roll it back."""
+    host, installed = action.host, ctx.state.installed(action.host, "etcd")
+    affected = ("etcd", api_server.COMPONENT) if with_api_server else ("etcd",)
+    is_only_api_server = with_api_server and len(ctx.state.api_servers) == 1
+    rollback_blocker = partial(old_binary_blocker, host, action.source)
+    member = component.Upgrade(
+        ctx,
+        action,
+        parts=etcd_health.ETCD | api_server.SERVING if with_api_server else etcd_health.ETCD,
+        timeout=ctx.timeouts.member_healthy,
+        flags=partial(etcd_flags.next_start, action.target, ctx.state.members, etcd=installed),
+        previous_flags=partial(etcd_flags.for_rollback, action.source, installed.flags),
+    )
+
+    while await member.needs_stop():
+        await member.prepare(can_roll_back=not rollback_blocker(ctx.state))
+        if with_api_server:
+            await _stop_api_server(ctx, host)
+        await etcd_health.prepare_stop(ctx, host, upgraded_hosts(ctx.state, action.target))
+        await member.stop(static_pods.stop_blocker(ctx, host, affected))
+    await member.install()
+    try:
+        await member.start()
+        if is_only_api_server:
+            await _start_api_server(ctx, host)
+        await member.wait_until(partial(member_unhealthy_reason, host, action.target))
+    except WaitTimeout as cause:
+        async with member.rollback(cause, rollback_blocker) as version:
+            if is_only_api_server:
+                await _stop_api_server(ctx, host)
+            await member.restart_previous()
+            if is_only_api_server:
+                await _start_api_server(ctx, host)
+            await member.wait_until(partial(member_unhealthy_reason, host, version))
+    await member.verify_checksum()
+
+
+async def _stop_api_server(ctx: Context, host: str) -> None:
+    """Drain the local API server, and also stop it if both it and etcd are static pods.
+
+    The kubelet calls the local API server before it starts a changed pod, and that call hangs while
+    etcd is down. The member's downtime was 41 to 46 s with the API server running, and 12 s with it
+    stopped (docs/benchmarks.md).
+    """
+    await api_server.leave_balancer(ctx, host)
+    server = ctx.state.installed(host, api_server.COMPONENT)
+    if server.pod and server.up and ctx.state.installed(host, "etcd").pod:
+        blocker = partial(api_server.stop_blocker, host)
+        await component.stop(
+            ctx, host, api_server.COMPONENT, server.version, blocker, api_server.SERVING
+        )
+
+
+async def _start_api_server(ctx: Context, host: str) -> None:
+    """Start the cluster's only API server right after its etcd member, to shorten the downtime.
+
+    A timeout is ignored here, so that it does not roll back etcd. `api_server.start_and_rejoin`
+    retries the start later and reports any failure.
+    """
+    with suppress(WaitTimeout):
+        await api_server.start(ctx, host)
+
+
+def upgraded_hosts(state: ClusterState, version: str) -> tuple[str, ...]:
+    """Return the hosts of the voting members that run this version."""
+    return tuple(m.host for m in state.voters if m.version == version)
+
+
+def old_binary_blocker(host: str, source: str, state: ClusterState) -> str:
+    """Return why etcd `source` can no longer start on this member's data, or "" if it can.
+
+    The cluster version comes from the other members, or from a single static pod member itself.
+    """
+    is_single = len(state.members) == 1 and state.installed(host, "etcd").pod
+    members = [m for m in state.members if is_single or m.host != host]
+    minors = [minor for m in members if (minor := minor_of(m.cluster_version or ""))]
+    if minors and source and max(minors) > Minor.parse(source):
+        return f"the cluster version is {max(minors)} already, and etcd {source} refuses that."
+    return ""
+
+
+def member_unhealthy_reason(host: str, version: str, state: ClusterState) -> str:
+    """Return why the member is not healthy at this version, or ""."""
+    member = state.member(host)
+    if member is None or member.version is None:
+        return (
+            f"etcd member {host} does not respond "
+            f"yet{drift.read_error_suffix('etcd', host, state)}."
+        )
+    if member.version != version:
+        return f"etcd member {host} reports version {member.version}, not {version}."
+    return "" if member.healthy else f"etcd member {host} cannot serve a linearizable read yet."

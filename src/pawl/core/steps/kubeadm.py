@@ -1,0 +1,73 @@
+"""Stage the images that kubeadm lists, and keep kubeadm-config in sync with the manifests."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+
+import anyio
+
+from pawl.core.engine.concurrent import gather
+from pawl.core.engine.context import Context
+from pawl.core.model.actions import StageBinaries, StageImages, UpdateKubeadmConfig
+from pawl.core.model.binaries import HostComponent
+from pawl.core.model.errors import StepFailed
+from pawl.core.model.facts.images import short_name
+from pawl.core.model.plural import counted
+from pawl.core.steps import staging
+from pawl.core.steps.executors import performs
+
+PARALLEL_HOSTS = 8
+"""Hosts that pull images at the same time, to limit the load on the registry."""
+
+
+@performs(StageImages)
+async def stage_images(action: StageImages, ctx: Context) -> str:
+    """Pull the images that the new kubeadm lists, and stage all static pod images of the plan.
+
+    Static pod images are named by the manifests, not by kubeadm: pawl keeps each manifest's
+    registry, and installs the etcd release of the plan.
+    """
+    kubeadm = ctx.tools.kubeadm
+    if kubeadm is None:
+        raise StepFailed("`layout.kind` is no longer kubeadm. Create a new plan with `pawl plan`.")
+    await staging.ensure_staged(
+        ctx, HostComponent(host=action.host, component="kubelet", version=action.target)
+    )
+    config = await ctx.tools.kube.kubeadm_config()
+    images: dict[str, list[str]] = defaultdict(list)
+    for image in await kubeadm.list_images(action.host, action.target, config):
+        for host in action.hosts.get(short_name(image), ()):
+            images[host].append(image)
+    static_pods: dict[str, list[HostComponent]] = defaultdict(list)
+    for step in (s.action for s in ctx.plan.steps):
+        if (
+            isinstance(step, StageBinaries)
+            and ctx.tools.runtime.delivery(step.component) == "image"
+        ):
+            static_pods[step.host] += step.installs(ctx.state)
+    limit = anyio.Semaphore(PARALLEL_HOSTS)
+
+    async def stage(host: str) -> None:
+        async with limit:
+            for image in images[host]:
+                await kubeadm.pull_image(host, image)
+            for place in static_pods[host]:
+                await staging.stage(ctx, place)
+
+    hosts = sorted({*images, *static_pods})
+    await gather(stage, hosts)
+    return f"the images for Kubernetes {action.target} are on {counted(len(hosts), 'host')}."
+
+
+@performs(UpdateKubeadmConfig)
+async def update_kubeadm_config(action: UpdateKubeadmConfig, ctx: Context) -> str:
+    """Add those of the planned flags that every API server manifest actually contains."""
+    hosts = [server.host for server in ctx.state.api_servers]
+    state = await ctx.observe(*hosts)
+    in_use = [state.installed(host, "kube-apiserver").flags for host in hosts]
+    flags = [flag for flag in action.flags if in_use and all(flag in each for each in in_use)]
+    if not flags or not await ctx.tools.kube.kubeadm_config():
+        return "kubeadm-config needs no change."
+    async with ctx.effect("update-kubeadm-config", " ".join(flags), on_host=False):
+        await ctx.tools.kube.add_kubeadm_flags(flags)
+    return f"kubeadm-config now contains {', '.join(flags)}."

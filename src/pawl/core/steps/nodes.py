@@ -1,0 +1,361 @@
+"""Upgrade nodes, in place or by replacing their machines.
+
+pawl's cordon records the run that set it. A cordon from another owner is never taken over or
+removed. A node that cannot be drained is uncordoned before the step fails.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from functools import partial
+
+from pawl.core.drain.execution.drain import DrainTimeout, drain, is_deletion_waived
+from pawl.core.drain.execution.node_markers import NODES, observe_nodes
+from pawl.core.engine import ownership
+from pawl.core.engine.context import Context, Interrupted, WaitTimeout
+from pawl.core.model.actions import AddNode, RetireNode, TaintNodes, UntaintNodes, UpgradeNode
+from pawl.core.model.binaries import checksums_for
+from pawl.core.model.errors import ArtifactError, StepFailed, Temporary, Unreachable
+from pawl.core.model.facts import markers
+from pawl.core.model.facts.cluster import ClusterState, Node
+from pawl.core.model.plural import counted
+from pawl.core.model.settings.layout import WORKER
+from pawl.core.ports.machines import MachineImage
+from pawl.core.ports.watch import WatchedVolume, WatchEvent
+from pawl.core.preflight.kubeadm_migrations import MASTER_TAINT, has_obsolete_master_taint
+from pawl.core.steps import binaries, component, startup, static_pods
+from pawl.core.steps.daemonsets import wait_for_daemonsets
+from pawl.core.steps.etcd_replace import claim, require_provider
+from pawl.core.steps.executors import performs
+from pawl.core.steps.reachability import wait_for_host
+
+
+class NodeQuarantined(Exception):
+    """The node cannot be drained. It stays cordoned, and the run continues without it."""
+
+    def note(self, name: str) -> str:
+        return f"node {name} is quarantined and stays cordoned: {self}"
+
+
+def node_unready_reason(name: str, version: str, state: ClusterState) -> str:
+    """Return why the node is not Ready at this kubelet version, or ""."""
+    node = state.node(name)
+    if node is None:
+        return f"node {name} is not registered yet."
+    if node.kubelet != version:
+        return f"node {name} reports kubelet {node.kubelet}, not {version}."
+    return "" if node.ready else f"node {name} is not Ready yet."
+
+
+@performs(UpgradeNode)
+async def upgrade_node(action: UpgradeNode, ctx: Context) -> str:
+    """Drain a node, upgrade its kubelet and uncordon it."""
+    name = action.node
+    if (await observe_nodes(ctx)).node(name) is None:
+        raise StepFailed(f"node {name} no longer exists. Create a new plan.")
+    host = action.on(ctx.state)
+    before = (await wait_for_host(ctx, host)).component("kubelet")
+    pods = action.pods_to_stop_first(ctx.state)
+    parts = NODES | static_pods.PARTS if action.restarts else NODES
+    blocker = static_pods.stop_blocker(ctx, host, action.restarts) if action.restarts else None
+    kubelet = component.Upgrade(ctx, action, parts=parts, timeout=ctx.timeouts.node_ready)
+
+    if action.drain and before.up and before.chosen != action.target:
+        await startup.require_restartable(ctx, host)
+        try:
+            await cordon_and_drain(ctx, name, will_delete=False)
+        except NodeQuarantined as quarantine:
+            return quarantine.note(name)
+
+    async with return_to_service_on_failure(ctx, host, action):
+        while await kubelet.needs_stop():
+            await kubelet.prepare()
+            # If pawl has stopped the API server, an earlier attempt has already run kubeadm.
+            if not ctx.state.installed(host, "kube-apiserver").by_pawl:
+                await run_kubeadm(ctx, host, action)
+            await static_pods.leave_service(ctx, host, action)
+            await static_pods.stop_pods(ctx, host, pods)
+            await kubelet.stop(blocker)
+        await kubelet.install()
+        try:
+            await kubelet.start()
+            await static_pods.start_pods(ctx, host, pods)
+            await kubelet.wait_until(partial(node_unready_reason, name, action.target))
+        except WaitTimeout as cause:
+            async with kubelet.rollback(cause) as version:
+                await kubelet.restart_previous()
+                await static_pods.start_pods(ctx, host, pods)
+                await kubelet.wait_until(partial(node_unready_reason, name, version))
+        await kubelet.verify_checksum()
+
+    await static_pods.rejoin(ctx, host, action)
+    await uncordon(ctx, name)
+    moved = counted(ctx.pods_moved(), "pod", "were")
+    return f"node {name} runs kubelet {action.target}; {moved} moved for it."
+
+
+def is_unchanged(action: UpgradeNode, state: ClusterState) -> bool:
+    """Return whether the node still runs its old kubelet and all of its static pods."""
+    host = action.on(state)
+    kubelet = state.installed(host, "kubelet")
+    # A kubelet in a crash loop is "starting", which `up` would accept.
+    running = kubelet.state == "up" and all(state.installed(host, n).up for n in action.restarts)
+    return running and kubelet.runs != action.target
+
+
+@asynccontextmanager
+async def return_to_service_on_failure(
+    ctx: Context, host: str, action: UpgradeNode, healthy_polls: int = 3
+) -> AsyncIterator[None]:
+    """Return the node to service if the block fails and its old kubelet is running.
+
+    The node stays cordoned if the step will be retried, or if the new kubelet has started but has
+    not been verified. After a rollback, the static pods must be healthy in `healthy_polls` polls.
+    """
+    try:
+        yield
+    except component.RolledBack:
+        await static_pods.rejoin(ctx, host, action, healthy_polls)
+        await uncordon(ctx, action.node)
+        raise
+    except (StepFailed, ArtifactError, Interrupted) as error:
+        before_stop = isinstance(error, component.FailedBeforeStop | Interrupted)
+        failed = is_unchanged(action, ctx.state) and not isinstance(error, Temporary)
+        if failed or (before_stop and ctx.state.installed(host, "kubelet").up):
+            await uncordon(ctx, action.node)
+        raise
+
+
+async def run_kubeadm(ctx: Context, host: str, action: UpgradeNode) -> None:
+    """Run kubeadm's configuration phases on the host, and uncordon the node if they fail.
+
+    No manifest changes, so nothing restarts. kubeadm rejects a `kubernetesVersion` that is more
+    than one minor behind its own (`NormalizeKubernetesVersion`), and a plan does not run kubeadm
+    for every minor. So kubeadm-config is updated first.
+    """
+    kubeadm = ctx.tools.kubeadm
+    if kubeadm is None or not action.kubeadm:
+        return
+    release = component.approved_release(ctx, host, "kubelet", action.target)
+    try:
+        target = f"{host} {action.kubeadm} {action.target}"
+        async with ctx.effect("kubeadm-upgrade", target) as epoch:
+            await ctx.tools.kube.set_kubeadm_version(action.target)
+            await kubeadm.upgrade(host, action.kubeadm, release, epoch)
+        if has_obsolete_master_taint(ctx.state.node(action.node), action.target):
+            async with ctx.effect("remove-master-taint", action.node, on_host=False):
+                await ctx.tools.kube.untaint(action.node, MASTER_TAINT)
+    except (Temporary, Unreachable):
+        raise  # The step is retried.
+    except StepFailed:
+        await uncordon(ctx, action.node)
+        raise
+
+
+async def cordon_and_drain(
+    ctx: Context, name: str, *, will_delete: bool, required: bool = False
+) -> None:
+    """Cordon and drain a node, and uncordon it again if the drain fails or is interrupted.
+
+    Args:
+        will_delete: Whether the machine is deleted afterward. Service load balancers are then
+            notified first, so that they can react during the drain.
+        required: Whether the run cannot continue without this node.
+
+    Raises:
+        NodeQuarantined: The drain stalled and the node was quarantined, as far as the policy
+            allows.
+        Interrupted: The drain stalled and the run was paused.
+    """
+    await cordon(ctx, name)
+    try:
+        if will_delete:
+            await _leave_load_balancers(ctx, name)
+        await drain(ctx, name, node_returns=not will_delete)
+    except DrainTimeout as stalled:
+        if not required and ctx.quarantine(name, str(stalled)):
+            await _return_to_load_balancers(ctx, name)
+            raise NodeQuarantined(str(stalled)) from stalled
+        ctx.pause(str(stalled), by="pawl")
+        await uncordon(ctx, name)
+        raise Interrupted(str(stalled)) from stalled
+    except (Temporary, Unreachable):
+        raise  # The retry continues the drain.
+    except (StepFailed, Interrupted):
+        await uncordon(ctx, name)
+        raise
+
+
+async def cordon(ctx: Context, name: str) -> None:
+    node = (await observe_nodes(ctx)).node(name)
+    if node is not None and node.unschedulable:
+        return  # Already cordoned, by pawl or by another owner.
+    async with ctx.effect("cordon", name, on_host=False):
+        await ctx.tools.kube.cordon(name, ctx.owner)
+
+
+async def _leave_load_balancers(ctx: Context, name: str) -> None:
+    node = (await observe_nodes(ctx)).node(name)
+    if node is not None and not any(t.key == markers.DELETION_TAINT.key for t in node.taints):
+        async with ctx.effect("leave-load-balancers", name, on_host=False):
+            await ctx.tools.kube.taint(name, markers.DELETION_TAINT)
+
+
+async def _return_to_load_balancers(ctx: Context, name: str) -> None:
+    node = (await observe_nodes(ctx)).node(name)
+    if node is not None and markers.has_deletion_taint(node):
+        async with ctx.effect("return-to-load-balancers", name, on_host=False):
+            await ctx.tools.kube.untaint(name, markers.DELETION_TAINT)
+
+
+async def uncordon(ctx: Context, name: str) -> None:
+    """Remove pawl's cordon and its load balancer taint from a node."""
+    await _return_to_load_balancers(ctx, name)
+    node = (await observe_nodes(ctx)).node(name)
+    if node is not None and markers.is_cordoned_by_pawl(node):
+        async with ctx.effect("uncordon", name, on_host=False):
+            await ctx.tools.kube.uncordon(name, node.cordoned_by)
+
+
+@performs(AddNode)
+async def add_node(action: AddNode, ctx: Context) -> str:
+    machines = require_provider(ctx)
+    if not any(m.name == action.machine and m.running for m in await machines.list()):
+        async with ctx.effect("add-machine", action.machine, on_host=False) as epoch:
+            image = MachineImage(
+                versions={"kubernetes": action.target},
+                checksums=checksums_for(ctx.plan.binaries, action.machine, action.target, WORKER),
+                epoch=epoch,
+                replaces=action.predecessor_id(ctx.state),
+            )
+            await machines.add(action.machine, "worker", action.pool, image)
+    await claim(ctx, action.machine)
+    ready = partial(node_unready_reason, action.machine, action.target)
+    await ctx.until(ready, seconds=ctx.timeouts.node_ready, interruptible=True, parts=NODES)
+    await binaries.verify_new_machine(ctx, action)
+    daemonset_note = await wait_for_daemonsets(ctx, action.machine)
+    proxy_note = await _wait_for_kube_proxy(ctx, action.machine)
+    # It must still be Ready.
+    await ctx.until(ready, seconds=ctx.timeouts.node_ready, interruptible=True, parts=NODES)
+    return f"node {action.machine} is Ready at {action.target}{proxy_note}{daemonset_note}."
+
+
+async def _wait_for_kube_proxy(ctx: Context, host: str) -> str:
+    """Wait until kube-proxy on a new machine opens its health port, because pods need Services.
+
+    Returns a note if that times out. A kube-proxy that runs as a pod is not checked here.
+    """
+    seconds, port = ctx.timeouts.kube_proxy_ready, ctx.tools.config.layout.kube_proxy_health_port
+    if not seconds or not any(n.kube_proxy for n in ctx.state.nodes if n.host != host):
+        return ""
+
+    async def blocker() -> str:
+        silent = await ctx.tools.hosts.listens(host, port) is False
+        return f"kube-proxy on {host} has not opened its health port yet." if silent else ""
+
+    if await ctx.poll(blocker, seconds):
+        return f"; its kube-proxy opened no port {port} within {seconds:.0f} s"
+    return ""
+
+
+@performs(TaintNodes)
+async def taint_nodes(action: TaintNodes, ctx: Context) -> str:
+    state = await observe_nodes(ctx)
+    for name in action.nodes:
+        node = state.node(name)
+        if node is not None and not markers.has_upgrade_taint(node):
+            async with ctx.effect("taint", name, on_host=False):
+                await ctx.tools.kube.taint(name, markers.UPGRADE_TAINT)
+    return f"{counted(len(action.nodes), 'old node', 'take')} no new pods."
+
+
+async def remove_upgrade_taint(ctx: Context, node: Node) -> bool:
+    """Remove pawl's NoSchedule taint from the node, and return whether it had one."""
+    taints = [t for t in node.taints if t.key == markers.UPGRADE_TAINT.key]
+    for taint in taints:
+        async with ctx.effect("untaint", node.name, on_host=False):
+            await ctx.tools.kube.untaint(node.name, taint)
+    return bool(taints)
+
+
+@performs(UntaintNodes)
+async def untaint_nodes(action: UntaintNodes, ctx: Context) -> str:
+    state = await observe_nodes(ctx)
+    for name in action.nodes:
+        if node := state.node(name):
+            await remove_upgrade_taint(ctx, node)
+        await uncordon(ctx, name)
+    return f"{counted(len(action.nodes), 'node', 'take')} pods again."
+
+
+@performs(RetireNode)
+async def retire_node(action: RetireNode, ctx: Context) -> str:
+    name = action.node
+    machines = require_provider(ctx)
+    node = (await observe_nodes(ctx)).node(name)
+    if node is not None:
+        if node.ready:
+            try:
+                await cordon_and_drain(ctx, name, will_delete=True)
+            except NodeQuarantined as quarantine:
+                return quarantine.note(name)
+        else:
+            await _require_no_pods(ctx, name)
+        await _wait_for_detach(ctx, name)
+        async with ctx.effect("delete-node", name, on_host=False):
+            await ctx.tools.kube.delete_node(name)
+    if any(m.name == action.machine for m in await machines.list()):
+        async with ctx.effect("remove-machine", action.machine, on_host=False):
+            await machines.remove(action.machine)
+    pods = counted(ctx.pods_moved(), "pod")
+    return f"deleted node {name}; {pods} moved from it."
+
+
+async def _require_no_pods(ctx: Context, name: str) -> None:
+    """Fail if a NotReady node still has pods, because they may still be running.
+
+    Unmanaged pods are allowed if the plan has a waiver for them.
+    """
+    pods = [ownership.without_foreign_labels(ctx, p) for p in await ctx.tools.kube.pods_on(name)]
+    moving = [
+        p
+        for p in pods
+        if not (p.stays_on_node or p.released) and (p.owner or not is_deletion_waived(p, ctx))
+    ]
+    if moving:
+        raise StepFailed(
+            f"node {name} is not Ready and still has {counted(len(moving), 'pod')}, which may "
+            "still be running. Recover or delete the node, then run `pawl resume`."
+        )
+
+
+async def _wait_for_detach(ctx: Context, name: str) -> None:
+    """Wait until no volume is attached to the node.
+
+    If the machine is deleted earlier, other nodes cannot attach its volumes for six minutes or
+    more.
+    """
+
+    def is_relevant(change: WatchEvent) -> bool:
+        item = getattr(change, "item", None)
+        return item is None or (isinstance(item, WatchedVolume) and item.node == name)
+
+    await ctx.drains.begin()
+    timeout = ctx.timeouts.volume_detach
+    deadline = ctx.now() + timeout
+    with ctx.drains.cache.subscribe(is_relevant) as subscription:
+        while True:
+            subscription.clear()
+            count = await ctx.tools.kube.volumes_attached(name)
+            if not count:
+                return
+            ctx.safe_point()
+            ctx.waiting(f"{counted(count, 'volume', 'are')} still attached to {name}.")
+            if ctx.now() >= deadline:
+                raise StepFailed(
+                    f"{counted(count, 'volume', 'are')} still attached to {name} after "
+                    f"{timeout:.0f} s, so the machine was kept. Check the VolumeAttachments, then "
+                    "run `pawl resume`."
+                )
+            await subscription.wait(deadline - ctx.now())

@@ -1,0 +1,49 @@
+"""Wait for a host to become reachable."""
+
+from __future__ import annotations
+
+from pawl.core.engine.context import HOSTS_ONLY, Context, WaitTimeout
+from pawl.core.model.facts.cluster import ClusterState, Host
+from pawl.core.ports.observer import StatePart
+
+RECONNECT_SECONDS = 5.0
+"""For this long, an unreachable host is assumed to have only dropped a connection."""
+
+
+def unreachable_reason(host: str, state: ClusterState) -> str:
+    """Return why the host's state is unknown, or "" if it was read."""
+    found = state.host(host)
+    if found is None:
+        return f"host {host} is not known."
+    return "" if found.reachable else f"host {host} is unreachable over SSH."
+
+
+async def wait_for_host(
+    ctx: Context, host: str, parts: frozenset[StatePart] = HOSTS_ONLY, seconds: float | None = None
+) -> Host:
+    """Wait until the host is reachable, and return its state.
+
+    The run can be stopped during this wait, except in the first seconds: a dropped connection must
+    not leave a component stopped.
+
+    Args:
+        parts: The other parts of the cluster state to read. By default there are none, because
+            restarting a stopped member may restore quorum and must not wait for other hosts.
+        seconds: The timeout. Defaults to `policy.recovery_timeout`, which allows for a reboot.
+    """
+    began = ctx.now()
+
+    def is_reachable(state: ClusterState) -> str:
+        reason = unreachable_reason(host, state)
+        if reason and ctx.now() - began >= RECONNECT_SECONDS:
+            ctx.safe_point()
+        return reason
+
+    timeout = ctx.policy.recovery_timeout if seconds is None else seconds
+    try:
+        state = await ctx.until(is_reachable, host, seconds=timeout, every=1.0, parts=parts)
+    except WaitTimeout as error:
+        raise WaitTimeout(f"{error} Restore the host, then run `pawl resume`.") from error
+    found = state.host(host)
+    assert found is not None
+    return found

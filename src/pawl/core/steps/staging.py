@@ -1,0 +1,144 @@
+"""Stage binaries on a host next to the running ones, and validate their flags."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from pawl.core.engine.context import Context
+from pawl.core.model.actions import StageBinaries, UpgradeApiServer, UpgradeController
+from pawl.core.model.binaries import HostComponent, approved_checksums, contains_files
+from pawl.core.model.errors import ArtifactError, StepFailed
+from pawl.core.model.facts import etcd_flags, flags
+from pawl.core.model.facts.cluster import Host
+from pawl.core.model.version import Version
+from pawl.core.ports.hosts import StagedFile
+from pawl.core.steps import binaries
+from pawl.core.steps.executors import performs
+from pawl.core.steps.reachability import wait_for_host
+
+API_SERVER = "kube-apiserver"
+
+
+async def stage(ctx: Context, place: HostComponent) -> Host:
+    """Stage a release on a host unless it is recorded as staged, and return the host's state."""
+    host = await wait_for_host(ctx, place.host)
+    if binaries.is_recorded_as_staged(ctx, place) and await binaries.has_image(ctx, place):
+        return host
+    pulled = ctx.tools.runtime.delivery(place.component) == "image"
+    is_present = pulled or await binaries.is_staged(ctx, place)
+    files = _files_on_host(ctx, place) if is_present else await _fetch_files(ctx, place)
+    if pulled and place.component == "etcd":
+        files = await _with_etcdutl(ctx, place, files)
+    async with ctx.effect("stage", f"{place.host}/{place.component} {place.version}") as epoch:
+        await ctx.tools.runtime.stage(place.host, place.component, place.version, files, epoch)
+    return await wait_for_host(ctx, place.host)
+
+
+@performs(StageBinaries)
+async def stage_binaries(action: StageBinaries, ctx: Context) -> str:
+    place = HostComponent(host=action.host, component=action.component, version=action.version)
+    host = await stage(ctx, place)
+    in_use = host.component(action.component).flags
+    if action.component == "etcd":
+        in_use = etcd_flags.for_validation(
+            action.version, ctx.state.members, host.component("etcd")
+        )
+    graceful_stop = (
+        ctx.plan.graceful_stops.get(action.host) if action.component == API_SERVER else None
+    )
+    with_graceful_stop = flags.with_defaults(in_use, graceful_stop.flags if graceful_stop else ())
+    flag_sets = {in_use, flags.with_emulation(with_graceful_stop, _planned_emulation(action, ctx))}
+    errors: list[str] = []
+    for flag_set in sorted(flag_sets):
+        errors += await ctx.tools.runtime.flag_errors(
+            action.host, action.component, action.version, flag_set
+        )
+    if errors:
+        details = " ".join(dict.fromkeys(errors))
+        raise StepFailed(
+            f"{action.component} {action.version} does not accept the flags in use on "
+            f"{action.host}: {details} Fix them on that host, then run `pawl resume`."
+        )
+    await _stage_rollback(ctx, host, place)
+    return f"{action.component} {action.version} is staged on {action.host} and accepts its flags."
+
+
+async def _stage_rollback(ctx: Context, host: Host, place: HostComponent) -> None:
+    """Stage the current release too, if installing `place` replaces its files.
+
+    A rollback then does not have to wait for an upload while the host is out of service.
+    """
+    current = replace(place, version=host.component(place.component).chosen)
+    replaced = ctx.tools.runtime.delivery(place.component) == "packages"
+    if (
+        replaced
+        and current.version != place.version
+        and approved_checksums(ctx.plan.binaries, current)
+    ):
+        await stage(ctx, current)
+
+
+def _files_on_host(ctx: Context, place: HostComponent) -> list[StagedFile]:
+    checksums = binaries.require_checksums(ctx, place)
+    return [StagedFile(name=name, path=None, sha256=sha256) for name, sha256 in checksums.items()]
+
+
+async def _with_etcdutl(
+    ctx: Context, place: HostComponent, files: list[StagedFile]
+) -> list[StagedFile]:
+    """Add a local copy of etcdutl to the files of an etcd image, unless all are already staged.
+
+    Some etcd images do not include etcdutl (see `engine.checksums`).
+    """
+    if all(f.name != "etcdutl" for f in files) or await binaries.is_staged(ctx, place):
+        return files
+    host = ctx.state.host(place.host)
+    try:
+        artifact = await ctx.tools.artifacts.fetch(
+            "etcd", place.version, architecture=host.processor if host else ""
+        )
+    except ArtifactError:
+        return files  # The image may include it. If not, staging reports the missing file.
+    copies = {f.sha256: f.path for f in artifact.files if f.name == "etcdutl"}
+    return [replace(f, path=copies.get(f.sha256)) for f in files]
+
+
+async def _fetch_files(ctx: Context, place: HostComponent) -> list[StagedFile]:
+    """Fetch the release's files. Raises `StepFailed` if they do not match the plan's checksums."""
+    expected = binaries.require_checksums(ctx, place)
+    host = ctx.state.host(place.host)
+    artifact = await ctx.tools.artifacts.fetch(
+        place.component, Version.parse(place.version), architecture=host.processor if host else ""
+    )
+    if not contains_files({f.name: f.sha256 for f in artifact.files}, expected):
+        raise StepFailed(
+            f"{place.component} {place.version} on {place.host} does not match the plan, and the "
+            f"artifact source ({artifact.source}) has different files for that version. Create a "
+            "new plan."
+        )
+    return [StagedFile(name=f.name, path=f.path, sha256=f.sha256) for f in artifact.files]
+
+
+async def ensure_staged(ctx: Context, place: HostComponent) -> None:
+    """Stage the binaries again if they are missing or have changed."""
+    if not await binaries.is_staged(ctx, place):
+        # Other delivery methods may not have been staged before.
+        if ctx.tools.runtime.delivery(place.component) == "files":
+            ctx.waiting(
+                f"{place.component} {place.version} on {place.host} is missing or was modified. "
+                "Staging it again."
+            )
+        action = StageBinaries(host=place.host, component=place.component, version=place.version)
+        await stage_binaries(action, ctx)
+
+
+def _planned_emulation(action: StageBinaries, ctx: Context) -> str:
+    """Return the minor version that this binary will emulate on this host, or ""."""
+    for step in ctx.plan.steps:
+        upgrade = step.action
+        if not isinstance(upgrade, UpgradeApiServer | UpgradeController):
+            continue
+        name = API_SERVER if isinstance(upgrade, UpgradeApiServer) else upgrade.component
+        if (upgrade.host, name, upgrade.target) == (action.host, action.component, action.version):
+            return upgrade.emulate
+    return ""

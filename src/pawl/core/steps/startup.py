@@ -1,0 +1,34 @@
+"""Verify that the components on a host could start again, before any of them is stopped."""
+
+from __future__ import annotations
+
+from pawl.core.engine.context import Context
+from pawl.core.model.errors import StepFailed
+from pawl.core.model.findings import Finding
+from pawl.core.preflight.checks.hosts import disk_blockers
+from pawl.core.preflight.checks.startup import restart_blockers
+from pawl.core.steps.reachability import wait_for_host
+
+
+async def require_restartable(ctx: Context, *names: str) -> None:
+    """Read the hosts again, and fail if a component there would not start after a stop.
+
+    The plan may be days old. Waived findings do not count, and a rollback checks only disk space.
+
+    Raises:
+        StepFailed: With every blocker. Nothing has been stopped on these hosts.
+    """
+    state = await ctx.observe(*names, parts=frozenset({"startup"}))
+    plan, config = ctx.plan, ctx.tools.config
+    found: list[Finding] = []
+    for host in (h for h in state.hosts if h.name in names):
+        current = host if host.reachable else await wait_for_host(ctx, host.name)
+        found += disk_blockers(current, ctx.state, plan.target, config)
+        if not plan.is_rollback:
+            found += restart_blockers(current, ctx.state, plan.target, config)
+    waived = {(f.code, f.subject) for f in plan.findings if f.waived}
+    if blockers := [f.sentence() for f in found if (f.code, f.subject) not in waived]:
+        raise StepFailed(
+            f"{' '.join(blockers)} Nothing was stopped on {', '.join(names)}. After the fix, run "
+            "`pawl resume`."
+        )

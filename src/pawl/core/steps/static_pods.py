@@ -1,0 +1,186 @@
+"""Stop and start the static pods that restart with a control plane node's kubelet.
+
+Upgrading such a kubelet restarts the node's etcd member and API server, so it needs the safety
+checks of both. The API server leaves the load balancer and etcd leadership is moved before the pods
+stop, and the API server rejoins only after all pods are healthy.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from contextlib import suppress
+from functools import partial
+
+from pawl.core.engine.concurrent import gather
+from pawl.core.engine.context import Condition, Context, WaitTimeout
+from pawl.core.model.actions import UpgradeNode
+from pawl.core.model.actions.controllers import CONTROLLERS
+from pawl.core.model.errors import StepFailed, Temporary, Unreachable
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.ports.observer import StatePart
+from pawl.core.steps import api_server, controllers, etcd_health, startup_failure
+from pawl.core.steps.component import (
+    HOST_POLL_SECONDS,
+    FailedBeforeStop,
+    start,
+    start_failure_check,
+    stop,
+)
+from pawl.core.steps.reachability import wait_for_host
+
+PARTS: frozenset[StatePart] = api_server.SERVING | etcd_health.ETCD
+FILE_CHECK_SECONDS = 20.0
+"""The kubelet's fileCheckFrequency. A static pod that has not been restarted this long after the
+kubelet started keeps running, as happens in a patch upgrade."""
+
+
+async def leave_service(ctx: Context, host: str, action: UpgradeNode) -> None:
+    """Drain the host's API server from the load balancer, and move etcd leadership away.
+
+    Raises:
+        FailedBeforeStop: This was not possible. The API server is returned to the load balancer.
+    """
+    if not action.restarts:
+        return
+    found = await wait_for_host(ctx, host)
+    try:
+        if api_server.COMPONENT in action.restarts and found.component(api_server.COMPONENT).up:
+            await api_server.leave_balancer(ctx, host)
+        if "etcd" in action.restarts and found.component("etcd").up:
+            upgraded = (n.host or n.name for n in ctx.state.nodes if n.kubelet == action.target)
+            await etcd_health.prepare_stop(ctx, host, tuple(upgraded))
+    except StepFailed as error:  # Nothing was stopped, so the API server can serve again.
+        if api_server.COMPONENT in action.restarts and found.component(api_server.COMPONENT).up:
+            with suppress(StepFailed, Unreachable):
+                await api_server.enter_balancer(ctx, host)
+        if isinstance(error, Temporary):
+            raise  # The step is retried.
+        raise FailedBeforeStop(str(error)) from error
+
+
+async def stop_pods(ctx: Context, host: str, pods: Collection[str]) -> None:
+    """Stop the running static pods in order: controllers, API server, etcd.
+
+    The order matters, as seen in the lab. If etcd stops first, writes fail during the API server's
+    shutdown delay (3 to 5 each time). If only the API server is stopped, the new kubelet takes half
+    a minute to replace the etcd pod.
+    """
+
+    async def stop_pod(name: str) -> None:
+        it = (await wait_for_host(ctx, host)).component(name)
+        if it.state in ("down", "failed"):
+            return
+        why = None if name in CONTROLLERS else stop_blocker(ctx, host, (name,))
+        await stop(ctx, host, name, it.version, why, PARTS)
+        if name in CONTROLLERS:
+            await controllers.release_lease(ctx, name, host)
+
+    for group in reversed(_start_groups(pods)):
+        await gather(stop_pod, group)
+
+
+async def start_pods(ctx: Context, host: str, pods: Collection[str]) -> None:
+    """Start the static pods in dependency order, waiting until each group is healthy."""
+
+    async def start_pod(name: str) -> None:
+        found = await wait_for_host(ctx, host)
+        if not found.component(name).up:
+            await start(ctx, host, name)
+        try:
+            await ctx.until(
+                partial(unhealthy_reason, host, (name,)),
+                host,
+                seconds=max(ctx.timeouts.member_healthy, ctx.timeouts.apiserver_ready),
+                abort_if=start_failure_check(found, name),
+                parts=PARTS,
+                hosts_every=0.0 if name in CONTROLLERS else HOST_POLL_SECONDS,
+            )
+        except WaitTimeout as late:
+            raise startup_failure.StartFailed(str(late), name) from late
+
+    for group in _start_groups(pods):
+        await gather(start_pod, group)
+
+
+def _start_groups(pods: Collection[str]) -> list[list[str]]:
+    """Group the static pods in the order in which they must start."""
+    groups = (("etcd",), (api_server.COMPONENT,), CONTROLLERS)
+    return [[name for name in group if name in pods] for group in groups]
+
+
+def stop_blocker(ctx: Context, host: str, components: Collection[str]) -> Condition:
+    """Return a check that reports why these components on the host cannot be stopped now."""
+    limit = ctx.policy.limits.etcd_lag_entries
+
+    def blocker(state: ClusterState) -> str:
+        if "etcd" in components and (told := etcd_health.stop_blocker(host, limit, state)):
+            return told
+        serves = api_server.COMPONENT in components
+        return api_server.stop_blocker(host, state) if serves else ""
+
+    return blocker
+
+
+async def rejoin(ctx: Context, host: str, action: UpgradeNode, times: int = 3) -> None:
+    """Wait for the static pods to be healthy, then return the API server to the load balancer.
+
+    Each pod must have restarted under the new kubelet or be known to keep running, and all must be
+    healthy in `times` consecutive polls.
+    """
+    if not action.restarts:
+        return
+    began = ctx.now()
+
+    def settled(state: ClusterState) -> str:
+        found = state.host(host)
+        if found is None or not found.reachable:
+            return f"{host} is unreachable."
+        kubelet = found.component("kubelet").since
+        for component in action.restarts:
+            it = found.component(component)
+            if it.state != "up":
+                return f"{component} on {host} is {it.state or 'gone'}."
+            if it.since < kubelet and ctx.now() - began < FILE_CHECK_SECONDS:
+                return f"the kubelet on {host} may still restart {component}."
+        return unhealthy_reason(host, [c for c in action.restarts if c not in CONTROLLERS], state)
+
+    before = {name: ctx.state.installed(host, name).restarts for name in action.restarts}
+
+    def crash_loop(state: ClusterState) -> str:
+        # One restart is caused by the new kubelet. Controllers exit while their API server is down.
+        for name in (n for n in action.restarts if n not in CONTROLLERS):
+            if state.installed(host, name).restarts - before[name] > startup_failure.CRASHES:
+                return f"{name} on {host} is in a crash loop."
+        return ""
+
+    seconds = ctx.timeouts.member_healthy + ctx.timeouts.apiserver_ready
+    try:
+        await ctx.until(
+            settled, host, seconds=seconds, times=times, abort_if=crash_loop, parts=PARTS
+        )
+    except WaitTimeout as late:
+        ordered = (name for group in _start_groups(action.restarts) for name in group)
+        culprit = next(
+            (name for name in ordered if unhealthy_reason(host, (name,), ctx.state)), "kubelet"
+        )
+        failure = await startup_failure.diagnose(ctx, host, culprit, str(late), late)
+        raise WaitTimeout(failure.message()) from late
+    if "etcd" in action.restarts:
+        await etcd_health.wait_until_caught_up(ctx, host)
+    if api_server.COMPONENT in action.restarts:
+        await api_server.enter_balancer(ctx, host)
+
+
+def unhealthy_reason(host: str, pods: Collection[str], state: ClusterState) -> str:
+    """Return why one of these static pods is unhealthy, or "" if all are healthy."""
+    for name in pods:
+        if name == "etcd":
+            if reason := etcd_health.unhealthy_reason(host, state):
+                return reason
+        elif name == api_server.COMPONENT:
+            server = state.api_server(host)
+            if not (server and server.ready):
+                return f"API server {host} is not ready yet."
+        elif not ((controller := state.controller(name, host)) and controller.healthy):
+            return f"{name} on {host} is not healthy yet."
+    return ""

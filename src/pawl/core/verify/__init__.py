@@ -1,0 +1,1 @@
+"""Verify a run from the outside, with client traffic and with metrics."""

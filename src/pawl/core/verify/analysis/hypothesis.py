@@ -1,0 +1,103 @@
+"""The result of one statistical test, and helpers shared by the metric check evaluators."""
+
+from __future__ import annotations
+
+import math
+import statistics
+from collections.abc import Sequence
+
+import msgspec
+
+from pawl.core.verify.analysis.checks import MetricCheck
+from pawl.core.verify.analysis.series import Line, MetricComparison, within
+
+ALPHA = 0.02
+"""The accepted false discovery rate. It matches Kayenta's confidence level of 0.98."""
+MIN_SAMPLES = 8
+"""Minimum independent samples per side. With 8 each, fully separated groups give p = 0.0001."""
+MIN_SAMPLES_PER_NODE = 4
+"""Minimum samples to test a single node against the control. 4 against 20 can reach p = 0.0001."""
+
+
+class HypothesisResult(msgspec.Struct, frozen=True, kw_only=True):
+    """The result of testing whether new nodes are worse than the control.
+
+    Attributes:
+        subject: The tested node, or "" for all new nodes together.
+        effect: `aggregate` minus `base`.
+        aggregate: The value on new nodes, in the check's unit (growth per hour for a trend).
+        base: The value of the control, in the same unit.
+        exceeds_thresholds: Whether the effect exceeds the check's thresholds.
+        counts: The number of independent samples on new nodes and in the control.
+        min_detectable_change: The smallest detectable relative change.
+        skip_reason: Why the test could not run yet. If set, the statistics are meaningless.
+    """
+
+    subject: str = ""
+    p: float = 1.0
+    effect: float = 0.0
+    level: float = 0.0
+    base: float = 0.0
+    exceeds_thresholds: bool = False
+    counts: tuple[int, int] = (0, 0)
+    min_detectable_change: float = math.inf
+    skip_reason: str = ""
+    optional: bool = False
+    """Whether a skipped test is reported as absent, not inconclusive, and so does not block."""
+
+
+def benjamini_hochberg(p_values: Sequence[float]) -> list[float]:
+    """Convert p-values to q-values, in the same order (Benjamini and Hochberg 1995).
+
+    Treating all tests with q <= a as significant limits the expected false discovery rate to a.
+    """
+    count, minimum = len(p_values), 1.0
+    q = [1.0] * count
+    for above, i in enumerate(sorted(range(count), key=lambda i: -p_values[i])):
+        q[i] = minimum = min(minimum, p_values[i] * count / (count - above))
+    return q
+
+
+def check_label(comparison: MetricComparison) -> str:
+    """Return the metric and its workload or group, for use at the start of a message."""
+    if comparison.gate.by != "cluster":
+        return f"{comparison.gate.title} of {comparison.group}"
+    return (
+        f"{comparison.gate.title} ({comparison.group})"
+        if "=" in comparison.group
+        else comparison.gate.title
+    )
+
+
+def aggregate(gate: MetricCheck, values: Sequence[float]) -> float:
+    return statistics.fmean(values) if gate.level == "mean" else statistics.median(values)
+
+
+def align_control(comparison: MetricComparison) -> MetricComparison:
+    """Trim the control series to the period in which the new nodes have samples."""
+    if comparison.against not in ("old nodes", "same age") or not comparison.treated:
+        return comparison
+    start = min(t.at[0] for t in comparison.treated)
+    end = max(t.at[-1] for t in comparison.treated)
+    cut = [within(line, start, end) for line in comparison.control]
+    return msgspec.structs.replace(comparison, control=tuple(line for line in cut if line.at))
+
+
+def insufficient_samples(
+    comparison: MetricComparison, counts: tuple[int, int], length: int
+) -> HypothesisResult:
+    """Return a skipped test result that explains why there are not enough samples."""
+    if not comparison.control:
+        why = f"{check_label(comparison)}: there are no old nodes and no history to compare with."
+    else:
+        dependent = f" ({length} consecutive samples count as one)" if length > 1 else ""
+        why = (
+            f"{check_label(comparison)}: too few samples{dependent}: {counts[0]} on new nodes and "
+            f"{counts[1]} "
+            f"for {comparison.against}, {MIN_SAMPLES} of each are needed."
+        )
+    return HypothesisResult(counts=counts, skip_reason=why)
+
+
+def all_lines(comparison: MetricComparison) -> list[Line]:
+    return [*comparison.treated, *comparison.control]

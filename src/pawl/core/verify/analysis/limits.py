@@ -1,0 +1,119 @@
+"""Evaluate limit checks: detect new violations of a fixed threshold."""
+
+from __future__ import annotations
+
+import statistics
+from collections.abc import Sequence
+
+from pawl.core.verify.analysis.checks import MetricCheck, format_value
+from pawl.core.verify.analysis.curve import downsample
+from pawl.core.verify.analysis.hypothesis import check_label
+from pawl.core.verify.analysis.results import MetricResult, Verdict
+from pawl.core.verify.analysis.series import Line, MetricComparison, pooled
+
+MIN_CONSECUTIVE_SAMPLES = 2
+"""Consecutive samples that must violate a limit. A single sample may be a measurement glitch."""
+
+
+def evaluate_limit(comparison: MetricComparison) -> MetricResult:
+    """Evaluate a limit check, failing on the first new node or series that violates the limit.
+
+    A violation that also occurred before the upgrade, or also occurs on old nodes, is only
+    recorded. It fails the check only if it is worse by more than the check's ratio.
+    """
+    gate = comparison.gate
+    known = ""
+    for line in comparison.treated:
+        run = _longest_violation(gate, line)
+        if run < MIN_CONSECUTIVE_SAMPLES:
+            continue
+        where = f" on {line.subject}" if gate.by != "cluster" else ""
+        sign = "below" if gate.worse == "down" else "above"
+        message = (
+            f"{check_label(comparison)} is "
+            f"{format_value(_worst(gate, line.values), gate.unit)}{where}, {sign} "
+            f"{format_value(gate.limit, gate.unit)}, {run} samples in a row"
+        )
+        reason = _preexisting_reason(gate, line, comparison)
+        if not reason:
+            return _build_result(comparison, "fail", f"{message}.", line)
+        known = known or f"{message}; {reason}: not counted as a regression."
+    if known:
+        return _build_result(comparison, "pass", known, comparison.treated[0], known=True)
+    if all(len(line.values) < MIN_CONSECUTIVE_SAMPLES for line in comparison.treated):
+        why = f"{check_label(comparison)}: {MIN_CONSECUTIVE_SAMPLES} samples are needed."
+        return _build_result(comparison, "inconclusive", why, comparison.treated[0])
+    direction = -1 if gate.worse == "down" else 1
+    line = max(comparison.treated, key=lambda candidate: direction * _worst(gate, candidate.values))
+    at_worst = format_value(_worst(gate, line.values), gate.unit)
+    return _build_result(
+        comparison, "pass", f"the worst value of {check_label(comparison)} is {at_worst}.", line
+    )
+
+
+def _worst(gate: MetricCheck, values: Sequence[float]) -> float:
+    return min(values) if gate.worse == "down" else max(values)
+
+
+def _longest_violation(gate: MetricCheck, line: Line) -> int:
+    """Return the largest number of consecutive samples that violate the limit."""
+    longest = run = 0
+    for value in line.values:
+        run = run + 1 if gate.violates_limit(value) else 0
+        longest = max(longest, run)
+    return longest
+
+
+def _preexisting_reason(gate: MetricCheck, line: Line, comparison: MetricComparison) -> str:
+    """Return why a limit violation is not attributed to the upgrade, or "" if it is."""
+    current = _median_violation(gate, line)
+    before = [
+        (b, "this also occurred before the upgrade")
+        for b in comparison.before
+        if b.subject == line.subject or gate.by == "pod"  # pods move between nodes
+    ]
+    on_controls = [(c, f"this also occurs on {c.subject}") for c in comparison.control]
+    for other, message in [*before, *on_controls]:
+        if _longest_violation(gate, other) < MIN_CONSECUTIVE_SAMPLES:
+            continue
+        previous = _median_violation(gate, other)
+        worse = (
+            current < previous / gate.ratio
+            if gate.worse == "down"
+            else current > previous * gate.ratio
+        )
+        if not worse:
+            return message
+    return ""
+
+
+def _median_violation(gate: MetricCheck, line: Line) -> float:
+    """Return the median of the samples that violate the limit.
+
+    The median of all samples would hide a short violation within an otherwise healthy hour.
+    """
+    return statistics.median(v for v in line.values if gate.violates_limit(v))
+
+
+def _build_result(
+    comparison: MetricComparison, verdict: Verdict, why: str, line: Line, *, known: bool = False
+) -> MetricResult:
+    control = pooled("old", comparison.control) if comparison.control else None
+    return MetricResult(
+        gate=comparison.gate.name,
+        group=comparison.group,
+        kind="limit",
+        unit=comparison.gate.unit,
+        verdict=verdict,
+        why=why,
+        against=comparison.against,
+        subject=line.subject if comparison.gate.by != "cluster" else "",
+        treated=statistics.median(line.values) if line.values else None,
+        control=statistics.median(control.values) if control and control.values else None,
+        samples=(len(line.values), len(control.values) if control else 0),
+        known=known,
+        required=comparison.gate.required,
+        limit=comparison.gate.limit,
+        new=downsample(line),
+        old=downsample(control) if control else None,
+    )

@@ -1,0 +1,188 @@
+"""Measure the false alarm rate of metric checks by replaying past windows without an upgrade.
+
+In each window, a different subset of the nodes is treated as new, so every failure is a false
+alarm. As in a real run, the window is evaluated repeatedly as it grows, and a failure counts only
+if the next poll confirms it.
+
+Zero false alarms in n windows only bounds the true rate to about 3 / n, so a minimum number of
+windows is required.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import random
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from typing import Literal
+
+import msgspec
+
+from pawl.core.verify.analysis.checks import MetricCheck
+from pawl.core.verify.analysis.evaluation import evaluate_checks
+from pawl.core.verify.analysis.results import MetricResult, summarize_results
+from pawl.core.verify.analysis.rules import Rule
+from pawl.core.verify.analysis.series import WARM_UP, Line, MetricComparison, within
+
+WINDOW_SECONDS = 1200.0
+"""Length of one backtest window in seconds, equal to a canary soak including its warm-up."""
+POLL_SECONDS = 120.0
+MIN_WINDOWS = 20
+"""Minimum number of conclusive windows for a reliable false alarm rate."""
+MAX_AGE_SECONDS = 30 * 24 * 3600.0
+"""A backtest expires after a month, because workloads change over time."""
+
+
+class BacktestWindow(msgspec.Struct, frozen=True, kw_only=True):
+    """The result of one backtest window. An `outcome` of "fail" is a false alarm."""
+
+    start: float
+    end: float
+    called_new: tuple[str, ...]
+    outcome: Literal["pass", "fail", "inconclusive"]
+    why: str
+    failed: tuple[MetricResult, ...] = ()
+    comparisons: int = 0
+
+
+class BacktestResult(msgspec.Struct, frozen=True, kw_only=True):
+    """The results of a backtest. `gates` is the digest of the tested check configuration."""
+
+    at: float
+    gates: str
+    windows: tuple[BacktestWindow, ...]
+    errors: tuple[str, ...] = ()
+
+    @property
+    def conclusive_windows(self) -> int:
+        return sum(w.outcome != "inconclusive" for w in self.windows)
+
+    @property
+    def alarms(self) -> int:
+        return sum(w.outcome == "fail" for w in self.windows)
+
+    @property
+    def rate(self) -> float | None:
+        """Return the fraction of conclusive windows with a false alarm, or None if there are
+        none."""
+        return self.alarms / self.conclusive_windows if self.conclusive_windows else None
+
+    @property
+    def by_gate(self) -> dict[str, int]:
+        counts: Counter[str] = Counter()
+        for w in self.windows:
+            counts.update({r.gate for r in w.failed})
+        return dict(counts.most_common())
+
+
+def digest(gates: Sequence[MetricCheck], rules: Sequence[Rule], more: object = None) -> str:
+    """Hash the metric checks and alerting rules. A backtest is valid only for the same digest."""
+    data = msgspec.json.encode([list(gates), list(rules), more], order="sorted")
+    return hashlib.sha256(data).hexdigest()
+
+
+def backtest_blocker(history: BacktestResult | None, gates: str, allowed: float, now: float) -> str:
+    """Return why the metric checks may not pause a run yet, or "" if their backtest is valid.
+
+    Args:
+        gates: The digest of the current check configuration.
+        allowed: The highest acceptable false alarm rate, as a fraction.
+    """
+    hint = "run `pawl verify --history` to backtest them"
+    if history is None:
+        return f"the metric checks have not been backtested: {hint}."
+    if history.gates != gates:
+        return f"the metric checks have changed since the last backtest: {hint}."
+    if now - history.at > MAX_AGE_SECONDS:
+        days = (now - history.at) / 86400
+        return f"the backtest of the metric checks is {days:.0f} days old: {hint}."
+    if history.conclusive_windows < MIN_WINDOWS:
+        return (
+            f"the metric checks were conclusive in only {history.conclusive_windows} past "
+            "windows, and "
+            f"{MIN_WINDOWS} are needed for a reliable false alarm rate: {hint}."
+        )
+    if history.rate is not None and history.rate > allowed:
+        return (
+            f"the metric checks raised false alarms in {history.alarms} of "
+            f"{history.conclusive_windows} past "
+            f"windows ({history.rate:.1%}; the limit is {allowed:.1%}): relax "
+            f"{', '.join(history.by_gate)} in metrics.gates, then backtest again."
+        )
+    return ""
+
+
+def windows(now: float, count: int, days: float) -> list[tuple[float, float]]:
+    """Return the (start, end) times of `count` windows spread evenly over the last `days` days."""
+    spacing = days * 24 * 3600.0 / max(count, 1)
+    ends = [now - i * spacing for i in range(count)]
+    return [(end - WINDOW_SECONDS, end) for end in ends if spacing >= WINDOW_SECONDS or end == now]
+
+
+def pick_new_nodes(nodes: Sequence[str], index: int) -> tuple[str, ...]:
+    """Choose the nodes to treat as new, alternating between half of them and a single canary."""
+    ordered = sorted(nodes)
+    if len(ordered) < 2:
+        return ()
+    shuffled = random.Random(f"pawl/{index}").sample(ordered, len(ordered))
+    return tuple(sorted(shuffled[: 1 if index % 2 else len(ordered) // 2]))
+
+
+def replay(
+    comparisons: Sequence[MetricComparison],
+    rules: Sequence[MetricResult],
+    start: float,
+    end: float,
+    new: tuple[str, ...],
+    errors: Sequence[str] = (),
+    *,
+    warm_up: float = WARM_UP,
+) -> BacktestWindow:
+    """Evaluate one past window poll by poll, as a real run would."""
+    before: dict[str, MetricResult] = {}
+    last = None
+    for now in _poll_times(start + warm_up, end):
+        results = evaluate_checks([_truncate(comparison, now) for comparison in comparisons])
+        last = summarize_results([*results, *rules], at=now, since=start, errors=errors)
+        failed = {r.key: r for r in last.failed}
+        confirmed = [r for key, r in failed.items() if key in before]
+        if confirmed:
+            return BacktestWindow(
+                start=start,
+                end=end,
+                called_new=new,
+                outcome="fail",
+                why=confirmed[0].why,
+                failed=tuple(confirmed),
+                comparisons=len(comparisons),
+            )
+        before = failed
+    outcome: Literal["pass", "inconclusive"] = "pass"
+    if last is None or last.verdict == "inconclusive":
+        outcome = "inconclusive"
+    return BacktestWindow(
+        start=start,
+        end=end,
+        called_new=new,
+        outcome=outcome,
+        why=last.why if last else "",
+        comparisons=len(comparisons),
+    )
+
+
+def _poll_times(start: float, end: float) -> Iterator[float]:
+    now = start + POLL_SECONDS
+    while now < end:
+        yield now
+        now += POLL_SECONDS
+    yield end
+
+
+def _truncate(comparison: MetricComparison, now: float) -> MetricComparison:
+    def cut(lines: tuple[Line, ...]) -> tuple[Line, ...]:
+        trimmed = (within(line, float("-inf"), now) for line in lines)
+        return tuple(line for line in trimmed if line.at)
+
+    return msgspec.structs.replace(
+        comparison, treated=cut(comparison.treated), control=cut(comparison.control)
+    )

@@ -1,0 +1,94 @@
+"""Run the checks of a verification pack: commands, and chaos experiments around them.
+
+An experiment injects a fault for a configured duration. The fault is always reverted, whether the
+command fails, the duration elapses, or pawl is stopped.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from contextlib import AbstractAsyncContextManager
+
+import anyio
+import msgspec
+
+from pawl.core.model.errors import PawlError
+from pawl.core.verify.analysis.pack import Check, CommandResult, Outcome, Pack, Phase, to_outcome
+
+Commands = Callable[[Check], Awaitable[CommandResult]]
+"""Runs a check's command to completion."""
+Experiments = Callable[[Check], AbstractAsyncContextManager[str]]
+"""Injects a check's fault on entry, yields a description of the fault, and reverts it on exit."""
+
+
+class PackRunner(msgspec.Struct, frozen=True, kw_only=True):
+    """Runs a verification pack. `experiments` is None outside a lab, where chaos is not allowed."""
+
+    pack: Pack
+    commands: Commands
+    experiments: Experiments | None = None
+
+    async def make(self, phase: Phase) -> tuple[Outcome, ...]:
+        """Run all checks of a phase in file order and return their outcomes."""
+        return tuple([await self.one(check, phase) for check in self.pack.checks_for(phase)])
+
+    async def repeat(
+        self, on_outcome: Callable[[Outcome], None], sleep: Callable[[float], Awaitable[None]]
+    ) -> None:
+        """Repeat the checks of the "during" phase until canceled."""
+        async with anyio.create_task_group() as group:
+            for check in self.pack.checks_for("during"):
+                group.start_soon(self._repeat_check, check, on_outcome, sleep)
+
+    async def _repeat_check(
+        self,
+        check: Check,
+        on_outcome: Callable[[Outcome], None],
+        sleep: Callable[[float], Awaitable[None]],
+    ) -> None:
+        while True:
+            on_outcome(await self.one(check, "during"))
+            await sleep(check.every)
+
+    async def one(self, check: Check, phase: Phase) -> Outcome:
+        """Run one verification check, including its chaos experiment if it has one."""
+        if check.chaos is None:
+            return to_outcome(check, phase, await self.commands(check))
+        if self.experiments is None:
+            return Outcome(
+                check=check.name,
+                phase=phase,
+                verdict="error",
+                why=f"{check.name}: could not run: chaos experiments are only allowed in a lab "
+                "(machines.provider: lab).",
+            )
+        started = anyio.current_time()
+        try:
+            async with self.experiments(check) as fault:
+                outcome = await self._run_during_fault(check, phase)
+        except PawlError as error:
+            return Outcome(
+                check=check.name,
+                phase=phase,
+                verdict="error",
+                why=f"{check.name}: could not run: {error}",
+                seconds=anyio.current_time() - started,
+            )
+        return msgspec.structs.replace(
+            outcome,
+            why=f"{outcome.why} Injected fault: {fault}.",
+            seconds=anyio.current_time() - started,
+        )
+
+    async def _run_during_fault(self, check: Check, phase: Phase) -> Outcome:
+        """Run a check's command during its experiment. Wait out the duration unless it fails."""
+        result = CommandResult(code=0, seconds=0.0)
+        if not check.command():
+            await anyio.sleep(check.seconds)
+            return to_outcome(check, phase, result)
+        async with anyio.create_task_group() as group:
+            group.start_soon(anyio.sleep, check.seconds)
+            result = await self.commands(check)
+            if result.code != 0:
+                group.cancel_scope.cancel()
+        return to_outcome(check, phase, result)

@@ -1,0 +1,44 @@
+"""Run the prober. `pawl probe start` launches this module as a background process."""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import contextlib
+import gc
+import os
+import sys
+from pathlib import Path
+
+from pawl.core.model.errors import PawlError
+from pawl.core.verify.prober.prober import main, read_config
+
+
+def cli() -> int:
+    parser = argparse.ArgumentParser(prog="python -m pawl.core.verify.prober", description=__doc__)
+    parser.add_argument("config", type=Path, help="cluster configuration, as JSON")
+    parser.add_argument("--out", type=Path, required=True, help="file to create (must not exist)")
+    parser.add_argument("--max-hours", type=float, default=None, help="exit after this many hours")
+    parser.add_argument("--holder", default="", help="identity of the process running the upgrade")
+    arguments = parser.parse_args()
+    with contextlib.suppress(OSError):
+        # Use real-time scheduling if permitted. A prober that waits for CPU time reports its own
+        # stalls as downtime. It needs about an eighth of one core.
+        os.sched_setscheduler(0, os.SCHED_RR, os.sched_param(1))
+    gc.freeze()
+    try:
+        config = read_config(arguments.config)
+        asyncio.run(main(config, arguments.out, arguments.max_hours, arguments.holder))
+    except PawlError as error:
+        print(f"pawl probe: {error}", file=sys.stderr)
+        return 4
+    except FileExistsError:
+        print(
+            f"pawl probe: {arguments.out} already exists; choose a new file name", file=sys.stderr
+        )
+        return 4
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(cli())

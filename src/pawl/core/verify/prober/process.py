@@ -1,0 +1,248 @@
+"""Start, find and stop the prober, a detached process that survives if pawl is killed.
+
+There is one prober per state directory. `start` adopts a running prober, so a resumed run reuses
+the prober of the killed process. A prober is identified by its PID and start time, so a reused PID
+is never signaled. The prober receives the configuration as pawl parsed it.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import anyio.to_thread
+import msgspec
+from msgspec.structs import replace
+
+from pawl.core.model.errors import PawlError
+from pawl.core.model.settings.config import Config
+from pawl.core.model.settings.policy import PolicyConfig
+from pawl.core.report import evidence
+
+PID_FILE = "prober.json"
+CONFIG_FILE = "cluster.json"
+LOG_FILE = "prober.log"
+START_SECONDS = 40.0
+"""Timeout for the prober's first second of measurements. Imports alone take 1 s on a busy host."""
+STOP_SECONDS = 300.0
+"""Timeout for the prober to verify its etcd writes and exit. Verification takes about 1 s per
+100,000 writes per member, and deletion takes as long. Twelve hours produce two million writes."""
+
+TAIL_BYTES = 1 << 16
+"""Number of bytes at the end of a probe file that always include one complete record."""
+
+
+class Handle(msgspec.Struct, frozen=True, kw_only=True):
+    """Identifies a prober process. `started` is its start time in clock ticks since boot."""
+
+    pid: int
+    started: int
+    file: str
+
+    @property
+    def path(self) -> Path:
+        return Path(self.file)
+
+
+def directory(state: Path) -> Path:
+    """Return the directory for probe records within a cluster's state directory."""
+    return state / "probes"
+
+
+def running(out_dir: Path) -> Handle | None:
+    """Return the running prober that writes to `out_dir`, or None."""
+    try:
+        handle = msgspec.json.decode((out_dir / PID_FILE).read_bytes(), type=Handle)
+    except (OSError, msgspec.DecodeError):
+        return None
+    return handle if _alive(handle) else None
+
+
+def start_detached(argv: list[str], log: Path) -> subprocess.Popen[bytes]:
+    """Start a command that outlives this process and its terminal.
+
+    Its output overwrites the file `log` (mode 0600). Raises `OSError` if it cannot start.
+    """
+    logging.getLogger("pawl.process").info("starting in the background: %s", " ".join(argv))
+    out = os.open(log, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
+    try:
+        return subprocess.Popen(
+            argv,
+            stdin=subprocess.DEVNULL,
+            stdout=out,
+            stderr=out,
+            start_new_session=True,
+            cwd="/",
+        )
+    finally:
+        os.close(out)
+
+
+def start(
+    config: Config, out_dir: Path, max_hours: float | None = None, holder: str = ""
+) -> Handle:
+    """Start a prober or adopt a running one. A new prober must record one second of data first.
+
+    This blocks for several seconds, so async code must call it in a thread. If `holder` identifies
+    an upgrade process, the prober exits when another machine takes over that upgrade.
+
+    Raises:
+        PawlError: The prober did not start. The message includes its log, and no process is left
+            running.
+    """
+    if adopted := running(out_dir):
+        return adopted
+    out_dir.mkdir(parents=True, exist_ok=True, mode=0o700)
+    stamp = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
+    path = next(
+        p
+        for n in range(1000)
+        if not (p := out_dir / f"probe-{stamp}{f'-{n}' if n else ''}.ndjson").exists()
+    )
+    config_file = out_dir / CONFIG_FILE
+    # The prober needs no policy, and a fleet run's policy may not be valid in a pawl.yaml.
+    _save(config_file, replace(config, policy=PolicyConfig()))
+    argv = [
+        sys.executable,
+        "-m",
+        "pawl.core.verify.prober",
+        str(config_file.resolve()),
+        "--out",
+        str(path),
+    ]
+    if max_hours is not None:
+        argv += ["--max-hours", str(max_hours)]
+    if holder:
+        argv += ["--holder", holder]
+    process = start_detached(argv, out_dir / LOG_FILE)
+    handle = Handle(pid=process.pid, started=start_time(process.pid) or 0, file=str(path))
+    _save(out_dir / PID_FILE, handle)
+    end = time.monotonic() + START_SECONDS
+    while not _measuring(path):
+        if process.poll() is not None or time.monotonic() > end:
+            late = ""
+            if process.poll() is None:
+                late = f" within {START_SECONDS:g} s"
+                process.kill()
+                process.wait()
+            (out_dir / PID_FILE).unlink(missing_ok=True)
+            log_tail = (out_dir / LOG_FILE).read_text().strip()[-2000:]
+            raise PawlError(
+                f"the prober did not start measuring{late}: "
+                + (log_tail or f"it printed no output; see {out_dir / LOG_FILE}")
+            )
+        time.sleep(0.1)
+    return handle
+
+
+def stop(handle: Handle, timeout: float = STOP_SECONDS) -> bool:
+    """Send SIGTERM to the prober and wait for it to verify its etcd writes and exit.
+
+    Returns False on timeout. The prober then still exits on its own.
+    """
+    if _alive(handle):
+        os.kill(handle.pid, signal.SIGTERM)
+    end = time.monotonic() + timeout
+    while _alive(handle):
+        if time.monotonic() > end:
+            return False
+        time.sleep(0.1)
+    _reap(handle.pid)
+    (handle.path.parent / PID_FILE).unlink(missing_ok=True)
+    return True
+
+
+class ProberProcess:
+    """Implements `pawl.core.ports.prober.Prober` with a background process that writes to
+    `out_dir`."""
+
+    def __init__(self, config: Config, out_dir: Path, holder: str = "") -> None:
+        self._config, self._out_dir, self._holder = config, out_dir, holder
+
+    async def start(self) -> None:
+        await anyio.to_thread.run_sync(start, self._config, self._out_dir, None, self._holder)
+
+    async def stop(self) -> None:
+        if handle := running(self._out_dir):
+            await anyio.to_thread.run_sync(stop, handle)
+
+    async def keep(self) -> None:
+        return
+
+    def runs(self) -> bool:
+        return running(self._out_dir) is not None
+
+    def newest(self) -> tuple[str, int] | None:
+        found = max(self._out_dir.glob("probe-*.ndjson"), default=None)
+        return (str(found), found.stat().st_size) if found else None
+
+    def read(self, name: str, offset: int, limit: int) -> bytes:
+        with open(name, "rb") as file:
+            file.seek(offset)
+            return file.read(limit)
+
+    def records(self, start: float, end: float) -> Iterator[evidence.AnyRecord]:
+        for path in sorted(self._out_dir.glob("probe-*.ndjson")):
+            edge_records = _first_and_last(path)
+            if edge_records and edge_records[0].at <= end and edge_records[-1].at >= start:
+                with path.open("rb") as lines:
+                    yield from evidence.parse(lines)
+
+
+def _first_and_last(path: Path) -> tuple[evidence.AnyRecord, ...]:
+    """Return the first record and the last few records of a probe file.
+
+    This avoids parsing every file: each run leaves about 20 MB per hour, and a report needs only
+    one or two files.
+    """
+    with path.open("rb") as file:
+        first = file.readline()
+        file.seek(max(len(first), path.stat().st_size - TAIL_BYTES))
+        return tuple(evidence.parse((first, *file.read().splitlines())))
+
+
+def _alive(handle: Handle) -> bool:
+    _reap(handle.pid)
+    return start_time(handle.pid) == handle.started != 0
+
+
+def _reap(pid: int) -> None:
+    """Reap the process if it is a child of this one, because a zombie would appear alive
+    forever."""
+    try:
+        os.waitpid(pid, os.WNOHANG)
+    except ChildProcessError:
+        return
+
+
+def start_time(pid: int) -> int | None:
+    """Return a process's start time in clock ticks since boot (field 22 of /proc/PID/stat).
+
+    Returns None if the process has exited or is a zombie.
+    """
+    try:
+        fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+    except OSError:
+        return None
+    return None if fields[0] in "ZX" else int(fields[19])
+
+
+def _measuring(path: Path) -> bool:
+    try:
+        return b'\n["t"' in path.read_bytes()
+    except OSError:
+        return False
+
+
+def _save(path: Path, value: Handle | Config) -> None:
+    part = path.with_suffix(".part")
+    descriptor = os.open(part, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
+    with os.fdopen(descriptor, "wb") as file:
+        file.write(msgspec.json.encode(value))
+    part.replace(path)

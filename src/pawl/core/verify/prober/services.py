@@ -1,0 +1,165 @@
+"""Service probes, which simulate users of a workload with a new connection for each request.
+
+With `node_port`, the probe acts like a cloud load balancer in front of a NodePort. It polls the API
+every second for nodes that are Ready and not being removed, and tries the next node if a connection
+is refused. Only the connection is retried: an error after the request was sent counts as a failure.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+import time
+from typing import Any
+from urllib.parse import urlsplit, urlunsplit
+
+import msgspec
+
+from pawl.core.model.endpoints import is_ip
+from pawl.core.model.settings.probes import ServiceProbe
+from pawl.core.report.evidence import Request
+from pawl.core.verify.prober.apiclient import ApiClient
+from pawl.core.verify.prober.http1 import Http1Connection
+from pawl.core.verify.prober.pacing import every
+from pawl.core.verify.prober.sink import Sink
+from pawl.core.verify.prober.transport import AttemptFailed, DialFailed, HttpRequest, NotProcessed
+
+DIAL_SECONDS = 0.5
+EXCLUDED = "node.kubernetes.io/exclude-from-external-load-balancers"
+TO_BE_DELETED = "ToBeDeletedByClusterAutoscaler"
+_Target = tuple[str, int, str, ssl.SSLContext | None]
+"""The host, port, request path and TLS context of a probe target."""
+
+
+class NodeList:
+    """Tracks the addresses of the nodes that a cloud load balancer would currently use."""
+
+    def __init__(self, client: ApiClient) -> None:
+        self._client = client
+        self.addresses: tuple[str, ...] = ()
+
+    async def run(self) -> None:
+        while True:
+            outcome = await self._client.request(
+                "nodes", HttpRequest("GET", "/api/v1/nodes?limit=500")
+            )
+            if outcome.record.ok and outcome.answer is not None:
+                document = msgspec.json.decode(outcome.answer.body)
+                found = tuple(a for n in document.get("items", []) if (a := eligible_address(n)))
+                if found:
+                    self.addresses = found
+            await asyncio.sleep(1.0)
+
+
+def eligible_address(node: dict[str, Any]) -> str:
+    """Return the node's internal address if a load balancer would use it, else ""."""
+    metadata, spec, status = node.get("metadata", {}), node.get("spec", {}), node.get("status", {})
+    if EXCLUDED in metadata.get("labels", {}) or metadata.get("deletionTimestamp"):
+        return ""
+    if any(t.get("key") == TO_BE_DELETED for t in spec.get("taints", [])):
+        return ""
+    conditions = {c.get("type"): c.get("status") for c in status.get("conditions", [])}
+    if conditions.get("Ready") != "True":
+        return ""
+    for address in status.get("addresses", []):
+        ip = str(address.get("address"))  # set by the kubelet; not validated by the API
+        if address.get("type") == "InternalIP" and is_ip(ip) and "%" not in ip:
+            return ip
+    return ""
+
+
+class ServiceLane:
+    """Sends HTTP GET requests to one Service at a fixed rate and records the results."""
+
+    def __init__(
+        self,
+        probe: ServiceProbe,
+        nodes: NodeList,
+        sink: Sink,
+        *,
+        per_second: float,
+        deadline: float,
+    ) -> None:
+        self._probe = probe
+        self._nodes = nodes
+        self._sink = sink
+        self._per_second = per_second
+        self._deadline = deadline
+        self._turn = 0
+        secure = any(urlsplit(u).scheme == "https" for u in probe.urls)
+        self._tls = ssl.create_default_context() if secure else None
+
+    async def run(self) -> None:
+        if self._per_second > 0:
+            await every(1 / self._per_second, self._send_request)
+
+    def _targets(self) -> list[_Target]:
+        found: list[_Target]
+        if self._probe.node_port:
+            addresses, port = self._nodes.addresses, self._probe.node_port
+            found = [(a, port, self._probe.path, None) for a in addresses]
+        else:
+            found = [self._target(u) for u in self._probe.urls]
+        self._turn += 1
+        cut = self._turn % len(found) if found else 0
+        return found[cut:] + found[:cut]
+
+    def _target(self, url: str) -> _Target:
+        parts = urlsplit(url)
+        tls = self._tls if parts.scheme == "https" else None
+        path = urlunsplit(("", "", parts.path or "/", parts.query, ""))
+        return parts.hostname or "", parts.port or (443 if tls else 80), path, tls
+
+    async def _send_request(self) -> None:
+        targets = self._targets()
+        if not targets:
+            return
+        started_at, started = time.time(), time.monotonic()
+        status, error, rules, tries, target = 0, "", [], 0, ""
+        try:
+            async with asyncio.timeout(self._deadline):
+                for host, port, path, tls in targets:
+                    tries += 1
+                    target = f"{host}:{port}"
+                    try:
+                        last = tries == len(targets)
+                        status = await self._get(host, port, path, tls, last=last)
+                        error = "" if status == 200 else f"status {status}"
+                        break
+                    except (DialFailed, NotProcessed) as failure:
+                        error = f"{type(failure).__name__}: {failure}"
+                        rules.append("next-node")
+                    except AttemptFailed as failure:
+                        error = f"{type(failure).__name__}: {failure}"
+                        break
+        except TimeoutError:
+            error = f"no response within {self._deadline:g} s"
+        self._sink.write(
+            Request(
+                at=round(started_at, 4),
+                lane=f"service {self._probe.name}",
+                op="get",
+                ms=round((time.monotonic() - started) * 1000, 2),
+                status=status,
+                tries=tries,
+                rules=tuple(rules),
+                error=error,
+                target=target,
+            )
+        )
+
+    async def _get(
+        self, host: str, port: int, path: str, tls: ssl.SSLContext | None, *, last: bool
+    ) -> int:
+        """Send a GET and return its status. For the `last` target, the connect timeout is
+        skipped."""
+        try:
+            async with asyncio.timeout(None if last else DIAL_SECONDS):
+                connection = await Http1Connection.open(host, port, tls)
+        except TimeoutError as error:
+            raise DialFailed("no connection within 0.5 s") from error
+        try:
+            headers = {"connection": "close", "user-agent": "pawl-probe"}
+            return await connection.status(HttpRequest("GET", path, headers=headers))
+        finally:
+            connection.close()

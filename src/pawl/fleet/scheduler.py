@@ -1,0 +1,261 @@
+"""The fleet scheduler: decide which clusters may start upgrading, and why the others must wait.
+
+Like `pawl.core.decision.decide`, the scheduler is a pure function. It evaluates all clusters at
+once and guarantees the following:
+
+- The active runs in a wave never exceed its concurrency limit, including resumed runs.
+- A run starts only if it is predicted to fit into the cluster's maintenance windows.
+- A wave starts only after the previous wave has completed and soaked without promotion blockers.
+- A failed cluster blocks its own wave and the waves that follow it, but no others.
+- A cluster that fleet.yaml skips neither starts nor blocks other clusters.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+import msgspec
+
+from pawl.core.model.durations import format_duration
+from pawl.core.model.plural import abbreviate, counted
+from pawl.core.model.settings.fleet import Wave
+from pawl.core.model.settings.schedule import Schedule
+from pawl.core.model.version import Version
+from pawl.core.scheduling import scheduling
+
+
+class RolloutMember(msgspec.Struct, frozen=True, kw_only=True):
+    """The scheduler's view of one cluster in a fleet rollout.
+
+    Attributes:
+        name: The name of the cluster.
+        wave: The name of the cluster's wave.
+        seconds: The predicted duration of the run.
+        schedule: The maintenance windows and freezes of the cluster and the fleet.
+        guessed: Whether the duration is estimated from other clusters instead of a plan.
+        first: Whether this is a canary cluster, for which the rest of its wave waits.
+        begun: Unix time when the run started, or None.
+        done: Unix time when the run completed, or None.
+        ends: The predicted end of a run that is waiting for its next window, otherwise 0.
+        unfinished: Whether the run has started and not ended, so that it can be resumed at any
+            time.
+        failed: The reason why the run stopped, or "".
+        against: The measured problems that block promotion to the next wave, or "".
+        missing: The operator action that is required before the run can start, or "".
+        skipped: The reason why fleet.yaml skips the cluster, or "".
+        to: The target version of each component.
+        source_versions: The version of each component before the upgrade.
+        landed: The state after the previous run, as long as the next plan is unapproved.
+    """
+
+    name: str
+    wave: str
+    seconds: float
+    schedule: Schedule
+    guessed: bool = False
+    first: bool = False
+    begun: float | None = None
+    done: float | None = None
+    ends: float = 0.0
+    unfinished: bool = False
+    failed: str = ""
+    against: str = ""
+    missing: str = ""
+    skipped: str = ""
+    to: dict[str, str] = {}
+    source_versions: dict[str, str] = {}
+    landed: RolloutMember | None = None
+
+    @property
+    def is_active(self) -> bool:
+        return self.begun is not None and self.done is None and not self.failed
+
+
+class StartNow(msgspec.Struct, frozen=True, tag="begin"):
+    """The scheduler's decision that a cluster's upgrade may start now."""
+
+    why: str = "Ready to start."
+
+
+class Wait(msgspec.Struct, frozen=True, tag="wait"):
+    """The scheduler's decision that a cluster must wait.
+
+    `until` is the Unix time at which to decide again, or None if the wait depends on other clusters
+    or on an operator.
+    """
+
+    why: str
+    until: float | None = None
+
+
+StartDecision = StartNow | Wait
+MAX_CANARY_WAIT = 8 * 86_400.0
+"""The longest time in seconds that a wave waits for a canary cluster's maintenance window. This
+covers a weekly window."""
+
+
+def decide(
+    waves: Sequence[Wave], members: Sequence[RolloutMember], now: float
+) -> dict[str, StartDecision]:
+    """Return the decision to start or wait for each cluster that has not started, by cluster
+    name."""
+    decisions: dict[str, StartDecision] = {
+        m.name: Wait(m.skipped) for m in members if m.skipped and m.begun is None
+    }
+    active = [m for m in members if m.is_active]
+    members = [m for m in members if not m.skipped]
+    by_wave = {w.name: [m.landed or m for m in members if m.wave == w.name] for w in waves}
+    for index, wave in enumerate(waves):
+        waiting = [m for m in members if m.wave == wave.name and m.begun is None]
+        if not waiting:
+            continue
+        previous_wave = _predecessor(wave, waves[:index], by_wave)
+        wave_blocker = _previous_wave_blocker(
+            previous_wave, by_wave, now
+        ) or _failure_limit_blocker(wave, by_wave[wave.name])
+        verified = (
+            {}
+            if wave_blocker or previous_wave is None
+            else _verified_releases(by_wave[previous_wave.name])
+        )
+        canaries = [m for m in members if m.wave == wave.name and m.first and m.done is None]
+        stopped = [m.name for m in members if m.wave == wave.name and m.failed and m.unfinished]
+        occupying = [*(m.name for m in active if m.wave == wave.name), *stopped]
+        for member in sorted(waiting, key=lambda m: not m.first):
+            decision = wave_blocker or _version_blocker(member, verified)
+            decision = (
+                decision or _canary_blocker(member, canaries) or _cluster_blocker(member, now)
+            )
+            if decision is None and len(occupying) >= wave.cap:
+                decision = _wait_for_capacity(wave, occupying, stopped)
+            elif decision is None:
+                occupying.append(member.name)
+            decisions[member.name] = decision or StartNow()
+    return decisions
+
+
+def _wait_for_capacity(wave: Wave, occupying: Sequence[str], stopped: Sequence[str]) -> Wait:
+    """Return the decision to wait because a wave has reached its concurrency limit.
+
+    A run that stopped partway still counts toward the limit, because `pawl resume` bypasses the
+    scheduler.
+    """
+    limit = f"{counted(wave.cap, 'cluster')} of {wave.name}"
+    why = f"At most {limit} may be upgraded at once; in progress: {abbreviate(occupying)}."
+    if stopped:
+        why += f" {stopped[0]} has stopped, and counts until its run is completed or aborted."
+    return Wait(why)
+
+
+def _predecessor(
+    wave: Wave, earlier: Sequence[Wave], by_wave: Mapping[str, Sequence[RolloutMember]]
+) -> Wave | None:
+    """Return the wave that must complete before this wave starts, skipping waves without
+    clusters."""
+    name = wave.after or (earlier[-1].name if earlier else "")
+    index = next((i for i, w in enumerate(earlier) if w.name == name), None)
+    if index is None or by_wave[name]:
+        return None if index is None else earlier[index]
+    return _predecessor(earlier[index], earlier[:index], by_wave)
+
+
+def _previous_wave_blocker(
+    previous_wave: Wave | None, by_wave: Mapping[str, Sequence[RolloutMember]], now: float
+) -> Wait | None:
+    """Return a decision to wait unless the previous wave has completed and soaked without promotion
+    blockers."""
+    if previous_wave is None:
+        return None
+    name, members = previous_wave.name, by_wave[previous_wave.name]
+    failed = [m for m in members if m.failed]
+    if len(failed) > previous_wave.failures:
+        return Wait(f"{failed[0].name} of {name} has stopped: {failed[0].failed}")
+    pending = [m for m in members if m.done is None and not m.failed]
+    if pending:
+        message = (
+            f"Waiting for {counted(len(pending), 'cluster')} of {name}, {pending[0].name} first."
+        )
+        return Wait(f"{message} {pending[0].missing}".rstrip())
+    if blocked := next((m for m in members if m.against), None):
+        return Wait(f"{blocked.name} of {name} blocks promotion: {blocked.against}")
+    completion_times = [m.done for m in members if m.done is not None]
+    if not completion_times:  # Tolerated failures do not validate the upgrade.
+        stopped = f"{failed[0].name} has stopped: {failed[0].failed}"
+        return Wait(f"No cluster of {name} has completed the upgrade; {stopped}")
+    soak_end = max(completion_times) + previous_wave.soak
+    if now < soak_end:
+        return Wait(f"{name} is soaking for another {format_duration(soak_end - now)}.", soak_end)
+    return None
+
+
+def _verified_releases(clusters: Sequence[RolloutMember]) -> dict[tuple[str, str], RolloutMember]:
+    """Map each (component, version) on the successfully upgraded clusters to one cluster that runs
+    it."""
+    done = [m for m in clusters if m.done is not None]
+    return {release: m for m in done for release in {**m.source_versions, **m.to}.items()}
+
+
+def _version_blocker(
+    member: RolloutMember, verified: Mapping[tuple[str, str], RolloutMember]
+) -> Wait | None:
+    """Return a decision to wait if a cluster's plan targets a newer version than the preceding
+    clusters run.
+
+    This happens when the last upgrade of those clusters was part of an earlier rollout.
+    """
+    for (product, verified_version), other in verified.items():
+        target = member.to.get(product, verified_version)
+        if target != verified_version and Version.parse(verified_version) < Version.parse(target):
+            return Wait(
+                f"{other.name} of {other.wave} runs {product} {verified_version}, but this plan "
+                f"targets {target}. Upgrade that cluster first."
+            )
+    return None
+
+
+def _failure_limit_blocker(wave: Wave, members: Sequence[RolloutMember]) -> Wait | None:
+    """Return a decision to wait if more clusters in the wave have failed than the wave
+    tolerates."""
+    failed = [m for m in members if m.failed]
+    if len(failed) <= wave.failures:
+        return None
+    return Wait(f"{failed[0].name} has stopped and blocks {wave.name}: {failed[0].failed}")
+
+
+def _canary_blocker(member: RolloutMember, canaries: Sequence[RolloutMember]) -> Wait | None:
+    """Return a decision to wait if a canary cluster in the same wave must be upgraded first."""
+    pending = (
+        m
+        for m in canaries
+        if not m.landed or _version_blocker(member, _verified_releases([m.landed]))
+    )
+    if member.first or (first := next(pending, None)) is None:
+        return None
+    why = f"{first.name} is a canary for this wave and must be upgraded first."
+    return Wait(f"{why} {first.missing}".rstrip())
+
+
+def is_canary_candidate(member: RolloutMember, others: Sequence[RolloutMember], now: float) -> bool:
+    """Return whether a cluster can be a canary for its wave.
+
+    The cluster must not have failed, must be able to start within `MAX_CANARY_WAIT` seconds of
+    approval, and must not have completed an upgrade to older versions than the other clusters
+    target.
+    """
+    if member.begun is None:
+        blocker = _cluster_blocker(msgspec.structs.replace(member, missing=""), now)
+        return blocker is None or (
+            blocker.until is not None and blocker.until <= now + MAX_CANARY_WAIT
+        )
+    verified = _verified_releases([member])
+    return not member.failed and not any(
+        _version_blocker(m, verified) for m in others if m.begun is None
+    )
+
+
+def _cluster_blocker(member: RolloutMember, now: float) -> Wait | None:
+    """Return a decision to wait if the cluster needs operator action or a maintenance window."""
+    if member.missing:
+        return Wait(member.missing)
+    held = scheduling.delay_for(member.schedule, member.seconds, now)
+    return Wait(held.why, held.until) if held else None

@@ -1,0 +1,1 @@
+"""Support for infrastructure as code: Terraform, AWS and Git."""

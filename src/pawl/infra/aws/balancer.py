@@ -1,0 +1,140 @@
+"""Implements the `Balancer` port for AWS load balancers.
+
+AWS cannot check pawl's fencing epoch, so each change is first recorded on the API server's host.
+The host rejects a stale pawl process, and its record shows the next process which servers were left
+drained.
+
+A Network Load Balancer keeps sending new connections for 2 to 5 minutes after it reports a target
+as `draining` (aws/containers-roadmap#470, kubernetes-sigs/aws-load-balancer-controller#1834,
+#2366). pawl therefore checks for new connections on the host, not through AWS. Only connections
+from the load balancer's addresses are counted, because pods keep connecting through the
+`kubernetes` Service.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from typing import Protocol
+
+import anyio
+
+from pawl.core.model.errors import StepFailed
+from pawl.core.model.facts.cluster import BalancerMember
+from pawl.core.model.settings.machines import HostConfig
+from pawl.infra.aws.targets import NOT_REGISTERED, Targets
+
+CACHE_SECONDS = 2.0
+"""Seconds to cache target health from AWS. A run polls several times per second, but the load
+balancer's health checks are at least 5 s apart."""
+
+
+class DrainRecords(Protocol):
+    """Operations that the AWS load balancer adapter performs on an API server's host."""
+
+    async def record_drain_state(
+        self, host: str, epoch: int, state: str, server: str, since: float | None = None
+    ) -> None:
+        """Record on the host that an API server is drained ("drain") or back in use ("ready").
+
+        The intermediate state "returns" only checks the epoch and leaves the record unchanged.
+
+        Raises:
+            Fenced: The host has seen a newer pawl process.
+        """
+        ...
+
+    async def connected_peers(self, host: str, port: int) -> frozenset[str]:
+        """List the peers (ADDRESS:PORT) connected to a port, excluding the host itself and pawl."""
+        ...
+
+
+class AwsBalancer:
+    """Implements `Balancer` for an AWS target group or Classic Load Balancer.
+
+    `hosts` returns the current control plane hosts, and `port` is the API server port.
+    """
+
+    def __init__(
+        self,
+        targets: Targets,
+        records: DrainRecords,
+        hosts: Callable[[], Sequence[HostConfig]],
+        port: int,
+    ) -> None:
+        self._targets = targets
+        self._records = records
+        self._hosts = hosts
+        self._port = port
+        self._lock = asyncio.Lock()
+        self._cache: tuple[float, tuple[HostConfig, ...], tuple[BalancerMember, ...]] | None = None
+        self._seen_peers: dict[str, set[str]] = {}
+        self._sources: frozenset[str] | None = None
+
+    async def members(self) -> tuple[BalancerMember, ...]:
+        """List all control plane hosts. A host that is not registered has the state `maint`."""
+        async with self._lock:
+            hosts = tuple(self._hosts())
+            if self._cache is not None:
+                cached_at, cached_hosts, members = self._cache
+                if cached_hosts == hosts and anyio.current_time() - cached_at < CACHE_SECONDS:
+                    return members
+            names = await self._targets.named(hosts)
+            statuses = await self._targets.statuses()
+            members = tuple(
+                BalancerMember(
+                    name=host.name,
+                    address=f"{host.address}:{self._port}",
+                    host=host.name,
+                    admin=status.admin,
+                    check=status.check,
+                )
+                for host in hosts
+                for status in [statuses.get(names.get(host.name, ""), NOT_REGISTERED)]
+            )
+            self._cache = anyio.current_time(), hosts, members
+            return members
+
+    async def connection_count(self, name: str) -> int | None:
+        seen = self._seen_peers.setdefault(name, set())
+        if self._sources is None:
+            self._sources = await self._targets.sources()
+        peers = await self._records.connected_peers(name, self._port)
+        seen |= {p for p in peers if not self._sources or p.rpartition(":")[0] in self._sources}
+        return len(seen)
+
+    async def drain(self, name: str, epoch: int, since: float | None = None) -> None:
+        target = await self._target(name)
+        await self._targets.check_can_deregister(target)
+        self._sources = await self._targets.sources()  # they may change, and AWS may refuse
+        await self._records.record_drain_state(name, epoch, "drain", name, since)
+        await self._targets.deregister(target)
+        self._cache = None
+
+    async def enable(self, name: str, epoch: int) -> None:
+        target = await self._target(name)
+        await self._records.record_drain_state(name, epoch, "returns", name)
+        await self._targets.register(target)
+        self._cache = None
+        await self._records.record_drain_state(name, epoch, "ready", name)
+
+    async def add(self, name: str, address: str, epoch: int) -> None:
+        """Do nothing: every control plane host is already a member, and `enable` registers it."""
+
+    async def remove(self, name: str, epoch: int) -> None:
+        """Deregister a host permanently. If its instance is gone, AWS has already removed it."""
+        host = next((h for h in self._hosts() if h.name == name), None)
+        target = (await self._targets.named([host])).get(name) if host else None
+        if target is not None:
+            await self._targets.deregister(target)
+        self._cache = None
+
+    async def _target(self, name: str) -> str:
+        hosts = [h for h in self._hosts() if h.name == name]
+        found = (await self._targets.named(hosts)).get(name)
+        if found is None:
+            raise StepFailed(
+                f"no EC2 instance in the load balancer's VPC has the address of {name}: "
+                "check `hosts` in pawl.yaml against your instances"
+            )
+        return found

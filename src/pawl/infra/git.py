@@ -1,0 +1,141 @@
+"""Runs the user's `git` binary, without a shell.
+
+Proposed changes are committed with plumbing commands and a temporary index. The working tree and
+the current branch are unchanged, so the checkout can be used for other work at the same time.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import tempfile
+from collections.abc import Mapping
+from pathlib import Path
+
+from pawl.core.adapters.call_log import run_logged
+from pawl.core.model.errors import PASSWORD, PawlError, Refused, Unreachable
+from pawl.infra.ports.repository import Commit
+
+_ALWAYS = {"GIT_OPTIONAL_LOCKS": "0", "GIT_LITERAL_PATHSPECS": "1", "LC_ALL": "C.UTF-8"}
+_LOG = ("log", "--no-show-signature")
+_COMMIT = "--format=%H%x00%s"
+
+
+class Git:
+    """The Git repository that contains `directory`."""
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+
+    def head(self) -> Commit:
+        return self._commits("-1")[0]
+
+    def text(self, path: Path, commit: str = "HEAD") -> str | None:
+        name = self._repo_path(path)
+        if not self._output("ls-tree", "--name-only", "--full-tree", commit, "--", name):
+            return None
+        return self._output("cat-file", "blob", f"{commit}:{name}")
+
+    def uncommitted(self, path: Path) -> tuple[str, ...]:
+        args = ("--porcelain", "-z", "--no-renames", "--untracked-files=normal")
+        lines = self._output("status", *args, "--", _absolute_path(path))
+        return tuple(line[3:] for line in lines.split("\0") if line)
+
+    def on(self, branch: str) -> bool | None:
+        ref = self._ref(branch)
+        if ref is None:
+            return None
+        return self._run("merge-base", "--is-ancestor", "HEAD", ref).returncode == 0
+
+    def newer_commit(self, branch: str, path: Path) -> Commit | None:
+        ref = self._ref(branch)
+        if (
+            ref is None
+            or self._run("diff", "--quiet", "HEAD", ref, "--", _absolute_path(path)).returncode == 0
+        ):
+            return None
+        revisions = (f"HEAD..{ref}", "--", _absolute_path(path))
+        found = self._commits("--first-parent", "-m", "-1", *revisions)
+        return (found or self._commits("-1", ref))[0]
+
+    def changes(self, path: Path) -> tuple[Commit, ...]:
+        if self._output("rev-parse", "--is-shallow-repository").strip() == "true":
+            raise Refused(
+                ["this is a shallow clone, whose first commit appears to change every file; run "
+                 "git fetch --unshallow"]
+            )  # fmt: skip
+        return self._commits("--first-parent", "-m", "-50", "--", _absolute_path(path))
+
+    def propose(self, branch: str, path: Path, text: str, message: str) -> Commit:
+        ref, name = f"refs/heads/{branch}", self._repo_path(path)
+        if self._run("show-ref", "--verify", "--quiet", ref).returncode == 0:
+            existing_message = self._output(*_LOG, "-1", "--format=%B", ref)
+            if self.text(path, ref) == text and existing_message.strip() == message.strip():
+                return self._commits("-1", ref)[0]
+            raise Refused(
+                [
+                    f"the branch {branch} already exists with different content; run "
+                    f"git branch -D {branch}"
+                ]
+            )
+        with tempfile.TemporaryDirectory() as directory:
+            index = {"GIT_INDEX_FILE": f"{directory}/index"}
+            self._output("read-tree", "HEAD", env=index)
+            blob = self._output("hash-object", "-w", "--stdin", stdin=text).strip()
+            self._output("update-index", "--add", "--cacheinfo", f"100644,{blob},{name}", env=index)
+            tree = self._output("write-tree", env=index).strip()
+        commit = self._output("commit-tree", tree, "-p", "HEAD", stdin=message).strip()
+        self._output("update-ref", ref, commit, "0" * len(commit))
+        return self._commits("-1", ref)[0]
+
+    def _ref(self, branch: str) -> str | None:
+        """Return the ref of a branch, preferring origin over the local branch, or None."""
+        for ref in (f"refs/remotes/origin/{branch}", f"refs/heads/{branch}"):
+            if self._run("show-ref", "--verify", "--quiet", ref).returncode == 0:
+                return ref
+        return None
+
+    def _repo_path(self, path: Path) -> str:
+        """Return a path relative to the repository root."""
+        top = Path(self._output("rev-parse", "--show-toplevel").rstrip("\n")).resolve()
+        if not path.resolve().is_relative_to(top):
+            raise Refused(
+                [
+                    f"{path} is outside the repository {top}; all environments must be in the "
+                    "same repository"
+                ]
+            )
+        return path.resolve().relative_to(top).as_posix()
+
+    def _commits(self, *args: str) -> tuple[Commit, ...]:
+        lines = self._output(*_LOG, _COMMIT, *args).split("\n")  # subjects may contain other breaks
+        found = (line.split("\0") for line in lines if line)
+        return tuple(Commit(id=i, subject=subject) for i, subject in found)
+
+    def _output(self, *args: str, stdin: str = "", env: Mapping[str, str] | None = None) -> str:
+        result = self._run(*args, stdin=stdin, env=env)
+        if result.returncode:
+            stderr = result.stderr.decode(errors="replace").strip()
+            raise PawlError(f"git {args[0]}: {PASSWORD.sub('…', stderr)[-400:]}")
+        return result.stdout.decode(errors="replace")
+
+    def _run(
+        self, *args: str, stdin: str = "", env: Mapping[str, str] | None = None
+    ) -> subprocess.CompletedProcess[bytes]:
+        try:
+            return run_logged(
+                ["git", "-C", str(self._directory), *args],
+                env={**os.environ, **_ALWAYS, **(env or {})},
+                input=stdin.encode(),
+                capture_output=True,
+                check=False,
+            )
+        except FileNotFoundError as error:
+            raise Unreachable(
+                "git is not installed, but is needed to read the repository"
+            ) from error
+
+
+def _absolute_path(path: Path) -> str:
+    """Return an absolute path, because git runs in a different working directory than pawl."""
+    return str(path.absolute())

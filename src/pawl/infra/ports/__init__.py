@@ -1,0 +1,1 @@
+"""The interfaces to Terraform configurations and Git repositories."""

@@ -1,0 +1,4 @@
+"""Parse Terraform and OpenTofu JSON plans and decide whether pawl may apply them.
+
+This package does no I/O. `infra/terraform_cli/terraform` runs the commands.
+"""

@@ -1,0 +1,162 @@
+"""Find problems that make a Terraform module unsafe for a rolling upgrade, and suggest fixes.
+
+The problems are detected in trial plans that are never applied.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+
+import msgspec
+
+from pawl.infra.terraform.plan import (
+    IMAGE,
+    OUTPUT,
+    Change,
+    DeclaredMachine,
+    Resource,
+    TerraformPlan,
+)
+from pawl.infra.terraform.policy import replacement_blockers
+from pawl.infra.terraform.resource_types import MACHINES
+
+MAP_ATTRIBUTES = ("labels", "metadata", "tags")
+"""Map attributes whose individual keys can be listed in `ignore_changes`."""
+IMAGE_VARIABLE_SNIPPET = (
+    f'variable "{IMAGE}" {{',
+    "  type    = map(map(string))",
+    "  default = {}",
+    "}",
+)
+
+
+class Advice(msgspec.Struct, frozen=True, kw_only=True):
+    """A problem in a Terraform module, with the HCL `lines` that fix it and their `place`.
+
+    If `refuses` is true, pawl does not replace any machine until the problem is fixed.
+    """
+
+    what: str
+    place: str = ""
+    lines: tuple[str, ...] = ()
+    refuses: bool = True
+
+
+def missing_image_variable() -> Advice:
+    """Return the advice for a module that does not declare the `image` variable."""
+    return Advice(
+        what=f"the module has no variable `{IMAGE}`, which pawl uses to pass the versions of a "
+        "new machine",
+        place="the root module; read each machine's version from it, with a fallback: "
+        "try(var.image[each.key].etcd, var.etcd)",
+        lines=IMAGE_VARIABLE_SNIPPET,
+    )
+
+
+def missing_output(plan: TerraformPlan) -> Advice:
+    """Return the advice for a module without the output `pawl`, including a template for it."""
+    found = next((r for r in plan.resource_changes if r.type in MACHINES), None)
+    kind, name = (found.type, found.name) if found else ("aws_instance", "member")
+    return Advice(
+        what=f"the module has no output `{OUTPUT}`, so pawl cannot find its machines",
+        place="the root module; then apply it once",
+        lines=(
+            f'output "{OUTPUT}" {{',
+            f"  value = {{ for name, m in {kind}.{name} : name => {{",
+            f'    resource = "{kind}.{name}[\\"${{name}}\\"]"',
+            "    id       = m.id",
+            "    address  = …  # from a network interface or variable that outlives the machine",
+            '    roles    = ["etcd"]',
+            "    versions = { etcd = … }  # the installed version, for example from a tag",
+            "    disk     = …  # the ID of its data disk",
+            "  } }",
+            "}",
+        ),
+    )
+
+
+def missing_ignore_changes(
+    plan: TerraformPlan, machines: Mapping[str, DeclaredMachine]
+) -> Iterator[Advice]:
+    """Yield advice for each machine that lacks the necessary `ignore_changes` entries.
+
+    `plan` changes the image without -replace, so it should not change any machine.
+    """
+    addresses = {m.resource for m in machines.values()}
+    for r in plan.changes:
+        if r.address in addresses:
+            names = ", ".join(_changed(r.change))
+            yield Advice(
+                what=f"a version change would modify every instance of {_block(r)} at once",
+                place=_block(r),
+                lines=("lifecycle {", f"  ignore_changes = [{names}]", "}"),
+            )
+
+
+def policy_violations(
+    plan: TerraformPlan, name: str, versions: Mapping[str, str]
+) -> Iterator[Advice]:
+    """Yield advice for each reason why the policy rejects the plan to replace a machine."""
+    for problem in replacement_blockers(plan, name, versions):
+        yield Advice(what=f"cannot replace {name}: {problem}")
+
+
+def unused_epoch(
+    first: TerraformPlan, second: TerraformPlan, machine: DeclaredMachine
+) -> Iterator[Advice]:
+    """Yield advice if two plans that differ only in the fencing epoch create the same machine."""
+    planned = [
+        next((r.change.after for r in plan.resource_changes if r.address == machine.resource), None)
+        for plan in (first, second)
+    ]
+    if planned[0] == planned[1]:
+        yield Advice(
+            what="the module does not pass pawl's epoch to a new machine, so a stale pawl process "
+            "could change the machine before pawl claims it",
+            place="the user data, which must write the epoch to `layout.epoch` before sshd starts",
+            lines=('try(var.image[each.key].epoch, "0")',),
+            refuses=False,
+        )
+
+
+def disk_of(plan: TerraformPlan, machine: DeclaredMachine) -> Resource | None:
+    """Return the resource that is the machine's data disk."""
+    return next(
+        (
+            r
+            for r in plan.resource_changes
+            if machine.disk and r.change.old_value("id") == machine.disk
+        ),
+        None,
+    )
+
+
+def unprotected_disk(disk: Resource) -> Advice:
+    """Return the advice for a data disk that is not protected by `prevent_destroy`."""
+    return Advice(
+        what=f"{_block(disk)} is not protected from being destroyed by Terraform",
+        place=_block(disk),
+        lines=("lifecycle { prevent_destroy = true }",),
+        refuses=False,
+    )
+
+
+def deduplicate(found: Iterable[Advice]) -> tuple[Advice, ...]:
+    """Remove duplicate advice and sort blocking problems first."""
+    return tuple(sorted(dict.fromkeys(found), key=lambda a: not a.refuses))
+
+
+def _block(resource: Resource) -> str:
+    return f'resource "{resource.type}" "{resource.name}"'
+
+
+def _changed(change: Change) -> Iterator[str]:
+    sides = [side for side in (change.before, change.after) if isinstance(side, Mapping)]
+    for name in sorted({n for side in sides for n in side}):
+        old, new = change.old_value(name), change.new_value(name)
+        if old is None or old == new:
+            continue
+        if name in MAP_ATTRIBUTES and isinstance(old, Mapping) and isinstance(new, Mapping):
+            yield from (f'{name}["{k}"]' for k in sorted(old) if old[k] != new.get(k))
+        elif new is not None:
+            yield name

@@ -1,0 +1,207 @@
+"""Parse the plan from `terraform show -json` and a module's output `pawl`.
+
+HashiCorp documents the format as "JSON Output Format", version 1.x, and OpenTofu uses the same
+format. Unknown fields are ignored. A value of the wrong type is reported as an error.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+import msgspec
+
+from pawl.infra.terraform.configuration import Configuration
+
+OUTPUT = "pawl"
+"""Name of the Terraform output in which a module lists its machines."""
+IMAGE = "image"
+"""Name of the Terraform variable that passes the versions of the machine being created."""
+ACKNOWLEDGED = "pawl_acknowledged"
+"""The output that lists the reviewed changes that are not on the allow-list."""
+
+AttributePath = tuple[str | int, ...]
+
+
+class DeclaredMachine(msgspec.Struct, frozen=True, kw_only=True):
+    """One machine in the Terraform output `pawl`.
+
+    Attributes:
+        resource: The machine's resource address in the configuration.
+        versions: The versions it was created with: {"etcd": "3.6.14"} or {"kubernetes": "1.37.0"}.
+        disk: The ID of the data disk that outlives the machine.
+    """
+
+    resource: str
+    id: str
+    address: str
+    roles: tuple[str, ...]
+    versions: dict[str, str]
+    pool: str = "default"
+    disk: str = ""
+
+
+class Difference(msgspec.Struct, frozen=True):
+    """One changed value. `after` is None if the value is removed or unknown until the apply."""
+
+    path: AttributePath
+    before: Any
+    after: Any
+
+
+class Change(msgspec.Struct, frozen=True, kw_only=True):
+    """The planned change of a resource or output. `after` omits values unknown until the apply.
+
+    Integers are returned as strings, because some providers use "4711" as a machine's ID but 4711
+    in its attachments.
+    """
+
+    actions: tuple[str, ...]
+    before: Any = None
+    after: Any = None
+    after_unknown: Any = None
+    after_sensitive: Any = None
+    replace_paths: tuple[tuple[Any, ...], ...] = ()
+
+    @property
+    def nothing(self) -> bool:
+        """Return whether the change leaves the resource or output unmodified."""
+        return self.actions in (("no-op",), ("read",))
+
+    def old_value(self, name: str) -> Any:
+        """Return an attribute's value before the change, or None if it had none."""
+        return _value(self.before, name)
+
+    def new_value(self, name: str) -> Any:
+        """Return an attribute's value after the change, or None if it is not known yet."""
+        return _value(self.after, name)
+
+    def is_unknown(self, name: str) -> bool:
+        """Return whether any part of an attribute is unknown until the apply."""
+        return bool(marked(_value(self.after_unknown, name)))
+
+    def differences(self) -> list[Difference]:
+        """Return every changed value. An unknown value counts as changed."""
+        return list(_differences((), self.before, self.after, self.after_unknown))
+
+
+class Resource(msgspec.Struct, frozen=True, kw_only=True):
+    """A Terraform resource and its planned change."""
+
+    address: str
+    type: str
+    name: str
+    change: Change
+    mode: str = "managed"
+    index: str | int | None = None
+    deposed: str = ""
+    action_reason: str = ""
+
+
+class Action(msgspec.Struct, frozen=True, kw_only=True):
+    """A planned Terraform action, such as stopping a machine (Terraform 1.14 and later)."""
+
+    address: str
+    config_values: Any = None
+    config_sensitive: Any = None
+    lifecycle_action_trigger: dict[str, Any] = {}
+
+
+class TerraformPlan(msgspec.Struct, frozen=True, kw_only=True):
+    """A Terraform plan. OpenTofu and older Terraform versions do not report `complete`."""
+
+    format_version: str
+    resource_changes: tuple[Resource, ...] = ()
+    action_invocations: tuple[Action, ...] = ()
+    output_changes: dict[str, Change] = {}
+    configuration: Configuration = Configuration()
+    errored: bool = False
+    complete: bool = True
+
+    @property
+    def changes(self) -> tuple[Resource, ...]:
+        """Return the resources that the plan changes."""
+        return tuple(r for r in self.resource_changes if not r.change.nothing or r.deposed)
+
+    def machines(self) -> dict[str, DeclaredMachine]:
+        """Return the machines in the output `pawl` before the apply. Raise `ValueError` if
+        invalid."""
+        output = self.output_changes.get(OUTPUT)
+        return parse_machines(output.before if output else None)
+
+    def planned_output(self, name: str) -> Mapping[str, Any]:
+        """Return the known fields of a machine's entry in the output `pawl` after the apply."""
+        output = self.output_changes.get(OUTPUT)
+        entry = output.new_value(name) if output else None
+        return entry if isinstance(entry, Mapping) else {}
+
+    def acknowledged(self) -> set[str]:
+        """Return the entries of the output `pawl_acknowledged` in the planned configuration."""
+        output = self.output_changes.get(ACKNOWLEDGED)
+        return set(texts(output.after)) if output else set()
+
+
+def parse_plan(text: str | bytes) -> TerraformPlan:
+    """Parse the output of `terraform show -json FILE`. Raise `ValueError` if it is invalid."""
+    try:
+        plan = msgspec.json.decode(text, type=TerraformPlan)
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        raise ValueError(f"Terraform's plan cannot be read: {error}") from error
+    if not plan.format_version.startswith("1."):
+        raise ValueError(
+            f"the Terraform plan format {plan.format_version!r} is not supported: use "
+            "Terraform 1.1 or later, or OpenTofu, which write format 1.x"
+        )
+    return plan
+
+
+def parse_machines(value: object) -> dict[str, DeclaredMachine]:
+    """Parse the output `pawl` into machines by name. Raise `ValueError` if it is invalid."""
+    try:
+        return msgspec.convert(value or {}, dict[str, DeclaredMachine])
+    except msgspec.ValidationError as error:
+        raise ValueError(f"the output `{OUTPUT}` cannot be read: {error}") from error
+
+
+def _value(side: object, name: str) -> Any:
+    value = side.get(name) if isinstance(side, Mapping) else None
+    return str(value) if type(value) is int else value
+
+
+def _differences(
+    path: AttributePath, before: Any, after: Any, unknown: Any
+) -> Iterator[Difference]:
+    if unknown is True:
+        yield Difference(path, before, None)
+    elif all(side is None or isinstance(side, Mapping) for side in (before, after)):
+        sides = [side if isinstance(side, Mapping) else {} for side in (before, after, unknown)]
+        for key in sorted({key for side in sides for key in side}):
+            yield from _differences((*path, key), *(side.get(key) for side in sides))
+    elif isinstance(before, list) and isinstance(after, list) and len(before) == len(after):
+        marks = dict(enumerate(unknown)) if isinstance(unknown, list) else {}
+        for index, (old, new) in enumerate(zip(before, after, strict=True)):
+            yield from _differences((*path, index), old, new, marks.get(index))
+    elif before != after and not all(side in (None, "", []) for side in (before, after)):
+        yield Difference(path, before, after)
+
+
+def leaves(value: object, path: AttributePath = ()) -> Iterator[tuple[AttributePath, Any]]:
+    """Yield the path and value of every scalar in a nested value."""
+    if isinstance(value, Mapping):
+        for key, below in value.items():
+            yield from leaves(below, (*path, key))
+    elif isinstance(value, list | tuple):
+        for index, below in enumerate(value):
+            yield from leaves(below, (*path, index))
+    else:
+        yield path, value
+
+
+def marked(mask: object) -> list[AttributePath]:
+    """Return the paths that are true in a mask such as `after_unknown` or `after_sensitive`."""
+    return [path for path, value in leaves(mask) if value is True]
+
+
+def texts(value: object) -> Iterator[str]:
+    """Yield every string and integer in a nested value, as a string."""
+    return (str(v) for _, v in leaves(value) if isinstance(v, str) or type(v) is int)

@@ -1,0 +1,1 @@
+"""Machine providers that implement core/ports/machines.py."""

@@ -1,0 +1,146 @@
+"""Run a plan against a simulated copy of an observed cluster, for `pawl run --dry-run`.
+
+A dry run uses the same runner, decisions, executors and fence as a real run; only the ports are
+simulated. Its output therefore shows what a real run would do to a cluster in this state. It cannot
+predict problems that the model lacks, such as a slow disk or a missing image.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from msgspec.structs import replace
+
+import pawl.core.steps
+from pawl.core.engine.runner import Runner
+from pawl.core.model.binaries import Binaries, HostComponent, approved_checksums
+from pawl.core.model.events import Approved, RunEnded
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.plan import Plan
+from pawl.core.model.settings.config import Config
+from pawl.core.model.version import Minor
+from pawl.core.scheduling.scheduling import OVERRIDE_APPROVAL
+from pawl.simulator.cluster import SimCluster
+from pawl.simulator.etcd import Member
+from pawl.simulator.kubernetes.pods import Deployment, SimNode
+from pawl.simulator.kubernetes.rollout import SimAddOn
+from pawl.simulator.machine import SimHost, Unit, release_checksums
+from pawl.simulator.virtual import EPOCH, run_virtual
+from pawl.simulator.world import BalancerEntry, Change
+
+RUN = "dry-run"
+
+
+def simulate_cluster(
+    state: ClusterState, config: Config, binaries: Collection[Binaries] = ()
+) -> SimCluster:
+    """Return a simulated copy of the cluster, with the files whose checksums are in the plan.
+
+    Must be called inside a virtual loop.
+    """
+    cluster = SimCluster(etcd=0, control_planes=0, workers=0)
+    cluster.config = replace(config, policy=replace(config.policy, approvals=()))
+    world = cluster.world
+    world.has_balancer = config.load_balancer is not None and bool(state.balancer)
+    world.machines_provider = config.machines.provider != "none"
+    for row in binaries:
+        if row.released:
+            world.releases[row.component, row.version, row.processor or ""] = row.files
+    for host in state.hosts:
+        copy = SimHost(
+            name=host.name,
+            address=host.address,
+            roles=host.roles,
+            pool=host.pool,
+            up=host.reachable,
+            machine_id=host.machine_id,
+            boot_id=host.boot_id,
+            hostname=host.hostname,
+            current={i.component: i.chosen for i in host.installed if i.chosen},
+            flags={i.component: i.flags for i in host.installed},
+            grace={i.component: i.grace for i in host.installed if i.grace is not None},
+            pods=tuple(i.component for i in host.installed if i.pod),
+            asks=host.asks,
+            processor=host.processor,
+        )
+        for installed in host.installed:
+            component, version = installed.component, installed.chosen
+            if not version:
+                continue
+            staged = copy.staged.setdefault(component, {})
+            for name in {version, *installed.ready}:
+                place = HostComponent(host=host.name, component=component, version=name)
+                staged[name] = approved_checksums(binaries, place) or release_checksums(
+                    component, name
+                )
+            unit = copy.units.setdefault(component, Unit())
+            if installed.state in ("", "up"):
+                unit.state = "up"
+                unit.version = installed.version
+                unit.checksum = copy.staged_checksum(component, unit.version)
+                unit.flags, unit.grace = installed.flags, installed.grace
+                unit.ready_at = EPOCH - 3600.0
+        world.hosts[host.name] = copy
+    for member in state.members:
+        world.etcd.members[member.host] = Member(host=member.host, member_id=member.member_id)
+        if member.cluster_version:
+            world.etcd.cluster = world.etcd.storage = Minor.parse(member.cluster_version)
+        if member.leader:
+            world.etcd.leader = member.host
+    for entry in state.balancer:
+        world.balancer[entry.host or entry.name] = BalancerEntry(
+            host=entry.host or entry.name, admin="ready" if entry.admin == "ready" else "drain"
+        )
+    if config.load_balancer is not None:
+        world.balancer_host = config.load_balancer.host
+    for node in state.nodes:
+        world.nodes[node.name] = SimNode(
+            name=node.name,
+            host=node.host or node.name,
+            kubelet=node.kubelet or "",
+            kube_proxy=node.kube_proxy or "",
+            taints=list(node.taints),
+            unschedulable=node.unschedulable,
+            cordoned_by=node.cordoned_by,
+        )
+    for add_on in state.add_ons:
+        world.add_ons[add_on.workload] = SimAddOn(
+            add_on.workload, add_on.images, add_on.kept_by_others
+        )
+    world.pods.deployments.extend(
+        Deployment(
+            namespace=b.namespace, name=b.name, replicas=b.expected, minimum=b.desired_healthy
+        )
+        for b in state.budgets
+    )
+    world.settle()
+    for pod in world.pods.pods.values():
+        pod.ready_at = EPOCH
+    world.violations.clear()
+    return cluster
+
+
+def simulate_run(
+    plan: Plan, state: ClusterState, config: Config
+) -> tuple[RunEnded, tuple[Change, ...], tuple[str, ...]]:
+    """Run the plan in the simulator. Returns its outcome, changes and invariant violations."""
+
+    async def run() -> tuple[RunEnded, tuple[Change, ...], tuple[str, ...]]:
+        cluster = simulate_cluster(state, config, plan.binaries)
+        for name in sorted({OVERRIDE_APPROVAL, *(s.approval for s in plan.steps if s.approval)}):
+            # A real run would wait here for an operator's approval or a maintenance window.
+            given = Approved(at=EPOCH, run=RUN, digest=plan.digest, name=name, by=RUN)
+            cluster.journal.append(given)
+        runner = Runner(
+            executor=pawl.core.steps,
+            tools=cluster.session("rehearsal"),
+            plan=plan,
+            run=RUN,
+            holder="rehearsal",
+            known_dead=lambda _: True,
+            lock=cluster.lock,
+        )
+        ended = await runner.run()
+        return ended, tuple(cluster.world.changes), tuple(cluster.world.violations)
+
+    return run_virtual(run())

@@ -1,4 +1,0 @@
-"""Parse Terraform and OpenTofu JSON plans and decide whether pawl may apply them.
-
-This package does no I/O. `adapters/machines/terraform` runs the commands.
-"""

@@ -1,0 +1,102 @@
+"""Perform the operator actions that are submitted through the web UI.
+
+Like the CLI commands, each action is written to the journal, under the user name from the
+authenticating proxy. Any resulting run executes in a separate process.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from pawl.app import operator_commands
+from pawl.app.fleet.launch import Launcher
+from pawl.core.model.errors import PawlError
+from pawl.core.model.plan import Plan
+from pawl.fleet.scheduler import StartDecision, Wait
+from pawl.web.access import Forbidden, Permissions
+from pawl.web.dashboard_cluster import DashboardCluster
+
+ACTIONS = ("approve", "run", "run-now", "pause", "resume", "abort")
+
+
+def perform_action(
+    action: str,
+    cluster: DashboardCluster,
+    form: Mapping[str, str],
+    by: str,
+    rights: Permissions,
+    launcher: Launcher,
+    decision: StartDecision | None = None,
+) -> None:
+    """Perform an operator action from a web form on a cluster.
+
+    A run that the scheduler is delaying can only be started with "run-now", which requires a
+    reason.
+
+    Args:
+        action: The name of the action, one of `ACTIONS`.
+        cluster: The cluster.
+        form: The submitted form fields.
+        by: The name of the user.
+        rights: The user's permissions on the cluster.
+        launcher: Starts the run if necessary.
+        decision: The scheduler's decision for the cluster.
+
+    Raises:
+        Forbidden: The user lacks permission for the action.
+        PawlError: The form refers to an outdated plan or run. Nothing is changed.
+    """
+    if action == "approve" and rights.barred:
+        raise Forbidden(rights.barred)
+    if action != "approve" and not rights.operate:
+        raise Forbidden(f"{by or 'An anonymous user'} does not have permission to operate runs.")
+    session, why = cluster.session, form.get("why", "").strip()
+    current = cluster.standing
+    newer = cluster.newer_plan if action == "approve" else ""
+    digest = newer if form.get("plan") == newer else current.plan
+    expected = {"plan": digest, "run": current.run}
+    for field in ("plan",) if action == "approve" else ("plan", "run"):
+        if not digest or form.get(field, "") != expected[field]:
+            raise PawlError(
+                f"The cluster's {field} has changed since this page was loaded. Reload the page."
+            )
+    if (
+        action == "approve"
+        and (doubt := cluster.acceptable_blocker())
+        and form.get("name") == doubt.run
+    ):
+        operator_commands.accept(session, doubt, by=by, why=why)
+        return
+    run, plan = current.run, session.journal.plan(digest)
+    if action in ("pause", "resume", "abort") and not run:
+        raise PawlError("This plan has not been started.")
+    match action:
+        case "approve":
+            operator_commands.approve(session, plan, form.get("name", "plan"), by=by, why=why)
+            if form.get("run") and rights.operate and not isinstance(decision, Wait):
+                _launch(cluster, plan, launcher)
+        case "run" if isinstance(decision, Wait) and not run:
+            raise PawlError(f'{decision.why} To start earlier, use "Run now" and give a reason.')
+        case "run":
+            _launch(cluster, plan, launcher)
+        case "run-now":
+            operator_commands.run_now(session, plan, why=why, by=by)
+            _launch(cluster, plan, launcher)
+        case "pause":
+            operator_commands.pause(session, run, why=why, by=by)
+        case "resume" if form.get("resumes") != str(cluster.view.resumes):
+            raise PawlError("The run has been resumed since this page was loaded. Reload the page.")
+        case "resume":
+            operator_commands.resume(session, run, by=by)
+            _launch(cluster, plan, launcher)
+        case "abort":
+            operator_commands.abort(session, run, why=why, by=by)
+            _launch(cluster, plan, launcher)
+
+
+def _launch(cluster: DashboardCluster, plan: Plan, launcher: Launcher) -> None:
+    """Launch the run unless a live process or the fleet workers will pick up the action from the
+    journal."""
+    if not cluster.alive and not cluster.session.config.store:
+        launcher.run(cluster.path, cluster.session.state_dir, cluster.standing.run or plan.digest)
+        cluster.invalidate_status()

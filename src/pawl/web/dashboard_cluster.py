@@ -1,0 +1,89 @@
+"""The state of one cluster in the web UI. Details for the cluster's own page are loaded on
+demand."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from pawl.app.fleet.tracked_cluster import TrackedCluster
+from pawl.core.engine.run_journal import read_run_state
+from pawl.core.model.run_state import ENDED, RunState
+from pawl.core.model.settings.fleet import Fleet
+from pawl.core.scheduling.forecast import Forecast, forecast
+from pawl.web.run_log import RunLog
+from pawl.web.user_impact import UserImpact
+
+FORECASTABLE_KINDS = ("approval", "running", "waiting", "stopped")
+"""The cluster statuses for which an end time can be predicted, assuming that a stopped run is
+resumed."""
+RECENTLY_VIEWED_SECONDS = 60.0
+"""Seconds for which the prober's output is read after a user views the cluster's page, even if no
+run is active."""
+
+
+class DashboardCluster(TrackedCluster):
+    """A tracked cluster with the details that its page shows. `version` increases whenever that
+    page changes."""
+
+    def __init__(self, path: Path, name: str, fleet: Fleet | None = None) -> None:
+        super().__init__(path, name, fleet)
+        self.version = 0
+        self.last_viewed_at = 0.0
+        """Unix time when a user last requested this cluster's page."""
+        self.noticed = UserImpact()
+        self._log: RunLog | None = None
+        self._full_run_state = RunState()
+        self._forecast: Forecast | None = None
+        self._forecast_is_current = False
+
+    async def open(self) -> None:
+        self._log = None
+        await super().open()
+        self.noticed = UserImpact(self.session.prober)
+
+    async def poll(self, now: float) -> bool:
+        """Read new journal entries and prober output, and return whether the cluster's row in the
+        overview may have changed."""
+        changed = not self.is_unchanged(now) and await super().poll(now)
+        self._forecast_is_current = self._forecast_is_current and not changed
+        self.version += changed
+        if (
+            self.alive or now - self.last_viewed_at < RECENTLY_VIEWED_SECONDS
+        ) and self.noticed.read():
+            self.version += 1
+        return changed
+
+    def authors(self, plan: str = "") -> frozenset[str]:
+        """Return the recorded authors of a plan, by default of the cluster's current plan."""
+        return frozenset(self.summary.authors.get(plan or self.standing.plan, ()))
+
+    def forecast(self, now: float) -> Forecast | None:
+        """Return the predicted start or resume time and the end time of the cluster's run, or
+        None."""
+        if not self._forecast_is_current:
+            self._forecast, self._forecast_is_current = None, True
+            pending = self.pending_plan(now) if self.standing.kind in FORECASTABLE_KINDS else None
+            if pending is not None:
+                self._forecast = forecast(*pending, now, self.policy)
+        return self._forecast
+
+    def full_run_state(self) -> RunState:
+        """Return the state of the latest run, including all its steps.
+
+        The state of a finished run is cached, because every plan page compares its plan with a
+        dozen finished runs.
+        """
+        if self.view.outcome not in ENDED:
+            return self.view
+        if self._full_run_state.run != self.view.run:
+            self._full_run_state = read_run_state(self.session.journal, self.view.run)
+        return self._full_run_state
+
+    def log_lines(self) -> list[tuple[str, str]]:
+        """Return the most recent log lines of the latest run, as (time, text)."""
+        if not self.view.run:
+            return []
+        if self._log is None or self._log.run != self.view.run:
+            self._log = RunLog(self.view.run, self.summary.plan(self.view.plan), self.zone)
+        self._log.read(self.session.journal)
+        return list(self._log.entries)

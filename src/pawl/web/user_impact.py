@@ -1,0 +1,106 @@
+"""Measure the user impact of a run live, by tailing the prober's output."""
+
+from __future__ import annotations
+
+from collections import deque
+
+import msgspec
+
+from pawl.core.model.errors import PawlError
+from pawl.core.ports.prober import Prober
+from pawl.core.report.evidence import EtcdWrite, Request, parse
+from pawl.core.report.measured import INTERNAL_LANES
+
+POINT_SECONDS = 10
+"""Time span of one point in the latency chart."""
+MAX_POINTS = 720
+"""Number of chart points that are kept per probe lane, which covers two hours."""
+CHUNK_BYTES = 1_000_000
+"""Bytes of prober output to read per call. Parsing them blocks the web UI for about 50 ms."""
+MAX_BACKLOG_BYTES = 32 * CHUNK_BYTES
+"""Maximum amount of existing prober output, counted from the end, that the web UI reads
+initially."""
+
+
+class Point(msgspec.Struct):
+    """The request count, failure count and maximum latency for the period that starts at `at`."""
+
+    at: int
+    requests: int = 0
+    failed: int = 0
+    worst_ms: float = 0.0
+
+    def add(self, record: Request | EtcdWrite) -> None:
+        self.requests += 1
+        self.failed += not record.ok
+        self.worst_ms = max(self.worst_ms, record.ms)
+
+
+class UserImpact:
+    """Incrementally aggregates the output of a cluster's most recent prober.
+
+    Attributes:
+        lanes: The totals for each probe lane since the prober started.
+        counters: The totals since the web UI first read the output. Prometheus counters use these,
+            so that old failures are not counted again after `pawl serve` restarts.
+    """
+
+    def __init__(self, prober: Prober | None = None) -> None:
+        self._prober = prober
+        self._name = ""
+        self._offset = 0
+        self._points: dict[str, deque[Point]] = {}
+        self.lanes: dict[str, Point] = {}
+        self.counters: dict[str, Point] = {}
+        self._caught_up = False
+
+    def read(self) -> bool:
+        """Process the next chunk of prober output, and return whether there was any."""
+        try:
+            data, caught_up = self._next_chunk()
+        except (PawlError, OSError):  # The next poll retries.
+            return False
+        for record in parse(data.splitlines()):
+            if isinstance(record, Request) and record.lane not in INTERNAL_LANES:
+                self._count(record.lane, record)
+            elif isinstance(record, EtcdWrite):
+                self._count("etcd writes", record)
+        self._caught_up = self._caught_up or caught_up
+        return bool(data)
+
+    def _next_chunk(self) -> tuple[bytes, bool]:
+        """Return the next complete lines of prober output, and whether the end of the output was
+        reached."""
+        newest = self._prober.newest() if self._prober else None
+        if self._prober is None or newest is None:
+            return b"", False
+        name, size = newest
+        if name != self._name:
+            self._name, self._points, self.lanes = name, {}, {}
+            self._offset = max(0, size - MAX_BACKLOG_BYTES)
+        data = self._prober.read(name, self._offset, CHUNK_BYTES)
+        caught_up = self._offset + len(data) >= size
+        data = data[: data.rfind(b"\n") + 1]
+        self._offset += len(data)
+        return data, caught_up
+
+    def _count(self, lane: str, record: Request | EtcdWrite) -> None:
+        at = int(record.at) // POINT_SECONDS * POINT_SECONDS
+        points = self._points.setdefault(lane, deque(maxlen=MAX_POINTS))
+        if not points or points[-1].at < at:
+            points.append(Point(at))
+        points[-1].add(record)
+        self.lanes.setdefault(lane, Point(at)).add(record)
+        counted = self.counters.setdefault(lane, Point(at))
+        if self._caught_up:
+            counted.add(record)
+
+    def chart_data(self) -> dict[str, list[object]]:
+        """Return the data series of the latency chart: the timestamps, then the maximum latency of
+        each probe lane."""
+        times = sorted({p.at for points in self._points.values() for p in points})
+        series: dict[str, list[object]] = {"at": list(times)}
+        for lane, points in sorted(self._points.items()):
+            slowest = {p.at: round(p.worst_ms, 1) for p in points}
+            series[lane] = [slowest.get(t) for t in times]
+        return series
