@@ -45,7 +45,7 @@ COMMANDS: tuple[tuple[str, str, str, str], ...] = (
 
 GROUPS = {
     "Upgrade": "cli.commands",
-    "Compatibility": "compat.cli",
+    "Compatibility": "cli.check",
     "Set up": "cli.commands",
     "Lab": "cli.commands",
 }

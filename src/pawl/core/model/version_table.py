@@ -20,7 +20,7 @@ packages on pkgs.k8s.io (https://kubernetes.io/blog/2023/08/15/pkgs-k8s-io-intro
 # The API server
 
 WATCH_TERMINATION_SINCE = Minor(1, 27)
-"""--shutdown-watch-termination-grace-period exists (compat/knowledge/data/flags.json)."""
+"""--shutdown-watch-termination-grace-period exists (core/release_data/data/flags.json)."""
 UNHEALTHY_EVICTION_SINCE = Minor(1, 27)
 """A PodDisruptionBudget accepts `unhealthyPodEvictionPolicy` by default (KEP-3017). Earlier API
 servers drop the field."""
