@@ -21,34 +21,34 @@ _cyclopts_pawl() {
         'inventory:List Kubernetes API clients with their owner, chart, library and upgrade compat…'
         'watch:Scan the cluster periodically, serve metrics, and notify owners once per new fi…'
         'knowledge:Show the release data that the checks use, derived from upstream source code (d…'
-        'lab:A real cluster on this machine\: systemd hosts with real etcd, Kubernetes, conta…'
+        'lab:Manage a lab, a local test cluster of systemd hosts that run real etcd, Kuberne…'
         'demo:Create a test cluster, upgrade it under load, print the report, and delete the …'
-        'init:Write pawl.yaml from what the cluster tells over its API and SSH; say what was …'
-        'config:Check the configuration, print its schema and its reference.'
-        'terraform:Machines that Terraform or OpenTofu declares.'
-        'artifact:Fetch and keep the binaries of Kubernetes and etcd, each verified by its SHA-25…'
+        'init:Generate a pawl.yaml by inspecting the cluster over its API and SSH, and list a…'
+        'config:Validate pawl.yaml, or print its schema or settings reference.'
+        'terraform:Work with machines that Terraform or OpenTofu manages.'
+        'artifact:Download and cache Kubernetes and etcd binaries, verifying each by its SHA-256.'
         'data:Show and update the data about Kubernetes and etcd releases.'
         'completion:Print the completion script of SHELL.'
-        'status:Show what runs now, read live from every component at its own address.'
-        'plan:Compute a plan\: every step with its reason, risk, time, and the way back that i…'
+        'status:Show the live version and health of every component, querying each one directly.'
+        'plan:Create an upgrade plan that lists each step with its reason, risk, time and rol…'
         'waive:Accept a blocker, so that it no longer prevents a plan.'
-        'workloads:Show how each pod will leave the old nodes, and what is in the way.'
+        'workloads:Show how each pod will be moved off the old nodes, and what would block the mov…'
         'approve:Approve a plan, or a point of no return in it, by the plan'\''s digest.'
-        'run:Run an approved plan, or go on with a run that was stopped or killed.'
-        'pause:Pause a run at its next safe point\: the present step ends, and no other begins.'
-        'resume:Go on with a run that has paused or failed; a failed step gets all its attempts…'
-        'abort:End a run for good, and undo its cordons, taints and changes to the load balanc…'
-        'rollback:Show the nearest way back that is open; with --yes, take it.'
+        'run:Run an approved plan, or continue a run that was stopped or killed.'
+        'pause:Pause a run at its next safe point. The current step finishes and no new step s…'
+        'resume:Resume a paused or failed run. A failed step is retried with its attempts reset.'
+        'abort:Abort a run, and revert its cordons, taints and load balancer changes.'
+        'rollback:Show the nearest available rollback path. With --yes, run it.'
         'etcd:Save an etcd snapshot, or restore one on every member.'
-        'runs:List runs, newest first, and how they stand.'
-        'fleet:Upgrade many clusters in waves; see the calendar beforehand.'
-        'serve:Show how clusters stand\: what needs you first, live, with the reason of each wa…'
-        'report:Prove what a run did\: steps, versions, what users felt, what was given back.'
-        'watch-upgrade:Run another tool'\''s upgrade command, measure what users notice meanwhile, and re…'
+        'runs:List runs and their status, newest first.'
+        'fleet:Upgrade many clusters in waves, and preview the schedule.'
+        'serve:Serve a web UI with the live status of clusters, listing those that need attent…'
+        'report:Report on a run\: its steps, versions, user impact and reverted temporary change…'
+        'watch-upgrade:Run another tool'\''s upgrade command, measure the user impact, and write a report.'
         'support-bundle:Write the configuration, plan, events, report, status and logs to one archive.'
-        'verify:Judge by measurements whether users are served by new nodes as well as by old o…'
-        'gitops:Upgrade by pull request\: one changed line is reviewed with its plan, merged, an…'
-        'probe:Send small requests as users do, and record what fails or is slow.'
+        'verify:Check from metrics whether upgraded nodes serve users as well as old nodes do.'
+        'gitops:Upgrade through pull requests\: change a version, review the plan, and merge to …'
+        'probe:Send small synthetic requests to the cluster, and record failures and latency.'
       )
       _describe -t commands 'command' commands
       ;;
@@ -86,9 +86,9 @@ _cyclopts_pawl() {
             '*--min-patch-age[Days after its release before a patch is recommended.]:min-patch-age' \
             '*--at[Evaluate as of this date instead of today, such as 2027-01-31.]:at' \
             '--refresh[Check the official release site for newer patches.]' \
-            '*--corrections[Your own rows for the tables; repeatable.]:corrections:_files' \
-            "*--output[How to print it.]:output:(text json yaml ics)" \
-            "*-o[How to print it.]:o:(text json yaml ics)" \
+            '*--corrections[A file of release data overrides; repeatable.]:corrections:_files' \
+            "*--output[The output format.]:output:(text json yaml ics)" \
+            "*-o[The output format.]:o:(text json yaml ics)" \
             '--help[Display this message and exit.]' \
             '-h[Display this message and exit.]' \
             '--version[Display application version.]'
@@ -130,8 +130,8 @@ _cyclopts_pawl() {
             '*--ack[Acknowledge the release note with this ID; repeatable.]:ack' \
             '*--by[Name of the person who acknowledges the notes.]:by' \
             '*--note[Comment on how the notes were addressed.]:note' \
-            "*--output[How to print it.]:output:(markdown json html)" \
-            "*-o[How to print it.]:o:(markdown json html)" \
+            "*--output[The output format.]:output:(markdown json html)" \
+            "*-o[The output format.]:o:(markdown json html)" \
             '--help[Display this message and exit.]' \
             '-h[Display this message and exit.]' \
             '--version[Display application version.]'
@@ -168,14 +168,14 @@ _cyclopts_pawl() {
           _arguments \
             '*:Files, directories, charts, or - for standard input.' \
             '*--kube-version[Target Kubernetes minor version, such as 1.37.]:kube-version' \
-            "*--output[How to print it.]:output:(text json sarif junit markdown)" \
-            "*-o[How to print it.]:o:(text json sarif junit markdown)" \
+            "*--output[The output format.]:output:(text json sarif junit markdown)" \
+            "*-o[The output format.]:o:(text json sarif junit markdown)" \
             '--fix[Rewrite manifests that only need a new apiVersion.]' \
             '*--exclude[Skip paths that match this glob pattern, such as '\''test/*'\''; repeatable.]:exclude' \
             "*--fail-on[Lowest severity that causes a nonzero exit code. With 'blockers', warnings and …]:fail-on:(warnings blockers)" \
             '*--waivers[Waivers file (default\: .pawl-waivers.yaml, if it exists).]:waivers:_files' \
             '*--owners[CODEOWNERS file (default\: the one in the repository).]:owners:_files' \
-            '*--corrections[Your own rows for the tables; repeatable.]:corrections:_files' \
+            '*--corrections[A file of release data overrides; repeatable.]:corrections:_files' \
             '--help[Display this message and exit.]' \
             '-h[Display this message and exit.]' \
             '--version[Display application version.]'
@@ -219,13 +219,13 @@ _cyclopts_pawl() {
             '*--kube-version[Target minor version, such as 1.37 (default\: the cluster'\''s next minor).]:kube-version' \
             '*--config[Path to pawl.yaml (\$PAWL_CONFIG). Enables scanning hosts and their audit logs.]:config:_files' \
             '*-c[Path to pawl.yaml (\$PAWL_CONFIG). Enables scanning hosts and their audit logs.]:c:_files' \
-            '*--kubeconfig[The API alone, with this kubeconfig and no pawl.yaml.]:kubeconfig:_files' \
+            '*--kubeconfig[Use only the Kubernetes API with this kubeconfig, not pawl.yaml.]:kubeconfig:_files' \
             '*--audit-log[Local audit log file to read, plain or .gz; repeatable.]:audit-log:_files' \
             '*--audit-days[Number of days of audit logs to read. Older calls are graded as stale.]:audit-days' \
-            "*--output[How to print it.]:output:(text json sarif junit markdown)" \
-            "*-o[How to print it.]:o:(text json sarif junit markdown)" \
-            '*--waivers[Waivers (default\: those of pawl.yaml, else .pawl-waivers.yaml; where it is ther…]:waivers:_files' \
-            '*--corrections[Your own rows for the tables; repeatable.]:corrections:_files' \
+            "*--output[The output format.]:output:(text json sarif junit markdown)" \
+            "*-o[The output format.]:o:(text json sarif junit markdown)" \
+            '*--waivers[The waiver file. Defaults to the one in pawl.yaml, or .pawl-waivers.yaml if it …]:waivers:_files' \
+            '*--corrections[A file of release data overrides; repeatable.]:corrections:_files' \
             '--help[Display this message and exit.]' \
             '-h[Display this message and exit.]' \
             '--version[Display application version.]'
@@ -276,19 +276,19 @@ _cyclopts_pawl() {
           esac
           _arguments \
             '*--to[Target minor version, such as 1.37 (default\: the next minor).]:to' \
-            '*--config[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:config:_files' \
-            '*-c[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:c:_files' \
-            '*--kubeconfig[The API alone, with this kubeconfig and no pawl.yaml.]:kubeconfig:_files' \
+            '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
+            '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
+            '*--kubeconfig[Use only the Kubernetes API with this kubeconfig, not pawl.yaml.]:kubeconfig:_files' \
             '--hosts[Read audit logs and binaries on the hosts listed in pawl.yaml.]' \
             '--no-hosts[Read audit logs and binaries on the hosts listed in pawl.yaml.]' \
             '*--audit[Local audit log file to read; repeatable.]:audit:_files' \
             '*--audit-days[Number of days of rotated audit logs to read.]:audit-days' \
             '*--owners[Ownership file (default\: owners.yaml, if it exists).]:owners:_files' \
             '*--addons[File with additional add-on compatibility data; repeatable.]:addons:_files' \
-            '*--waivers[Waivers (default\: those of pawl.yaml, else .pawl-waivers.yaml; where it is ther…]:waivers:_files' \
+            '*--waivers[The waiver file. Defaults to the one in pawl.yaml, or .pawl-waivers.yaml if it …]:waivers:_files' \
             '*--binary[Only show the Go build information of this executable or image archive.]:binary:_files' \
-            "*--output[How to print it.]:output:(table json yaml csv markdown html)" \
-            "*-o[How to print it.]:o:(table json yaml csv markdown html)" \
+            "*--output[The output format.]:output:(table json yaml csv markdown html)" \
+            "*-o[The output format.]:o:(table json yaml csv markdown html)" \
             '--help[Display this message and exit.]' \
             '-h[Display this message and exit.]' \
             '--version[Display application version.]'
@@ -314,8 +314,8 @@ _cyclopts_pawl() {
             '--show[Show the open findings from the history without scanning.]' \
             "*--output[Output format for --show and --dry-run.]:output:(text json)" \
             "*-o[Output format for --show and --dry-run.]:o:(text json)" \
-            '*--config[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:config:_files' \
-            '*-c[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:c:_files' \
+            '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
+            '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
             '--help[Display this message and exit.]' \
             '-h[Display this message and exit.]' \
             '--version[Display application version.]'
@@ -367,9 +367,9 @@ _cyclopts_pawl() {
                     '*--from[Only list APIs removed after this minor version.]:from' \
                     '*--to[Only list APIs removed in or before this minor version.]:to' \
                     '--subresources[Include subresource kinds.]' \
-                    "*--output[How to print it.]:output:(table json yaml)" \
-                    "*-o[How to print it.]:o:(table json yaml)" \
-                    '*--corrections[Your own rows for the tables; repeatable.]:corrections:_files' \
+                    "*--output[The output format.]:output:(table json yaml)" \
+                    "*-o[The output format.]:o:(table json yaml)" \
+                    '*--corrections[A file of release data overrides; repeatable.]:corrections:_files' \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -390,9 +390,9 @@ _cyclopts_pawl() {
                   esac
                   _arguments \
                     '*--to[Only list storage versions that this minor version cannot read.]:to' \
-                    "*--output[How to print it.]:output:(table json yaml)" \
-                    "*-o[How to print it.]:o:(table json yaml)" \
-                    '*--corrections[Your own rows for the tables; repeatable.]:corrections:_files' \
+                    "*--output[The output format.]:output:(table json yaml)" \
+                    "*-o[The output format.]:o:(table json yaml)" \
+                    '*--corrections[A file of release data overrides; repeatable.]:corrections:_files' \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -414,9 +414,9 @@ _cyclopts_pawl() {
                   _arguments \
                     '--removed[Only list removed feature gates.]' \
                     '*--at[Show the feature gates as of this minor version.]:at' \
-                    "*--output[How to print it.]:output:(table json yaml)" \
-                    "*-o[How to print it.]:o:(table json yaml)" \
-                    '*--corrections[Your own rows for the tables; repeatable.]:corrections:_files' \
+                    "*--output[The output format.]:output:(table json yaml)" \
+                    "*-o[The output format.]:o:(table json yaml)" \
+                    '*--corrections[A file of release data overrides; repeatable.]:corrections:_files' \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -438,9 +438,9 @@ _cyclopts_pawl() {
                   _arguments \
                     '1:Component name, such as kubelet or etcd.' \
                     '--removed[Only list removed flags.]' \
-                    "*--output[How to print it.]:output:(table json yaml)" \
-                    "*-o[How to print it.]:o:(table json yaml)" \
-                    '*--corrections[Your own rows for the tables; repeatable.]:corrections:_files' \
+                    "*--output[The output format.]:output:(table json yaml)" \
+                    "*-o[The output format.]:o:(table json yaml)" \
+                    '*--corrections[A file of release data overrides; repeatable.]:corrections:_files' \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -460,9 +460,9 @@ _cyclopts_pawl() {
                       ;;
                   esac
                   _arguments \
-                    "*--output[How to print it.]:output:(table json yaml)" \
-                    "*-o[How to print it.]:o:(table json yaml)" \
-                    '*--corrections[Your own rows for the tables; repeatable.]:corrections:_files' \
+                    "*--output[The output format.]:output:(table json yaml)" \
+                    "*-o[The output format.]:o:(table json yaml)" \
+                    '*--corrections[A file of release data overrides; repeatable.]:corrections:_files' \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -482,9 +482,9 @@ _cyclopts_pawl() {
                       ;;
                   esac
                   _arguments \
-                    "*--output[How to print it.]:output:(table json yaml)" \
-                    "*-o[How to print it.]:o:(table json yaml)" \
-                    '*--corrections[Your own rows for the tables; repeatable.]:corrections:_files' \
+                    "*--output[The output format.]:output:(table json yaml)" \
+                    "*-o[The output format.]:o:(table json yaml)" \
+                    '*--corrections[A file of release data overrides; repeatable.]:corrections:_files' \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -504,9 +504,9 @@ _cyclopts_pawl() {
                       ;;
                   esac
                   _arguments \
-                    "*--output[How to print it.]:output:(table json yaml)" \
-                    "*-o[How to print it.]:o:(table json yaml)" \
-                    '*--corrections[Your own rows for the tables; repeatable.]:corrections:_files' \
+                    "*--output[The output format.]:output:(table json yaml)" \
+                    "*-o[The output format.]:o:(table json yaml)" \
+                    '*--corrections[A file of release data overrides; repeatable.]:corrections:_files' \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -521,8 +521,8 @@ _cyclopts_pawl() {
                       ;;
                   esac
                   _arguments \
-                    "*--output[How to print it.]:output:(table json yaml)" \
-                    "*-o[How to print it.]:o:(table json yaml)" \
+                    "*--output[The output format.]:output:(table json yaml)" \
+                    "*-o[The output format.]:o:(table json yaml)" \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -537,8 +537,8 @@ _cyclopts_pawl() {
                       ;;
                   esac
                   _arguments \
-                    "*--output[How to print it.]:output:(table json yaml)" \
-                    "*-o[How to print it.]:o:(table json yaml)" \
+                    "*--output[The output format.]:output:(table json yaml)" \
+                    "*-o[The output format.]:o:(table json yaml)" \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -553,8 +553,8 @@ _cyclopts_pawl() {
                       ;;
                   esac
                   _arguments \
-                    "*--output[How to print it.]:output:(table json yaml)" \
-                    "*-o[How to print it.]:o:(table json yaml)" \
+                    "*--output[The output format.]:output:(table json yaml)" \
+                    "*-o[The output format.]:o:(table json yaml)" \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -569,8 +569,8 @@ _cyclopts_pawl() {
                       ;;
                   esac
                   _arguments \
-                    "*--output[How to print it.]:output:(table json yaml)" \
-                    "*-o[How to print it.]:o:(table json yaml)" \
+                    "*--output[The output format.]:output:(table json yaml)" \
+                    "*-o[The output format.]:o:(table json yaml)" \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -591,9 +591,9 @@ _cyclopts_pawl() {
                   esac
                   _arguments \
                     '*--target[Kubernetes minor version, such as 1.37.]:target' \
-                    "*--output[How to print it.]:output:(table json yaml)" \
-                    "*-o[How to print it.]:o:(table json yaml)" \
-                    '*--corrections[Your own rows for the tables; repeatable.]:corrections:_files' \
+                    "*--output[The output format.]:output:(table json yaml)" \
+                    "*-o[The output format.]:o:(table json yaml)" \
+                    '*--corrections[A file of release data overrides; repeatable.]:corrections:_files' \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -615,15 +615,15 @@ _cyclopts_pawl() {
             cmds)
               local -a commands
               commands=(
-                'machine:Single machines of a lab.'
-                'up:Raise a lab; after an interruption, or with a broken machine, fix it.'
-                'down:Take a lab down\: no process, namespace, mount or file of it stays.'
-                'list:List the labs of this machine.'
-                'status:Show whether each machine runs and serves. Exit code 1 if one does not.'
+                'machine:Manage the individual machines of a lab.'
+                'up:Create a lab, or repair one that was interrupted or has a broken machine.'
+                'down:Delete a lab, including all of its processes, namespaces, mounts and files.'
+                'list:List the labs on this machine.'
+                'status:Show whether each machine is running and serving. The exit code is 1 if any is …'
                 'config:Print the path of the lab'\''s pawl.yaml.'
                 'kubeconfig:Print the path of the administrator'\''s kubeconfig, which goes through the load b…'
                 'ssh:Log in to a machine, or run a command there.'
-                'load:Send bounded traffic to the workloads. Exit code 1 if a request failed.'
+                'load:Send rate-limited traffic to the lab'\''s workloads. The exit code is 1 if a reque…'
               )
               _describe -t commands 'command' commands
               ;;
@@ -641,12 +641,12 @@ _cyclopts_pawl() {
                     cmds)
                       local -a commands
                       commands=(
-                        'add:Add a machine. It comes up by itself; an API server must still enter the load b…'
-                        'replace:Delete a machine and make it again\: same name, address and data disk.'
+                        'add:Add and start a machine. A new API server is not added to the load balancer aut…'
+                        'replace:Delete a machine and recreate it with the same name, address and data disk.'
                         'remove:Remove a machine with its disks and its address.'
                         'power-off:Cut a machine'\''s power.'
-                        'power-on:Start a machine that is off; returns when its SSH server answers.'
-                        'reboot:Cut a machine'\''s power and start it; for an orderly reboot use pawl lab ssh NAME…'
+                        'power-on:Start a powered-off machine, and wait until its SSH server responds.'
+                        'reboot:Power-cycle a machine. For a clean reboot, use pawl lab ssh NAME reboot.'
                       )
                       _describe -t commands 'command' commands
                       ;;
@@ -661,12 +661,12 @@ _cyclopts_pawl() {
                               ;;
                           esac
                           _arguments \
-                            '1:Its name.' \
-                            "*--role[What it shall be.]:role:(etcd control-plane worker load-balancer monitoring mirror)" \
-                            '*--pool[Of its node.]:pool' \
-                            '*--name[Which lab.]:name' \
-                            '*--kubernetes[Version of its image.]:kubernetes' \
-                            '*--etcd[Version of its image.]:etcd' \
+                            '1:The name of the machine.' \
+                            "*--role[The role of the machine.]:role:(etcd control-plane worker load-balancer monitoring mirror)" \
+                            '*--pool[The node pool to join.]:pool' \
+                            '*--name[The name of the lab.]:name' \
+                            '*--kubernetes[The Kubernetes version of the machine image.]:kubernetes' \
+                            '*--etcd[The etcd version of the machine image.]:etcd' \
                             '*--flag[COMPONENT\:--flag=value, as cloud-init sets it.]:flag' \
                             '--help[Display this message and exit.]' \
                             '-h[Display this message and exit.]' \
@@ -675,13 +675,13 @@ _cyclopts_pawl() {
                           ;;
                         replace)
                           _arguments \
-                            '1:Its name.' \
-                            '*--name[Which lab.]:name' \
-                            '*--kubernetes[Version of its image.]:kubernetes' \
-                            '*--etcd[Version of its image.]:etcd' \
+                            '1:The name of the machine.' \
+                            '*--name[The name of the lab.]:name' \
+                            '*--kubernetes[The Kubernetes version of the machine image.]:kubernetes' \
+                            '*--etcd[The etcd version of the machine image.]:etcd' \
                             '*--flag[COMPONENT\:--flag=value, as cloud-init sets it.]:flag' \
-                            '*--epoch[Of the pawl process that makes it.]:epoch' \
-                            '--blank-disk[Lose the data disk too\: a fault to test.]' \
+                            '*--epoch[The fencing epoch of the calling pawl process.]:epoch' \
+                            '--blank-disk[Also erase the data disk, to test that failure.]' \
                             '--help[Display this message and exit.]' \
                             '-h[Display this message and exit.]' \
                             '--version[Display application version.]'
@@ -689,8 +689,8 @@ _cyclopts_pawl() {
                           ;;
                         remove)
                           _arguments \
-                            '1:Its name.' \
-                            '*--name[Which lab.]:name' \
+                            '1:The name of the machine.' \
+                            '*--name[The name of the lab.]:name' \
                             '--help[Display this message and exit.]' \
                             '-h[Display this message and exit.]' \
                             '--version[Display application version.]'
@@ -698,9 +698,9 @@ _cyclopts_pawl() {
                           ;;
                         power-off)
                           _arguments \
-                            '1:Its name.' \
-                            '*--name[Which lab.]:name' \
-                            '--gracefully[Press the power button instead of pulling the plug.]' \
+                            '1:The name of the machine.' \
+                            '*--name[The name of the lab.]:name' \
+                            '--gracefully[Shut down cleanly instead of cutting the power.]' \
                             '--help[Display this message and exit.]' \
                             '-h[Display this message and exit.]' \
                             '--version[Display application version.]'
@@ -708,8 +708,8 @@ _cyclopts_pawl() {
                           ;;
                         power-on)
                           _arguments \
-                            '1:Its name.' \
-                            '*--name[Which lab.]:name' \
+                            '1:The name of the machine.' \
+                            '*--name[The name of the lab.]:name' \
                             '--help[Display this message and exit.]' \
                             '-h[Display this message and exit.]' \
                             '--version[Display application version.]'
@@ -717,8 +717,8 @@ _cyclopts_pawl() {
                           ;;
                         reboot)
                           _arguments \
-                            '1:Its name.' \
-                            '*--name[Which lab.]:name' \
+                            '1:The name of the machine.' \
+                            '*--name[The name of the lab.]:name' \
                             '--help[Display this message and exit.]' \
                             '-h[Display this message and exit.]' \
                             '--version[Display application version.]'
@@ -742,22 +742,22 @@ _cyclopts_pawl() {
                       ;;
                   esac
                   _arguments \
-                    '*--name[Which lab.]:name' \
+                    '*--name[The name of the lab.]:name' \
                     '*--kubernetes[Minor or exact version.]:kubernetes' \
                     '*--etcd[Minor or exact version. Default\: 3.5, or the minor that kubeadm uses.]:etcd' \
                     '*--to[Kubernetes upgrade target for a kubeadm lab'\''s mirror. Default\: the next minor.]:to' \
                     '*--etcd-to[etcd upgrade target for the mirror.]:etcd-to' \
-                    "*--layout[Binaries and units, or made by kubeadm, or by kubespray.]:layout:(pawl kubeadm kubespray)" \
-                    "*--topology[etcd on own machines, or stacked.]:topology:(external stacked)" \
-                    '*--control-planes[How many machines.]:control-planes' \
-                    '*--etcd-members[External topology only.]:etcd-members' \
-                    '*--workers[How many machines.]:workers' \
-                    '*--cri-o[Control planes of kubeadm with CRI-O, not containerd\: the last ones.]:cri-o' \
+                    "*--layout[Install with plain systemd units (pawl), kubeadm or kubespray.]:layout:(pawl kubeadm kubespray)" \
+                    "*--topology[Run etcd on dedicated machines or on the control plane nodes.]:topology:(external stacked)" \
+                    '*--control-planes[The number of control plane nodes.]:control-planes' \
+                    '*--etcd-members[The number of external etcd members.]:etcd-members' \
+                    '*--workers[The number of worker nodes.]:workers' \
+                    '*--cri-o[Use CRI-O, not containerd, on the last N kubeadm control plane nodes.]:cri-o' \
                     '--crictl[Install crictl on kubeadm nodes. Optional from Kubernetes 1.32.]' \
                     '--no-crictl[Install crictl on kubeadm nodes. Optional from Kubernetes 1.32.]' \
                     '--encryption[Encrypt Secrets at rest.]' \
-                    '--monitoring[A Prometheus on a machine of its own.]' \
-                    '*--scrape[Seconds between two of its readings.]:scrape' \
+                    '--monitoring[Run Prometheus on a dedicated machine.]' \
+                    '*--scrape[The Prometheus scrape interval in seconds.]:scrape' \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -765,7 +765,7 @@ _cyclopts_pawl() {
                   ;;
                 down)
                   _arguments \
-                    '*--name[Which lab.]:name' \
+                    '*--name[The name of the lab.]:name' \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -780,8 +780,8 @@ _cyclopts_pawl() {
                       ;;
                   esac
                   _arguments \
-                    "*--output[How to print it.]:output:(table json yaml)" \
-                    "*-o[How to print it.]:o:(table json yaml)" \
+                    "*--output[The output format.]:output:(table json yaml)" \
+                    "*-o[The output format.]:o:(table json yaml)" \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -796,9 +796,9 @@ _cyclopts_pawl() {
                       ;;
                   esac
                   _arguments \
-                    '*--name[Which lab.]:name' \
-                    "*--output[How to print it.]:output:(table json yaml)" \
-                    "*-o[How to print it.]:o:(table json yaml)" \
+                    '*--name[The name of the lab.]:name' \
+                    "*--output[The output format.]:output:(table json yaml)" \
+                    "*-o[The output format.]:o:(table json yaml)" \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -806,7 +806,7 @@ _cyclopts_pawl() {
                   ;;
                 config)
                   _arguments \
-                    '*--name[Which lab.]:name' \
+                    '*--name[The name of the lab.]:name' \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -814,7 +814,7 @@ _cyclopts_pawl() {
                   ;;
                 kubeconfig)
                   _arguments \
-                    '*--name[Which lab.]:name' \
+                    '*--name[The name of the lab.]:name' \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -823,8 +823,8 @@ _cyclopts_pawl() {
                 ssh)
                   _arguments \
                     '1:Name of the machine.' \
-                    '*:What to run there; a shell without it.' \
-                    '*--name[Which lab.]:name' \
+                    '*:The command to run. Defaults to a shell.' \
+                    '*--name[The name of the lab.]:name' \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -839,11 +839,11 @@ _cyclopts_pawl() {
                       ;;
                   esac
                   _arguments \
-                    '*--name[Which lab.]:name' \
-                    '*--rate[Requests a second and workload, at most 200.]:rate' \
-                    '*--seconds[How long.]:seconds' \
-                    "*--output[How to print it.]:output:(table json yaml)" \
-                    "*-o[How to print it.]:o:(table json yaml)" \
+                    '*--name[The name of the lab.]:name' \
+                    '*--rate[Requests per second per workload, at most 200.]:rate' \
+                    '*--seconds[The duration in seconds.]:seconds' \
+                    "*--output[The output format.]:output:(table json yaml)" \
+                    "*-o[The output format.]:o:(table json yaml)" \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -867,15 +867,15 @@ _cyclopts_pawl() {
               ;;
           esac
           _arguments \
-            '*--name[The lab'\''s name; several demos may run side by side under different names.]:name' \
-            "*--layout[How the cluster is laid out\: by kubeadm, with static pods and packages, or as p…]:layout:(kubeadm systemd)" \
+            '*--name[The name of the lab. Several demos can run in parallel under different names.]:name' \
+            "*--layout[kubeadm uses static pods and packages. systemd uses standalone binaries in syst…]:layout:(kubeadm systemd)" \
             '*--from[The initial Kubernetes version. By default the demo uses the newest pair of min…]:from' \
             '*--to[The target Kubernetes version. The default is the next minor version.]:to' \
             '*--etcd-from[The initial etcd version. The default depends on the layout and on Kubernetes.]:etcd-from' \
             '*--etcd-to[The target etcd version. The default depends on the layout and on Kubernetes.]:etcd-to' \
-            '*--workers[How many worker machines.]:workers' \
-            "*--node-strategy[replace makes new machines, in-place switches the kubelet on the old ones. kube…]:node-strategy:(replace in-place)" \
-            '--keep[Leave the lab running afterwards.]' \
+            '*--workers[The number of worker machines.]:workers' \
+            "*--node-strategy[replace creates new machines, and in-place upgrades the kubelet on the existing…]:node-strategy:(replace in-place)" \
+            '--keep[Leave the lab running afterward.]' \
             '--help[Display this message and exit.]' \
             '-h[Display this message and exit.]' \
             '--version[Display application version.]'
@@ -915,21 +915,21 @@ _cyclopts_pawl() {
               ;;
           esac
           _arguments \
-            '1:A list of hosts; \"-\" reads it from standard input. Without it the cluster is as…:_files' \
-            '*--kubeconfig[Default \$KUBECONFIG, else ~/.kube/config.]:kubeconfig:_files' \
-            '*-k[Default \$KUBECONFIG, else ~/.kube/config.]:k:_files' \
-            '*--inventory[An Ansible inventory, such as kubespray'\''s\: user, port, key and jump host come f…]:inventory:_files' \
-            '*--ssh-user[Who logs in to the hosts; anybody but root needs sudo without a password. Defau…]:ssh-user' \
-            '*--ssh-key[Private key without a passphrase; default the first of ~/.ssh/id_ed25519, id_ec…]:ssh-key:_files' \
-            '*--ssh-port[Of sshd, on all hosts. Default 22.]:ssh-port' \
-            '--ssh-agent[Ask the SSH agent for keys.]' \
-            '*--ssh-config[OpenSSH'\''s configuration, such as ~/.ssh/config.]:ssh-config:_files' \
-            '*--known-hosts[Where the hosts'\'' keys are. No other is accepted.]:known-hosts:_files' \
-            '*--jump[Reach the hosts through this one\: user@host\:port.]:jump' \
-            '*--load-balancer[NAME=ADDRESS of the HAProxy before the API servers, where it has another addres…]:load-balancer' \
-            '*--output[Where to write; \"-\" is standard output, and then no certificate is kept.]:output:_files' \
-            '*-o[Where to write; \"-\" is standard output, and then no certificate is kept.]:o:_files' \
-            '*--cluster[The cluster'\''s name; default the kubeconfig'\''s, which kubeadm calls kubernetes.]:cluster' \
+            '1:A file that lists the hosts, or \"-\" for standard input. By default, hosts are d…:_files' \
+            '*--kubeconfig[The cluster'\''s kubeconfig. Defaults to \$KUBECONFIG, then ~/.kube/config.]:kubeconfig:_files' \
+            '*-k[The cluster'\''s kubeconfig. Defaults to \$KUBECONFIG, then ~/.kube/config.]:k:_files' \
+            '*--inventory[An Ansible inventory, such as kubespray'\''s, that supplies the default SSH user, …]:inventory:_files' \
+            '*--ssh-user[The SSH user. Defaults to root; any other user needs passwordless sudo.]:ssh-user' \
+            '*--ssh-key[A private key without a passphrase. Defaults to the first of ~/.ssh/id_ed25519,…]:ssh-key:_files' \
+            '*--ssh-port[The SSH port of all hosts. Defaults to 22.]:ssh-port' \
+            '--ssh-agent[Use the keys in the SSH agent.]' \
+            '*--ssh-config[An OpenSSH configuration file, such as ~/.ssh/config.]:ssh-config:_files' \
+            '*--known-hosts[The file with the trusted SSH host keys. Unknown keys are rejected.]:known-hosts:_files' \
+            '*--jump[The SSH jump host, as user@host\:port.]:jump' \
+            '*--load-balancer[NAME=ADDRESS of the HAProxy host in front of the API servers, if its SSH addres…]:load-balancer' \
+            '*--output[The file to write, or \"-\" for standard output, in which case no certificate is …]:output:_files' \
+            '*-o[The file to write, or \"-\" for standard output, in which case no certificate is …]:o:_files' \
+            '*--cluster[The cluster'\''s name. Defaults to its name in the kubeconfig (kubernetes with kub…]:cluster' \
             '--force[Overwrite an existing file.]' \
             '--help[Display this message and exit.]' \
             '-h[Display this message and exit.]' \
@@ -948,9 +948,9 @@ _cyclopts_pawl() {
             cmds)
               local -a commands
               commands=(
-                'check:Read pawl.yaml and name all its mistakes at once, each with how to fix it.'
+                'check:Validate pawl.yaml and list every error, with instructions for fixing it.'
                 'schema:Print the JSON Schema of pawl.yaml, for editors and CI.'
-                'reference:Print what every setting means, as Markdown.'
+                'reference:Print the reference of all settings as Markdown.'
               )
               _describe -t commands 'command' commands
               ;;
@@ -965,9 +965,9 @@ _cyclopts_pawl() {
                       ;;
                   esac
                   _arguments \
-                    '--hosts[Log in to every host too, and become root there.]' \
-                    '*--config[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:config:_files' \
-                    '*-c[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:c:_files' \
+                    '--hosts[Also check that pawl can log in to every host and become root.]' \
+                    '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
+                    '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -1003,7 +1003,7 @@ _cyclopts_pawl() {
             cmds)
               local -a commands
               commands=(
-                'check:Tell what makes the module unsafe for a roll, and the lines that fix it.'
+                'check:Check that the Terraform module can safely replace machines, and suggest fixes.'
               )
               _describe -t commands 'command' commands
               ;;
@@ -1023,10 +1023,10 @@ _cyclopts_pawl() {
                       ;;
                   esac
                   _arguments \
-                    "*--output[How to print it.]:output:(table json yaml)" \
-                    "*-o[How to print it.]:o:(table json yaml)" \
-                    '*--config[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:config:_files' \
-                    '*-c[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:c:_files' \
+                    "*--output[The output format.]:output:(table json yaml)" \
+                    "*-o[The output format.]:o:(table json yaml)" \
+                    '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
+                    '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -1049,9 +1049,9 @@ _cyclopts_pawl() {
               local -a commands
               commands=(
                 'fetch:Fetch binaries into the cache, verify them, and list them.'
-                'import:Take binaries from a directory into the cache, replacing what is there.'
-                'list:List what the cache holds, the latest used first.'
-                'prune:Remove what was not used for the longest time, and what broken-off builds left.'
+                'import:Import binaries from a directory into the cache, replacing any cached copies.'
+                'list:List the cached artifacts, most recently used first.'
+                'prune:Remove the least recently used artifacts and the files left by interrupted buil…'
               )
               _describe -t commands 'command' commands
               ;;
@@ -1092,17 +1092,17 @@ _cyclopts_pawl() {
                   esac
                   _arguments \
                     '1:kubernetes, etcd, or one component.' \
-                    '*:One release or several\: 1.36.0 1.37.0.' \
-                    '*--from[Look into this directory first.]:from:_files' \
-                    "*--source[Ask only these sources, in this order.]:source:(cache download conda-forge build)" \
-                    '*--into[Also put the binaries here, under their names.]:into:_files' \
-                    "*--processor[That of the hosts; by default the one of this machine.]:processor:(amd64 arm64)" \
-                    '*--go-cache[For a build\: default (the machine'\''s own Go caches) or a directory.]:go-cache' \
+                    '*:One or more releases\: 1.36.0 1.37.0.' \
+                    '*--from[Search this directory first.]:from:_files' \
+                    "*--source[Use only these sources, in this order.]:source:(cache download conda-forge build)" \
+                    '*--into[Also copy the binaries to this directory.]:into:_files' \
+                    "*--processor[The CPU architecture of the hosts. Defaults to that of this machine.]:processor:(amd64 arm64)" \
+                    '*--go-cache[The Go cache for builds\: default (the system'\''s) or a directory.]:go-cache' \
                     '--keep-go-cache[Keep the build'\''s private Go caches (up to 10 GB).]' \
-                    '*--config[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:config:_files' \
-                    '*-c[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:c:_files' \
-                    "*--output[How to print it.]:output:(table json yaml)" \
-                    "*-o[How to print it.]:o:(table json yaml)" \
+                    '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
+                    '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
+                    "*--output[The output format.]:output:(table json yaml)" \
+                    "*-o[The output format.]:o:(table json yaml)" \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -1117,11 +1117,11 @@ _cyclopts_pawl() {
                       ;;
                   esac
                   _arguments \
-                    '1:Where they lie, each under its own name.:_files' \
+                    '1:The directory that contains the binaries.:_files' \
                     '2:kubernetes, etcd, or one component.' \
-                    '3:Their exact release\: 1.37.0.' \
-                    "*--output[How to print it.]:output:(table json yaml)" \
-                    "*-o[How to print it.]:o:(table json yaml)" \
+                    '3:The exact release of the binaries\: 1.37.0.' \
+                    "*--output[The output format.]:output:(table json yaml)" \
+                    "*-o[The output format.]:o:(table json yaml)" \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -1136,9 +1136,9 @@ _cyclopts_pawl() {
                       ;;
                   esac
                   _arguments \
-                    '--known[List what can be fetched instead of what is there.]' \
-                    "*--output[How to print it.]:output:(table json yaml)" \
-                    "*-o[How to print it.]:o:(table json yaml)" \
+                    '--known[List the components that can be fetched instead.]' \
+                    "*--output[The output format.]:output:(table json yaml)" \
+                    "*-o[The output format.]:o:(table json yaml)" \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -1154,9 +1154,9 @@ _cyclopts_pawl() {
                   esac
                   _arguments \
                     '*--max-gb[Keep at most this many gigabytes; 0 removes everything.]:max-gb' \
-                    '--now[Also what was used within the last hour.]' \
-                    "*--output[How to print it.]:output:(table json yaml)" \
-                    "*-o[How to print it.]:o:(table json yaml)" \
+                    '--now[Also remove artifacts used within the last hour.]' \
+                    "*--output[The output format.]:output:(table json yaml)" \
+                    "*-o[The output format.]:o:(table json yaml)" \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -1194,8 +1194,8 @@ _cyclopts_pawl() {
                       ;;
                   esac
                   _arguments \
-                    "*--output[How to print it.]:output:(table json yaml)" \
-                    "*-o[How to print it.]:o:(table json yaml)" \
+                    "*--output[The output format.]:output:(table json yaml)" \
+                    "*-o[The output format.]:o:(table json yaml)" \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -1218,8 +1218,8 @@ _cyclopts_pawl() {
                     '*--from[An HTTPS URL or a file; default\: \$PAWL_DATA_URL.]:from' \
                     '*--key[The Ed25519 public key (PEM) that verifies SOURCE.sig.]:key:_files' \
                     '*--sha256[The bundle'\''s expected SHA-256.]:sha256' \
-                    "*--output[How to print it.]:output:(table json yaml)" \
-                    "*-o[How to print it.]:o:(table json yaml)" \
+                    "*--output[The output format.]:output:(table json yaml)" \
+                    "*-o[The output format.]:o:(table json yaml)" \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -1251,11 +1251,11 @@ _cyclopts_pawl() {
               ;;
           esac
           _arguments \
-            "*--output[How to print it.]:output:(table json yaml)" \
-            "*-o[How to print it.]:o:(table json yaml)" \
-            '--watch[Read again every 2 s until Ctrl-C.]' \
-            '*--config[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:config:_files' \
-            '*-c[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:c:_files' \
+            "*--output[The output format.]:output:(table json yaml)" \
+            "*-o[The output format.]:o:(table json yaml)" \
+            '--watch[Refresh every 2 seconds until you press Ctrl-C.]' \
+            '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
+            '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
             '--help[Display this message and exit.]' \
             '-h[Display this message and exit.]' \
             '--version[Display application version.]'
@@ -1285,31 +1285,31 @@ _cyclopts_pawl() {
               ;;
           esac
           _arguments \
-            '*--to[Kubernetes minor or release\: 1.37 or 1.37.0.]:to' \
+            '*--to[Target Kubernetes minor or release\: 1.37 or 1.37.0.]:to' \
             '*--etcd[etcd minor or release (3.6 or 3.6.14), or keep. If kubeadm manages etcd, the de…]:etcd' \
-            '*--strategy[PART=HOW, repeatable. PART\: etcd, control-plane or nodes. HOW\: in-place (defaul…]:strategy' \
-            '*--only[Only these parts\: etcd, control-plane, nodes.]:only' \
-            '*--pool[Only the nodes of this pool.]:pool' \
+            '*--strategy[PART=HOW, repeatable. PART is etcd, control-plane or nodes. HOW is in-place (th…]:strategy' \
+            '*--only[Upgrade only these parts\: etcd, control-plane, nodes.]:only' \
+            '*--pool[Upgrade only the nodes in this pool.]:pool' \
             '--single-step[Use a canary API server instead of emulation.]' \
             '--allow-untested[Plan a minor that the release data does not cover.]' \
-            '*--release[Exact release of a minor\: 1.37=1.37.3.]:release' \
-            '--scan[Scan the API'\''s objects for what goes away.]' \
-            '--no-scan[Scan the API'\''s objects for what goes away.]' \
-            '--hosts[Read what the hosts have in use.]' \
-            '--no-hosts[Read what the hosts have in use.]' \
-            '--binaries[Ask the target'\''s binaries on this machine.]' \
-            '--no-binaries[Ask the target'\''s binaries on this machine.]' \
-            '--changelog[Judge the urgent release notes.]' \
-            '--no-changelog[Judge the urgent release notes.]' \
-            '--inventory[Judge the add-ons for each hop.]' \
-            '--no-inventory[Judge the add-ons for each hop.]' \
-            '*--from-state[Plan for a saved pawl status -o json, offline.]:from-state:_files' \
-            '*--by[Who makes it, as the page knows them; else this shell'\''s user.]:by' \
-            '*--out[Also write the plan'\''s JSON here.]:out:_files' \
-            "*--output[How to print it.]:output:(text table json yaml)" \
-            "*-o[How to print it.]:o:(text table json yaml)" \
-            '*--config[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:config:_files' \
-            '*-c[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:c:_files' \
+            '*--release[Pin a minor to a release\: 1.37=1.37.3.]:release' \
+            '--scan[Scan API objects for removed APIs and fields.]' \
+            '--no-scan[Scan API objects for removed APIs and fields.]' \
+            '--hosts[Check the flags and features used on the hosts.]' \
+            '--no-hosts[Check the flags and features used on the hosts.]' \
+            '--binaries[Test the target binaries on this machine.]' \
+            '--no-binaries[Test the target binaries on this machine.]' \
+            '--changelog[Check the urgent release notes.]' \
+            '--no-changelog[Check the urgent release notes.]' \
+            '--inventory[Check add-on compatibility for each hop.]' \
+            '--no-inventory[Check add-on compatibility for each hop.]' \
+            '*--from-state[Plan offline from the saved output of pawl status -o json.]:from-state:_files' \
+            '*--by[The author'\''s user name in the web UI. Defaults to the current user.]:by' \
+            '*--out[Also write the plan to this file as JSON.]:out:_files' \
+            "*--output[The output format.]:output:(text table json yaml)" \
+            "*-o[The output format.]:o:(text table json yaml)" \
+            '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
+            '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
             '--help[Display this message and exit.]' \
             '-h[Display this message and exit.]' \
             '--version[Display application version.]'
@@ -1334,10 +1334,10 @@ _cyclopts_pawl() {
             '*--reason[Why the risk is acceptable; shown in the plan.]:reason' \
             '*--by[The owner of the waiver; default\: the current user.]:by' \
             '*--expires[The last valid day (UTC); default\: 30 days from now.]:expires' \
-            "*--output[How to print it.]:output:(table json yaml)" \
-            "*-o[How to print it.]:o:(table json yaml)" \
-            '*--config[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:config:_files' \
-            '*-c[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:c:_files' \
+            "*--output[The output format.]:output:(table json yaml)" \
+            "*-o[The output format.]:o:(table json yaml)" \
+            '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
+            '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
             '--help[Display this message and exit.]' \
             '-h[Display this message and exit.]' \
             '--version[Display application version.]'
@@ -1357,13 +1357,13 @@ _cyclopts_pawl() {
               ;;
           esac
           _arguments \
-            '*--to[The Kubernetes version that new nodes run, a minor or a release; nodes that run…]:to' \
+            '*--to[The Kubernetes minor or release for the new nodes. Nodes that already run it ar…]:to' \
             '*--node[Replace only this node; repeatable. Default\: every worker.]:node' \
-            '*--surge[New nodes at a time, or all. Default\: policy.limits.max_surge.]:surge' \
-            "*--output[How to print it.]:output:(table json yaml)" \
-            "*-o[How to print it.]:o:(table json yaml)" \
-            '*--config[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:config:_files' \
-            '*-c[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:c:_files' \
+            '*--surge[The number of new nodes to add at a time, or all. Default\: policy.limits.max_su…]:surge' \
+            "*--output[The output format.]:output:(table json yaml)" \
+            "*-o[The output format.]:o:(table json yaml)" \
+            '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
+            '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
             '--help[Display this message and exit.]' \
             '-h[Display this message and exit.]' \
             '--version[Display application version.]'
@@ -1378,12 +1378,12 @@ _cyclopts_pawl() {
               ;;
           esac
           _arguments \
-            '1:The plan'\''s digest (six digits are enough) or its file; or the id of a run that …' \
-            '*:What is approved\: plan if nothing is named, or the names of points of no return.' \
-            '*--by[Who approves; by default the user of this shell.]:by' \
-            '*--why[The reason, such as a change'\''s number. It is kept, and needed for a run that ha…]:why' \
-            '*--config[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:config:_files' \
-            '*-c[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:c:_files' \
+            '1:The plan'\''s digest (at least six digits) or file, or the ID of a completed run.' \
+            '*:The points of no return to approve, or plan (the default) for the plan itself.' \
+            '*--by[The name of the approver. Defaults to the current user.]:by' \
+            '*--why[The reason to record, such as a change ticket number. Required for a completed …]:why' \
+            '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
+            '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
             '--help[Display this message and exit.]' \
             '-h[Display this message and exit.]' \
             '--version[Display application version.]'
@@ -1408,18 +1408,18 @@ _cyclopts_pawl() {
               ;;
           esac
           _arguments \
-            '1:A plan'\''s file or digest, or a run'\''s id; by default the run that is not over, el…' \
-            '--wait[Wait at a point of no return for its approval (pawl approve in another shell), …]' \
-            '--no-wait[Wait at a point of no return for its approval (pawl approve in another shell), …]' \
-            '--dry-run[Change nothing\: run on a simulated copy of the cluster, and list the changes.]' \
-            '--probe[Send small requests meanwhile, and measure what users notice.]' \
-            '--no-probe[Send small requests meanwhile, and measure what users notice.]' \
-            '*--now[Run outside of windows and in freezes too, for this reason, which is kept. It c…]:now' \
-            '*--fleet[A fleet.yaml whose windows and freezes hold this run too, and whose page.url is…]:fleet:_files' \
-            "*--output[How to print it.]:output:(table json)" \
-            "*-o[How to print it.]:o:(table json)" \
-            '*--config[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:config:_files' \
-            '*-c[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:c:_files' \
+            '1:A plan file, a plan digest or a run ID. Defaults to the unfinished run, or else…' \
+            '--wait[Wait for approval at a point of no return (run pawl approve in another shell), …]' \
+            '--no-wait[Wait for approval at a point of no return (run pawl approve in another shell), …]' \
+            '--dry-run[Run against a simulated copy of the cluster and list the changes, without makin…]' \
+            '--probe[Send small synthetic requests during the run to measure the user impact.]' \
+            '--no-probe[Send small synthetic requests during the run to measure the user impact.]' \
+            '*--now[Ignore maintenance windows and change freezes until the run finishes. The value…]:now' \
+            '*--fleet[A fleet.yaml whose windows and freezes also apply to this run, and whose page.u…]:fleet:_files' \
+            "*--output[The output format.]:output:(table json)" \
+            "*-o[The output format.]:o:(table json)" \
+            '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
+            '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
             '--help[Display this message and exit.]' \
             '-h[Display this message and exit.]' \
             '--version[Display application version.]'
@@ -1434,10 +1434,10 @@ _cyclopts_pawl() {
               ;;
           esac
           _arguments \
-            '1:The run'\''s id; by default the newest.' \
-            '*--why[The reason, kept in the journal and the report.]:why' \
-            '*--config[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:config:_files' \
-            '*-c[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:c:_files' \
+            '1:The ID of the run. Defaults to the latest run.' \
+            '*--why[The reason to record in the journal and the report.]:why' \
+            '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
+            '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
             '--help[Display this message and exit.]' \
             '-h[Display this message and exit.]' \
             '--version[Display application version.]'
@@ -1462,14 +1462,14 @@ _cyclopts_pawl() {
               ;;
           esac
           _arguments \
-            '1:The run'\''s id; by default the newest.' \
-            '--probe[As in pawl run.]' \
-            '--no-probe[As in pawl run.]' \
-            '*--fleet[As in pawl run.]:fleet:_files' \
-            "*--output[How to print it.]:output:(table json)" \
-            "*-o[How to print it.]:o:(table json)" \
-            '*--config[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:config:_files' \
-            '*-c[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:c:_files' \
+            '1:The ID of the run. Defaults to the latest run.' \
+            '--probe[Measure the user impact, as in pawl run.]' \
+            '--no-probe[Measure the user impact, as in pawl run.]' \
+            '*--fleet[A fleet.yaml whose windows and freezes also apply, as in pawl run.]:fleet:_files' \
+            "*--output[The output format.]:output:(table json)" \
+            "*-o[The output format.]:o:(table json)" \
+            '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
+            '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
             '--help[Display this message and exit.]' \
             '-h[Display this message and exit.]' \
             '--version[Display application version.]'
@@ -1484,10 +1484,10 @@ _cyclopts_pawl() {
               ;;
           esac
           _arguments \
-            '1:The run'\''s id; by default the newest.' \
-            '*--why[The reason, kept in the journal and the report.]:why' \
-            '*--config[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:config:_files' \
-            '*-c[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:c:_files' \
+            '1:The ID of the run. Defaults to the latest run.' \
+            '*--why[The reason to record in the journal and the report.]:why' \
+            '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
+            '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
             '--help[Display this message and exit.]' \
             '-h[Display this message and exit.]' \
             '--version[Display application version.]'
@@ -1507,16 +1507,16 @@ _cyclopts_pawl() {
               ;;
           esac
           _arguments \
-            '1:The run'\''s id; by default the newest.' \
-            '*--to-step[Keep this step and all before it; by default the last step before the newest pa…]:to-step' \
-            '--yes[Approve the way back as yourself and take it now.]' \
-            '-y[Approve the way back as yourself and take it now.]' \
-            '--probe[As in pawl run.]' \
-            '--no-probe[As in pawl run.]' \
-            "*--output[How to print it.]:output:(table json)" \
-            "*-o[How to print it.]:o:(table json)" \
-            '*--config[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:config:_files' \
-            '*-c[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:c:_files' \
+            '1:The ID of the run. Defaults to the latest run.' \
+            '*--to-step[Keep this step and all earlier ones. Defaults to the last step before the lates…]:to-step' \
+            '--yes[Approve the rollback as the current user and run it now.]' \
+            '-y[Approve the rollback as the current user and run it now.]' \
+            '--probe[Measure the user impact, as in pawl run.]' \
+            '--no-probe[Measure the user impact, as in pawl run.]' \
+            "*--output[The output format.]:output:(table json)" \
+            "*-o[The output format.]:o:(table json)" \
+            '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
+            '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
             '--help[Display this message and exit.]' \
             '-h[Display this message and exit.]' \
             '--version[Display application version.]'
@@ -1562,10 +1562,10 @@ _cyclopts_pawl() {
                   esac
                   _arguments \
                     '*--directory[Where to save it; by default backup.directory of pawl.yaml.]:directory:_files' \
-                    "*--output[How to print it.]:output:(table json yaml)" \
-                    "*-o[How to print it.]:o:(table json yaml)" \
-                    '*--config[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:config:_files' \
-                    '*-c[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:c:_files' \
+                    "*--output[The output format.]:output:(table json yaml)" \
+                    "*-o[The output format.]:o:(table json yaml)" \
+                    '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
+                    '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -1588,10 +1588,10 @@ _cyclopts_pawl() {
                     '1:A snapshot from pawl etcd snapshot, from a run, or from etcdctl snapshot save.:_files' \
                     '--yes[Do not prompt for confirmation.]' \
                     '-y[Do not prompt for confirmation.]' \
-                    "*--output[How to print it.]:output:(table json yaml)" \
-                    "*-o[How to print it.]:o:(table json yaml)" \
-                    '*--config[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:config:_files' \
-                    '*-c[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:c:_files' \
+                    "*--output[The output format.]:output:(table json yaml)" \
+                    "*-o[The output format.]:o:(table json yaml)" \
+                    '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
+                    '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -1613,10 +1613,10 @@ _cyclopts_pawl() {
                   _arguments \
                     '*--revision[The lowest acceptable revision\: that of the snapshot plus any --bump-revision.]:revision' \
                     '*--token[The --initial-cluster-token of the restore, to verify the member IDs as well.]:token' \
-                    "*--output[How to print it.]:output:(table json yaml)" \
-                    "*-o[How to print it.]:o:(table json yaml)" \
-                    '*--config[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:config:_files' \
-                    '*-c[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:c:_files' \
+                    "*--output[The output format.]:output:(table json yaml)" \
+                    "*-o[The output format.]:o:(table json yaml)" \
+                    '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
+                    '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -1640,10 +1640,10 @@ _cyclopts_pawl() {
               ;;
           esac
           _arguments \
-            "*--output[How to print it.]:output:(table json yaml)" \
-            "*-o[How to print it.]:o:(table json yaml)" \
-            '*--config[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:config:_files' \
-            '*-c[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:c:_files' \
+            "*--output[The output format.]:output:(table json yaml)" \
+            "*-o[The output format.]:o:(table json yaml)" \
+            '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
+            '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
             '--help[Display this message and exit.]' \
             '-h[Display this message and exit.]' \
             '--version[Display application version.]'
@@ -1661,11 +1661,11 @@ _cyclopts_pawl() {
             cmds)
               local -a commands
               commands=(
-                'approve:Approve the plans of a wave that wait for it, once you have seen what they do.'
-                'plan:Print when each cluster would begin and be done, before anybody approves anythi…'
-                'status:Show how each cluster stands, and why some wait.'
-                'run:Start the runs that may begin now, each as a process of its own, and return.'
-                'work:Begin the runs whose turn has come, and go on with those that another worker ha…'
+                'approve:Review and approve all plans in a wave that are waiting for approval.'
+                'plan:Print when each cluster'\''s upgrade would start and finish. No approval is needed.'
+                'status:Show the upgrade status of each cluster, and why it is waiting.'
+                'run:Start each run that is due as a background process, and exit.'
+                'work:Run a worker that starts due runs and takes over the runs of stopped workers.'
               )
               _describe -t commands 'command' commands
               ;;
@@ -1680,14 +1680,14 @@ _cyclopts_pawl() {
                       ;;
                   esac
                   _arguments \
-                    '1:Its name in fleet.yaml.' \
-                    '*:What is approved\: plan if nothing is named, or the names of points of no return.' \
-                    '--yes[Show them, and approve them without asking.]' \
-                    '-y[Show them, and approve them without asking.]' \
-                    '*--by[Who approves; by default the user of this shell.]:by' \
-                    '*--why[The reason, such as a change'\''s number. It is kept.]:why' \
-                    '*--fleet[The file that names clusters and waves.]:fleet:_files' \
-                    '*-f[The file that names clusters and waves.]:f:_files' \
+                    '1:The name of the wave in fleet.yaml.' \
+                    '*:The points of no return to approve, or plan (the default) for the plan itself.' \
+                    '--yes[Show the plans and approve them without a prompt.]' \
+                    '-y[Show the plans and approve them without a prompt.]' \
+                    '*--by[The name of the approver. Defaults to the current user.]:by' \
+                    '*--why[The reason to record in the journal, such as a change ticket number.]:why' \
+                    '*--fleet[The file that defines the clusters and waves.]:fleet:_files' \
+                    '*-f[The file that defines the clusters and waves.]:f:_files' \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -1707,11 +1707,11 @@ _cyclopts_pawl() {
                       ;;
                   esac
                   _arguments \
-                    "*--output[How to print it.]:output:(table json yaml)" \
-                    "*-o[How to print it.]:o:(table json yaml)" \
-                    '--ics[Print iCalendar instead.]' \
-                    '*--fleet[The file that names clusters and waves.]:fleet:_files' \
-                    '*-f[The file that names clusters and waves.]:f:_files' \
+                    "*--output[The output format.]:output:(table json yaml)" \
+                    "*-o[The output format.]:o:(table json yaml)" \
+                    '--ics[Print the schedule in iCalendar format.]' \
+                    '*--fleet[The file that defines the clusters and waves.]:fleet:_files' \
+                    '*-f[The file that defines the clusters and waves.]:f:_files' \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -1731,10 +1731,10 @@ _cyclopts_pawl() {
                       ;;
                   esac
                   _arguments \
-                    "*--output[How to print it.]:output:(table json yaml)" \
-                    "*-o[How to print it.]:o:(table json yaml)" \
-                    '*--fleet[The file that names clusters and waves.]:fleet:_files' \
-                    '*-f[The file that names clusters and waves.]:f:_files' \
+                    "*--output[The output format.]:output:(table json yaml)" \
+                    "*-o[The output format.]:o:(table json yaml)" \
+                    '*--fleet[The file that defines the clusters and waves.]:fleet:_files' \
+                    '*-f[The file that defines the clusters and waves.]:f:_files' \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -1749,9 +1749,9 @@ _cyclopts_pawl() {
                       ;;
                   esac
                   _arguments \
-                    '--dry-run[Say which would begin, and start none.]' \
-                    '*--fleet[The file that names clusters and waves.]:fleet:_files' \
-                    '*-f[The file that names clusters and waves.]:f:_files' \
+                    '--dry-run[List the runs that would start, without starting them.]' \
+                    '*--fleet[The file that defines the clusters and waves.]:fleet:_files' \
+                    '*-f[The file that defines the clusters and waves.]:f:_files' \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -1766,9 +1766,9 @@ _cyclopts_pawl() {
                       ;;
                   esac
                   _arguments \
-                    '*:Names of the clusters that this machine reaches, or patterns of them; all by de…' \
-                    '*--fleet[The file that names clusters and waves.]:fleet:_files' \
-                    '*-f[The file that names clusters and waves.]:f:_files' \
+                    '*:Names or patterns of the clusters that this machine can reach. Defaults to all …' \
+                    '*--fleet[The file that defines the clusters and waves.]:fleet:_files' \
+                    '*-f[The file that defines the clusters and waves.]:f:_files' \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -1781,8 +1781,8 @@ _cyclopts_pawl() {
         serve)
           _arguments \
             '*:A fleet.yaml, or the pawl.yaml of each cluster.:_files' \
-            '*--listen[Address and port, over page.listen.]:listen' \
-            '--run[Start what may begin by the waves of fleet.yaml, as pawl fleet run does. Where …]' \
+            '*--listen[The address and port to listen on. Overrides page.listen.]:listen' \
+            '--run[Also start runs as their waves become due, like pawl fleet run. For clusters th…]' \
             '--help[Display this message and exit.]' \
             '-h[Display this message and exit.]' \
             '--version[Display application version.]'
@@ -1807,12 +1807,12 @@ _cyclopts_pawl() {
               ;;
           esac
           _arguments \
-            '1:Id of the run (pawl runs); the newest without it.' \
-            "*--output[How to print it.]:output:(md json yaml html svg)" \
-            "*-o[How to print it.]:o:(md json yaml html svg)" \
-            '*--out[Directory for report.md, .json, .html and .svg, instead of the terminal.]:out:_files' \
-            '*--config[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:config:_files' \
-            '*-c[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:c:_files' \
+            '1:The ID of the run (see pawl runs). Defaults to the latest run.' \
+            "*--output[The output format.]:output:(md json yaml html svg)" \
+            "*-o[The output format.]:o:(md json yaml html svg)" \
+            '*--out[Write report.md, .json, .html and .svg to this directory instead of printing th…]:out:_files' \
+            '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
+            '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
             '--help[Display this message and exit.]' \
             '-h[Display this message and exit.]' \
             '--version[Display application version.]'
@@ -1837,12 +1837,12 @@ _cyclopts_pawl() {
               ;;
           esac
           _arguments \
-            '*:The program and its arguments, behind --.' \
-            '*--kubeconfig[The API alone, with this kubeconfig and no pawl.yaml.]:kubeconfig:_files' \
-            '*--after[Seconds that are measured after its end\: what it has left behind may still rest…]:after' \
-            '*--out[Directory for report.md, .json, .html and .svg; default pawl-report-RUN.]:out:_files' \
-            '*--config[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:config:_files' \
-            '*-c[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:c:_files' \
+            '*:The command and its arguments, after --.' \
+            '*--kubeconfig[Use only the Kubernetes API with this kubeconfig, not pawl.yaml.]:kubeconfig:_files' \
+            '*--after[Seconds to keep measuring after the command exits, while components may still r…]:after' \
+            '*--out[The directory for report.md, .json, .html and .svg. Defaults to pawl-report-RUN.]:out:_files' \
+            '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
+            '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
             '--help[Display this message and exit.]' \
             '-h[Display this message and exit.]' \
             '--version[Display application version.]'
@@ -1865,8 +1865,8 @@ _cyclopts_pawl() {
             '1:The ID of the run. Defaults to the newest run.' \
             '*--out[The archive to write. Defaults to pawl-support-TIMESTAMP.tar.gz.]:out:_files' \
             '--offline[Do not contact the cluster or its hosts.]' \
-            '*--config[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:config:_files' \
-            '*-c[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:c:_files' \
+            '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
+            '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
             '--help[Display this message and exit.]' \
             '-h[Display this message and exit.]' \
             '--version[Display application version.]'
@@ -1886,17 +1886,17 @@ _cyclopts_pawl() {
               ;;
           esac
           _arguments -C \
-            '--history[Replay the judge over the past instead.]' \
-            '*--windows[Past windows to replay.]:windows' \
-            '*--days[How far back they reach.]:days' \
-            '*--new[Nodes to take for new; without it those at the plan'\''s, or the newest, version.]:new' \
-            '*--minutes[Judge the last minutes; without it since the run'\''s first new node, or 30.]:minutes' \
-            '*--gate[Only these gates.]:gate' \
-            '--all[List what is not measured too.]' \
-            "*--output[How to print it.]:output:(table json yaml)" \
-            "*-o[How to print it.]:o:(table json yaml)" \
-            '*--config[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:config:_files' \
-            '*-c[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:c:_files' \
+            '--history[Backtest the checks on past data instead.]' \
+            '*--windows[The number of past time windows to backtest.]:windows' \
+            '*--days[The number of past days to backtest.]:days' \
+            '*--new[Nodes to treat as new. Defaults to those at the plan'\''s or the newest version.]:new' \
+            '*--minutes[Minutes to evaluate. Default\: since the run'\''s first new node, or 30.]:minutes' \
+            '*--gate[Run only these checks.]:gate' \
+            '--all[Also list checks that have no data.]' \
+            "*--output[The output format.]:output:(table json yaml)" \
+            "*-o[The output format.]:o:(table json yaml)" \
+            '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
+            '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
             '--help[Display this message and exit.]' \
             '-h[Display this message and exit.]' \
             '--version[Display application version.]' \
@@ -1907,7 +1907,7 @@ _cyclopts_pawl() {
             cmds)
               local -a commands
               commands=(
-                'gates:List the gates that hold here\: the shipped ones with this cluster'\''s numbers, an…'
+                'gates:List the active metric checks, both built-in and custom, with this cluster'\''s th…'
                 'pack:Run the checks of a verification pack once.'
               )
               _describe -t commands 'command' commands
@@ -1928,10 +1928,10 @@ _cyclopts_pawl() {
                       ;;
                   esac
                   _arguments \
-                    "*--output[How to print it.]:output:(table json yaml)" \
-                    "*-o[How to print it.]:o:(table json yaml)" \
-                    '*--config[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:config:_files' \
-                    '*-c[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:c:_files' \
+                    "*--output[The output format.]:output:(table json yaml)" \
+                    "*-o[The output format.]:o:(table json yaml)" \
+                    '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
+                    '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -1956,12 +1956,12 @@ _cyclopts_pawl() {
                       ;;
                   esac
                   _arguments \
-                    '1:The pack'\''s file.:_files' \
-                    "*--phase[Which of its checks.]:phase:(before during after)" \
-                    "*--output[How to print it.]:output:(table json yaml)" \
-                    "*-o[How to print it.]:o:(table json yaml)" \
-                    '*--config[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:config:_files' \
-                    '*-c[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:c:_files' \
+                    '1:The verification pack file.:_files' \
+                    "*--phase[The phase whose checks to run.]:phase:(before during after)" \
+                    "*--output[The output format.]:output:(table json yaml)" \
+                    "*-o[The output format.]:o:(table json yaml)" \
+                    '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
+                    '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -1983,10 +1983,10 @@ _cyclopts_pawl() {
             cmds)
               local -a commands
               commands=(
-                'plan:Print what a merge will do, as Markdown for the pull request. Nothing is change…'
-                'apply:Run what was merged to the protected branch. The merge is the approval.'
-                'promote:Offer the versions of one environment to the next, with the report on their run…'
-                'revert:Show what of the last version change can be taken back, and offer that as a com…'
+                'plan:Print the upgrade plan for a pull request as Markdown, without changing anythin…'
+                'apply:Upgrade to the versions merged to the protected branch. The merge counts as the…'
+                'promote:Promote one environment'\''s versions to the next, with the run report as evidence.'
+                'revert:Show which parts of the last version change can be reverted, and commit that re…'
               )
               _describe -t commands 'command' commands
               ;;
@@ -1994,7 +1994,7 @@ _cyclopts_pawl() {
               case $words[1] in
                 plan)
                   _arguments \
-                    '1:Folder of the environment, with its pawl.yaml.:_files' \
+                    '1:The environment'\''s directory, with its pawl.yaml.:_files' \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -2009,13 +2009,13 @@ _cyclopts_pawl() {
                       ;;
                   esac
                   _arguments \
-                    '1:Folder of the environment, with its pawl.yaml.:_files' \
+                    '1:The environment'\''s directory, with its pawl.yaml.:_files' \
                     '*--branch[The protected branch. Set it in the CI job; pawl.yaml cannot override it.]:branch' \
-                    '--again[Also where somebody has ended the run of this merge, taken it back, or upgraded…]' \
-                    '--probe[As in pawl run.]' \
-                    '--no-probe[As in pawl run.]' \
-                    "*--output[How to print it.]:output:(table json)" \
-                    "*-o[How to print it.]:o:(table json)" \
+                    '--again[Apply the merge even if its run was aborted or rolled back, or the cluster is n…]' \
+                    '--probe[Measure the user impact, as in pawl run.]' \
+                    '--no-probe[Measure the user impact, as in pawl run.]' \
+                    "*--output[The output format.]:output:(table json)" \
+                    "*-o[The output format.]:o:(table json)" \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -2023,9 +2023,9 @@ _cyclopts_pawl() {
                   ;;
                 promote)
                   _arguments \
-                    '1:Environment in which the versions were proven.:_files' \
-                    '2:The next one.:_files' \
-                    '*--accept[FIGURE=WHY, repeatable\: a missed target that says nothing against the versions.…]:accept' \
+                    '1:The environment in which the versions were tested.:_files' \
+                    '2:The environment to promote them to.:_files' \
+                    '*--accept[FIGURE=WHY, repeatable. Accept a missed target that the new versions did not ca…]:accept' \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -2033,7 +2033,7 @@ _cyclopts_pawl() {
                   ;;
                 revert)
                   _arguments \
-                    '1:Folder of the environment, with its pawl.yaml.:_files' \
+                    '1:The environment'\''s directory, with its pawl.yaml.:_files' \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -2055,9 +2055,9 @@ _cyclopts_pawl() {
             cmds)
               local -a commands
               commands=(
-                'start:Start the prober in the background, unless it runs already.'
-                'stop:End the prober. It first reads back every etcd write that was acknowledged.'
-                'status:Show whether the prober runs and what it has seen. Exit code 1 if it does not r…'
+                'start:Start the prober in the background, unless it is already running.'
+                'stop:Stop the prober, after it has read back every etcd write that was acknowledged.'
+                'status:Show the prober'\''s status and measurements. The exit code is 1 if it is not runn…'
               )
               _describe -t commands 'command' commands
               ;;
@@ -2072,9 +2072,9 @@ _cyclopts_pawl() {
                       ;;
                   esac
                   _arguments \
-                    '*--max-hours[It ends by itself after this; default probes.max_hours.]:max-hours' \
-                    '*--config[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:config:_files' \
-                    '*-c[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:c:_files' \
+                    '*--max-hours[Stop after this many hours. Defaults to probes.max_hours.]:max-hours' \
+                    '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
+                    '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -2089,8 +2089,8 @@ _cyclopts_pawl() {
                       ;;
                   esac
                   _arguments \
-                    '*--config[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:config:_files' \
-                    '*-c[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:c:_files' \
+                    '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
+                    '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
@@ -2110,10 +2110,10 @@ _cyclopts_pawl() {
                       ;;
                   esac
                   _arguments \
-                    "*--output[How to print it.]:output:(table json yaml)" \
-                    "*-o[How to print it.]:o:(table json yaml)" \
-                    '*--config[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:config:_files' \
-                    '*-c[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:c:_files' \
+                    "*--output[The output format.]:output:(table json yaml)" \
+                    "*-o[The output format.]:o:(table json yaml)" \
+                    '*--config[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:config:_files' \
+                    '*-c[The path of pawl.yaml. Defaults to \$PAWL_CONFIG, then ./pawl.yaml.]:c:_files' \
                     '--help[Display this message and exit.]' \
                     '-h[Display this message and exit.]' \
                     '--version[Display application version.]'
