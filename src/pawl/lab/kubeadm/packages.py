@@ -8,12 +8,12 @@ has its own flat repository.
 from __future__ import annotations
 
 import hashlib
+import shutil
 import tempfile
 from collections.abc import Iterable, Mapping
 from email.utils import formatdate
 from pathlib import Path
 
-from pawl.lab.machines.image import link
 from pawl.lab.shell import run
 from pawl.lab.store import write
 
@@ -113,7 +113,9 @@ def _package(directory: Path, program: str, version: str, binary: Path) -> str:
         for path, text in {**_FILES.get(name, {}), "DEBIAN/control": control}.items():
             write(tree / path, text, 0o755 if path == "DEBIAN/postinst" else 0o644)
         (tree / "usr/bin").mkdir(parents=True, exist_ok=True)
-        link(binary, tree / "usr/bin" / program)
+        # Not a hard link: tar fails if another process links the cached file while tar reads it.
+        shutil.copyfile(binary, tree / "usr/bin" / program)
+        (tree / "usr/bin" / program).chmod(0o755)
         run(["dpkg-deb", "--root-owner-group", "-Znone", "--build", work, str(file)])
     with file.open("rb") as data:
         digest = hashlib.file_digest(data, "sha256").hexdigest()
