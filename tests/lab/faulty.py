@@ -335,7 +335,7 @@ class Cluster:
 
 def upgrade_order(pawl: Pawl) -> list[str]:
     """Return the hosts of the most recent plan in upgrade order."""
-    return [s["action"]["host"] for s in pawl.core.steps if "/swap/" in s["id"]]
+    return [s["action"]["host"] for s in pawl.steps if "/swap/" in s["id"]]
 
 
 def stop_after_upgrade_of(run: PawlRun, host: str) -> None:

@@ -67,7 +67,7 @@ def test_etcd_goes_down_a_minor_online(etcd_cluster: Cluster) -> None:
     cluster.etcdctl("etcd-1", "put", "written-by-the-newer", "yes")
     pawl = cluster.operator()
     pawl.plan("--only", "etcd", "--etcd", OLD)
-    ids = [s["id"] for s in pawl.core.steps]
+    ids = [s["id"] for s in pawl.steps]
     assert ids.index(f"etcd/{OLD}/enable-downgrade") < ids.index(
         f"etcd/{OLD}/swap/{upgrade_order(pawl)[0]}"
     )

@@ -283,7 +283,7 @@ def test_a_node_that_is_never_ready_goes_back(cluster: Cluster) -> None:
         policy=within(node_ready=60),
     )
     pawl.plan("--to", BROKEN + "1", "--only", "nodes")
-    hosts = [s["action"]["node"] for s in pawl.core.steps if "/swap/" in s["id"]]
+    hosts = [s["action"]["node"] for s in pawl.steps if "/swap/" in s["id"]]
     may_fail(f"/swap/{hosts[0]}")
     other = cluster.since(hosts[1], "kubelet")
     why = pawl.run(ok=(4,))

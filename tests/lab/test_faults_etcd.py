@@ -82,7 +82,7 @@ def held_before_its_move(cluster: Cluster) -> tuple[PawlRun, str, str]:
         old = cluster.old_members(1)
         cluster.lead(old[-1])
         pawl = cluster.operator_with_plan(1)
-        if not any("/move-leader/" in step["id"] for step in pawl.core.steps):
+        if not any("/move-leader/" in step["id"] for step in pawl.steps):
             continue
         run = PawlRun(pawl, hold=["after restore-proof", "before move-leader"])
         run.until_held()

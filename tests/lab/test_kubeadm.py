@@ -228,7 +228,7 @@ def test_no_request_fails_behind_a_balancer_that_only_asks_readyz(
         pawl = cluster.operator(load_balancer=HEALTH, probes=PROBES)
         pawl.complete_status()
         pawl.plan("--to", "1.37.0", "--only", "control-plane", approve=("plan",))
-        told = {s["disruption"] for s in pawl.core.steps if "/swap/" in s["id"]}
+        told = {s["disruption"] for s in pawl.steps if "/swap/" in s["id"]}
         assert told == {"none: the load balancer removes the server during its 5 s shutdown delay"}
         run = PawlRun(pawl, "--no-wait")
         assert run.finish() == 1, run.diagnostics()

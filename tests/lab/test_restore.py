@@ -23,8 +23,8 @@ def test_after_the_finish_the_snapshot_leads_back(etcd_cluster: Cluster, tmp_pat
     cluster.etcdctl("etcd-1", "put", KEY, "before")
     pawl = cluster.operator()
     pawl.plan("--to", NEW, "--only", "control-plane")
-    (backup,) = [s["id"] for s in pawl.core.steps if s["action"]["do"] == "backup-etcd"]
-    assert {s["exit"]["name"] for s in pawl.core.steps if "/finish/" in s["id"]} == {"snapshot"}
+    (backup,) = [s["id"] for s in pawl.steps if s["action"]["do"] == "backup-etcd"]
+    assert {s["exit"]["name"] for s in pawl.steps if "/finish/" in s["id"]} == {"snapshot"}
     pawl.run()
     run = pawl.json("runs")[0]["run"]
     assert api_server(cluster) == (NEW, NEW_MINOR)
