@@ -347,7 +347,7 @@ async def test_a_module_outside_of_the_folder_is_merged_too_or_refused(repo: Rep
     terraform.outside = (module,)
     with pytest.raises(Refused, match=r"etcd differs from commit .* in modules/"):
         await apply_merged(session, git, repo.at / "dev", terraform)
-    assert "not committed" in describe_checkout(git, repo.at / "dev", module)
+    assert "uncommitted changes" in describe_checkout(git, repo.at / "dev", module)
     root = Declared("two members", module)
     with pytest.raises(Refused, match=r"etcd differs from commit .* in modules/"):
         await apply_merged(session, git, repo.at / "dev", root)

@@ -61,6 +61,15 @@ def test_plan_from_3_4_to_3_7_states_which_hop_has_no_online_downgrade() -> None
     assert ["no online downgrade" in text for text in run_virtual(losses())] == [True, False, False]
 
 
+def test_plan_warns_of_failed_writes_only_while_3_4_members_stop() -> None:
+    async def sources() -> set[str]:
+        cluster = SimCluster(etcd_version="3.4.16", elections=None)
+        steps = plan(cluster.state(), Target(etcd="3.6.14"), cluster.config).steps
+        return {step.action.source for step in steps if "can fail API writes" in step.disruption}
+
+    assert run_virtual(sources()) == {"3.4.16"}
+
+
 @pytest.mark.parametrize(
     "change",
     [{"pool": "none"}, {"only": ("nodes",)}, {"kubernetes": "1.39.0"}, {"etcd": "3.4.30"}],

@@ -41,6 +41,8 @@ from pawl.core.planning.draft import STAGE_DESCRIPTION, Draft
 from pawl.core.preflight import etcd, quorum
 from pawl.core.preflight.versions import mixed_direction_blocker, version_of
 
+ABORTS_REQUESTS_ON_STOP = Minor(3, 4)
+"""The minor version that fails in-flight requests on SIGTERM (observed with 3.4.16 and TLS)."""
 LAST_MEMBER = "etcd-last-member"
 _REDUCED_TOLERANCE_RISK = "etcd tolerates one fewer member failure until this member has caught up."
 
@@ -267,6 +269,8 @@ def _disruption(draft: Draft, member: EtcdMember) -> str:
     if len(state.voters) == 1:
         return "etcd and all API servers are down for a few seconds during the restart"
     impact = "clients of this endpoint reconnect; writes pause for at most 150 ms"
+    if minor_of(member.version or "") == ABORTS_REQUESTS_ON_STOP:
+        impact += f"; etcd {ABORTS_REQUESTS_ON_STOP} can fail API writes that are in flight"
     pods = stacked.static_pods_of(host, state)
     if not {"etcd", API_SERVER} <= set(pods) or not stacked.is_only_etcd_endpoint(member, state):
         return impact
