@@ -7,7 +7,7 @@ from typing import Annotated
 
 from cyclopts import Parameter
 
-from pawl.app.wiring import raise_open_file_limit
+from pawl.app.session.hosts import raise_open_file_limit
 from pawl.core.adapters.config.fleet import load_fleet
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.settings.fleet import Fleet

@@ -7,6 +7,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 
 from pawl.app import wiring
+from pawl.app.session.apis import LIST_TIMEOUT_SECONDS
 from pawl.check.ports.inventory import InventorySource
 from pawl.check.ports.scan import AuditLogs, ScanSource
 from pawl.check.scan.api_verdicts import ApiVerdicts
@@ -84,7 +85,7 @@ async def open_cluster(
 @asynccontextmanager
 async def open_kubeconfig(kubeconfig: Path) -> AsyncIterator[KubeconfigCluster]:
     """Connect to the cluster of a kubeconfig's current context."""
-    client = KubeClient(kubeconfig, "", wiring.LIST_TIMEOUT_SECONDS)
+    client = KubeClient(kubeconfig, "", LIST_TIMEOUT_SECONDS)
     config = Config(
         cluster=str(kubeconfig),
         hosts=(),

@@ -15,7 +15,7 @@ from pawl.app.discovery.balancer import endpoint_of
 from pawl.app.discovery.draft import Draft, draft_config
 from pawl.app.discovery.hosts import non_node_addresses
 from pawl.app.discovery.owners import READ_ONLY_COMMAND_HINTS, detect_managing_tool
-from pawl.app.wiring import raise_open_file_limit
+from pawl.app.session.hosts import raise_open_file_limit
 from pawl.core.adapters.deadlines import CONNECT_SECONDS
 from pawl.core.adapters.hosts.connection import Connections
 from pawl.core.adapters.hosts.forwarded import SshTunnelTransport

@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING
 from pawl.core.ports.machines import Machines
 
 if TYPE_CHECKING:
-    from pawl.app.wiring import Session
+    from pawl.app.session.hosts import HostSession
 
 
-def create_provider(session: Session) -> Machines | None:
+def create_provider(session: HostSession) -> Machines | None:
     """Return the configured machine provider, or None if `machines.create_provider` is "none"."""
     config = session.config
     match config.machines.provider:
@@ -32,7 +32,7 @@ def create_provider(session: Session) -> Machines | None:
             return _aws(session)
 
 
-def _aws(session: Session) -> Machines:
+def _aws(session: HostSession) -> Machines:
     from pawl.infra.aws.host_access import ConsoleKeys
     from pawl.infra.aws.host_keys import KnownHosts
     from pawl.infra.aws.machines import AwsMachines

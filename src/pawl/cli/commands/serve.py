@@ -47,7 +47,7 @@ def serve(*files: Path, listen: str = "", run: Annotated[bool, SWITCH] = False) 
         import uvicorn
 
         from pawl.app.fleet.launch import Launcher
-        from pawl.app.wiring import raise_open_file_limit
+        from pawl.app.session.hosts import raise_open_file_limit
         from pawl.web.dashboard import Dashboard
         from pawl.web.server import application
     except ImportError as error:

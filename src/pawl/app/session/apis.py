@@ -1,0 +1,151 @@
+"""The part of a session that reaches the etcd and Kubernetes APIs."""
+
+from __future__ import annotations
+
+from contextlib import AbstractContextManager
+from functools import cached_property, partial
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from pawl.app.session.hosts import HostSession
+
+if TYPE_CHECKING:
+    from pawl.check.changelog.facts import ApiFacts
+    from pawl.core.adapters.etcd.gateway import Gateway
+    from pawl.core.adapters.kube import KubeClient
+    from pawl.core.adapters.kube.list_cache import ListCache
+    from pawl.core.adapters.transports import TransportFactory
+    from pawl.core.engine.lease_watch import LeaseWatch
+    from pawl.core.ports.add_ons import AddOns
+    from pawl.core.ports.etcd import Etcd
+    from pawl.core.ports.hosts import Kubeadm
+    from pawl.core.ports.kube import Kube, LeaderLeases
+    from pawl.core.ports.temporary_changes import TemporaryChanges
+    from pawl.core.ports.workloads import WorkloadReader
+
+LIST_TIMEOUT_SECONDS = 30.0
+"""Timeout for one list request in a scan. A page of a long list is slow on a busy API server."""
+
+
+class ApiSession(HostSession):
+    """Adds the etcd and Kubernetes clients and the ports that use them."""
+
+    @property
+    def _transport(self) -> TransportFactory:
+        """Return the transport for etcd and Kubernetes API requests: direct or tunneled over
+        SSH."""
+        from pawl.core.adapters.transports import default_transport
+
+        if not self.config.ssh.forward:
+            return default_transport
+        from pawl.core.adapters.hosts.forwarded import SshTunnelTransport
+
+        return partial(SshTunnelTransport, self.connections)
+
+    @cached_property
+    def gateway(self) -> Gateway:
+        from pawl.core.adapters.etcd import Gateway
+
+        gateway = Gateway(self.config.etcd, self.config.policy.timeouts.read, self._transport)
+        self._stack.push_async_callback(gateway.aclose)
+        return gateway
+
+    @cached_property
+    def etcd(self) -> Etcd:
+        from pawl.core.adapters.etcd import GatewayEtcd
+
+        port = self.config.etcd.client_port
+        return GatewayEtcd(self.gateway, lambda: self.inventory.with_role("etcd"), port)
+
+    @cached_property
+    def _list_cache(self) -> ListCache:
+        from pawl.core.adapters.kube.list_cache import ListCache
+
+        return ListCache()
+
+    def cached_lists(self) -> AbstractContextManager[None]:
+        """Cache Kubernetes API list responses until the block ends."""
+        return self._list_cache.gathering()
+
+    @cached_property
+    def kube_client(self) -> KubeClient:
+        return self._client(self.config.policy.timeouts.read)
+
+    @cached_property
+    def list_client(self) -> KubeClient:
+        """Return a Kubernetes API client with a longer timeout, for large list requests."""
+        return self._client(max(LIST_TIMEOUT_SECONDS, self.config.policy.timeouts.read))
+
+    def _client(self, seconds: float) -> KubeClient:
+        """Return a new Kubernetes API client with a per-request timeout of `seconds`."""
+        from pawl.core.adapters.kube import KubeClient
+        from pawl.core.adapters.observer.live import api_urls
+
+        api = self.config.api
+        client = KubeClient(
+            Path(api.kubeconfig),
+            api.endpoint,
+            seconds,
+            lambda: api_urls(self.config, self.inventory),
+            self._list_cache,
+            self._transport,
+        )
+        self._stack.push_async_callback(client.aclose)
+        return client
+
+    @cached_property
+    def kube(self) -> Kube:
+        from pawl.core.adapters.kube import ApiKube
+
+        return ApiKube(self.kube_client)
+
+    @cached_property
+    def add_ons(self) -> AddOns:
+        from pawl.core.adapters.add_ons import LiveAddOns
+
+        return LiveAddOns(
+            self.kube_client,
+            directory=self.path.resolve().parent,
+            kubeconfig=Path(self.config.api.kubeconfig),
+            log=self.state_dir / "add-on.log",
+        )
+
+    @cached_property
+    def holders(self) -> LeaderLeases:
+        from pawl.core.adapters.kube import ApiHolders
+
+        return ApiHolders(self.kube_client, self.clock)
+
+    @cached_property
+    def lease(self) -> LeaseWatch:
+        from pawl.core.adapters.kube import ApiLease
+        from pawl.core.engine.lease_watch import LeaseWatch
+
+        return LeaseWatch(ApiLease(self.kube_client, self.clock))
+
+    @cached_property
+    def temporary_changes(self) -> TemporaryChanges:
+        from pawl.core.adapters.kube.temporary_changes import ApiTemporaryChanges
+
+        return ApiTemporaryChanges(self.kube_client, self.clock)
+
+    @cached_property
+    def workloads(self) -> WorkloadReader:
+        from pawl.core.adapters.kube.workloads import ApiWorkloads
+
+        return ApiWorkloads(self.kube_client)
+
+    async def api_facts(self) -> ApiFacts:
+        """Return the facts from the Kubernetes API that determine which release notes apply."""
+        from pawl.check.adapters.api_facts import api_facts
+
+        return await api_facts(self.kube_client)
+
+    @cached_property
+    def kubeadm(self) -> Kubeadm | None:
+        from pawl.core.adapters.kubeadm.port import LiveKubeadm
+
+        layout, timeouts = self.config.layout, self.config.policy.timeouts
+        if layout.kind != "kubeadm":
+            return None
+        return LiveKubeadm(self.hosts, self.kube_client, layout, timeouts)

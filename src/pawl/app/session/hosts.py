@@ -1,0 +1,117 @@
+"""The part of a session that reaches machines, through their provider and over SSH."""
+
+from __future__ import annotations
+
+import contextlib
+import resource
+from functools import cached_property
+from typing import TYPE_CHECKING
+
+from pawl.app.session.local import LocalSession
+from pawl.core.model.errors import ConfigError
+
+if TYPE_CHECKING:
+    from pawl.core.adapters.hosts import Connections, Inventory, SshHosts
+    from pawl.core.ports.hosts import Runtime
+    from pawl.core.ports.inuse import FlagValidator, HostConfigSnapshot
+    from pawl.core.ports.machines import Machines
+    from pawl.core.preflight.host_config.facts import HostUse
+    from pawl.infra.aws.api import Aws
+    from pawl.infra.terraform_cli.command import Terraform
+
+
+def raise_open_file_limit() -> None:
+    """Raise the open file limit to its maximum, since pawl keeps many hosts or journals open."""
+    _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    with contextlib.suppress(OSError, ValueError):
+        resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
+
+
+class HostSession(LocalSession):
+    """Adds the machine provider, the SSH connections and the ports that use them."""
+
+    @cached_property
+    def machines(self) -> Machines | None:
+        from pawl.app.factories.machines import create_provider
+
+        return create_provider(self)
+
+    @cached_property
+    def terraform(self) -> Terraform:
+        from pawl.infra.terraform_cli.command import Terraform
+
+        config = self.config.machines.terraform
+        if config is None:
+            raise ConfigError(
+                str(self.path),
+                ["machines.terraform: is missing; name the root module in its `directory`"],
+            )
+        terraform = Terraform(config, self.state_dir / "terraform")
+        self._stack.callback(terraform.discard)
+        return terraform
+
+    @property
+    def infrastructure(self) -> Terraform | None:
+        """The Terraform module that declares the machines; None without one."""
+        return self.terraform if self.config.machines.provider == "terraform" else None
+
+    @cached_property
+    def aws(self) -> Aws:
+        from pawl.infra.aws.api import BotoClient
+
+        return BotoClient(self.config.aws.region)
+
+    @cached_property
+    def inventory(self) -> Inventory:
+        from pawl.core.adapters.hosts import Inventory
+
+        return Inventory(self.config.hosts, self.machines)
+
+    @cached_property
+    def connections(self) -> Connections:
+        from pawl.core.adapters.hosts import Connections
+        from pawl.core.adapters.hosts.login import LOGIN_SECONDS
+
+        raise_open_file_limit()
+        seconds = max(LOGIN_SECONDS, self.config.policy.timeouts.read)
+        connections = Connections(self.config.ssh, self.inventory, login_timeout=seconds)
+        self._stack.push_async_callback(connections.aclose)
+        return connections
+
+    async def host_access_errors(self) -> tuple[str, ...]:
+        """Return an error message for each configured host where pawl cannot log in as root."""
+        names = [h.name for h in self.config.hosts]
+        return await self.connections.access_errors(names, self.config.policy.timeouts.read)
+
+    @cached_property
+    def hosts(self) -> SshHosts:
+        from pawl.core.adapters.hosts import SshHosts
+
+        return SshHosts(self.connections, self.config.layout, self.config.policy.timeouts)
+
+    @cached_property
+    def runtime(self) -> Runtime:
+        from pawl.core.adapters.hosts import StaticPods, Units
+
+        kind = StaticPods if self.config.layout.kind == "kubeadm" else Units
+        return kind(self.hosts, self.config.layout, self.config.policy.timeouts)
+
+    async def read_host_usage(self) -> tuple[HostConfigSnapshot, ...]:
+        """Return the features in use on each host, with the config files for testing new
+        binaries."""
+        from pawl.core.adapters.hosts.inuse import UseReader
+
+        # Reading systemd units, files and processes takes longer than reading basic host facts.
+        seconds = 3 * self.config.policy.timeouts.read
+        reader = UseReader(self.connections, self.config.layout, seconds)
+        return await reader.read(self.inventory.all())
+
+    async def uses(self) -> tuple[HostUse, ...]:
+        """Return the flags and features that are in use on each host."""
+        return tuple(r.use for r in await self.read_host_usage())
+
+    @cached_property
+    def oracle(self) -> FlagValidator:
+        from pawl.core.adapters.hosts.oracle import CachedOracle
+
+        return CachedOracle(self.artifacts, self.inventory.all())

@@ -1,0 +1,106 @@
+"""The part of a session that needs no connection to the cluster."""
+
+from __future__ import annotations
+
+from contextlib import AbstractContextManager, AsyncExitStack
+from functools import cached_property
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from pawl.core.model.settings.config import Config
+
+if TYPE_CHECKING:
+    from pawl.core.adapters.config.schedule_files import ScheduleFiles
+    from pawl.core.ports.artifacts import Artifacts
+    from pawl.core.ports.clock import Clock
+    from pawl.core.ports.journal import Journal, OwnPlans
+    from pawl.core.ports.lock import LocalLock
+    from pawl.core.ports.prober import Prober
+    from pawl.core.verify.checks.pack_runner import PackRunner
+    from pawl.infra.ports.repository import Repository
+
+
+class LocalSession:
+    """The configuration, journal, lock and artifacts of one cluster.
+
+    Relative paths in pawl.yaml have already been made absolute.
+    """
+
+    def __init__(
+        self, config: Config, path: Path, stack: AsyncExitStack, files: ScheduleFiles | None = None
+    ) -> None:
+        self.config = config
+        self.path = path
+        self._stack, self._files = stack, files
+
+    @property
+    def state_dir(self) -> Path:
+        """Return the directory with this cluster's journal and evidence."""
+        return Path(self.config.state)
+
+    def read_schedule(self) -> None:
+        """Reload the maintenance windows and change freezes from disk into `config`."""
+        if self._files is not None:
+            self.config = self._files.reload(self.config)
+
+    def debug_log(self, run: str) -> AbstractContextManager[Path]:
+        """Write the run's debug log during the block, and yield its path."""
+        from pawl.output.logs import log_to_file
+
+        return log_to_file(self.state_dir, run)
+
+    @cached_property
+    def clock(self) -> Clock:
+        from pawl.core.adapters.clock import SystemClock
+
+        return SystemClock()
+
+    @cached_property
+    def journal(self) -> Journal:
+        from pawl.app.factories.store import open_journal
+        from pawl.core.adapters.store import SqliteJournal
+
+        journal = open_journal(self.config)
+        if isinstance(journal, SqliteJournal):
+            self._stack.callback(journal.close)
+        return journal
+
+    @cached_property
+    def own_plans(self) -> OwnPlans:
+        from pawl.core.adapters.store.own_plans import OwnPlanFiles
+
+        return OwnPlanFiles(self.state_dir / "own-plans")
+
+    @cached_property
+    def lock(self) -> LocalLock:
+        from pawl.app.factories.store import create_lock
+
+        return create_lock(self.config, self.journal)
+
+    @cached_property
+    def prober(self) -> Prober:
+        from pawl.app.factories.store import create_prober
+
+        return create_prober(self.config)
+
+    @cached_property
+    def repository(self) -> Repository:
+        from pawl.infra.git import Git
+
+        return Git(self.path.parent)
+
+    @cached_property
+    def artifacts(self) -> Artifacts:
+        from pawl.core.adapters.artifacts.factory import artifact_store
+
+        kubelet = self.config.layout.kubelet
+        return artifact_store(self.config.artifacts, kubelet=kubelet).artifacts
+
+    @cached_property
+    def pack_runners(self) -> tuple[PackRunner, ...]:
+        return tuple(self.load_pack_runner(Path(p)) for p in self.config.policy.packs)
+
+    def load_pack_runner(self, path: Path) -> PackRunner:
+        from pawl.app.factories.packs import pack_runner
+
+        return pack_runner(path, self.config.machines)
