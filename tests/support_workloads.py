@@ -72,7 +72,7 @@ def serve(monkeypatch: pytest.MonkeyPatch, facts: Workloads) -> None:
     async def live(_config: object) -> app.WorkloadSnapshot:
         return app.WorkloadSnapshot(facts, PolicyConfig())
 
-    monkeypatch.setattr(app, "live", live)
+    monkeypatch.setattr(app, "read_workloads", live)
 
 
 def cluster_of(manifests: str) -> Workloads:
