@@ -227,13 +227,13 @@ def test_old_measurements_are_deleted_however_many_they_are(
 
     database, cluster = Database(postgres.url), str(tmp_path)
     database.execute(
-        "INSERT INTO pawl.core.verify.prober SELECT %s, 'old', n, n, 0, 0, '' FROM "
+        "INSERT INTO pawl.probes SELECT %s, 'old', n, n, 0, 0, '' FROM "
         "generate_series(0, %s) n",
         cluster,
         DELETE_BATCH_ROWS,
     )
     anyio.run(FleetProber(tmp_path, tmp_path, database, cluster).keep)
-    assert not database.execute("SELECT 1 FROM pawl.core.verify.prober WHERE cluster = %s", cluster)
+    assert not database.execute("SELECT 1 FROM pawl.probes WHERE cluster = %s", cluster)
 
 
 def test_a_database_that_is_not_there_is_a_sentence() -> None:

@@ -52,7 +52,7 @@ DAY = 86400.0
 STARTS = 180.0
 """Seconds until a program answers, or something comes about: a few on an idle machine."""
 WEEK = 7 * DAY
-SHIPPED_RULES = Path(__file__).parents[2] / "deploy" / "monitoring" / "pawl.core.preflight.yml"
+SHIPPED_RULES = Path(__file__).parents[2] / "deploy" / "monitoring" / "pawl.rules.yml"
 DASHBOARD = SHIPPED_RULES.with_name("pawl-dashboard.json")
 
 

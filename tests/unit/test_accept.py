@@ -109,7 +109,7 @@ def test_every_mistake_of_the_file_is_told_at_once() -> None:
             checks.CODES,
         )
     assert len(caught.value.problems) == 5
-    with pytest.raises(ConfigError, match="want a list"):
+    with pytest.raises(ConfigError, match="expected a list"):
         accept.decode({"waiver": []}, "waivers.yaml", checks.CODES)
 
 

@@ -55,5 +55,5 @@ async def test_what_it_prints_goes_into_no_message(add_ons: LiveAddOns, tmp_path
 
 
 async def test_one_that_hangs_is_ended(add_ons: LiveAddOns, tmp_path: Path) -> None:
-    with pytest.raises(StepFailed, match=r"did not end within 0\.2 s"):
+    with pytest.raises(StepFailed, match=r"timed out after 0\.2 s"):
         await add_ons.install(add_on(tmp_path, "exec sleep 600", timeout=0.2), "2.0.0")

@@ -97,7 +97,7 @@ def test_a_lost_object_and_a_damaged_index_are_misses(cache: Cache, tmp_path: Pa
     put(cache, tmp_path, "kubelet", b"a").file("kubelet").path.unlink()
     lost = get(cache, "kubelet")
     assert isinstance(lost, CacheMiss)
-    assert "lost" in lost.damage
+    assert "is missing its file" in lost.damage
     put(cache, tmp_path, "kubelet", b"a")
     entry = next((cache.root / "index").rglob("*.json"))
     entry.write_text(entry.read_text()[:40])

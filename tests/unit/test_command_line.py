@@ -68,7 +68,7 @@ def test_a_dash_is_standard_input_and_output(tmp_path: Path) -> None:
         (["inventory", "--audit-days", "nan"], "--audit-days nan"),
         (["lab", "load", "--rate", "900"], "from 1 to 200 requests per second"),
         (["watch-upgrade", "--after", "5"], "pass the command to run after `--`"),
-        (["watch-upgrade", "--", "kubeadmm", "--yes", "-c", "x"], "no program 'kubeadmm'"),
+        (["watch-upgrade", "--", "kubeadmm", "--yes", "-c", "x"], "'kubeadmm' was not found"),
     ],
 )  # fmt: skip
 def test_a_mistake_on_the_command_line_is_no_finding(

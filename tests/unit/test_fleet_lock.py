@@ -19,7 +19,7 @@ class Away:
     def __init__(self) -> None:
         self.asked = 0
 
-    def take(self, what: str) -> bool:
+    def claim(self, what: str) -> bool:
         self.asked += 1
         if self.asked == 1:
             raise PawlError("the journal cannot be opened")

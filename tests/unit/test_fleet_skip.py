@@ -102,7 +102,7 @@ def test_an_approval_of_its_wave_leaves_it_out(
         main(["fleet", "approve", "dev", "--yes", "-f", str(fleet_file(tmp_path, "dev-old"))])
     said = capsys.readouterr()
     assert "approved 1 plan by" in said.out
-    assert f"left out dev-old: fleet.yaml skips it: {GONE}" in said.err
+    assert f"skipped dev-old: fleet.yaml skips it: {GONE}" in said.err
 
 
 def test_it_is_taken_up_again_when_the_line_goes(tmp_path: Path) -> None:
@@ -144,7 +144,7 @@ def test_nobody_waits_for_a_skipped_cluster_of_which_nothing_can_be_read(
     assert isinstance(decide(fleet.waves, anyio.run(read, fleet), time.time())["prod-1"], StartNow)
     with pytest.raises(SystemExit):
         main(["fleet", "approve", "dev", "--yes", "-f", str(file)])
-    assert f"left out dev-old: fleet.yaml skips it: {GONE}" in capsys.readouterr().err
+    assert f"skipped dev-old: fleet.yaml skips it: {GONE}" in capsys.readouterr().err
     board = Dashboard.from_fleet(fleet)
     anyio.run(board.poll)
     assert board.clusters["dev-old"].standing.kind == "idle"

@@ -23,7 +23,7 @@ async def main():
     command = Foreground(sys.argv[1:])
     with command:
         code = await command.run()
-        await command.asked()
+        await command.wait_for_interrupt()
         print("parent goes on", code, flush=True)
 anyio.run(main)
 """

@@ -45,5 +45,5 @@ def test_json_is_read_as_json() -> None:
 
 def test_aliases_of_aliases_are_refused_as_by_kubectl() -> None:
     rows = [f"l{i}: &l{i} [{','.join([f'*l{i - 1}'] * 10)}]\n" for i in range(1, 10)]
-    with pytest.raises(Unparsable, match="aliases make more than 400,000 values"):
+    with pytest.raises(Unparsable, match="aliases expand to more than 400,000 values"):
         list(documents(("l0: &l0 [x]\n" + "".join(rows)).encode()))

@@ -24,7 +24,7 @@ from pawl.web.user_impact import UserImpact
 from support_fleet import RecordingLauncher, Site, client_with_decisions
 
 SHIPPED = Path(__file__).parents[2] / "deploy" / "monitoring"
-RULES = SHIPPED / "pawl.core.preflight.yml"
+RULES = SHIPPED / "pawl.rules.yml"
 SAMPLE = re.compile(r'^(pawl_\w+)(?:\{((?:\w+="(?:[^"\\\n]|\\.)*",?)+)\})? [-+.\de]+$')
 
 

@@ -35,7 +35,7 @@ def test_start_time_is_a_low_quartile_of_the_current_pods() -> None:
     times = of(deployment(), "surge", 4.0, 2.0, 3.0, 5.0, None)
     assert times.seconds == PACE.schedule + 3.0
     assert (times.handover_seconds, times.gone) == (0.0, times.seconds + PACE.stop)
-    assumed = of(deployment(first_probe=7.0), "surge")
+    assumed = of(deployment(probe_delay_seconds=7.0), "surge")
     assert assumed.seconds == PACE.schedule + PACE.pull + PACE.ready + 7
 
 

@@ -52,7 +52,7 @@ def test_a_staged_binary_that_gives_no_answer_refuses_nothing() -> None:
     class Slow:
         asked = 0
 
-        async def accepts_flags(self, *question: object) -> tuple[str, ...]:
+        async def flag_errors(self, *question: object) -> tuple[str, ...]:
             Slow.asked += 1
             raise Unreachable("it did not say")
 

@@ -41,7 +41,7 @@ class Oracle:
     def __init__(self) -> None:
         self.asked: list[tuple[str, str, str]] = []
 
-    async def accepts_flags(
+    async def flag_errors(
         self, host: str, component: str, version: str, flags: object
     ) -> tuple[str, ...]:
         self.asked.append((host, component, version))

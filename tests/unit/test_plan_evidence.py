@@ -101,7 +101,7 @@ class Scripted:
     def workloads(self) -> Pods:
         return Pods(self.running)
 
-    async def readings(self) -> tuple[HostConfigSnapshot, ...]:
+    async def read_host_usage(self) -> tuple[HostConfigSnapshot, ...]:
         self.read_hosts = True
         return tuple(
             HostConfigSnapshot(
@@ -120,7 +120,7 @@ class Scripted:
             raise Unreachable("no answer")
         return self.answers.get(component, ())
 
-    async def accepts_flags(self, *_: object) -> tuple[str, ...]:
+    async def flag_errors(self, *_: object) -> tuple[str, ...]:
         return ()
 
     async def api_facts(self) -> ApiFacts:

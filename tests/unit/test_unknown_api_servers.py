@@ -19,7 +19,7 @@ class Client:
     def __init__(self, *addresses: str) -> None:
         self._addresses = addresses
 
-    async def every(self, path: str, item: type[EndpointSlice], params: Any) -> list[EndpointSlice]:
+    async def list_all(self, path: str, item: type[EndpointSlice], params: Any) -> list[EndpointSlice]:
         endpoints = [{"addresses": [a]} for a in self._addresses]
         return [msgspec.convert({"endpoints": endpoints, "ports": [{"port": 6443}]}, item)]
 
@@ -34,7 +34,7 @@ def test_one_that_pawl_yaml_does_not_name_makes_the_reading_incomplete() -> None
 
 def test_an_api_that_is_busy_does_not_say_that_there_is_no_other() -> None:
     class Busy(Client):
-        async def every(
+        async def list_all(
             self, path: str, item: type[EndpointSlice], params: Any
         ) -> list[EndpointSlice]:
             raise KubeBusy("too many requests", 429, Failure(code=429))

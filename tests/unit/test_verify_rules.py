@@ -73,20 +73,20 @@ def test_the_same_trouble_under_a_new_pod_name_is_known() -> None:
 def test_alerts_about_the_machine_that_is_worked_on_are_expected() -> None:
     about = [true((0, 15), node="worker-1"), true((0, 15), instance="198.18.0.101:9100")]
     excused = {"worker-1": math.inf, "198.18.0.101": 100.0}
-    assert verdict(about, excused=excused).verdict == "absent"
-    assert verdict(about, excused={"worker-10": math.inf}).verdict == "fail"
+    assert verdict(about, expected_until=excused).verdict == "absent"
+    assert verdict(about, expected_until={"worker-10": math.inf}).verdict == "fail"
     lasting = [true((75, 90, 105, 120), instance="198.18.0.101:9100")]
-    assert verdict(lasting, excused=excused).verdict == "fail", "the work was over"
+    assert verdict(lasting, expected_until=excused).verdict == "fail", "the work was over"
 
 
 def test_an_alert_that_names_no_machine_is_expected_while_one_is_worked_on() -> None:
     """TargetDown and etcdMembersDown count targets, and an API server that is swapped is one."""
     about, other = [true((0, 15), job="apiserver")], [true((0, 15), node="worker-2")]
     worked_on = {"cp-1": 60.0}
-    assert verdict(about, excused=worked_on, raised=True).verdict == "absent"
-    assert verdict(about, excused=worked_on).verdict == "fail"
-    assert verdict(about, raised=True).verdict == "fail", "nobody works on anything"
-    assert verdict(other, excused=worked_on, raised=True).verdict == "fail"
+    assert verdict(about, expected_until=worked_on, expected_for_any_host=True).verdict == "absent"
+    assert verdict(about, expected_until=worked_on).verdict == "fail"
+    assert verdict(about, expected_for_any_host=True).verdict == "fail", "nobody works on anything"
+    assert verdict(other, expected_until=worked_on, expected_for_any_host=True).verdict == "fail"
 
 
 def test_nobody_is_stopped_for_information() -> None:

@@ -26,7 +26,7 @@ AUDIT_DAYS = 7.0
 """Calls older than this many days are graded as stale, because the client may have been fixed. A
 common complaint about other tools is that old records block a cluster for 30 days."""
 
-PAWL_USER_AGENT_PREFIX = "pawl/"
+OWN_USER_AGENT_PREFIX = "pawl/"
 
 
 def is_internal_call(user: str, agent: str) -> bool:
@@ -34,7 +34,7 @@ def is_internal_call(user: str, agent: str) -> bool:
 
     A component must match by both user agent and identity, because any client can set a user agent.
     """
-    if agent.startswith(PAWL_USER_AGENT_PREFIX):
+    if agent.startswith(OWN_USER_AGENT_PREFIX):
         return True
     return user.startswith("system:") and agent.partition("/")[0] in KUBERNETES_MANAGERS
 

@@ -57,7 +57,7 @@ class FleetProber(ProberProcess):
     def newest(self) -> tuple[str, int] | None:
         if time.monotonic() - self._last_query >= COPY_INTERVAL / 2:
             rows = self._database.execute(
-                "SELECT source, max(until) FROM pawl.core.verify.prober WHERE cluster = %s GROUP "
+                "SELECT source, max(until) FROM pawl.probes WHERE cluster = %s GROUP "
                 "BY source "
                 "ORDER BY max(ends) DESC LIMIT 1",
                 self._cluster,
@@ -69,7 +69,7 @@ class FleetProber(ProberProcess):
         if self._newest and self._newest[1] <= offset:
             return b""
         rows = self._database.execute(
-            "SELECT since, lines FROM pawl.core.verify.prober WHERE cluster = %s AND source = %s "
+            "SELECT since, lines FROM pawl.probes WHERE cluster = %s AND source = %s "
             "AND until > %s AND since < %s ORDER BY since",
             self._cluster,
             name,
@@ -82,7 +82,7 @@ class FleetProber(ProberProcess):
     def records(self, start: float, end: float) -> Iterator[evidence.AnyRecord]:
         self._copy()
         sources = self._database.execute(
-            "SELECT source FROM pawl.core.verify.prober WHERE cluster = %s GROUP BY source "
+            "SELECT source FROM pawl.probes WHERE cluster = %s GROUP BY source "
             "HAVING max(ends) >= %s AND min(begins) <= %s ORDER BY source",
             self._cluster,
             start,
@@ -98,7 +98,7 @@ class FleetProber(ProberProcess):
         """
         until = 0
         while rows := self._database.execute(
-            "SELECT until, lines FROM pawl.core.verify.prober WHERE cluster = %s AND source = %s "
+            "SELECT until, lines FROM pawl.probes WHERE cluster = %s AND source = %s "
             "AND since >= %s ORDER BY since LIMIT 30",
             self._cluster,
             source,
@@ -117,7 +117,7 @@ class FleetProber(ProberProcess):
                 return lines
         raise PawlError(
             f"the measurements of {self._cluster} are corrupt in the journal {self._database}. "
-            "Delete this cluster's rows from the table pawl.core.verify.prober; only reports use "
+            "Delete this cluster's rows from the table pawl.probes; only reports use "
             "them."
         )
 
@@ -125,8 +125,8 @@ class FleetProber(ProberProcess):
         """Delete the expired measurements of all clusters, using the database server's clock."""
         with contextlib.suppress(PawlError):
             while self._database.execute(
-                "DELETE FROM pawl.core.verify.prober WHERE ctid = ANY(ARRAY(SELECT ctid FROM "
-                "pawl.core.verify.prober "
+                "DELETE FROM pawl.probes WHERE ctid = ANY(ARRAY(SELECT ctid FROM "
+                "pawl.probes "
                 "WHERE ends < extract(epoch FROM clock_timestamp())::float8 - %s LIMIT %s)) "
                 "RETURNING 1",
                 RETENTION_SECONDS,
@@ -160,7 +160,7 @@ class FleetProber(ProberProcess):
             return False
         source = f"{path.name} {hashlib.sha256(first).hexdigest()[:16]}"
         [(since,)] = self._database.execute(
-            "SELECT coalesce(max(until), 0) FROM pawl.core.verify.prober WHERE cluster = %s AND "
+            "SELECT coalesce(max(until), 0) FROM pawl.probes WHERE cluster = %s AND "
             "source = %s",
             self._cluster,
             source,
@@ -175,7 +175,7 @@ class FleetProber(ProberProcess):
         times = [r.at for r in evidence.parse((lines[0], lines[-1]))] or [0.0]
         self._database.execute(
             # A concurrent copy starts at the same offset, so only one of the two rows is kept.
-            "INSERT INTO pawl.core.verify.prober (cluster, source, since, until, begins, ends, "
+            "INSERT INTO pawl.probes (cluster, source, since, until, begins, ends, "
             "lines) "
             "VALUES (%s, %s, %s, %s, %s, %s, %s) ON CONFLICT DO NOTHING",
             self._cluster,

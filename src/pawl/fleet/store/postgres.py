@@ -91,7 +91,7 @@ CREATE TABLE IF NOT EXISTS pawl.plans (
     body text NOT NULL,
     UNIQUE (cluster, digest)
 );
-CREATE TABLE IF NOT EXISTS pawl.core.verify.prober (
+CREATE TABLE IF NOT EXISTS pawl.probes (
     cluster text COLLATE "C" NOT NULL,
     source text COLLATE "C" NOT NULL,
     since bigint NOT NULL,
@@ -287,7 +287,7 @@ class Database:
         [(stored_format, probes_table)] = self._execute_once(
             db,
             "SELECT obj_description(to_regclass('pawl.events'), 'pg_class'), "
-            "to_regclass('pawl.core.verify.prober')",
+            "to_regclass('pawl.probes')",
         )
         if stored_format not in (None, FORMAT):
             raise PawlError(

@@ -17,7 +17,7 @@ from pawl.check.adapters.scan.audit import AuditLogReader
 from pawl.check.inventory.facts import Call
 from pawl.check.scan.facts import Audited, Missed, Requested, ScanFact
 from pawl.check.scan.facts import Call as ApiCall
-from pawl.check.scan.requests import PAWL_USER_AGENT_PREFIX
+from pawl.check.scan.requests import OWN_USER_AGENT_PREFIX
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.model.facts.cluster import Unread
 
@@ -68,7 +68,7 @@ def _by_client(calls: Sequence[ApiCall]) -> tuple[Call, ...]:
     """Return one `Call` for each user and user agent, aggregated over all hosts and APIs."""
     clients: dict[tuple[str, str], list[ApiCall]] = defaultdict(list)
     for call in calls:
-        if not call.agent.startswith(PAWL_USER_AGENT_PREFIX):
+        if not call.agent.startswith(OWN_USER_AGENT_PREFIX):
             clients[call.user, call.agent].append(call)
     return tuple(
         Call(
