@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from pawl.app.discovery.hosts import DiscoveredHost
 from pawl.app.discovery.layout import detect_layout
-from pawl.core.adapters.hosts.connection import Connections
+from pawl.core.adapters.hosts.connection import Connections, RemoteResult
 from pawl.core.adapters.hosts.etcd_settings import EtcdSettingsReader
 from pawl.core.model.facts import edits, etcd_flags
 from pawl.core.model.facts.etcd_settings import EtcdSettings
@@ -32,14 +32,14 @@ QUOTA = str(8 * 1024**3)
 
 
 def reader(directory: Path) -> EtcdSettingsReader:
-    async def ask(host: str, argv: Sequence[str], *, timeout: float, stdin: str) -> object:
+    async def query(host: str, argv: Sequence[str], *, timeout: float, stdin: str) -> RemoteResult:
         path = f"{directory}:{os.environ['PATH']}"
         ran = subprocess.run(
             argv, input=stdin, capture_output=True, text=True, check=True, env={"PATH": path}
         )
-        return SimpleNamespace(out=ran.stdout, code=0, said=ran.stderr)
+        return RemoteResult(code=0, out=ran.stdout, err=ran.stderr)
 
-    return EtcdSettingsReader(cast(Connections, SimpleNamespace(ask=ask)), 10.0)
+    return EtcdSettingsReader(cast(Connections, SimpleNamespace(query=query)), 10.0)
 
 
 async def pod(directory: Path, mounts: dict[str, str], **container: Any) -> EtcdSettings:

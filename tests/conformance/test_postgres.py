@@ -227,8 +227,7 @@ def test_old_measurements_are_deleted_however_many_they_are(
 
     database, cluster = Database(postgres.url), str(tmp_path)
     database.execute(
-        "INSERT INTO pawl.probes SELECT %s, 'old', n, n, 0, 0, '' FROM "
-        "generate_series(0, %s) n",
+        "INSERT INTO pawl.probes SELECT %s, 'old', n, n, 0, 0, '' FROM generate_series(0, %s) n",
         cluster,
         DELETE_BATCH_ROWS,
     )

@@ -84,7 +84,7 @@ class Says:
     async def run(self, *_: object, **__: object) -> RemoteResult:
         return self._ran
 
-    async def ask_timed(self, *_: object, **__: object) -> tuple[RemoteResult, float, float]:
+    async def query_timed(self, *_: object, **__: object) -> tuple[RemoteResult, float, float]:
         return self._ran, 0.0, 1.0
 
 

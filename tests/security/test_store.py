@@ -60,7 +60,7 @@ class Holds:
     def __init__(self, piece: bytes) -> None:
         self._piece = piece
 
-    def ask(self, query: str, *_: object) -> list[Any]:
+    def execute(self, query: str, *_: object) -> list[Any]:
         return [("probe-1", 100)] if query.startswith("SELECT source") else [(0, self._piece)]
 
 

@@ -19,7 +19,9 @@ class Client:
     def __init__(self, *addresses: str) -> None:
         self._addresses = addresses
 
-    async def list_all(self, path: str, item: type[EndpointSlice], params: Any) -> list[EndpointSlice]:
+    async def list_all(
+        self, path: str, item: type[EndpointSlice], params: Any
+    ) -> list[EndpointSlice]:
         endpoints = [{"addresses": [a]} for a in self._addresses]
         return [msgspec.convert({"endpoints": endpoints, "ports": [{"port": 6443}]}, item)]
 

@@ -62,7 +62,7 @@ def situation(view: RunState, *, alive: bool = False, **more: object) -> ActionC
         (situation(APPROVED, when=LATER), ["run", "run-now"], "starts Sat 08:00 UTC, done by"),
         (situation(APPROVED, launched=True), [], ""),
         (
-            situation(APPROVED, campaign=Wait("dev comes before.")),
+            situation(APPROVED, decision=Wait("dev comes before.")),
             ["run-now"],
             "The run starts immediately",
         ),
@@ -110,7 +110,7 @@ def test_each_order_that_makes_sense_says_what_follows(
 
 
 @pytest.mark.parametrize(
-    ("launched", "campaign", "starts", "said"),
+    ("launched", "decision", "starts", "said"),
     [
         (
             True,
@@ -132,9 +132,9 @@ def test_each_order_that_makes_sense_says_what_follows(
     ],
 )
 def test_an_approval_says_what_it_starts(
-    launched: bool, campaign: StartDecision | None, starts: bool, said: str
+    launched: bool, decision: StartDecision | None, starts: bool, said: str
 ) -> None:
-    of = situation(RunState(), launched=launched, campaign=campaign, starts=starts)
+    of = situation(RunState(), launched=launched, decision=decision, starts=starts)
     assert said in describe_approval(of)
 
 

@@ -57,8 +57,7 @@ class FleetProber(ProberProcess):
     def newest(self) -> tuple[str, int] | None:
         if time.monotonic() - self._last_query >= COPY_INTERVAL / 2:
             rows = self._database.execute(
-                "SELECT source, max(until) FROM pawl.probes WHERE cluster = %s GROUP "
-                "BY source "
+                "SELECT source, max(until) FROM pawl.probes WHERE cluster = %s GROUP BY source "
                 "ORDER BY max(ends) DESC LIMIT 1",
                 self._cluster,
             )
@@ -117,16 +116,14 @@ class FleetProber(ProberProcess):
                 return lines
         raise PawlError(
             f"the measurements of {self._cluster} are corrupt in the journal {self._database}. "
-            "Delete this cluster's rows from the table pawl.probes; only reports use "
-            "them."
+            "Delete this cluster's rows from the table pawl.probes; only reports use them."
         )
 
     def _delete_expired(self) -> None:
         """Delete the expired measurements of all clusters, using the database server's clock."""
         with contextlib.suppress(PawlError):
             while self._database.execute(
-                "DELETE FROM pawl.probes WHERE ctid = ANY(ARRAY(SELECT ctid FROM "
-                "pawl.probes "
+                "DELETE FROM pawl.probes WHERE ctid = ANY(ARRAY(SELECT ctid FROM pawl.probes "
                 "WHERE ends < extract(epoch FROM clock_timestamp())::float8 - %s LIMIT %s)) "
                 "RETURNING 1",
                 RETENTION_SECONDS,
@@ -160,8 +157,7 @@ class FleetProber(ProberProcess):
             return False
         source = f"{path.name} {hashlib.sha256(first).hexdigest()[:16]}"
         [(since,)] = self._database.execute(
-            "SELECT coalesce(max(until), 0) FROM pawl.probes WHERE cluster = %s AND "
-            "source = %s",
+            "SELECT coalesce(max(until), 0) FROM pawl.probes WHERE cluster = %s AND source = %s",
             self._cluster,
             source,
         )
@@ -175,8 +171,7 @@ class FleetProber(ProberProcess):
         times = [r.at for r in evidence.parse((lines[0], lines[-1]))] or [0.0]
         self._database.execute(
             # A concurrent copy starts at the same offset, so only one of the two rows is kept.
-            "INSERT INTO pawl.probes (cluster, source, since, until, begins, ends, "
-            "lines) "
+            "INSERT INTO pawl.probes (cluster, source, since, until, begins, ends, lines) "
             "VALUES (%s, %s, %s, %s, %s, %s, %s) ON CONFLICT DO NOTHING",
             self._cluster,
             source,
