@@ -162,7 +162,7 @@ async def test_a_kube_proxy_that_does_not_come_up_stops_the_run_before_the_worke
     cluster.world.add_ons[KUBE_PROXY].broken.add("1.37.0")
     ended = await drive(cluster, planned(cluster, replace(UP, etcd="")))
     assert ended.outcome == "failed"
-    assert "DaemonSet/kube-proxy: 0 of 6 new pods are available, and none came" in ended.why
+    assert "DaemonSet/kube-proxy: 0 of 6 new pods are available, with no progress" in ended.why
     workers = {n.kubelet for n in cluster.state().nodes if n.name.startswith("worker-")}
     assert workers == {"1.36.0"}
 

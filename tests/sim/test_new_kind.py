@@ -25,7 +25,7 @@ from pawl.core.steps.executors import EXECUTORS, performs
 from pawl.simulator.cluster import SimCluster
 
 SOURCE = Path(pawl.__file__).parent
-ITS_OWN = ("model/actions/", "steps/", "planning/")
+ITS_OWN = ("core/model/actions/", "core/steps/", "core/planning/")
 """Where a kind is described, performed and planned."""
 
 

@@ -102,7 +102,7 @@ async def test_a_program_that_changes_later_is_found_at_the_end() -> None:
     cluster.world.on("after", "start", "etcd-1/etcd", change)
     ended = await drive(cluster, planned(cluster, ETCD))
     assert ended.outcome == "failed"
-    assert "etcd on etcd-2 runs another program" in ended.why
+    assert "etcd on etcd-2 runs a binary that differs" in ended.why
 
 
 async def live(cluster: SimCluster, target: Target) -> Plan:

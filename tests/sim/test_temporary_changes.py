@@ -103,14 +103,14 @@ async def test_one_replica_more_starts_no_pod_twice() -> None:
 
 @virtual
 async def test_an_autoscaler_at_its_end_is_a_persons_matter() -> None:
-    cluster = with_one(stiff=True, most=3)
+    cluster = with_one(stiff=True, max_replicas=3)
     with pytest.raises(Refused) as refused:
         plan_with_drain_forecast(cluster, nodes_only(cluster))
     (reason,) = [r for r in refused.value.reasons if r.startswith("PAWL-W001")]
     assert "requires 3 of 3 pods" in reason
     for way in ("Set maxUnavailable: 1", "run more replicas", "delete it"):
         assert way in reason
-    cluster = with_one(stiff=True, most=4)
+    cluster = with_one(stiff=True, max_replicas=4)
     assert (
         await drive(cluster, plan_with_drain_forecast(cluster, nodes_only(cluster)))
     ).outcome == "done"
