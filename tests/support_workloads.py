@@ -8,11 +8,10 @@ from __future__ import annotations
 
 import itertools
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 import msgspec
-import pytest
 from msgspec.structs import replace
 
 from pawl.app import workloads as app
@@ -66,13 +65,9 @@ def parse_workloads(manifests: str) -> Workloads:
     return gatherer.facts()
 
 
-def serve(monkeypatch: pytest.MonkeyPatch, facts: Workloads) -> None:
-    """Make `pawl workloads` read `facts` instead of a cluster."""
-
-    async def live(_config: object) -> app.WorkloadSnapshot:
-        return app.WorkloadSnapshot(facts, PolicyConfig())
-
-    monkeypatch.setattr(app, "read_workloads", live)
+def reader(manifests: str) -> Callable[[], app.WorkloadSnapshot]:
+    """Return a reader for `pawl workloads` that serves the cluster of these manifests."""
+    return lambda: app.WorkloadSnapshot(cluster_of(manifests), PolicyConfig())
 
 
 def cluster_of(manifests: str) -> Workloads:

@@ -9,10 +9,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from cyclopts import App
 
+from pawl.cli.commands.workloads import preview
+from pawl.cli.commands.workloads import workloads as workloads_command
 from pawl.cli.main import main
 from support_cases import Case, cases, content
-from support_workloads import cluster_of, serve
+from support_workloads import reader
 
 Told = tuple[str, bool]
 """One thing that a command said, as it stands behind `# expect:`, and whether a case must name it.
@@ -71,17 +74,21 @@ def test_the_answer_is_right(
     usual, read = COMMANDS[case.command]
     there, name = case.copy_to(tmp_path)
     monkeypatch.chdir(there)
-    if case.command == "workloads":
-        serve(monkeypatch, cluster_of(case.path.read_text()))
     (run,) = case.lines("run") or [usual]
-    with pytest.raises(SystemExit) as ended:
-        main([*(name if word == "CASE" else word for word in shlex.split(run)), "-o", "json"])
+    words = [*(name if word == "CASE" else word for word in shlex.split(run)), "-o", "json"]
+    if case.command == "workloads":
+        _, bound, _ = App(default_command=workloads_command).parse_args(words[1:])
+        code: object = preview(reader(case.path.read_text()), **bound.arguments)
+    else:
+        with pytest.raises(SystemExit) as ended:
+            main(words)
+        code = ended.value.code
     out = capsys.readouterr()
     assert out.out, out.err
     document = json.loads(out.out)
     wanted = sorted(case.lines("expect"))
     assert sorted(w for w, must in read(document, name) if must or w in wanted) == wanted
-    assert case.lines("exit") in ([], [str(ended.value.code)])
+    assert case.lines("exit") in ([], [str(code)])
     words = "\n".join(strings(document))
     for text in case.lines("says"):
         assert text in words

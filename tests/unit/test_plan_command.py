@@ -50,7 +50,7 @@ class Oracle:
 
 def made(asked: Goal, state: ClusterState, **more: object) -> Plan:
     async def go() -> Plan:
-        return await compute_plan(asked, config(state), state, **{"known": KNOWN, **more})  # type: ignore[arg-type]
+        return await compute_plan(asked, config(state), state, **{"newest_releases": KNOWN, **more})  # type: ignore[arg-type]
 
     return anyio.run(go)
 

@@ -69,5 +69,5 @@ def test_a_folder_that_was_copied_with_its_journal_is_told(tmp_path: Path) -> No
     copytree(site.at, tmp_path / "dev-2")
     copy = tmp_path / "dev-2/pawl.yaml"
     copy.write_text(copy.read_text().replace("cluster: dev-1", "cluster: dev-2"))
-    with pytest.raises(ConfigError, match=f"move {copy.parent}/.pawl/dev-1 away"):
+    with pytest.raises(ConfigError, match=f"move {copy.parent}/.pawl/dev-1 elsewhere"):
         clusters_of(load_fleet(fleet_yaml(tmp_path, ["dev"])))

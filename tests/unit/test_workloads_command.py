@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from pawl.cli.commands.workloads import workloads
+from pawl.cli.commands.workloads import preview
 from pawl.core.model.errors import ConfigError
-from support_workloads import cluster_of, serve
+from support_workloads import reader
 
 CASES = Path(__file__).parents[1] / "cases" / "workloads"
 SHOP = """
@@ -32,53 +32,41 @@ SHOP = """
 """
 
 
-@pytest.fixture
-def shop(monkeypatch: pytest.MonkeyPatch) -> None:
-    serve(monkeypatch, cluster_of(SHOP))
-
-
 @pytest.mark.parametrize(
     ("case", "code"), [("plain", 0), ("budget-one-of-one", 1), ("pod-bare", 2), ("pod-no-probe", 0)]
 )
-def test_exit_codes(
-    case: str, code: int, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    serve(monkeypatch, cluster_of((CASES / f"{case}.yaml").read_text()))
-    assert workloads(surge="all") == code
+def test_exit_codes(case: str, code: int, capsys: pytest.CaptureFixture[str]) -> None:
+    read = reader((CASES / f"{case}.yaml").read_text())
+    assert preview(read, surge="all") == code
     said = capsys.readouterr().out
     assert "Permanent blockers" in said
     assert "PAWL-W119" in said or case != "pod-no-probe"
 
 
-def test_what_is_not_read_is_never_clean(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_what_is_not_read_is_never_clean(capsys: pytest.CaptureFixture[str]) -> None:
     odd = "kind: ResourceQuota\nmetadata: {name: q}\nspec: {hard: {pods: many}}\n"
-    serve(monkeypatch, cluster_of(odd + (CASES / "plain.yaml").read_text()))
-    assert workloads() == 3
+    read = reader(odd + (CASES / "plain.yaml").read_text())
+    assert preview(read) == 3
     assert "ResourceQuota default/q" in capsys.readouterr().out
-    serve(monkeypatch, cluster_of(odd + (CASES / "pod-bare.yaml").read_text()))
-    assert workloads() == 2
+    read = reader(odd + (CASES / "pod-bare.yaml").read_text())
+    assert preview(read) == 2
 
 
-@pytest.mark.usefixtures("shop")
 def test_usage_mistakes_are_named() -> None:
     with pytest.raises(ConfigError, match="there is no node worker-9"):
-        workloads(node=("worker-9",))
+        preview(reader(SHOP), node=("worker-9",))
     with pytest.raises(ConfigError, match="neither a number of nodes nor `all`"):
-        workloads(surge="-1")
+        preview(reader(SHOP), surge="-1")
 
 
-@pytest.mark.usefixtures("shop")
 def test_a_minor_is_its_newest_release_as_for_a_plan(capsys: pytest.CaptureFixture[str]) -> None:
-    workloads(to="1.36", output="json")
+    preview(reader(SHOP), to="1.36", output="json")
     nodes = {move["target"] for move in json.loads(capsys.readouterr().out)["moves"]}
     assert any("v136" in node for node in nodes), nodes
 
 
-@pytest.mark.usefixtures("shop")
 def test_json_holds_the_whole_plan(capsys: pytest.CaptureFixture[str]) -> None:
-    assert workloads(output="json", surge="1") == 1
+    assert preview(reader(SHOP), output="json", surge="1") == 1
     made = json.loads(capsys.readouterr().out)
     tiers = {w["key"].rpartition("/")[2]: w["tier"] for w in made["workloads"]}
     assert tiers == {"redis": 0, "backend": 1, "<b>&web": 2}
@@ -89,23 +77,20 @@ def test_json_holds_the_whole_plan(capsys: pytest.CaptureFixture[str]) -> None:
     assert made["seconds"] > 0
 
 
-@pytest.mark.usefixtures("shop")
 def test_only_named_nodes_are_replaced(capsys: pytest.CaptureFixture[str]) -> None:
-    workloads(output="json", node=("worker-1",))
+    preview(reader(SHOP), output="json", node=("worker-1",))
     moves = json.loads(capsys.readouterr().out)["moves"]
     assert moves
     assert {m["source"] for m in moves} == {"worker-1"}
 
 
-def test_what_holds_of_many_objects_is_said_once(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_what_holds_of_many_objects_is_said_once(capsys: pytest.CaptureFixture[str]) -> None:
     job = (
         "apiVersion: batch/v1\nkind: Job\nmetadata: {name: job-%s}\n"
         "spec: {template: {spec: {containers: [{name: c, image: x}]}}}\n"
     )
-    serve(monkeypatch, cluster_of("---\n".join(job % i for i in range(30))))
-    workloads()
+    read = reader("---\n".join(job % i for i in range(30)))
+    preview(read)
     said = [line for line in capsys.readouterr().out.splitlines() if "PAWL-W108" in line]
     assert len(said) == 1
     assert "and 29 more (" in said[0]

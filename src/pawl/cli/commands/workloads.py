@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import sys
-from typing import Annotated, Literal
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Annotated, Literal
 
 import anyio
 from cyclopts import Parameter
@@ -11,6 +12,9 @@ from cyclopts import Parameter
 from pawl.cli import exit_codes
 from pawl.cli.options import OUTPUT, ConfigFile
 from pawl.cli.tabular import document
+
+if TYPE_CHECKING:
+    from pawl.app.workloads import WorkloadSnapshot
 
 Output = Literal["table", "json", "yaml"]
 
@@ -46,13 +50,30 @@ def workloads(
     surge
         The number of new nodes to add at a time, or `all`. Default: policy.limits.max_surge.
     """
-    from pawl.app.workloads import plan_moves, read_workloads
+    from pawl.app.workloads import read_workloads
+
+    return preview(
+        lambda: anyio.run(read_workloads, config), to=to, node=node, surge=surge, output=output
+    )
+
+
+def preview(
+    read: Callable[[], WorkloadSnapshot],
+    *,
+    to: str = "",
+    node: tuple[str, ...] = (),
+    surge: str = "",
+    output: Output = "table",
+) -> int:
+    """Validate the options, print the moves of the workloads from `read`, and return the exit
+    code."""
+    from pawl.app.workloads import plan_moves
     from pawl.core.model.errors import ConfigError
 
     if surge and surge != "all" and not (surge.isdecimal() and int(surge) > 0):
         raise ConfigError("--surge", [f"{surge} is neither a number of nodes nor `all`"])
     to = _resolve_release(to)
-    snapshot = anyio.run(read_workloads, config)
+    snapshot = read()
     surge_size = (0 if surge == "all" else int(surge)) if surge else None
     facts, move_plan = snapshot.facts, plan_moves(snapshot, to, nodes=node, surge=surge_size)
     match output:
