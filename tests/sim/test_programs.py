@@ -256,5 +256,5 @@ async def test_no_plan_is_made_while_a_static_pod_has_no_container_to_read() -> 
     session, state = cluster.session(), cluster.state()
     plan = make_plan(state, Target(kubernetes="1.37.0"), cluster.config)
     runtime = BetweenTwo(session.process, session.hosts, packages=True)
-    with pytest.raises(Unreachable, match=r"programs of kube-controller-manager 1\.36\.0 on cp-1"):
+    with pytest.raises(Unreachable, match=r"binaries of kube-controller-manager 1\.36\.0 on cp-1"):
         await collect_checksums(plan, state, session.artifacts, runtime)
