@@ -60,18 +60,18 @@ def _program_overrides(
     reasons: list[str] = []
     for component in (*STATIC_PODS, "kubelet"):
         variants: dict[str, tuple[str, dict[str, str]]] = {}
-        for machine, program in seen:
-            if program.component != component:
+        for machine, installation in seen:
+            if installation.component != component:
                 continue
             try:
                 unpackaged = machine.seen is not None and machine.seen.unpackaged
                 entry = (
-                    _standalone_binary_entry(program)
-                    if _needs_override(program, unpackaged)
+                    _standalone_binary_entry(installation)
+                    if _needs_override(installation, unpackaged)
                     else {}
                 )
             except ValueError as error:
-                where = f"{component} on {machine.name} (unit {program.unit})"
+                where = f"{component} on {machine.name} (unit {installation.unit})"
                 reasons.append(f"{where}: {error}")
                 continue
             variants.setdefault(repr(entry), (machine.name, entry))
@@ -94,41 +94,43 @@ def _program_overrides(
     return found, reasons
 
 
-def _needs_override(program: SurveyedComponent, loose: bool) -> bool:
+def _needs_override(installation: SurveyedComponent, loose: bool) -> bool:
     """Return whether a component is neither a static pod nor a kubelet from an OS package.
 
     `loose` is true if no OS package owns the kubelet binary.
     """
-    has_default_path = program.start[:1] in ((), ("/usr/bin/kubelet",))
-    packaged = program.component == "kubelet" and has_default_path and not loose
-    return bool(program.unit) and not packaged
+    has_default_path = installation.start[:1] in ((), ("/usr/bin/kubelet",))
+    packaged = installation.component == "kubelet" and has_default_path and not loose
+    return bool(installation.unit) and not packaged
 
 
-def _standalone_binary_entry(program: SurveyedComponent) -> dict[str, str]:
+def _standalone_binary_entry(installation: SurveyedComponent) -> dict[str, str]:
     """Return the `layout.programs` entry for a systemd unit that starts a standalone binary.
 
     Raises:
         ValueError: pawl does not support the unit. The message explains why.
     """
-    name, start = program.component, program.start
+    name, start = installation.component, installation.start
     if not start or posixpath.basename(start[0]) != name:
         raise ValueError(
             f"it starts {start[0] if start else 'nothing'} instead of the {name} binary"
         )
-    if program.read_only:
+    if installation.read_only:
         raise ValueError(
             f"{start[0]} is part of a read-only image or system extension and does not belong to "
             "a package, so pawl cannot replace it"
         )
     variables = [word.strip("${}") for word in start[1:]]
-    unit = {} if program.unit == f"{name}.service" else {"unit": program.unit}
+    unit = {} if installation.unit == f"{name}.service" else {"unit": installation.unit}
     file, variable = KUBEADM_FLAGS
-    if file in program.files and variable in variables:  # kubeadm's own unit, without its package
+    if (
+        file in installation.files and variable in variables
+    ):  # kubeadm's own unit, without its package
         return {"file": start[0], "flags": file, "variable": variable, **unit}
     if name == "etcd":
-        return {"file": start[0], **_editable_etcd_settings(program), **unit}
-    if len(program.files) != 1 or any(not word.startswith("$") for word in start[1:]):
-        raise ValueError(_environment_file_instructions(program))
+        return {"file": start[0], **_editable_etcd_settings(installation), **unit}
+    if len(installation.files) != 1 or any(not word.startswith("$") for word in start[1:]):
+        raise ValueError(_environment_file_instructions(installation))
     if len(variables) == 1:
         variable = variables[0]
     elif KUBESPRAY_ARGS in variables:
@@ -138,32 +140,33 @@ def _standalone_binary_entry(program: SurveyedComponent) -> dict[str, str]:
             "cannot determine which environment variable holds its flags "
             f"(found: {', '.join(variables) or 'none'})"
         )
-    return {"file": start[0], "flags": program.files[0], "variable": variable, **unit}
+    return {"file": start[0], "flags": installation.files[0], "variable": variable, **unit}
 
 
-def _editable_etcd_settings(program: SurveyedComponent) -> dict[str, str]:
+def _editable_etcd_settings(installation: SurveyedComponent) -> dict[str, str]:
     """Return the environment file and variable in which pawl may edit etcd's settings.
 
     pawl reads all of etcd's sources anyway, so a unit without such a file is supported too.
     """
-    if len(program.files) != 1:
+    if len(installation.files) != 1:
         return {}
-    (file,) = program.files
-    variables = [word[1:] for word in program.start[1:] if re.fullmatch(r"\$\w+", word)]
-    holds_flags = program.settings is None or any(
-        s.source == "flag" and s.where == file for s in program.settings.given
+    (file,) = installation.files
+    variables = [word[1:] for word in installation.start[1:] if re.fullmatch(r"\$\w+", word)]
+    holds_flags = installation.settings is None or any(
+        s.source == "flag" and s.where == file for s in installation.settings.given
     )
     variable = variables[0] if len(variables) == 1 and holds_flags else "ETCD_"
     return {"flags": file, "variable": variable}
 
 
-def _environment_file_instructions(program: SurveyedComponent) -> str:
+def _environment_file_instructions(installation: SurveyedComponent) -> str:
     """Return instructions for moving a systemd unit's flags into a single environment file."""
-    start, file = program.start, f"/etc/{program.component}.env"
+    start, file = installation.start, f"/etc/{installation.component}.env"
     return (
-        f"it is started as `{' '.join(start)}` with {len(program.files)} environment files, but "
+        f"it is started as `{' '.join(start)}` with {len(installation.files)} environment files, "
+        "but "
         f"pawl reads flags from exactly one. Write all flags to {file} on that host as one line, "
-        f"`FLAGS=--a=b --c=d`. Then run `systemctl edit {program.unit}` and add the lines "
+        f"`FLAGS=--a=b --c=d`. Then run `systemctl edit {installation.unit}` and add the lines "
         f"`[Service]`, `EnvironmentFile={file}`, `ExecStart=` and `ExecStart={start[0]} $FLAGS`. "
         "This does not restart the service"
     )
@@ -174,29 +177,32 @@ def _systemd_layout(
 ) -> tuple[dict[str, str], list[str]]:
     found: dict[str, str] = {}
     reasons: list[str] = []
-    for machine, program in seen:
+    for machine, installation in seen:
         try:
-            parts = dict(_unit_settings(program))
+            parts = dict(_unit_settings(installation))
         except ValueError as error:
-            reasons.append(f"{program.component} on {machine.name} (unit {program.unit}): {error}")
+            reasons.append(
+                f"{installation.component} on {machine.name} (unit {installation.unit}): {error}"
+            )
             continue
         for key, value in parts.items():
             if found.setdefault(key, value) != value:
                 reasons.append(
-                    f"{program.component} on {machine.name} needs layout.{key} to be {value}, but "
+                    f"{installation.component} on {machine.name} needs layout.{key} to be "
+                    f"{value}, but "
                     f"other units need {found[key]}; pawl requires the same layout for all of them"
                 )
     defaults = msgspec.to_builtins(LayoutConfig())
     return {key: value for key, value in found.items() if value != defaults[key]}, reasons
 
 
-def _unit_settings(program: SurveyedComponent) -> Iterator[tuple[str, str]]:
+def _unit_settings(installation: SurveyedComponent) -> Iterator[tuple[str, str]]:
     """Yield the `layout` settings that describe a systemd unit, as (key, value) pairs.
 
     Raises:
         ValueError: pawl does not support the unit. The message explains why.
     """
-    name, start = program.component, program.start
+    name, start = installation.component, installation.start
     ending = f"/{name}/current/{name}"
     if not start or not start[0].endswith(ending):
         raise ValueError(
@@ -204,16 +210,18 @@ def _unit_settings(program: SurveyedComponent) -> Iterator[tuple[str, str]]:
             f"with a symlink, so it must start DIRECTORY{ending}"
         )
     variables = [word.strip("${}") for word in start[1:] if word.startswith("$")]
-    if len(start) != 2 or len(variables) != 1 or len(program.files) != 1:
-        raise ValueError(_environment_file_instructions(program))
+    if len(start) != 2 or len(variables) != 1 or len(installation.files) != 1:
+        raise ValueError(_environment_file_instructions(installation))
     yield "root", start[0].removesuffix(ending)
     yield "flags_variable", variables[0]
-    if name not in program.unit:
+    if name not in installation.unit:
         raise ValueError(f"the unit's name must contain the component, such as {name}.service")
-    yield "unit", program.unit.replace(name, "{component}")
+    yield "unit", installation.unit.replace(name, "{component}")
     if name == "etcd":
-        yield "etcd_flags", program.files[0]
-    elif name in program.files[0]:
-        yield "flags", program.files[0].replace(name, "{component}")
+        yield "etcd_flags", installation.files[0]
+    elif name in installation.files[0]:
+        yield "flags", installation.files[0].replace(name, "{component}")
     else:
-        raise ValueError(f"the path of its flags file, {program.files[0]}, must contain {name}")
+        raise ValueError(
+            f"the path of its flags file, {installation.files[0]}, must contain {name}"
+        )

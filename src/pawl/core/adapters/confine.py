@@ -50,9 +50,9 @@ _LIBRARIES = ("/lib", "/lib64", "/usr/lib", "/usr/lib64", "/etc/ld.so.cache")
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
-def command(place: str, program: str, arguments: Iterable[str]) -> list[str]:
-    """Return the command line that runs `program` in a sandbox limited to the directory `place`."""
-    return [sys.executable, "-I", "-S", __file__, place, program, *arguments]
+def command(place: str, binary: str, arguments: Iterable[str]) -> list[str]:
+    """Return the command line that runs `binary` in a sandbox limited to the directory `place`."""
+    return [sys.executable, "-I", "-S", __file__, place, binary, *arguments]
 
 
 def chown_to_sandbox_user(place: str) -> None:
@@ -82,11 +82,11 @@ def _landlock_version() -> int:
     return int(_libc.syscall(_CREATE, None, ctypes.c_size_t(0), ctypes.c_uint32(1)))
 
 
-def _run(place: str, program: str, arguments: Sequence[str]) -> None:
+def _run(place: str, binary: str, arguments: Sequence[str]) -> None:
     """Enter the sandbox and execute the binary. Never returns; raises OSError if setup fails."""
     if reason := sandbox_blocker():
         raise OSError(errno.ENOSYS, reason)
-    file = os.open(program, os.O_RDONLY | os.O_CLOEXEC)
+    file = os.open(binary, os.O_RDONLY | os.O_CLOEXEC)
     _set_resource_limits()
     _check(_libc.prctl(38, 1, 0, 0, 0), "PR_SET_NO_NEW_PRIVS")
     _restrict_files(place, file)
@@ -97,7 +97,7 @@ def _run(place: str, program: str, arguments: Sequence[str]) -> None:
     # Fail here if the directory is inaccessible; otherwise its files would appear to be valid.
     os.listdir(place)
     _block_sockets()
-    os.execve(file, [program, *arguments], os.environ)
+    os.execve(file, [binary, *arguments], os.environ)
 
 
 def _set_resource_limits() -> None:
@@ -112,7 +112,7 @@ def _set_resource_limits() -> None:
         resource.setrlimit(kind, (limit, limit))
 
 
-def _restrict_files(place: str, program: int) -> None:
+def _restrict_files(place: str, binary: int) -> None:
     everything = (1 << _RIGHTS.get(_landlock_version(), 16)) - 1
     rules = _check(
         _libc.syscall(
@@ -120,7 +120,7 @@ def _restrict_files(place: str, program: int) -> None:
         ),
         "Landlock",
     )
-    _allow(rules, program, _READ | _EXECUTE)
+    _allow(rules, binary, _READ | _EXECUTE)
     for path, rights in (
         (place, everything & ~_EXECUTE),
         ("/dev/null", _READ | _WRITE),
@@ -147,7 +147,7 @@ def _block_sockets() -> None:
     System calls of other architectures are all blocked, because their numbers differ.
     """
     machine, number = _SOCKET[platform.machine()]
-    program = b"".join(
+    instructions = b"".join(
         struct.pack("HBBI", code, yes, no, value)
         for code, yes, no, value in (
             (0x20, 0, 0, 4),  # load the architecture
@@ -158,9 +158,9 @@ def _block_sockets() -> None:
             (0x06, 0, 0, 0x7FFF0000),
         )
     )
-    code = ctypes.create_string_buffer(program, len(program))
+    code = ctypes.create_string_buffer(instructions, len(instructions))
     filter_ = ctypes.create_string_buffer(
-        struct.pack("HP", len(program) // 8, ctypes.addressof(code))
+        struct.pack("HP", len(instructions) // 8, ctypes.addressof(code))
     )
     _check(_libc.prctl(22, 2, filter_, 0, 0), "seccomp")
 

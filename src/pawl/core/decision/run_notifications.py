@@ -44,11 +44,11 @@ class RunNotification(Notification, frozen=True, kw_only=True):
         return "\n".join([*out, *([f"Web UI: {self.link}"] if self.link else [])]) + "\n"
 
 
-def alert_for(standing: ClusterStatus, view: RunState) -> RunAlert | None:
+def alert_for(status: ClusterStatus, view: RunState) -> RunAlert | None:
     """Return the event to announce for a cluster's status, or None if it needs no attention."""
-    plan, run = standing.plan[:12], standing.run
-    if standing.kind == "approval":
-        name = standing.asks[0]
+    plan, run = status.plan[:12], status.run
+    if status.kind == "approval":
+        name = status.asks[0]
         if name == run:
             what = "is upgraded, but blocks other clusters"
             return RunAlert(key=f"{run} holds", what=what, command=accept_command(run))
@@ -56,22 +56,22 @@ def alert_for(standing: ClusterStatus, view: RunState) -> RunAlert | None:
         return RunAlert(
             key=f"{plan} {name}", what=f"waits for the approval {name}", command=command
         )
-    if standing.kind == "done":
+    if status.kind == "done":
         return RunAlert(key=f"{run} done", what="is upgraded", command=f"pawl report {run}")
-    if not (run or plan) or standing.kind not in ("paused", "failed", "stopped"):
+    if not (run or plan) or status.kind not in ("paused", "failed", "stopped"):
         return None
     if not run:
         return RunAlert(key=f"{plan} stopped", what="cannot start", command=f"pawl run {plan}")
-    if standing.kind == "stopped":
+    if status.kind == "stopped":
         resume = resume_command(run, "paused" if view.paused else "", aborted=bool(view.aborted))
         return RunAlert(key=f"{run} stopped {view.epoch}", what="has stopped", command=resume)
-    what = "has failed" if standing.kind == "failed" else "is paused"
-    key = f"{run} {standing.kind} {view.resumes}"
+    what = "has failed" if status.kind == "failed" else "is paused"
+    key = f"{run} {status.kind} {view.resumes}"
     return RunAlert(key=key, what=what, command=f"pawl resume {run}")
 
 
 def notification(
-    cluster: str, alert: RunAlert, standing: ClusterStatus, reader: RunSubscriberConfig, url: str
+    cluster: str, alert: RunAlert, status: ClusterStatus, reader: RunSubscriberConfig, url: str
 ) -> RunNotification:
     """Build the notification of an event for one recipient.
 
@@ -87,9 +87,9 @@ def notification(
         notifier=reader.notifier,
         to=reader.to,
         what=alert.what,
-        why=standing.why,
+        why=status.why,
         command=alert.command,
-        link=f"{cluster_url}/plan/{standing.plan}"
-        if cluster_url and standing.kind == "approval"
+        link=f"{cluster_url}/plan/{status.plan}"
+        if cluster_url and status.kind == "approval"
         else cluster_url,
     )
