@@ -193,8 +193,10 @@ class Dashboard:
     def why(self, name: str) -> str:
         """Return a cluster's status message, preferring the scheduler's reason if the cluster is
         waiting."""
-        standing = self.clusters[name].standing
-        return (standing.kind == "waiting" and self.scheduler_blocker(name)) or standing.why
+        cluster_status = self.clusters[name].standing
+        return (
+            cluster_status.kind == "waiting" and self.scheduler_blocker(name)
+        ) or cluster_status.why
 
     def scheduled_forecast(self, name: str) -> Forecast | None:
         """Return a cluster's predicted start and end in the rollout calendar, or None if unknown.

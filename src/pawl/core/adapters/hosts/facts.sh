@@ -9,35 +9,35 @@
 # TASKS and IMAGES: the "tasks" and "in-use" values of the previous poll, so that unchanged containers and images are omitted.
 LC_ALL=C
 export LC_ALL
-say() { printf '%s' "$1"; shift; for v in "$@"; do printf '\t%s' "$v"; done; printf '\n'; }
+emit() { printf '%s' "$1"; shift; for v in "$@"; do printf '\t%s' "$v"; done; printf '\n'; }
 root=$1 epoch=$2 disks=$3 full=$4 etcd_member=$5 known=$6 images=$7
 shift 7
 
 first_line() { # KEY FILE DEFAULT
 	line=$3
 	[ -r "$2" ] && read -r line <"$2"
-	say "$1" "$line"
+	emit "$1" "$line"
 }
 
 # The clock must come first: pawl compares it with the arrival time of the first byte.
-say clock "$(date +%s.%N)"
+emit clock "$(date +%s.%N)"
 for tool in base64 find flock grep sed sha256sum stat timeout; do
-	command -v "$tool" >/dev/null || say missing-tool "$tool"
+	command -v "$tool" >/dev/null || emit missing-tool "$tool"
 done
-[ -n "${cri_client-}" ] || say missing-tool crictl # see crictl.sh
-[ ! -S "${containerd_socket-}" ] || [ -S /run/crio/crio.sock ] || command -v ctr >/dev/null || say missing-tool ctr
+[ -n "${cri_client-}" ] || emit missing-tool crictl # see crictl.sh
+[ ! -S "${containerd_socket-}" ] || [ -S /run/crio/crio.sock ] || command -v ctr >/dev/null || emit missing-tool ctr
 
 first_line machine-id /etc/machine-id ''
 first_line boot-id /proc/sys/kernel/random/boot_id ''
 boot=$line
 first_line hostname /proc/sys/kernel/hostname ''
 first_line kernel /proc/sys/kernel/osrelease ''
-[ ! -e /run/reboot-required ] || say awaits-reboot yes # Debian and Ubuntu: a new kernel or library
-[ "$full" = no ] || say processor "$(uname -m)"
+[ ! -e /run/reboot-required ] || emit awaits-reboot yes # Debian and Ubuntu: a new kernel or library
+[ "$full" = no ] || emit processor "$(uname -m)"
 if [ -e /sys/fs/cgroup/cgroup.controllers ]; then
-	say cgroup 2
+	emit cgroup 2
 elif [ -d /sys/fs/cgroup/memory ]; then
-	say cgroup 1
+	emit cgroup 1
 fi
 first_line epoch "$epoch" 0
 for record in "$epoch.stopped"/*/record; do # written by guard.sh; units start automatically after a reboot
@@ -45,12 +45,12 @@ for record in "$epoch.stopped"/*/record; do # written by guard.sh; units start a
 	{ read -r _ && read -r since; } <"$record" || continue
 	[ "$since" = "$boot" ] || [ -e "${record%/record}/pod.yaml" ] || continue
 	record=${record%/record}
-	say stopped "${record##*/}"
+	emit stopped "${record##*/}"
 done
 old_ifs=$IFS
 IFS=:
 for disk in $disks; do
-	[ -e "$disk" ] && say disk "$disk" "$(df -PB1 -- "$disk" 2>/dev/null | sed -n '2s/  */ /gp' | cut -d' ' -f4)"
+	[ -e "$disk" ] && emit disk "$disk" "$(df -PB1 -- "$disk" 2>/dev/null | sed -n '2s/  */ /gp' | cut -d' ' -f4)"
 done
 IFS=$old_ifs
 
@@ -59,12 +59,12 @@ while [ $# -ge 4 ]; do
 	component=$1 unit=$2 flags=$3 program=$4
 	shift 4
 	[ ! -x "$program" ] ||
-		say program "$component" "$(readlink -f -- "$program")" "$(timeout 10 "$program" --version 2>/dev/null </dev/null | head -n 1)"
+		emit program "$component" "$(readlink -f -- "$program")" "$(timeout 10 "$program" --version 2>/dev/null </dev/null | head -n 1)"
 	if [ -n "$unit" ]; then
 		units="$units $unit"
 	else
 		pods="$pods $component"
-		[ ! -e "$flags" ] || say placed "$component" "$(stat -c %Z -- "$flags")"
+		[ ! -e "$flags" ] || emit placed "$component" "$(stat -c %Z -- "$flags")"
 		next=$epoch.stopped/$component/pod.yaml # the manifest for the next start, saved by guard.sh
 		[ ! -e "$next" ] || [ "$flags" -nt "$next" ] || flags=$next
 		[ -e "$flags" ] || flags=/etc/kubernetes/pawl-restore/$component.yaml # stopped by an etcd restore
@@ -74,29 +74,29 @@ while [ $# -ge 4 ]; do
 		package=$(dpkg-query -W -f '${db:Status-Status} ${Version}' kubelet 2>/dev/null || rpm -q --qf ' %{VERSION}' kubelet 2>/dev/null)
 		# Ignore an interrupted installation, so that it is repeated. In that case rpm lists two versions.
 		case $package in half-* | unpacked* | config-files* | not-installed* | *' '*' '*) package='' ;; esac
-		say kubelet-package "${package#* }"
+		emit kubelet-package "${package#* }"
 		;;
 	esac
 	# The inode and birth time of the member's data identify its disk.
-	[ "$component" != etcd ] || say etcd-data "$(stat -c %i.%W -- "$etcd_member" 2>/dev/null)"
+	[ "$component" != etcd ] || emit etcd-data "$(stat -c %i.%W -- "$etcd_member" 2>/dev/null)"
 	[ -L "$root/$component/current" ] && links="$links $root/$component/current"
 	for version in "$root/$component"/*/; do
 		[ -d "$version" ] || continue
 		version=${version%/}
 		version=${version##*/}
 		case $version in current | *[!0-9A-Za-z.+-]*) continue ;; esac
-		say staged "$component" "$version"
+		emit staged "$component" "$version"
 		# The checksums that guard.sh verified. They remain valid until a file changes.
 		[ -r "$root/$component/$version/.sums" ] || continue
 		directories="$directories $root/$component/$version"
 		while IFS= read -r line; do
-			say sums "$component" "$version" "$line"
+			emit sums "$component" "$version" "$line"
 		done <"$root/$component/$version/.sums"
 	done
 	[ -r "$flags" ] || continue
-	say flags "$component" ''
+	emit flags "$component" ''
 	while IFS= read -r line || [ -n "$line" ]; do
-		say flags "$component" "$line"
+		emit flags "$component" "$line"
 	done <"$flags"
 done
 
@@ -115,17 +115,17 @@ if [ -n "$pods" ]; then
 		# Only the kubelet sets these labels, so they reliably identify the pods in kube-system.
 		set -- ps -a -o json --label io.kubernetes.pod.namespace=kube-system
 		containers=$(crictl "$@" 2>/dev/null) || containers=$(crictl "$@") || exit 0 # crictl printed the error; the output stays incomplete
-		say containers "$(printf '%s' "$containers" | base64 | tr -d '\n')"
+		emit containers "$(printf '%s' "$containers" | base64 | tr -d '\n')"
 		in_use=$(printf '%s' "$containers" | grep -o '"imageRef": *"[^"]*"' | sort -u | cksum)
-		say in-use "$in_use"
-		[ "$in_use" = "$images" ] || say images "$(crictl images -o json 2>/dev/null | base64 | tr -d '\n')"
+		emit in-use "$in_use"
+		[ "$in_use" = "$images" ] || emit images "$(crictl images -o json 2>/dev/null | base64 | tr -d '\n')"
 		case $containers in '' | *CONTAINER_CREATED*) tasks='' ;; esac
 		[ -z "$tasks" ] || [ "$(($(date +%s) - ${tasks%.*}))" -gt 10 ] || tasks=''
 	fi
-	say tasks "$tasks"
+	emit tasks "$tasks"
 fi
 [ -n "$units" ] || {
-	say end
+	emit end
 	exit 0
 }
 # shellcheck disable=SC2086
@@ -148,7 +148,7 @@ printf '%s\n' "$shown" |
 			[ "$load" = loaded ] || return 0
 			exe=
 			[ "${pid:-0}" -gt 0 ] && exe=$(readlink "/proc/$pid/exe")
-			say unit "$id" "$active" "${restarts:-0}" "$since" "$exe"
+			emit unit "$id" "$active" "${restarts:-0}" "$since" "$exe"
 		}
 		id='' load='' active='' restarts='' since='' pid=''
 		while IFS= read -r line; do
@@ -165,4 +165,4 @@ printf '%s\n' "$shown" |
 		done
 		unit_line
 	}
-say end
+emit end

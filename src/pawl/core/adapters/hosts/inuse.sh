@@ -8,7 +8,7 @@
 LC_ALL=C
 export LC_ALL
 largest=262144
-say() { printf '%s' "$1"; shift; for v in "$@"; do printf '\t%s' "$v"; done; printf '\n'; }
+emit() { printf '%s' "$1"; shift; for v in "$@"; do printf '\t%s' "$v"; done; printf '\n'; }
 why_not() { # PATH: prints the reason why the file cannot be read, or nothing if it is readable
 	[ -e "$1" ] || { echo "it does not exist"; return; }
 	[ -f "$1" ] || { echo "it is not a regular file"; return; }
@@ -18,7 +18,7 @@ why_not() { # PATH: prints the reason why the file cannot be read, or nothing if
 put() { # KIND NAME PATH: prints a file if it exists
 	[ -e "$3" ] || return 0
 	why=$(why_not "$3")
-	if [ -n "$why" ]; then say unread "$3" "$why"; else say file "$1" "$2" "$3" "$(base64 <"$3" | tr -d '\n')"; fi
+	if [ -n "$why" ]; then emit unread "$3" "$why"; else emit file "$1" "$2" "$3" "$(base64 <"$3" | tr -d '\n')"; fi
 }
 
 manifests() { # DIRECTORY
@@ -30,7 +30,7 @@ manifests() { # DIRECTORY
 			grep -Eq '(^|")kind"?: *"?Pod("| *$)' -- "$manifest" || continue
 		put manifest - "$manifest"
 	done
-	[ ! -d "$1" ] || [ -r "$1" ] || say unread "$1" "permission denied"
+	[ ! -d "$1" ] || [ -r "$1" ] || emit unread "$1" "permission denied"
 }
 
 running() { # COMPONENT MAIN_PID CGROUP: prints the component's process from among the processes of its unit
@@ -40,23 +40,23 @@ running() { # COMPONENT MAIN_PID CGROUP: prints the component's process from amo
 	} | sort -u | while IFS= read -r pid; do
 		started=$(tr '\0' '\n' 2>/dev/null <"/proc/$pid/cmdline" | head -n 1)
 		[ "${started##*/}" = "$1" ] || continue
-		say process "$1" "$pid" "$(base64 <"/proc/$pid/cmdline" 2>/dev/null | tr -d '\n')"
+		emit process "$1" "$pid" "$(base64 <"/proc/$pid/cmdline" 2>/dev/null | tr -d '\n')"
 		tr '\0' '\n' 2>/dev/null <"/proc/$pid/environ" | grep -E '^KUBE_[A-Z_]*=' |
 			grep -vE '^[A-Z_]*(TOKEN|SECRET|PASSWORD|KEY|ARGS|OPTS)' |
-			while IFS= read -r variable; do say variable "$1" "$pid" "$(printf '%s' "$variable" | base64 | tr -d '\n')"; done
+			while IFS= read -r variable; do emit variable "$1" "$pid" "$(printf '%s' "$variable" | base64 | tr -d '\n')"; done
 	done
 }
 
 first() {
-	command -v containerd >/dev/null 2>&1 && say runtime containerd "$(containerd --version 2>/dev/null)"
-	command -v crio >/dev/null 2>&1 && say runtime cri-o "$(crio --version 2>/dev/null | head -n 1)"
+	command -v containerd >/dev/null 2>&1 && emit runtime containerd "$(containerd --version 2>/dev/null)"
+	command -v crio >/dev/null 2>&1 && emit runtime cri-o "$(crio --version 2>/dev/null | head -n 1)"
 	grep -hsE '^kubelet:[0-9]{1,20}:[0-9]{1,20}$' /etc/subuid /etc/subgid | while IFS=: read -r _ start count; do
-		say subordinate-ids "$start" "$count"
+		emit subordinate-ids "$start" "$count"
 	done
 	case $(cat /sys/fs/selinux/enforce 2>/dev/null) in
-	1) say selinux enforcing ;;
-	0) say selinux permissive ;;
-	*) if [ -e /sys/fs/selinux/enforce ]; then say unread /sys/fs/selinux/enforce "it cannot be read"; else say selinux disabled; fi ;;
+	1) emit selinux enforcing ;;
+	0) emit selinux permissive ;;
+	*) if [ -e /sys/fs/selinux/enforce ]; then emit unread /sys/fs/selinux/enforce "it cannot be read"; else emit selinux disabled; fi ;;
 	esac
 	manifests /etc/kubernetes/manifests
 	while [ $# -ge 3 ]; do
@@ -81,7 +81,7 @@ first() {
 		}
 		put flags "$component" "$flags"
 	done
-	say end
+	emit end
 }
 
 files() {
@@ -93,26 +93,26 @@ files() {
 			manifests "$path"
 		elif [ "$mode" = directory ]; then
 			if [ ! -d "$path" ]; then
-				say missing "$number" "it does not exist"
+				emit missing "$number" "it does not exist"
 			else
 				find "$path" -name '*.conf' ! -type d 2>/dev/null | sort | while IFS= read -r one; do
 					why=$(why_not "$one")
-					if [ -n "$why" ]; then say unread "$one" "$why"; else say member "$number" "$one" "$(base64 <"$one" | tr -d '\n')"; fi
+					if [ -n "$why" ]; then emit unread "$one" "$why"; else emit member "$number" "$one" "$(base64 <"$one" | tr -d '\n')"; fi
 				done
 			fi
 		else
 			why=$(why_not "$path")
 			if [ -n "$why" ]; then
-				say missing "$number" "$why"
+				emit missing "$number" "$why"
 			elif [ "$mode" = secret ]; then
-				say hits "$number" "$(grep -noE '"?(apiVersion|kind)"?[[:space:]]*:[[:space:]]*"?[A-Za-z0-9./-]+|"?(identity|aescbc|aesgcm|secretbox|kms)"?[[:space:]]*:' "$path" | base64 | tr -d '\n')"
+				emit hits "$number" "$(grep -noE '"?(apiVersion|kind)"?[[:space:]]*:[[:space:]]*"?[A-Za-z0-9./-]+|"?(identity|aescbc|aesgcm|secretbox|kms)"?[[:space:]]*:' "$path" | base64 | tr -d '\n')"
 			else
-				say got "$number" "$(base64 <"$path" | tr -d '\n')"
+				emit got "$number" "$(base64 <"$path" | tr -d '\n')"
 			fi
 		fi
 		number=$((number + 1))
 	done
-	say end
+	emit end
 }
 
 what=$1

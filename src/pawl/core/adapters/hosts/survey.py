@@ -44,7 +44,7 @@ async def survey(
             settings = await reader.of_pod(host, f"{seen.manifests}/etcd.yaml")
         return msgspec.structs.replace(program, settings=settings)
 
-    programs = tuple([await with_settings(program) for program in seen.programs])
+    programs = tuple([await with_settings(running) for running in seen.programs])
     return msgspec.structs.replace(seen, programs=programs)
 
 

@@ -3,7 +3,7 @@
 # Needs a POSIX shell, coreutils, find, grep, sed and systemctl. usage: sh -s -- PROC
 LC_ALL=C
 export LC_ALL
-say() { printf '%s' "$1"; shift; for v in "$@"; do printf '\t%s' "$v"; done; printf '\n'; }
+emit() { printf '%s' "$1"; shift; for v in "$@"; do printf '\t%s' "$v"; done; printf '\n'; }
 packed() { base64 | tr -d '\n'; }
 flag() { # NAME: prints the value of a flag; standard input has one argument per line
 	sed -n "s/^--*$1=//p; /^--*$1\$/{n;p;}" | head -n 1
@@ -41,10 +41,10 @@ services() { # PROC
 	done
 }
 
-say hostname "$(cat /proc/sys/kernel/hostname)"
-for address in $(hostname -I 2>/dev/null); do say address "$address"; done
-! command -v socat >/dev/null || say socat yes
-! rpm -q kubelet >/dev/null 2>&1 || say rpm yes
+emit hostname "$(cat /proc/sys/kernel/hostname)"
+for address in $(hostname -I 2>/dev/null); do emit address "$address"; done
+! command -v socat >/dev/null || emit socat yes
+! rpm -q kubelet >/dev/null 2>&1 || emit rpm yes
 manifests=/etc/kubernetes/manifests
 # Select sections, sockets, servers and health checks without headers, which cannot contain a password.
 balancer='/^[[:space:]]*\(global\|defaults\|frontend\|backend\|listen\|server\|default-server\|stats  *socket\)\([[:space:]]\|$\)/p
@@ -61,33 +61,33 @@ services "$1" |
 		*) continue ;;
 		esac
 		if [ "$component" = keepalived ]; then
-			say mover "$unit"
+			emit mover "$unit"
 			continue
 		fi
 		words=$(tr '\0' '\n' <"$process/cmdline")
 		[ "$component" != etcd ] || words="$(printf '%s\n' "$words"; tr '\0' '\n' <"$process/environ" 2>/dev/null | sed -n 's/^ETCD_DATA_DIR=/--data-dir=/p; s/^ETCD_LISTEN_CLIENT_URLS=/--listen-client-urls=/p')"
 		if [ "$component" = haproxy ]; then
 			file=$(printf '%s\n' "$words" | sed -n '/^-f$/{n;p;}' | head -n 1)
-			say haproxy "$file" "$(sed -n "$balancer" "$file" 2>/dev/null | packed)"
+			emit haproxy "$file" "$(sed -n "$balancer" "$file" 2>/dev/null | packed)"
 			continue
 		fi
-		say program "$component" "$unit" "$(printf '%s\n' "$words" | packed)" \
+		emit program "$component" "$unit" "$(printf '%s\n' "$words" | packed)" \
 			"$(systemctl show -p ExecStart -p EnvironmentFiles -- "$unit" | packed)"
-		[ -w "${program%/*}" ] || say read-only "$component"
+		[ -w "${program%/*}" ] || emit read-only "$component"
 		if [ "$component" = kubelet ]; then
-			dpkg-query -S "$program" >/dev/null 2>&1 || rpm -qf "$program" >/dev/null 2>&1 || say loose yes
+			dpkg-query -S "$program" >/dev/null 2>&1 || rpm -qf "$program" >/dev/null 2>&1 || emit loose yes
 			file=$(printf '%s\n' "$words" | flag config)
 			named=$(printf '%s\n' "$words" | flag pod-manifest-path)
 			[ -n "$named" ] || named=$(sed -n 's/^staticPodPath: *//p' "${file:-/dev/null}" 2>/dev/null | tr -d "\"'")
-			say manifests "${named:-$manifests}"
-			say asks "$(tr -d "\"'," 2>/dev/null <"$(printf '%s\n' "$words" | flag kubeconfig)" | sed -n 's/^[ {-]*server: *//p' | head -n 1)"
+			emit manifests "${named:-$manifests}"
+			emit asks "$(tr -d "\"'," 2>/dev/null <"$(printf '%s\n' "$words" | flag kubeconfig)" | sed -n 's/^[ {-]*server: *//p' | head -n 1)"
 			for file in "${named:-$manifests}"/kube-vip.y*ml "${named:-$manifests}"/keepalived.y*ml; do
-				[ ! -e "$file" ] || say mover "$file"
+				[ ! -e "$file" ] || emit mover "$file"
 			done
 			for component in etcd kube-apiserver kube-controller-manager kube-scheduler; do
 				[ ! -r "${named:-$manifests}/$component.yaml" ] ||
-					say pod "$component" "$(packed <"${named:-$manifests}/$component.yaml")"
+					emit pod "$component" "$(packed <"${named:-$manifests}/$component.yaml")"
 			done
 		fi
 	done
-say end
+emit end
