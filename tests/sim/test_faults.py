@@ -820,7 +820,7 @@ async def test_a_journal_lost_while_the_last_member_is_stopped() -> None:
     plan = planned(cluster, ETCD)
     assert not [s.id for s in plan.steps if s.id.endswith("/soak")]
     (gate,) = (s for s in plan.steps if s.id.endswith("/point-of-no-return"))
-    assert "etcd-1 is stopped" in gate.why
+    assert "already stopped the last member, etcd-1" in gate.why
     ended = await drive(cluster, plan, holder="with a new journal", run="run-2")
     assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
     assert versions(cluster)["etcd"] == {"3.6.14"}
