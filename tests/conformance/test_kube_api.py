@@ -450,7 +450,7 @@ async def test_a_deleted_lease_is_written_anew(client: KubeClient) -> None:
     assert await election.acquire(lambda now: 6) == 7
     await client.send("DELETE", f"{LEASES}/pawl", None, IgnoredResponse)
     assert await election.renew() == 7
-    with pytest.raises(LeaseHeld, match="a is at work"):
+    with pytest.raises(LeaseHeld, match="a is working on this cluster"):
         await Election(LeaseWatch(ApiLease(client, SystemClock())), "b").acquire(lambda now: now)
     await election.release()
     assert (
