@@ -70,12 +70,12 @@ def test_a_lost_connection_comes_back_with_what_it_held(postgres: Postgres, tmp_
 
     journal = journal_in(postgres, str(tmp_path))
     database = journal._database  # type: ignore[attr-defined]
-    assert database.take("eu-2")
+    assert database.claim("eu-2")
     with psycopg.connect(postgres.url) as admin:
         admin.execute("SELECT pg_terminate_backend(%s)", [database._db.info.backend_pid])
     journal.append(FIRST)
     assert journal.events("a") == (FIRST,)
-    assert not journal_in(postgres, "x")._database.take("eu-2")  # type: ignore[attr-defined]
+    assert not journal_in(postgres, "x")._database.claim("eu-2")  # type: ignore[attr-defined]
 
 
 def test_what_is_written_after_a_failover_that_lost_entries_is_read(

@@ -85,7 +85,7 @@ def test_a_place_that_it_cannot_enter_is_told_and_not_taken_for_an_answer(tmp_pa
 class Held:
     """An artefact store that has every release, and gives none."""
 
-    async def held(self, component: str) -> list[Version]:
+    async def local_versions(self, component: str) -> list[Version]:
         return [Version.parse("1.37.0")]
 
 

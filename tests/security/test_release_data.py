@@ -149,13 +149,13 @@ def test_status_reports_outdated_data() -> None:
 
 PROBE = """
 from pawl.app.release_data import status
-from pawl.core.release_data.checksums import published
+from pawl.core.release_data.checksums import published_checksums
 from pawl.core.model.version import Version
 from pawl.core.preflight import etcd
 
-print(status("2030-01-01").etcd, etcd.bad(Version(3, 7, 98))[0].fault)
+print(status("2030-01-01").etcd, etcd.known_bugs(Version(3, 7, 98))[0].fault)
 for version in ("3.7.99", "3.6.14"):
-    print(published("etcd", version, "linux-amd64").archive)
+    print(published_checksums("etcd", version, "linux-amd64").archive)
 """
 
 
