@@ -126,7 +126,10 @@ async def test_a_plan_tells_who_is_refused_and_what_is_written() -> None:
     ("delay", "told"),
     [
         ((), "new connections may be refused for up to 20 s"),
-        (("--shutdown-delay-duration=20s",), "removes the server during its 20 s shutdown delay"),
+        (
+            ("--shutdown-delay-duration=20s",),
+            "the load balancer removes the server during its 20 s shutdown delay",
+        ),
     ],
 )
 def test_so_it_does_where_a_server_restarts_with_its_etcd_member(
