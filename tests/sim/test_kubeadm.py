@@ -181,7 +181,7 @@ async def test_certificates_are_renewed_before_a_restart_that_the_plan_has_anywa
             }
     plan = planned(cluster, UP)
     (told,) = {f.message for f in plan.findings if f.code == "PAWL-H013"}
-    assert "in 20 days apiserver.crt; in 50 days admin.conf; in 100 days scheduler.conf" in told
+    assert "in 20 days: apiserver.crt; in 50 days: admin.conf; in 100 days: scheduler.conf" in told
     ended = await drive(cluster, plan)
     assert ended.outcome == "done", ended.why
     changes = [(c.verb, c.target) for c in cluster.world.changes]
