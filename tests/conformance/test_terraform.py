@@ -143,9 +143,9 @@ def test_what_terraform_complains_of_is_told(rig: Rig) -> None:
 REPLACE = """
 import sys, anyio
 from pathlib import Path
-from pawl.core.ports.machines import Image
+from pawl.core.ports.machines import MachineImage
 from support_terraform import Rig
-image = Image(versions={"etcd": sys.argv[2]}, epoch=7)
+image = MachineImage(versions={"etcd": sys.argv[2]}, epoch=7)
 anyio.run(Rig(Path(sys.argv[1])).machines().replace, "etcd-1", image)
 """
 
