@@ -133,7 +133,7 @@ async def test_an_abort_gives_back_what_it_can_though_a_step_cannot_be_finished(
     aborts(cluster)
     ended = await drive(cluster, plan)
     assert ended.outcome == "failed"
-    assert "Cannot complete the interrupted step swap/worker-4" in ended.why
+    assert "Cannot complete the interrupted step nodes/1.37.0/swap/worker-4" in ended.why
     assert not world.nodes["worker-2"].unschedulable
 
 
