@@ -18,7 +18,9 @@ pytestmark = pytest.mark.alone
 def test_killed_upgrade_resumes_without_losing_writes_or_requests(
     lab_maker: Callable[..., Lab], tmp_path: Path
 ) -> None:
-    lab = lab_maker("resume", layout="kubeadm", kubernetes=OLD, etcd_to=("3.6",), control_planes=3)
+    lab = lab_maker(
+        "resume", layout="kubeadm", kubernetes=OLD, etcd_to=("3.6",), control_planes=3, workers=2
+    )
     cluster = Cluster(lab, tmp_path)
     pawl = cluster.operator(policy={"limits": {"min_api_servers": 2}}, probes=PROBES)
     assert_killed_upgrade_resumes(cluster, pawl, NEW)
