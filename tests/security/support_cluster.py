@@ -11,7 +11,7 @@ import re
 from collections.abc import Callable
 from typing import Any
 
-from conformance.support_kube import Answer, Asked
+from conformance.support_kube import Answer, RecordedRequest
 
 NAMESPACE = "tenant"
 _NEVER = {"lastTransitionTime": "0000-01-01T00:00:00Z"}
@@ -135,7 +135,7 @@ def objects(text: str) -> dict[str, list[dict[str, Any]]]:
     }
 
 
-class Hostile(dict[str, Answer | Callable[[Asked], Answer]]):
+class Hostile(dict[str, Answer | Callable[[RecordedRequest], Answer]]):
     """Routes of a fake API: every list is there, and each object that is asked for by name."""
 
     def __init__(self, text: str, version: str = "v1.36.0") -> None:

@@ -22,7 +22,7 @@ from pawl.core.drain.inventory.facts import (
     Workloads,
 )
 from pawl.core.drain.planning.planner import plan_pod_moves
-from pawl.core.drain.planning.predicted_times import at_best, predict_move_times
+from pawl.core.drain.planning.predicted_times import predict_move_times
 from pawl.core.drain.planning.scenario import Scenario
 from pawl.core.model import go_build_info
 from pawl.core.model.settings.pace import Pace
@@ -53,11 +53,8 @@ def test_a_pod_that_ends_after_all_calendars_leaves_the_plan_an_end(method: Meth
     """Else neither the plan nor the page of all clusters can name the day on which it is done."""
     shape = PodShape(grace=2.0**63, pre_stop=2.0**63, probe_delay_seconds=2.0**31)
     pod = Controller(kind="Deployment", namespace="ns", name="web", shape=shape, min_ready=2.0**31)
-    for times in (
-        predict_move_times(pod, method, (), 0, Pace()),
-        at_best(pod, method, (), 0, Pace()),
-    ):
-        assert "1970-01" in format_local_time(times.seconds + times.gone, "UTC")
+    times = predict_move_times(pod, method, (), 0, Pace())
+    assert "1970-01" in format_local_time(times.seconds + times.gone, "UTC")
 
 
 NOTHING_GOES = Scenario(old=(), new=())
