@@ -1,4 +1,4 @@
-"""A cluster that is known by a kubeconfig alone: what runs there, and who measures it."""
+"""Observing and probing a cluster when only a kubeconfig is available."""
 
 from __future__ import annotations
 
@@ -39,8 +39,8 @@ def mirror(component: str, image: str, ready: str = "True") -> dict[str, object]
     }
 
 
-async def test_nodes_that_are_no_linux_machines_are_left_alone(tmp_path: Path) -> None:
-    """virtual-kubelet's tell a version of their own, and some are known by their labels alone."""
+async def test_windows_and_virtual_nodes_are_unmanaged(tmp_path: Path) -> None:
+    """Virtual kubelets report their own versions, and some can be recognized only by label."""
 
     def node(name: str, kubelet: str = "v1.36.0", system: str = "linux", **labels: str) -> object:
         info = {"kubeletVersion": kubelet, "operatingSystem": system}
@@ -78,7 +78,7 @@ async def test_nodes_that_are_no_linux_machines_are_left_alone(tmp_path: Path) -
     assert {n.name: n.apart for n in later.left_alone} == apart
 
 
-async def test_static_pods_tell_what_a_control_plane_runs(tmp_path: Path) -> None:
+async def test_control_plane_versions_are_read_from_static_pods(tmp_path: Path) -> None:
     pods = {
         "items": [
             mirror("etcd", "etcd:3.6.8-0"),
@@ -104,7 +104,7 @@ async def test_static_pods_tell_what_a_control_plane_runs(tmp_path: Path) -> Non
     assert [(n.kubelet, n.unschedulable) for n in state.nodes] == [("1.36.0", True)]
 
 
-async def test_without_static_pods_the_common_endpoint_tells(tmp_path: Path) -> None:
+async def test_version_is_read_from_the_api_endpoint_without_static_pods(tmp_path: Path) -> None:
     routes = {
         "/version": (200, VERSION),
         "/api/v1/nodes": (200, {"items": [NODE]}),
@@ -122,7 +122,7 @@ async def test_without_static_pods_the_common_endpoint_tells(tmp_path: Path) -> 
             await cluster.observer.refresh(state)
 
 
-async def test_the_prober_is_told_where_the_kubeconfig_is_and_nothing_of_it(tmp_path: Path) -> None:
+async def test_prober_config_has_the_kubeconfig_path_but_not_its_contents(tmp_path: Path) -> None:
     async with fake_api(tmp_path, {}) as (api, kubeconfig), open_kubeconfig(kubeconfig) as cluster:
         config = config_for_kubeconfig(kubeconfig, cluster.config)
     assert (config.cluster, config.api.kubeconfig) == ("t", str(kubeconfig))

@@ -1,4 +1,4 @@
-"""The kubelet from Debian packages: a repository, a copy of one, a directory, each as it is."""
+"""Fetching the kubelet from Debian packages in a repository, a mirror or a plain directory."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ FILES = ["kubeadm", "kubeadm.deb", "kubectl.deb", "kubelet", "kubelet.deb"]
 
 @pytest.fixture
 def place(tmp_path: Path) -> Path:
-    """A repository for the minor 1.37, in the directory of the repositories of all minors."""
+    """Create a repository for 1.37 in a directory that has one repository per minor version."""
     place = tmp_path / "all" / "1.37"
     for revision in ("1.0", "1.10", "1.9"):
         publish_packages(place, V, revision, ARCH)
@@ -47,16 +47,16 @@ def fetch(
     component: str = "kubelet",
     version: str = V,
     known: ChecksumLookup = stand_in_checksums,
-    **given: str,
+    **options: str,
 ) -> Artifact:
-    """What a cluster made by kubeadm gets with these settings of `artifacts`."""
-    settings = ArtifactsConfig(**given)  # type: ignore[arg-type]
+    """Fetch a component for a kubeadm cluster with the given `artifacts` settings."""
+    settings = ArtifactsConfig(**options)  # type: ignore[arg-type]
     environment = {"PAWL_CACHE": str(tmp_path / "cache")}
     store = artifact_store(settings, kubelet="packages", environment=environment, checksums=known)
     return anyio.run(store.artifacts.fetch, component, version)
 
 
-def right(artifact: Artifact, place: Path, revision: str = "1.10") -> None:
+def assert_kubelet_artifact(artifact: Artifact, place: Path, revision: str = "1.10") -> None:
     assert [f.name for f in artifact.files] == FILES
     for name in ("kubelet", "kubeadm"):
         assert artifact.file(name).path.read_bytes() == program(name, V)
@@ -65,44 +65,44 @@ def right(artifact: Artifact, place: Path, revision: str = "1.10") -> None:
         assert artifact.file(f"{name}.deb").sha256 == hashlib.sha256(package).hexdigest()
 
 
-def test_a_repository_gives_programs_and_packages_of_the_newest_revision(
+def test_repository_provides_binaries_and_packages_of_the_newest_revision(
     place: Path, tmp_path: Path
 ) -> None:
     with release_server(place.parent) as address:
         artifact = fetch(tmp_path, packages=f"{address}/{{minor}}/")
-    right(artifact, place)
+    assert_kubelet_artifact(artifact, place)
     assert artifact.source.startswith(f"packages ({address}")
-    # The second time it comes from the cache: nobody answers there any more.
+    # The second fetch uses the cache, so the repository does not need to be reachable.
     assert fetch(tmp_path, packages=closed_port()) == artifact
 
 
 @pytest.mark.parametrize("lacks", ["Packages.gz", "Packages", "Release"])
-def test_index_files_that_a_mirror_may_lack(place: Path, tmp_path: Path, lacks: str) -> None:
+def test_mirror_may_omit_one_index_file(place: Path, tmp_path: Path, lacks: str) -> None:
     (place / lacks).unlink()
     if lacks != "Release":
         release = (place / "Release").read_text().splitlines(keepends=True)
         (place / "Release").write_text("".join(r for r in release if not r.endswith(f" {lacks}\n")))
     with release_server(place) as address:
-        right(fetch(tmp_path, packages=address), place)
+        assert_kubelet_artifact(fetch(tmp_path, packages=address), place)
 
 
-def test_a_copy_of_a_repository_in_a_directory(place: Path, tmp_path: Path) -> None:
-    right(fetch(tmp_path, packages=str(place.parent / "{minor}")), place)
+def test_repository_can_be_a_local_directory(place: Path, tmp_path: Path) -> None:
+    assert_kubelet_artifact(fetch(tmp_path, packages=str(place.parent / "{minor}")), place)
 
 
-def test_a_directory_with_packages_alone(place: Path, tmp_path: Path) -> None:
+def test_directory_of_packages_needs_no_index(place: Path, tmp_path: Path) -> None:
     stick = tmp_path / "stick"
     stick.mkdir()
     for path in place.rglob(f"*_{V}-*_{ARCH}.deb"):
         shutil.copy(path, stick)
-    right(fetch(tmp_path, packages=str(stick)), place)
+    assert_kubelet_artifact(fetch(tmp_path, packages=str(stick)), place)
     (stick / "SHA256SUMS").write_text(f"{'0' * 64}  kubelet_{V}-1.10_{ARCH}.deb\n")
     shutil.rmtree(tmp_path / "cache")
     with pytest.raises(ArtifactError, match="SHA-256"):
         fetch(tmp_path, packages=str(stick))
 
 
-def test_everything_else_comes_from_the_other_sources(place: Path, tmp_path: Path) -> None:
+def test_other_components_come_from_the_other_sources(place: Path, tmp_path: Path) -> None:
     environment = {"PAWL_CACHE": str(tmp_path / "cache"), "PAWL_KUBERNETES_RELEASES": closed_port()}
     settings = ArtifactsConfig(packages=str(place))
     store = artifact_store(settings, kubelet="packages", environment=environment)
@@ -115,7 +115,7 @@ def test_everything_else_comes_from_the_other_sources(place: Path, tmp_path: Pat
 
 
 @pytest.mark.parametrize("what", ["Packages.gz", f"{ARCH}/kubeadm_{V}-1.10_{ARCH}.deb"])
-def test_a_changed_file_ends_the_fetch(place: Path, tmp_path: Path, what: str) -> None:
+def test_modified_file_fails_the_fetch(place: Path, tmp_path: Path, what: str) -> None:
     (place / what).write_bytes((place / what).read_bytes() + b"\n")
     with release_server(place) as address, pytest.raises(ArtifactError, match="SHA-256") as raised:
         fetch(tmp_path, packages=address)
@@ -123,7 +123,7 @@ def test_a_changed_file_ends_the_fetch(place: Path, tmp_path: Path, what: str) -
     assert not list((tmp_path / "cache").rglob("*.json"))
 
 
-def test_what_is_not_there_is_named_with_what_is(place: Path, tmp_path: Path) -> None:
+def test_missing_version_error_lists_the_available_versions(place: Path, tmp_path: Path) -> None:
     with pytest.raises(ArtifactError) as raised:
         fetch(tmp_path, version="1.37.9", packages=str(place))
     said = str(raised.value)
@@ -132,52 +132,55 @@ def test_what_is_not_there_is_named_with_what_is(place: Path, tmp_path: Path) ->
     assert "artifacts.packages" in said
 
 
-def test_a_minor_that_was_not_released_there(place: Path, tmp_path: Path) -> None:
+def test_missing_minor_version_repository_is_reported(place: Path, tmp_path: Path) -> None:
     why = r"/1\.38 has no Packages\.gz or Packages.*correct artifacts\.packages"
     with release_server(place.parent) as address, pytest.raises(ArtifactError, match=why):
         fetch(tmp_path, version="1.38.0", packages=f"{address}/{{minor}}")
 
 
 @pytest.mark.parametrize("make", [lambda path: None, lambda path: path.mkdir()])
-def test_a_place_that_is_none(tmp_path: Path, make: object) -> None:
+def test_missing_or_empty_directory_is_reported(tmp_path: Path, make: object) -> None:
     make(tmp_path / "none")  # type: ignore[operator]
     with pytest.raises(ArtifactError, match=r"none (is not a directory|has no package kubelet)"):
         fetch(tmp_path, packages=str(tmp_path / "none"))
 
 
-def test_no_address_is_asked_where_download_is_left_out(tmp_path: Path) -> None:
+def test_repository_is_not_contacted_without_the_download_source(tmp_path: Path) -> None:
     with pytest.raises(ArtifactError, match="`download` is not among the sources"):
         fetch(tmp_path, sources=("local", "cache"))  # type: ignore[arg-type]
 
 
 @contextmanager
 def elsewhere(target: str) -> Iterator[str]:
-    """A place that sends everybody on to another one."""
+    """Serve a redirect to `target` for every request."""
 
-    class Sends(QuietHandler):
+    class RedirectHandler(QuietHandler):
         def do_GET(self) -> None:
             self.send_response(302)
             self.send_header("Location", target)
             self.end_headers()
 
-    with serving(Sends) as address:
+    with serving(RedirectHandler) as address:
         yield address
 
 
-def test_a_redirect_does_not_leave_tls(tmp_path: Path) -> None:
+def test_redirect_to_plain_http_is_rejected(tmp_path: Path) -> None:
     why = r"refusing to download from mirror\.example without TLS"
     with elsewhere("http://mirror.example/") as address, pytest.raises(ArtifactError, match=why):
         fetch(tmp_path, packages=address)
 
 
 def test_signing_key_does_not_allow_a_redirect_to_public_http(tmp_path: Path) -> None:
-    why = r"refusing to download from mirror\.example without TLS"
-    with elsewhere("http://mirror.example/") as address, pytest.raises(ArtifactError, match=why):
+    pattern = r"refusing to download from mirror\.example without TLS"
+    with (
+        elsewhere("http://mirror.example/") as address,
+        pytest.raises(ArtifactError, match=pattern),
+    ):
         fetch(tmp_path, packages=address, packages_key=str(tmp_path / "key"))
 
 
 class Signer:
-    """Somebody with a key of their own, as gpg keeps it."""
+    """A signing key in its own GnuPG home directory."""
 
     def __init__(self, home: Path) -> None:
         home.mkdir(mode=0o700)
@@ -188,12 +191,12 @@ class Signer:
         self._gpg("--output", str(self.text), "--armor", "--export")
 
     def _gpg(self, *arguments: str) -> None:
-        order = ["gpg", "--homedir", str(self._home), "--batch", "--yes", "--passphrase", ""]
-        order += ["--pinentry-mode", "loopback", *arguments]
-        subprocess.run(order, check=True, capture_output=True, timeout=60)
+        argv = ["gpg", "--homedir", str(self._home), "--batch", "--yes", "--passphrase", ""]
+        argv += ["--pinentry-mode", "loopback", *arguments]
+        subprocess.run(argv, check=True, capture_output=True, timeout=60)
 
     def signs(self, place: Path, *, beside: bool = False, text_mode: bool = False) -> None:
-        """Makes `InRelease`, or `Release.gpg` with the signature alone."""
+        """Write `InRelease`, or the detached signature `Release.gpg`."""
         release = str(place / "Release")
         if beside:
             mode = "--textmode" if text_mode else "--no-textmode"
@@ -202,8 +205,8 @@ class Signer:
             self._gpg("--output", str(place / "InRelease"), "--clearsign", release)
 
     def leaves(self) -> None:
-        order = ["gpgconf", "--homedir", str(self._home), "--kill", "gpg-agent"]
-        subprocess.run(order, check=False, capture_output=True, timeout=60)
+        argv = ["gpgconf", "--homedir", str(self._home), "--kill", "gpg-agent"]
+        subprocess.run(argv, check=False, capture_output=True, timeout=60)
 
 
 @pytest.fixture(scope="module")
@@ -217,7 +220,7 @@ def signers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Signer, 
 
 
 @pytest.mark.parametrize("beside", [False, True])
-def test_a_signature_is_verified(
+def test_repository_signature_is_verified(
     place: Path, tmp_path: Path, signers: tuple[Signer, Signer], beside: bool
 ) -> None:
     owner, other = signers
@@ -225,14 +228,18 @@ def test_a_signature_is_verified(
     with release_server(place) as address:
         with pytest.raises(ArtifactError, match="gpgv failed"):
             fetch(tmp_path, packages=address, packages_key=str(other.text))
-        right(fetch(tmp_path, packages=address, packages_key=str(owner.text)), place)
+        assert_kubelet_artifact(
+            fetch(tmp_path, packages=address, packages_key=str(owner.text)), place
+        )
         shutil.rmtree(tmp_path / "cache")
-        right(fetch(tmp_path, packages=address, packages_key=str(owner.binary)), place)
+        assert_kubelet_artifact(
+            fetch(tmp_path, packages=address, packages_key=str(owner.binary)), place
+        )
         shutil.rmtree(tmp_path / "cache")
-        right(fetch(tmp_path, packages=address), place)
+        assert_kubelet_artifact(fetch(tmp_path, packages=address), place)
 
 
-def test_a_signed_index_that_was_changed(
+def test_modified_signed_index_is_rejected(
     place: Path, tmp_path: Path, signers: tuple[Signer, Signer]
 ) -> None:
     signers[0].signs(place)
@@ -250,10 +257,10 @@ def test_a_signed_index_that_was_changed(
 
 
 @pytest.mark.parametrize("beside", ["nothing", "a whole message", "its signature"])
-def test_a_release_file_that_only_holds_a_signed_one(
+def test_release_file_that_embeds_a_signed_message_is_rejected(
     place: Path, tmp_path: Path, signers: tuple[Signer, Signer], beside: str
 ) -> None:
-    """gpgv finds a good signature in it, of something else."""
+    """gpgv finds a valid signature in the file, but the signature covers different content."""
     signers[0].signs(place)
     signed = (place / "InRelease").read_text()
     (place / "InRelease").unlink()
@@ -331,7 +338,7 @@ def test_binary_that_differs_from_upstream_needs_explicit_trust(
         ]
         for settings in trusted:
             shutil.rmtree(tmp_path / "cache")
-            right(fetch(tmp_path, known=published_checksums, **settings), place)
+            assert_kubelet_artifact(fetch(tmp_path, known=published_checksums, **settings), place)
 
 
 @pytest.mark.parametrize("encoding", ["x9", "big5"])
@@ -347,14 +354,14 @@ def test_file_names_of_the_retired_repositories_are_recognized() -> None:
         assert aptindex.newest([package], Version.parse("1.24.3")) == package
 
 
-def test_a_key_asks_for_a_signature(
+def test_configured_key_requires_a_signature(
     place: Path, tmp_path: Path, signers: tuple[Signer, Signer]
 ) -> None:
     with pytest.raises(ArtifactError, match=r"Release\.gpg does not exist.*packages_key"):
         fetch(tmp_path, packages=str(place), packages_key=str(signers[0].text))
 
 
-def test_a_key_without_gpgv_is_not_passed_over(
+def test_configured_key_requires_gpgv(
     place: Path, tmp_path: Path, signers: tuple[Signer, Signer], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     signers[0].signs(place)
@@ -365,7 +372,7 @@ def test_a_key_without_gpgv_is_not_passed_over(
 
 @pytest.mark.skipif(shutil.which("dpkg-deb") is None, reason="needs dpkg-deb")
 @pytest.mark.parametrize("packed", ["xz", "gzip", "none"])
-def test_packages_that_dpkg_made(tmp_path: Path, packed: str) -> None:
+def test_packages_built_by_dpkg_are_read(tmp_path: Path, packed: str) -> None:
     stick = tmp_path / "stick"
     stick.mkdir()
     for name in NAMES:
@@ -380,4 +387,4 @@ def test_packages_that_dpkg_made(tmp_path: Path, packed: str) -> None:
         )
         order = ["dpkg-deb", f"-Z{packed}", "--build", str(tree), str(stick)]
         subprocess.run(order, check=True, capture_output=True, timeout=60)
-    right(fetch(tmp_path, packages=str(stick)), stick, "1.1")
+    assert_kubelet_artifact(fetch(tmp_path, packages=str(stick)), stick, "1.1")

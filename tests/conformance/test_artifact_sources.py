@@ -1,6 +1,6 @@
-"""Every artefact source keeps the contract of pawl.core.adapters.artifacts.source.
+"""Contract tests for every implementation of pawl.core.adapters.artifacts.source.
 
-A new source gets a harness here, and passes without a change to the tests.
+To test a new source, add a harness here. The tests must pass without changes.
 """
 
 from __future__ import annotations
@@ -39,33 +39,33 @@ from support_releases import (
     write_sums,
 )
 
-HAS = "1.37.0"
+AVAILABLE = "1.37.0"
 HERE = Platform.here()
 BUNDLE = expand("kubernetes")
 
 
 @dataclass
 class Harness:
-    """How to bring a source into each state that the contract speaks of."""
+    """Factories that put a source into each state that the contract covers."""
 
     name: str
     serving: Callable[[Path, ExitStack], Source]
-    """Serves kubernetes and etcd at HAS, and nothing else."""
+    """Serves only kubernetes and etcd, at version `HAS`."""
     unreachable: Callable[[Path], Source]
     tampered: Callable[[Path, ExitStack], Source]
-    """Its kubelet does not match the published checksum."""
+    """Serves a kubelet that does not match the published checksum."""
     has_etcd: bool = True
 
 
 def local_serving(tmp: Path, _: ExitStack) -> Source:
     for component in (*BUNDLE, *expand("etcd")):
-        write_programs(tmp / component.name / HAS, component.binaries, HAS)
-        write_sums(tmp / component.name / HAS)
+        write_programs(tmp / component.name / AVAILABLE, component.binaries, AVAILABLE)
+        write_sums(tmp / component.name / AVAILABLE)
     return LocalDirectory(tmp)
 
 
 def local_tampered(tmp: Path, _: ExitStack) -> Source:
-    write_programs(tmp, ["kubelet"], HAS)
+    write_programs(tmp, ["kubelet"], AVAILABLE)
     (tmp / "SHA256SUMS").write_text(f"{'0' * 64}  kubelet\n")
     return LocalDirectory(tmp)
 
@@ -73,48 +73,48 @@ def local_tampered(tmp: Path, _: ExitStack) -> Source:
 def download_serving(tmp: Path, stack: ExitStack) -> Source:
     platform = (HERE.os, HERE.arch)
     binaries = [b for c in BUNDLE for b in c.binaries]
-    sums = known(
-        publish_kubernetes(tmp / "k", HAS, binaries, platform),
-        publish_archive(tmp / "e", "etcd", HAS, platform),
+    checksums = known(
+        publish_kubernetes(tmp / "k", AVAILABLE, binaries, platform),
+        publish_archive(tmp / "e", "etcd", AVAILABLE, platform),
     )
     kubernetes = stack.enter_context(release_server(tmp / "k"))
     etcd = stack.enter_context(release_server(tmp / "e"))
-    reach = ReachabilityCache(tmp / "reach.json")
+    reachability = ReachabilityCache(tmp / "reach.json")
     return OfficialRelease(
-        reach,
+        reachability,
         kubernetes=kubernetes,
         etcd=etcd,
-        checksums=sums,
+        checksums=checksums,
         origins={"kubernetes": kubernetes, "etcd": etcd},
     )
 
 
 def download_unreachable(tmp: Path) -> Source:
-    place = closed_port()
+    address = closed_port()
     return OfficialRelease(
         ReachabilityCache(tmp / "reach.json"),
-        kubernetes=place,
-        etcd=place,
-        origins={"kubernetes": place, "etcd": place},
+        kubernetes=address,
+        etcd=address,
+        origins={"kubernetes": address, "etcd": address},
     )
 
 
 def download_tampered(tmp: Path, stack: ExitStack) -> Source:
     source = download_serving(tmp, stack)
-    kubelet = tmp / "k" / f"v{HAS}" / "bin" / HERE.os / HERE.arch / "kubelet"
+    kubelet = tmp / "k" / f"v{AVAILABLE}" / "bin" / HERE.os / HERE.arch / "kubelet"
     kubelet.write_bytes(kubelet.read_bytes() + b"one line more")
     return source
 
 
 def build_serving(tmp: Path, _: ExitStack) -> Source:
     (tmp / "go").mkdir()
-    return GoModules(tmp / "cache", go=str(write_go(tmp / "go", HAS)))
+    return GoModules(tmp / "cache", go=str(write_go(tmp / "go", AVAILABLE)))
 
 
 def build_tampered(tmp: Path, _: ExitStack) -> Source:
     (tmp / "go").mkdir()
-    said = "verifying k8s.io/api@v0.37.0: checksum mismatch\nSECURITY ERROR\n"
-    go = write_go(tmp / "go", HAS, settings={"list-error": said})
+    output = "verifying k8s.io/api@v0.37.0: checksum mismatch\nSECURITY ERROR\n"
+    go = write_go(tmp / "go", AVAILABLE, settings={"list-error": output})
     return GoModules(tmp / "cache", go=str(go))
 
 
@@ -127,7 +127,7 @@ def conda_serving(tmp: Path, _: ExitStack) -> CondaForge:
     index = {}
     # Only one package has 1.36.0, so that release is incomplete.
     for package, version in (
-        *((p, HAS) for p in {*PACKAGES.values()}),
+        *((p, AVAILABLE) for p in {*PACKAGES.values()}),
         ("kubernetes-node", "1.36.0"),
     ):
         content = tmp / f"{package}-{version}-0"
@@ -148,7 +148,7 @@ def conda_serving(tmp: Path, _: ExitStack) -> CondaForge:
 
 def conda_tampered(tmp: Path, stack: ExitStack) -> Source:
     source = conda_serving(tmp, stack)
-    with (tmp / f"channel/noarch/kubernetes-node-{HAS}-0.tar.bz2").open("ab") as archive:
+    with (tmp / f"channel/noarch/kubernetes-node-{AVAILABLE}-0.tar.bz2").open("ab") as archive:
         archive.write(b"more")
     return source
 
@@ -190,31 +190,33 @@ def provide(source: Source, component: str, version: str, into: Path) -> Provide
 
 
 @pytest.mark.parametrize("component", ["kubernetes", "etcd", "kubelet"])
-def test_serves_every_binary_of_what_was_asked_and_no_more(
+def test_source_provides_exactly_the_requested_binaries(
     harness: Harness, component: str, tmp_path: Path, stack: ExitStack
 ) -> None:
     source = harness.serving(tmp_path, stack)
     if component == "etcd" and not harness.has_etcd:
         with pytest.raises(SourceUnavailable, match=r"only Kubernetes and etcd 3\.4"):
-            provide(source, component, HAS, tmp_path / "into")
+            provide(source, component, AVAILABLE, tmp_path / "into")
         return
-    provided = provide(source, component, HAS, tmp_path / "into")
+    provided = provide(source, component, AVAILABLE, tmp_path / "into")
     assert {c: set(files) for c, files in provided.items()} == {
         c.name: set(c.binaries) for c in expand(component)
     }
     for part in expand(component):
         assert provided[part.name].verified_by
         for name, path in provided[part.name].items():
-            check_identity(name, path, Version.parse(HAS))
+            check_identity(name, path, Version.parse(AVAILABLE))
 
 
-def test_is_named_as_pawl_yaml_names_it(harness: Harness, tmp_path: Path, stack: ExitStack) -> None:
+def test_source_name_matches_the_name_in_the_configuration(
+    harness: Harness, tmp_path: Path, stack: ExitStack
+) -> None:
     source = harness.serving(tmp_path, stack)
     assert source.name == harness.name
     assert source.place
 
 
-def test_gives_way_for_a_version_that_it_does_not_have(
+def test_source_is_unavailable_for_a_missing_version(
     harness: Harness, tmp_path: Path, stack: ExitStack
 ) -> None:
     source = harness.serving(tmp_path, stack)
@@ -222,23 +224,23 @@ def test_gives_way_for_a_version_that_it_does_not_have(
         provide(source, "kubelet", "9.9.9", tmp_path / "into")
 
 
-def test_gives_way_when_it_cannot_be_reached(harness: Harness, tmp_path: Path) -> None:
+def test_unreachable_source_is_unavailable(harness: Harness, tmp_path: Path) -> None:
     with pytest.raises(SourceUnavailable):
-        provide(harness.unreachable(tmp_path), "kubelet", HAS, tmp_path / "into")
+        provide(harness.unreachable(tmp_path), "kubelet", AVAILABLE, tmp_path / "into")
 
 
-def test_a_wrong_checksum_ends_the_fetch_with_a_sentence(
+def test_checksum_mismatch_fails_the_fetch(
     harness: Harness, tmp_path: Path, stack: ExitStack
 ) -> None:
     source = harness.tampered(tmp_path, stack)
     with pytest.raises(ArtifactError, match=r"kubelet") as raised:
-        provide(source, "kubelet", HAS, tmp_path / "into")
+        provide(source, "kubelet", AVAILABLE, tmp_path / "into")
     assert "SHA-256" in str(raised.value) or "checksum" in str(raised.value)
     assert not (tmp_path / "into" / "kubelet").exists()
 
 
 def test_conda_forge_lists_only_complete_releases(tmp_path: Path, stack: ExitStack) -> None:
-    assert anyio.run(conda_serving(tmp_path, stack).releases) == {Version.parse(HAS)}
+    assert anyio.run(conda_serving(tmp_path, stack).releases) == {Version.parse(AVAILABLE)}
     assert anyio.run(CondaForge(micromamba=str(tmp_path / "no-micromamba")).releases) == set()
 
 

@@ -1,4 +1,4 @@
-"""The AWS adapters through boto3 against a moto server: the shape of each call."""
+"""The requests that the AWS adapters send through boto3, checked against a moto server."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def account() -> Iterator[Account]:
 
 
 @pytest.mark.parametrize("kind", ["aws-nlb", "aws-elb"])
-def test_an_api_server_leaves_and_comes_back(account: Account, kind: str) -> None:
+def test_api_server_is_drained_and_enabled_again(account: Account, kind: str) -> None:
     async def go() -> None:
         aws = BotoClient(REGION, account.url)
         records = StubHosts()
@@ -56,7 +56,7 @@ def test_an_api_server_leaves_and_comes_back(account: Account, kind: str) -> Non
     anyio.run(go)
 
 
-def test_a_group_is_left_as_it_was(account: Account) -> None:
+def test_cleanup_restores_the_auto_scaling_group(account: Account) -> None:
     async def go() -> None:
         machines = AwsMachines(BotoClient(REGION, account.url), GROUPS, StubHosts(), 5.0)
         image = MachineImage(versions={"kubernetes": "1.37.0"}, epoch=7)
@@ -83,13 +83,13 @@ def test_a_group_is_left_as_it_was(account: Account) -> None:
         await machines.clean_up(upgraded)
         assert await machines.pending_cleanup(upgraded) == ()
         assert await machines.pending_cleanup({"worker-1": "1.36.4"}) == (), (
-            "the others do not answer"
+            "the versions of the other nodes are unknown"
         )
 
     anyio.run(go)
 
 
-def test_what_aws_refuses_and_who_does_not_answer(account: Account) -> None:
+def test_aws_errors_are_distinguished_from_an_unreachable_endpoint(account: Account) -> None:
     async def go() -> None:
         with pytest.raises(AwsError) as refused:
             await BotoClient(REGION, account.url)("ec2", "get_console_output", InstanceId="i-1")

@@ -1,7 +1,7 @@
-"""The modules of deploy/aws, validated by the real Terraform core with today's schema of AWS.
+"""Validates the modules in deploy/aws with the real Terraform core and the AWS provider schema.
 
-fixtures/aws_schema.json has that schema, and says where it comes from: attributes with r(equired),
-o(ptional) and c(omputed), and a type where that is not a string; blocks with their nesting.
+fixtures/aws_schema.json contains the schema and names its source. Attributes are marked r(equired),
+o(ptional) or c(omputed), with a type unless they are strings. Blocks have a nesting mode.
 """
 
 from __future__ import annotations
@@ -25,16 +25,16 @@ MODULES = ("control-plane", "etcd", "workers")
 
 def block(parts: dict[str, Any]) -> bytes:
     """Return a Schema.Block of Terraform's plugin protocol 5."""
-    made = b""
+    result = b""
     for name, part in parts.items():
         if isinstance(part, dict):
             inner = (1, name), (2, block(part["block"])), (3, NESTING[part["nesting"]])
-            made += message((3, message(*inner)))
+            result += message((3, message(*inner)))
         else:
             flags, kind = part if isinstance(part, list) else (part, "string")
-            told = [(n, True) for n, flag in ((4, "r"), (5, "o"), (6, "c")) if flag in flags]
-            made += message((2, message((1, name), (2, msgspec.json.encode(kind)), *told)))
-    return made
+            flag_fields = [(n, True) for n, flag in ((4, "r"), (5, "o"), (6, "c")) if flag in flags]
+            result += message((2, message((1, name), (2, msgspec.json.encode(kind)), *flag_fields)))
+    return result
 
 
 def schema(_: dict[int, Any]) -> bytes:
@@ -47,24 +47,24 @@ def schema(_: dict[int, Any]) -> bytes:
 
 @pytest.fixture(scope="module")
 def provider() -> Iterator[str]:
-    running, where = serve({**METHODS, "GetSchema": schema})
-    yield where
+    running, address = serve({**METHODS, "GetSchema": schema})
+    yield address
     running.stop(None)
 
 
-def core(module: str, place: Path, provider: str) -> TerraformCore:
-    shutil.copytree(ROOT / "deploy/aws", place / "aws")
-    made = TerraformCore(place / "aws" / module, provider)
-    made.run("init", "-input=false")
-    return made
+def core(module: str, directory: Path, provider: str) -> TerraformCore:
+    shutil.copytree(ROOT / "deploy/aws", directory / "aws")
+    result = TerraformCore(directory / "aws" / module, provider)
+    result.run("init", "-input=false")
+    return result
 
 
 @pytest.mark.parametrize("module", MODULES)
-def test_a_module_is_valid(module: str, tmp_path: Path, provider: str) -> None:
+def test_module_is_valid(module: str, tmp_path: Path, provider: str) -> None:
     assert "Success" in core(module, tmp_path, provider).run("validate")
 
 
-def test_an_attribute_that_aws_does_not_have_is_found(tmp_path: Path, provider: str) -> None:
+def test_unknown_aws_attribute_fails_validation(tmp_path: Path, provider: str) -> None:
     made = core("workers", tmp_path, provider)
     main = made.directory / "main.tf"
     main.write_text(main.read_text().replace("health_check_type ", "health_check_kind "))

@@ -1,6 +1,6 @@
-"""An address that a static pod gives its host, as kube-vip does: its manifest goes, and comes back.
+"""A virtual IP address that a static pod such as kube-vip manages.
 
-A real keepalived is asked in tests/lab/test_address.py.
+Draining removes the manifest and enabling restores it. tests/lab tests a real keepalived.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ pytestmark = pytest.mark.skipif(
 )
 
 
-def test_a_manifest_is_kept_until_it_is_put_back(tmp_path: Path) -> None:
+def test_drain_saves_the_manifest_and_enable_restores_it(tmp_path: Path) -> None:
     manifest = tmp_path / "manifests" / "kube-vip.yaml"
     manifest.parent.mkdir()
     manifest.write_text("kind: Pod\n")
@@ -43,7 +43,7 @@ def test_a_manifest_is_kept_until_it_is_put_back(tmp_path: Path) -> None:
             ]
             connections = Connections(ssh, Inventory(planes))
             guard = SshHosts(connections, LayoutConfig(epoch=str(epoch)), TimeoutConfig())
-            # Both hosts are this machine, so the other one has the address at once.
+            # Both hosts are loopback addresses, so the other host has the address at once.
             config = LoadBalancerConfig(kind="address", address="127.0.0.1", mover=str(manifest))
             balancer = VirtualIpBalancer(config, guard, lambda: planes, 6443)
             try:
@@ -55,7 +55,7 @@ def test_a_manifest_is_kept_until_it_is_put_back(tmp_path: Path) -> None:
                 by, _, mover = record.read_text().splitlines()
                 record.write_text(f"{by}\nanother boot\n{mover}\n")
                 left = OutOfServiceRecord(what="drained", name="cp-1", epoch=5)
-                assert await guard.claim("cp-1", 6) == (left,), "a boot does not bring it back"
+                assert await guard.claim("cp-1", 6) == (left,), "a reboot does not restore it"
                 for _ in range(2):
                     await balancer.enable("cp-1", 6)
                     assert manifest.read_text() == "kind: Pod\n"
@@ -68,7 +68,7 @@ def test_a_manifest_is_kept_until_it_is_put_back(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("address", ["127.0.0.1", "::1"])
-def test_sessions_through_the_address_are_counted(address: str) -> None:
+def test_connections_to_the_virtual_ip_are_counted(address: str) -> None:
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     try:
         server = socket.create_server((address, 0), family=family)

@@ -1,4 +1,4 @@
-"""What HAProxy does beyond what all balancers are asked (test_balancers.py)."""
+"""HAProxy behavior that the shared load balancer contract tests do not cover."""
 
 from __future__ import annotations
 
@@ -40,40 +40,40 @@ async def rig(server: SshConfig, tmp_path: Path) -> AsyncIterator[Rig]:
         yield rig
 
 
-async def until(rig: Rig, name: str, **wanted: object) -> None:
+async def wait_for_member(rig: Rig, name: str, **expected: object) -> None:
     end = time.monotonic() + 10
     while True:
         member = next((m for m in await rig.balancer.members() if m.name == name), None)
-        if member and all(getattr(member, k) == v for k, v in wanted.items()):
+        if member and all(getattr(member, k) == v for k, v in expected.items()):
             return
         assert time.monotonic() < end, member
         await asyncio.sleep(0.05)
 
 
-async def test_members_with_what_was_ordered_and_what_is_seen(rig: Rig) -> None:
-    await until(rig, "cp-1", admin="ready", check="up", host="cp-1")
-    await until(rig, "cp-2", admin="ready", check="down", host="cp-2")
+async def test_members_report_admin_state_and_health_check_result(rig: Rig) -> None:
+    await wait_for_member(rig, "cp-1", admin="ready", check="up", host="cp-1")
+    await wait_for_member(rig, "cp-2", admin="ready", check="down", host="cp-2")
 
 
-async def test_a_drain_on_an_old_look_is_not_ordered(rig: Rig) -> None:
-    await until(rig, "cp-1", check="up")
+async def test_drain_is_rejected_after_the_safety_check_expires(rig: Rig) -> None:
+    await wait_for_member(rig, "cp-1", check="up")
     with pytest.raises(Temporary, match="the safety check expired"):
         await rig.balancer.drain("cp-1", 5, await rig.guard.uptime("lb") - 60.0)
-    await until(rig, "cp-1", admin="ready", check="up")
+    await wait_for_member(rig, "cp-1", admin="ready", check="up")
     assert await rig.guard.claim("lb", 6) == ()
 
 
-async def test_sessions_are_counted_and_a_drain_keeps_them(rig: Rig) -> None:
-    await until(rig, "cp-1", check="up")
+async def test_drain_keeps_existing_sessions(rig: Rig) -> None:
+    await wait_for_member(rig, "cp-1", check="up")
     _, writer = await asyncio.open_connection("127.0.0.1", rig.front)
-    await until(rig, "cp-1", sessions=1)
+    await wait_for_member(rig, "cp-1", sessions=1)
     await rig.balancer.drain("cp-1", 1)
-    await until(rig, "cp-1", admin="drain", sessions=1)
+    await wait_for_member(rig, "cp-1", admin="drain", sessions=1)
     writer.close()
-    await until(rig, "cp-1", admin="drain", sessions=0)
+    await wait_for_member(rig, "cp-1", admin="drain", sessions=0)
 
 
-async def test_a_fenced_operator_orders_nothing(rig: Rig) -> None:
+async def test_fenced_runner_changes_nothing(rig: Rig) -> None:
     await rig.balancer.drain("cp-1", 5)
     before = rig.file.read_text()
     for attempt in (
@@ -88,12 +88,12 @@ async def test_a_fenced_operator_orders_nothing(rig: Rig) -> None:
     assert members == {"cp-1": "drain", "cp-2": "ready"}
 
 
-async def test_an_added_server_is_checked_and_survives_a_restart(rig: Rig) -> None:
+async def test_added_server_is_health_checked_and_survives_a_restart(rig: Rig) -> None:
     for _ in range(2):
         await rig.balancer.add("cp-3", "127.0.0.2", 1)
-    await until(rig, "cp-3", admin="maint", check="unknown")
+    await wait_for_member(rig, "cp-3", admin="maint", check="unknown")
     await rig.balancer.enable("cp-3", 1)
-    await until(rig, "cp-3", admin="ready", check="up")
+    await wait_for_member(rig, "cp-3", admin="ready", check="up")
     lines = [line.split() for line in rig.file.read_text().splitlines()]
     servers = [words[1] for words in lines if words and words[0] == "server"]
     assert servers == ["cp-1", "cp-2", "cp-3"]
@@ -112,10 +112,10 @@ async def test_an_added_server_is_checked_and_survives_a_restart(rig: Rig) -> No
         ("balance source\n    hash-type consistent", False),
     ],
 )
-async def test_whether_its_algorithm_takes_new_servers(
+async def test_members_report_whether_the_algorithm_accepts_new_servers(
     server: SshConfig, tmp_path: Path, balance: str, fixed: bool
 ) -> None:
-    """Told beforehand, it is what `add` meets; a drain goes with every algorithm."""
+    """The reported value predicts the result of `add`. Draining works with every algorithm."""
     async with running(server, tmp_path, balance) as rig:
         members = await rig.balancer.members()
         assert [(m.name, m.fixed) for m in members] == [("cp-1", fixed), ("cp-2", fixed)]
@@ -125,21 +125,21 @@ async def test_whether_its_algorithm_takes_new_servers(
         else:
             await rig.balancer.add("cp-3", "127.0.0.2", 1)
         await rig.balancer.drain("cp-1", 1)
-        await until(rig, "cp-1", admin="drain")
+        await wait_for_member(rig, "cp-1", admin="drain")
 
 
-async def test_a_server_may_have_an_address_of_ipv6(rig: Rig) -> None:
+async def test_server_can_have_an_ipv6_address(rig: Rig) -> None:
     port = next(m for m in await rig.balancer.members() if m.name == "cp-1").address.partition(":")[
         2
     ]
     for _ in range(2):
         await rig.balancer.add("cp-3", "::1", 1)
-    await until(rig, "cp-3", address=f"[::1]:{port}")
+    await wait_for_member(rig, "cp-3", address=f"[::1]:{port}")
     done = subprocess.run([HAPROXY, "-c", "-f", str(rig.file)], capture_output=True)
     assert done.returncode == 0, done.stderr
 
 
-async def test_a_removed_server_is_gone_from_both(rig: Rig) -> None:
+async def test_removed_server_is_gone_from_the_runtime_and_the_config_file(rig: Rig) -> None:
     for _ in range(2):
         await rig.balancer.remove("cp-2", 1)
     assert [m.name for m in await rig.balancer.members()] == ["cp-1"]
@@ -148,11 +148,12 @@ async def test_a_removed_server_is_gone_from_both(rig: Rig) -> None:
 
 
 @pytest.mark.parametrize(("times", "gone"), [(1, True), (100, False)])
-async def test_a_server_that_somebody_sets_ready_meanwhile_is_not_taken_for_removed(
+async def test_server_that_is_set_to_ready_concurrently_is_not_reported_as_removed(
     rig: Rig, times: int, gone: bool
 ) -> None:
-    """Such as an agent check that says `ready`. HAProxy then refuses: "Only servers in maintenance
-    mode can be deleted."."""
+    """An agent check can set the state to `ready`. HAProxy then refuses to delete the server: "Only
+    servers in maintenance mode can be deleted."
+    """
     left = times
 
     class Meddled(SshHosts):
@@ -187,14 +188,14 @@ async def test_edit_that_haproxy_rejects_changes_nothing(rig: Rig) -> None:
     assert not list(rig.directory.glob(".pawl-*"))
 
 
-async def test_an_unknown_server_and_an_odd_name(rig: Rig) -> None:
+async def test_unknown_server_and_invalid_name_are_rejected(rig: Rig) -> None:
     with pytest.raises(StepFailed, match="No such server"):
         await rig.balancer.drain("cp-9", 1)
     with pytest.raises(StepFailed, match="is not a valid HAProxy server name"):
         await rig.balancer.drain("cp-1 state ready; show info", 1)
 
 
-async def test_a_dead_balancer_is_unreachable(rig: Rig) -> None:
+async def test_stopped_load_balancer_is_unreachable(rig: Rig) -> None:
     rig.balancer._config = LoadBalancerConfig(host="lb", socket=f"{rig.directory}/gone.sock")
     with pytest.raises(Unreachable, match=r"runtime socket .*gone.sock on lb does not respond"):
         await rig.balancer.members()

@@ -1,7 +1,7 @@
-"""The `Balancer` port: what pawl relies on, asked of each load balancer in the same words.
+"""Contract tests for the `Balancer` port, run against every load balancer.
 
-A new balancer adds its harness. boto3's calls are asked in test_aws_calls.py, a real keepalived in
-tests/lab.
+To test a new load balancer, add a harness. test_aws_calls.py covers the boto3 calls, and tests/lab
+covers a real keepalived.
 """
 
 from __future__ import annotations
@@ -31,17 +31,17 @@ from pawl.simulator.virtual import run_virtual
 from support_simulated_aws import AwsCluster
 
 NAME = "cp-1"
-"""The API server that is taken out."""
+"""The API server that the tests drain."""
 
 
 @dataclass
 class Rig:
-    """A balancer, and `claim`: an operator takes over the host that keeps what was drained."""
+    """A load balancer under test. `claim` claims the host that stores the drain records."""
 
     balancer: Balancer
     claim: Callable[[int], Awaitable[tuple[OutOfServiceRecord, ...]]]
     patience: float
-    """Seconds until an order shows."""
+    """Seconds to wait for a command to take effect."""
 
     async def stands(self, *states: str) -> None:
         """Wait until the server is in one of these states."""
@@ -67,7 +67,7 @@ def simulated(test: Test) -> None:
 
 
 def on_simulated_aws(test: Test) -> None:
-    """A network load balancer, which takes minutes."""
+    """Run a test against a simulated Network Load Balancer, where changes take minutes."""
 
     async def run() -> None:
         session = AwsCluster().session("me")
@@ -78,39 +78,41 @@ def on_simulated_aws(test: Test) -> None:
 
 
 def haproxy(test: Test) -> None:
-    async def run(place: Path) -> None:
-        with sshd(place) as ssh:
-            async with support_haproxy.running(ssh, place) as rig:
+    async def run(directory: Path) -> None:
+        with sshd(directory) as ssh:
+            async with support_haproxy.running(ssh, directory) as rig:
                 await test(Rig(rig.balancer, lambda epoch: rig.guard.claim("lb", epoch), 30.0))
 
-    with tempfile.TemporaryDirectory() as place:
-        anyio.run(run, Path(place))
+    with tempfile.TemporaryDirectory() as directory:
+        anyio.run(run, Path(directory))
 
 
-def moving_address(test: Test) -> None:
-    """An address that a static pod gives its host. Both hosts are this machine, so the other one
-    has it at once."""
+def virtual_ip(test: Test) -> None:
+    """Run a test against a virtual IP address that a static pod manages.
 
-    async def run(place: Path) -> None:
-        manifest = place / "kube-vip.yaml"
+    Both hosts are loopback addresses, so the other host has the address at once.
+    """
+
+    async def run(directory: Path) -> None:
+        manifest = directory / "kube-vip.yaml"
         manifest.write_text("kind: Pod\n")
-        with sshd(place, ("127.0.0.1", "127.0.0.2")) as ssh:
-            planes = [
+        with sshd(directory, ("127.0.0.1", "127.0.0.2")) as ssh:
+            control_planes = [
                 HostConfig(name=f"cp-{n}", address=f"127.0.0.{n}", roles=("control-plane",))
                 for n in (1, 2)
             ]
-            connections = Connections(ssh, Inventory(planes))
-            layout = LayoutConfig(epoch=str(place / "var" / "epoch"))
+            connections = Connections(ssh, Inventory(control_planes))
+            layout = LayoutConfig(epoch=str(directory / "var" / "epoch"))
             guard = SshHosts(connections, layout, TimeoutConfig())
             config = LoadBalancerConfig(kind="address", address="127.0.0.1", mover=str(manifest))
-            balancer = VirtualIpBalancer(config, guard, lambda: planes, 6443)
+            balancer = VirtualIpBalancer(config, guard, lambda: control_planes, 6443)
             try:
                 await test(Rig(balancer, lambda epoch: guard.claim(NAME, epoch), 30.0))
             finally:
                 await connections.aclose()
 
-    with tempfile.TemporaryDirectory() as place:
-        anyio.run(run, Path(place))
+    with tempfile.TemporaryDirectory() as directory:
+        anyio.run(run, Path(directory))
 
 
 _NO_SSHD = not Path(SSHD).exists() or os.geteuid() != 0
@@ -123,7 +125,7 @@ _HARNESSES = [
             _NO_SSHD or not support_haproxy.HAPROXY, reason="needs haproxy, and sshd as root"
         ),
     ),
-    pytest.param(moving_address, marks=pytest.mark.skipif(_NO_SSHD, reason="needs sshd as root")),
+    pytest.param(virtual_ip, marks=pytest.mark.skipif(_NO_SSHD, reason="needs sshd as root")),
 ]
 
 
@@ -133,7 +135,7 @@ def balanced(request: pytest.FixtureRequest) -> Callable[[Test], None]:
     return harness
 
 
-def test_a_server_leaves_and_comes_back_and_orders_may_be_repeated(
+def test_drain_and_enable_are_idempotent(
     balanced: Callable[[Test], None],
 ) -> None:
     async def test(rig: Rig) -> None:
@@ -151,7 +153,7 @@ def test_a_server_leaves_and_comes_back_and_orders_may_be_repeated(
     balanced(test)
 
 
-def test_an_operator_that_is_behind_orders_nothing(balanced: Callable[[Test], None]) -> None:
+def test_runner_with_an_older_epoch_changes_nothing(balanced: Callable[[Test], None]) -> None:
     async def test(rig: Rig) -> None:
         await rig.balancer.drain(NAME, 5)
         await rig.stands("drain", "maint")
@@ -162,7 +164,7 @@ def test_an_operator_that_is_behind_orders_nothing(balanced: Callable[[Test], No
     balanced(test)
 
 
-def test_what_was_drained_is_told_to_the_next_operator(balanced: Callable[[Test], None]) -> None:
+def test_drained_server_is_reported_to_the_next_runner(balanced: Callable[[Test], None]) -> None:
     async def test(rig: Rig) -> None:
         await rig.balancer.drain(NAME, 5)
         assert await rig.claim(6) == (OutOfServiceRecord(what="drained", name=NAME, epoch=5),)

@@ -1,4 +1,4 @@
-"""What an API server or an etcd member says when it cannot answer just now is no answer."""
+"""Transient errors from an API server or an etcd member are treated like a missing response."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from pawl.core.ports.kube import Pod
 
 pytestmark = pytest.mark.anyio
 POD = Pod(namespace="shop", name="web", uid="u1", node="n1", owner="ReplicaSet/web-1")
-OWN = "/api/v1/namespaces/shop/pods/web"
+POD_PATH = "/api/v1/namespaces/shop/pods/web"
 LEASE = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/pawl"
 
 
@@ -41,11 +41,11 @@ def etcd_at(directory: Path, port: int) -> EtcdConfig:
         (504, "Timeout: request did not complete within the requested timeout"),
     ],
 )
-async def test_an_api_server_that_cannot_answer_now_is_as_a_silent_one(
+async def test_transient_api_server_error_counts_as_unreachable(
     tmp_path: Path, code: int, message: str
 ) -> None:
     answer = status(code, message)
-    routes = {"/api/v1/nodes/n1": answer, OWN: answer, LEASE: answer, "/api/v1/pods": answer}
+    routes = {"/api/v1/nodes/n1": answer, POD_PATH: answer, LEASE: answer, "/api/v1/pods": answer}
     async with fake_api(tmp_path, routes) as (api, kubeconfig):
         client = KubeClient(kubeconfig, f"https://127.0.0.1:{api.port}", 5.0)
         kube, lease = ApiKube(client), ApiLease(client, SystemClock())
@@ -58,7 +58,9 @@ async def test_an_api_server_that_cannot_answer_now_is_as_a_silent_one(
 
 
 @pytest.mark.parametrize("code", [400, 403, 409, 422])
-async def test_what_an_api_server_decides_is_an_answer(tmp_path: Path, code: int) -> None:
+async def test_api_server_rejection_does_not_count_as_unreachable(
+    tmp_path: Path, code: int
+) -> None:
     routes = {"/api/v1/nodes/n1": status(code, "no")}
     async with fake_api(tmp_path, routes) as (api, kubeconfig):
         client = KubeClient(kubeconfig, f"https://127.0.0.1:{api.port}", 5.0)
@@ -68,9 +70,9 @@ async def test_what_an_api_server_decides_is_an_answer(tmp_path: Path, code: int
         await client.aclose()
 
 
-async def test_etcd_without_a_leader_is_as_a_silent_one(tmp_path: Path) -> None:
-    """HTTP statuses as etcd's gateway makes them of the gRPC codes: Unavailable, DeadlineExceeded;
-    FailedPrecondition is an answer."""
+async def test_etcd_without_a_leader_counts_as_unreachable(tmp_path: Path) -> None:
+    """The etcd gateway maps gRPC codes to HTTP statuses. Unavailable and DeadlineExceeded are
+    transient, but FailedPrecondition is a rejection."""
     no_leader = (503, {"error": "etcdserver: no leader", "code": 14})
     routes = {
         "/v3/maintenance/status": (504, {"error": "etcdserver: request timed out", "code": 4}),
@@ -96,7 +98,7 @@ async def test_etcd_without_a_leader_is_as_a_silent_one(tmp_path: Path) -> None:
         await gateway.aclose()
 
 
-async def test_a_downgrade_without_a_leader_is_asked_for_again(tmp_path: Path) -> None:
+async def test_downgrade_without_a_leader_is_retryable(tmp_path: Path) -> None:
     routes = {
         "/v3/maintenance/status": (200, {"version": "3.6.14", "header": {}}),
         "/v3/maintenance/downgrade": (503, {"error": "etcdserver: no leader", "code": 14}),

@@ -1,4 +1,4 @@
-"""The `Etcd` port and its reader against three real etcd members with mutual TLS."""
+"""Tests the `Etcd` port and its reader against three real etcd members with mutual TLS."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ HOSTS = tuple(
 
 
 class Cluster:
-    """Three members on loopback addresses, as hosts have them: one port, three addresses."""
+    """Three members that use the same ports on three loopback addresses."""
 
     def __init__(self, directory: Path, binary: Path) -> None:
         self.directory = directory
@@ -78,8 +78,8 @@ class Cluster:
             process.wait()
 
 
-def stands_still(pid: int) -> bool:
-    """Whether every thread has taken the stop signal."""
+def is_stopped(pid: int) -> bool:
+    """Return whether every thread of the process has stopped."""
     threads = Path(f"/proc/{pid}/task").glob("*/stat")
     return all(t.read_text().rpartition(") ")[2].startswith("T") for t in threads)
 
@@ -89,25 +89,25 @@ def cluster(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Cluster]:
     directory = tmp_path_factory.mktemp("etcd")
-    made = Cluster(directory, binaries("etcd", request.param, directory / "bin") / "etcd")
+    instance = Cluster(directory, binaries("etcd", request.param, directory / "bin") / "etcd")
     for host in HOSTS:
-        made.start(host)
-    yield made
-    made.stop()
+        instance.start(host)
+    yield instance
+    instance.stop()
 
 
 @pytest.fixture
 async def gateway(cluster: Cluster) -> AsyncIterator[Gateway]:
-    made = Gateway(cluster.config, timeout=1.5)
+    instance = Gateway(cluster.config, timeout=1.5)
     end = time.monotonic() + 30
     while True:
-        members, unread = await EtcdReader(made, cluster.client).read(HOSTS)
+        members, unread = await EtcdReader(instance, cluster.client).read(HOSTS)
         if not unread and all(m.healthy for m in members) and any(m.leader for m in members):
             break
         assert time.monotonic() < end, (members, unread)
         await asyncio.sleep(0.2)
-    yield made
-    await made.aclose()
+    yield instance
+    await instance.aclose()
 
 
 @pytest.fixture
@@ -119,7 +119,7 @@ async def members(gateway: Gateway, cluster: Cluster) -> tuple[EtcdMember, ...]:
     return (await EtcdReader(gateway, cluster.client).read(HOSTS))[0]
 
 
-async def test_each_member_as_it_reports_itself(gateway: Gateway, cluster: Cluster) -> None:
+async def test_each_member_reports_its_own_status(gateway: Gateway, cluster: Cluster) -> None:
     read, unread = await EtcdReader(gateway, cluster.client).read(HOSTS)
     assert unread == ()
     assert [m.host for m in read] == ["etcd-1", "etcd-2", "etcd-3"]
@@ -135,7 +135,7 @@ async def test_each_member_as_it_reports_itself(gateway: Gateway, cluster: Clust
         assert (member.storage_version != "") == member.version.startswith("3.6")
 
 
-async def test_leadership_moves_and_only_from_the_leader(
+async def test_only_the_leader_can_transfer_leadership(
     gateway: Gateway, cluster: Cluster, port: GatewayEtcd
 ) -> None:
     before = await members(gateway, cluster)
@@ -149,7 +149,7 @@ async def test_leadership_moves_and_only_from_the_leader(
         await port.move_leader(new, "etcd-9", 5)
 
 
-async def test_snapshot_is_whole_and_private(port: GatewayEtcd, tmp_path: Path) -> None:
+async def test_snapshot_is_complete_and_private(port: GatewayEtcd, tmp_path: Path) -> None:
     snapshot = await port.snapshot("etcd-2", tmp_path / "backups", "shop")
     assert stat.S_IMODE(snapshot.path.stat().st_mode) == 0o600
     assert snapshot.path.stat().st_size == snapshot.size
@@ -157,10 +157,8 @@ async def test_snapshot_is_whole_and_private(port: GatewayEtcd, tmp_path: Path) 
     assert snapshot.path.name == f"shop-etcd-2-{snapshot.revision}.db"
 
 
-async def test_a_snapshot_never_takes_the_place_of_a_file(
-    port: GatewayEtcd, tmp_path: Path
-) -> None:
-    """Not even where the cluster's name leads elsewhere, and two clusters have one name."""
+async def test_snapshot_never_overwrites_a_file(port: GatewayEtcd, tmp_path: Path) -> None:
+    """The cluster name may contain a path traversal, and two clusters may have the same name."""
     first = await port.snapshot("etcd-1", tmp_path / "backups", "../../shop")
     second = await port.snapshot("etcd-1", tmp_path / "backups", "../../shop")
     assert first.path != second.path
@@ -168,7 +166,7 @@ async def test_a_snapshot_never_takes_the_place_of_a_file(
     assert len(list(first.path.parent.iterdir())) == 2
 
 
-async def test_only_a_snapshot_that_is_still_ours_is_deleted(
+async def test_snapshot_is_deleted_only_if_its_checksum_matches(
     port: GatewayEtcd, tmp_path: Path
 ) -> None:
     snapshot = await port.snapshot("etcd-1", tmp_path, "shop")
@@ -179,7 +177,9 @@ async def test_only_a_snapshot_that_is_still_ours_is_deleted(
     assert not await port.snapshot_exists(snapshot.path, snapshot.size)
 
 
-async def test_a_full_disk_here_is_no_fault_of_etcd(port: GatewayEtcd, tmp_path: Path) -> None:
+async def test_full_local_disk_is_not_reported_as_an_etcd_error(
+    port: GatewayEtcd, tmp_path: Path
+) -> None:
     before = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (4096, before[1]))
     try:
@@ -206,8 +206,8 @@ async def test_after_two_compactions_hashes_are_compared_from_memory(
         put = await gateway.call(urls[0], "kv/put", {"key": b"k", "value": b"v"}, Range)
         revision = put.header.revision
         await gateway.call(urls[0], "kv/compaction", {"revision": str(revision)}, Range)
-        for url in urls:  # what is hashed anew was compacted at `revision`, not before
-            await gateway.read(url)  # it has the write by then
+        for url in urls:  # Wait until a newly computed hash reflects the compaction at `revision`.
+            await gateway.read(url)  # After this read, the member has applied the write.
             while (await gateway.hash_kv(url, revision, 5.0)).compact_revision == revision:
                 await asyncio.sleep(0.02)
         compacted.append(revision)
@@ -216,7 +216,7 @@ async def test_after_two_compactions_hashes_are_compared_from_memory(
     assert len({h.hash for h in hashes}) == 1
 
 
-async def test_a_silent_member_is_told_and_the_rest_is_read(
+async def test_unresponsive_member_is_reported_and_the_others_are_read(
     gateway: Gateway, cluster: Cluster
 ) -> None:
     before = await members(gateway, cluster)
@@ -234,12 +234,12 @@ async def test_a_silent_member_is_told_and_the_rest_is_read(
     assert all(m.healthy for m in read if m.host != victim)
 
 
-async def test_without_quorum_nobody_is_healthy(gateway: Gateway, cluster: Cluster) -> None:
+async def test_no_member_is_healthy_without_quorum(gateway: Gateway, cluster: Cluster) -> None:
     stopped = [cluster.processes[h.name] for h in HOSTS[:2]]
     for process in stopped:
         process.send_signal(signal.SIGSTOP)
     try:
-        while not all(stands_still(p.pid) for p in stopped):
+        while not all(is_stopped(p.pid) for p in stopped):
             await asyncio.sleep(0.01)
         read, unread = await EtcdReader(gateway, cluster.client).read(HOSTS)
     finally:
@@ -249,7 +249,7 @@ async def test_without_quorum_nobody_is_healthy(gateway: Gateway, cluster: Clust
     assert any("quorum" in u.why for u in unread)
 
 
-async def test_a_client_that_the_ca_did_not_sign_is_refused(
+async def test_client_certificate_from_another_ca_is_rejected(
     cluster: Cluster, tmp_path: Path
 ) -> None:
     other = Authority(tmp_path)
@@ -268,11 +268,14 @@ def older(tmp_path: Path) -> Path:
     return binaries("etcd", "3.5.33", tmp_path) / "etcd"
 
 
-async def test_downgrade_one_minor_and_its_cancel(
+async def test_downgrade_by_one_minor_version_can_be_canceled(
     gateway: Gateway, cluster: Cluster, port: GatewayEtcd, older: Path
 ) -> None:
-    """Cancelled when the first endpoint runs 3.5 already: asked there, the call would take effect
-    and have no answer. The last test of its cluster, which it leaves mixed."""
+    """The first member already runs 3.5 when the downgrade is canceled. On that member the call
+    would take effect but never return.
+
+    This test leaves the cluster with mixed versions, so it must be the last one to use it.
+    """
     if not (await members(gateway, cluster))[0].storage_version:
         pytest.skip("storage versions came with 3.6")
     with pytest.raises(StepFailed, match="invalid downgrade"):
@@ -297,7 +300,7 @@ async def test_downgrade_one_minor_and_its_cancel(
     while {m.downgrade_target for m in await members(gateway, cluster)} != {""}:
         assert time.monotonic() < end
         await asyncio.sleep(0.2)
-    await port.downgrade("cancel")  # repeated, it finds its work done
+    await port.downgrade("cancel")  # Canceling is idempotent.
 
 
 CIDRS = AtRiskResource(
@@ -311,9 +314,7 @@ RULES = AtRiskResource(
 )
 
 
-async def test_the_versions_in_which_objects_lie_are_read_page_by_page(
-    gateway: Gateway, cluster: Cluster
-) -> None:
+async def test_storage_versions_are_read_in_pages(gateway: Gateway, cluster: Cluster) -> None:
     url, dead = f"https://127.0.0.2:{cluster.client}", "https://127.0.0.9:1"
 
     async def put(key: str, value: str) -> None:
@@ -323,7 +324,7 @@ async def test_the_versions_in_which_objects_lie_are_read_page_by_page(
         version = "v1alpha1" if number % 2 else "v1"
         value = f'{{"apiVersion":"networking.k8s.io/{version}","kind":"ServiceCIDR"}}'
         await put(f"/registry/servicecidrs/c{number}", value)
-    # Neighbours that must not be counted, and one that cannot be told.
+    # Adjacent keys that must not be counted, and a value whose version cannot be read.
     old = '{"apiVersion":"networking.k8s.io/v1alpha1","kind":"X"}'
     await put("/registry/servicecidrs", old)
     await put("/registry/servicecidrs0", old)

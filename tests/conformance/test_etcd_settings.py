@@ -34,10 +34,10 @@ QUOTA = str(8 * 1024**3)
 def reader(directory: Path) -> EtcdSettingsReader:
     async def query(host: str, argv: Sequence[str], *, timeout: float, stdin: str) -> RemoteResult:
         path = f"{directory}:{os.environ['PATH']}"
-        ran = subprocess.run(
+        result = subprocess.run(
             argv, input=stdin, capture_output=True, text=True, check=True, env={"PATH": path}
         )
-        return RemoteResult(code=0, out=ran.stdout, err=ran.stderr)
+        return RemoteResult(code=0, out=result.stdout, err=result.stderr)
 
     return EtcdSettingsReader(cast(Connections, SimpleNamespace(query=query)), 10.0)
 
@@ -149,15 +149,15 @@ async def test_debian_unit_takes_settings_from_variables(tmp_path: Path) -> None
     assert "hunter2" not in repr(settings)
     assert not findings(checks.quota, settings)
     assert findings(checks.quota, EtcdSettings()) == ["PAWL-E007 blocker"]
-    program = SurveyedComponent(
+    binary = SurveyedComponent(
         component="etcd",
         unit="etcd.service",
         start=tuple(command.split()),
         files=(f"{tmp_path}/default",),
         settings=settings,
     )
-    programs = (program, SurveyedComponent(component="kube-apiserver"))
-    seen = SurveyedHost(name="a", programs=programs)
+    binaries = (binary, SurveyedComponent(component="kube-apiserver"))
+    seen = SurveyedHost(name="a", programs=binaries)
     layout, reasons = detect_layout(
         [DiscoveredHost(name="a", address="a", roles=("control-plane", "etcd"), seen=seen)]
     )
