@@ -40,7 +40,7 @@ pages:
 	tools/setup python python tools/pages
 
 golden:
-	tools/setup python sh -ec 'PAWL_DATA=/nonexistent PYTHONPATH=src:tests:tests/sim python -m stories'
+	tools/setup python sh -ec 'PAWL_DATA=/nonexistent PYTHONPATH=src:tests python -m support.sim.scenarios'
 
 pictures:
 	tools/setup test env PICTURES=docs/images python -m pytest -q tests/web/test_browser.py

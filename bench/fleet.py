@@ -34,7 +34,7 @@ from pawl.fleet.scheduler import RolloutMember
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests"))
 
-from support_postgres import Postgres
+from support.postgres import Postgres
 
 HOUR = 3600.0
 NOW = 1_800_000_000.0

@@ -25,7 +25,7 @@ import httpx2
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests"))
 
-from support_fleet import Site, fleet_yaml
+from support.fleet import Site, fleet_yaml
 
 AT_WORK = 5
 SECONDS = 20.0

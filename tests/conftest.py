@@ -9,7 +9,11 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from pawl.output.suggested import reset_options
-from support_postgres import SERVER, Postgres
+
+# Must precede the first import of the package, so that its failed assertions show their values.
+pytest.register_assert_rewrite("support")
+
+from support.postgres import SERVER, Postgres  # noqa: E402
 
 # Release data that the developer has installed must not affect the tests.
 os.environ["PAWL_DATA"] = os.path.join(os.path.dirname(__file__), "no-release-data")

@@ -34,7 +34,7 @@ class Upgrade(NamedTuple):
 
 
 class Result(msgspec.Struct, forbid_unknown_fields=True):
-    """A file that tests/lab/version_results.py wrote. Version pairs are (before, after)."""
+    """A file that tests/support/lab/version_results.py wrote. Version pairs are (before, after)."""
 
     date: str
     layout: str

@@ -7,7 +7,6 @@ from typing import Any
 
 import msgspec
 import pytest
-from support_kube import fake_api
 
 from pawl.app.check.api_only import open_kubeconfig
 from pawl.app.watched import config_for_kubeconfig, open_watched
@@ -18,6 +17,7 @@ from pawl.core.adapters.observer.live import LiveObserver
 from pawl.core.model.errors import Unreachable
 from pawl.core.verify.prober.prober import read_config
 from pawl.simulator.cluster import SimCluster
+from support.fake_api_server import fake_api
 
 pytestmark = pytest.mark.anyio
 NODE = {

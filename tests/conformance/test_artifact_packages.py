@@ -22,8 +22,8 @@ from pawl.core.model.settings.artifacts import LAB_ARTIFACTS, ArtifactsConfig
 from pawl.core.model.version import Version
 from pawl.core.ports.artifacts import Artifact
 from pawl.core.release_data.checksums import published_checksums
-from support_packages import NAMES, index, publish_packages, stand_in_checksums
-from support_releases import QuietHandler, closed_port, program, release_server, serving
+from support.deb_packages import NAMES, index, publish_packages, stand_in_checksums
+from support.fake_releases import QuietHandler, closed_port, program, release_server, serving
 
 V = "1.37.0"
 ARCH = Platform.here().arch

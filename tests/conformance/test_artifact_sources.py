@@ -28,7 +28,7 @@ from pawl.core.model.errors import ArtifactError
 from pawl.core.model.version import Version
 from pawl.core.ports.artifacts import ignore_progress
 from pawl.core.release_data.checksums import published_releases
-from support_releases import (
+from support.fake_releases import (
     closed_port,
     known,
     publish_archive,

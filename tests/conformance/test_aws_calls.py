@@ -15,7 +15,7 @@ from pawl.infra.aws.balancer import AwsBalancer
 from pawl.infra.aws.groups import INTERFERING_PROCESSES
 from pawl.infra.aws.machines import AwsMachines
 from pawl.infra.aws.targets import ClassicBalancer, TargetGroup, Targets
-from support_moto import GROUPS, REGION, Account, StubHosts, moto
+from support.moto_server import GROUPS, REGION, Account, StubHosts, moto
 
 
 @pytest.fixture(scope="module")

@@ -14,10 +14,10 @@ from typing import Any
 import msgspec
 import pytest
 
-from support_aws import METHODS, message, serve
-from support_plans import TerraformCore
+from support.fake_aws_provider import METHODS, message, serve
+from support.paths import ROOT
+from support.terraform_plans import TerraformCore
 
-ROOT = Path(__file__).parents[2]
 TYPES = msgspec.json.decode((ROOT / "tests/fixtures/aws_schema.json").read_bytes())["types"]
 NESTING = {"single": 1, "list": 2, "set": 3, "map": 4}
 MODULES = ("control-plane", "etcd", "workers")

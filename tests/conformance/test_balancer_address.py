@@ -12,7 +12,6 @@ from pathlib import Path
 
 import anyio
 import pytest
-from support_sshd import SSHD, sshd
 
 from pawl.core.adapters.balancer import VirtualIpBalancer
 from pawl.core.adapters.balancer.virtual_ip import STATUS_SCRIPT
@@ -22,6 +21,7 @@ from pawl.core.model.settings.load_balancer import LoadBalancerConfig
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.core.ports.hosts import OutOfServiceRecord
+from support.sshd import SSHD, sshd
 
 pytestmark = pytest.mark.skipif(
     not Path(SSHD).exists() or os.geteuid() != 0, reason="needs sshd, and root for its logins"

@@ -11,13 +11,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support_haproxy import HAPROXY, Rig, running
-from support_sshd import SSHD, USERS, sshd
 
 from pawl.core.adapters.hosts import SshHosts
 from pawl.core.model.errors import Fenced, StepFailed, Temporary, Unreachable
 from pawl.core.model.settings.access import SshConfig
 from pawl.core.model.settings.load_balancer import LoadBalancerConfig
+from support.haproxy import HAPROXY, Rig, running
+from support.sshd import SSHD, USERS, sshd
 
 pytestmark = [
     pytest.mark.skipif(not HAPROXY, reason="needs haproxy"),

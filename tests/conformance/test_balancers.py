@@ -14,8 +14,6 @@ from pathlib import Path
 
 import anyio
 import pytest
-import support_haproxy
-from support_sshd import SSHD, sshd
 
 from pawl.core.adapters.balancer import VirtualIpBalancer
 from pawl.core.adapters.hosts import Connections, Inventory, SshHosts
@@ -28,7 +26,9 @@ from pawl.core.ports.balancer import Balancer
 from pawl.core.ports.hosts import OutOfServiceRecord
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.virtual import run_virtual
-from support_simulated_aws import AwsCluster
+from support import haproxy as support_haproxy
+from support.sim.aws import AwsCluster
+from support.sshd import SSHD, sshd
 
 NAME = "cp-1"
 """The API server that the tests drain."""

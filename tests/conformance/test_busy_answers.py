@@ -5,7 +5,6 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from support_kube import fake_api
 
 from pawl.core.adapters.clock import SystemClock
 from pawl.core.adapters.etcd import Gateway, GatewayEtcd
@@ -16,6 +15,7 @@ from pawl.core.model.errors import Temporary, Unreachable
 from pawl.core.model.settings.access import EtcdConfig
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.ports.kube import Pod
+from support.fake_api_server import fake_api
 
 pytestmark = pytest.mark.anyio
 POD = Pod(namespace="shop", name="web", uid="u1", node="n1", owner="ReplicaSet/web-1")

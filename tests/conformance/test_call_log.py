@@ -9,8 +9,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support_kube import fake_api
-from support_sshd import SSHD, sshd
 
 from pawl.core.adapters.hosts import Connections, Inventory, SshHosts
 from pawl.core.adapters.kube import KubeClient
@@ -21,6 +19,8 @@ from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.output.logs import log_to_file
+from support.fake_api_server import fake_api
+from support.sshd import SSHD, sshd
 
 pytestmark = pytest.mark.anyio
 HOST = HostConfig(name="cp-1", address="127.0.0.1", roles=("control-plane",))

@@ -24,7 +24,7 @@ from pawl.core.model.plan import Target
 from pawl.core.preflight.checks import etcd as checks
 from pawl.core.preflight.checks.facts import Check, Facts
 from pawl.core.preflight.checks.startup import restart_blockers
-from support_clusters import cluster, config
+from support.cluster_states import cluster, config
 
 pytestmark = pytest.mark.anyio
 

@@ -16,8 +16,8 @@ from pawl.core.model.facts import etcd_flags
 from pawl.core.model.facts.cluster import EtcdMember
 from pawl.core.model.version import Version
 from pawl.core.preflight import etcd
-from support_binaries import binaries
-from support_ports import free_ports
+from support.binaries import binaries
+from support.ports import free_ports
 
 BEFORE, BOTH, AFTER = "3.5.33", "3.6.14", "3.7.0"
 _DROPPED = re.compile(r"^  (--experimental-\S+).*\n.* Use '(--\S+)' instead", re.MULTILINE)

@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from test_etcd_gateway import HOSTS, Cluster
 
 from pawl.core.adapters.etcd import EtcdReader, Gateway, GatewayEtcd
 from pawl.core.adapters.etcd.gateway import EtcdBusy, Range, RangePage
@@ -18,7 +17,8 @@ from pawl.core.adapters.hosts.forwarded import SshTunnelTransport
 from pawl.core.model.facts.cluster import EtcdMember
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.model.version import Minor
-from support_binaries import binaries
+from support.binaries import binaries
+from support.etcd_cluster import HOSTS, Cluster
 
 pytestmark = pytest.mark.anyio
 RELEASES = ("3.4.16", "3.5.33", "3.6.14", "3.7.0")

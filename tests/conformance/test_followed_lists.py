@@ -10,8 +10,6 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
-from support_kube import Answer, FakeApi, RecordedRequest, fake_api
-from test_kube_watch import PODS, Script, bookmark, event, expired, listing, pod, quiet, until
 
 from pawl.core.adapters.kube import ApiKube, KubeClient
 from pawl.core.adapters.kube.client import PAGE_SIZE
@@ -19,6 +17,8 @@ from pawl.core.adapters.kube.watch import FIRST_WAIT, WATCHED
 from pawl.core.adapters.kube.workloads import ApiWorkloads
 from pawl.core.drain.inventory.api_pods import MovingPod
 from pawl.core.ports.watch import WatchEvent
+from support.fake_api_server import Answer, FakeApi, RecordedRequest, fake_api
+from support.watch_events import PODS, Script, bookmark, event, expired, listing, pod, quiet, until
 
 pytestmark = pytest.mark.anyio
 ROLLOUTS = "/apis/argoproj.io/v1alpha1/rollouts"

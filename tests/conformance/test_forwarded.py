@@ -9,8 +9,6 @@ from typing import Any
 
 import pytest
 from msgspec.structs import replace
-from support_kube import fake_api
-from support_sshd import SSHD, sshd
 
 from pawl.core.adapters.hosts import Connections, Inventory
 from pawl.core.adapters.hosts.forwarded import SshTunnelTransport
@@ -18,6 +16,8 @@ from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.settings.access import SshConfig
 from pawl.core.model.settings.machines import HostConfig
+from support.fake_api_server import fake_api
+from support.sshd import SSHD, sshd
 
 pytestmark = [
     pytest.mark.skipif(not Path(SSHD).exists(), reason="needs sshd"),

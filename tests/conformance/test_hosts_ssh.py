@@ -14,8 +14,6 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from support_kubelet import kubelet
-from support_sshd import SSHD, USERS, Systemd, sshd
 
 from pawl.core.adapters.artifacts.catalog import Platform
 from pawl.core.adapters.hosts import Connections, HostReader, Inventory, SshHosts, Units
@@ -26,7 +24,9 @@ from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.core.ports.hosts import HostRelease, OutOfServiceRecord, StagedFile
-from support_ports import free_port
+from support.fake_kubelet import kubelet
+from support.ports import free_port
+from support.sshd import SSHD, USERS, Systemd, sshd
 
 pytestmark = [
     pytest.mark.skipif(not Path(SSHD).exists(), reason="needs sshd"),

@@ -8,7 +8,6 @@ from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 
 import pytest
-from support_sshd import SSHD, Systemd, sshd
 
 from pawl.core.adapters.hosts import Connections, Inventory
 from pawl.core.adapters.hosts.inuse import UseReader
@@ -16,6 +15,7 @@ from pawl.core.model.settings.access import SshConfig
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.ports.inuse import HostConfigSnapshot
+from support.sshd import SSHD, Systemd, sshd
 
 pytestmark = [
     pytest.mark.skipif(not Path(SSHD).exists(), reason="needs sshd"),

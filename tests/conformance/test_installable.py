@@ -12,7 +12,6 @@ from pathlib import Path
 
 import anyio
 import pytest
-from support_sshd import SSHD, sshd
 
 from pawl.core.adapters.hosts import Connections, Inventory, SshHosts, StaticPods
 from pawl.core.model.errors import StepFailed
@@ -21,6 +20,7 @@ from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.core.ports.hosts import StagedFile
+from support.sshd import SSHD, sshd
 
 CONTROL = """\
 Package: {}

@@ -9,7 +9,6 @@ from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 
 import pytest
-from support_sshd import SSHD, sshd
 
 from pawl.check.adapters.inventory import processes
 from pawl.check.adapters.inventory.callers import CallerSummary, summarize_calls
@@ -18,6 +17,7 @@ from pawl.check.inventory.facts import WorkloadFact
 from pawl.core.adapters.hosts import Connections, Inventory
 from pawl.core.model.settings.access import SshConfig
 from pawl.core.model.settings.machines import HostConfig
+from support.sshd import SSHD, sshd
 
 pytestmark = [pytest.mark.anyio, pytest.mark.skipif(not Path(SSHD).exists(), reason="no sshd")]
 UID = "0f9c1c1e-7b1d-4a0e-8a3d-6f5f3a1c2b3d"

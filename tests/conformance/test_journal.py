@@ -25,7 +25,7 @@ from pawl.core.model.plan import Plan, Source, Target, encode
 from pawl.core.ports.journal import Journal
 from pawl.core.ports.lock import LockRecord
 from pawl.simulator.journal import MemoryJournal
-from support_postgres import journal_in
+from support.postgres import journal_in
 
 
 def a_plan(cluster: str = "lab") -> Plan:

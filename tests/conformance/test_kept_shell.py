@@ -11,12 +11,12 @@ from pathlib import Path
 
 import anyio
 import pytest
-from support_sshd import SSHD, USERS, sshd
 
 from pawl.core.adapters.hosts import Connections, Inventory
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.settings.access import SshConfig
 from pawl.core.model.settings.machines import HostConfig
+from support.sshd import SSHD, USERS, sshd
 
 pytestmark = [
     pytest.mark.skipif(not Path(SSHD).exists(), reason="needs sshd"),

@@ -14,7 +14,6 @@ from typing import Any
 
 import msgspec
 import pytest
-from support_apiserver import Api, api_server
 
 from pawl.core.adapters.add_ons import LiveAddOns
 from pawl.core.adapters.clock import SystemClock
@@ -32,8 +31,10 @@ from pawl.core.model.settings.machines import HostConfig
 from pawl.core.ports.kube import Pod
 from pawl.core.ports.lease import LEASES, LeaseRecord
 from pawl.core.ports.watch import Deleted, Upserted, WatchEvent, WatchLost
-from support_binaries import binaries
-from support_versions import OLD, OLD_MINOR
+from support.binaries import binaries
+from support.kube_apiserver import Api, api_server
+from support.paths import ROOT
+from support.versions import OLD, OLD_MINOR
 
 pytestmark = pytest.mark.anyio
 
@@ -532,7 +533,7 @@ def test_a_fleet_s_workers_and_page_are_taken_by_a_strict_namespace(
 ) -> None:
     """As deploy/fleet says it, each field by its right name."""
     kubectl = binaries("kubectl", OLD, tmp_path) / "kubectl"
-    fleet = Path(__file__).parents[2] / "deploy/fleet"
+    fleet = ROOT / "deploy/fleet"
 
     def said(*words: object) -> str:
         argv = [kubectl, f"--kubeconfig={api.kubeconfig}", *words]

@@ -6,11 +6,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support_kube import fake_api
 
 from pawl.check.adapters.api_facts import api_facts
 from pawl.check.changelog.facts import Facts
 from pawl.core.adapters.kube.client import KubeClient
+from support.fake_api_server import fake_api
 
 pytestmark = pytest.mark.anyio
 

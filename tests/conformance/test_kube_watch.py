@@ -9,57 +9,27 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
-from support_kube import RecordedRequest, fake_api
 
 from pawl.core.adapters.kube import ApiKube, KubeClient
 from pawl.core.adapters.kube.watch import FIRST_WAIT
 from pawl.core.model.errors import Unreachable
 from pawl.core.ports.kube import Pod
 from pawl.core.ports.watch import Deleted, Listed, Upserted, WatchedNode, WatchEvent, WatchLost
+from support.fake_api_server import RecordedRequest, fake_api
+from support.watch_events import (
+    EMPTY,
+    PODS,
+    Script,
+    bookmark,
+    event,
+    expired,
+    listing,
+    pod,
+    quiet,
+    until,
+)
 
 pytestmark = pytest.mark.anyio
-PODS = "/api/v1/pods"
-EMPTY = (200, {"items": [], "metadata": {"resourceVersion": "1"}})
-
-
-def pod(name: str, version: str, **meta: object) -> dict[str, object]:
-    own = {"name": name, "namespace": "shop", "uid": f"uid-{name}", "resourceVersion": version}
-    return {"metadata": {**own, **meta}, "spec": {"nodeName": "n1"}, "status": {}}
-
-
-def event(kind: str, o: dict[str, object]) -> bytes:
-    return json.dumps({"type": kind, "object": o}).encode() + b"\n"
-
-
-def bookmark(version: str) -> bytes:
-    return event("BOOKMARK", {"metadata": {"resourceVersion": version}})
-
-
-def expired() -> bytes:
-    return event("ERROR", {"kind": "Status", "code": 410, "message": "too old resource version"})
-
-
-def quiet(asked: RecordedRequest) -> tuple[int, object]:
-    """Kinds that nothing happens to."""
-    return (200, None) if "watch" in asked.query else EMPTY
-
-
-class Script:
-    """What the API says of pods, answer by answer: lists and watches in the order of asking."""
-
-    def __init__(self, lists: list[object], watches: list[tuple[int, object]]) -> None:
-        self.lists, self.watches = lists, watches
-        self.asked: list[dict[str, str]] = []
-
-    def __call__(self, asked: RecordedRequest) -> tuple[int, object]:
-        if "watch" not in asked.query:
-            return 200, self.lists.pop(0)
-        self.asked.append(asked.query)
-        return self.watches.pop(0) if self.watches else (200, None)
-
-
-def listing(version: str, *pods: dict[str, object]) -> dict[str, object]:
-    return {"items": list(pods), "metadata": {"resourceVersion": version}}
 
 
 @asynccontextmanager
@@ -83,12 +53,6 @@ async def told(
             task.cancel()
             await asyncio.gather(task, return_exceptions=True)
             await client.aclose()
-
-
-async def until(holds: Callable[[], object]) -> None:
-    async with asyncio.timeout(60):
-        while not holds():
-            await asyncio.sleep(0.02)
 
 
 async def test_a_watch_goes_on_from_the_last_version_and_bookmarks_move_it(tmp_path: Path) -> None:

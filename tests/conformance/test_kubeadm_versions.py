@@ -12,8 +12,6 @@ from typing import Any
 
 import pytest
 import yaml
-from support_apiserver import Api, api_server
-from support_sshd import SSHD, sshd
 
 from pawl.core.adapters.hosts import Connections, Inventory, SshHosts
 from pawl.core.adapters.kube.client import KubeClient
@@ -26,8 +24,10 @@ from pawl.core.model.settings.layout import KUBELET_CONFIG, LayoutConfig
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.core.ports.hosts import HostRelease
-from support_binaries import binaries
-from support_versions import NEW, OLD
+from support.binaries import binaries
+from support.kube_apiserver import Api, api_server
+from support.sshd import SSHD, sshd
+from support.versions import NEW, OLD
 
 pytestmark = [
     pytest.mark.skipif(not Path(SSHD).exists(), reason="needs sshd"),

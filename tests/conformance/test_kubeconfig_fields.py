@@ -10,10 +10,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support_kube import fake_api
 
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.model.errors import Unreachable
+from support.fake_api_server import fake_api
 
 pytestmark = pytest.mark.anyio
 ROUTES = {"/version": (200, {"major": "1"}), "/watch": (200, b"{}\n")}

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import anyio
 import pytest
-from support_sshd import SSHD, Systemd, sshd
 
 from pawl.core.adapters.hosts import Connections, HostReader, Inventory
 from pawl.core.model.settings.layout import BinaryConfig, LayoutConfig
 from pawl.core.model.settings.machines import HostConfig
+from support.sshd import SSHD, Systemd, sshd
 
 pytestmark = pytest.mark.skipif(
     not Path(SSHD).exists() or os.geteuid() != 0, reason="needs sshd, and root for its logins"

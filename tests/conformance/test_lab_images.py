@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from pawl.lab.archive import runtime_files
-from support_binaries import binaries
-from support_versions import OLD
+from support.binaries import binaries
+from support.versions import OLD
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="chroot needs root")

@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support_kube import Answer, FakeApi, RecordedRequest, fake_api
 
 from pawl.app.check.watch import make_scanner
 from pawl.app.plan import Goal, plan
@@ -20,7 +19,8 @@ from pawl.core.drain.inventory.kinds import OPTIONAL, PATHS
 from pawl.core.model.errors import Refused
 from pawl.core.model.settings.access import ApiConfig, EtcdConfig, SshConfig
 from pawl.core.model.settings.config import Config
-from support_pki import Authority
+from support.fake_api_server import Answer, FakeApi, RecordedRequest, fake_api
+from support.pki import Authority
 
 pytestmark = pytest.mark.anyio
 SERVED = (

@@ -19,9 +19,9 @@ from pawl.infra.aws.api import BotoClient
 from pawl.infra.aws.machines import AwsMachines
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.virtual import run_virtual
-from support_moto import GROUPS, REGION, Account, StubHosts, moto
-from support_simulated_aws import AwsCluster
-from support_terraform import Rig
+from support.moto_server import GROUPS, REGION, Account, StubHosts, moto
+from support.sim.aws import AwsCluster
+from support.terraform_module import Rig
 
 OLD, NEW = "3.5.33", "3.6.14"
 WORKER = MachineImage(versions={"kubernetes": "1.37.0"}, epoch=7)

@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
-from support_receivers import Mailbox, Posts, https, smtp
 
 from pawl.app.fleet.notifications import notify_status, run_notifications
 from pawl.app.fleet.tracked_cluster import TrackedCluster
@@ -27,8 +26,9 @@ from pawl.core.model.errors import ConfigError
 from pawl.core.model.events import Resumed
 from pawl.core.model.findings import Severity
 from pawl.core.model.settings.watch import NotifierConfig
-from support_fleet import Site
-from support_pki import Authority
+from support.fleet import Site
+from support.notification_receivers import Mailbox, Posts, https, smtp
+from support.pki import Authority
 
 pytestmark = pytest.mark.anyio
 TOKEN = "T0P-s3cret"

@@ -18,7 +18,7 @@ from pawl.core.engine.run_journal import RunJournal, RunListener
 from pawl.core.model.errors import JournalLost, PawlError
 from pawl.core.model.events import StepDone
 from pawl.core.report.evidence import Note
-from support_postgres import Postgres, journal_in
+from support.postgres import Postgres, journal_in
 
 FIRST, SECOND = (StepDone(at=1.0, run="a", step=step) for step in ("first", "second"))
 

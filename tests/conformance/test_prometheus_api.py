@@ -27,7 +27,7 @@ from pawl.core.adapters.prometheus.rulefiles import load_rules, parse_duration
 from pawl.core.model.errors import ConfigError, Unreachable
 from pawl.core.model.settings.metrics import MetricsConfig
 from pawl.core.ports.metrics import MetricsRefused
-from support_pki import Authority
+from support.pki import Authority
 
 VECTOR = {
     "status": "success",

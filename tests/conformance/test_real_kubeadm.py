@@ -15,8 +15,8 @@ from pawl.core.adapters.kube.kubeadm_config import for_listing_images, with_api_
 from pawl.core.model.version import Minor
 from pawl.core.model.version_table import KUBEADM_COREDNS
 from pawl.core.preflight.kubeadm_manifests import manual_flags
-from support_binaries import binaries
-from support_versions import NEW, OLD
+from support.binaries import binaries
+from support.versions import NEW, OLD
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="kubeadm --rootfs needs root")
 COMPONENTS = ("kube-apiserver", "kube-controller-manager", "kube-scheduler", "etcd")

@@ -23,15 +23,15 @@ from pathlib import Path
 import anyio
 import pytest
 import yaml
-from support_sshd import sshd
 
 from pawl.app.wiring import open_session
 from pawl.core.model.backup import Backup, BackupRecord
 from pawl.core.model.settings.access import SshConfig
 from pawl.core.planning.rollback import restore
-from support_binaries import binaries
-from support_pki import credentials
-from support_ports import free_ports
+from support.binaries import binaries
+from support.pki import credentials
+from support.ports import free_ports
+from support.sshd import sshd
 
 OLDEST, OLD, NEW = "3.4.16", "3.5.33", "3.6.14"
 HOSTS = {f"etcd-{n}": f"127.0.0.{n + 1}" for n in (1, 2, 3)}

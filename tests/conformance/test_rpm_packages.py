@@ -20,8 +20,8 @@ from pawl.core.adapters.hosts.runtimes import installable
 from pawl.core.model.errors import ArtifactError
 from pawl.core.model.settings.artifacts import ArtifactsConfig
 from pawl.core.ports.artifacts import Artifact
-from support_packages import NAMES, stand_in_checksums
-from support_releases import program, release_server
+from support.deb_packages import NAMES, stand_in_checksums
+from support.fake_releases import program, release_server
 
 OLD, NEW = "1.36.0", "1.37.0"
 PROCESSOR = {"amd64": "x86_64", "arm64": "aarch64"}[Platform.here().arch]

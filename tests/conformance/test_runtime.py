@@ -15,8 +15,6 @@ from pathlib import Path
 import anyio
 import msgspec
 import pytest
-from support_kubelet import kubelet
-from support_sshd import SSHD, Systemd, sshd
 
 from pawl.core.adapters.hosts import Connections, HostReader, Inventory, SshHosts, StaticPods, Units
 from pawl.core.model.errors import Fenced, StepFailed, Temporary
@@ -28,6 +26,8 @@ from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.core.ports.hosts import HostRelease, Hosts, OutOfServiceRecord, Runtime, StagedFile
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.virtual import run_virtual
+from support.fake_kubelet import kubelet
+from support.sshd import SSHD, Systemd, sshd
 
 RUNTIMES = ("simulated", "units", "units_of_other_names", "plain_files", "static_pods")
 OLD, NEW = "3.5.33", "3.6.14"

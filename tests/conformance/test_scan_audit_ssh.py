@@ -10,7 +10,6 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from support_sshd import SSHD, sshd
 
 from pawl.check.adapters.scan.audit import AuditLog, read_remote_log
 from pawl.check.scan.auditlog import DEPRECATED
@@ -18,6 +17,7 @@ from pawl.check.scan.facts import Audited, Call, Missed, Note, ScanFact
 from pawl.core.adapters.hosts import Connections, Inventory
 from pawl.core.model.settings.access import SshConfig
 from pawl.core.model.settings.machines import HostConfig
+from support.sshd import SSHD, sshd
 
 pytestmark = [
     pytest.mark.anyio,

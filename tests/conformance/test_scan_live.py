@@ -12,7 +12,6 @@ from typing import Any
 
 import msgspec
 import pytest
-from support_kube import Answer, FakeApi, RecordedRequest, fake_api
 
 from pawl.app.check.scanning import scan
 from pawl.check.adapters.scan import ApiServerAddress, LiveScan
@@ -24,6 +23,7 @@ from pawl.check.scan.rules import plan_findings
 from pawl.core.adapters.kube import KubeClient
 from pawl.core.adapters.kube.helm import MAX_RELEASE_BYTES, Revision, in_use, unpack
 from pawl.core.release_data.store import default_release_data
+from support.fake_api_server import Answer, FakeApi, RecordedRequest, fake_api
 
 pytestmark = pytest.mark.anyio
 NOW = epoch_seconds("2026-11-24T00:00:00Z")

@@ -13,7 +13,7 @@ import pytest
 
 from pawl.core.model.settings.probes import ServiceProbe
 from pawl.core.verify.prober.services import NodeList, ServiceLane
-from support_pki import Authority
+from support.pki import Authority
 
 
 class Records(list[Any]):

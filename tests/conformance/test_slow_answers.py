@@ -13,13 +13,13 @@ from pathlib import Path
 
 import httpx2
 import pytest
-from support_kube import fake_api
 
 from pawl.core.adapters.bounded import MIN_BYTES_PER_SECOND, stream_body, stream_request
 from pawl.core.adapters.etcd import Gateway
 from pawl.core.adapters.kube import KubeClient
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.settings.access import EtcdConfig
+from support.fake_api_server import fake_api
 
 pytestmark = pytest.mark.anyio
 SECONDS = 1.0

@@ -11,7 +11,6 @@ from pathlib import Path
 import asyncssh
 import pytest
 from msgspec.structs import replace
-from support_sshd import SSHD, keygen, sshd
 
 from pawl.core.adapters.hosts import Connections, Inventory
 from pawl.core.adapters.hosts.login import NotTrusted
@@ -19,6 +18,7 @@ from pawl.core.model.errors import Unreachable
 from pawl.core.model.settings import openssh
 from pawl.core.model.settings.access import SshConfig
 from pawl.core.model.settings.machines import HostConfig
+from support.sshd import SSHD, keygen, sshd
 
 pytestmark = [
     pytest.mark.skipif(not Path(SSHD).exists(), reason="needs sshd"),

@@ -23,8 +23,8 @@ from pawl.core.model.findings import Finding
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.preflight.checks import Facts, startup
-from support_clusters import cluster, config
-from support_pki import Credential, encoded
+from support.cluster_states import cluster, config
+from support.pki import Credential, encoded
 
 UPGRADE = Target(kubernetes="1.37.0")
 CONFIG = config(cluster())

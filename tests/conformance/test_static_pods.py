@@ -12,8 +12,6 @@ from pathlib import Path
 import msgspec
 import pytest
 from msgspec.structs import replace
-from support_kubelet import kubelet
-from support_sshd import SSHD, sshd
 
 from pawl.core.adapters.hosts import Connections, HostReader, Inventory, SshHosts, StaticPods
 from pawl.core.model.errors import StepFailed, Unreachable
@@ -22,6 +20,8 @@ from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.core.ports.hosts import HostRelease, StagedFile
+from support.fake_kubelet import kubelet
+from support.sshd import SSHD, sshd
 
 pytestmark = [
     pytest.mark.skipif(not Path(SSHD).exists(), reason="needs sshd"),

@@ -10,8 +10,6 @@ from typing import Any
 
 import pytest
 from msgspec.structs import replace
-from support_kube import fake_api
-from support_sshd import SSHD, sshd
 
 from pawl.app.discovery.read import discover
 from pawl.core.adapters.hosts import Connections, Inventory
@@ -20,6 +18,8 @@ from pawl.core.adapters.kube.apiserver import DEFAULT_ENDPOINT_SLICES
 from pawl.core.model.errors import ConfigError, Refused
 from pawl.core.model.settings.access import SshConfig
 from pawl.core.model.settings.machines import HostConfig
+from support.fake_api_server import fake_api
+from support.sshd import SSHD, sshd
 
 pytestmark = [
     pytest.mark.skipif(not Path(SSHD).exists(), reason="needs sshd"),

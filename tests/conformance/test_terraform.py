@@ -15,7 +15,8 @@ import pytest
 
 from pawl.core.model.errors import Refused, StepFailed, Unreachable
 from pawl.core.ports.machines import MachineImage
-from support_terraform import Rig
+from support.paths import TESTS
+from support.terraform_module import Rig
 
 OLD, NEW = "3.5.33", "3.6.14"
 REPLACED = f"replace etcd-1 {NEW} 7"
@@ -144,7 +145,7 @@ REPLACE = """
 import sys, anyio
 from pathlib import Path
 from pawl.core.ports.machines import MachineImage
-from support_terraform import Rig
+from support.terraform_module import Rig
 image = MachineImage(versions={"etcd": sys.argv[2]}, epoch=7)
 anyio.run(Rig(Path(sys.argv[1])).machines().replace, "etcd-1", image)
 """
@@ -153,7 +154,7 @@ anyio.run(Rig(Path(sys.argv[1])).machines().replace, "etcd-1", image)
 def cut_off(rig: Rig, until: Callable[[], bool]) -> None:
     """A pawl that replaces etcd-1 and is killed in the middle."""
     (rig.place / "slow").write_text("3")
-    path = os.pathsep.join([str(Path(__file__).parents[1]), *sys.path])
+    path = os.pathsep.join([str(TESTS), *sys.path])
     pawl = subprocess.Popen(
         [sys.executable, "-c", REPLACE, str(rig.place), NEW], env={**os.environ, "PYTHONPATH": path}
     )

@@ -7,7 +7,7 @@ import pytest
 
 from pawl.app.terraform_check import check
 from pawl.infra.terraform.advice import Advice
-from support_terraform import Rig
+from support.terraform_module import Rig
 
 IGNORED = "  lifecycle { ignore_changes = [input] }\n"
 

@@ -15,7 +15,6 @@ from typing import Any
 import anyio
 import msgspec
 import pytest
-from support_apiserver import Api, api_server
 
 from pawl.core.adapters.clock import SystemClock
 from pawl.core.adapters.kube import ApiLease, KubeClient
@@ -27,6 +26,7 @@ from pawl.core.verify.prober import process
 from pawl.core.verify.prober.api import NAMESPACE
 from pawl.core.verify.prober.etcdclient import PREFIX, b64
 from pawl.core.verify.prober.takeover import POLL_SECONDS
+from support.kube_apiserver import Api, api_server
 
 LOST, ONE, TWO = "lost/boot/1/7/70", "one/boot/1/7/70", "two/boot/1/7/70"
 

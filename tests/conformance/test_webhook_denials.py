@@ -5,13 +5,13 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from support_kube import Answer, RecordedRequest, fake_api
 
 from pawl.core.adapters.clock import SystemClock
 from pawl.core.adapters.kube import ApiKube, ApiLease, KubeClient
 from pawl.core.adapters.kube.client import KubeRefused
 from pawl.core.ports.kube import Pod
 from pawl.core.ports.lease import LEASES, LeaseRecord
+from support.fake_api_server import Answer, RecordedRequest, fake_api
 
 pytestmark = pytest.mark.anyio
 POD = Pod(namespace="shop", name="web", uid="u1", node="n1", owner="ReplicaSet/web-1")

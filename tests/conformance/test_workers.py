@@ -20,7 +20,7 @@ from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.events import RunStarted, StepFailed
 from pawl.core.ports.journal import Journal
 from pawl.core.verify.prober.process import PID_FILE, Handle, directory
-from support_postgres import Postgres
+from support.postgres import Postgres
 
 
 @contextmanager

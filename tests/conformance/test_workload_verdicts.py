@@ -8,7 +8,6 @@ from typing import Any, NamedTuple
 
 import pytest
 from msgspec.structs import replace
-from support_kube import fake_api
 
 from pawl.check.lint.manifest_checker import ManifestChecker
 from pawl.check.scan import plan_checks
@@ -28,7 +27,8 @@ from pawl.core.model.plan import Target
 from pawl.core.preflight import checks
 from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.core.release_data.store import default_release_data
-from support_clusters import cluster, config
+from support.cluster_states import cluster, config
+from support.fake_api_server import fake_api
 
 pytestmark = pytest.mark.anyio
 NODES = ("worker-1", "worker-2", "worker-3")

@@ -18,14 +18,15 @@ from typing import Any
 import boto3
 import pytest
 from _forge import Forge
-from faulty import OLD, Cluster
-from merge_rig import assert_merge_replaces_each_member, back_to_old
 from moto.ec2.models.instances import InstanceBackend
 
 from pawl.lab.cluster import Lab
-from support_moto import REGION, moto
+from support.lab.fault_injection import OLD, Cluster
+from support.lab.gitops import assert_merge_replaces_each_member, back_to_old
+from support.moto_server import REGION, moto
+from support.paths import ROOT
 
-SHIPPED = Path(__file__).parents[2] / "deploy" / "aws"
+SHIPPED = ROOT / "deploy" / "aws"
 
 
 class Machines:

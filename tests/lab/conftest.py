@@ -10,25 +10,23 @@ While you write tests, set PAWL_TEST_LAB=NAME to use an existing lab and leave i
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
-import journals
 import pytest
-from faulty import Cluster
-from pawl_process import end_all
 
 from pawl.core.model.errors import Refused
 from pawl.lab.cluster import Lab
 from pawl.lab.kubeadm.releases import by_kubeadm, default_etcd
 from pawl.lab.labs import open_lab
 from pawl.lab.machines import host
-from pawl.lab.spec import LabSpec
 from pawl.lab.store import default_root
-from pawl.lab.versions import resolve
-from support_versions import OLD
+from support.lab import journal_checks
+from support.lab.fault_injection import Cluster
+from support.lab.machines import LabMaker, wanted
+from support.lab.pawl_process import end_all
+from support.versions import OLD
 
-LabMaker = Callable[..., Lab]
 SHARED = {
     "etcd": "etcd_cluster",
     "small": "small_lab",
@@ -75,7 +73,7 @@ def runs_keep_to_their_plans() -> Iterator[None]:
     """
     yield
     end_all()
-    assert journals.collect_problems() == []
+    assert journal_checks.collect_problems() == []
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -133,20 +131,6 @@ def lab_maker(raised: dict[str, Lab]) -> Iterator[LabMaker]:
     finally:
         for lab in raised.values():
             lab.down()
-
-
-def wanted(name: str, kubernetes: str = "1.36", etcd: str = "3.5", **fields: object) -> LabSpec:
-    """Return a spec for `Lab.up`, with one machine per role by default."""
-    sizes = {"control_planes": 1, "etcd_members": 1, "workers": 1, **fields}
-    return LabSpec(
-        name=name,
-        index=0,
-        versions={
-            "kubernetes": resolve("kubernetes", kubernetes),
-            "etcd": resolve("etcd", etcd),
-        },
-        **sizes,  # type: ignore[arg-type]
-    )
 
 
 @pytest.fixture(scope="session")

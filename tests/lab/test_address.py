@@ -6,7 +6,6 @@ import time
 
 import anyio
 import pytest
-from test_lab import ssh
 
 from pawl.core.adapters.balancer import VirtualIpBalancer
 from pawl.core.adapters.config import load_config
@@ -17,6 +16,7 @@ from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.load_balancer import LoadBalancerConfig
 from pawl.core.ports.hosts import OutOfServiceRecord
 from pawl.lab.cluster import Lab
+from support.lab.machines import ssh
 
 HOSTS = ("cp-1", "worker-1")
 CONFIG = """\

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import signal
 
-from faulty import NEW, OLD, Cluster, upgrade_order
-from pawl_process import PawlRun
-
 from pawl.core.model.version import Minor
+from support.lab.fault_injection import NEW, OLD, Cluster, upgrade_order
+from support.lab.pawl_process import PawlRun
 
 MINOR_OLD, MINOR_NEW = str(Minor.parse(OLD)), str(Minor.parse(NEW))
 

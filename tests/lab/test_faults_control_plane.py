@@ -11,14 +11,14 @@ from itertools import count
 from typing import Any
 
 import pytest
-from faulty import SHORT_RECOVERY_POLICY, Cluster, eventually
-from journals import may_fail
-from pawl_process import RECOVERY_TIMEOUT_SECONDS, PawlRun
 
 from pawl.lab import workloads
 from pawl.lab.cluster import Lab
 from pawl.lab.probe import Prober, wait
-from support_versions import NEW, NEW_MINOR, OLD, OLD_MINOR
+from support.lab.fault_injection import SHORT_RECOVERY_POLICY, Cluster, eventually
+from support.lab.journal_checks import may_fail
+from support.lab.pawl_process import RECOVERY_TIMEOUT_SECONDS, PawlRun
+from support.versions import NEW, NEW_MINOR, OLD, OLD_MINOR
 
 BROKEN, UNUSED = f"{OLD_MINOR}.9", f"{OLD_MINOR}.8"
 """Patch releases whose binaries the tests replace with scripts."""

@@ -9,7 +9,8 @@ from __future__ import annotations
 import re
 
 import pytest
-from faulty import (
+
+from support.lab.fault_injection import (
     NEW,
     OLD,
     SHORT_RECOVERY_POLICY,
@@ -20,8 +21,8 @@ from faulty import (
     stopped,
     upgrade_order,
 )
-from journals import may_fail
-from pawl_process import PawlRun, held
+from support.lab.journal_checks import may_fail
+from support.lab.pawl_process import PawlRun, held
 
 WAY_THERE = ("--only", "etcd", "--etcd", NEW)
 

@@ -18,7 +18,10 @@ from pathlib import Path
 
 import pytest
 import yaml
-from faulty import (
+
+from pawl.cli.exit_codes import BUSY
+from pawl.lab.versions import FETCH
+from support.lab.fault_injection import (
     NEW,
     OLD,
     Cluster,
@@ -29,10 +32,7 @@ from faulty import (
     upgrade_order,
     write_checksums,
 )
-from pawl_process import Pawl, PawlRun
-
-from pawl.cli.exit_codes import BUSY
-from pawl.lab.versions import FETCH
+from support.lab.pawl_process import Pawl, PawlRun
 
 MEMBERS = ("etcd-1", "etcd-2", "etcd-3")
 WAY_THERE = ("--only", "etcd", "--etcd", NEW)

@@ -6,12 +6,12 @@ import asyncio
 from pathlib import Path
 
 import pytest
-from faulty import NEW, OLD, Cluster, upgrade_order
-from journals import may_fail
-from pawl_process import PawlRun
 
 from pawl.app.wiring import open_session
 from pawl.core.model.errors import Fenced
+from support.lab.fault_injection import NEW, OLD, Cluster, upgrade_order
+from support.lab.journal_checks import may_fail
+from support.lab.pawl_process import PawlRun
 
 
 async def claim(config: Path, host: str, epoch: int) -> None:

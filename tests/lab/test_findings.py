@@ -16,11 +16,11 @@ from typing import Any
 import httpx2
 import pytest
 import yaml
-from pawl_process import RECOVERY_TIMEOUT_SECONDS, Pawl
 
-from conftest import LabMaker
 from pawl.cli.commands.plan import UNAVAILABLE_DATA_CODES
 from pawl.lab.cluster import Lab
+from support.lab.machines import LabMaker
+from support.lab.pawl_process import RECOVERY_TIMEOUT_SECONDS, Pawl
 
 TO = ("--to", "1.37.0", "--etcd", "3.6.14")
 CIDRS = "/apis/networking.k8s.io/v1beta1/servicecidrs"

@@ -25,15 +25,16 @@ import yaml
 
 from pawl.core.release_data.rows import Api, minor_sort_key
 from pawl.core.release_data.store import default_release_data
-from support_api_server import api_server
-from support_binaries import binaries
-from support_conversions import lint_conversion
+from support.binaries import binaries
+from support.conversions import lint_conversion
+from support.paths import FIXTURES
+from support.versioned_apiserver import api_server
 
 Object = dict[str, Any]
 Pair = tuple[Api, Api]
 """An API, and the one that takes its place."""
 
-OBJECTS = yaml.safe_load((Path(__file__).parents[1] / "fixtures/accepted_objects.yaml").read_text())
+OBJECTS = yaml.safe_load((FIXTURES / "accepted_objects.yaml").read_text())
 GATES = "--feature-gates=AllAlpha=true,AllBeta=true"
 NO_HTTP = "--insecure-port=0"
 WORKLOADS = "daemonsets", "deployments", "replicasets", "networkpolicies"

@@ -18,18 +18,19 @@ from typing import Any
 import httpx2
 import pytest
 import yaml
-from pawl_process import Event, Pawl, PawlRun
 
-from conftest import wanted
 from pawl.core.verify.analysis.catalog import CATALOG
 from pawl.lab import workloads
 from pawl.lab.cluster import Lab
 from pawl.lab.probe import Prober, wait
+from support.lab.machines import wanted
+from support.lab.pawl_process import Event, Pawl, PawlRun
+from support.paths import FIXTURES
 
 OLD, NEW = "1.36.0", "1.37.0"
 PORT = 30090
 WORKERS = ("worker-1", "worker-2")
-RULES = Path(__file__).parents[1] / "fixtures" / "rules"
+RULES = FIXTURES / "rules"
 TAIL = 20
 """Seconds in which alerts of a machine stay silenced after the work on it."""
 PACK = """\

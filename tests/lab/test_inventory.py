@@ -23,14 +23,14 @@ from typing import Any
 
 import pytest
 import yaml
-from scan_rig import STARTUP_TIMEOUT_SECONDS, Rig, rig
-from support_receivers import Mailbox, Posts, https, smtp
 
 from pawl.cli.exit_codes import BUSY
-from support_ports import free_port
+from support.lab.scan_environment import STARTUP_TIMEOUT_SECONDS, Rig, rig
+from support.notification_receivers import Mailbox, Posts, https, smtp
+from support.paths import ROOT
+from support.ports import free_port
 
 pytestmark = pytest.mark.lab
-ROOT = Path(__file__).parents[2]
 APPS = "/apis/apps/v1/namespaces"
 RBAC = "/apis/rbac.authorization.k8s.io/v1"
 FLOWS = "/apis/flowcontrol.apiserver.k8s.io/v1/flowschemas"

@@ -16,12 +16,12 @@ from typing import Any
 import httpx2
 import pytest
 import yaml
-from pawl_process import RECOVERY_TIMEOUT_SECONDS
 
-from conftest import LabMaker
 from pawl.core.release_data.rows import minor_sort_key
 from pawl.core.release_data.store import default_release_data
 from pawl.lab.cluster import Lab
+from support.lab.machines import LabMaker
+from support.lab.pawl_process import RECOVERY_TIMEOUT_SECONDS
 
 MINOR, ETCD = "1.37", "3.6"
 

@@ -11,21 +11,25 @@ from typing import Any
 
 import pytest
 import yaml
-from faulty import Cluster
-from journals import may_fail
-from pawl_process import Event, Pawl, PawlRun
-from test_lab import all_serve, ssh
 
 from pawl.lab.cluster import Lab
 from pawl.lab.kubeadm.mirror import default_tags
-from support_binaries import binaries
-from support_failed_requests import failed_requests
-from support_pki import Credential, encoded
+from support.binaries import binaries
+from support.failed_requests import failed_requests
+from support.lab.fault_injection import Cluster
+from support.lab.journal_checks import may_fail
+from support.lab.kubeadm import (
+    KUBECTL,
+    PROBES,
+    assert_killed_upgrade_resumes,
+    images,
+    kubeadm_config,
+)
+from support.lab.machines import all_serve, ssh
+from support.lab.pawl_process import Pawl, PawlRun
+from support.pki import Credential, encoded
 
-KUBECTL = ("kubectl", "--kubeconfig=/etc/kubernetes/admin.conf")
 STATIC = {"etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"}
-PROBES = {"etcd_writes_per_second": 15, "etcd_writers": 3, "service_per_second": 1}
-"""Less traffic than usual, to spare the processors. The API gets as many requests as ever."""
 
 pytestmark = pytest.mark.alone
 
@@ -114,11 +118,6 @@ def test_certificate_broken_after_approval_stops_the_run_before_any_stop(
     assert cluster.since("cp-2", "kubelet") == started
 
 
-def kubeadm_config(cluster: Cluster) -> dict[str, Any]:
-    query = ("get", "configmap", "kubeadm-config", "-o", "jsonpath={.data.ClusterConfiguration}")
-    return dict(yaml.safe_load(cluster.ssh("cp-1", *KUBECTL, "-n", "kube-system", *query)))
-
-
 def set_kubeadm_config(cluster: Cluster, config: dict[str, Any]) -> None:
     patch = json.dumps({"data": {"ClusterConfiguration": yaml.safe_dump(config)}})
     command = ("-n", "kube-system", "patch", "configmap", "kubeadm-config", "-p", patch)
@@ -166,14 +165,6 @@ spec:
         readinessProbe: {{httpGet: {{path: /health, port: 8080}}, periodSeconds: 1}}
 """
 """Stands for a CNI: a DaemonSet of which the lab's registry has two releases."""
-
-
-def images(cluster: Cluster, namespace: str, selector: str) -> set[str]:
-    """Return the images of the pods that run, and are not told to end."""
-    words = ("-n", namespace, "get", "pods", "-l", selector, "-o", "json")
-    pods = json.loads(cluster.ssh("cp-1", *KUBECTL, *words))["items"]
-    stay = [pod for pod in pods if "deletionTimestamp" not in pod["metadata"]]
-    return {pod["spec"]["containers"][0]["image"].rpartition("/")[2] for pod in stay}
 
 
 def test_an_add_on_of_pawl_yaml_is_upgraded_and_taken_back(
@@ -244,52 +235,6 @@ def test_no_request_fails_behind_a_balancer_that_only_asks_readyz(
         assert failed_requests(measured, cluster.balancer_outages(), excuse_elections=False) == []
     finally:
         cluster.ssh("lb", f"mv {HAPROXY}.before {HAPROXY} && systemctl restart haproxy")
-
-
-def a_member_is_down(event: Event) -> bool:
-    """The second control plane's member has ended for its new kubelet."""
-    return (
-        event["event"] == "effect-done"
-        and (event["effect"], event["target"]) == ("stop", "cp-2/etcd")
-        and "/finish/" in event["step"]
-    )
-
-
-def assert_killed_upgrade_resumes(cluster: Cluster, pawl: Pawl, target: str) -> None:
-    """Upgrade to `target`, kill pawl while an etcd member is down, resume, and check the result."""
-    before = pawl.complete_status()
-    pawl.plan("--to", target, "--etcd", "3.6.14", "--strategy", "nodes=in-place")
-    killed = PawlRun(pawl)
-    assert killed.kill_at(a_member_is_down), killed.diagnostics()
-    run = PawlRun(pawl)
-    assert run.finish() == 0, run.diagnostics()
-
-    after = pawl.complete_status()
-    ids = {m["host"]: m["member_id"] for m in before["members"]}
-    assert {m["host"]: m["member_id"] for m in after["members"]} == ids
-    assert {m["version"] for m in after["members"]} == {"3.6.14"}
-    servers = {(a["version"], a["emulation_version"]) for a in after["api_servers"]}
-    assert servers == {(target, target.rpartition(".")[0])}
-    assert {c["version"] for c in after["controllers"]} == {target}
-    assert {n["kubelet"] for n in after["nodes"]} == {target}
-    assert not any(n["unschedulable"] for n in after["nodes"])
-    assert {b["admin"] for b in after["balancer"]} == {"ready"}
-    for host in ("cp-1", "cp-2", "cp-3"):
-        diff = cluster.ssh(host, "kubeadm", "upgrade", "diff").splitlines()
-        assert [line for line in diff if line.startswith(("+", "-"))] == [], diff
-
-    done = Counter(
-        (e["step"], e["effect"], e["target"])
-        for e in killed.seen + run.seen
-        if e["event"] == "effect-done" and e["effect"] in ("switch", "kubeadm-upgrade")
-    )
-    assert set(done.values()) == {1}, done.most_common(3)
-
-    measured = pawl.measured()
-    assert measured.etcd is not None
-    assert measured.watch is not None
-    assert (measured.etcd.lost, measured.watch.missed) == (0, 0)
-    assert failed_requests(measured, cluster.balancer_outages()) == []
 
 
 def test_a_whole_upgrade_that_is_killed_midway_loses_nothing(

@@ -6,11 +6,11 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from faulty import Cluster
-from test_kubeadm import PROBES, assert_killed_upgrade_resumes, images
 
 from pawl.lab.cluster import Lab
-from support_versions import NEW, OLD
+from support.lab.fault_injection import Cluster
+from support.lab.kubeadm import PROBES, assert_killed_upgrade_resumes, images
+from support.versions import NEW, OLD
 
 pytestmark = pytest.mark.alone
 

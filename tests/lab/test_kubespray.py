@@ -6,14 +6,14 @@ from __future__ import annotations
 from pathlib import Path
 
 import msgspec
-from faulty import Cluster
-from pawl_process import Pawl
-from test_init import found
-from test_lab import ssh
 
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.lab.cluster import Lab
 from pawl.lab.kubeadm.kubespray import PROGRAMS
+from support.lab.discovery import found
+from support.lab.fault_injection import Cluster
+from support.lab.machines import ssh
+from support.lab.pawl_process import Pawl
 
 MANIFEST = "/etc/kubernetes/manifests/kube-apiserver.yaml"
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shlex
 import signal
 import subprocess
 import sys
@@ -13,32 +12,17 @@ from pathlib import Path
 import httpx2
 import pytest
 
-from conftest import LabMaker
 from pawl.core.model.errors import Refused
 from pawl.lab.cluster import Lab
 from pawl.lab.machines import cgroups, network
-from pawl.lab.probe import READY_TIMEOUT, NotReady, Prober, wait
+from pawl.lab.probe import NotReady, Prober, wait
 from pawl.lab.roles.load_balancer import NODE_PORTS
+from support.lab.machines import LabMaker, all_serve, ssh
 
 ETCDCTL = (
     "etcdctl --endpoints=https://127.0.0.1:2379 --cacert=/etc/etcd/pki/ca.crt "
     "--cert=/etc/etcd/pki/member.crt --key=/etc/etcd/pki/member.key"
 )
-
-
-def ssh(lab: Lab, machine: str, *command: str, check: bool = True) -> str:
-    """Run a command on a machine, over its own SSH server with its verified host key."""
-    argv = ["ssh", "-i", str(lab.dir.ssh / "id_ed25519"), "-o", "BatchMode=yes"]
-    argv += ["-o", f"UserKnownHostsFile={lab.dir.ssh / 'known_hosts'}", "-o", "LogLevel=ERROR"]
-    argv += ["-o", "StrictHostKeyChecking=yes", f"root@{lab.machine(machine).address()}"]
-    argv += ["--", *command]
-    done = subprocess.run(argv, capture_output=True, text=True, check=False)
-    end = time.monotonic() + READY_TIMEOUT
-    while check and done.returncode and time.monotonic() < end:  # it, or its etcd, is busy
-        time.sleep(1)
-        done = subprocess.run(argv, capture_output=True, text=True, check=False)
-    assert not check or done.returncode == 0, f"{shlex.join(command)}: {done.stderr}"
-    return done.stdout.strip()
 
 
 def serves(lab: Lab, machine: str) -> None:
@@ -49,17 +33,6 @@ def serves(lab: Lab, machine: str) -> None:
         wait(f"{machine} serving", lambda: prober.serves(spec))
     finally:
         prober.close()
-
-
-def all_serve(lab: Lab) -> None:
-    """Until every machine does: right after it was raised or fixed, one may miss a beat."""
-
-    def each() -> bool:
-        if idle := [m.name for m in lab.status() if not m.serving]:
-            raise NotReady(", ".join(idle))
-        return True
-
-    wait("every machine to serve", each)
 
 
 def page(url: str) -> dict[str, str]:

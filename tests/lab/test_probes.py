@@ -11,12 +11,12 @@ from pathlib import Path
 import msgspec
 import pytest
 from failed_requests import failed_requests
-from probe_rig import STARTUP_TIMEOUT_SECONDS, Rig
 
 from pawl.core.report import evidence as ev
 from pawl.core.report.measured import measure
 from pawl.core.report.report import Report
 from pawl.core.verify.prober import process
+from support.lab.probe_environment import STARTUP_TIMEOUT_SECONDS, Rig
 
 pytestmark = pytest.mark.alone
 

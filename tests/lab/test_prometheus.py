@@ -10,7 +10,6 @@ import asyncio
 import json
 import math
 import random
-import shutil
 import subprocess
 import sys
 import threading
@@ -28,7 +27,7 @@ import yaml
 from msgspec.structs import replace
 
 from pawl.core.adapters.clock import SystemClock
-from pawl.core.adapters.prometheus import AlertmanagerSilences, PrometheusMetrics
+from pawl.core.adapters.prometheus import AlertmanagerSilences
 from pawl.core.adapters.prometheus.http import Http
 from pawl.core.adapters.prometheus.rulefiles import load_rules
 from pawl.core.adapters.store import SqliteJournal
@@ -43,68 +42,17 @@ from pawl.core.verify.analysis.results import MetricResult
 from pawl.core.verify.analysis.rules import Rule
 from pawl.core.verify.checks.collector import ComparisonScope, MetricsCollector
 from pawl.core.verify.checks.silencing import Silencer, SilenceSetup
-from support_fleet import Site
-from support_pki import credentials
-from support_ports import free_port
+from support.fleet import Site
+from support.lab.prometheus import STARTS, ask, binary, prometheus, serve
+from support.paths import FIXTURES, ROOT
+from support.pki import credentials
+from support.ports import free_port
 
 STEP = 30.0
 DAY = 86400.0
-STARTS = 180.0
-"""Seconds until a program answers, or something comes about: a few on an idle machine."""
 WEEK = 7 * DAY
-SHIPPED_RULES = Path(__file__).parents[2] / "deploy" / "monitoring" / "pawl.rules.yml"
+SHIPPED_RULES = ROOT / "deploy" / "monitoring" / "pawl.rules.yml"
 DASHBOARD = SHIPPED_RULES.with_name("pawl-dashboard.json")
-
-
-def binary(name: str) -> str:
-    found = shutil.which(name)
-    if found is None:
-        pytest.skip(f"{name} is not installed; `make setup` does")
-    return found
-
-
-def serve(command: list[str], url: str) -> subprocess.Popen[bytes]:
-    process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-    end = time.monotonic() + STARTS
-    while time.monotonic() < end:
-        if process.poll() is not None:
-            raise AssertionError(f"{command[0]} ended with {process.returncode}")
-        try:
-            with urllib.request.urlopen(url, timeout=1):
-                return process
-        except (urllib.error.URLError, OSError):
-            time.sleep(0.05)
-    process.kill()
-    raise AssertionError(f"{command[0]} does not get ready")
-
-
-def prometheus(directory: Path, config: dict[str, Any]) -> Iterator[str]:
-    (directory / "prometheus.yml").write_text(yaml.safe_dump(config))
-    url = f"http://127.0.0.1:{free_port()}"
-    process = serve(
-        [
-            binary("prometheus"),
-            f"--config.file={directory / 'prometheus.yml'}",
-            f"--storage.tsdb.path={directory / 'data'}",
-            "--storage.tsdb.retention.time=60d",
-            f"--web.listen-address={url.removeprefix('http://')}",
-        ],
-        f"{url}/-/ready",
-    )
-    yield url
-    process.terminate()
-    process.wait(STARTS)
-
-
-def ask(url: str, call: Callable[[PrometheusMetrics], Any]) -> Any:
-    async def go() -> Any:
-        http = Http("Prometheus", url, MetricsConfig(url=url, timeout=60.0))
-        try:
-            return await call(PrometheusMetrics(http))
-        finally:
-            await http.aclose()
-
-    return asyncio.run(go())
 
 
 # -- a live one, with an exporter and a rule --------------------------------------------------
@@ -276,7 +224,7 @@ def test_a_rule_is_judged_while_its_alert_is_only_pending(live: str) -> None:
 
 
 def test_rules_of_upstream_are_judged_long_before_their_alert_would_fire(live: str) -> None:
-    fixtures = Path(__file__).parents[1] / "fixtures" / "rules"
+    fixtures = FIXTURES / "rules"
     rules = load_rules(
         [str(fixtures / "etcd-mixin.yaml"), str(fixtures / "kube-state-metrics.yaml")]
     )

@@ -17,15 +17,16 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from test_prometheus import ask, binary, prometheus
 
 from pawl.core.model.settings.metrics import MetricsConfig
 from pawl.core.verify.analysis.catalog import CATALOG
 from pawl.core.verify.analysis.evaluation import evaluate_checks
 from pawl.core.verify.analysis.results import MetricResult
 from pawl.core.verify.checks.collector import ComparisonScope, MetricsCollector
+from support.lab.prometheus import ask, binary, prometheus
+from support.paths import FIXTURES
 
-RECORDED = Path(__file__).parents[1] / "fixtures" / "series"
+RECORDED = FIXTURES / "series"
 STEP = 5
 GATES = {g.name: g for g in CATALOG}
 

@@ -5,9 +5,8 @@ from __future__ import annotations
 import subprocess
 from pathlib import Path
 
-from faulty import Cluster, eventually
-
-from support_versions import NEW, NEW_MINOR, OLD, OLD_MINOR
+from support.lab.fault_injection import Cluster, eventually
+from support.versions import NEW, NEW_MINOR, OLD, OLD_MINOR
 
 KEY = "restored-or-not"
 

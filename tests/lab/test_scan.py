@@ -11,16 +11,15 @@ import sys
 import time
 import urllib.error
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 import pytest
-from scan_rig import STARTUP_TIMEOUT_SECONDS, Rig, rig
 
 from pawl.check.scan.objects import LAST_APPLIED
+from support.lab.scan_environment import STARTUP_TIMEOUT_SECONDS, Rig, rig
+from support.paths import ROOT
 
 pytestmark = pytest.mark.lab
-ROOT = Path(__file__).parents[2]
 CIDRS = "/apis/networking.k8s.io/v1beta1/servicecidrs"
 CLASSES = "/apis/storage.k8s.io/v1beta1/volumeattributesclasses"
 SECRETS = "/api/v1/namespaces/default/secrets"

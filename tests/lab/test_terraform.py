@@ -5,8 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 from _forge import Forge
-from faulty import OLD, Cluster
-from merge_rig import assert_merge_replaces_each_member, back_to_old
+
+from support.lab.fault_injection import OLD, Cluster
+from support.lab.gitops import assert_merge_replaces_each_member, back_to_old
 
 
 def test_a_merge_makes_each_member_anew_and_a_killed_runner_costs_nothing(

@@ -10,8 +10,6 @@ from pathlib import Path
 
 import pytest
 import yaml
-from faulty import NEW, Cluster, eventually
-from pawl_process import COMMAND_TIMEOUT_SECONDS, Pawl
 
 from pawl.app.factories.store import open_journal
 from pawl.core.adapters.config import load_config
@@ -20,9 +18,11 @@ from pawl.core.model.run_state import fold
 from pawl.core.ports.journal import Journal
 from pawl.core.verify.prober import process
 from pawl.lab.cluster import Lab
-from support_failed_requests import failed_requests
-from support_order import failures, out_of_order
-from support_postgres import Postgres
+from support.failed_requests import failed_requests
+from support.lab.fault_injection import NEW, Cluster, eventually
+from support.lab.pawl_process import COMMAND_TIMEOUT_SECONDS, Pawl
+from support.postgres import Postgres
+from support.step_order import failures, out_of_order
 
 pytestmark = pytest.mark.alone
 

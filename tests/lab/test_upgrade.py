@@ -9,10 +9,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from faulty import Cluster
-from pawl_process import Event, PawlRun
 
 from pawl.lab.cluster import Lab
+from support.lab.fault_injection import Cluster
+from support.lab.pawl_process import Event, PawlRun
 
 KUBERNETES, ETCD = "1.37.0", "3.6.14"
 

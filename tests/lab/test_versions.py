@@ -13,15 +13,15 @@ from typing import Any, NamedTuple
 
 import pytest
 import yaml
-from faulty import Cluster
-from pawl_process import PawlRun
-from test_kubeadm import KUBECTL, PROBES, images, kubeadm_config
-from version_results import assert_no_user_impact, record
 
 from pawl.core.model.version import Minor
 from pawl.lab.cluster import Lab
 from pawl.lab.kubeadm.releases import plan_options
 from pawl.lab.versions import resolve
+from support.lab.fault_injection import Cluster
+from support.lab.kubeadm import KUBECTL, PROBES, images, kubeadm_config
+from support.lab.pawl_process import PawlRun
+from support.lab.version_results import assert_no_user_impact, record
 
 pytestmark = pytest.mark.alone
 

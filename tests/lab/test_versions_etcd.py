@@ -8,13 +8,13 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from faulty import Cluster, upgrade_order
-from pawl_process import PawlRun
-from test_kubeadm import PROBES
-from version_results import assert_no_user_impact, record
 
 from pawl.lab.cluster import Lab
 from pawl.lab.versions import ETCD
+from support.lab.fault_injection import Cluster, upgrade_order
+from support.lab.kubeadm import PROBES
+from support.lab.pawl_process import PawlRun
+from support.lab.version_results import assert_no_user_impact, record
 
 OLD, NEW = ETCD["3.4"], ETCD["3.5"]
 

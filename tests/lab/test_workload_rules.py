@@ -1,6 +1,6 @@
 """pawl's predictions beside the real thing: the disruption controller's, ReplicaSet's, scheduler's.
 
-One control plane without kubelets (`scheduling_rig`); no lab, no root.
+One control plane without kubelets (`scheduling_environment`); no lab, no root.
 """
 
 from __future__ import annotations
@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from scheduling_rig import Cluster, control_plane
 
 from pawl.core.adapters.clock import SystemClock
 from pawl.core.adapters.kube import ApiKube
@@ -28,6 +27,7 @@ from pawl.core.drain.planning.scenario import Scenario
 from pawl.core.model.errors import PawlError
 from pawl.core.model.facts import markers as marks
 from pawl.core.ports.kube import Pod, ReplicaStatus
+from support.lab.scheduling_environment import Cluster, control_plane
 
 pytestmark = pytest.mark.anyio
 OF_BUDGETS = "/apis/policy/v1/namespaces/default/poddisruptionbudgets"

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from pawl_process import RECOVERY_TIMEOUT_SECONDS, Pawl
-
 from pawl.lab.cluster import Lab
 from pawl.lab.probe import NotReady, wait
+from support.lab.pawl_process import RECOVERY_TIMEOUT_SECONDS, Pawl
 
 
 def test_the_labs_workloads_are_classified_and_their_edge_is_found(small_lab: Lab) -> None:

@@ -38,7 +38,7 @@ from pawl.core.model.settings.policy import LimitConfig, PolicyConfig
 from pawl.core.model.version import Version
 from pawl.core.planning.planner import plan
 from pawl.core.preflight import invariants
-from support_clusters import cluster, config
+from support.cluster_states import cluster, config
 
 EXAMPLES = int(os.environ.get("PAWL_EXAMPLES", "15"))
 """Few, so that the fast suite stays fast; PAWL_EXAMPLES=500 for a thorough search."""

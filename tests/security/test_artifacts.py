@@ -31,7 +31,7 @@ from pawl.core.adapters.artifacts.unreachable import ReachabilityCache
 from pawl.core.model.errors import ArtifactError
 from pawl.core.model.settings.artifacts import LAB_ARTIFACTS, ArtifactsConfig
 from pawl.core.release_data.checksums import ReleaseChecksums
-from support_releases import (
+from support.fake_releases import (
     QuietHandler,
     closed_port,
     known,

@@ -10,13 +10,13 @@ from typing import Any
 import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
-from support_hostile import TEXTS, soon, texts
 
 from pawl.core.adapters.balancer import runtime
 from pawl.core.adapters.hosts import RemoteResult, inuse, reader, survey
 from pawl.core.model.errors import PawlError, Unreachable
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.machines import HostConfig
+from support.hostile_input import TEXTS, soon, texts
 
 HOST = HostConfig(name="w-1", address="198.18.0.1", roles=("worker",))
 NUMBERS = st.sampled_from(["0", "-1", "1e999", "nan", "inf", "9" * 30, "²", "0x10", "1_000", ""])

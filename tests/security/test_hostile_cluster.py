@@ -12,16 +12,15 @@ from typing import Any
 
 import asyncssh
 import pytest
-from support_cluster import Hostile
-from support_hostile import TEXTS, changes_only
-from test_shown import STEERS
 
-from conformance.support_kube import fake_api
 from pawl.app.watched import open_watched
 from pawl.cli.commands.report import write_report
 from pawl.cli.main import main
 from pawl.core.report.external_upgrade import ExternalCommand, build_external_report
-from support_pki import Authority
+from support.fake_api_server import fake_api
+from support.hostile_cluster import Hostile
+from support.hostile_input import STEERS, TEXTS, changes_only
+from support.pki import Authority
 
 COMMANDS = (
     ("scan", "--to", "1.37"),

@@ -10,8 +10,6 @@ import msgspec
 import pytest
 import yaml
 from msgspec.structs import replace
-from support_hostile import TEXTS, soon
-from test_shown import STEERS
 
 from pawl.app.discovery.draft import draft_config
 from pawl.core.adapters.config.draft import render_config
@@ -22,6 +20,7 @@ from pawl.core.model.errors import PawlError, Refused
 from pawl.core.model.facts.survey import Survey, SurveyedNode
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.verify.prober.services import eligible_address
+from support.hostile_input import STEERS, TEXTS, soon
 from unit.test_discover import BALANCER, STACKED, cluster, kubespray, own_layout, pod
 
 SEEN = {"kubeadm": cluster(STACKED, BALANCER), "kubespray": kubespray(), "units": own_layout()}

@@ -12,7 +12,6 @@ import pytest
 import yaml
 from hypothesis import assume, given, settings
 from hypothesis import strategies as st
-from support_hostile import TEXTS, texts
 
 from pawl.check.adapters.manifests.linting import Linter
 from pawl.check.lint.manifest_checker import ManifestChecker
@@ -24,7 +23,8 @@ from pawl.core.drain.planning.planner import plan_pod_moves
 from pawl.core.drain.planning.scenario import replace_all
 from pawl.core.model.errors import ConfigError
 from pawl.core.release_data.store import default_release_data
-from support_workloads import cluster_of
+from support.hostile_input import TEXTS, texts
+from support.workloads import cluster_of
 
 
 def answer(manifests: str) -> int:

@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from support_hostile import TEXTS, Outside, changes_only, texts
 
 from pawl.core.adapters.hosts.oracle import probe_input_for, stage_probe_input
 from pawl.core.ports.inuse import HostConfigSnapshot
 from pawl.core.preflight.host_config.documents import FILES
 from pawl.core.preflight.host_config.facts import FlagUse, HostUse
+from support.hostile_input import TEXTS, Outside, changes_only, texts
 
 COMPONENTS = ("kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet")
 NAMES = (*FILES, "config-dir", "cert-dir", "service-account-signing-key-file", "v", "")

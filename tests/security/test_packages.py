@@ -20,7 +20,7 @@ from pawl.core.adapters.artifacts.packages.aptindex import packages_of
 from pawl.core.adapters.artifacts.packages.deb import BadPackage, unpack
 from pawl.core.model.errors import ArtifactError
 from pawl.core.model.settings.artifacts import ArtifactsConfig
-from support_packages import ar, index, package, publish_packages, tar
+from support.deb_packages import ar, index, package, publish_packages, tar
 
 KUBELET = "usr/bin/kubelet"
 GOOD = tar({KUBELET: b"a kubelet"})

@@ -11,13 +11,13 @@ import anyio
 import pytest
 from msgspec.structs import replace
 from starlette.datastructures import Headers
-from support_hostile import TEXTS
 
 from pawl.core.model.events import RunStarted
 from pawl.core.model.findings import Finding, Severity
 from pawl.core.model.settings.page import WebUiConfig
 from pawl.web.access import Forbidden, authenticate
-from support_fleet import RecordingLauncher, Site, client_with_decisions
+from support.fleet import RecordingLauncher, Site, client_with_decisions
+from support.hostile_input import TEXTS
 
 STEERS = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
 

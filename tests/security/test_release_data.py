@@ -20,7 +20,7 @@ from pawl.core.model.errors import ArtifactError, ConfigError, Refused, Unreacha
 from pawl.core.release_data import bundle
 from pawl.core.release_data.checksums import published_checksums
 from pawl.core.release_data.store import default_release_data
-from support_releases import release_server
+from support.fake_releases import release_server
 
 BUILT_IN = bundle.built_in().version
 SIGNER = Ed25519PrivateKey.generate()

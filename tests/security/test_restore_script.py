@@ -13,7 +13,7 @@ from pawl.core.model.facts import edits
 from pawl.core.model.plan import Target
 from pawl.core.planning.planner import plan
 from pawl.core.planning.rollback import restore
-from support_clusters import cluster, config
+from support.cluster_states import cluster, config
 
 PLAN = plan(STATE := cluster(), Target(kubernetes="1.37.0"), config(STATE))
 SSH = """#!/bin/sh

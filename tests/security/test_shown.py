@@ -12,7 +12,6 @@ from html.parser import HTMLParser
 import pytest
 from hypothesis import given
 from rich.table import Table
-from support_hostile import TEXTS, soon, texts
 
 from pawl.check.inventory import images
 from pawl.cli import tabular
@@ -31,11 +30,7 @@ from pawl.core.model.plan import Plan, Source, Target
 from pawl.core.model.similar_findings import merge_similar
 from pawl.output import live, terminal
 from pawl.output.log_stream import LogStream
-
-STEERS = re.compile(
-    r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u200e\u200f\u202a-\u202e\u2066-\u2069\ud800-\udfff]"
-)
-"""What a terminal obeys, or what turns the order of reading."""
+from support.hostile_input import STEERS, TEXTS, soon, texts
 
 
 class Terminal(io.StringIO):

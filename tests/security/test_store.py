@@ -14,7 +14,7 @@ from pawl.core.model.errors import PawlError
 from pawl.fleet.store.fleet_prober import CHUNK_BYTES, FleetProber
 from pawl.fleet.store.postgres import Database
 from pawl.web.user_impact import UserImpact
-from support_clusters import cluster, config
+from support.cluster_states import cluster, config
 
 NO_TLS = b"N"
 """What a server answers that has none, or somebody on the way who wants to read along."""

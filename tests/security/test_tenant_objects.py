@@ -6,14 +6,14 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support_cluster import Hostile
 
-from conformance.support_kube import fake_api
 from pawl.core.adapters.kube import KubeClient
 from pawl.core.adapters.kube.workloads import ApiWorkloads
 from pawl.core.drain.planning.forecast import forecast_drains
 from pawl.core.model.plan import Target
-from support_clusters import cluster
+from support.cluster_states import cluster
+from support.fake_api_server import fake_api
+from support.hostile_cluster import Hostile
 
 pytestmark = pytest.mark.anyio
 LONG = {"maxSurge": "00000000000025%"}

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from support_hostile import soon
 
 from pawl.check.adapters.scan import helm
 from pawl.check.lint.manifest_checker import ManifestChecker
@@ -29,6 +28,7 @@ from pawl.core.model.settings.pace import Pace
 from pawl.core.release_data.store import default_release_data
 from pawl.core.scheduling.windows import format_local_time
 from pawl.core.verify.analysis.series import finite
+from support.hostile_input import soon
 
 
 @pytest.mark.parametrize(

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import pytest
-from harness import Crash, EffectRecorder, drive, planned, virtual
-from test_races import aborts
-from test_takeover import running
 
 from pawl.simulator.cluster import SimCluster
+from support.sim.faults import aborts
+from support.sim.harness import Crash, EffectRecorder, drive, planned, virtual
+from support.sim.outcomes import running
 
 
 @pytest.mark.parametrize(("kubeadm", "planes"), [(True, 1), (False, 1), (True, 3)])

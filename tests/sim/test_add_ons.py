@@ -6,7 +6,6 @@ from contextlib import suppress
 from itertools import count
 
 import pytest
-from harness import RUN, Crash, CrashAtEachEffect, drive, planned, resume, versions, virtual
 from msgspec.structs import replace
 
 from pawl.app.plan import Goal
@@ -21,27 +20,20 @@ from pawl.core.model.settings.config import Config
 from pawl.core.planning import render
 from pawl.simulator import dry_run
 from pawl.simulator.cluster import SimCluster
-from pawl.simulator.kubernetes.rollout import SimAddOn
 from pawl.simulator.virtual import run_virtual
+from support.sim.add_ons import CILIUM, INGRESS, OLD, with_add_ons
+from support.sim.harness import (
+    RUN,
+    Crash,
+    CrashAtEachEffect,
+    drive,
+    planned,
+    resume,
+    versions,
+    virtual,
+)
 
 UP = Target(kubernetes="1.37.0")
-CILIUM = AddOnConfig(
-    workload="kube-system/DaemonSet/cilium",
-    version="1.18.3",
-    install=("helm", "upgrade", "cilium", "cilium/cilium", "--version={version}"),
-    dry_run=("--dry-run=server",),
-)
-INGRESS = replace(CILIUM, workload="edge/Deployment/ingress", version="v2.0.0", when="after")
-OLD = "1.17.9"
-
-
-def with_add_ons(cluster: SimCluster, *own: AddOnConfig) -> SimCluster:
-    """Return the cluster with these add-ons in pawl.yaml, each at the release `OLD`."""
-    for each in own:
-        images = (("main", f"example.org/{name_of(each.workload)}:v{OLD}"),)
-        cluster.world.add_ons[each.workload] = SimAddOn(each.workload, images)
-    cluster.config = replace(cluster.config, add_ons=own)
-    return cluster
 
 
 def small(*own: AddOnConfig) -> SimCluster:

@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 from _simapi import session_over_api
-from harness import drive, plan_with_drain_forecast, virtual
 from msgspec.structs import replace
-from test_faults import QUICK, nodes_only
 
 from pawl.core.drain.inventory.kinds import PATHS
 from pawl.core.model.actions import RetireNode, UpgradeNode
 from pawl.simulator.cluster import SimCluster
+from support.sim.clusters import QUICK, nodes_only
+from support.sim.harness import drive, plan_with_drain_forecast, virtual
 
 BY_MACHINE = {PATHS["Node"], "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases"}
 """Lists that are as long as there are machines, and are read on every tick."""

@@ -3,23 +3,10 @@
 from __future__ import annotations
 
 import runpy
-from pathlib import Path
 
 import anyio
 import msgspec
 import pytest
-from harness import (
-    Crash,
-    CrashAtEachEffect,
-    EffectRecorder,
-    drive,
-    pause,
-    plan_with_drain_forecast,
-    planned,
-    resume,
-    versions,
-    virtual,
-)
 
 from pawl.core.engine.effects import Effect
 from pawl.core.model.errors import StepFailed
@@ -31,7 +18,8 @@ from pawl.core.scheduling import predict
 from pawl.infra.aws.api import classify_error
 from pawl.infra.aws.groups import INTERFERING_PROCESSES
 from pawl.infra.aws.machines import AwsMachines
-from support_simulated_aws import (
+from support.paths import ROOT
+from support.sim.aws import (
     BOOT,
     DEREGISTRATION_LAG_SECONDS,
     LAUNCH,
@@ -40,6 +28,18 @@ from support_simulated_aws import (
     AwsCluster,
     SimArrivals,
     SimGroup,
+)
+from support.sim.harness import (
+    Crash,
+    CrashAtEachEffect,
+    EffectRecorder,
+    drive,
+    pause,
+    plan_with_drain_forecast,
+    planned,
+    resume,
+    versions,
+    virtual,
 )
 
 API = Target(kubernetes="1.37.0", only=("control-plane",))
@@ -412,7 +412,7 @@ def test_a_machine_that_aws_does_not_end_is_told_with_its_reason(
 @virtual
 async def test_the_acceptance_script_measures_what_aws_does() -> None:
     """On the simulated AWS, whose times are known."""
-    accept = runpy.run_path(str(Path(__file__).parents[2] / "deploy/aws/accept.py"))
+    accept = runpy.run_path(str(ROOT / "deploy/aws/accept.py"))
     cluster = AwsCluster()
     session = cluster.session()
     balancer, machines = session.balancer, session.machines

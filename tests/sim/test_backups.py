@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from harness import RUN, approve, drive, planned, virtual
 from msgspec.structs import replace
 
 from pawl.app.rollback_paths import find_rollback_options
@@ -16,6 +15,7 @@ from pawl.core.model.plan import Plan, Target
 from pawl.core.model.settings.policy import BackupConfig, PolicyConfig, SoakConfig
 from pawl.core.model.version import Minor
 from pawl.simulator.cluster import SimCluster
+from support.sim.harness import RUN, approve, drive, planned, virtual
 
 SOAK = SoakConfig(etcd=20.0, control_plane=20.0, node=10.0)
 QUICK = PolicyConfig(approvals=(), soak=SOAK)

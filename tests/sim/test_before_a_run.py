@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import pytest
-from harness import UP, drive, plan_with_drain_forecast, planned, virtual
-from test_faults import nodes_only
-from test_settling import running
 
 from pawl.core.model.settings.pace import Pace
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import Deployment
+from support.sim.clusters import nodes_only, running
+from support.sim.harness import UP, drive, plan_with_drain_forecast, planned, virtual
 
 
 @pytest.mark.parametrize("seconds", [30.0, 200.0])

@@ -8,10 +8,7 @@ from __future__ import annotations
 import contextlib
 
 import pytest
-from harness import RUN, Crash, CrashAtEachEffect, EffectRecorder, drive, planned, versions, virtual
 from msgspec.structs import replace
-from test_rollback import QUICK, killed
-from test_ways_back import led_to, runs
 
 from pawl.app.rollback_paths import find_rollback_options, prepare_rollback
 from pawl.core.engine.effects import Effect
@@ -19,6 +16,17 @@ from pawl.core.model.errors import Refused
 from pawl.core.model.plan import Plan, Target
 from pawl.core.report.report import build
 from pawl.simulator.cluster import SimCluster
+from support.sim.harness import (
+    RUN,
+    Crash,
+    CrashAtEachEffect,
+    EffectRecorder,
+    drive,
+    planned,
+    versions,
+    virtual,
+)
+from support.sim.rollback import QUICK, killed, led_to, runs
 
 TARGET = Target(kubernetes="1.31.0", only=("control-plane",))
 HOP = "control-plane/1.31.0"

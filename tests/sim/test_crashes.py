@@ -12,23 +12,24 @@ import dataclasses
 from collections import Counter
 
 import pytest
-from harness import UP, Crash, CrashAtEachEffect, EffectRecorder, drive, planned, versions, virtual
 from msgspec.structs import replace
-from test_whole_runs import NEW
 
 from pawl.core.engine.effects import Effect
 from pawl.core.model.events import RunStarted, StepStarted
 from pawl.core.report.temporary_changes import list_temporary_changes
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.journal import MemoryJournal
-
-UNCOUNTED = ("evict", "release", "snapshot")
-"""Which pod is released and evicted follows where the scheduler put it. A snapshot that was not
-proven before the crash is no backup, so it is taken again: it changes nothing in the cluster."""
-
-
-def changes(cluster: SimCluster) -> Counter[tuple[str, str]]:
-    return Counter(c.identity for c in cluster.world.changes if c.verb not in UNCOUNTED)
+from support.sim.harness import (
+    UP,
+    Crash,
+    CrashAtEachEffect,
+    EffectRecorder,
+    drive,
+    planned,
+    versions,
+    virtual,
+)
+from support.sim.outcomes import NEW, changes
 
 
 @pytest.mark.parametrize(

@@ -3,15 +3,15 @@ nobody."""
 
 from __future__ import annotations
 
-from harness import RUN, drive, plan_with_drain_forecast, resume, virtual
 from msgspec.structs import replace
-from test_faults import QUICK, nodes_only, quick
 
 from pawl.core.model.events import RunEnded, StepDone, Waiting
 from pawl.core.model.facts.cluster import Unread
 from pawl.core.model.plan import Plan
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import DaemonSet
+from support.sim.clusters import QUICK, nodes_only, quick
+from support.sim.harness import RUN, drive, plan_with_drain_forecast, resume, virtual
 
 DEADLINE = 40.0
 

@@ -5,8 +5,6 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from harness import drive, virtual
-from harness import planned as simulated_plan
 from msgspec.structs import replace
 
 from pawl.app.gitops import versions_file
@@ -22,6 +20,8 @@ from pawl.core.release_data.rows import latest_patches_by_minor
 from pawl.core.release_data.store import default_release_data
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.virtual import run_virtual
+from support.sim.harness import drive, virtual
+from support.sim.harness import planned as simulated_plan
 
 GOAL = Goal(kubernetes="1.37.0")
 HINT = "`--etcd keep`"

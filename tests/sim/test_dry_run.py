@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from harness import drive, planned
-from test_crashes import UNCOUNTED, changes
-
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan
 from pawl.core.model.settings.policy import PolicyConfig
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.dry_run import simulate_run
 from pawl.simulator.virtual import run_virtual
+from support.sim.harness import drive, planned
+from support.sim.outcomes import UNCOUNTED, changes
 
 
 def test_it_passes_points_of_no_return_at_which_a_run_waits_for_a_person() -> None:

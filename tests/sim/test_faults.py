@@ -8,9 +8,7 @@ from pathlib import Path
 
 import anyio
 import pytest
-from harness import RUN, Crash, EffectRecorder, drive, pause, planned, resume, versions, virtual
 from msgspec.structs import replace
-from test_whole_runs import NEW
 
 from pawl.core.adapters.store import SqliteJournal
 from pawl.core.engine.effects import Effect
@@ -20,45 +18,27 @@ from pawl.core.model.errors import Fenced, PawlError, Refused
 from pawl.core.model.events import Aborted, Approved, StepDone, StepFailed
 from pawl.core.model.facts.cluster import Machine
 from pawl.core.model.plan import Target
-from pawl.core.model.settings.policy import PolicyConfig, SoakConfig, TimeoutConfig
+from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
 from pawl.core.ports.machines import MachineImage
 from pawl.core.report import report
-from pawl.simulator.cluster import SimCluster, SimLock, SimSession
+from pawl.simulator.cluster import SimCluster, SimLock
 from pawl.simulator.journal import MemoryJournal
 from pawl.simulator.world import World
-
-ETCD = Target(etcd="3.6.14", only=("etcd",))
-ETCD_REPLACE = Target(etcd="3.6.14", only=("etcd",), etcd_strategy="replace")
-CONTROL_PLANE = Target(kubernetes="1.37.0", only=("control-plane",))
-QUICK = PolicyConfig(
-    approvals=(),
-    soak=SoakConfig(etcd=20.0, control_plane=20.0, node=10.0),
-    timeouts=TimeoutConfig(eviction=60.0, node_ready=60.0),
-    recovery_timeout=60.0,
+from support.sim.clusters import CONTROL_PLANE, ETCD, QUICK, nodes_only, quick
+from support.sim.faults import SleepBefore, goes_on
+from support.sim.harness import (
+    RUN,
+    Crash,
+    EffectRecorder,
+    drive,
+    pause,
+    planned,
+    versions,
+    virtual,
 )
+from support.sim.outcomes import NEW
 
-
-def quick() -> SimCluster:
-    return SimCluster(policy=QUICK)
-
-
-def nodes_only(cluster: SimCluster) -> Target:
-    """Nodes may follow once the control plane is there; make it so."""
-    for host in cluster.world.hosts.values():
-        for component, unit in host.units.items():
-            if component in ("kube-apiserver", "kube-controller-manager", "kube-scheduler"):
-                host.install(component, "1.37.0")
-                unit.version = "1.37.0"
-    return Target(kubernetes="1.37.0", only=("nodes",))
-
-
-async def goes_on(cluster: SimCluster, target: Target = ETCD) -> None:
-    """After the cause is fixed, the same plan ends as if nothing had been."""
-    resume(cluster)
-    plan = cluster.journal.plan(cluster.journal.plans()[0])
-    ended = await drive(cluster, plan, holder="after fixing")
-    assert ended.outcome == "done", ended.why
-    assert [v for v in cluster.world.violations if "at once" not in v] == []
+ETCD_REPLACE = Target(etcd="3.6.14", only=("etcd",), etcd_strategy="replace")
 
 
 # -- etcd ------------------------------------------------------------------------------------------
@@ -648,21 +628,6 @@ async def test_a_stopped_operator_wakes_up_fenced() -> None:
     assert told, "the first one was fenced"
     assert len(cluster.world.changes) == by_second, "and did nothing more"
     assert versions(cluster) == NEW
-
-
-class SleepBefore:
-    """SIGSTOP between the check and the act of one effect."""
-
-    def __init__(self, session: SimSession, name: str, target: str) -> None:
-        self._process = session.process
-        self._instant = (name, target)
-
-    async def before(self, effect: Effect) -> None:
-        if (effect.name, effect.target) == self._instant:
-            self._process.freeze()
-
-    async def after(self, effect: Effect) -> None:
-        return
 
 
 @virtual

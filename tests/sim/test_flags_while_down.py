@@ -6,10 +6,10 @@ from __future__ import annotations
 from contextlib import suppress
 
 import pytest
-from harness import Crash, CrashAtEachEffect, drive, planned, virtual
 
 from pawl.core.model.plan import Target
 from pawl.simulator.cluster import SimCluster
+from support.sim.harness import Crash, CrashAtEachEffect, drive, planned, virtual
 
 OLD = (
     "--experimental-initial-corrupt-check=true",

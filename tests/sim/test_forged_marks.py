@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from harness import RUN, drive, planned, virtual
 from msgspec.structs import replace
-from test_faults import nodes_only, quick
 
 from pawl.core.model.findings import Finding, Severity
 from pawl.core.model.plan import Plan
@@ -15,6 +13,8 @@ from pawl.simulator.kubernetes.kube import SimKube
 from pawl.simulator.kubernetes.pods import SimPod
 from pawl.simulator.kubernetes.temporary_changes import SimTemporaryChanges
 from pawl.simulator.world import World
+from support.sim.clusters import nodes_only, quick
+from support.sim.harness import RUN, drive, planned, virtual
 
 OWNER = f"pawl:{RUN}"
 

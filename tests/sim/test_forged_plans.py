@@ -10,7 +10,6 @@ from typing import Any
 
 import msgspec
 import pytest
-from harness import Crash, EffectRecorder, planned, versions, virtual
 from msgspec.structs import replace
 
 from pawl.app.operator_commands import approve
@@ -29,6 +28,7 @@ from pawl.core.model.plan import Plan, Step, Target
 from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
 from pawl.core.model.waivers import Waiver
 from pawl.simulator.cluster import SimCluster
+from support.sim.harness import Crash, EffectRecorder, planned, versions, virtual
 
 POLICY = PolicyConfig(soak=SoakConfig(etcd=10.0, control_plane=10.0, node=10.0))
 ETCD = Goal(etcd="3.6.14", only=("etcd",))

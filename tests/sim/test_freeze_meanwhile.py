@@ -9,9 +9,7 @@ from pathlib import Path
 import anyio
 import pytest
 import yaml
-from harness import EffectRecorder
 from msgspec.structs import replace
-from test_windows_of_runs import QUICK, approved
 
 from pawl.app.operator_commands import approve, run_now
 from pawl.app.plan import Goal, plan
@@ -25,7 +23,9 @@ from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.schedule import Freeze
 from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.virtual import EPOCH, run_virtual
-from support_fleet import Site, fleet_yaml
+from support.fleet import Site, fleet_yaml
+from support.sim.harness import EffectRecorder
+from support.sim.windows import QUICK, approved
 
 FREEZE = {"from": "2027-01-01", "until": "2027-01-16", "reason": "An incident"}
 THAWS = EPOCH + 40 * 3600.0

@@ -7,10 +7,7 @@ from itertools import pairwise
 
 import anyio
 import pytest
-from harness import RUN, Crash, drive, planned, resume, virtual
-from metrics_server import SimMetrics
 from msgspec.structs import replace
-from test_faults import nodes_only
 
 from pawl.app.rollback_paths import RollbackOptions, find_rollback_options, plan_node_rollback
 from pawl.core.engine.effects import Effect, EffectHook, NoHook
@@ -38,6 +35,9 @@ from pawl.core.verify.checks.collector import MetricsCollector
 from pawl.core.verify.checks.monitor import MetricCheckSetup
 from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.journal import MemoryJournal
+from support.sim.clusters import nodes_only
+from support.sim.harness import RUN, Crash, drive, planned, resume, virtual
+from support.sim.metrics_server import SimMetrics
 
 POLICY = PolicyConfig(
     approvals=(),

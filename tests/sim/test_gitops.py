@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import json
-import subprocess
 from pathlib import Path
 
 import pytest
-from harness import Crash, virtual
 from msgspec.structs import replace
 
 from pawl.app.gitops.applying import apply_merged
@@ -16,7 +14,6 @@ from pawl.app.gitops.proposing import describe_checkout, propose
 from pawl.app.packs import record_outcomes, run_checks
 from pawl.app.progress import RunResult
 from pawl.core.model.errors import ConfigError, Refused
-from pawl.core.model.settings.gitops import GitopsConfig
 from pawl.core.report import evidence
 from pawl.core.report.indicators import WRITES_LOST
 from pawl.core.report.proposal import render_comment
@@ -24,48 +21,9 @@ from pawl.core.verify.analysis.pack import Check, Outcome, Pack, Phase
 from pawl.infra.git import Git
 from pawl.infra.terraform.plan import TerraformPlan, parse_plan
 from pawl.simulator.cluster import SimCluster, SimSession
-from support_plans import file_of
-
-OLD, NEW = {"etcd": "3.5.33"}, {"etcd": "3.6.14"}
-
-
-class Repo:
-    """A repository with two environments, as a runner of the CI has it."""
-
-    def __init__(self, at: Path) -> None:
-        self.at = at
-        self.git("init", "-q", "-b", "main")
-        self.git("config", "user.name", "ana")
-        self.git("config", "user.email", "ana@example.org")
-        for name in ("dev", "prod"):
-            (at / name).mkdir()
-        self.commit("two clusters", dev=OLD, prod=OLD)
-
-    def git(self, *words: str) -> str:
-        done = subprocess.run(
-            ["git", "-C", str(self.at), *words], check=True, capture_output=True, text=True
-        )
-        return done.stdout
-
-    def write(self, **versions: dict[str, str]) -> None:
-        for name, wanted in versions.items():
-            self.file(name).write_text(json.dumps({"lab": name, **wanted}))
-
-    def commit(self, message: str, **versions: dict[str, str]) -> None:
-        self.write(**versions)
-        self.git("add", "-A")
-        self.git("commit", "-qm", message)
-
-    def file(self, name: str) -> Path:
-        return self.at / name / "versions.auto.tfvars.json"
-
-    def config(self, name: str) -> GitopsConfig:
-        return GitopsConfig(versions=str(self.file(name)), replaces=("etcd",))
-
-    def session(self, name: str, cluster: SimCluster) -> SimSession:
-        session = cluster.session(name)
-        session.config = replace(session.config, gitops=self.config(name))
-        return session
+from support.sim.gitops import NEW, OLD, Repo, beside_dev
+from support.sim.harness import Crash, virtual
+from support.terraform_plans import file_of
 
 
 @pytest.fixture
@@ -273,14 +231,6 @@ async def test_what_git_reverts_and_kubernetes_does_not_is_said(repo: Repo) -> N
     back = await revert(session, git, "dev")
     assert back.change is None
     assert "kubernetes" in back.kept
-
-
-def beside_dev(case: str) -> str:
-    """A plan of the corpus, whose members are where those of a simulated cluster are."""
-    text = file_of(case).read_text()
-    for member in (1, 2, 3):
-        text = text.replace(f"10.0.{member}.10", f"198.18.1.{member}")
-    return text
 
 
 class Declared:

@@ -10,8 +10,6 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from harness import Crash, virtual
-from test_gitops import NEW, OLD, Repo, beside_dev
 
 from pawl.app import operator_commands
 from pawl.app.gitops.applying import apply_merged
@@ -27,6 +25,8 @@ from pawl.infra.git import Git
 from pawl.infra.terraform.plan import TerraformPlan, parse_plan
 from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.world import World
+from support.sim.gitops import NEW, OLD, Repo, beside_dev
+from support.sim.harness import Crash, virtual
 
 
 class Beside:

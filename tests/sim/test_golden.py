@@ -6,7 +6,8 @@ After a change that is meant: `make golden`, and read the difference before it i
 from __future__ import annotations
 
 import pytest
-from stories import GOLDEN, STORIES, run_story
+
+from support.sim.scenarios import GOLDEN, STORIES, run_story
 
 
 @pytest.mark.parametrize("name", STORIES)

@@ -5,7 +5,6 @@ from __future__ import annotations
 from itertools import pairwise
 
 import pytest
-from harness import UP, drive, planned, virtual
 from msgspec.structs import replace
 
 from pawl.core.model.facts import edits
@@ -14,6 +13,7 @@ from pawl.core.model.settings.load_balancer import LoadBalancerConfig
 from pawl.core.planning import render
 from pawl.simulator.checksums import plan_with_checksums
 from pawl.simulator.cluster import SimCluster
+from support.sim.harness import UP, drive, planned, virtual
 
 SERVERS = [f"cp-{n}" for n in (1, 2, 3)]
 CONTROL_PLANE = replace(UP, etcd="", only=("control-plane",))

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import pytest
-from harness import RUN, drive, planned, virtual
 
 from pawl.core.model.events import StepDone
 from pawl.core.model.plan import Target
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.leader_leases import LEASE_SECONDS
+from support.sim.harness import RUN, drive, planned, virtual
 
 NAMES = ("kube-controller-manager", "kube-scheduler")
 CONTROL_PLANE = Target(kubernetes="1.37.0", only=("control-plane",))

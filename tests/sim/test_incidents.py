@@ -6,16 +6,6 @@ import html as markup
 import re
 
 import pytest
-from harness import (
-    RUN,
-    UP,
-    Crash,
-    EffectRecorder,
-    drive,
-    plan_with_drain_forecast,
-    planned,
-    virtual,
-)
 from msgspec.structs import replace
 
 from pawl.cli.tabular import document
@@ -27,6 +17,16 @@ from pawl.core.report.incidents import incidents
 from pawl.core.report.measured import measure
 from pawl.core.report.report import Report, build, measurement_window
 from pawl.simulator.cluster import SimCluster
+from support.sim.harness import (
+    RUN,
+    UP,
+    Crash,
+    EffectRecorder,
+    drive,
+    plan_with_drain_forecast,
+    planned,
+    virtual,
+)
 
 ETCD = Target(etcd="3.6.14", only=("etcd",))
 POLICY = PolicyConfig(approvals=(), soak=SoakConfig(etcd=5.0, control_plane=5.0, node=5.0))

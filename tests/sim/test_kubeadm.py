@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from harness import UP, Crash, EffectRecorder, drive, pause, planned, resume, versions, virtual
 from msgspec.structs import replace
-from test_takeover import Dies, elsewhere, running
 
 from pawl.core.engine.effects import Effect
 from pawl.core.engine.runner import StopRequest
@@ -19,6 +17,19 @@ from pawl.core.model.settings.load_balancer import LoadBalancerConfig
 from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.world import World
+from support.sim.faults import Dies, elsewhere
+from support.sim.harness import (
+    UP,
+    Crash,
+    EffectRecorder,
+    drive,
+    pause,
+    planned,
+    resume,
+    versions,
+    virtual,
+)
+from support.sim.outcomes import running
 
 
 @virtual

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from harness import UP, drive, planned, resume, virtual
 from msgspec.structs import replace
 
 from pawl.app.check.kubeadm_config import parse_config
@@ -16,6 +15,7 @@ from pawl.core.preflight.coredns import WORKLOAD as COREDNS
 from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.world import World
+from support.sim.harness import UP, drive, planned, resume, virtual
 
 FLAGS = ("--shutdown-delay-duration=5s", "--shutdown-watch-termination-grace-period=2s")
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from contextlib import suppress
 
 import pytest
-from harness import UP, drive, planned, virtual
 from msgspec.structs import replace
 
 from pawl.core.engine.effects import Effect, NoHook
@@ -18,6 +17,7 @@ from pawl.core.ports.hosts import OutOfServiceRecord
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.hosts import SimHosts
 from pawl.simulator.ports import SimObserver
+from support.sim.harness import UP, drive, planned, virtual
 
 
 class Drained(SimHosts):

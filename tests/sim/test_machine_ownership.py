@@ -6,7 +6,6 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from harness import Crash, drive, planned, virtual
 from msgspec.structs import replace
 
 from pawl.core.engine.effects import Effect
@@ -18,6 +17,7 @@ from pawl.core.model.plan import Target
 from pawl.core.planning import planner
 from pawl.core.planning.rollback.steps import plan_rollback
 from pawl.simulator.cluster import SimCluster
+from support.sim.harness import Crash, drive, planned, virtual
 
 REPLACE = Target(kubernetes="1.37.0", node_strategy="replace", control_plane_strategy="replace")
 

@@ -7,9 +7,7 @@ import itertools
 import math
 
 import pytest
-from harness import RUN, Crash, drive, plan_with_drain_forecast, planned, virtual
 from msgspec.structs import replace
-from test_faults import QUICK, nodes_only, quick
 
 from pawl.core.engine.effects import Effect
 from pawl.core.model.actions import AddNode, RetireNode, TaintNodes
@@ -21,23 +19,8 @@ from pawl.core.report.drain_times import drain_times
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import POD_START, Deployment
 from pawl.simulator.world import PROXY_HEALTH, World
-
-
-def with_chain() -> SimCluster:
-    """front depends on back, which depends on store; store may not surge."""
-    cluster = quick()
-    pods = cluster.world.pods
-    pods.deployments[:] = [
-        Deployment(namespace="shop", name="front", replicas=6, minimum=3, after="back"),
-        Deployment(namespace="shop", name="back", replicas=3, after="store"),
-        Deployment(namespace="shop", name="store", replicas=3, surges=False),
-    ]
-    pods.pods.clear()
-    cluster.world.settle()
-    for pod in pods.pods.values():
-        pod.ready_at = 0.0
-    cluster.world.violations.clear()
-    return cluster
+from support.sim.clusters import QUICK, nodes_only, with_chain
+from support.sim.harness import RUN, Crash, drive, plan_with_drain_forecast, planned, virtual
 
 
 @virtual

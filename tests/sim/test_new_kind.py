@@ -11,7 +11,6 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from harness import approve, drive, planned, virtual
 from msgspec.structs import replace
 
 import pawl
@@ -23,6 +22,7 @@ from pawl.core.planning import render
 from pawl.core.scheduling.step_durations import measured_durations
 from pawl.core.steps.executors import EXECUTORS, performs
 from pawl.simulator.cluster import SimCluster
+from support.sim.harness import approve, drive, planned, virtual
 
 SOURCE = Path(pawl.__file__).parent
 ITS_OWN = ("core/model/actions/", "core/steps/", "core/planning/")

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import pytest
-from harness import UP, drive, planned, virtual
 from msgspec.structs import replace
 
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.world import World
+from support.sim.harness import UP, drive, planned, virtual
 
 
 def named_by_cloud(**how: object) -> SimCluster:

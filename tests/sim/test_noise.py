@@ -5,35 +5,21 @@ from __future__ import annotations
 from collections.abc import Callable
 
 import pytest
-from harness import approve, drive, planned, resume, versions, virtual
-from test_faults import CONTROL_PLANE, ETCD, QUICK, nodes_only, quick
-from test_moving import with_chain
-from test_watching import replaced
 
 from pawl.core.engine.run_journal import RunListener
 from pawl.core.model.actions import CancelEtcdDowngrade, RetireControlPlane, RetireNode
-from pawl.core.model.events import AnyEvent, StepStarted
 from pawl.core.model.facts.cluster import Unread
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.world import World
+from support.sim.clusters import CONTROL_PLANE, ETCD, QUICK, nodes_only, quick, replaced, with_chain
+from support.sim.faults import Begins
+from support.sim.harness import approve, drive, planned, resume, versions, virtual
 
 MOMENT = 5.0
 EVERYWHERE = ("cp-1", "cp-2", "cp-3")
 MEMBERS = ("etcd-1", "etcd-2", "etcd-3")
-
-
-class Begins(RunListener):
-    """Makes something happen as the first step begins whose name has this in it."""
-
-    def __init__(self, step: str, what: Callable[[], None]) -> None:
-        self._step, self._what = step, what
-
-    def event(self, event: AnyEvent) -> None:
-        if isinstance(event, StepStarted) and self._step in event.step and self._step:
-            self._step = ""
-            self._what()
 
 
 async def lands(

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from harness import drive, planned, versions, virtual
 
 from pawl.core.model.actions import UpgradeAddOns, UpgradeNode
 from pawl.core.model.errors import Refused
@@ -11,6 +10,7 @@ from pawl.core.model.facts.add_ons import KUBE_PROXY, release_of
 from pawl.core.model.plan import Target
 from pawl.core.preflight.kubeadm_migrations import CONTROL_PLANE_TAINT, MASTER_TAINT
 from pawl.simulator.cluster import SimCluster
+from support.sim.harness import drive, planned, versions, virtual
 
 RELEASES = {f"1.{minor}": f"1.{minor}.3" for minor in range(25, 37)}
 

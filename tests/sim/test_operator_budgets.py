@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable
 
 import pytest
-from harness import drive, plan_with_drain_forecast, virtual
-from test_faults import goes_on, nodes_only
-from test_moving import with_chain
 
 from pawl.core.model.findings import Severity
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import OperatorBudget, SimPod
 from pawl.simulator.world import World
+from support.sim.clusters import nodes_only, with_chain
+from support.sim.faults import goes_on
+from support.sim.harness import drive, plan_with_drain_forecast, virtual
 
 DENIAL = 'admission webhook "drain.example" denied the request: the operator moves the pod'
 Operator = Callable[[World, SimPod], bool]

@@ -8,12 +8,9 @@ from collections.abc import Callable
 
 import anyio
 import pytest
-from harness import RUN, Crash, drive, planned, resume, virtual
 from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
-from test_faults import ETCD, QUICK, goes_on
-from test_noise import Begins
 
 from pawl.core.engine.effects import Effect
 from pawl.core.engine.runner import StopRequest
@@ -31,6 +28,9 @@ from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.machine import SimHost
 from pawl.simulator.world import World
+from support.sim.clusters import ETCD, QUICK
+from support.sim.faults import Begins, goes_on
+from support.sim.harness import RUN, Crash, drive, planned, resume, virtual
 
 EXAMPLES = int(os.environ.get("PAWL_EXAMPLES", "15"))
 """As in tests/property: few, and PAWL_EXAMPLES=500 for a thorough search."""

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 import pytest
-from harness import drive, planned, virtual
 
 from pawl.core.engine.checksums import collect_checksums
 from pawl.core.model.binaries import HostComponent, approved_checksums
@@ -22,6 +21,7 @@ from pawl.simulator.dry_run import simulate_run
 from pawl.simulator.hosts import SimRuntime
 from pawl.simulator.machine import release_checksums
 from pawl.simulator.world import World
+from support.sim.harness import drive, planned, virtual
 
 ETCD = Target(etcd="3.6.14", only=("etcd",))
 QUICK = PolicyConfig(approvals=(), soak=SoakConfig(etcd=1.0, control_plane=1.0, node=1.0))

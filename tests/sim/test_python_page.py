@@ -10,8 +10,9 @@ from pathlib import Path
 import pytest
 
 import pawl
+from support.paths import ROOT
 
-PAGE = (Path(__file__).parents[2] / "docs" / "python.md").read_text()
+PAGE = (ROOT / "docs" / "python.md").read_text()
 ASKED = """
 import sys
 import pawl

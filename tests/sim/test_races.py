@@ -9,15 +9,13 @@ from typing import Any
 
 import anyio
 import pytest
-from harness import RUN, drive, pause, planned, resume, versions, virtual
 from msgspec.structs import replace
-from test_faults import QUICK, nodes_only
 
 from pawl.core.drain.execution.eviction import evict
 from pawl.core.drain.state import watch_cache
 from pawl.core.engine import state_cache
 from pawl.core.model.errors import Unreachable
-from pawl.core.model.events import Aborted, Evidence, StepDone, StepStarted
+from pawl.core.model.events import Evidence, StepDone, StepStarted
 from pawl.core.model.plan import Plan
 from pawl.core.model.settings.policy import LimitConfig, PolicyConfig
 from pawl.core.ports.kube import EvictionResult, Pod
@@ -26,6 +24,9 @@ from pawl.simulator import ports
 from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.kubernetes.pods import Deployment
 from pawl.simulator.world import World
+from support.sim.clusters import QUICK, nodes_only
+from support.sim.faults import aborts
+from support.sim.harness import RUN, drive, pause, planned, resume, versions, virtual
 
 TWO = replace(QUICK, limits=LimitConfig(max_unavailable=2))
 
@@ -70,10 +71,6 @@ async def test_a_pause_that_is_lifted_before_the_run_has_come_to_it() -> None:
     assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
     assert begun(cluster, "swap/worker-5") == 2, "it had left, and was begun again"
     assert versions(cluster)["kubelet"] == {"1.37.0"}
-
-
-def aborts(cluster: SimCluster) -> None:
-    cluster.journal.append(Aborted(at=0.0, run=RUN, why="wrong window.", by="test"))
 
 
 @virtual

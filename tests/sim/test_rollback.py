@@ -5,20 +5,19 @@ After every whole step: `test_ways_back.py`."""
 from __future__ import annotations
 
 import pytest
-from harness import RUN, UP, Crash, EffectRecorder, drive, planned, versions, virtual
 from msgspec.structs import replace
 
 from pawl.app.rollback_paths import find_rollback_options, prepare_rollback
-from pawl.core.engine.effects import Effect
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import Refused
 from pawl.core.model.events import Aborted
 from pawl.core.model.facts import edits, markers
-from pawl.core.model.plan import Plan, Target
-from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
+from pawl.core.model.plan import Target
 from pawl.core.planning.rollback.paths import available_rollbacks
 from pawl.core.planning.rollback.steps import plan_rollback
 from pawl.simulator.cluster import SimCluster
+from support.sim.harness import RUN, UP, drive, planned, versions, virtual
+from support.sim.rollback import QUICK, back, killed, way
 
 OLD = {
     "etcd": {"3.5.33"},
@@ -28,37 +27,6 @@ OLD = {
     "kubelet": {"1.36.0"},
     "kube-proxy": {"1.36.0"},
 }
-QUICK = PolicyConfig(approvals=(), soak=SoakConfig(etcd=20.0, control_plane=20.0, node=10.0))
-
-
-class KillAt(EffectRecorder):
-    """SIGKILL right after an effect of a step whose id begins with `step`."""
-
-    def __init__(self, step: str, name: str) -> None:
-        super().__init__()
-        self._step = step
-        self._name = name
-
-    async def after(self, effect: Effect) -> None:
-        if effect.step.startswith(self._step) and effect.name == self._name:
-            raise Crash
-
-
-async def killed(cluster: SimCluster, target: Target, step: str, effect: str) -> Plan:
-    plan = planned(cluster, target)
-    with pytest.raises(Crash):
-        await drive(cluster, plan, hook=KillAt(step, effect), holder="killed")
-    return plan
-
-
-def way(cluster: SimCluster, plan: Plan, to_step: str = "") -> Plan:
-    view = read_run_state(cluster.journal, RUN)
-    return plan_rollback(plan, view, cluster.state(), cluster.config, to_step)
-
-
-async def back(cluster: SimCluster, plan: Plan, to_step: str = "") -> None:
-    ended = await drive(cluster, way(cluster, plan, to_step), holder="back", run="run-back")
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
 
 
 @virtual

@@ -2,28 +2,13 @@
 
 from __future__ import annotations
 
-from harness import drive, plan_with_drain_forecast, virtual
 from msgspec.structs import replace
-from test_faults import QUICK, nodes_only, quick
 
 from pawl.core.model.settings.pace import Pace
-from pawl.core.model.settings.policy import LimitConfig
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import POD_START, Deployment
-
-
-def running(*deployments: Deployment, pace: Pace, limits: LimitConfig | None = None) -> SimCluster:
-    cluster = quick()
-    policy = replace(QUICK, pace=pace, limits=limits or LimitConfig())
-    cluster.config = replace(cluster.config, policy=policy)
-    pods = cluster.world.pods
-    pods.deployments[:] = deployments
-    pods.pods.clear()
-    cluster.world.settle()
-    for pod in pods.pods.values():
-        pod.ready_at = 0.0
-    cluster.world.violations.clear()
-    return cluster
+from support.sim.clusters import nodes_only, running
+from support.sim.harness import drive, plan_with_drain_forecast, virtual
 
 
 async def roll(cluster: SimCluster, strategy: str) -> None:

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import pytest
-from harness import UP, drive, planned, resume, virtual
-from test_noise import Begins
-from test_rollback import QUICK, back, killed
 
 from pawl.core.model.plan import Target
 from pawl.simulator.cluster import SimCluster
+from support.sim.faults import Begins
+from support.sim.harness import UP, drive, planned, resume, virtual
+from support.sim.rollback import QUICK, back, killed
 
 FILE = "/etc/kubernetes/kubelet.conf"
 

@@ -9,57 +9,25 @@ import asyncio
 from typing import Literal
 
 import pytest
-from harness import RUN, Crash, EffectRecorder, drive, pause, planned, versions, virtual
 from msgspec.structs import replace
-from test_faults import CONTROL_PLANE, ETCD, QUICK, SleepBefore, nodes_only, quick
-from test_races import aborts
 
 from pawl.core.engine.effects import Effect
 from pawl.core.engine.election import LEASE_SECONDS
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.actions.action import Swap
-from pawl.core.model.errors import Fenced, PawlError, StepFailed
+from pawl.core.model.errors import Fenced, StepFailed
 from pawl.core.model.events import Waiting
-from pawl.core.model.plan import Plan, Target
+from pawl.core.model.plan import Target
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.load_balancer import LoadBalancerConfig
 from pawl.core.model.settings.policy import LimitConfig
 from pawl.core.planning.rollback.steps import plan_rollback
-from pawl.simulator.cluster import SimCluster, SimLock, SimSession
+from pawl.simulator.cluster import SimCluster
 from pawl.simulator.world import World
-
-
-class Dies(EffectRecorder):
-    """SIGKILL right after one effect."""
-
-    def __init__(self, name: str, target: str) -> None:
-        super().__init__()
-        self._instant = (name, target)
-
-    async def after(self, effect: Effect) -> None:
-        if (effect.name, effect.target) == self._instant:
-            raise Crash
-
-
-async def elsewhere(cluster: SimCluster, plan: Plan, session: SimSession | None = None) -> str:
-    """What a pawl on another machine comes to, told by its outcome or its error."""
-    try:
-        ended = await drive(
-            cluster, plan, session=session, holder="other", lock=SimLock(), run="run-2"
-        )
-    except PawlError as error:
-        return str(error)
-    return f"{ended.outcome}: {ended.why}"
-
-
-def running(cluster: SimCluster) -> bool:
-    """Whether every etcd member and API server runs, and serves behind the balancer."""
-    cluster.world.advance()
-    world = cluster.world
-    parts = [(h, c) for h in world.hosts for c in ("etcd", "kube-apiserver")]
-    up = all(world.runs(h, c) for h, c in parts if c in world.hosts[h].units)
-    return up and {b.admin for b in cluster.state().balancer} <= {"ready"}
-
+from support.sim.clusters import CONTROL_PLANE, ETCD, QUICK, nodes_only, quick
+from support.sim.faults import Dies, SleepBefore, aborts, elsewhere
+from support.sim.harness import RUN, Crash, EffectRecorder, drive, pause, planned, versions, virtual
+from support.sim.outcomes import running
 
 # -- clocks ----------------------------------------------------------------------------------------
 

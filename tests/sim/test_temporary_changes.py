@@ -9,10 +9,7 @@ from __future__ import annotations
 from collections import Counter
 
 import pytest
-from harness import RUN, Crash, drive, plan_with_drain_forecast, virtual
 from msgspec.structs import replace
-from test_crashes import CrashAtEachEffect
-from test_faults import nodes_only, quick
 
 from pawl.core.drain.planning.forecast import forecast_drains
 from pawl.core.engine.effects import Effect
@@ -26,6 +23,15 @@ from pawl.core.ports.kube import Pod
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import Deployment
 from pawl.simulator.kubernetes.workloads import workload_facts
+from support.sim.clusters import nodes_only, quick
+from support.sim.harness import (
+    RUN,
+    Crash,
+    CrashAtEachEffect,
+    drive,
+    plan_with_drain_forecast,
+    virtual,
+)
 
 WEB = "shop/Deployment/web"
 

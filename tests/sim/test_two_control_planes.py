@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import pytest
-from harness import UP, Crash, drive, planned, versions, virtual
 from msgspec.structs import replace
-from test_takeover import Dies, running
 
 from pawl.core.model.errors import Refused
 from pawl.core.model.plan import Target
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.world import World
+from support.sim.faults import Dies
+from support.sim.harness import UP, Crash, drive, planned, versions, virtual
+from support.sim.outcomes import running
 
 KUBERNETES = replace(UP, etcd="")
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from harness import virtual
 from msgspec.structs import replace
 
 from pawl.app.gitops.desired_plan import plan_for_versions
@@ -20,6 +19,7 @@ from pawl.core.planning import render
 from pawl.core.release_data import bundle
 from pawl.core.release_data.store import default_release_data
 from pawl.simulator.cluster import SimCluster
+from support.sim.harness import virtual
 
 POLICY = PolicyConfig(soak=SoakConfig(etcd=10.0, control_plane=10.0, node=10.0))
 KUBERNETES = Minor.parse(default_release_data().newest)

@@ -5,8 +5,6 @@ from __future__ import annotations
 from math import inf
 
 import pytest
-from harness import drive, plan_with_drain_forecast, virtual
-from test_faults import nodes_only, quick
 
 from pawl.core.model.errors import Refused
 from pawl.core.model.findings import Severity
@@ -14,6 +12,8 @@ from pawl.core.model.waivers import Waiver
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import Deployment, SimPod
 from pawl.simulator.world import World
+from support.sim.clusters import nodes_only, quick
+from support.sim.harness import drive, plan_with_drain_forecast, virtual
 
 
 def with_workloads(*deployments: Deployment) -> SimCluster:

@@ -6,7 +6,6 @@ from functools import partial
 
 import anyio
 import pytest
-from harness import virtual
 
 from pawl.app.operator_commands import approve, pause
 from pawl.app.plan import Goal, plan
@@ -22,27 +21,10 @@ from pawl.core.model.settings.policy import PolicyConfig
 from pawl.core.planning import render
 from pawl.core.ports.lock import Locked
 from pawl.simulator.cluster import SimCluster, SimSession
+from support.sim.harness import virtual
+from support.sim.prober import Prober
 
 ETCD = Goal(etcd="3.6.14", only=("etcd",))
-
-
-class Prober:
-    """Stands in for the process that measures."""
-
-    def __init__(self) -> None:
-        self.orders: list[str] = []
-
-    async def start(self) -> None:
-        self.orders.append("start")
-
-    async def stop(self) -> None:
-        self.orders.append("stop")
-
-    async def keep(self) -> None:
-        return
-
-    def runs(self) -> bool:
-        return self.orders[-1:] == ["start"]
 
 
 class Heard(Progress):

@@ -11,7 +11,6 @@ from pathlib import Path
 
 import anyio
 import pytest
-from harness import planned, virtual
 from msgspec.structs import replace
 
 from pawl.app.progress import RunResult
@@ -30,6 +29,7 @@ from pawl.output.live import PlainLines
 from pawl.output.logs import log_to_file
 from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.hosts import SimRuntime
+from support.sim.harness import planned, virtual
 
 ETCD = Target(etcd="3.6.14")
 POLICY = PolicyConfig(approvals=(), soak=SoakConfig(etcd=1.0, control_plane=1.0, node=1.0))

@@ -9,21 +9,19 @@ from itertools import pairwise
 
 import anyio
 import pytest
-from harness import RUN, drive, plan_with_drain_forecast, planned, resume, virtual
 from msgspec.structs import replace
-from test_faults import QUICK, nodes_only, quick
-from test_moving import with_chain
 
 from pawl.core.drain.state.invariants import WATCH_SKEW_SECONDS
 from pawl.core.model.events import EffectIntended, Paused, Quarantined, Resumed, Waiting
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import Unread
-from pawl.core.model.plan import Target
 from pawl.core.model.settings.pace import Pace
 from pawl.core.model.settings.policy import LimitConfig, TimeoutConfig
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import Deployment, SimPod
 from pawl.simulator.world import World
+from support.sim.clusters import QUICK, nodes_only, quick, replaced, with_chain
+from support.sim.harness import RUN, drive, plan_with_drain_forecast, planned, resume, virtual
 
 
 def first_release(cluster: SimCluster, then: Callable[[World], None]) -> None:
@@ -264,10 +262,6 @@ async def test_a_job_whose_pod_does_not_run_is_not_waited_for_without_end() -> N
     ended = await drive(cluster, planned(cluster, nodes_only(cluster)))
     assert ended.outcome == "paused"
     assert "pod shop/backup-1 belongs to a Job and has not started; delete the pod" in ended.why
-
-
-def replaced(cluster: SimCluster) -> Target:
-    return replace(nodes_only(cluster), node_strategy="replace")
 
 
 @pytest.mark.parametrize("seconds", [60.0, 20.0])

@@ -7,26 +7,24 @@ from typing import Any
 
 import msgspec
 import pytest
-from harness import RUN, drive, virtual
-from test_add_ons import CILIUM, INGRESS, with_add_ons
 
-from pawl.app.rollback_paths import RollbackOptions, find_rollback_options, prepare_rollback
+from pawl.app.rollback_paths import find_rollback_options
 from pawl.core.engine.checksums import collect_checksums
 from pawl.core.engine.run_journal import RunListener, read_run_state
 from pawl.core.engine.runner import StopRequest
 from pawl.core.model.events import AnyEvent, StepDone
-from pawl.core.model.facts import markers
-from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, Target
 from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
 from pawl.core.planning.planner import plan as make_plan
-from pawl.core.planning.rollback import restore
-from pawl.core.planning.rollback.paths import NOTHING, RollbackOption
+from pawl.core.planning.rollback.paths import NOTHING
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.dry_run import simulate_cluster
 from pawl.simulator.machine import SimHost
-from support_clusters import cluster as facts
-from support_clusters import config
+from support.cluster_states import cluster as facts
+from support.cluster_states import config
+from support.sim.add_ons import CILIUM, INGRESS, with_add_ons
+from support.sim.harness import RUN, drive, virtual
+from support.sim.rollback import Runs, led_to, runs
 
 QUICK = PolicyConfig(approvals=(), soak=SoakConfig(etcd=20.0, control_plane=20.0, node=10.0))
 RELEASES = {f"1.{m}": f"1.{m}.0" for m in range(24, 38)} | {"3.5": "3.5.33", "3.6": "3.6.14"}
@@ -92,10 +90,6 @@ GOLDEN: dict[str, tuple[Callable[[], SimCluster], Target]] = {
 }
 
 
-Runs = set[tuple[str, str, str]]
-"""(component, machine, version)."""
-
-
 async def as_pawl_plans(cluster: SimCluster, target: Target) -> Plan:
     """The plan with the sums that `pawl plan` finds, and no others."""
     session, state, conf = cluster.session(), cluster.state(), cluster.config
@@ -135,75 +129,11 @@ async def step_by_step(cluster: SimCluster, plan: Plan) -> AsyncIterator[list[st
     raise AssertionError(f"the run never gets beyond {plan.steps[passed].id}")
 
 
-def runs(state: ClusterState) -> Runs:
-    """What runs where, machines by the name that they had before pawl made them anew."""
-    return {
-        *(("etcd", m.host, f"{m.version} in {m.cluster_version}") for m in state.members),
-        *(
-            ("kube-apiserver", markers.base_name(a.host), f"{a.version} as {a.emulation_version}")
-            for a in state.api_servers
-        ),
-        *((c.component, markers.base_name(c.host), str(c.version)) for c in state.controllers),
-        *(("kubelet", markers.base_name(n.name), str(n.kubelet)) for n in state.nodes),
-        *(("kube-proxy", markers.base_name(n.name), str(n.kube_proxy)) for n in state.nodes),
-        *(("add-on", a.workload, str(a.images)) for a in state.add_ons),
-        *(
-            ("closed", n.name, "")
-            for n in state.nodes
-            if markers.is_tainted_or_cordoned(n) or n.unschedulable
-        ),
-    }
-
-
 def with_servers_of(then: Runs, nearer: Runs) -> Runs:
     """Return what ran then, but the API servers, which run as the way before leaves them."""
     return {r for r in then if r[0] != "kube-apiserver"} | {
         r for r in nearer if r[0] == "kube-apiserver"
     }
-
-
-async def led_to(cluster: SimCluster, found: RollbackOptions, way: RollbackOption) -> Runs:
-    """Take the way back as `pawl rollback` says it is taken; return what runs afterwards."""
-    session = cluster.session("back")
-    taken = await prepare_rollback(found, session, way.kept)
-    if taken.plan is not None:
-        ended = await drive(cluster, taken.plan, holder="back", run="run-back")
-        assert (ended.outcome, cluster.world.violations) == ("done", []), f"{way}: {ended.why}"
-    if way.restores:
-        again = await find_rollback_options(session, RUN)
-        if taken.restore_follows:
-            taken = await prepare_rollback(again, session, way.kept)
-        assert taken.plan is None, f"{way}: twice there was something to do before it"
-        put_back(cluster, again, way)
-    await session.clock.sleep(60.0)
-    return runs(cluster.state())
-
-
-def put_back(cluster: SimCluster, found: RollbackOptions, way: RollbackOption) -> None:
-    """Do what the commands of a restore do."""
-    made, world = found.made[way.kept], cluster.world
-    versions = restore.versions_after_restore(found.plan, found.state, made)
-    for order in restore.restore_steps(found.state, versions):
-        host = world.host(order.host)
-        match order.do:
-            case "lay":
-                assert order.version in host.staged["etcd"]
-            case "stop":
-                world.stop(host, order.component)
-            case "put":
-                assert not host.units["etcd"].up
-                world.etcd.restore(made.backup.path)
-            case "choose":
-                assert order.version in host.staged[order.component]
-                host.current[order.component] = order.version
-            case "verify":
-                assert not any(
-                    world.host(a.host).units["kube-apiserver"].up for a in found.state.api_servers
-                )
-            case "start":
-                world.stop(host, order.component)
-                world.start(host, order.component)
-    world.violations.clear()  # all members and API servers were down, as it was announced
 
 
 def before_part(plan: Plan, step: str) -> str:

@@ -6,7 +6,6 @@ import os
 
 import anyio
 import pytest
-from harness import UP, drive, planned, versions, virtual
 from msgspec.structs import replace
 
 from pawl.core.model.dates import iso_date
@@ -14,15 +13,8 @@ from pawl.core.model.plan import Target
 from pawl.core.model.waivers import Waiver
 from pawl.output.live import JsonLines, PlainLines
 from pawl.simulator.cluster import SimCluster
-
-NEW = {
-    "etcd": {"3.6.14"},
-    "kube-apiserver": {"1.37.0"},
-    "emulates": {"1.37"},
-    "controllers": {"1.37.0"},
-    "kubelet": {"1.37.0"},
-    "kube-proxy": {"1.37.0"},
-}
+from support.sim.harness import UP, drive, planned, versions, virtual
+from support.sim.outcomes import NEW
 
 
 @virtual

@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 import pytest
-from harness import RUN, Crash, EffectRecorder, drive, planned, versions, virtual
 from msgspec.structs import replace
-from stories import KillBefore
-from test_use_cases import Prober
 
 from pawl.app.fleet.launch import has_live_runner
 from pawl.app.operator_commands import approve, run_now
-from pawl.app.plan import Goal, plan
+from pawl.app.plan import plan
 from pawl.app.report import report_on
 from pawl.app.run import abort, resume, run
 from pawl.app.selection import run_reference
@@ -18,15 +15,16 @@ from pawl.core.engine.effects import Effect
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.events import RunEnded, RunStarted, StepFailed, StepStarted
 from pawl.core.model.plan import Target
-from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
 from pawl.core.model.settings.schedule import Freeze, Window
 from pawl.core.scheduling.windows import openings
 from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.virtual import EPOCH
+from support.sim.harness import RUN, Crash, EffectRecorder, drive, planned, versions, virtual
+from support.sim.prober import Prober
+from support.sim.scenarios import KillBefore
+from support.sim.windows import ETCD, QUICK, approved
 
-ETCD = Goal(etcd="3.6.14", only=("etcd",))
 HOUR = 3600.0
-QUICK = PolicyConfig(soak=SoakConfig(etcd=60.0, control_plane=60.0, node=30.0), approvals=())
 NIGHTS = replace(QUICK, window=(Window(rule="FREQ=DAILY;BYHOUR=10", lasts=8 * HOUR),))
 """The simulator's world begins at 08:00, on 15 January 2027."""
 
@@ -35,12 +33,6 @@ def quarters(minutes: int) -> tuple[Window, ...]:
     """A window of so many minutes at each full hour from 08:00 on."""
     hours = ",".join(map(str, range(8, 24)))
     return (Window(rule=f"FREQ=DAILY;BYHOUR={hours}", lasts=minutes * 60.0),)
-
-
-async def approved(session: SimSession) -> str:
-    made = await plan(session, ETCD)
-    approve(session, made, by="ana")
-    return made.digest
 
 
 @virtual

@@ -8,17 +8,16 @@ compiled for the first time.
 from __future__ import annotations
 
 import sys
-from pathlib import Path
 
 import pytest
 
-from support_conversions import verdicts
+from support.conversions import verdicts
+from support.paths import ROOT
 
-ROOT = Path(__file__).parents[2]
 sys.path.insert(0, str(ROOT))
 
-from tools.knowledge import conversions, extract, history, openapi, scheme, sources, tables  # noqa: E402
-from tools.knowledge.__main__ import built  # noqa: E402
+from tools.knowledge import conversions, extract, history, openapi, scheme, sources, tables
+from tools.knowledge.__main__ import built
 
 NEWEST = (sources.LAST_MINOR - 1, sources.LAST_MINOR)
 

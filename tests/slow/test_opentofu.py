@@ -9,8 +9,8 @@ import anyio
 import pytest
 
 from pawl.core.ports.machines import MachineImage
-from support_plans import CASES, mismatched_cases
-from support_terraform import Rig
+from support.terraform_module import Rig
+from support.terraform_plans import CASES, mismatched_cases
 
 TOFU = ("tofu",)
 OTHERWISE = ("the machine alone, by -target", "an action on another machine")

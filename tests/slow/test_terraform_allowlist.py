@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-import support_aws
 from pawl.infra.terraform.plan import parse_plan
 from pawl.infra.terraform.policy import apply_blockers, replacement_blockers
-from support_plans import (
+from support import fake_aws_provider
+from support.terraform_plans import (
     ATTACHED,
     IGNORED,
     KEPT,
@@ -260,7 +260,7 @@ HARMLESS_REPLACEMENTS: dict[str, Edits] = {
 @pytest.fixture(scope="module")
 def verdict(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Verdict]:
     """Yield a function that edits the applied module, plans it and returns the refusals."""
-    server, reattach = support_aws.serve()
+    server, reattach = fake_aws_provider.serve()
     base = Path(shutil.copytree(MODULE, tmp_path_factory.mktemp("base"), dirs_exist_ok=True))
     for name, text in (("disk", CHILD), ("run", resource("terraform_data.x", PROVISIONER))):
         (base / name).mkdir()

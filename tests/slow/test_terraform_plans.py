@@ -3,7 +3,7 @@ may say things otherwise, and pawl must answer as before. Some of them are enoug
 
 from __future__ import annotations
 
-from support_plans import CASES, mismatched_cases
+from support.terraform_plans import CASES, mismatched_cases
 
 
 def test_the_core_of_today_gets_the_same_answers() -> None:

@@ -18,7 +18,7 @@ from pawl.core.planning.planner import plan
 from pawl.core.preflight import checks
 from pawl.core.preflight.host_config.facts import FlagUse, HostUse
 from pawl.core.preflight.plan_evidence import PlanEvidence
-from support_clusters import TAKEN_AT, cluster, config
+from support.cluster_states import TAKEN_AT, cluster, config
 
 TODAY = iso_date(TAKEN_AT)
 GOAL = Target(kubernetes="1.37.0")

@@ -11,10 +11,9 @@ from pathlib import Path
 import pytest
 
 from pawl.core.adapters.artifacts.catalog import Platform
-from support_packages import index, publish_packages
-from support_releases import closed_port, write_programs, write_sums
-
-ROOT = Path(__file__).parents[2]
+from support.deb_packages import index, publish_packages
+from support.fake_releases import closed_port, write_programs, write_sums
+from support.paths import ROOT
 
 
 class Pawl:

@@ -22,7 +22,7 @@ from pawl.core.model.errors import ArtifactError, ConfigError
 from pawl.core.model.settings.artifacts import ArtifactsConfig
 from pawl.core.model.version import Version
 from pawl.core.ports.artifacts import Artifact, ArtifactProgress, ProgressCallback
-from support_releases import (
+from support.fake_releases import (
     closed_port,
     known,
     publish_kubernetes,

@@ -8,7 +8,8 @@ import subprocess
 import tomllib
 from pathlib import Path
 
-ROOT = Path(__file__).parents[2]
+from support.paths import ROOT
+
 SETUP = ROOT / "tools" / "setup"
 
 

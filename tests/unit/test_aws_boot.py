@@ -12,8 +12,9 @@ from pathlib import Path
 import pytest
 
 from pawl.infra.aws.groups import checksum_tags
+from support.paths import ROOT
 
-BOOT = Path(__file__).parents[2] / "deploy" / "aws" / "boot"
+BOOT = ROOT / "deploy" / "aws" / "boot"
 CURL = """\
 #!/bin/sh
 for last; do :; done

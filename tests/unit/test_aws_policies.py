@@ -16,8 +16,8 @@ from botocore.session import get_session
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.infra.aws.api import AwsError, classify_error
 from pawl.infra.aws.host_keys import KnownHosts, parse_host_keys
+from support.paths import ROOT
 
-HERE = Path(__file__).parents[2]
 SERVICES = {"ec2": "ec2", "autoscaling": "autoscaling"}
 BALANCING = "elasticloadbalancing"
 """What IAM calls both kinds of load balancers."""
@@ -26,7 +26,7 @@ KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJqkJ4cQ1b1m0D8vB2m2m0m4m3f9l6eY2qk9y
 
 def calls() -> Iterator[tuple[str, str]]:
     """Yield each (service, operation) that the adapters name."""
-    for file in (HERE / "src/pawl/infra/aws").glob("*.py"):
+    for file in (ROOT / "src/pawl/infra/aws").glob("*.py"):
         for node in ast.walk(ast.parse(file.read_text())):
             if isinstance(node, ast.Call) and ast.unparse(node.func) in ("aws", "self._aws"):
                 service, operation = node.args[:2]
@@ -43,7 +43,7 @@ def action(service: str, operation: str) -> str:
 
 
 def allowed(policy: str) -> set[str]:
-    told: dict[str, Any] = json.loads((HERE / f"deploy/aws/iam/{policy}.json").read_text())
+    told: dict[str, Any] = json.loads((ROOT / f"deploy/aws/iam/{policy}.json").read_text())
     actions = [s["Action"] for s in told["Statement"]]
     return {a for each in actions for a in ([each] if isinstance(each, str) else each)}
 
@@ -58,7 +58,7 @@ def test_the_policies_allow_every_call_that_pawl_makes_and_no_other() -> None:
 
 def test_write_access_is_scoped_to_one_cluster() -> None:
     """A name prefix is not enough: `shop-*` also matches the groups of the cluster `shop-prod`."""
-    for statement in json.loads((HERE / "deploy/aws/iam/run.json").read_text())["Statement"]:
+    for statement in json.loads((ROOT / "deploy/aws/iam/run.json").read_text())["Statement"]:
         if isinstance(statement["Resource"], list):
             assert all(
                 r.endswith(("/CLUSTER-api", "/CLUSTER-api/*")) for r in statement["Resource"]

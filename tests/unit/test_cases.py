@@ -14,8 +14,8 @@ from cyclopts import App
 from pawl.cli.commands.workloads import preview
 from pawl.cli.commands.workloads import workloads as workloads_command
 from pawl.cli.main import main
-from support_cases import Case, cases, content
-from support_workloads import reader
+from support.cases import Case, cases, content
+from support.workloads import reader
 
 Told = tuple[str, bool]
 """One thing that a command said, as it stands behind `# expect:`, and whether a case must name it.

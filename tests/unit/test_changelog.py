@@ -26,7 +26,7 @@ from pawl.core.model.version import Minor, Version
 from pawl.core.preflight.checks.notes import note_findings
 from pawl.core.preflight.host_config.facts import FlagUse, HostUse
 from pawl.core.release_data.store import default_release_data
-from support_clusters import cluster
+from support.cluster_states import cluster
 
 NOTES = """\
 <!-- BEGIN MUNGE: GENERATED_TOC -->

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -52,9 +51,9 @@ from pawl.core.preflight.checks import CODES, Facts, FlagRejection
 from pawl.core.preflight.kubeadm_manifests import KubeadmConfig
 from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.simulator.machine import release_checksums
-from support_clusters import TAKEN_AT, cluster, config
+from support.cluster_states import TAKEN_AT, cluster, config
+from support.paths import ROOT
 
-ROOT = Path(__file__).parents[2]
 GOAL = Target(kubernetes="1.37.0", etcd="3.6.14")
 REPLACED = Machine(name="worker-1", address="", roles=("worker",), replaced_by="a refresh")
 CNI = "kube-system/DaemonSet/cni"

@@ -15,7 +15,7 @@ from pawl.core.model.errors import ConfigError
 from pawl.core.model.settings.balancing import DEFAULT_TIMING
 from pawl.core.model.settings.load_balancer import LoadBalancerConfig
 from pawl.core.model.settings.pace import Pace
-from support_pki import Authority, credentials
+from support.pki import Authority, credentials
 
 
 @pytest.fixture

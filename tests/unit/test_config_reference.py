@@ -11,8 +11,7 @@ from pawl.core.adapters.config import draft, structure
 from pawl.core.adapters.config.reference import json_schema, reference
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.settings.config import Config
-
-ROOT = Path(__file__).parents[2]
+from support.paths import ROOT
 
 
 def test_the_page_is_what_the_code_says() -> None:

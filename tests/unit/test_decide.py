@@ -25,7 +25,7 @@ from pawl.core.model.plan import Target
 from pawl.core.model.run_state import fold
 from pawl.core.model.settings.policy import PolicyConfig
 from pawl.core.planning.planner import plan
-from support_clusters import TAKEN_AT, cluster, config
+from support.cluster_states import TAKEN_AT, cluster, config
 
 STATE = cluster()
 PLAN = plan(STATE, Target(kubernetes="1.37.0", etcd="3.6.14"), config(STATE))

@@ -20,8 +20,8 @@ from pawl.cli.commands.completion import scripts
 from pawl.cli.main import split_verbosity
 from pawl.core.model.settings.config import Config
 from pawl.core.verify.analysis.catalog import CATALOG
+from support.paths import ROOT
 
-ROOT = Path(__file__).parents[2]
 DOCS = "\n".join(p.read_text() for p in sorted((ROOT / "docs").glob("*.md")))
 
 

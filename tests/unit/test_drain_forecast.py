@@ -46,7 +46,7 @@ from pawl.core.model.planned_change import PlannedChange
 from pawl.core.planning.planner import plan
 from pawl.core.preflight import checks
 from pawl.core.preflight.plan_evidence import PlanEvidence
-from support_clusters import cluster, config
+from support.cluster_states import cluster, config
 
 KEY = "shop/Deployment/web"
 NODES = ("worker-1", "worker-2", "worker-3")

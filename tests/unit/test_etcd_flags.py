@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from pawl.core.model.facts import etcd_flags
-from support_clusters import cluster
+from support.cluster_states import cluster
 
 OLD = "--experimental-initial-corrupt-check"
 

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from pawl.core.model.version import Minor, Version
 from pawl.core.preflight import etcd, quorum
-from support_clusters import cluster
+from support.cluster_states import cluster
 
 KNOWN = {Minor.parse(v): Version.parse(v) for v in ("3.4.45", "3.5.33", "3.6.14", "3.7.1")}
 

@@ -9,7 +9,7 @@ import pytest
 from pawl.core.report.evidence import Request
 from pawl.core.report.lanes import LaneAggregator
 from pawl.core.report.measured import ProbeResults
-from support_failed_requests import balancer_outages, failed_requests
+from support.failed_requests import balancer_outages, failed_requests
 
 LOG = """\
 -- Boot 0f3c --

@@ -11,7 +11,7 @@ import yaml
 from pawl.cli.main import main
 from pawl.core.model.errors import ConfigError
 from pawl.core.verify.prober.kubeconfig import current_context, etcd_context
-from support_pki import KUBECONFIG, Authority, credentials
+from support.pki import KUBECONFIG, Authority, credentials
 
 CONFIG = """\
 cluster: test

@@ -62,7 +62,7 @@ from pawl.fleet.scheduler import (
     is_canary_candidate,
 )
 from pawl.simulator.journal import MemoryJournal
-from support_fleet import RecordingLauncher, Site, client_with_decisions
+from support.fleet import RecordingLauncher, Site, client_with_decisions
 
 HOUR = 3600.0
 DEV = Wave(name="dev", clusters=("dev-*",), cap=2, soak=24 * HOUR)

@@ -17,7 +17,7 @@ from pawl.core.model.findings import Finding, Severity
 from pawl.core.model.graceful_stop import GracefulStop
 from pawl.core.model.plan import Plan
 from pawl.fleet.plan_groups import group_plans
-from support_fleet import Site, fleet_yaml, healthy_cluster_plan
+from support.fleet import Site, fleet_yaml, healthy_cluster_plan
 
 
 def approved(site: Site, plan: Plan, name: str = "plan") -> bool:

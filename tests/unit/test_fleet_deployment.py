@@ -13,9 +13,9 @@ from pawl import __version__
 from pawl.cli.application import app
 from pawl.core.adapters.config import load_config
 from pawl.core.adapters.config.fleet import load_fleet
-from support_fleet import Site
+from support.fleet import Site
+from support.paths import ROOT
 
-ROOT = Path(__file__).parents[2]
 TEXTS = {file.name: file.read_text() for file in (ROOT / "deploy/fleet").iterdir()}
 POD = yaml.safe_load(TEXTS["workers.yaml"])["spec"]["template"]["spec"]
 [WORKER], [KEYS] = POD["containers"], POD["initContainers"]

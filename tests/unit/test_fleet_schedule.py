@@ -20,7 +20,7 @@ from pawl.core.model.settings.schedule import Freeze, Schedule, Window
 from pawl.core.scheduling.scheduling import delay_for
 from pawl.core.scheduling.windows import bounds, openings
 from pawl.fleet.scheduler import RolloutMember, Wait, decide
-from support_fleet import Site
+from support.fleet import Site
 
 HOUR = 3600.0
 BERLIN, PACIFIC = "Europe/Berlin", "America/Los_Angeles"

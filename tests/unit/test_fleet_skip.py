@@ -21,7 +21,7 @@ from pawl.core.model.settings.schedule import Schedule
 from pawl.fleet.calendar import predict_calendar
 from pawl.fleet.scheduler import RolloutMember, StartNow, Wait, decide
 from pawl.web.dashboard import Dashboard
-from support_fleet import ROLES, Site, client_with_running_board
+from support.fleet import ROLES, Site, client_with_running_board
 
 DEV = Wave(name="dev", clusters=("dev-*",), first=1)
 PROD = Wave(name="prod", clusters=("prod-*",))

@@ -16,7 +16,7 @@ from pawl.core.preflight import checks
 from pawl.core.preflight.checks import CODES, Facts
 from pawl.core.preflight.host_config.facts import Document, FlagUse, HostUse, Setting, Variable
 from pawl.core.preflight.plan_evidence import PlanEvidence
-from support_clusters import cluster, config
+from support.cluster_states import cluster, config
 
 GOAL = Target(kubernetes="1.37.0")
 B, W = Severity.BLOCKER, Severity.WARNING

@@ -9,7 +9,7 @@ import pytest
 
 from pawl.cli.commands.init import certificate_files, init
 from pawl.core.model.errors import ConfigError
-from support_pki import credentials
+from support.pki import credentials
 
 ETCD = {"ca": "pki/etcd-ca.crt", "cert": "pki/etcd-client.crt", "key": "pki/etcd-client.key"}
 PROD = ("prod's CA", "prod's certificate", "prod's key")

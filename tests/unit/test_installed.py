@@ -14,7 +14,7 @@ from pawl.core.model.plan import Target
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.machines import HostConfig
 from pawl.simulator.checksums import plan_with_checksums
-from support_clusters import cluster, config
+from support.cluster_states import cluster, config
 
 UP = Target(kubernetes="1.37.0", etcd="3.6.14")
 OWN = "ip-10-0-0-11"

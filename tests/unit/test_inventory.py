@@ -5,7 +5,6 @@ from __future__ import annotations
 import csv
 import io
 import re
-from pathlib import Path
 
 import msgspec
 import pytest
@@ -33,8 +32,7 @@ from pawl.core.model.findings import Severity, finding
 from pawl.core.model.go_build_info import Binary
 from pawl.core.model.version import Minor
 from pawl.core.release_data.store import default_release_data
-
-ROOT = Path(__file__).parents[2]
+from support.paths import ROOT
 
 # -- the table -------------------------------------------------------------------------------
 

@@ -15,7 +15,7 @@ from pawl.check.ownership import owner_of
 from pawl.core.model import go_build_info
 from pawl.core.model.version import Version
 from pawl.core.release_data import corefile
-from support_go_programs import MODULES, elf, inline, pointer_build_info
+from support.go_binaries import MODULES, elf, inline, pointer_build_info
 
 # -- images ----------------------------------------------------------------------------------
 

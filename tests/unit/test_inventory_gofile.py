@@ -12,7 +12,7 @@ import pytest
 from pawl.cli.check.inventory import print_build_info
 from pawl.core.adapters import go_binary
 from pawl.core.model.errors import ConfigError
-from support_go_programs import MODULES, elf, inline
+from support.go_binaries import MODULES, elf, inline
 
 
 def test_binaries_in_an_image_archive(tmp_path: Path) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from functools import cache
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -15,8 +14,9 @@ from pawl.core.release_data import queries
 from pawl.core.release_data.corrections import decode_corrections
 from pawl.core.release_data.rows import minor_sort_key
 from pawl.core.release_data.store import ReleaseData, default_release_data
+from support.paths import ROOT
 
-EXTRACTS = Path(__file__).parents[2] / "tools" / "knowledge" / "extracts"
+EXTRACTS = ROOT / "tools" / "knowledge" / "extracts"
 
 
 @cache

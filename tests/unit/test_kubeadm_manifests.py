@@ -13,7 +13,7 @@ from pawl.core.preflight import checks
 from pawl.core.preflight.checks import Facts
 from pawl.core.preflight.kubeadm_manifests import KubeadmConfig, manual_flags
 from pawl.core.preflight.plan_evidence import PlanEvidence
-from support_clusters import cluster, config
+from support.cluster_states import cluster, config
 
 EXTRA = {
     "v1beta3": "{apiServer: {extraArgs: {audit-log-path: '-'}}, kind: ClusterConfiguration}",

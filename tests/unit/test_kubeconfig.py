@@ -15,7 +15,7 @@ from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.credentials import ExecAuth, auth_of
 from pawl.core.model.errors import ConfigError
 from pawl.core.verify.prober.kubeconfig import current_context, load
-from support_pki import Authority
+from support.pki import Authority
 
 SERVER = "https://198.18.0.9:6443"
 PLUGIN = {"apiVersion": "client.authentication.k8s.io/v1", "command": "true", "args": None}

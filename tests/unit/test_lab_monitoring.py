@@ -16,7 +16,7 @@ from pawl.core.verify.analysis.checks import first_sample_deadline
 from pawl.lab import config, monitoring
 from pawl.lab.spec import LabSpec
 from pawl.lab.store import LabDir
-from support_clusters import cluster
+from support.cluster_states import cluster
 
 VERSIONS = {"kubernetes": "1.36.0", "etcd": "3.5.33"}
 LAB = LabSpec(name="x", index=3, versions=VERSIONS, scrape=2.0)

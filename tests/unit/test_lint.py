@@ -25,7 +25,8 @@ from pawl.core.model.yaml_header import peek, split
 from pawl.core.model.yaml_node import Node
 from pawl.core.release_data.corrections import Corrections, decode_corrections
 from pawl.core.release_data.store import ReleaseData, default_release_data
-from support_cases import Case, cases, content
+from support.cases import Case, cases, content
+from support.paths import ROOT
 
 CRONJOB = "apiVersion: batch/v1beta1\nkind: CronJob\nmetadata:\n  name: nightly\n"
 ONE = '{"apiVersion": "batch/v1beta1", "kind": "CronJob", "spec": {}}'
@@ -842,6 +843,6 @@ def test_a_waiver_may_cover_what_cannot_be_read(
 
 
 def test_every_rule_is_documented() -> None:
-    page = (Path(__file__).parents[2] / "docs" / "lint.md").read_text()
+    page = (ROOT / "docs" / "lint.md").read_text()
     for rule in RULES:
         assert f"`{rule}`" in page

@@ -16,7 +16,7 @@ import pytest
 
 from pawl.check.adapters.manifests.linting import Linter
 from pawl.core.release_data.store import default_release_data
-from support_conversions import CORPUS, JUDGES, lint_conversion, verdicts
+from support.conversions import CORPUS, JUDGES, lint_conversion, verdicts
 
 
 def test_only_what_is_the_same_afterwards_is_mended() -> None:

@@ -17,7 +17,7 @@ from pawl.core.verify.analysis.results import MetricResult, summarize_results
 from pawl.core.verify.analysis.series import Series
 from pawl.core.verify.checks.collector import CollectedMetrics, ComparisonScope, MetricsCollector
 from pawl.core.verify.checks.monitor import alert_grace_deadlines, split_by_plan
-from support_clusters import cluster
+from support.cluster_states import cluster
 
 STEP, WINDOW, WARM_UP = 15.0, 60.0, 120.0
 NOW = 1_000_000 * STEP

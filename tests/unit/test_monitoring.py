@@ -21,9 +21,10 @@ from pawl.core.scheduling.predict import worked_seconds
 from pawl.core.verify.prober.process import ProberProcess
 from pawl.web.metrics import PATH
 from pawl.web.user_impact import UserImpact
-from support_fleet import RecordingLauncher, Site, client_with_decisions
+from support.fleet import RecordingLauncher, Site, client_with_decisions
+from support.paths import ROOT
 
-SHIPPED = Path(__file__).parents[2] / "deploy" / "monitoring"
+SHIPPED = ROOT / "deploy" / "monitoring"
 RULES = SHIPPED / "pawl.rules.yml"
 SAMPLE = re.compile(r'^(pawl_\w+)(?:\{((?:\w+="(?:[^"\\\n]|\\.)*",?)+)\})? [-+.\de]+$')
 

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-TESTS = Path(__file__).parents[1]
+from support.paths import TESTS
 
 
 def patches(source: str) -> Iterator[str]:

@@ -14,7 +14,7 @@ from pawl.core.model.errors import Unreachable
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import Unread
 from pawl.core.model.plan import Target
-from support_clusters import cluster
+from support.cluster_states import cluster
 
 WHOLE = cluster()
 IN_PART = replace(WHOLE, unread=(Unread(source="host etcd-1", why="no answer"),))

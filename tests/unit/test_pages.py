@@ -8,7 +8,7 @@ import pytest
 
 from pawl.core.adapters.pages import fetch_page, is_secure_url
 from pawl.core.model.errors import Unreachable
-from support_releases import QuietHandler, serving
+from support.fake_releases import QuietHandler, serving
 
 
 class Place(QuietHandler):

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from pawl.core.model.graceful_stop import GracefulStop
 from pawl.core.model.plan import Target, decode, encode
 from pawl.core.planning.planner import plan
-from support_clusters import cluster, config
+from support.cluster_states import cluster, config
 
 STATE = cluster()
 PLAN = plan(STATE, Target(kubernetes="1.37.0", etcd="3.6.14"), config(STATE))

@@ -30,7 +30,7 @@ from pawl.core.model.version import Minor, Version
 from pawl.core.planning import planner, render
 from pawl.core.release_data.rows import latest_patches_by_minor
 from pawl.core.release_data.store import default_release_data
-from support_clusters import cluster, config
+from support.cluster_states import cluster, config
 
 KNOWN = {Minor(1, 37): Version.parse("1.37.2"), Minor(3, 6): Version.parse("3.6.12")}
 

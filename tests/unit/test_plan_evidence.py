@@ -46,7 +46,7 @@ from pawl.core.preflight.host_config.facts import FlagUse, HostUse
 from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.core.release_data.store import default_release_data
 from pawl.simulator.journal import MemoryJournal
-from support_clusters import cluster, config
+from support.cluster_states import cluster, config
 
 GOAL = Target(kubernetes="1.37.0")
 NOBODY = InventoryFacts(server="1.36.1")

@@ -11,7 +11,7 @@ from pawl.app.selection import load_plan
 from pawl.core.model.plan import Target, encode
 from pawl.core.planning.planner import plan
 from pawl.simulator.journal import MemoryJournal
-from support_clusters import cluster, config
+from support.cluster_states import cluster, config
 
 STATE = cluster()
 

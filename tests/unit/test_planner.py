@@ -22,7 +22,7 @@ from pawl.core.model.settings.load_balancer import LoadBalancerConfig
 from pawl.core.model.settings.policy import BackupConfig, LimitConfig, PolicyConfig
 from pawl.core.planning import api_server_stops
 from pawl.core.planning.planner import plan
-from support_clusters import cluster, config
+from support.cluster_states import cluster, config
 
 WHOLE = Target(kubernetes="1.37.0", etcd="3.6.14")
 BETWEEN = {"1.37": "1.37.0", "3.5": "3.5.33", "3.6": "3.6.14"}

@@ -8,7 +8,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
-from test_render_plan import PLAN
 
 from pawl.core.model.actions import KINDS, Soak, UpgradeNode
 from pawl.core.model.events import AnyEvent, RunStarted, StepDone, StepStarted
@@ -21,7 +20,8 @@ from pawl.core.scheduling.step_durations import (
     measured_durations,
     rounded,
 )
-from support_clusters import cluster
+from support.cluster_states import cluster
+from support.sample_plan import PLAN
 
 TIMES = st.floats(0.1, 10_000.0)
 BUSY = [s for s in PLAN.steps if not isinstance(s.action, Soak)]

@@ -20,7 +20,7 @@ from pawl.core.report.evidence import AnyRecord, Request, Started, Stopped
 from pawl.core.verify.prober import process
 from pawl.core.verify.prober.prober import Prober
 from pawl.core.verify.prober.sink import Sink
-from support_pki import credentials
+from support.pki import credentials
 
 NOBODY = """\
 cluster: gone

@@ -9,7 +9,7 @@ from pawl.core.engine.observation_history import ObservationHistory
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.ports.observer import ALL_PARTS
 from pawl.core.preflight.quorum import stop_blocker
-from support_clusters import cluster
+from support.cluster_states import cluster
 
 ETCD = frozenset({"etcd"})
 WELL = cluster()

@@ -9,9 +9,10 @@ from pathlib import Path
 import pytest
 
 from pawl.core.release_data import bundle
-from support_releases import release_server
+from support.fake_releases import release_server
+from support.paths import ROOT
 
-sys.path.insert(0, str(Path(__file__).parents[2]))
+sys.path.insert(0, str(ROOT))
 
 from tools.knowledge import manifest, sums, upstream
 

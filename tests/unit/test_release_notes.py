@@ -20,7 +20,7 @@ from pawl.core.preflight.host_config.facts import Document, FlagUse, HostUse, Se
 from pawl.core.release_data.rows import minor_sort_key
 from pawl.core.release_data.store import default_release_data
 from pawl.core.release_data.table import table
-from support_clusters import cluster
+from support.cluster_states import cluster
 
 TABLES = default_release_data()
 

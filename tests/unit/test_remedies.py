@@ -10,7 +10,6 @@ import re
 import shlex
 from collections.abc import Iterator
 from contextlib import suppress
-from pathlib import Path
 
 import msgspec
 import pytest
@@ -20,8 +19,9 @@ from pawl.cli.application import app
 from pawl.cli.command_list import COMMANDS
 from pawl.core.model import waivers
 from pawl.core.model.settings.config import Config
+from support.paths import ROOT
 
-SOURCE = Path(__file__).parents[2] / "src" / "pawl"
+SOURCE = ROOT / "src" / "pawl"
 VALUE = "\N{OBJECT REPLACEMENT CHARACTER}"
 """Replaces each interpolated expression of an f-string."""
 NAMES = "|".join(name for _, name, _, _ in COMMANDS)

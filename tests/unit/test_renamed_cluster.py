@@ -14,7 +14,7 @@ from pawl.core.adapters.config import load_config
 from pawl.core.adapters.config.fleet import clusters_of, load_fleet
 from pawl.core.model.errors import ConfigError
 from pawl.fleet.scheduler import Wait, decide
-from support_fleet import Site, fleet_yaml
+from support.fleet import Site, fleet_yaml
 
 
 def renamed(site: Site, name: str = "dev-one") -> None:

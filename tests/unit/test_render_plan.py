@@ -3,21 +3,11 @@
 from __future__ import annotations
 
 import pytest
-from msgspec.structs import replace
 
 from pawl.core.model.durations import format_duration
-from pawl.core.model.facts.cluster import Workload
-from pawl.core.model.plan import Target
 from pawl.core.planning import render
-from pawl.core.planning.planner import plan
 from pawl.core.scheduling import predict
-from support_clusters import cluster, config
-
-STATE = replace(
-    cluster(),
-    workloads=(Workload(kind="Deployment", namespace="shop", name="web", desired=1, ready=1),),
-)
-PLAN = plan(STATE, Target(kubernetes="1.37.0", etcd="3.6.14"), config(STATE))
+from support.sample_plan import PLAN
 
 
 @pytest.mark.parametrize(

@@ -17,7 +17,7 @@ from pawl.core.model.facts.images import image_of
 from pawl.core.model.settings.layout import BinaryConfig, LayoutConfig
 from pawl.core.planning.rollback import pods, restore
 from pawl.core.preflight.host_config.etcd import Launch, resolve
-from support_clusters import cluster, config
+from support.cluster_states import cluster, config
 
 
 def test_the_program_of_then_takes_the_place_of_the_file(tmp_path: Path) -> None:

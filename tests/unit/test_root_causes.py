@@ -22,7 +22,7 @@ from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.core.preflight.root_causes import root_causes
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.virtual import run_virtual
-from support_clusters import cluster, config
+from support.cluster_states import cluster, config
 
 TARGET = Target(kubernetes="1.37.0")
 

@@ -8,8 +8,9 @@ import pytest
 
 from pawl.core.adapters.prometheus.rulefiles import load_rules
 from pawl.core.model.errors import ConfigError
+from support.paths import FIXTURES
 
-RULES = Path(__file__).parents[1] / "fixtures" / "rules"
+RULES = FIXTURES / "rules"
 
 
 def test_rules_of_upstream_are_loaded_whole() -> None:

@@ -11,8 +11,8 @@ import yaml
 
 from pawl.app import own_plans
 from pawl.app.wiring import open_session
-from support_fleet import Site
-from support_pki import credentials
+from support.fleet import Site
+from support.pki import credentials
 
 EXTRAS = {"psycopg", "starlette", "jinja2", "uvicorn"}
 RUNS = """

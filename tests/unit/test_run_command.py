@@ -54,8 +54,8 @@ from pawl.core.ports.lock import Locked, LockRecord
 from pawl.output.live import LiveView, PlainLines, screen_for
 from pawl.simulator import dry_run
 from pawl.simulator.checksums import plan_with_checksums
-from support_clusters import cluster, config
-from support_pki import CONFIG, credentials
+from support.cluster_states import cluster, config
+from support.pki import CONFIG, credentials
 
 
 class Desk:

@@ -23,7 +23,7 @@ from pawl.core.model.errors import ConfigError
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.settings.config import Config
 from pawl.core.model.yaml_node import from_python
-from support_clusters import cluster, config
+from support.cluster_states import cluster, config
 
 WIDGET = {"apiVersion": "acme.example/v1alpha1", "kind": "Widget", "metadata": {"name": "w"}}
 CORRECTIONS = """\

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from pathlib import Path
 
 import pytest
 from hypothesis import given
@@ -38,6 +37,7 @@ from pawl.check.scan.rules import CODES, RULES, SCAN_ONLY_RULES, plan_findings
 from pawl.core.drain.inventory.api_objects import HookRulePart
 from pawl.core.model.findings import Severity
 from pawl.core.release_data.store import default_release_data
+from support.paths import ROOT
 
 NOW = epoch_seconds("2026-11-24T00:00:00Z")
 OLD, GONE, LIVE = "2024-01-01T00:00:00Z", "batch/v1beta1", "batch/v1"
@@ -448,7 +448,7 @@ def test_every_rule_has_a_code() -> None:
 
 
 def test_every_rule_and_code_is_documented() -> None:
-    docs = Path(__file__).parents[2] / "docs"
+    docs = ROOT / "docs"
     page, findings_page = (docs / "scan.md").read_text(), (docs / "findings.md").read_text()
     assert [r for r in SCAN_ONLY_RULES if f"`{r}`" not in page] == []
     assert [c for c in CODES.values() if f"### {c}:" not in findings_page] == []

@@ -9,7 +9,7 @@ from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.version import Minor, Version
 from pawl.core.preflight import skew
-from support_clusters import cluster
+from support.cluster_states import cluster
 
 
 def with_api(*versions: tuple[str, str]) -> ClusterState:

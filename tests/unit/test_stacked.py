@@ -6,7 +6,7 @@ import pytest
 
 from pawl.core.model.actions import UpgradeControlPlaneNode
 from pawl.core.model.facts import edits, stacked
-from support_clusters import cluster
+from support.cluster_states import cluster
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ import pytest
 import yaml
 
 from pawl.cli.commands import status
-from support_clusters import cluster, config
+from support.cluster_states import cluster, config
 
 
 class TwoLooks:

@@ -16,8 +16,8 @@ from pawl.core.model.events import Approved, RunEnded, RunStarted
 from pawl.core.model.plan import Plan, Target
 from pawl.core.planning.planner import plan as planned
 from pawl.output import suggested
-from support_clusters import cluster, config
-from support_pki import CONFIG, credentials
+from support.cluster_states import cluster, config
+from support.pki import CONFIG, credentials
 
 SUGGESTED = re.compile(r"pawl [a-z][^`;.()\n]*?(?= \(|[`;.()\n]|, |$)")
 

@@ -16,7 +16,7 @@ from pawl.cli.main import exit_code
 from pawl.core.model.errors import ConfigError, Unreachable
 from pawl.core.model.facts.cluster import ClusterState, Unread
 from pawl.core.model.settings.metrics import MetricsConfig
-from support_clusters import cluster, config
+from support.cluster_states import cluster, config
 
 
 def test_a_silent_cluster_is_no_refusal() -> None:

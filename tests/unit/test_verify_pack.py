@@ -24,7 +24,7 @@ from pawl.core.verify.analysis.pack import (
     worst,
 )
 from pawl.core.verify.checks.pack_runner import PackRunner
-from support_pki import credentials
+from support.pki import credentials
 
 
 @pytest.mark.parametrize(

@@ -17,7 +17,7 @@ from pawl.core.model.settings.schedule import Freeze, Schedule, Window
 from pawl.core.preflight.versions import running
 from pawl.core.release_data.rows import Release
 from pawl.core.release_data.store import default_release_data
-from support_releases import release_server
+from support.fake_releases import release_server
 
 
 def row(minor: str, released: str, end: str, latest: str, day: str) -> Release:

@@ -12,7 +12,7 @@ from pawl.app.check import waivers
 from pawl.cli.main import main
 from pawl.core.model import waivers as accept
 from pawl.core.model.findings import finding
-from support_pki import CONFIG
+from support.pki import CONFIG
 
 EXISTING = "code: PAWL-U003, owner: ada, expires: 2099-01-01, reason: rebuilt"
 

@@ -19,8 +19,8 @@ from pawl.cli.screen import RunScreen
 from pawl.core.adapters.store import FileLock
 from pawl.core.model.events import StepFailed
 from pawl.output.suggested import with_user_options
-from support_fleet import Site, fleet_yaml
-from support_pki import credentials
+from support.fleet import Site, fleet_yaml
+from support.pki import credentials
 
 NEVER = {"window": [{"rule": "FREQ=YEARLY;BYMONTH=1;BYMONTHDAY=1", "lasts": 60}]}
 """A minute a year, in which no upgrade fits."""

@@ -26,8 +26,8 @@ from pawl.core.model.errors import ConfigError, Fenced, JournalLost, PawlError
 from pawl.core.model.events import HealthChecksEvaluated, HealthChecksStarted, Paused, RunEnded
 from pawl.core.model.settings.schedule import Schedule
 from pawl.core.scheduling import scheduling
-from support_fleet import Site, fleet_yaml
-from support_pki import credentials
+from support.fleet import Site, fleet_yaml
+from support.pki import credentials
 
 
 class Alone(Counter[str]):

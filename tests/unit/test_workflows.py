@@ -17,10 +17,11 @@ from pawl.cli.identity import ci_actor, current_operator
 from pawl.cli.main import main
 from pawl.core.model.errors import Refused
 from pawl.infra.git import Git
-from support_fleet import Site
-from support_pki import credentials
+from support.fleet import Site
+from support.paths import ROOT
+from support.pki import credentials
 
-DEPLOY = Path(__file__).parents[2] / "deploy"
+DEPLOY = ROOT / "deploy"
 LINT = DEPLOY.parent / ".github/actions/lint/action.yml"
 GITHUB, GITLAB = DEPLOY / "github/cluster.yml", DEPLOY / "gitlab/cluster.yml"
 

@@ -4,7 +4,6 @@ tested in test_cases.py."""
 from __future__ import annotations
 
 import re
-from pathlib import Path
 
 import pytest
 
@@ -12,8 +11,9 @@ from pawl.core.drain.planning.move_plan import MovePlan
 from pawl.core.drain.planning.obstacles import CODES
 from pawl.core.drain.planning.planner import plan_pod_moves
 from pawl.core.drain.planning.scenario import replace_all
-from support_cases import Case, cases
-from support_workloads import cluster_of
+from support.cases import Case, cases
+from support.paths import ROOT
+from support.workloads import cluster_of
 
 CASES = cases("workloads")
 
@@ -44,7 +44,7 @@ def test_what_moves_starts_once_and_lands_on_a_new_node(case: Case) -> None:
 
 
 def test_every_code_is_documented_with_its_meaning() -> None:
-    page = (Path(__file__).parents[2] / "docs" / "workloads.md").read_text()
+    page = (ROOT / "docs" / "workloads.md").read_text()
     assert set(re.findall(r"^### PAWL-(\w+)", page, re.MULTILINE)) == set(CODES)
     for code, meaning in CODES.items():
         assert f"### PAWL-{code}: {meaning}" in page

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from support_workloads import parse_workloads
+from support.workloads import parse_workloads
 
 
 def deployment(name: str = "web", spec: str = "", container: str = "", meta: str = "") -> str:

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import json
-from pathlib import Path
 
 import pytest
 
 from pawl.cli.commands.workloads import preview
 from pawl.core.model.errors import ConfigError
-from support_workloads import reader
+from support.paths import TESTS
+from support.workloads import reader
 
-CASES = Path(__file__).parents[1] / "cases" / "workloads"
+CASES = TESTS / "cases" / "workloads"
 SHOP = """
 {apiVersion: v1, kind: Service, metadata: {name: redis, namespace: shop},
  spec: {selector: {app: redis}, ports: [{port: 6379}]}}

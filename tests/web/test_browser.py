@@ -14,11 +14,11 @@ from pathlib import Path
 
 import httpx2
 import pytest
-from support_browser import HERE, Browser, answers, driver
 
 from pawl.core.engine.run_journal import read_run_state
-from support_fleet import ROLES, Site, fleet_yaml
-from support_ports import free_port
+from support.browser import HERE, Browser, answers, driver
+from support.fleet import ROLES, Site, fleet_yaml
+from support.ports import free_port
 
 if not HERE and not os.environ.get("CI"):
     pytest.skip("needs chromedriver: tools/setup installs it", allow_module_level=True)

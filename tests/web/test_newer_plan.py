@@ -17,7 +17,7 @@ from pawl.core.adapters.config.fleet import load_fleet
 from pawl.core.model.plan import Plan
 from pawl.fleet.scheduler import StartNow, decide
 from pawl.web.dashboard import Dashboard
-from support_fleet import RecordingLauncher, Site, browser, client_with_decisions, fleet_yaml
+from support.fleet import RecordingLauncher, Site, browser, client_with_decisions, fleet_yaml
 
 
 def newer(site: Site) -> Plan:

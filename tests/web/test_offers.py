@@ -17,7 +17,7 @@ from pawl.core.scheduling.forecast import Forecast
 from pawl.core.scheduling.windows import format_time_short
 from pawl.fleet.scheduler import StartDecision, StartNow, Wait
 from pawl.web.available_actions import ActionContext, action_buttons, describe_approval
-from support_fleet import (
+from support.fleet import (
     RecordingLauncher,
     Site,
     board_of,

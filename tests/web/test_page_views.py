@@ -38,7 +38,7 @@ from pawl.web import pages
 from pawl.web.dashboard import NOT_SCHEDULED_YET, SCHEDULE_INTERVAL, Dashboard
 from pawl.web.dashboard_cluster import DashboardCluster
 from pawl.web.server import MAX_STREAMS_PER_USER, application
-from support_fleet import (
+from support.fleet import (
     LEA,
     RecordingLauncher,
     Site,

@@ -11,7 +11,7 @@ import pytest
 from pawl.core.adapters.config.fleet import load_merged_fleet
 from pawl.core.model.settings.fleet import Fleet
 from pawl.web.dashboard import Dashboard
-from support_fleet import RecordingLauncher, Site, client_with_running_board
+from support.fleet import RecordingLauncher, Site, client_with_running_board
 
 pytestmark = pytest.mark.anyio
 

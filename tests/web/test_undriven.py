@@ -16,7 +16,7 @@ from pawl.core.adapters.config.fleet import load_fleet
 from pawl.core.decision.run_notifications import alert_for
 from pawl.core.engine.identity import holder_identity
 from pawl.core.model.events import Aborted, Paused
-from support_fleet import RecordingLauncher, Site, board_of, client_with_decisions, fleet_yaml
+from support.fleet import RecordingLauncher, Site, board_of, client_with_decisions, fleet_yaml
 
 ALL_DAY = {"window": [{"rule": "FREQ=DAILY", "lasts": 86_400}]}
 NEVER = {"window": [{"rule": "FREQ=DAILY", "lasts": 60}]}

@@ -1,0 +1,1 @@
+"""Helpers that are shared by test modules, benchmarks and tools."""

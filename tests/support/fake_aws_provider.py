@@ -1,0 +1,275 @@
+"""A fake AWS provider that lets the real Terraform core plan and apply without a cloud account.
+
+Run `python -m support.fake_aws_provider` to print TF_REATTACH_PROVIDERS=... and serve until
+terminated.
+
+The provider implements about a dozen messages of Terraform's plugin protocol 5 (tfplugin5.proto in
+terraform-plugin-go 0.28). TYPES lists each resource type's attributes and marks those that force
+replacement, following the AWS provider's documentation ("Forces new resource"). Computed values are
+random.
+
+Environment variables inject faults. $DRIFT is a JSON file that overrides attributes on read.
+Creating a resource of the type in $HANGS blocks forever, and creating one of the type in $FAILS
+fails.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import secrets
+import time
+from collections.abc import Callable, Mapping
+from concurrent import futures
+from pathlib import Path
+from typing import Any
+
+import grpc
+import msgspec
+
+REGISTRIES = ("terraform.io", "opentofu.org")
+UNKNOWN = msgspec.msgpack.Ext(0, b"\0")
+STRINGS = ["map", "string"]
+LIST = ["list", "string"]
+PLUGGED = ["list", ["object", {"network_interface_id": "string"}]]
+INLINE = ["list", ["object", {"device_name": "string", "volume_size": "number"}]]
+
+# Attribute -> flags: r(equired), o(ptional), c(omputed), f(orces replacement). Attributes that are
+# not strings also give their type.
+TYPES: dict[str, dict[str, str | tuple[str, Any]]] = {
+    "aws_instance": {
+        "id": "c",
+        "ami": "rf",
+        "instance_type": "r",
+        "user_data": "of",
+        "availability_zone": "ocf",
+        "subnet_id": "ocf",
+        "private_ip": "ocf",
+        "tags": ("o", STRINGS),
+        "vpc_security_group_ids": ("o", LIST),
+        "primary_network_interface": ("of", PLUGGED),
+        "ebs_block_device": ("of", INLINE),
+    },
+    "aws_ebs_volume": {
+        "id": "c",
+        "availability_zone": "rf",
+        "size": ("o", "number"),
+        "snapshot_id": "of",
+        "tags": ("o", STRINGS),
+    },
+    "aws_volume_attachment": {
+        "id": "c", "device_name": "rf", "volume_id": "rf", "instance_id": "rf",
+    },
+    "aws_network_interface": {
+        "id": "c", "subnet_id": "rf", "private_ip": "ocf", "tags": ("o", STRINGS),
+        "security_groups": ("o", LIST),
+    },
+    "aws_lb_target_group": {"id": "c", "arn": "c", "name": "rf", "port": ("of", "number")},
+    "aws_lb_target_group_attachment": {"id": "c", "target_group_arn": "rf", "target_id": "rf"},
+    "aws_route53_record": {
+        "id": "c", "name": "rf", "records": ("r", LIST), "allow_overwrite": ("o", "bool"),
+    },
+    "aws_secretsmanager_secret": {"id": "c", "name": "rf"},
+    "aws_subnet": {"id": "c", "cidr_block": "rf", "availability_zone": "ocf"},
+    "aws_ec2_instance_state": {"id": "c", "instance_id": "rf", "state": "r"},
+    "aws_security_group": {"id": "c", "name": "rf"},
+    "aws_vpc_security_group_ingress_rule": {
+        "id": "c", "security_group_id": "rf", "from_port": ("o", "number"), "cidr_ipv4": "o",
+    },
+    "aws_network_acl_rule": {"id": "c", "network_acl_id": "rf", "rule_action": "rf"},
+    "aws_kms_key": {"id": "c", "is_enabled": ("o", "bool"), "description": "o"},
+    "aws_eip": {"id": "c", "instance": "oc"},
+    "aws_eip_association": {"id": "c", "allocation_id": "rf", "instance_id": "rf"},
+    "aws_lb": {"id": "c", "name": "rf"},
+    "aws_ssm_association": {"id": "c", "name": "rf", "targets": ("o", LIST)},
+    "aws_autoscaling_group": {
+        "id": "c", "name": "rf", "desired_capacity": ("o", "number"), "max_size": ("r", "number"),
+        "max_instance_lifetime": ("o", "number"), "vpc_zone_identifier": ("o", LIST),
+    },
+    "aws_autoscaling_schedule": {"id": "c", "autoscaling_group_name": "rf"},
+    "aws_s3_bucket": {"id": "c", "bucket": "rf"},
+}  # fmt: skip
+
+
+def message(*fields: tuple[int, Any]) -> bytes:
+    """Encode (field number, value) pairs as a protobuf message, omitting empty values."""
+    out = b""
+    for number, value in fields:
+        if isinstance(value, int):
+            out += varint(number << 3) + varint(value) if value else b""
+        elif value:
+            data = value.encode() if isinstance(value, str) else value
+            out += varint(number << 3 | 2) + varint(len(data)) + data
+    return out
+
+
+def varint(value: int) -> bytes:
+    more = b""
+    while value > 127:
+        more += bytes([value & 127 | 128])
+        value >>= 7
+    return more + bytes([value])
+
+
+def fields(data: bytes) -> dict[int, Any]:
+    """Decode a protobuf message into values by field number. The last occurrence of a field
+    wins."""
+    found: dict[int, Any] = {}
+    at = 0
+
+    def number() -> int:
+        nonlocal at
+        value = shift = 0
+        while True:
+            byte = data[at]
+            at += 1
+            value |= (byte & 127) << shift
+            shift += 7
+            if byte < 128:
+                return value
+
+    while at < len(data):
+        tag = number()
+        size = number()
+        if tag & 7 == 2:
+            found[tag >> 3], at = data[at : at + size], at + size
+        else:
+            found[tag >> 3] = size
+    return found
+
+
+def load(value: bytes | None) -> Any:
+    """Decode a DynamicValue, which contains either MessagePack or JSON."""
+    parts = fields(value or b"")
+    if 1 in parts:
+        return msgspec.msgpack.decode(parts[1])
+    return json.loads(parts[2]) if 2 in parts else None
+
+
+def dump(value: Any) -> bytes:
+    return message((1, msgspec.msgpack.encode(value)))
+
+
+def kind(attribute: str | tuple[str, Any]) -> tuple[str, Any]:
+    return attribute if isinstance(attribute, tuple) else (attribute, "string")
+
+
+def schema(attributes: dict[str, str | tuple[str, Any]]) -> bytes:
+    block = b""
+    for name, attribute in attributes.items():
+        flags, of = kind(attribute)
+        block += message(
+            (2, message((1, name), (2, json.dumps(of)),
+                        (4, "r" in flags), (5, "o" in flags), (6, "c" in flags)))
+        )  # fmt: skip
+    return message((2, block))
+
+
+def get_schema(_: dict[int, Any]) -> bytes:
+    return message(
+        (1, schema({"region": "o"})),
+        *((2, message((1, name), (2, schema(a)))) for name, a in TYPES.items()),
+        (3, message((1, "aws_lambda_invocation"), (2, schema({"input": "r"})))),
+        (3, message((1, "aws_iam_policy_document"), (2, schema({"policy_id": "r"})))),
+        (
+            11,
+            message((1, "aws_ec2_stop_instance"), (2, message((1, schema({"instance_id": "r"}))))),
+        ),
+    )
+
+
+def plan(request: dict[int, Any]) -> bytes:
+    attributes = TYPES[request[1].decode()]
+    prior, new, config = (load(request.get(n)) for n in (2, 3, 4))
+    if new is None:
+        return message((1, dump(None)), (5, True))
+    for name, attribute in attributes.items():
+        if "c" in kind(attribute)[0] and config.get(name) is None:
+            new[name] = UNKNOWN if prior is None else prior.get(name)
+    force = [
+        name
+        for name, attribute in attributes.items()
+        if prior is not None and "f" in kind(attribute)[0] and new.get(name) != prior.get(name)
+    ]
+    paths = [(2, message((1, message((1, name))))) for name in force]
+    return message((1, dump(new)), *paths, (5, True))
+
+
+def apply(request: dict[int, Any]) -> bytes:
+    resource_type, new = request[1].decode(), load(request.get(3))
+    while new is not None and os.environ.get("HANGS") == resource_type:
+        os.environ["HUNG"] = resource_type
+        time.sleep(0.05)
+    if new is not None and os.environ.get("FAILS") == resource_type:
+        diagnostic = message((1, 1), (2, "InsufficientInstanceCapacity"))
+        return message((1, dump(load(request.get(2)))), (3, diagnostic), (4, True))
+    if new is not None:
+        for name, value in new.items():
+            if isinstance(value, msgspec.msgpack.Ext):
+                new[name] = f"{resource_type.split('_')[1][:3]}-{secrets.token_hex(6)}"
+    return message((1, dump(new)), (4, True))
+
+
+def read(request: dict[int, Any]) -> bytes:
+    """Return a resource's state with $DRIFT applied, e.g. {"aws_instance": {"instance_type":
+    "x"}}."""
+    state = load(request.get(2))
+    file = os.environ.get("DRIFT", "")
+    drift = json.loads(Path(file).read_text()) if file and Path(file).exists() else {}
+    if state is not None:
+        state.update(drift.get(request[1].decode(), {}))
+    return message((1, dump(state)))
+
+
+METHODS: dict[str, Callable[[dict[int, Any]], bytes]] = {
+    "GetSchema": get_schema,
+    "PrepareProviderConfig": lambda r: message((1, r[1])),
+    "ValidateResourceTypeConfig": lambda _: b"",
+    "ValidateActionConfig": lambda _: b"",
+    "PlanAction": lambda _: b"",
+    "Configure": lambda _: b"",
+    "GetResourceIdentitySchemas": lambda _: b"",
+    "UpgradeResourceState": lambda r: message((1, message((2, fields(r[3])[1])))),
+    "ReadResource": read,
+    "PlanResourceChange": plan,
+    "ApplyResourceChange": apply,
+    "ImportResourceState": lambda r: message(
+        (1, message((1, r[1]), (2, dump(dict.fromkeys(TYPES[r[1].decode()], r[2].decode())))))
+    ),
+    "ValidateDataSourceConfig": lambda _: b"",
+    "Stop": lambda _: b"",
+}
+
+
+def serve(
+    methods: Mapping[str, Callable[[dict[int, Any]], bytes]] = METHODS,
+) -> tuple[grpc.Server, str]:
+    """Start the provider on a free loopback port. Return the server and TF_REATTACH_PROVIDERS."""
+
+    def handler(method: Callable[[dict[int, Any]], bytes]) -> grpc.RpcMethodHandler:
+        return grpc.unary_unary_rpc_method_handler(lambda request, _: method(fields(request)))
+
+    server = grpc.server(futures.ThreadPoolExecutor(8))
+    server.add_generic_rpc_handlers(
+        [
+            grpc.method_handlers_generic_handler(
+                "tfplugin5.Provider", {name: handler(m) for name, m in methods.items()}
+            )
+        ]
+    )
+    port = server.add_insecure_port("127.0.0.1:0")
+    server.start()
+    at = {
+        "Protocol": "grpc",
+        "ProtocolVersion": 5,
+        "Pid": os.getpid(),
+        "Test": True,
+        "Addr": {"Network": "tcp", "String": f"127.0.0.1:{port}"},
+    }
+    return server, json.dumps({f"registry.{r}/hashicorp/aws": at for r in REGISTRIES})
+
+
+if __name__ == "__main__":
+    running, where = serve()
+    print(f"TF_REATTACH_PROVIDERS={where}", flush=True)
+    running.wait_for_termination()

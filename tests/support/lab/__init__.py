@@ -1,0 +1,1 @@
+"""Helpers for tests that run against real test clusters (labs) and real components."""

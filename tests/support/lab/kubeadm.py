@@ -1,0 +1,76 @@
+"""Shared steps and assertions for tests that upgrade a kubeadm lab."""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+from typing import Any
+
+import yaml
+
+from support.failed_requests import failed_requests
+from support.lab.fault_injection import Cluster
+from support.lab.pawl_process import Event, Pawl, PawlRun
+
+KUBECTL = ("kubectl", "--kubeconfig=/etc/kubernetes/admin.conf")
+PROBES = {"etcd_writes_per_second": 15, "etcd_writers": 3, "service_per_second": 1}
+"""Less traffic than usual, to spare the processors. The API gets as many requests as ever."""
+
+
+def kubeadm_config(cluster: Cluster) -> dict[str, Any]:
+    query = ("get", "configmap", "kubeadm-config", "-o", "jsonpath={.data.ClusterConfiguration}")
+    return dict(yaml.safe_load(cluster.ssh("cp-1", *KUBECTL, "-n", "kube-system", *query)))
+
+
+def images(cluster: Cluster, namespace: str, selector: str) -> set[str]:
+    """Return the images of the pods that run, and are not told to end."""
+    words = ("-n", namespace, "get", "pods", "-l", selector, "-o", "json")
+    pods = json.loads(cluster.ssh("cp-1", *KUBECTL, *words))["items"]
+    stay = [pod for pod in pods if "deletionTimestamp" not in pod["metadata"]]
+    return {pod["spec"]["containers"][0]["image"].rpartition("/")[2] for pod in stay}
+
+
+def a_member_is_down(event: Event) -> bool:
+    """The second control plane's member has ended for its new kubelet."""
+    return (
+        event["event"] == "effect-done"
+        and (event["effect"], event["target"]) == ("stop", "cp-2/etcd")
+        and "/finish/" in event["step"]
+    )
+
+
+def assert_killed_upgrade_resumes(cluster: Cluster, pawl: Pawl, target: str) -> None:
+    """Upgrade to `target`, kill pawl while an etcd member is down, resume, and check the result."""
+    before = pawl.complete_status()
+    pawl.plan("--to", target, "--etcd", "3.6.14", "--strategy", "nodes=in-place")
+    killed = PawlRun(pawl)
+    assert killed.kill_at(a_member_is_down), killed.diagnostics()
+    run = PawlRun(pawl)
+    assert run.finish() == 0, run.diagnostics()
+
+    after = pawl.complete_status()
+    ids = {m["host"]: m["member_id"] for m in before["members"]}
+    assert {m["host"]: m["member_id"] for m in after["members"]} == ids
+    assert {m["version"] for m in after["members"]} == {"3.6.14"}
+    servers = {(a["version"], a["emulation_version"]) for a in after["api_servers"]}
+    assert servers == {(target, target.rpartition(".")[0])}
+    assert {c["version"] for c in after["controllers"]} == {target}
+    assert {n["kubelet"] for n in after["nodes"]} == {target}
+    assert not any(n["unschedulable"] for n in after["nodes"])
+    assert {b["admin"] for b in after["balancer"]} == {"ready"}
+    for host in ("cp-1", "cp-2", "cp-3"):
+        diff = cluster.ssh(host, "kubeadm", "upgrade", "diff").splitlines()
+        assert [line for line in diff if line.startswith(("+", "-"))] == [], diff
+
+    done = Counter(
+        (e["step"], e["effect"], e["target"])
+        for e in killed.seen + run.seen
+        if e["event"] == "effect-done" and e["effect"] in ("switch", "kubeadm-upgrade")
+    )
+    assert set(done.values()) == {1}, done.most_common(3)
+
+    measured = pawl.measured()
+    assert measured.etcd is not None
+    assert measured.watch is not None
+    assert (measured.etcd.lost, measured.watch.missed) == (0, 0)
+    assert failed_requests(measured, cluster.balancer_outages()) == []

@@ -1,0 +1,55 @@
+"""Creates labs and runs commands on their machines."""
+
+from __future__ import annotations
+
+import shlex
+import subprocess
+import time
+from collections.abc import Callable
+
+from pawl.lab.cluster import Lab
+from pawl.lab.probe import READY_TIMEOUT, NotReady, wait
+from pawl.lab.spec import LabSpec
+from pawl.lab.versions import resolve
+
+LabMaker = Callable[..., Lab]
+
+
+def wanted(name: str, kubernetes: str = "1.36", etcd: str = "3.5", **fields: object) -> LabSpec:
+    """Return a spec for `Lab.up`, with one machine per role by default."""
+    sizes = {"control_planes": 1, "etcd_members": 1, "workers": 1, **fields}
+    return LabSpec(
+        name=name,
+        index=0,
+        versions={
+            "kubernetes": resolve("kubernetes", kubernetes),
+            "etcd": resolve("etcd", etcd),
+        },
+        **sizes,  # type: ignore[arg-type]
+    )
+
+
+def ssh(lab: Lab, machine: str, *command: str, check: bool = True) -> str:
+    """Run a command on a machine, over its own SSH server with its verified host key."""
+    argv = ["ssh", "-i", str(lab.dir.ssh / "id_ed25519"), "-o", "BatchMode=yes"]
+    argv += ["-o", f"UserKnownHostsFile={lab.dir.ssh / 'known_hosts'}", "-o", "LogLevel=ERROR"]
+    argv += ["-o", "StrictHostKeyChecking=yes", f"root@{lab.machine(machine).address()}"]
+    argv += ["--", *command]
+    done = subprocess.run(argv, capture_output=True, text=True, check=False)
+    end = time.monotonic() + READY_TIMEOUT
+    while check and done.returncode and time.monotonic() < end:  # it, or its etcd, is busy
+        time.sleep(1)
+        done = subprocess.run(argv, capture_output=True, text=True, check=False)
+    assert not check or done.returncode == 0, f"{shlex.join(command)}: {done.stderr}"
+    return done.stdout.strip()
+
+
+def all_serve(lab: Lab) -> None:
+    """Until every machine does: right after it was raised or fixed, one may miss a beat."""
+
+    def each() -> bool:
+        if idle := [m.name for m in lab.status() if not m.serving]:
+            raise NotReady(", ".join(idle))
+        return True
+
+    wait("every machine to serve", each)

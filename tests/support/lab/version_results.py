@@ -1,0 +1,70 @@
+"""Check the prober's measurements of a real upgrade, and record them for the support matrix.
+
+With PAWL_RECORD_RESULTS=1, a passing test writes tests/lab/results/NAME.json. Commit that file and
+run `make pages`.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from datetime import UTC, datetime
+from typing import Any
+
+from pawl.core.model.version import Version
+from pawl.core.report.measured import ProbeResults
+from support.paths import TESTS
+
+RESULTS = TESTS / "lab" / "results"
+API_LANES = ("api new", "api reused")
+
+
+def assert_no_user_impact(measured: ProbeResults) -> None:
+    """Assert that no etcd write was lost, no watch event was missed and no API request failed."""
+    assert measured.etcd is not None
+    assert measured.watch is not None
+    assert measured.etcd.acked > 0
+    assert (measured.etcd.lost, measured.watch.missed) == (0, 0)
+    lanes = [lane for lane in measured.lanes if lane.name in API_LANES]
+    assert [lane.requests > 0 for lane in lanes] == [True, True]
+    failures = [(lane.name, slow) for lane in lanes for slow in lane.slowest if slow.error]
+    assert sum(lane.failed for lane in lanes) == 0, failures
+
+
+def record(
+    name: str, layout: str, before: Any, after: Any, measured: ProbeResults, note: str = ""
+) -> None:
+    """Write the result of a test if recording is on. Call it after the test's last assertion.
+
+    Args:
+        name: The name of the result file, without a suffix.
+        layout: "kubeadm", "kubespray" or "systemd".
+        before: The output of `pawl status -o json` before the upgrade.
+        after: The same after the upgrade.
+        measured: The prober's measurements of the run.
+        note: Anything else that the test verified, for the support matrix.
+    """
+    if not os.environ.get("PAWL_RECORD_RESULTS"):
+        return
+    assert measured.etcd is not None
+    lanes = [lane for lane in measured.lanes if lane.name in API_LANES]
+    result = {
+        "date": datetime.now(UTC).date().isoformat(),
+        "layout": layout,
+        "kubernetes": [_oldest(state["api_servers"]) for state in (before, after)],
+        "etcd": [_oldest(state["members"]) for state in (before, after)],
+        "control_planes": len(after["api_servers"]),
+        "etcd_members": len(after["members"]),
+        "seconds": round(measured.end - measured.start),
+        "api_requests": sum(lane.requests for lane in lanes),
+        "failed_api_requests": sum(lane.failed for lane in lanes),
+        "etcd_writes": measured.etcd.acked,
+        "lost_writes": measured.etcd.lost,
+        "note": note,
+    }
+    RESULTS.mkdir(exist_ok=True)
+    (RESULTS / f"{name}.json").write_text(json.dumps(result, indent=2) + "\n")
+
+
+def _oldest(components: list[dict[str, Any]]) -> str:
+    return str(min(Version.parse(component["version"]) for component in components))

@@ -1,0 +1,1 @@
+"""Helpers for tests that run upgrades against the simulator in virtual time."""

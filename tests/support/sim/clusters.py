@@ -1,0 +1,69 @@
+"""Simulated clusters, policies and upgrade targets that many simulator tests start from."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from pawl.core.model.plan import Target
+from pawl.core.model.settings.pace import Pace
+from pawl.core.model.settings.policy import LimitConfig, PolicyConfig, SoakConfig, TimeoutConfig
+from pawl.simulator.cluster import SimCluster
+from pawl.simulator.kubernetes.pods import Deployment
+
+ETCD = Target(etcd="3.6.14", only=("etcd",))
+CONTROL_PLANE = Target(kubernetes="1.37.0", only=("control-plane",))
+QUICK = PolicyConfig(
+    approvals=(),
+    soak=SoakConfig(etcd=20.0, control_plane=20.0, node=10.0),
+    timeouts=TimeoutConfig(eviction=60.0, node_ready=60.0),
+    recovery_timeout=60.0,
+)
+
+
+def quick() -> SimCluster:
+    return SimCluster(policy=QUICK)
+
+
+def nodes_only(cluster: SimCluster) -> Target:
+    """Nodes may follow once the control plane is there; make it so."""
+    for host in cluster.world.hosts.values():
+        for component, unit in host.units.items():
+            if component in ("kube-apiserver", "kube-controller-manager", "kube-scheduler"):
+                host.install(component, "1.37.0")
+                unit.version = "1.37.0"
+    return Target(kubernetes="1.37.0", only=("nodes",))
+
+
+def with_chain() -> SimCluster:
+    """front depends on back, which depends on store; store may not surge."""
+    cluster = quick()
+    pods = cluster.world.pods
+    pods.deployments[:] = [
+        Deployment(namespace="shop", name="front", replicas=6, minimum=3, after="back"),
+        Deployment(namespace="shop", name="back", replicas=3, after="store"),
+        Deployment(namespace="shop", name="store", replicas=3, surges=False),
+    ]
+    pods.pods.clear()
+    cluster.world.settle()
+    for pod in pods.pods.values():
+        pod.ready_at = 0.0
+    cluster.world.violations.clear()
+    return cluster
+
+
+def replaced(cluster: SimCluster) -> Target:
+    return replace(nodes_only(cluster), node_strategy="replace")
+
+
+def running(*deployments: Deployment, pace: Pace, limits: LimitConfig | None = None) -> SimCluster:
+    cluster = quick()
+    policy = replace(QUICK, pace=pace, limits=limits or LimitConfig())
+    cluster.config = replace(cluster.config, policy=policy)
+    pods = cluster.world.pods
+    pods.deployments[:] = deployments
+    pods.pods.clear()
+    cluster.world.settle()
+    for pod in pods.pods.values():
+        pod.ready_at = 0.0
+    cluster.world.violations.clear()
+    return cluster

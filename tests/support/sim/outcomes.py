@@ -1,0 +1,33 @@
+"""Inspects the state of a simulated cluster after a run."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from pawl.simulator.cluster import SimCluster
+
+NEW = {
+    "etcd": {"3.6.14"},
+    "kube-apiserver": {"1.37.0"},
+    "emulates": {"1.37"},
+    "controllers": {"1.37.0"},
+    "kubelet": {"1.37.0"},
+    "kube-proxy": {"1.37.0"},
+}
+
+UNCOUNTED = ("evict", "release", "snapshot")
+"""Which pod is released and evicted follows where the scheduler put it. A snapshot that was not
+proven before the crash is no backup, so it is taken again: it changes nothing in the cluster."""
+
+
+def changes(cluster: SimCluster) -> Counter[tuple[str, str]]:
+    return Counter(c.identity for c in cluster.world.changes if c.verb not in UNCOUNTED)
+
+
+def running(cluster: SimCluster) -> bool:
+    """Whether every etcd member and API server runs, and serves behind the balancer."""
+    cluster.world.advance()
+    world = cluster.world
+    parts = [(h, c) for h in world.hosts for c in ("etcd", "kube-apiserver")]
+    up = all(world.runs(h, c) for h, c in parts if c in world.hosts[h].units)
+    return up and {b.admin for b in cluster.state().balancer} <= {"ready"}

@@ -1,0 +1,118 @@
+"""Interrupts simulated upgrades and rolls them back."""
+
+from __future__ import annotations
+
+import pytest
+
+from pawl.app.rollback_paths import RollbackOptions, find_rollback_options, prepare_rollback
+from pawl.core.engine.effects import Effect
+from pawl.core.engine.run_journal import read_run_state
+from pawl.core.model.facts import markers
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.plan import Plan, Target
+from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
+from pawl.core.planning.rollback import restore
+from pawl.core.planning.rollback.paths import RollbackOption
+from pawl.core.planning.rollback.steps import plan_rollback
+from pawl.simulator.cluster import SimCluster
+from support.sim.harness import RUN, Crash, EffectRecorder, drive, planned
+
+QUICK = PolicyConfig(approvals=(), soak=SoakConfig(etcd=20.0, control_plane=20.0, node=10.0))
+
+
+class KillAt(EffectRecorder):
+    """SIGKILL right after an effect of a step whose id begins with `step`."""
+
+    def __init__(self, step: str, name: str) -> None:
+        super().__init__()
+        self._step = step
+        self._name = name
+
+    async def after(self, effect: Effect) -> None:
+        if effect.step.startswith(self._step) and effect.name == self._name:
+            raise Crash
+
+
+async def killed(cluster: SimCluster, target: Target, step: str, effect: str) -> Plan:
+    plan = planned(cluster, target)
+    with pytest.raises(Crash):
+        await drive(cluster, plan, hook=KillAt(step, effect), holder="killed")
+    return plan
+
+
+def way(cluster: SimCluster, plan: Plan, to_step: str = "") -> Plan:
+    view = read_run_state(cluster.journal, RUN)
+    return plan_rollback(plan, view, cluster.state(), cluster.config, to_step)
+
+
+async def back(cluster: SimCluster, plan: Plan, to_step: str = "") -> None:
+    ended = await drive(cluster, way(cluster, plan, to_step), holder="back", run="run-back")
+    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+
+
+Runs = set[tuple[str, str, str]]
+"""(component, machine, version)."""
+
+
+def runs(state: ClusterState) -> Runs:
+    """What runs where, machines by the name that they had before pawl made them anew."""
+    return {
+        *(("etcd", m.host, f"{m.version} in {m.cluster_version}") for m in state.members),
+        *(
+            ("kube-apiserver", markers.base_name(a.host), f"{a.version} as {a.emulation_version}")
+            for a in state.api_servers
+        ),
+        *((c.component, markers.base_name(c.host), str(c.version)) for c in state.controllers),
+        *(("kubelet", markers.base_name(n.name), str(n.kubelet)) for n in state.nodes),
+        *(("kube-proxy", markers.base_name(n.name), str(n.kube_proxy)) for n in state.nodes),
+        *(("add-on", a.workload, str(a.images)) for a in state.add_ons),
+        *(
+            ("closed", n.name, "")
+            for n in state.nodes
+            if markers.is_tainted_or_cordoned(n) or n.unschedulable
+        ),
+    }
+
+
+async def led_to(cluster: SimCluster, found: RollbackOptions, way: RollbackOption) -> Runs:
+    """Take the way back as `pawl rollback` says it is taken; return what runs afterwards."""
+    session = cluster.session("back")
+    taken = await prepare_rollback(found, session, way.kept)
+    if taken.plan is not None:
+        ended = await drive(cluster, taken.plan, holder="back", run="run-back")
+        assert (ended.outcome, cluster.world.violations) == ("done", []), f"{way}: {ended.why}"
+    if way.restores:
+        again = await find_rollback_options(session, RUN)
+        if taken.restore_follows:
+            taken = await prepare_rollback(again, session, way.kept)
+        assert taken.plan is None, f"{way}: twice there was something to do before it"
+        put_back(cluster, again, way)
+    await session.clock.sleep(60.0)
+    return runs(cluster.state())
+
+
+def put_back(cluster: SimCluster, found: RollbackOptions, way: RollbackOption) -> None:
+    """Do what the commands of a restore do."""
+    made, world = found.made[way.kept], cluster.world
+    versions = restore.versions_after_restore(found.plan, found.state, made)
+    for order in restore.restore_steps(found.state, versions):
+        host = world.host(order.host)
+        match order.do:
+            case "lay":
+                assert order.version in host.staged["etcd"]
+            case "stop":
+                world.stop(host, order.component)
+            case "put":
+                assert not host.units["etcd"].up
+                world.etcd.restore(made.backup.path)
+            case "choose":
+                assert order.version in host.staged[order.component]
+                host.current[order.component] = order.version
+            case "verify":
+                assert not any(
+                    world.host(a.host).units["kube-apiserver"].up for a in found.state.api_servers
+                )
+            case "start":
+                world.stop(host, order.component)
+                world.start(host, order.component)
+    world.violations.clear()  # all members and API servers were down, as it was announced

@@ -1,0 +1,306 @@
+"""End-to-end upgrade scenarios ("stories") that run in virtual time and produce tests/golden.
+
+Each story returns the files that a user would read: the plan (JSON and text), the run's output and
+the report. `make golden` regenerates the files. A commit that changes them should explain why the
+user-facing output changes.
+"""
+
+from __future__ import annotations
+
+import io
+import shutil
+import sys
+from collections.abc import Awaitable, Callable
+
+from msgspec.structs import replace
+
+from pawl.core.engine.effects import Effect
+from pawl.core.engine.run_journal import read_run_state
+from pawl.core.model.errors import Refused
+from pawl.core.model.events import Aborted, Approved, Paused
+from pawl.core.model.facts.cluster import Certificate, ClusterState, DisruptionBudget, Webhook
+from pawl.core.model.plan import Plan, Target, encode
+from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
+from pawl.core.planning import render
+from pawl.core.planning.planner import plan as make_plan
+from pawl.core.planning.rollback.steps import plan_rollback
+from pawl.core.report import markdown
+from pawl.core.report import report as report_model
+from pawl.output.live import PlainLines
+from pawl.simulator.cluster import SimCluster
+from pawl.simulator.virtual import run_virtual
+from support.cluster_states import cluster as facts
+from support.cluster_states import config as config_for
+from support.paths import GOLDEN
+from support.sim.harness import (
+    RUN,
+    UP,
+    Crash,
+    approve,
+    drive,
+    plan_with_drain_forecast,
+    planned,
+    resume,
+)
+
+Files = dict[str, str]
+Story = Callable[[], Awaitable[Files]]
+STORIES: dict[str, Story] = {}
+QUICK = PolicyConfig(approvals=(), soak=SoakConfig(etcd=60.0, control_plane=60.0, node=30.0))
+
+
+def story(tell: Story) -> Story:
+    """Register a story under its function name, which is also its directory name in
+    tests/golden."""
+    STORIES[tell.__name__] = tell
+    return tell
+
+
+class KillBefore:
+    """An effect hook that kills the process before the first effect called `name` in a step."""
+
+    def __init__(self, step: str, name: str) -> None:
+        self._at = (step, name)
+
+    async def before(self, effect: Effect) -> None:
+        if (effect.step, effect.name) == self._at:
+            raise Crash
+
+    async def after(self, effect: Effect) -> None:
+        return
+
+
+def plan_files(plan: Plan, name: str = "plan") -> Files:
+    return {f"{name}.json": encode(plan).decode(), f"{name}.txt": render.text(plan) + "\n"}
+
+
+async def run_and_capture(cluster: SimCluster, plan: Plan, run: str = RUN, kill: str = "") -> str:
+    """Run the plan and return the lines that `pawl run` prints; `kill` is "STEP EFFECT"."""
+    out = io.StringIO()
+    hook = KillBefore(*kill.split()) if kill else None
+    done = set(read_run_state(cluster.journal, run).done)
+    try:
+        await drive(cluster, plan, hook=hook, run=run, narrator=PlainLines(plan, done, out))
+    except Crash:
+        out.write("-- killed --\n")
+    return out.getvalue()
+
+
+def report(cluster: SimCluster, plan: Plan, run: str = RUN) -> str:
+    approval_events = [
+        e for e in cluster.journal.events("") if isinstance(e, Approved) and e.digest == plan.digest
+    ]
+    events = sorted([*approval_events, *cluster.journal.events(run)], key=lambda e: e.at)
+    return markdown.render(report_model.build(plan, events, None))
+
+
+async def successful_upgrade(cluster: SimCluster, target: Target) -> Files:
+    """Plan and run a successful upgrade, and return the plan, output and report files."""
+    plan = plan_with_drain_forecast(cluster, target)
+    output = await run_and_capture(cluster, plan)
+    return {**plan_files(plan), "run.txt": output, "report.md": report(cluster, plan)}
+
+
+def target_with_strategy(strategy: str) -> Target:
+    return replace(
+        UP, etcd_strategy=strategy, control_plane_strategy=strategy, node_strategy=strategy
+    )
+
+
+# -- successful upgrades --------------------------------------------------------------------------
+
+
+@story
+async def in_place() -> Files:
+    return await successful_upgrade(SimCluster(elections=None, policy=QUICK), UP)
+
+
+@story
+async def by_new_machines() -> Files:
+    return await successful_upgrade(
+        SimCluster(elections=None, policy=QUICK), target_with_strategy("replace")
+    )
+
+
+@story
+async def stacked_etcd() -> Files:
+    return await successful_upgrade(SimCluster(elections=None, policy=QUICK, stacked=True), UP)
+
+
+@story
+async def made_by_kubeadm() -> Files:
+    """Upgrade a kubeadm cluster, whose static pods restart when the kubelet is upgraded."""
+    cluster = SimCluster(elections=None, policy=QUICK, kubeadm=True, etcd_version="3.6.8")
+    return await successful_upgrade(cluster, UP)
+
+
+@story
+async def one_of_each() -> Files:
+    """Upgrade a single API server and a single etcd member. The plan warns about the downtime."""
+    return await successful_upgrade(
+        SimCluster(elections=None, policy=QUICK, etcd=1, control_planes=1, workers=1), UP
+    )
+
+
+@story
+async def two_minors() -> Files:
+    cluster = SimCluster(elections=None, policy=QUICK, kubernetes="1.35.0", workers=2)
+    plan = planned(cluster, UP, releases={"1.36": "1.36.0"})
+    output = await run_and_capture(cluster, plan)
+    return {**plan_files(plan), "run.txt": output, "report.md": report(cluster, plan)}
+
+
+@story
+async def etcd_down_a_minor() -> Files:
+    cluster = SimCluster(elections=None, policy=QUICK, etcd_version="3.6.14")
+    return await successful_upgrade(cluster, Target(etcd="3.5.33", only=("etcd",)))
+
+
+@story
+async def nodes_alone() -> Files:
+    cluster = SimCluster(elections=None, policy=QUICK)
+    ready = plan_with_drain_forecast(cluster, replace(UP, only=("etcd", "control-plane")))
+    await drive(cluster, ready, run="run-0")
+    return await successful_upgrade(cluster, Target(kubernetes="1.37.0", only=("nodes",)))
+
+
+# -- interrupted upgrades -------------------------------------------------------------------------
+
+
+@story
+async def approvals() -> Files:
+    """Grant all approvals early, except for etcd's point of no return, so that the run has to
+    wait."""
+    cluster = SimCluster(elections=None, policy=replace(QUICK, approvals=PolicyConfig().approvals))
+    plan = plan_with_drain_forecast(cluster, UP)
+    unapproved = io.StringIO()
+    await drive(cluster, plan, wait=False, narrator=PlainLines(plan, set(), unapproved))
+    approve(cluster, plan, "plan", "control-plane-finish")
+    waiting = io.StringIO()
+    resume(cluster)
+    await drive(cluster, plan, wait=False, narrator=PlainLines(plan, set(), waiting))
+    approve(cluster, plan, "etcd-last-member")
+    resume(cluster)
+    output = f"{unapproved.getvalue()}-- approved but for etcd --\n{waiting.getvalue()}"
+    output += f"-- approved --\n{await run_and_capture(cluster, plan)}"
+    return {**plan_files(plan), "run.txt": output, "report.md": report(cluster, plan)}
+
+
+@story
+async def killed_and_resumed() -> Files:
+    cluster = SimCluster(elections=None, policy=QUICK)
+    plan = plan_with_drain_forecast(cluster, UP)
+    output = await run_and_capture(cluster, plan, kill="etcd/3.6.14/swap/etcd-3 start")
+    output += await run_and_capture(cluster, plan, kill="control-plane/1.37.0/swap/cp-2 start")
+    output += await run_and_capture(cluster, plan)
+    return {"run.txt": output, "report.md": report(cluster, plan)}
+
+
+@story
+async def a_binary_that_is_never_ready() -> Files:
+    """Fail the run and restore the old API server when the new version never becomes ready."""
+    cluster = SimCluster(elections=None, policy=QUICK)
+    cluster.world.never_ready.add(("kube-apiserver", "1.37.0"))
+    plan = plan_with_drain_forecast(cluster, UP)
+    output = await run_and_capture(cluster, plan)
+    return {"run.txt": output, "report.md": report(cluster, plan)}
+
+
+@story
+async def paused_and_aborted() -> Files:
+    cluster = SimCluster(elections=None, policy=QUICK)
+    plan = plan_with_drain_forecast(cluster, UP)
+
+    class PauseAt(KillBefore):
+        async def before(self, effect: Effect) -> None:
+            if (effect.step, effect.name) == self._at:
+                now = cluster.world.now
+                cluster.journal.append(Paused(at=now, run=RUN, why="payments.", by="ana"))
+
+    out = io.StringIO()
+    hook = PauseAt("control-plane/1.37.0/swap/cp-2", "stop")
+    await drive(cluster, plan, hook=hook, narrator=PlainLines(plan, set(), out))
+    now = cluster.world.now
+    cluster.journal.append(Aborted(at=now, run=RUN, why="wrong window.", by="ana"))
+    output = out.getvalue() + await run_and_capture(cluster, plan)
+    return {"run.txt": output, "report.md": report(cluster, plan)}
+
+
+@story
+async def rolled_back() -> Files:
+    """Roll back while the upgraded API servers still emulate the old minor version."""
+    cluster = SimCluster(elections=None, policy=QUICK)
+    plan = plan_with_drain_forecast(cluster, Target(kubernetes="1.37.0", only=("control-plane",)))
+    output = await run_and_capture(cluster, plan, kill="control-plane/1.37.0/swap/cp-3 start")
+    rollback_plan = plan_rollback(
+        plan, read_run_state(cluster.journal, RUN), cluster.state(), cluster.config
+    )
+    output += await run_and_capture(cluster, rollback_plan, "run-back")
+    rollback_report = report(cluster, rollback_plan, "run-back")
+    return {
+        **plan_files(rollback_plan, "rollback"),
+        "run.txt": output,
+        "report.md": rollback_report,
+    }
+
+
+# -- rejected plans -------------------------------------------------------------------------------
+
+
+def _refusal(state: ClusterState, target: Target = UP) -> str:
+    try:
+        plan = make_plan(state, target, config_for(facts()))
+    except Refused as refused:
+        return "".join(f"- {reason}\n" for reason in refused.reasons)
+    return render.text(plan) + "\n"
+
+
+def _first(items: tuple[object, ...], **changes: object) -> tuple[object, ...]:
+    return (replace(items[0], **changes), *items[1:])
+
+
+@story
+async def refused() -> Files:
+    """Show the error messages of each group of preflight checks, with all reasons listed
+    together."""
+    s = facts()
+    expired = Certificate(where="/etc/kubernetes/api.crt", subject="api", not_after=s.taken_at - 60)
+    budget = DisruptionBudget(
+        namespace="shop", name="db", allowed=0, healthy=1, desired_healthy=1, expected=1
+    )
+    webhook = Webhook(name="policy.example", service="policy/webhook", nodes=("worker-1",))
+    unhealthy_members = _first(s.members, healthy=False, alarms=("NOSPACE",))
+    faulty_hosts = _first(
+        s.hosts, clock_offset=90.0, disk_free={"/": 1000}, certificates=(expired,)
+    )
+    unready_servers = _first(s.api_servers, ready=False)
+    unready_nodes = _first(s.nodes, ready=False)
+    return {
+        "etcd.txt": _refusal(replace(s, members=unhealthy_members)),
+        "hosts.txt": _refusal(replace(s, hosts=faulty_hosts)),
+        "control-plane.txt": _refusal(replace(s, api_servers=unready_servers)),
+        "nodes.txt": _refusal(
+            replace(s, nodes=unready_nodes, budgets=(budget,), webhooks=(webhook,))
+        ),
+        "versions.txt": _refusal(s, Target(kubernetes="1.39.0", etcd="3.4.30")),
+    }
+
+
+def run_story(name: str) -> Files:
+    """Run one story and return the contents of its files by file name."""
+    return run_virtual(STORIES[name]())  # type: ignore[arg-type]
+
+
+def write(names: list[str]) -> None:
+    """Regenerate the golden files of the named stories, or of all stories if `names` is empty."""
+    for name in names or STORIES:
+        folder = GOLDEN / name
+        shutil.rmtree(folder, ignore_errors=True)
+        folder.mkdir(parents=True)
+        for file, text in run_story(name).items():
+            (folder / file).write_text(text)
+        print(f"wrote {name}")
+
+
+if __name__ == "__main__":
+    write(sys.argv[1:])

@@ -1,0 +1,17 @@
+"""Creates approved plans for tests of maintenance windows and change freezes."""
+
+from __future__ import annotations
+
+from pawl.app.operator_commands import approve
+from pawl.app.plan import Goal, plan
+from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
+from pawl.simulator.cluster import SimSession
+
+ETCD = Goal(etcd="3.6.14", only=("etcd",))
+QUICK = PolicyConfig(soak=SoakConfig(etcd=60.0, control_plane=60.0, node=30.0), approvals=())
+
+
+async def approved(session: SimSession) -> str:
+    made = await plan(session, ETCD)
+    approve(session, made, by="ana")
+    return made.digest

@@ -1,0 +1,58 @@
+"""Builds scripted list and watch responses for the fake API server."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Callable
+
+from support.fake_api_server import RecordedRequest
+
+PODS = "/api/v1/pods"
+EMPTY = (200, {"items": [], "metadata": {"resourceVersion": "1"}})
+
+
+def pod(name: str, version: str, **meta: object) -> dict[str, object]:
+    own = {"name": name, "namespace": "shop", "uid": f"uid-{name}", "resourceVersion": version}
+    return {"metadata": {**own, **meta}, "spec": {"nodeName": "n1"}, "status": {}}
+
+
+def event(kind: str, o: dict[str, object]) -> bytes:
+    return json.dumps({"type": kind, "object": o}).encode() + b"\n"
+
+
+def bookmark(version: str) -> bytes:
+    return event("BOOKMARK", {"metadata": {"resourceVersion": version}})
+
+
+def expired() -> bytes:
+    return event("ERROR", {"kind": "Status", "code": 410, "message": "too old resource version"})
+
+
+def quiet(asked: RecordedRequest) -> tuple[int, object]:
+    """Kinds that nothing happens to."""
+    return (200, None) if "watch" in asked.query else EMPTY
+
+
+class Script:
+    """What the API says of pods, answer by answer: lists and watches in the order of asking."""
+
+    def __init__(self, lists: list[object], watches: list[tuple[int, object]]) -> None:
+        self.lists, self.watches = lists, watches
+        self.asked: list[dict[str, str]] = []
+
+    def __call__(self, asked: RecordedRequest) -> tuple[int, object]:
+        if "watch" not in asked.query:
+            return 200, self.lists.pop(0)
+        self.asked.append(asked.query)
+        return self.watches.pop(0) if self.watches else (200, None)
+
+
+def listing(version: str, *pods: dict[str, object]) -> dict[str, object]:
+    return {"items": list(pods), "metadata": {"resourceVersion": version}}
+
+
+async def until(holds: Callable[[], object]) -> None:
+    async with asyncio.timeout(60):
+        while not holds():
+            await asyncio.sleep(0.02)
