@@ -1,4 +1,4 @@
-"""Whatever a campaign is like: caps hold at every instant, and what begins can end."""
+"""Property tests: any campaign respects its concurrency caps and finishes every run it starts."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ NAMES = ("dev", "staging", "prod")
 
 @st.composite
 def campaigns(draw: st.DrawFn) -> tuple[tuple[Wave, ...], tuple[RolloutMember, ...]]:
-    """Up to three waves of up to twelve clusters each, with nightly windows of some length."""
+    """Generate up to three waves of up to twelve clusters each, with daily maintenance windows."""
     waves = tuple(
         Wave(
             name=name,
@@ -33,7 +33,7 @@ def campaigns(draw: st.DrawFn) -> tuple[tuple[Wave, ...], tuple[RolloutMember, .
     for wave in waves:
         for number in range(draw(st.integers(0, 12))):
             begins, lasts = draw(st.integers(0, 23)), draw(st.integers(1, 12))
-            nights = Window(
+            window = Window(
                 rule=f"FREQ=DAILY;BYHOUR={begins}", lasts=lasts * HOUR, first="1970-01-01"
             )
             members.append(
@@ -41,14 +41,14 @@ def campaigns(draw: st.DrawFn) -> tuple[tuple[Wave, ...], tuple[RolloutMember, .
                     name=f"{wave.name}-{number}",
                     wave=wave.name,
                     seconds=draw(st.floats(60.0, 8 * HOUR)),
-                    schedule=Schedule(windows=(nights,)),
+                    schedule=Schedule(windows=(window,)),
                     first=draw(st.booleans()),
                 )
             )
     return waves, tuple(members)
 
 
-def at_work(entries: Sequence[CalendarEntry], wave: str, at: float) -> int:
+def running_count(entries: Sequence[CalendarEntry], wave: str, at: float) -> int:
     return sum(
         e.wave == wave and e.begins is not None and e.begins <= at < (e.done or 0.0)
         for e in entries
@@ -57,7 +57,7 @@ def at_work(entries: Sequence[CalendarEntry], wave: str, at: float) -> int:
 
 @settings(max_examples=60)
 @given(campaigns())
-def test_a_calendar_keeps_caps_windows_and_the_order_of_waves(
+def test_calendar_respects_caps_windows_and_wave_order(
     campaign: tuple[tuple[Wave, ...], tuple[RolloutMember, ...]],
 ) -> None:
     waves, members = campaign
@@ -76,7 +76,7 @@ def test_a_calendar_keeps_caps_windows_and_the_order_of_waves(
         assert opening.begin <= entry.begins
         assert entry.done <= opening.end
         wave = next(w for w in waves if w.name == entry.wave)
-        assert at_work(entries, wave.name, entry.begins) <= wave.cap
+        assert running_count(entries, wave.name, entry.begins) <= wave.cap
         earlier = waves[: waves.index(wave)]
         if earlier:
             before = [e.done for e in entries if e.wave == earlier[-1].name]
@@ -84,7 +84,7 @@ def test_a_calendar_keeps_caps_windows_and_the_order_of_waves(
 
 
 @given(campaigns(), st.integers(0, 200))
-def test_never_more_may_begin_than_the_cap_leaves_room_for(
+def test_scheduler_never_starts_more_clusters_than_the_cap_allows(
     campaign: tuple[tuple[Wave, ...], tuple[RolloutMember, ...]], hour: int
 ) -> None:
     waves, members = campaign

@@ -1,4 +1,4 @@
-"""For any cluster: every prefix of every plan is safe, and a crash anywhere loses nothing."""
+"""Property tests: every prefix of every plan is safe, and a crash at any step is recoverable."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ from pawl.core.preflight import invariants
 from support.cluster_states import cluster, config
 
 EXAMPLES = int(os.environ.get("PAWL_EXAMPLES", "15"))
-"""Few, so that the fast suite stays fast; PAWL_EXAMPLES=500 for a thorough search."""
+"""Kept low so that the fast suite stays fast. Set PAWL_EXAMPLES=500 for a thorough search."""
 BOUNDED = settings(
     max_examples=EXAMPLES,
     deadline=None,
@@ -55,30 +55,31 @@ POLICY = PolicyConfig(limits=LimitConfig(min_api_servers=1, max_unavailable=2, m
 
 @st.composite
 def cases(draw: st.DrawFn) -> tuple[ClusterState, Target, Config]:
-    """A healthy cluster, a target 1–4 minors ahead, and a configuration that fits both."""
+    """Generate a healthy cluster, a target up to four minors ahead, and a matching
+    configuration."""
     first = draw(st.integers(min_value=29, max_value=37))
     minors = draw(st.integers(min_value=0, max_value=4))
     cp_strategy = draw(STRATEGIES)
     two_step = draw(st.booleans())
     only = draw(st.sampled_from([(), (), (), ("etcd",), ("control-plane",), ("nodes",)]))
     behind = draw(st.integers(min_value=0, max_value=2))
-    if cp_strategy == "replace":  # refused where a new machine would be too new for the others
+    if cp_strategy == "replace":  # otherwise, a new machine would violate the version skew
         first, two_step = max(first, 31), True
     if only == ("nodes",):
         minors = 0
     elif only == ("control-plane",):
         minors = min(minors, 3 - behind)
-    cluster_of = {
+    sizes = {
         "members": draw(st.sampled_from([1, 3, 4, 5, 6, 7])),
         "control_planes": draw(st.integers(min_value=1, max_value=5)),
         "workers": draw(st.one_of(st.integers(1, 5), st.integers(1, 5), st.integers(1, 50))),
     }
     etcd_strategy = draw(STRATEGIES)
     stacked = "replace" not in (cp_strategy, etcd_strategy) and draw(st.booleans())
-    if stacked and cluster_of["control_planes"] == 2:
-        cluster_of["control_planes"] = 3
+    if stacked and sizes["control_planes"] == 2:
+        sizes["control_planes"] = 3
     state = cluster(
-        **cluster_of,
+        **sizes,
         kubernetes=f"1.{first}.1",
         kubelet=f"1.{first - behind}.1",
         etcd=draw(st.sampled_from(["3.4.45", "3.5.30", "3.5.33", "3.6.14"])),
@@ -86,12 +87,12 @@ def cases(draw: st.DrawFn) -> tuple[ClusterState, Target, Config]:
         control_plane_nodes=cp_strategy == "in-place" and draw(st.booleans()),
     )
     running = state.members[0].version or ""
-    aims = [v for v in ("3.5.33", "3.6.14", "3.7.1") if v > running]
+    etcd_targets = [v for v in ("3.5.33", "3.6.14", "3.7.1") if v > running]
     if running == "3.6.14" and etcd_strategy == "in-place":
-        aims.append("3.5.33")
+        etcd_targets.append("3.5.33")
     target = Target(
         kubernetes=f"1.{first + minors}.2",
-        etcd=draw(st.sampled_from(["", *aims])),
+        etcd=draw(st.sampled_from(["", *etcd_targets])),
         etcd_strategy=etcd_strategy,
         control_plane_strategy=cp_strategy,
         node_strategy=draw(STRATEGIES),
@@ -101,7 +102,7 @@ def cases(draw: st.DrawFn) -> tuple[ClusterState, Target, Config]:
     return state, target, config(state, policy=POLICY)
 
 
-def planned(state: ClusterState, target: Target, conf: Config) -> Plan:
+def plan_or_discard(state: ClusterState, target: Target, conf: Config) -> Plan:
     try:
         return plan(state, target, conf, releases=RELEASES)
     except Refused:
@@ -109,8 +110,8 @@ def planned(state: ClusterState, target: Target, conf: Config) -> Plan:
         raise
 
 
-def essence(state: ClusterState) -> object:
-    """What the end of a plan is about: who is there, at which version, serving or not."""
+def summarize(state: ClusterState) -> object:
+    """Return the fields that define a plan's result: the components, their versions and health."""
     return (
         sorted(
             (m.host, m.member_id, m.version, m.cluster_version, m.healthy) for m in state.members
@@ -125,10 +126,10 @@ def essence(state: ClusterState) -> object:
 
 @BOUNDED
 @given(cases())
-def test_a_snapshot_stands_right_before_every_point_of_no_return(
+def test_snapshot_immediately_precedes_every_point_of_no_return(
     case: tuple[ClusterState, Target, Config],
 ) -> None:
-    the_plan = planned(*case)
+    the_plan = plan_or_discard(*case)
     kinds = [type(s.action) for s in the_plan.steps]
     for i, step in enumerate(the_plan.steps):
         if kinds[i] is PointOfNoReturn:
@@ -142,16 +143,16 @@ def test_a_snapshot_stands_right_before_every_point_of_no_return(
 
 @st.composite
 def half_upgraded(draw: st.DrawFn) -> ClusterState:
-    """A cluster that somebody has begun to upgrade by hand, to whatever release."""
+    """Generate a cluster that an operator has partially upgraded by hand to arbitrary releases."""
     state = cluster(kubernetes="1.36.1", etcd="3.5.33")
     etcd = st.sampled_from(["3.5.33", "3.6.12", "3.6.14", "3.6.15"])
     kubernetes = st.sampled_from(["1.36.1", "1.36.4", "1.37.0", "1.37.2", "1.37.4"])
     members = [draw(etcd) for _ in state.members]
-    whole = f"{min(members)[:3]}.0"
+    full = f"{min(members)[:3]}.0"
     for m, runs in zip(state.members, members, strict=True):
-        stores = whole if runs > "3.6" else None
+        storage_version = full if runs > "3.6" else None
         state = edits.member(
-            state, m.host, version=runs, cluster_version=whole, storage_version=stores
+            state, m.host, version=runs, cluster_version=full, storage_version=storage_version
         )
     for a in state.api_servers:
         runs = draw(kubernetes)
@@ -164,13 +165,13 @@ def half_upgraded(draw: st.DrawFn) -> ClusterState:
 
 @BOUNDED
 @given(half_upgraded(), STRATEGIES)
-def test_a_cluster_that_was_upgraded_in_part_is_upgraded_whole_or_refused(
+def test_partially_upgraded_cluster_is_fully_upgraded_or_rejected(
     state: ClusterState, strategy: Literal["in-place", "replace"]
 ) -> None:
-    """Nobody is left older than the target, nor brought to a new minor past its gate."""
+    """No component stays below the target, and no point of no return skips its approval."""
     target = Target(kubernetes="1.37.2", etcd="3.6.14", node_strategy=strategy)
-    the_plan = planned(state, target, config(state, policy=POLICY))
-    end = run(state, the_plan)
+    the_plan = plan_or_discard(state, target, config(state, policy=POLICY))
+    end = apply_steps(state, the_plan)
     assert all(Version.parse(m.version or "") >= Version(3, 6, 14) for m in end.members)
     runs = [a.version for a in end.api_servers] + [c.version for c in end.controllers]
     runs += [v for n in end.nodes for v in (n.kubelet, n.kube_proxy)]
@@ -183,7 +184,7 @@ def test_a_cluster_that_was_upgraded_in_part_is_upgraded_whole_or_refused(
     assert gates == {name for name, is_so in crossed.items() if is_so}
 
 
-def run(state: ClusterState, the_plan: Plan, steps: int | None = None) -> ClusterState:
+def apply_steps(state: ClusterState, the_plan: Plan, steps: int | None = None) -> ClusterState:
     for step in the_plan.steps[:steps]:
         state = step.action.after(state)
     return state
@@ -193,7 +194,7 @@ def run(state: ClusterState, the_plan: Plan, steps: int | None = None) -> Cluste
 @BOUNDED
 def test_every_prefix_keeps_quorum_and_skew(case: tuple[ClusterState, Target, Config]) -> None:
     state, target, conf = case
-    for step in planned(state, target, conf).steps:
+    for step in plan_or_discard(state, target, conf).steps:
         assert invariants.violations(step.action.during(state)) == (), step.id
         state = step.action.after(state)
         assert invariants.violations(state) == (), step.id
@@ -201,39 +202,39 @@ def test_every_prefix_keeps_quorum_and_skew(case: tuple[ClusterState, Target, Co
 
 @given(case=cases(), data=st.data())
 @BOUNDED
-def test_a_crash_anywhere_and_a_new_plan_end_at_the_same_state(
+def test_replanning_after_a_crash_at_any_step_reaches_the_same_state(
     case: tuple[ClusterState, Target, Config], data: st.DataObject
 ) -> None:
     state, target, conf = case
-    whole = planned(state, target, conf)
-    end = essence(run(state, whole))
+    whole = plan_or_discard(state, target, conf)
+    end = summarize(apply_steps(state, whole))
     cut = data.draw(st.integers(min_value=0, max_value=len(whole.steps) - 1))
-    crashed = run(state, whole, cut)
+    crashed = apply_steps(state, whole, cut)
     if data.draw(st.booleans()):
         crashed = whole.steps[cut].action.during(crashed)
     rest = plan(crashed, target, conf, releases=RELEASES)
     ids = [s.id for s in whole.steps]
     assert {s.id for s in rest.steps} <= set(ids)
-    hit = ids[cut].rsplit("/", 1)[-1]  # what was stopped may be brought back by an earlier step
+    hit = ids[cut].rsplit("/", 1)[-1]  # an earlier step may restart the stopped component
     finished = {
         i
         for i in ids[:cut]
         if ("/swap/" in i or "/retire/" in i or "/finish/" in i) and not i.endswith(f"/{hit}")
     }
     assert not finished & {s.id for s in rest.steps}
-    assert essence(run(crashed, rest)) == end
-    assert [s.id for s in plan(run(crashed, rest), target, conf, releases=RELEASES).steps] == [
-        "landed"
-    ]
+    assert summarize(apply_steps(crashed, rest)) == end
+    assert [
+        s.id for s in plan(apply_steps(crashed, rest), target, conf, releases=RELEASES).steps
+    ] == ["landed"]
 
 
 @given(case=cases())
 @BOUNDED
-def test_a_plan_is_deterministic_and_survives_encoding(
+def test_plan_is_deterministic_and_survives_encoding(
     case: tuple[ClusterState, Target, Config],
 ) -> None:
     state, target, conf = case
-    one = planned(state, target, conf)
+    one = plan_or_discard(state, target, conf)
     shuffled = replace(
         state,
         hosts=state.hosts[::-1],
@@ -248,9 +249,9 @@ def test_a_plan_is_deterministic_and_survives_encoding(
 
 @given(case=cases())
 @BOUNDED
-def test_edges_name_only_earlier_steps(case: tuple[ClusterState, Target, Config]) -> None:
+def test_steps_depend_only_on_earlier_steps(case: tuple[ClusterState, Target, Config]) -> None:
     seen: set[str] = set()
-    for step in planned(*case).steps:
+    for step in plan_or_discard(*case).steps:
         assert set(step.after) <= seen, step.id
         assert step.id not in seen
         assert step.why
@@ -263,12 +264,12 @@ def _kinds(action: AnyAction) -> str:
 
 @given(case=cases(), data=st.data())
 @settings(BOUNDED, max_examples=max(10, EXAMPLES // 2))
-def test_the_run_loop_ends_though_it_crashes_and_fails(
+def test_run_loop_terminates_despite_crashes_and_failures(
     case: tuple[ClusterState, Target, Config], data: st.DataObject
 ) -> None:
-    """decide, perform, journal: with crashes inside steps and single failures, until Done."""
+    """Repeat decide, execute and journal until Done, with crashes and isolated step failures."""
     state, target, conf = case
-    the_plan = planned(state, target, conf)
+    the_plan = plan_or_discard(state, target, conf)
     policy = conf.policy
     now = state.taken_at
     names = ("plan", *dict.fromkeys(s.approval for s in the_plan.steps if s.approval))
@@ -298,15 +299,17 @@ def test_the_run_loop_ends_though_it_crashes_and_fails(
         events.append(StepDone(at=now, run="r", step=step.id))
     else:
         pytest.fail("the run never ended")
-    assert essence(state) == essence(run(case[0], the_plan))
+    assert summarize(state) == summarize(apply_steps(case[0], the_plan))
 
 
 @given(case=cases(), data=st.data())
 @BOUNDED
-def test_decide_is_total(case: tuple[ClusterState, Target, Config], data: st.DataObject) -> None:
-    """Any history beside any observation of any cluster gets an answer with a reason."""
+def test_decide_returns_a_decision_for_any_input(
+    case: tuple[ClusterState, Target, Config], data: st.DataObject
+) -> None:
+    """Any combination of journal history and cluster state yields a decision with a reason."""
     state, target, conf = case
-    the_plan = planned(state, target, conf)
+    the_plan = plan_or_discard(state, target, conf)
     ids = [s.id for s in the_plan.steps] + ["no-such-step"]
     some_id = st.sampled_from(ids)
     times = st.floats(min_value=0, max_value=2_000_000_000)
@@ -327,7 +330,7 @@ def test_decide_is_total(case: tuple[ClusterState, Target, Config], data: st.Dat
     )
     view = fold(data.draw(st.lists(event, max_size=12)))
     cut = data.draw(st.integers(0, len(the_plan.steps) - 1))
-    seen = run(state, the_plan, cut)
+    seen = apply_steps(state, the_plan, cut)
     for _ in range(data.draw(st.integers(0, 2))):
         step = data.draw(st.sampled_from(the_plan.steps))
         seen = step.action.during(seen)

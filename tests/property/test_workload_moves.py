@@ -1,4 +1,4 @@
-"""Placement, order and schedule hold for any cluster: proven against plain brute force."""
+"""Property tests that check pod placement, ordering and scheduling against brute force."""
 
 from __future__ import annotations
 
@@ -91,7 +91,7 @@ def pods(draw: st.DrawFn) -> tuple[list[Pod], list[Claim], list[Volume]]:
 
 @settings(max_examples=150, deadline=None)
 @given(nodes(), pods())
-def test_placement_never_overcommits_and_keeps_every_rule(
+def test_placement_never_overcommits_and_satisfies_every_constraint(
     cluster: tuple[Node, ...], wanted: tuple[list[Pod], list[Claim], list[Volume]]
 ) -> None:
     own, claims, volumes = wanted
@@ -163,7 +163,7 @@ def reachable(found: list[Edge]) -> dict[str, set[str]]:
 
 @settings(max_examples=150, deadline=None)
 @given(edges(), st.lists(st.integers(0, 4), min_size=9, max_size=9))
-def test_the_order_is_a_topological_order_of_the_condensed_graph(
+def test_workload_order_is_a_topological_order_of_the_condensed_graph(
     found: list[Edge], ranks: list[int]
 ) -> None:
     places = order_workloads(NAMES, found, dict(zip(NAMES, ranks, strict=True)))
@@ -184,15 +184,15 @@ def test_the_order_is_a_topological_order_of_the_condensed_graph(
 
 @st.composite
 def jobs(draw: st.DrawFn) -> list[MoveBatch]:
-    made: list[MoveBatch] = []
+    batches: list[MoveBatch] = []
     rank = 0
     for i in range(draw(st.integers(1, 8))):
         rank += draw(st.integers(0, 1))
-        earlier = [j.workload for j in made]
+        earlier = [j.workload for j in batches]
         after = draw(st.lists(st.sampled_from(earlier), unique=True, max_size=2)) if earlier else []
         moves = draw(st.integers(1, 12))
         seconds, hold = draw(st.integers(1, 30)), draw(st.sampled_from([0, 0, 3]))
-        made.append(
+        batches.append(
             MoveBatch(
                 workload=f"w{i}",
                 rank=rank,
@@ -207,12 +207,12 @@ def jobs(draw: st.DrawFn) -> list[MoveBatch]:
                 dependencies=tuple(sorted(after[:1])),
             )
         )
-    return made
+    return batches
 
 
 @settings(max_examples=150, deadline=None)
 @given(jobs(), st.sampled_from([0, 0, 1, 3]))
-def test_the_schedule_keeps_every_cap(made: list[MoveBatch], cap: int) -> None:
+def test_schedule_respects_every_concurrency_cap(made: list[MoveBatch], cap: int) -> None:
     pace = Pace(starts_share=0.5, pulls=2)
     clients: Counter[str] = Counter()
     for j in made:
@@ -254,7 +254,7 @@ def test_the_schedule_keeps_every_cap(made: list[MoveBatch], cap: int) -> None:
 
 @st.composite
 def clusters(draw: st.DrawFn) -> Workloads:
-    own = tuple(
+    node_list = tuple(
         Node(
             name=f"n{i}",
             labels={HOSTNAME: f"n{i}", ZONE: f"z{i % 2}"},
@@ -298,10 +298,10 @@ def clusters(draw: st.DrawFn) -> Workloads:
             )
             for k in range(c.replicas)
         ]
-    return Workloads(nodes=own, controllers=tuple(controllers), pods=tuple(found))
+    return Workloads(nodes=node_list, controllers=tuple(controllers), pods=tuple(found))
 
 
-def starts_once(facts: Workloads, made: MovePlan) -> None:
+def assert_each_pod_starts_once(facts: Workloads, made: MovePlan) -> None:
     old = {name for w in made.waves for name in w.old}
     methods = {w.key: w.method for w in made.workloads}
     refused = {o.workload for o in made.obstacles if o.code == "W104"}
@@ -322,11 +322,11 @@ def starts_once(facts: Workloads, made: MovePlan) -> None:
 def test_each_pod_that_must_move_starts_exactly_once(
     facts: Workloads, surge: int, canary: bool
 ) -> None:
-    made = plan_pod_moves(facts, replace_all(facts, surge=surge, canary=canary))
-    starts_once(facts, made)
-    assert made == plan_pod_moves(facts, replace_all(facts, surge=surge, canary=canary))
-    tiers = {w.key: w.tier for w in made.workloads}
-    cycles = {w.key: w.cycle for w in made.workloads}
-    for e in made.graph.edges:
+    move_plan = plan_pod_moves(facts, replace_all(facts, surge=surge, canary=canary))
+    assert_each_pod_starts_once(facts, move_plan)
+    assert move_plan == plan_pod_moves(facts, replace_all(facts, surge=surge, canary=canary))
+    tiers = {w.key: w.tier for w in move_plan.workloads}
+    cycles = {w.key: w.cycle for w in move_plan.workloads}
+    for e in move_plan.graph.edges:
         if e.provider not in cycles[e.consumer]:
             assert tiers[e.provider] < tiers[e.consumer]

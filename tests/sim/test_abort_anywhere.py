@@ -1,4 +1,4 @@
-"""One `pawl abort` is enough, wherever the run before it was killed."""
+"""Tests that a single `pawl abort` restores service, wherever the previous run was killed."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from support.sim.outcomes import running
 
 
 @pytest.mark.parametrize(("kubeadm", "planes"), [(True, 1), (False, 1), (True, 3)])
-def test_one_abort_leaves_everything_in_service(kubeadm: bool, planes: int) -> None:
-    """Killed right after each effect on the first control plane and its member."""
+def test_single_abort_returns_every_component_to_service(kubeadm: bool, planes: int) -> None:
+    """Kill the run after each effect on the first control plane node and its etcd member."""
 
     def new() -> SimCluster:
         return SimCluster(

@@ -1,4 +1,4 @@
-"""Add-ons in whole runs: kubeadm's, and those that a command of pawl.yaml installs."""
+"""Tests of add-on upgrades in full runs, both for kubeadm's add-ons and for those in pawl.yaml."""
 
 from __future__ import annotations
 
@@ -33,10 +33,10 @@ from support.sim.harness import (
     virtual,
 )
 
-UP = Target(kubernetes="1.37.0")
+TARGET = Target(kubernetes="1.37.0")
 
 
-def small(*own: AddOnConfig) -> SimCluster:
+def small_cluster(*own: AddOnConfig) -> SimCluster:
     cluster = SimCluster(kubeadm=True, elections=None, etcd=1, control_planes=1, workers=2)
     return with_add_ons(cluster, *own)
 
@@ -45,11 +45,11 @@ def releases(cluster: SimCluster) -> dict[str, str]:
     return {name_of(a.workload): release_of(a) for a in cluster.state().add_ons}
 
 
-def installed(plan: Plan) -> list[str]:
+def install_step_ids(plan: Plan) -> list[str]:
     return [s.id for s in plan.steps if s.action.kind == "install-add-on"]
 
 
-async def rolled_back(cluster: SimCluster) -> Plan:
+async def roll_back(cluster: SimCluster) -> Plan:
     session = cluster.session("back")
     back = (await prepare_rollback(await find_rollback_options(session, RUN), session)).plan
     assert back is not None
@@ -59,9 +59,9 @@ async def rolled_back(cluster: SimCluster) -> Plan:
 
 
 @virtual
-async def test_each_is_installed_once_in_its_turn_wherever_the_run_is_killed() -> None:
-    cluster, cut = small(CILIUM, INGRESS), CrashAtEachEffect()
-    plan = planned(cluster, UP)
+async def test_each_add_on_is_installed_once_and_in_order_despite_crashes() -> None:
+    cluster, cut = small_cluster(CILIUM, INGRESS), CrashAtEachEffect()
+    plan = planned(cluster, TARGET)
     ids = [s.id for s in plan.steps]
     assert ids[1] == "images/1.37.0/stage"
     assert ids[2:4] == ["add-ons/cilium-1.18.3/install", "add-ons/cilium-1.18.3/soak"]
@@ -75,12 +75,12 @@ async def test_each_is_installed_once_in_its_turn_wherever_the_run_is_killed() -
         f"{CILIUM.workload} 1.18.3",
         f"{INGRESS.workload} 2.0.0",
     ]
-    assert installed(planned(cluster, UP)) == []
+    assert install_step_ids(planned(cluster, TARGET)) == []
 
 
 @virtual
-async def test_the_plan_shows_the_command_and_its_steps_in_their_order() -> None:
-    plan = planned(small(CILIUM, INGRESS), UP)
+async def test_plan_shows_the_install_command_and_ordered_steps() -> None:
+    plan = planned(small_cluster(CILIUM, INGRESS), TARGET)
     text = render.text(plan)
     assert "cilium 1.17.9 -> 1.18.3, ingress 1.17.9 -> 2.0.0" in text
     assert "helm upgrade cilium cilium/cilium --version=1.18.3" in text
@@ -91,25 +91,27 @@ async def test_the_plan_shows_the_command_and_its_steps_in_their_order() -> None
 @pytest.mark.parametrize(
     ("target", "expected"),
     [
-        (replace(UP, only=("control-plane",)), ["cilium-1.18.3"]),
-        (replace(UP, only=("control-plane", "nodes"), pool="default"), ["cilium-1.18.3"]),
+        (replace(TARGET, only=("control-plane",)), ["cilium-1.18.3"]),
+        (replace(TARGET, only=("control-plane", "nodes"), pool="default"), ["cilium-1.18.3"]),
         (Target(kubernetes="1.36.0", only=("nodes",)), ["ingress-2.0.0"]),
         (Target(kubernetes="1.36.0"), ["cilium-1.18.3", "ingress-2.0.0"]),
         (Target(etcd="3.6.14"), []),
     ],
 )
-def test_a_part_of_the_upgrade_takes_its_own_along(target: Target, expected: list[str]) -> None:
+def test_partial_upgrade_includes_only_the_matching_add_ons(
+    target: Target, expected: list[str]
+) -> None:
     async def go() -> Plan:
-        return planned(small(CILIUM, INGRESS), target)
+        return planned(small_cluster(CILIUM, INGRESS), target)
 
-    assert [step.split("/")[1] for step in installed(run_virtual(go()))] == expected
+    assert [step.split("/")[1] for step in install_step_ids(run_virtual(go()))] == expected
 
 
 @virtual
-async def test_one_that_somebody_took_further_never_goes_back() -> None:
-    assert installed(planned(small(replace(CILIUM, version="1.16.0")), UP)) == []
-    cluster = small(CILIUM)
-    plan, cilium = planned(cluster, UP), cluster.world.add_ons[CILIUM.workload]
+async def test_add_on_newer_than_the_target_is_never_downgraded() -> None:
+    assert install_step_ids(planned(small_cluster(replace(CILIUM, version="1.16.0")), TARGET)) == []
+    cluster = small_cluster(CILIUM)
+    plan, cilium = planned(cluster, TARGET), cluster.world.add_ons[CILIUM.workload]
     cilium.images = at_release(cilium.images, "1.19.0")
     ended = await drive(cluster, plan)
     assert "cilium runs 1.19.0, but the plan changes it from 1.17.9 to 1.18.3" in ended.why
@@ -117,12 +119,12 @@ async def test_one_that_somebody_took_further_never_goes_back() -> None:
 
 
 @pytest.mark.parametrize("unknown", [OLD, "1.18.3"])
-def test_nothing_changes_unless_the_command_knows_both_releases(unknown: str) -> None:
+def test_add_on_is_unchanged_unless_both_releases_are_installable(unknown: str) -> None:
     @virtual
     async def go() -> None:
-        cluster = small(CILIUM)
+        cluster = small_cluster(CILIUM)
         cluster.world.add_ons[CILIUM.workload].unknown.add(unknown)
-        plan = planned(cluster, UP)
+        plan = planned(cluster, TARGET)
         assert (await drive(cluster, plan)).outcome == "failed"
         assert releases(cluster)["cilium"] == OLD
         cluster.world.add_ons[CILIUM.workload].unknown.clear()
@@ -133,9 +135,9 @@ def test_nothing_changes_unless_the_command_knows_both_releases(unknown: str) ->
 
 
 @virtual
-async def test_only_the_command_of_both_the_plan_and_pawl_yaml_is_run() -> None:
-    cluster = small(CILIUM)
-    plan = planned(cluster, UP)
+async def test_install_command_must_match_between_plan_and_config() -> None:
+    cluster = small_cluster(CILIUM)
+    plan = planned(cluster, TARGET)
     other = replace(CILIUM, install=("./other", "{version}"))
     cluster.config = replace(cluster.config, add_ons=(other,))
     ended = await drive(cluster, plan)
@@ -144,35 +146,35 @@ async def test_only_the_command_of_both_the_plan_and_pawl_yaml_is_run() -> None:
 
 
 @virtual
-async def test_a_cni_that_does_not_come_up_stops_the_run_and_goes_back() -> None:
-    cluster = small(CILIUM)
+async def test_unhealthy_cni_fails_the_run_and_can_be_rolled_back() -> None:
+    cluster = small_cluster(CILIUM)
     cluster.world.add_ons[CILIUM.workload].broken.add("1.18.3")
-    ended = await drive(cluster, planned(cluster, UP))
+    ended = await drive(cluster, planned(cluster, TARGET))
     assert ended.outcome == "failed"
     assert "A rollback is available: cilium is rolled back to 1.17.9" in ended.why
     assert versions(cluster)["kube-apiserver"] == {"1.36.0"}
-    assert "PAWL-N012" in {f.code for f in planned(cluster, UP).findings}
-    await rolled_back(cluster)
+    assert "PAWL-N012" in {f.code for f in planned(cluster, TARGET).findings}
+    await roll_back(cluster)
     assert releases(cluster)["cilium"] == OLD
 
 
 @virtual
-async def test_kubeadms_go_back_to_their_images_and_forward_again() -> None:
-    cluster = small()
+async def test_kubeadm_add_ons_can_be_rolled_back_and_upgraded_again() -> None:
+    cluster = small_cluster()
     before = releases(cluster)
     cluster.world.add_ons[KUBE_PROXY].broken.add("1.37.0")
-    assert (await drive(cluster, planned(cluster, UP))).outcome == "failed"
-    back = await rolled_back(cluster)
+    assert (await drive(cluster, planned(cluster, TARGET))).outcome == "failed"
+    back = await roll_back(cluster)
     assert render.describe_target(back) == "kube-proxy -> previous image, coredns -> previous image"
     assert releases(cluster) == before
     cluster.world.add_ons[KUBE_PROXY].broken.clear()
-    assert (await drive(cluster, planned(cluster, UP), run="run-2")).outcome == "done"
+    assert (await drive(cluster, planned(cluster, TARGET), run="run-2")).outcome == "done"
     assert releases(cluster)["kube-proxy"] == "1.37.0"
 
 
 @virtual
-async def test_a_kube_proxy_that_stayed_behind_is_upgraded_alone() -> None:
-    cluster = small()
+async def test_outdated_kube_proxy_is_upgraded_alone() -> None:
+    cluster = small_cluster()
     proxy = cluster.world.add_ons[KUBE_PROXY]
     proxy.images = at_release(proxy.images, "1.35.0")
     plan = await compute_plan(cluster.session(), Goal(kubernetes="1.36.0"))
@@ -182,52 +184,52 @@ async def test_a_kube_proxy_that_stayed_behind_is_upgraded_alone() -> None:
 
 
 @virtual
-async def test_after_two_rounds_of_nodes_kube_proxy_goes_back_by_one() -> None:
-    """Nodes of 1.33 follow at 1.36 already. Which CoreDNS that kubeadm has, no plan knows."""
+async def test_kube_proxy_rolls_back_one_round_after_two_node_upgrades() -> None:
+    """Nodes on 1.33 are first upgraded at 1.36. The plan does not know that release's CoreDNS."""
     cluster = SimCluster(kubeadm=True, elections=None, workers=1, kubernetes="1.33.0")
     between = {f"1.{minor}": f"1.{minor}.0" for minor in (34, 35, 36)}
     before = releases(cluster)
-    assert (await drive(cluster, planned(cluster, UP, releases=between))).outcome == "done"
-    await rolled_back(cluster)
+    assert (await drive(cluster, planned(cluster, TARGET, releases=between))).outcome == "done"
+    await roll_back(cluster)
     assert releases(cluster) == {**before, "kube-proxy": "1.36.0"}
 
 
 @virtual
-async def test_a_failed_gate_can_take_the_workers_of_kubeadm_back() -> None:
-    """Their part of the plan begins with the add-ons."""
-    cluster = small()
-    assert (await drive(cluster, planned(cluster, UP))).outcome == "done"
+async def test_node_rollback_includes_kubeadm_workers() -> None:
+    """The node phase of the plan starts with the add-on steps."""
+    cluster = small_cluster()
+    assert (await drive(cluster, planned(cluster, TARGET))).outcome == "done"
     session = cluster.session("back")
     back = await plan_node_rollback(await find_rollback_options(session, RUN), session)
     assert {s.action.node for s in back.steps} == {"", "worker-1", "worker-2"}
 
 
 @virtual
-async def test_a_failed_gate_takes_back_the_add_on_that_came_last_and_no_node() -> None:
-    cluster = small(INGRESS)
-    assert (await drive(cluster, planned(cluster, UP))).outcome == "done"
+async def test_node_rollback_reverts_only_the_last_add_on() -> None:
+    cluster = small_cluster(INGRESS)
+    assert (await drive(cluster, planned(cluster, TARGET))).outcome == "done"
     session = cluster.session("back")
     back = await plan_node_rollback(await find_rollback_options(session, RUN), session)
     assert [s.id for s in back.steps] == [f"back/add-ons/ingress-{OLD}/install", "back/landed"]
 
 
 @virtual
-async def test_what_cannot_be_upgraded_refuses_the_plan() -> None:
-    cluster = small(CILIUM, INGRESS, replace(CILIUM, workload="dns/DaemonSet/cache"))
+async def test_plan_rejects_add_ons_that_cannot_be_upgraded() -> None:
+    cluster = small_cluster(CILIUM, INGRESS, replace(CILIUM, workload="dns/DaemonSet/cache"))
     add_ons = cluster.world.add_ons
     add_ons[CILIUM.workload].complete_at = float("inf")
     add_ons[INGRESS.workload].images = (("main", "example.org/ingress:latest"),)
     del add_ons["dns/DaemonSet/cache"]
     with pytest.raises(Refused) as refused:
-        planned(cluster, UP)
+        planned(cluster, TARGET)
     for said in ("is not rolled out (0 of 3", "tag that is not a version", "is not in the cluster"):
         assert said in str(refused.value)
 
 
-def test_a_dry_run_lists_the_installation() -> None:
+def test_dry_run_lists_the_add_on_installation() -> None:
     async def seen() -> tuple[Plan, ClusterState, Config]:
-        cluster = small(CILIUM)
-        return planned(cluster, UP), cluster.state(), cluster.config
+        cluster = small_cluster(CILIUM)
+        return planned(cluster, TARGET), cluster.state(), cluster.config
 
     ended, changes, _ = dry_run.simulate_run(*run_virtual(seen()))
     assert ended.outcome == "done", ended.why
@@ -236,9 +238,11 @@ def test_a_dry_run_lists_the_installation() -> None:
 
 
 @pytest.mark.parametrize(("workers", "said"), [(1, "worker-1 is the only worker"), (2, "none")])
-def test_the_plan_says_when_a_new_kube_proxy_leaves_no_node(workers: int, said: str) -> None:
+def test_plan_warns_when_a_kube_proxy_upgrade_affects_the_only_worker(
+    workers: int, said: str
+) -> None:
     async def go() -> Plan:
-        return planned(SimCluster(kubeadm=True, workers=workers), UP)
+        return planned(SimCluster(kubeadm=True, workers=workers), TARGET)
 
     (step,) = [s for s in run_virtual(go()).steps if s.id == "add-ons/1.37.0/kubeadm"]
     assert step.disruption.startswith(said)

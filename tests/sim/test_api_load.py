@@ -1,4 +1,4 @@
-"""What a run asks of the Kubernetes API: whole lists by the phase, not by the node."""
+"""Tests that the number of full list requests in a run does not grow with the number of nodes."""
 
 from __future__ import annotations
 
@@ -15,15 +15,16 @@ from pawl.simulator.cluster import SimCluster
 from support.sim.clusters import QUICK, nodes_only
 from support.sim.harness import drive, plan_with_drain_forecast, virtual
 
-BY_MACHINE = {PATHS["Node"], "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases"}
-"""Lists that are as long as there are machines, and are read on every tick."""
-BEFORE_AN_EFFECT = {PATHS["VolumeAttachment"]}
-"""Read right before a machine goes; the API selects none by their node."""
+PER_NODE_LISTS = {PATHS["Node"], "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases"}
+"""Lists that have one entry per node and are read on every poll."""
+PRE_REMOVAL_LISTS = {PATHS["VolumeAttachment"]}
+"""Lists that are read before a machine is removed. The API cannot filter them by node."""
 
 
-async def lists(directory: Path, workers: int, strategy: str) -> tuple[Counter[str], int]:
-    """Return how often each list was begun in a run that empties so many nodes, and how many it has
-    emptied."""
+async def count_list_requests(
+    directory: Path, workers: int, strategy: str
+) -> tuple[Counter[str], int]:
+    """Run a node upgrade and return the request count per list and the number of drained nodes."""
     directory.mkdir()
     cluster = SimCluster(workers=workers, etcd=1, control_planes=1, policy=QUICK)
     target = replace(nodes_only(cluster), node_strategy=strategy)
@@ -32,17 +33,15 @@ async def lists(directory: Path, workers: int, strategy: str) -> tuple[Counter[s
     ended = await drive(cluster, plan, session=session)
     assert ended.outcome == "done", ended.why
     moved = [s for s in plan.steps if isinstance(s.action, UpgradeNode | RetireNode)]
-    return Counter({p: n for p, n in api.lists.items() if p not in BY_MACHINE}), len(moved)
+    return Counter({p: n for p, n in api.lists.items() if p not in PER_NODE_LISTS}), len(moved)
 
 
 @pytest.mark.parametrize("strategy", ["in-place", "replace"])
 @virtual
-async def test_an_emptied_node_costs_no_list_of_the_whole_cluster(
-    tmp_path: Path, strategy: str
-) -> None:
-    few, two = await lists(tmp_path / "few", 2, strategy)
-    many, six = await lists(tmp_path / "many", 6, strategy)
+async def test_draining_a_node_needs_no_cluster_wide_list(tmp_path: Path, strategy: str) -> None:
+    few, two = await count_list_requests(tmp_path / "few", 2, strategy)
+    many, six = await count_list_requests(tmp_path / "many", 6, strategy)
     assert (two, six) == (2, 6)
-    assert few[PATHS["Pod"]], "nothing was read by way of the API"
-    more = {path: n - few[path] for path, n in many.items() if path not in BEFORE_AN_EFFECT}
+    assert few[PATHS["Pod"]], "the run sent no requests to the API"
+    more = {path: n - few[path] for path, n in many.items() if path not in PRE_REMOVAL_LISTS}
     assert {path: n for path, n in more.items() if n > 0} == {}

@@ -1,4 +1,4 @@
-"""Whole runs on a simulated AWS: its delays, hooks, refusals, and answers that are behind."""
+"""Tests of full runs on simulated AWS, with delays, lifecycle hooks, errors and stale responses."""
 
 from __future__ import annotations
 
@@ -47,8 +47,8 @@ NODES = Target(kubernetes="1.37.0", only=("control-plane", "nodes"), node_strate
 REPLACED = Target(kubernetes="1.37.0", only=("control-plane",), control_plane_strategy="replace")
 
 
-async def settled(cluster: AwsCluster, name: str) -> SimGroup:
-    """The group once AWS has ended what it was told to."""
+async def settled_group(cluster: AwsCluster, name: str) -> SimGroup:
+    """Return the Auto Scaling group after AWS has completed all pending operations."""
     await anyio.sleep(60.0)
     cluster.world.advance()
     return cluster.aws.groups[name]
@@ -67,9 +67,9 @@ def plan_checksums(plan: Plan, *components: str) -> dict[str, str]:
 
 
 @virtual
-async def test_an_api_server_serves_until_the_balancer_has_stopped_sending() -> None:
-    """The balancer sends for 170 s after it calls a target `draining`; stopping one before is a
-    violation of the simulated world."""
+async def test_api_server_keeps_serving_until_the_load_balancer_stops_sending_traffic() -> None:
+    """The load balancer sends traffic for 170 s after it reports a target as `draining`. The
+    simulator records a violation if the API server stops earlier."""
     cluster = AwsCluster(workers=1)
     plan = planned(cluster, API)
     begun = cluster.world.now
@@ -77,15 +77,16 @@ async def test_an_api_server_serves_until_the_balancer_has_stopped_sending() -> 
     assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
     assert versions(cluster)["kube-apiserver"] == {"1.37.0"}
     done = [e.effect for e in cluster.journal.events("run-1") if isinstance(e, EffectDone)]
-    assert done.count("drain-balancer") == 6  # each server twice: emulating, and proper
+    assert done.count("drain-balancer") == 6  # twice per server: to start emulation and to finalize
     predicted = predict.wall_seconds(plan.steps)
     assert predicted > 6 * 400
     assert cluster.world.now - begun < 1.3 * predicted
 
 
 @pytest.mark.parametrize("keeps_clients", [False, True])
-def test_pods_that_connect_past_the_balancer_do_not_count(keeps_clients: bool) -> None:
-    """But where its connections bear their clients' addresses, nobody can tell them from pods'."""
+def test_pod_connections_that_bypass_the_load_balancer_are_not_counted(keeps_clients: bool) -> None:
+    """If the load balancer preserves client IPs, its connections cannot be distinguished from those
+    of pods."""
 
     @virtual
     async def go() -> None:
@@ -98,7 +99,7 @@ def test_pods_that_connect_past_the_balancer_do_not_count(keeps_clients: bool) -
         seen = await balancer.connection_count("cp-1")
         await anyio.sleep(DEREGISTRATION_LAG_SECONDS)
         last = await balancer.connection_count("cp-1")
-        assert seen != last, "it went on sending"
+        assert seen != last, "the load balancer should still have sent traffic"
         await anyio.sleep(30.0)
         assert (await balancer.connection_count("cp-1") == last) is not keeps_clients
 
@@ -106,15 +107,15 @@ def test_pods_that_connect_past_the_balancer_do_not_count(keeps_clients: bool) -
 
 
 @virtual
-async def test_groups_replace_their_machines_and_go_on_as_before() -> None:
+async def test_groups_replace_their_machines_and_keep_their_settings() -> None:
     cluster = AwsCluster(refuses=0.02)
-    cluster.aws.groups["web"].suspended.add("AZRebalance")  # by somebody else
+    cluster.aws.groups["web"].suspended.add("AZRebalance")  # suspended by an operator
     cluster.aws.groups["web"].hook = 45.0
     plan = plan_with_drain_forecast(cluster, NODES)
     ended = await drive(cluster, plan)
     assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
     assert versions(cluster)["kubelet"] == {"1.37.0"}
-    group = await settled(cluster, "web")
+    group = await settled_group(cluster, "web")
     assert (group.desired, len(group.lifecycles)) == (3, 3)
     assert group.suspended == {"AZRebalance"}
     assert group.tags == {
@@ -134,12 +135,12 @@ async def test_api_servers_are_replaced_one_by_one() -> None:
     ended = await drive(cluster, planned(cluster, REPLACED))
     assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
     assert versions(cluster)["kube-apiserver"] == {"1.37.0"}
-    group = await settled(cluster, "api")
+    group = await settled_group(cluster, "api")
     assert (len(group.lifecycles), group.suspended) == (3, set())
 
 
 @virtual
-async def test_a_group_ends_no_api_server_for_being_out_of_the_balancer() -> None:
+async def test_group_does_not_terminate_an_api_server_drained_from_the_load_balancer() -> None:
     cluster = AwsCluster(workers=1)
     api = cluster.aws.groups["api"]
     api.checked = "ELB"
@@ -152,24 +153,24 @@ async def test_a_group_ends_no_api_server_for_being_out_of_the_balancer() -> Non
     cluster.aws.groups["api"].checked = "ELB"
     ended = await drive(cluster, planned(cluster, REPLACED))
     assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
-    assert (await settled(cluster, "api")).suspended == set()
+    assert (await settled_group(cluster, "api")).suspended == set()
 
 
 @virtual
-async def test_machines_of_a_patch_release_emulate_no_older_minor() -> None:
-    """Those that they replace were born emulating one, and have been proper since."""
+async def test_patch_release_machines_do_not_emulate_an_older_minor() -> None:
+    """The replaced machines were launched with emulation and were finalized later."""
     cluster = AwsCluster(workers=1)
     patch = msgspec.structs.replace(REPLACED, kubernetes="1.37.1")
     for run, target in (("run-1", REPLACED), ("run-2", patch)):
         ended = await drive(cluster, planned(cluster, target), run=run)
         assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
-    await settled(cluster, "api")
+    await settled_group(cluster, "api")
     assert versions(cluster)["kube-apiserver"] == {"1.37.1"}
     assert versions(cluster)["emulates"] == {"1.37"}
 
 
 @virtual
-async def test_a_crash_around_every_effect_makes_no_second_machine() -> None:
+async def test_crash_around_every_effect_creates_no_duplicate_machine() -> None:
     cluster, hook, crashes = AwsCluster(workers=2), CrashAtEachEffect(), 0
     plan = plan_with_drain_forecast(cluster, NODES)
     while True:
@@ -180,14 +181,14 @@ async def test_a_crash_around_every_effect_makes_no_second_machine() -> None:
             crashes += 1
     assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
     assert crashes > 30
-    group = await settled(cluster, "web")
+    group = await settled_group(cluster, "web")
     assert (group.desired, len(group.lifecycles), group.suspended) == (2, 2, set())
     assert {b.admin for b in await cluster.session().balancer.members()} == {"ready"}
 
 
 @virtual
-async def test_a_group_makes_the_new_release_though_aws_was_busy_at_the_end() -> None:
-    """AWS takes no call for 3 s after each machine that it was told to end."""
+async def test_group_is_tagged_with_the_new_release_despite_throttling() -> None:
+    """AWS throttles all calls for 3 s after each request to terminate a machine."""
     cluster = AwsCluster(workers=2)
     answer, busy = cluster.aws.answer, 0.0
 
@@ -202,12 +203,12 @@ async def test_a_group_makes_the_new_release_though_aws_was_busy_at_the_end() ->
     cluster.aws.answer = throttled  # type: ignore[method-assign]
     ended = await drive(cluster, plan_with_drain_forecast(cluster, NODES))
     assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
-    assert (await settled(cluster, "web")).tags["pawl:kubernetes"] == "1.37.0"
+    assert (await settled_group(cluster, "web")).tags["pawl:kubernetes"] == "1.37.0"
 
 
 @virtual
-async def test_what_was_upgraded_in_place_is_made_so_from_now_on() -> None:
-    """A machine that the group makes in place of a failed one would run the old release."""
+async def test_in_place_upgrade_updates_the_release_that_the_group_launches() -> None:
+    """Otherwise, the replacement for a failed machine would run the old release."""
     cluster = AwsCluster(workers=1)
     for group in cluster.aws.groups.values():
         group.tags["pawl:kubernetes"] = "1.36.0"
@@ -229,7 +230,7 @@ async def test_what_was_upgraded_in_place_is_made_so_from_now_on() -> None:
 
 
 @virtual
-async def test_an_abort_gives_back_what_a_killed_run_has_suspended() -> None:
+async def test_abort_resumes_the_processes_that_a_killed_run_suspended() -> None:
     cluster = AwsCluster()
     plan = plan_with_drain_forecast(cluster, NODES)
 
@@ -252,8 +253,8 @@ async def test_an_abort_gives_back_what_a_killed_run_has_suspended() -> None:
 
 
 @virtual
-async def test_a_group_follows_its_load_while_a_run_is_paused() -> None:
-    """Else it would have the size of last night all day, where the run goes on in the next one."""
+async def test_group_autoscales_while_a_run_is_paused() -> None:
+    """Otherwise, a run that spans two nights would keep the group at its night size all day."""
     cluster = AwsCluster()
     plan, group = plan_with_drain_forecast(cluster, NODES), cluster.aws.groups["web"]
 
@@ -274,8 +275,8 @@ async def test_a_group_follows_its_load_while_a_run_is_paused() -> None:
 
 
 @virtual
-async def test_a_node_that_joined_meanwhile_is_told_to_be_old() -> None:
-    """AWS makes another one in place of a machine that fails, from the oldest release."""
+async def test_outdated_node_that_joined_during_the_run_is_reported() -> None:
+    """AWS replaces a failed machine with one that runs the oldest release."""
     cluster = AwsCluster(workers=2)
     group = cluster.aws.groups["web"]
     group.most = 4
@@ -297,7 +298,7 @@ async def test_a_node_that_joined_meanwhile_is_told_to_be_old() -> None:
 
 
 @virtual
-async def test_no_step_begins_while_aws_replaces_machines_itself() -> None:
+async def test_no_step_starts_during_an_instance_refresh() -> None:
     cluster = AwsCluster()
     plan, group = plan_with_drain_forecast(cluster, NODES), cluster.aws.groups["web"]
 
@@ -310,7 +311,7 @@ async def test_no_step_begins_while_aws_replaces_machines_itself() -> None:
     assert ended.outcome == "failed"
     cancel = "aws autoscaling cancel-instance-refresh --auto-scaling-group-name web"
     assert f"replaced by an instance refresh of the group web (to cancel it: {cancel})" in ended.why
-    assert len(group.lifecycles) == 4, "the new one is there, and no old one was ended"
+    assert len(group.lifecycles) == 4, "expected one new machine and no terminated ones"
     group.refresh = "Cancelled"
     resume(cluster)
     ended = await drive(cluster, plan)
@@ -318,8 +319,8 @@ async def test_no_step_begins_while_aws_replaces_machines_itself() -> None:
 
 
 @virtual
-async def test_an_order_that_aws_has_not_carried_out_is_told() -> None:
-    """It may still do so tomorrow, when nobody wants the machine any more."""
+async def test_unfulfilled_capacity_request_is_reported_for_cleanup() -> None:
+    """AWS could still launch the machine later, when it is no longer needed."""
     cluster = AwsCluster()
     cluster.aws._launch = lambda name: None  # type: ignore[method-assign]
     machines = cluster.session().machines
@@ -334,7 +335,7 @@ async def test_an_order_that_aws_has_not_carried_out_is_told() -> None:
 
 
 @virtual
-async def test_a_machine_that_was_born_otherwise_is_ended_without_another_in_its_place() -> None:
+async def test_machine_with_the_wrong_image_fails_with_a_terminate_command() -> None:
     cluster = AwsCluster()
     machines = cluster.session().machines
     assert machines is not None
@@ -346,7 +347,7 @@ async def test_a_machine_that_was_born_otherwise_is_ended_without_another_in_its
 
 
 @virtual
-async def test_a_group_without_room_for_one_more_is_told() -> None:
+async def test_group_at_its_max_size_fails_the_run_before_any_cordon() -> None:
     cluster = AwsCluster()
     cluster.aws.groups["web"].most = 3
     ended = await drive(cluster, plan_with_drain_forecast(cluster, NODES))
@@ -357,7 +358,7 @@ async def test_a_group_without_room_for_one_more_is_told() -> None:
 
 
 @virtual
-async def test_a_machine_has_its_whole_time_once_it_is_its_turn() -> None:
+async def test_machine_timeout_starts_when_its_launch_starts() -> None:
     """A group grows by one machine at a time, so the third one waits for two others."""
     cluster = AwsCluster()
     cluster.aws.groups["web"].most = 6
@@ -387,9 +388,7 @@ async def test_a_machine_has_its_whole_time_once_it_is_its_turn() -> None:
         ),
     ],
 )
-def test_a_machine_that_aws_does_not_end_is_told_with_its_reason(
-    code: str, said: str, told: str
-) -> None:
+def test_failed_termination_reports_the_aws_error(code: str, said: str, told: str) -> None:
     @virtual
     async def go() -> None:
         cluster = AwsCluster()
@@ -410,8 +409,8 @@ def test_a_machine_that_aws_does_not_end_is_told_with_its_reason(
 
 
 @virtual
-async def test_the_acceptance_script_measures_what_aws_does() -> None:
-    """On the simulated AWS, whose times are known."""
+async def test_acceptance_script_measures_the_aws_delays() -> None:
+    """Run the script against simulated AWS, whose delays are known."""
     accept = runpy.run_path(str(ROOT / "deploy/aws/accept.py"))
     cluster = AwsCluster()
     session = cluster.session()
@@ -431,5 +430,5 @@ async def test_the_acceptance_script_measures_what_aws_does() -> None:
     more, less = await accept["grows"](machines, "default", "1.36.0", 1)
     assert more > LAUNCH + BOOT
     assert less < 30.0
-    group = await settled(cluster, "web")
+    group = await settled_group(cluster, "web")
     assert (len(group.lifecycles), group.suspended, cluster.world.violations) == (3, set(), [])

@@ -1,4 +1,4 @@
-"""Snapshots: there before each point of no return, fresh when it is passed, and nobody else's."""
+"""Tests that a fresh snapshot precedes each point of no return and that pruning is safe."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ from support.sim.harness import RUN, approve, drive, planned, virtual
 
 SOAK = SoakConfig(etcd=20.0, control_plane=20.0, node=10.0)
 QUICK = PolicyConfig(approvals=(), soak=SOAK)
-ASKS = PolicyConfig(approvals=("control-plane-finish",), soak=SOAK)
+WITH_APPROVAL = PolicyConfig(approvals=("control-plane-finish",), soak=SOAK)
 
 
-def made(cluster: SimCluster, run: str = RUN) -> list[backup.BackupRecord]:
+def backups_of(cluster: SimCluster, run: str = RUN) -> list[backup.BackupRecord]:
     return [
         k
         for k in backup.recorded_backups(cluster.journal.evidence(backup.EVIDENCE))
@@ -31,29 +31,29 @@ def made(cluster: SimCluster, run: str = RUN) -> list[backup.BackupRecord]:
 
 
 @pytest.mark.parametrize(("hours", "snapshots"), [(0.0, 1), (60.0, 2)])
-def test_a_late_approval_is_met_with_a_new_snapshot(hours: float, snapshots: int) -> None:
+def test_late_approval_triggers_a_new_snapshot(hours: float, snapshots: int) -> None:
     @virtual
     async def go() -> None:
-        cluster = SimCluster(policy=ASKS)
+        cluster = SimCluster(policy=WITH_APPROVAL)
         plan = planned(cluster, Target(kubernetes="1.37.0"))
         assert (await drive(cluster, plan, wait=False)).outcome == "paused"
-        assert len(made(cluster)) == 1
+        assert len(backups_of(cluster)) == 1
         await cluster.session().clock.sleep(hours * 3600.0)
         approve(cluster, plan, "control-plane-finish")
         assert (await drive(cluster, plan)).outcome == "done"
-        assert len(made(cluster)) == snapshots
+        assert len(backups_of(cluster)) == snapshots
         began = (
             read_run_state(cluster.journal, RUN).step("control-plane/1.37.0/finish/cp-3").started_at
         )
         assert began is not None
-        assert 0 < began - made(cluster)[-1].at < 60.0
+        assert 0 < began - backups_of(cluster)[-1].at < 60.0
         assert cluster.world.violations == []
 
     go()
 
 
 @virtual
-async def test_a_run_that_lay_between_the_gate_and_its_act_passes_the_gate_again() -> None:
+async def test_run_interrupted_after_the_point_of_no_return_check_takes_a_new_snapshot() -> None:
     cluster = SimCluster(policy=QUICK)
     plan = planned(cluster, Target(kubernetes="1.37.0"))
     stop = StopRequest()
@@ -64,14 +64,14 @@ async def test_a_run_that_lay_between_the_gate_and_its_act_passes_the_gate_again
                 stop.request("It is Friday.")
 
     assert (await drive(cluster, plan, stop=stop, narrator=AtTheGate())).outcome == "interrupted"
-    assert len(made(cluster)) == 1
+    assert len(backups_of(cluster)) == 1
     await cluster.session().clock.sleep(60 * 3600.0)
     assert (await drive(cluster, plan)).outcome == "done"
-    assert len(made(cluster)) == 2
+    assert len(backups_of(cluster)) == 2
 
 
 @virtual
-async def test_only_what_this_cluster_made_is_deleted_and_nothing_that_a_run_may_need() -> None:
+async def test_pruning_deletes_only_this_clusters_old_snapshots() -> None:
     cluster = SimCluster(policy=QUICK, etcd_version="3.6.14")
     cluster.config = replace(cluster.config, backup=BackupConfig(directory="backups", keep=2))
     kept = cluster.world.etcd.snapshots
@@ -89,12 +89,12 @@ async def test_only_what_this_cluster_made_is_deleted_and_nothing_that_a_run_may
     for run, version in enumerate(["3.6.15", "3.6.16", "3.6.17", "3.6.18"]):
         await roll(f"run-{run}", version)
     ours = {p for p in kept if p not in others}
-    assert ours == {made(cluster, f"run-{run}")[0].backup.path for run in (2, 3)}
+    assert ours == {backups_of(cluster, f"run-{run}")[0].backup.path for run in (2, 3)}
     assert others.items() <= kept.items()
 
 
 @virtual
-async def test_a_snapshot_that_is_gone_is_no_way_back_and_is_named() -> None:
+async def test_missing_snapshot_is_reported_and_not_offered_for_rollback() -> None:
     cluster = SimCluster(policy=QUICK)
     plan = planned(cluster, Target(kubernetes="1.37.0", only=("control-plane",)))
     assert (await drive(cluster, plan)).outcome == "done"
@@ -104,8 +104,8 @@ async def test_a_snapshot_that_is_gone_is_no_way_back_and_is_named() -> None:
     assert "backup-before-control-plane-finish" in found.missing_snapshots[0]
 
 
-def test_what_was_changed_since_is_not_ours() -> None:
-    """`expired_backups` names the oldest beyond `keep`, but none of a run that is not over."""
+def test_expired_backups_exclude_those_of_unfinished_runs() -> None:
+    """`expired_backups` returns the backups beyond `keep`, except those of unfinished runs."""
     there = [
         backup.BackupRecord(
             run=run,
@@ -122,7 +122,7 @@ def test_what_was_changed_since_is_not_ours() -> None:
 
 
 @virtual
-async def test_an_upgrade_of_kubernetes_alone_has_its_snapshot() -> None:
+async def test_kubernetes_only_upgrade_takes_a_snapshot() -> None:
     cluster = SimCluster(policy=QUICK)
     plan = planned(cluster, Target(kubernetes="1.37.0"))
     kinds = [type(s.action).__name__ for s in plan.steps]

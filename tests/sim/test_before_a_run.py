@@ -1,4 +1,4 @@
-"""What is unwell right before a run and is well again soon does not end it."""
+"""Tests that transient problems at the start of a run do not fail the run."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from support.sim.harness import UP, drive, plan_with_drain_forecast, planned, vi
 
 @pytest.mark.parametrize("seconds", [30.0, 200.0])
 @virtual
-async def test_a_run_waits_for_a_workload_that_is_just_being_rolled_out(seconds: float) -> None:
+async def test_run_waits_for_a_workload_rollout_in_progress(seconds: float) -> None:
     cluster = SimCluster()
     plan = planned(cluster, UP)
     pod = next(p for p in cluster.world.pods.pods.values() if p.name.startswith("web-"))
@@ -23,7 +23,7 @@ async def test_a_run_waits_for_a_workload_that_is_just_being_rolled_out(seconds:
 
 
 @virtual
-async def test_what_else_is_wrong_for_a_moment_ends_no_run_that_waits() -> None:
+async def test_transient_alarm_does_not_fail_a_waiting_run() -> None:
     cluster = SimCluster()
     plan, world = planned(cluster, UP), cluster.world
     pod = next(p for p in world.pods.pods.values() if p.name.startswith("web-"))
@@ -37,9 +37,7 @@ async def test_what_else_is_wrong_for_a_moment_ends_no_run_that_waits() -> None:
 @pytest.mark.parametrize("surges", [True, False])
 @pytest.mark.parametrize("starting", [1, 3])
 @virtual
-async def test_what_its_budget_refuses_meanwhile_needs_no_other_plan(
-    starting: int, surges: bool
-) -> None:
+async def test_temporarily_exhausted_pdb_needs_no_new_plan(starting: int, surges: bool) -> None:
     cluster = running(
         Deployment(namespace="shop", name="web", replicas=3, minimum=2, surges=surges), pace=Pace()
     )

@@ -1,8 +1,8 @@
-"""SIGKILL before and after every effect of a whole run: same end state, no effect twice.
+"""Tests that SIGKILL before or after any effect changes neither the end state nor the effects.
 
-One run is cut at each of its effects, first right before the act and then right after it, and gone
-on with by a new process each time. A lost process leaves nothing but the cluster, the journal and
-the lock file; here it does not even get to unwind its waits.
+The run is killed at each effect, first just before and then just after it, and a new process
+resumes it each time. A killed process leaves only the cluster, the journal and the lock file
+behind. It does not run any cleanup code.
 """
 
 from __future__ import annotations
@@ -39,11 +39,12 @@ from support.sim.outcomes import NEW, changes
         ("replace", False, "3.5.33", True),
         ("in-place", True, "3.5.33", True),
         ("in-place", True, "3.6.8", True),
-        ("in-place", True, "3.6.14", False),  # kubelets of control planes in steps of their own
+        # upgrades the control plane kubelets in separate steps
+        ("in-place", True, "3.6.14", False),
         ("in-place", False, "3.5.33", False),  # a canary API server instead of emulation
     ],
 )
-def test_a_crash_around_every_effect(
+def test_run_survives_a_crash_around_every_effect(
     strategy: str, kubeadm: bool, etcd: str, two_step: bool
 ) -> None:
     @virtual
@@ -71,7 +72,7 @@ def test_a_crash_around_every_effect(
         assert kubeadm or versions(cut) == NEW
         assert crashes > 100
         twice = {k: n for k, n in changes(cut).items() if n > max(1, changes(smooth)[k])}
-        assert not twice, "done more often than in a run without a crash"
+        assert not twice, "effects were repeated more often than in a run without crashes"
         evicted = Counter(c.target for c in cut.world.changes if c.verb == "evict")
         assert not [uid for uid, n in evicted.items() if n > 1]
         released = Counter(c.target for c in cut.world.changes if c.verb == "release")
@@ -81,14 +82,14 @@ def test_a_crash_around_every_effect(
         assert not [n for n in cut.state().nodes if n.unschedulable or n.taints]
         assert {b.admin for b in cut.state().balancer} == {"ready"}
         owed = [r for r in list_temporary_changes(cut.journal.entries) if r.reverted_at is None]
-        assert not owed, "the report says so of what was given back"
+        assert not owed, "the journal still lists temporary changes as not reverted"
 
     go()
 
 
 @virtual
-async def test_the_next_action_comes_within_ten_seconds() -> None:
-    """From the start of the process after a SIGKILL to its first step."""
+async def test_resumed_run_starts_a_step_within_ten_seconds() -> None:
+    """Measure the virtual time from the restart after SIGKILL to the first step."""
     cluster = SimCluster()
     plan = planned(cluster)
     crashes = 0
@@ -112,7 +113,7 @@ async def test_the_next_action_comes_within_ten_seconds() -> None:
 
 
 @virtual
-async def test_a_lost_journal_costs_history_not_safety() -> None:
+async def test_run_completes_safely_after_the_journal_is_lost() -> None:
     cluster = SimCluster()
     plan = planned(cluster)
     with pytest.raises(Crash):
@@ -127,8 +128,8 @@ async def test_a_lost_journal_costs_history_not_safety() -> None:
 
 
 @virtual
-async def test_the_machine_of_a_node_with_another_name_is_not_forgotten() -> None:
-    """Only the node tells its machine's name, and it was deleted before the crash."""
+async def test_machine_is_removed_after_a_crash_when_its_node_has_another_name() -> None:
+    """Only the Node object records the machine's name, and it was deleted before the crash."""
     cluster = SimCluster(workloads=False)
     world = cluster.world
     world.nodes["node-1"] = dataclasses.replace(world.nodes.pop("worker-1"), name="node-1")

@@ -1,5 +1,7 @@
-"""A new machine takes pods when its DaemonSet pods are Ready, and what was broken before blocks
-nobody."""
+"""Tests that a new machine receives pods only after its DaemonSet pods are Ready.
+
+DaemonSets that were already broken do not block the run.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +32,7 @@ def with_daemons(*daemons: DaemonSet, deadline: float = DEADLINE) -> tuple[SimCl
     return cluster, plan_with_drain_forecast(cluster, target)
 
 
-def moved(cluster: SimCluster) -> list[str]:
+def moved_pods(cluster: SimCluster) -> list[str]:
     return [c.target for c in cluster.world.changes if c.verb in ("evict", "release")]
 
 
@@ -41,13 +43,13 @@ def notes(cluster: SimCluster) -> list[str]:
 
 
 def cni(cluster: SimCluster) -> dict[str, float]:
-    """Node -> when its pod is Ready."""
+    """Return the time at which the CNI pod becomes Ready, by node name."""
     pods = cluster.world.pods.pods.values()
     return {p.node: p.ready_at for p in pods if p.owner == "DaemonSet/cni"}
 
 
 @virtual
-async def test_no_pod_goes_to_a_new_machine_before_its_daemon_pods_are_ready() -> None:
+async def test_no_pod_moves_to_a_new_machine_before_its_daemonset_pods_are_ready() -> None:
     cluster, plan = with_daemons(DaemonSet(namespace="kube-system", name="cni", starts=8.0))
     ended = await drive(cluster, plan)
     assert ended.outcome == "done", ended.why
@@ -64,7 +66,7 @@ async def test_no_pod_goes_to_a_new_machine_before_its_daemon_pods_are_ready() -
 
 
 @virtual
-async def test_one_that_is_ready_everywhere_else_pauses_the_run_and_nothing_has_moved() -> None:
+async def test_daemonset_that_fails_only_on_the_new_node_pauses_the_run() -> None:
     cluster, plan = with_daemons(
         DaemonSet(namespace="kube-system", name="cni", broken=("worker-1-",)),
         DaemonSet(namespace="logs", name="agent"),
@@ -75,7 +77,7 @@ async def test_one_that_is_ready_everywhere_else_pauses_the_run_and_nothing_has_
     assert f"pod kube-system/{pod.name} on {pod.node} is not Ready; 3 of 3 pods" in ended.why
     assert f"for {DEADLINE:.0f} s" in ended.why
     assert "pawl resume" in ended.why
-    assert moved(cluster) == []
+    assert moved_pods(cluster) == []
     pod.ready_at = 0.0
     cluster.world.pods.daemons[0].broken = ()
     resume(cluster)
@@ -84,7 +86,7 @@ async def test_one_that_is_ready_everywhere_else_pauses_the_run_and_nothing_has_
 
 
 @virtual
-async def test_one_that_is_broken_everywhere_is_told_and_not_waited_for() -> None:
+async def test_daemonset_that_is_broken_everywhere_is_reported_without_waiting() -> None:
     cluster, plan = with_daemons(
         DaemonSet(namespace="kube-system", name="cni", broken=("worker-",))
     )
@@ -97,7 +99,7 @@ async def test_one_that_is_broken_everywhere_is_told_and_not_waited_for() -> Non
 
 
 @virtual
-async def test_one_that_is_broken_somewhere_is_waited_for_and_then_told() -> None:
+async def test_partially_broken_daemonset_is_reported_after_waiting() -> None:
     cluster, plan = with_daemons(
         DaemonSet(namespace="kube-system", name="cni", broken=("worker-1-", "worker-2"))
     )
@@ -110,7 +112,7 @@ async def test_one_that_is_broken_somewhere_is_waited_for_and_then_told() -> Non
 
 
 @virtual
-async def test_zero_asks_nobody_and_unread_facts_are_told() -> None:
+async def test_zero_timeout_skips_the_check_and_unreadable_daemonsets_are_reported() -> None:
     broken = DaemonSet(namespace="kube-system", name="cni", broken=("worker-1-",))
     cluster, plan = with_daemons(broken, deadline=0.0)
     ended: RunEnded = await drive(cluster, plan)

@@ -34,8 +34,8 @@ def cluster(kubernetes: str = "1.36.0", etcd: str = "3.6.8", *, kubeadm: bool = 
     )
 
 
-def messages(made: Plan) -> dict[str, str]:
-    return {f.code.removeprefix("PAWL-"): f.message for f in made.findings}
+def messages(upgrade_plan: Plan) -> dict[str, str]:
+    return {f.code.removeprefix("PAWL-"): f.message for f in upgrade_plan.findings}
 
 
 @pytest.mark.parametrize(
@@ -59,10 +59,10 @@ def test_default_etcd_version(kubernetes: str, etcd: str, goal: Goal, expected: 
         sim = cluster(kubernetes, etcd)
         return await compute_plan(goal, sim.config, sim.state(), newest_releases=KNOWN)
 
-    made = run_virtual(make())
-    assert made.target.etcd == expected
-    assert ("E033" in messages(made)) == bool(expected)
-    assert any(step.id.startswith("etcd/") for step in made.steps) == bool(expected)
+    upgrade_plan = run_virtual(make())
+    assert upgrade_plan.target.etcd == expected
+    assert ("E033" in messages(upgrade_plan)) == bool(expected)
+    assert any(step.id.startswith("etcd/") for step in upgrade_plan.steps) == bool(expected)
 
 
 @virtual
@@ -130,21 +130,21 @@ async def test_missing_artifact_of_the_default_names_the_opt_out() -> None:
 def test_plan_from_another_machine_passes_verification(etcd: str) -> None:
     async def verify() -> None:
         session = cluster().session()
-        made, _ = await plan_with_state(session, replace(GOAL, etcd=etcd))
-        assert await verified_plan(session, made, SILENT) == made
+        upgrade_plan, _ = await plan_with_state(session, replace(GOAL, etcd=etcd))
+        assert await verified_plan(session, upgrade_plan, SILENT) == upgrade_plan
 
     run_virtual(verify())
 
 
 @pytest.mark.parametrize(("entry", "expected"), [("", "3.7.0"), (', "etcd": "keep"', "")])
 def test_gitops_file_can_opt_out(entry: str, expected: str) -> None:
-    wanted = versions_file.parse(f'{{"kubernetes": "1.37.0"{entry}}}', "versions.json")
+    requested = versions_file.parse(f'{{"kubernetes": "1.37.0"{entry}}}', "versions.json")
 
     async def make() -> Plan:
-        return await plan_for_versions(cluster().session(), wanted)
+        return await plan_for_versions(cluster().session(), requested)
 
-    made = run_virtual(make())
-    assert (made.target.etcd, made.target.requested) == (expected, wanted)
+    upgrade_plan = run_virtual(make())
+    assert (upgrade_plan.target.etcd, upgrade_plan.target.requested) == (expected, requested)
 
 
 def test_gitops_file_needs_a_version_besides_keep() -> None:
@@ -174,11 +174,11 @@ def test_cluster_with_kubeadms_own_etcd_gets_a_plan_for_the_next_minor(minor: in
 @virtual
 async def test_run_of_several_minors_ends_with_the_default_etcd() -> None:
     sim = cluster("1.31.4", "3.5.15")
-    made = await compute_plan(
+    upgrade_plan = await compute_plan(
         Goal(kubernetes="1.34.3"), sim.config, sim.state(), newest_releases=KNOWN
     )
     ended = await drive(
-        sim, simulated_plan(sim, made.target, releases={"1.32": "1.32.3", "1.33": "1.33.4"})
+        sim, simulated_plan(sim, upgrade_plan.target, releases={"1.32": "1.32.3", "1.33": "1.33.4"})
     )
     assert ended.outcome == "done", ended.why
     assert {member.version for member in sim.state().members} == {"3.6.11"}

@@ -1,4 +1,4 @@
-"""A dry run takes the path of a run, against a twin of what was observed."""
+"""Tests that a dry run performs the same steps as a real run, against a simulated cluster."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from support.sim.harness import drive, planned
 from support.sim.outcomes import UNCOUNTED, changes
 
 
-def test_it_passes_points_of_no_return_at_which_a_run_waits_for_a_person() -> None:
-    """In virtual time nobody ever comes: without an approval it would go round for ever."""
+def test_dry_run_passes_points_of_no_return_without_approval() -> None:
+    """No operator approves a dry run, so waiting for an approval would never end."""
 
     async def observed() -> tuple[Plan, ClusterState, SimCluster]:
         cluster = SimCluster(policy=PolicyConfig())
@@ -25,13 +25,13 @@ def test_it_passes_points_of_no_return_at_which_a_run_waits_for_a_person() -> No
     assert (ended.outcome, broken) == ("done", ()), ended.why
 
 
-def test_it_does_what_the_run_does() -> None:
+def test_dry_run_makes_the_same_changes_as_a_real_run() -> None:
     async def observed() -> tuple[Plan, ClusterState, SimCluster]:
         cluster = SimCluster()
         return planned(cluster), cluster.state(), cluster
 
     async def real() -> SimCluster:
-        cluster = SimCluster(elections=None)  # a rehearsal has none
+        cluster = SimCluster(elections=None)  # a dry run has no leader elections
         assert (await drive(cluster, planned(cluster))).outcome == "done"
         return cluster
 

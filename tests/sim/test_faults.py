@@ -1,4 +1,4 @@
-"""Each fault ends safe, with a sentence that explains it, and the run goes on once it is fixed."""
+"""Tests that each fault leaves the cluster safe, is explained, and allows the run to resume."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ ETCD_REPLACE = Target(etcd="3.6.14", only=("etcd",), etcd_strategy="replace")
 
 
 @virtual
-async def test_the_new_binary_crash_loops() -> None:
+async def test_crash_looping_etcd_binary_is_rolled_back() -> None:
     cluster = quick()
     cluster.world.crashing.add(("etcd", "3.6.14"))
     ended = await drive(cluster, planned(cluster, ETCD))
@@ -60,7 +60,7 @@ async def test_the_new_binary_crash_loops() -> None:
 
 
 @virtual
-async def test_the_new_binary_never_becomes_healthy() -> None:
+async def test_etcd_binary_that_never_becomes_healthy_is_rolled_back() -> None:
     cluster = quick()
     cluster.world.never_ready.add(("etcd", "3.6.14"))
     ended = await drive(cluster, planned(cluster, ETCD))
@@ -73,7 +73,7 @@ async def test_the_new_binary_never_becomes_healthy() -> None:
 
 
 @virtual
-async def test_a_second_member_dies_while_one_is_stopped() -> None:
+async def test_stopped_member_is_restarted_when_a_second_member_fails() -> None:
     cluster = quick()
 
     def dies(world: World) -> None:
@@ -85,19 +85,19 @@ async def test_a_second_member_dies_while_one_is_stopped() -> None:
     assert ended.outcome in ("failed", "paused")
     assert "etcd-3" in ended.why
     assert cluster.world.violations == []
-    assert cluster.world.runs("etcd-2", "etcd"), "the member that was stopped is up again"
+    assert cluster.world.runs("etcd-2", "etcd"), "the stopped member was not restarted"
     at = {c.identity: c.at for c in cluster.world.changes}
     down = at["start", "etcd-2/etcd"] - at["stop", "etcd-2/etcd"]
-    assert down < 8.0, f"without quorum for {down:.0f} s, because the API was asked first"
+    assert down < 8.0, f"no quorum for {down:.0f} s; pawl may have queried the API first"
     assert cluster.world.etcd.has_quorum()
     failed = {e.step for e in cluster.journal.events(RUN) if isinstance(e, StepFailed)}
-    assert "etcd/3.6.14/swap/etcd-2" not in failed, "its data was compared with a living member's"
+    assert "etcd/3.6.14/swap/etcd-2" not in failed, "the hash check should use a running member"
     cluster.world.boot("etcd-3")
     await goes_on(cluster)
 
 
 @virtual
-async def test_the_transferee_dies_during_the_move() -> None:
+async def test_run_completes_when_the_new_leader_fails_during_the_transfer() -> None:
     cluster = quick()
 
     def dies(world: World) -> None:
@@ -112,7 +112,7 @@ async def test_the_transferee_dies_during_the_move() -> None:
 
 
 @virtual
-async def test_the_leader_changes_between_check_and_stop() -> None:
+async def test_leader_is_not_stopped_when_leadership_changes_after_the_check() -> None:
     cluster = quick()
     stopped_leading: list[str] = []
 
@@ -128,11 +128,11 @@ async def test_the_leader_changes_between_check_and_stop() -> None:
     assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
     assert stopped_leading != ["etcd-2"]
     moves = [c for c in cluster.world.changes if c.verb == "move-leader"]
-    assert moves, "a leader was moved away before its stop"
+    assert moves, "leadership was not transferred before the stop"
 
 
 @virtual
-async def test_the_host_reboots_during_the_swap() -> None:
+async def test_run_completes_when_the_host_reboots_during_its_upgrade() -> None:
     cluster = quick()
     cluster.world.on("after", "switch", "etcd-2/etcd to 3.6.14", lambda w: w.reboot("etcd-2", 30.0))
     ended = await drive(cluster, planned(cluster, ETCD))
@@ -140,7 +140,7 @@ async def test_the_host_reboots_during_the_swap() -> None:
 
 
 @pytest.mark.parametrize("verb", ["stop etcd-2/etcd", "switch etcd-2/etcd to 3.6.14"])
-def test_ssh_drops_after_the_command_ran(verb: str) -> None:
+def test_effect_is_not_repeated_when_ssh_drops_after_the_command(verb: str) -> None:
     @virtual
     async def go() -> None:
         cluster = quick()
@@ -155,13 +155,13 @@ def test_ssh_drops_after_the_command_ran(verb: str) -> None:
         ended = await drive(cluster, planned(cluster, ETCD))
         assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
         done = [c for c in cluster.world.changes if c.identity == (name, target)]
-        assert len(done) == 1, "the effect had happened, and was found"
+        assert len(done) == 1, "the completed effect was repeated"
 
     go()
 
 
 @virtual
-async def test_a_machine_comes_back_with_an_empty_disk() -> None:
+async def test_replacement_machine_with_an_empty_disk_keeps_etcd_stopped() -> None:
     cluster = quick()
     cluster.world.blank_disks.add("etcd-2")
     ended = await drive(cluster, planned(cluster, ETCD_REPLACE))
@@ -169,9 +169,9 @@ async def test_a_machine_comes_back_with_an_empty_disk() -> None:
     assert "etcd-2 came back with an empty data disk" in ended.why
     assert "member remove" in ended.why
     unit = cluster.world.hosts["etcd-2"].units["etcd"]
-    assert unit.state == "down", "stopped, so that it cannot vote with an empty log"
+    assert unit.state == "down", "a member with an empty log must not vote"
     made = [c for c in cluster.world.changes if c.verb == "replace-machine"]
-    assert len(made) == 1, "the old image would have found the same disk"
+    assert len(made) == 1, "retrying with the old image would find the same disk"
     assert sorted(cluster.world.etcd.up()) == ["etcd-1", "etcd-3"]
     assert cluster.world.violations == []
     cluster.world.hosts["etcd-2"].disk_has_data = True
@@ -180,7 +180,7 @@ async def test_a_machine_comes_back_with_an_empty_disk() -> None:
 
 
 @virtual
-async def test_a_new_machine_that_never_answers_is_not_taken_for_a_damaged_disk() -> None:
+async def test_unreachable_new_machine_is_not_reported_as_a_damaged_disk() -> None:
     cluster = quick()
     session = cluster.session()
     made = session.machines.replace  # type: ignore[union-attr]
@@ -203,7 +203,7 @@ async def test_a_new_machine_that_never_answers_is_not_taken_for_a_damaged_disk(
 
 
 @virtual
-async def test_a_provider_that_refuses_leaves_no_member_stopped() -> None:
+async def test_member_is_restarted_when_the_provider_rejects_the_replacement() -> None:
     cluster = quick()
     session = cluster.session()
 
@@ -220,8 +220,8 @@ async def test_a_provider_that_refuses_leaves_no_member_stopped() -> None:
 
 
 @virtual
-async def test_a_provider_that_refuses_and_keeps_the_disk_leaves_the_member_stopped() -> None:
-    """Without its log it would be a voter that may lose what the cluster has acknowledged."""
+async def test_member_stays_stopped_when_the_provider_fails_after_detaching_its_disk() -> None:
+    """A member that votes without its log could lose writes that the cluster has acknowledged."""
     cluster = quick()
     session = cluster.session()
     assert session.machines is not None
@@ -240,8 +240,8 @@ async def test_a_provider_that_refuses_and_keeps_the_disk_leaves_the_member_stop
 
 
 @virtual
-async def test_a_provider_that_refuses_the_way_back_leaves_no_member_stopped() -> None:
-    """What kept the new machine's member from being healthy has passed by then."""
+async def test_member_is_restarted_when_the_provider_rejects_the_rollback() -> None:
+    """By the time of the rollback, the fault that kept the new member unhealthy has cleared."""
     cluster = quick()
     cluster.world.never_ready.add(("etcd@etcd-2", "3.6.14"))
     session = cluster.session()
@@ -264,7 +264,7 @@ async def test_a_provider_that_refuses_the_way_back_leaves_no_member_stopped() -
 
 
 @virtual
-async def test_no_member_is_stopped_for_a_machine_that_its_provider_would_not_make() -> None:
+async def test_no_member_is_stopped_if_the_provider_cannot_replace_its_machine() -> None:
     cluster = quick()
     session = cluster.session()
     assert session.machines is not None
@@ -281,7 +281,7 @@ async def test_no_member_is_stopped_for_a_machine_that_its_provider_would_not_ma
 
 
 @virtual
-async def test_data_that_was_made_anew_since_the_plan_is_not_taken_for_a_wrong_disk() -> None:
+async def test_data_recreated_after_planning_is_not_reported_as_a_wrong_disk() -> None:
     cluster = quick()
     plan = planned(cluster, ETCD_REPLACE)
     source = replace(plan.source, disks={**plan.source.disks, "etcd-2": "data-before"})
@@ -292,7 +292,7 @@ async def test_data_that_was_made_anew_since_the_plan_is_not_taken_for_a_wrong_d
 
 
 @virtual
-async def test_nospace_stops_the_roll_before_a_member_is_touched() -> None:
+async def test_nospace_alarm_fails_the_run_before_any_member_is_stopped() -> None:
     cluster = quick()
     plan = planned(cluster, ETCD)
 
@@ -309,7 +309,7 @@ async def test_nospace_stops_the_roll_before_a_member_is_touched() -> None:
 
 
 @virtual
-async def test_different_hashes_stop_everything() -> None:
+async def test_hash_mismatch_fails_the_run() -> None:
     cluster = quick()
 
     def rots(world: World) -> None:
@@ -337,7 +337,7 @@ def test_run_compares_the_data_of_old_etcd_members(target: Target) -> None:
 
 
 @virtual
-async def test_a_wrong_checksum_installs_nothing() -> None:
+async def test_wrong_checksum_installs_nothing() -> None:
     cluster = quick()
     cluster.world.bad_checksums.add(("etcd", "3.6.14"))
     ended = await drive(cluster, planned(cluster, ETCD))
@@ -347,11 +347,11 @@ async def test_a_wrong_checksum_installs_nothing() -> None:
 
 
 @virtual
-async def test_flags_that_the_new_binary_refuses_stop_before_anything_does() -> None:
+async def test_flags_rejected_by_the_new_binary_fail_the_run_before_any_stop() -> None:
     cluster = quick()
     for i in (1, 2, 3):
         cluster.world.hosts[f"etcd-{i}"].flags["etcd"] = ("--enable-v2=true",)
-    plan = planned_anyway(cluster)
+    plan = plan_ignoring_flags(cluster)
     cluster.world.refused_flags[("--enable-v2", "3.6.14")] = "unknown flag: --enable-v2."
     ended = await drive(cluster, plan)
     assert ended.outcome == "failed"
@@ -359,8 +359,8 @@ async def test_flags_that_the_new_binary_refuses_stop_before_anything_does() -> 
     assert not [c for c in cluster.world.changes if c.verb == "stop"]
 
 
-def planned_anyway(cluster: SimCluster) -> object:
-    """A plan from before the flag was there: the checks would refuse it now."""
+def plan_ignoring_flags(cluster: SimCluster) -> object:
+    """Return a plan computed without the hosts' flags, which preflight would reject."""
     flags = {}
     for host in cluster.world.hosts.values():
         flags[host.name] = dict(host.flags)
@@ -373,8 +373,8 @@ def planned_anyway(cluster: SimCluster) -> object:
 
 @virtual
 @pytest.mark.parametrize("at", [("after", "worker-1"), ("before", "worker-3")])
-async def test_the_upgrade_goes_on_without_a_worker_that_has_died(at: tuple[str, str]) -> None:
-    """It dies in another worker's turn, or in its own."""
+async def test_upgrade_can_continue_without_a_failed_worker(at: tuple[str, str]) -> None:
+    """The worker fails either during another worker's upgrade or during its own."""
     cluster = quick()
     target = nodes_only(cluster)
     plan = planned(cluster, target)
@@ -394,7 +394,7 @@ async def test_the_upgrade_goes_on_without_a_worker_that_has_died(at: tuple[str,
     del cluster.world.hosts["worker-3"], cluster.world.nodes["worker-3"]
     cluster.journal.append(Aborted(at=0.0, run=RUN, why="one worker is dead.", by="test"))
     assert (await drive(cluster, plan, holder="aborting")).outcome == "aborted"
-    await asyncio.sleep(120.0)  # its pods start elsewhere
+    await asyncio.sleep(120.0)  # wait for its pods to start on other nodes
     ended = await drive(cluster, planned(cluster, target), holder="again", run="run-2")
     assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
     assert versions(cluster)["kubelet"] == {"1.37.0"}
@@ -404,21 +404,21 @@ async def test_the_upgrade_goes_on_without_a_worker_that_has_died(at: tuple[str,
 
 
 @virtual
-async def test_an_api_server_is_never_ready() -> None:
+async def test_api_server_that_never_becomes_ready_is_rolled_back() -> None:
     cluster = quick()
     cluster.world.never_ready.add(("kube-apiserver", "1.37.0"))
     ended = await drive(cluster, planned(cluster, CONTROL_PLANE))
     assert ended.outcome == "failed"
     assert "kube-apiserver 1.36.0 runs there again" in ended.why
     assert versions(cluster)["kube-apiserver"] == {"1.36.0"}
-    assert {b.admin for b in cluster.state().balancer} == {"ready"}, "back in the balancer"
+    assert {b.admin for b in cluster.state().balancer} == {"ready"}, "a server is still drained"
     assert cluster.world.violations == []
     cluster.world.never_ready.clear()
     await goes_on(cluster)
 
 
 @virtual
-async def test_the_finish_does_not_come_up_and_the_emulation_does() -> None:
+async def test_failed_finalization_restores_emulation() -> None:
     cluster = quick()
 
     def breaks(world: World) -> None:
@@ -433,7 +433,7 @@ async def test_the_finish_does_not_come_up_and_the_emulation_does() -> None:
         first_start[0] += 1
         breaks(world)
 
-    # The first start is the swap, the second the finish.
+    # The first start is the upgrade, and the second is the finalization.
     cluster.world.on(
         "after",
         "start",
@@ -451,8 +451,8 @@ async def test_the_finish_does_not_come_up_and_the_emulation_does() -> None:
 
 
 @virtual
-async def test_what_has_mended_itself_is_seen_though_no_step_touches_it() -> None:
-    """A controller that lost its lease is back after some seconds; who waits for it looks there."""
+async def test_recovery_is_detected_on_a_host_that_no_step_changes() -> None:
+    """A controller that lost its Lease restarts within seconds, so the wait must poll its host."""
     cluster = quick()
     plan = planned(cluster, CONTROL_PLANE)
     world, name = cluster.world, "kube-controller-manager"
@@ -473,7 +473,7 @@ async def test_what_has_mended_itself_is_seen_though_no_step_touches_it() -> Non
 
 
 @virtual
-async def test_the_load_balancer_cannot_be_reached() -> None:
+async def test_unreachable_load_balancer_stops_the_run_before_the_api_server() -> None:
     cluster = quick()
     plan = planned(cluster, CONTROL_PLANE)
 
@@ -486,7 +486,7 @@ async def test_the_load_balancer_cannot_be_reached() -> None:
     assert (
         "the load balancer does not report whether cp-2 is drained. This did not change for 60 s"
         in (ended.why)
-    ), "as long as policy.recovery_timeout says"
+    ), "the wait should last for policy.recovery_timeout"
     assert not [c for c in cluster.world.changes if c.identity == ("stop", "cp-2/kube-apiserver")]
     assert cluster.world.violations == []
     cluster.world.balancer_up = True
@@ -494,8 +494,8 @@ async def test_the_load_balancer_cannot_be_reached() -> None:
 
 
 @pytest.mark.parametrize("restarts", [1, 2])
-def test_a_balancer_that_is_restarted_knows_of_no_drain(restarts: int) -> None:
-    """Its servers are all in use again: pawl drains once more, and then asks a person."""
+def test_drain_is_repeated_once_after_a_load_balancer_restart(restarts: int) -> None:
+    """A restart re-enables all backends. pawl drains again once, and pauses the second time."""
 
     @virtual
     async def go() -> None:
@@ -509,7 +509,7 @@ def test_a_balancer_that_is_restarted_knows_of_no_drain(restarts: int) -> None:
 
         world.on("after", "drain", "cp-1", lambda w: restart(restarts))
         ended = await drive(cluster, planned(cluster, CONTROL_PLANE))
-        assert world.violations == [], "it was not stopped while it took connections"
+        assert world.violations == [], "the API server was stopped while receiving traffic"
         if restarts == 1:
             assert ended.outcome == "done", ended.why
             return
@@ -525,7 +525,7 @@ def test_a_balancer_that_is_restarted_knows_of_no_drain(restarts: int) -> None:
 
 
 @virtual
-async def test_a_budget_that_never_allows_gives_the_cordon_back() -> None:
+async def test_node_is_uncordoned_when_a_pdb_never_allows_eviction() -> None:
     cluster = quick()
     target = nodes_only(cluster)
     plan = planned(cluster, target)
@@ -548,7 +548,7 @@ async def test_a_budget_that_never_allows_gives_the_cordon_back() -> None:
 
 
 @virtual
-async def test_a_node_that_never_gets_ready_goes_back() -> None:
+async def test_node_that_never_becomes_ready_is_rolled_back() -> None:
     cluster = quick()
     target = nodes_only(cluster)
     cluster.world.never_ready.add(("kubelet", "1.37.0"))
@@ -561,7 +561,7 @@ async def test_a_node_that_never_gets_ready_goes_back() -> None:
 
 
 @virtual
-async def test_a_denying_webhook_is_asked_again() -> None:
+async def test_eviction_denied_by_a_webhook_is_retried() -> None:
     cluster = quick()
     target = nodes_only(cluster)
     for pod in cluster.world.pods.pods.values():
@@ -571,7 +571,7 @@ async def test_a_denying_webhook_is_asked_again() -> None:
 
 
 @virtual
-async def test_somebody_elses_cordon_stays() -> None:
+async def test_cordon_set_by_an_operator_is_preserved() -> None:
     cluster = quick()
     target = nodes_only(cluster)
     cluster.world.nodes["worker-2"].unschedulable = True
@@ -587,7 +587,7 @@ async def test_somebody_elses_cordon_stays() -> None:
 
 
 class Freeze:
-    """SIGSTOP right before one effect."""
+    """Simulates SIGSTOP just before the effect with the given number."""
 
     def __init__(self, session: object, at: int) -> None:
         self._process = session.process  # type: ignore[attr-defined]
@@ -603,7 +603,7 @@ class Freeze:
 
 
 @virtual
-async def test_a_stopped_operator_wakes_up_fenced() -> None:
+async def test_suspended_runner_is_fenced_when_it_resumes() -> None:
     """SIGSTOP for a minute while a second pawl on another machine takes over, then SIGCONT."""
     cluster = quick()
     plan = planned(cluster)
@@ -625,15 +625,15 @@ async def test_a_stopped_operator_wakes_up_fenced() -> None:
     assert by_second > acted
     first.process.thaw()
     await task
-    assert told, "the first one was fenced"
-    assert len(cluster.world.changes) == by_second, "and did nothing more"
+    assert told, "the first runner was not fenced"
+    assert len(cluster.world.changes) == by_second, "the fenced runner changed the cluster"
     assert versions(cluster) == NEW
 
 
 @virtual
-async def test_a_machine_made_anew_knows_its_operator_from_its_first_second() -> None:
-    """The first operator sleeps right before it stops etcd-2; the second makes that machine anew
-    and dies before it could claim it; then the first wakes."""
+async def test_recreated_machine_fences_the_previous_runner_from_boot() -> None:
+    """The first runner is suspended just before it stops etcd-2. The second runner recreates that
+    machine and crashes before it can claim it. Then the first runner resumes."""
     cluster = quick()
     plan = planned(cluster, ETCD_REPLACE)
     first = cluster.session("first")
@@ -659,14 +659,14 @@ async def test_a_machine_made_anew_knows_its_operator_from_its_first_second() ->
     stops = [c for c in cluster.world.changes if c.verb == "stop"]
     first.process.thaw()
     await task
-    assert told, "the first one was fenced by the new machine"
+    assert told, "the new machine did not fence the first runner"
     assert [c for c in cluster.world.changes if c.verb == "stop"] == stops
     await asyncio.sleep(5.0)
     assert sorted(cluster.world.etcd.up()) == ["etcd-1", "etcd-2", "etcd-3"]
 
 
 @virtual
-async def test_two_pawls_at_once() -> None:
+async def test_only_one_of_several_concurrent_runners_proceeds() -> None:
     cluster = quick()
     plan = planned(cluster)
     outcomes: list[str] = []
@@ -688,7 +688,7 @@ async def test_two_pawls_at_once() -> None:
 
 @pytest.mark.parametrize("jump", [3600.0, -3600.0])
 @pytest.mark.parametrize("unit", ["etcd-2/etcd", "worker-1/kubelet"])
-def test_the_clock_jumps(jump: float, unit: str) -> None:
+def test_run_completes_when_the_clock_jumps(jump: float, unit: str) -> None:
     @virtual
     async def go() -> None:
         cluster = quick()
@@ -706,7 +706,7 @@ def test_the_clock_jumps(jump: float, unit: str) -> None:
 
 
 @virtual
-async def test_a_clock_that_jumps_while_a_member_comes_up_is_no_deadline_passed() -> None:
+async def test_clock_jump_during_member_startup_does_not_cause_a_timeout() -> None:
     cluster = quick()
     session = cluster.session()
 
@@ -717,11 +717,11 @@ async def test_a_clock_that_jumps_while_a_member_comes_up_is_no_deadline_passed(
     ended = await drive(cluster, planned(cluster, ETCD), session=session)
     assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
     started = [c for c in cluster.world.changes if c.identity == ("start", "etcd-2/etcd")]
-    assert len(started) == 1, "the healthy new binary was not taken back"
+    assert len(started) == 1, "the healthy new binary was rolled back"
 
 
 @virtual
-async def test_a_clock_that_jumps_does_not_end_a_soak() -> None:
+async def test_clock_jump_does_not_shorten_a_soak() -> None:
     cluster = SimCluster(policy=PolicyConfig(approvals=(), soak=SoakConfig(etcd=600.0)))
     session = cluster.session()
     plan = planned(cluster, ETCD)
@@ -733,11 +733,11 @@ async def test_a_clock_that_jumps_does_not_end_a_soak() -> None:
     began = asyncio.get_running_loop().time()
     ended = await drive(cluster, plan, session=session)
     assert ended.outcome == "done", ended.why
-    assert asyncio.get_running_loop().time() - began > 600.0, "what nobody watched is no soak"
+    assert asyncio.get_running_loop().time() - began > 600.0, "skipped time counted as soak time"
 
 
 @pytest.mark.parametrize("how", ["deleted", "full", "read-only"])
-def test_the_journal_fails_in_the_middle(how: str, tmp_path: Path) -> None:
+def test_journal_failure_during_a_step_leaves_the_cluster_safe(how: str, tmp_path: Path) -> None:
     @virtual
     async def go() -> None:
         cluster = quick()
@@ -758,7 +758,7 @@ def test_the_journal_fails_in_the_middle(how: str, tmp_path: Path) -> None:
 
         cluster.world.on("after", "stop", "etcd-2/etcd", fails)
         with pytest.raises(PawlError, match="The cluster is not affected"):
-            # A full disk is met by whichever write needs a new page.
+            # With a full disk, the first write that needs a new page fails.
             await drive(cluster, plan, session=session)
         assert cluster.world.violations == []
         done = [c.verb for c in cluster.world.changes if c.target == "etcd-2/etcd"]
@@ -770,8 +770,10 @@ def test_the_journal_fails_in_the_middle(how: str, tmp_path: Path) -> None:
 
 
 @virtual
-async def test_a_journal_lost_while_the_last_member_is_stopped() -> None:
-    """A new plan cannot soak: what it would hold back is down already. A person is asked."""
+async def test_new_plan_skips_the_soak_if_the_journal_is_lost_with_the_last_member_stopped() -> (
+    None
+):
+    """A soak is pointless because the last member is already down. The approval remains."""
     cluster = quick()
 
     class Dies(EffectRecorder):
@@ -792,20 +794,20 @@ async def test_a_journal_lost_while_the_last_member_is_stopped() -> None:
 
 
 @virtual
-async def test_pause_stops_at_a_safe_point_and_resume_goes_on() -> None:
+async def test_pause_stops_at_a_safe_point_and_resume_continues() -> None:
     cluster = quick()
     plan = planned(cluster)
     cluster.world.on("after", "stop", "etcd-3/etcd", lambda w: pause(cluster))
     ended = await drive(cluster, plan)
     assert ended.outcome == "paused"
     assert "lunch" in ended.why
-    assert cluster.world.runs("etcd-3", "etcd"), "the step that ran was finished"
+    assert cluster.world.runs("etcd-3", "etcd"), "the step in progress was not completed"
     await goes_on(cluster)
     assert versions(cluster) == NEW
 
 
 @virtual
-async def test_a_signal_interrupts_a_soak_at_once() -> None:
+async def test_signal_interrupts_a_soak_immediately() -> None:
     cluster = SimCluster(policy=PolicyConfig(approvals=(), soak=SoakConfig(etcd=3600.0)))
     plan = planned(cluster, ETCD)
     stop = StopRequest()
@@ -823,7 +825,7 @@ async def test_a_signal_interrupts_a_soak_at_once() -> None:
 
 
 @virtual
-async def test_abort_gives_everything_back() -> None:
+async def test_abort_reverts_cordons_and_taints() -> None:
     cluster = quick()
     target = Target(kubernetes="1.37.0", only=("nodes",), node_strategy="replace")
     nodes_only(cluster)
@@ -842,7 +844,7 @@ async def test_abort_gives_everything_back() -> None:
 
 
 @virtual
-async def test_abort_of_a_killed_run_finishes_what_was_half_done() -> None:
+async def test_abort_of_a_killed_run_completes_the_interrupted_step() -> None:
     cluster = quick()
     plan = planned(cluster, CONTROL_PLANE)
 
@@ -863,7 +865,7 @@ async def test_abort_of_a_killed_run_finishes_what_was_half_done() -> None:
 
 
 @virtual
-async def test_abort_puts_back_what_the_run_drained_and_nothing_else() -> None:
+async def test_abort_reenables_only_the_backends_that_the_run_drained() -> None:
     cluster = quick()
     plan = planned(cluster, CONTROL_PLANE)
 
@@ -886,7 +888,7 @@ async def test_abort_puts_back_what_the_run_drained_and_nothing_else() -> None:
 
 
 @virtual
-async def test_a_plan_that_needs_a_drained_server_first_asks_for_an_abort() -> None:
+async def test_plan_that_needs_a_drained_server_requires_an_abort_first() -> None:
     cluster = quick()
     forward = Target(kubernetes="1.37.0", etcd="3.6.14")
     plan = planned(cluster, forward)
@@ -908,7 +910,7 @@ async def test_a_plan_that_needs_a_drained_server_first_asks_for_an_abort() -> N
 
 
 @virtual
-async def test_a_point_of_no_return_waits_for_its_approval() -> None:
+async def test_point_of_no_return_waits_for_its_approval() -> None:
     policy = PolicyConfig(soak=QUICK.soak)
     cluster = SimCluster(policy=policy)
     plan = planned(cluster, ETCD)
@@ -930,9 +932,11 @@ async def test_a_point_of_no_return_waits_for_its_approval() -> None:
 
 @virtual
 @pytest.mark.parametrize(("at", "outcome"), [(60.0, "done"), (300.0, "failed")])
-async def test_a_controller_ends_while_the_only_api_server_is_away(at: float, outcome: str) -> None:
-    """It loses its Lease, and a kubelet starts it anew again and again until somebody answers: seen
-    in the lab three times, the last one 25 s after the API server was back."""
+async def test_controller_restarts_are_tolerated_only_while_the_single_api_server_restarts(
+    at: float, outcome: str
+) -> None:
+    """The controller loses its Lease, and the kubelet restarts it until the API server responds. A
+    real cluster showed three restarts, the last one 25 s after the API server returned."""
     policy = PolicyConfig(approvals=(), soak=SoakConfig(control_plane=600.0))
     cluster = SimCluster(control_planes=1, policy=policy)
     plan = planned(cluster, Target(kubernetes="1.37.0", only=("control-plane",)))
@@ -946,7 +950,7 @@ async def test_a_controller_ends_while_the_only_api_server_is_away(at: float, ou
 
 
 @virtual
-async def test_a_regression_in_the_soak_stops_before_the_gate() -> None:
+async def test_regression_during_the_soak_fails_the_run_before_the_point_of_no_return() -> None:
     cluster = SimCluster(policy=PolicyConfig(approvals=(), soak=SoakConfig(etcd=600.0)))
     plan = planned(cluster, ETCD)
 
@@ -965,7 +969,7 @@ async def test_a_regression_in_the_soak_stops_before_the_gate() -> None:
 
 
 @virtual
-async def test_a_change_by_hand_is_seen() -> None:
+async def test_manual_version_change_during_a_run_is_detected() -> None:
     cluster = quick()
     plan = planned(cluster, ETCD)
 
@@ -984,7 +988,7 @@ async def test_a_change_by_hand_is_seen() -> None:
 
 
 @virtual
-async def test_every_failure_names_its_step_and_stands_in_the_journal() -> None:
+async def test_step_failure_is_recorded_in_the_journal() -> None:
     cluster = quick()
     cluster.world.crashing.add(("etcd", "3.6.14"))
     await drive(cluster, planned(cluster, ETCD))

@@ -1,5 +1,5 @@
-"""Flags of etcd that change while a member is down: names that a release has dropped, and the list
-of members."""
+"""Tests of etcd flags that pawl rewrites while a member is down: removed flags and the peer
+list."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ NEW = ("--watch-progress-notify-interval=5s", "--feature-gates=InitialCorruptChe
 LAST = Target(etcd="3.7.1")
 
 
-def by_kubeadm(etcd: str = "3.6.14") -> SimCluster:
-    """Return a cluster whose members have the flags that an older kubeadm has left."""
+def kubeadm_cluster(etcd: str = "3.6.14") -> SimCluster:
+    """Return a cluster whose etcd members have flags written by an older kubeadm."""
     cluster = SimCluster(kubeadm=True, etcd_version=etcd, elections=None)
     for name, host in cluster.world.hosts.items():
         if "etcd" in host.units:
@@ -34,8 +34,8 @@ def flags_of(cluster: SimCluster) -> dict[str, tuple[str, ...]]:
 
 
 @virtual
-async def test_flags_that_a_release_has_dropped_get_their_new_names_as_it_comes() -> None:
-    cluster = by_kubeadm()
+async def test_flags_removed_in_a_release_are_renamed_during_the_upgrade() -> None:
+    cluster = kubeadm_cluster()
     ended = await drive(cluster, planned(cluster, LAST))
     assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
     for flags in flags_of(cluster).values():
@@ -44,8 +44,8 @@ async def test_flags_that_a_release_has_dropped_get_their_new_names_as_it_comes(
 
 
 @virtual
-async def test_so_they_do_when_pawl_is_killed_before_and_after_each_effect() -> None:
-    cluster, hook = by_kubeadm(), CrashAtEachEffect()
+async def test_flags_are_renamed_despite_a_crash_around_every_effect() -> None:
+    cluster, hook = kubeadm_cluster(), CrashAtEachEffect()
     plan, ended = planned(cluster, LAST), None
     while ended is None:
         with suppress(Crash):
@@ -55,8 +55,8 @@ async def test_so_they_do_when_pawl_is_killed_before_and_after_each_effect() -> 
 
 
 @virtual
-async def test_the_old_release_gets_its_own_flags_again() -> None:
-    cluster = by_kubeadm()
+async def test_rollback_restores_the_original_flags() -> None:
+    cluster = kubeadm_cluster()
     before = flags_of(cluster)
     cluster.world.crashing.add(("etcd", "3.7.1"))
     ended = await drive(cluster, planned(cluster, LAST))
@@ -65,12 +65,12 @@ async def test_the_old_release_gets_its_own_flags_again() -> None:
 
 
 @pytest.mark.parametrize("target", [Target(etcd="3.6.14"), Target(kubernetes="1.37.0")])
-def test_a_member_that_was_named_alone_is_named_with_all_others(target: Target) -> None:
-    """Without its data it had founded an empty cluster, and was healthy."""
+def test_initial_cluster_flag_is_extended_to_all_members(target: Target) -> None:
+    """Otherwise, a member that lost its data would bootstrap an empty cluster and look healthy."""
 
     @virtual
     async def go() -> None:
-        cluster = by_kubeadm("3.6.8")
+        cluster = kubeadm_cluster("3.6.8")
         ended = await drive(cluster, planned(cluster, target))
         assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
         for flags in flags_of(cluster).values():

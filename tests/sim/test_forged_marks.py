@@ -1,4 +1,4 @@
-"""A tenant writes pawl's labels on his own objects, with this run's id: nobody is held up by it."""
+"""Tests that a tenant who forges pawl's labels with the current run ID cannot affect the run."""
 
 from __future__ import annotations
 
@@ -20,14 +20,16 @@ OWNER = f"pawl:{RUN}"
 
 
 class ForgedPods(SimKube):
-    """Every pod says that this run has released it from something that is not there."""
+    """Labels every pod as released by this run from a controller that does not exist."""
 
     async def pods_on(self, node: str) -> tuple[Pod, ...]:
         return tuple(_forged(p) for p in await super().pods_on(node))
 
     async def released(self) -> tuple[Pod, ...]:
-        told = [await self.pods_on(node.name) for node in self._process.world.nodes.values()]
-        return tuple(p for pods in told for p in pods)
+        pods_by_node = [
+            await self.pods_on(node.name) for node in self._process.world.nodes.values()
+        ]
+        return tuple(p for pods in pods_by_node for p in pods)
 
 
 def _forged(pod: Pod) -> Pod:
@@ -44,7 +46,7 @@ class ForgedChanges(SimTemporaryChanges):
         return (*await super().active(), mark)
 
 
-def forged(cluster: SimCluster) -> SimSession:
+def forged_session(cluster: SimCluster) -> SimSession:
     session = cluster.session()
     session.kube = ForgedPods(session.process)
     session.temporary_changes = ForgedChanges(session.process)
@@ -52,9 +54,11 @@ def forged(cluster: SimCluster) -> SimSession:
 
 
 @virtual
-async def test_a_run_lands_beside_marks_that_it_has_not_set() -> None:
+async def test_run_completes_despite_forged_labels() -> None:
     cluster = quick()
-    ended = await drive(cluster, planned(cluster, nodes_only(cluster)), session=forged(cluster))
+    ended = await drive(
+        cluster, planned(cluster, nodes_only(cluster)), session=forged_session(cluster)
+    )
     assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
     assert not [p for p in cluster.world.pods.pods.values() if p.released or p.victim]
 
@@ -63,15 +67,15 @@ BARE = "uid-bare"
 
 
 def with_bare_pod(cluster: SimCluster) -> None:
-    """Made after the run's preflight, which would have refused it."""
+    """Create a bare pod after preflight, which would have rejected it."""
 
-    def makes(world: World) -> None:
+    def create_pod(world: World) -> None:
         world.pods.pods[BARE] = SimPod("shop", "import-1", BARE, "worker-1", "", ready_at=0.0)
 
-    cluster.world.on("after", "stage", "worker-1/kubelet 1.37.0", makes)
+    cluster.world.on("after", "stage", "worker-1/kubelet 1.37.0", create_pod)
 
 
-def accepting(plan: Plan, **fields: str) -> Plan:
+def with_waiver(plan: Plan, **fields: str) -> Plan:
     about = Finding(
         code="PAWL-W105",
         severity=Severity.BLOCKER,
@@ -85,17 +89,19 @@ def accepting(plan: Plan, **fields: str) -> Plan:
 
 
 @virtual
-async def test_the_mark_does_not_stand_for_the_acceptance_of_a_bare_pods_end() -> None:
+async def test_forged_label_does_not_waive_the_deletion_of_a_bare_pod() -> None:
     cluster = quick()
     with_bare_pod(cluster)
-    ended = await drive(cluster, planned(cluster, nodes_only(cluster)), session=forged(cluster))
+    ended = await drive(
+        cluster, planned(cluster, nodes_only(cluster)), session=forged_session(cluster)
+    )
     assert ended.outcome == "failed", ended.why
     assert "shop/import-1 on worker-1 has no controller" in ended.why
     assert BARE in cluster.world.pods.pods
 
 
 @virtual
-async def test_only_the_pod_that_was_accepted_ends_for_good() -> None:
+async def test_only_the_waived_bare_pod_is_deleted() -> None:
     for fields in (
         {"subject": "pod shop/import-10"},
         {"subject": "pod shop/import-10", "message": "stands beside shop/import-1"},
@@ -105,20 +111,20 @@ async def test_only_the_pod_that_was_accepted_ends_for_good() -> None:
     ):
         cluster = quick()
         with_bare_pod(cluster)
-        plan = accepting(planned(cluster, nodes_only(cluster)), **fields)
+        plan = with_waiver(planned(cluster, nodes_only(cluster)), **fields)
         ended = await drive(cluster, plan)
         assert ended.outcome == "failed", (fields, ended.why)
         assert BARE in cluster.world.pods.pods
     cluster = quick()
     with_bare_pod(cluster)
-    plan = accepting(planned(cluster, nodes_only(cluster)))
+    plan = with_waiver(planned(cluster, nodes_only(cluster)))
     assert (await drive(cluster, plan)).outcome == "done"
     assert BARE not in cluster.world.pods.pods
 
 
 @virtual
-async def test_a_pod_that_nobody_makes_again_does_not_go_with_a_node_that_is_silent() -> None:
-    """Such a node is not drained. Its other pods were deleted, and run elsewhere."""
+async def test_unready_node_with_a_bare_pod_is_not_removed() -> None:
+    """An unready node is not drained. Its other pods were deleted and run on other nodes."""
     cluster = quick()
     pods = cluster.world.pods.pods
 

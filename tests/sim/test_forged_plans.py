@@ -46,25 +46,25 @@ async def run_elsewhere(cluster: SimCluster, stored: Plan, **options: Any) -> Ru
     return await run(worker, stored.digest, wait=False, **options)
 
 
-def edit_steps(made: Plan, kind: type, edit: Callable[[Any], Step]) -> Plan:
-    steps = (edit(s) if isinstance(s.action, kind) else s for s in made.steps)
-    return replace(made, steps=tuple(steps))
+def edit_steps(original: Plan, kind: type, edit: Callable[[Any], Step]) -> Plan:
+    steps = (edit(s) if isinstance(s.action, kind) else s for s in original.steps)
+    return replace(original, steps=tuple(steps))
 
 
-def without(made: Plan, kind: type) -> Plan:
-    gone = {s.id for s in made.steps if isinstance(s.action, kind)}
-    kept = (s for s in made.steps if s.id not in gone)
+def without(original: Plan, kind: type) -> Plan:
+    gone = {s.id for s in original.steps if isinstance(s.action, kind)}
+    kept = (s for s in original.steps if s.id not in gone)
     return replace(
-        made, steps=tuple(replace(s, after=tuple(sorted({*s.after} - gone))) for s in kept)
+        original, steps=tuple(replace(s, after=tuple(sorted({*s.after} - gone))) for s in kept)
     )
 
 
-def other_checksums(made: Plan, *, released: bool) -> Plan:
+def other_checksums(original: Plan, *, released: bool) -> Plan:
     rows = (
         replace(b, files=dict.fromkeys(b.files, "0" * 64)) if b.released == released else b
-        for b in made.binaries
+        for b in original.binaries
     )
-    return replace(made, binaries=tuple(rows))
+    return replace(original, binaries=tuple(rows))
 
 
 WAIVED = replace(finding("W105", "pod shop/db", "is bare", ""), waived="waived by nobody")
@@ -97,10 +97,10 @@ FORGERIES: dict[str, Callable[[Plan], Plan]] = {
 @virtual
 async def test_forged_plans_are_refused_before_anything_changes() -> None:
     cluster = new_cluster()
-    made = await plan(cluster.session(), EVERYTHING)
+    original = await plan(cluster.session(), EVERYTHING)
     for name, forge in FORGERIES.items():
         with pytest.raises(Refused, match="PAWL-P006"):
-            await run_elsewhere(cluster, forge(made).with_digest())
+            await run_elsewhere(cluster, forge(original).with_digest())
         assert (cluster.world.changes, cluster.journal.runs()) == ([], ()), name
 
 
@@ -110,62 +110,62 @@ async def test_plan_made_with_a_laxer_policy_is_refused(same_machine: bool) -> N
     cluster = new_cluster()
     lax = cluster.session()
     lax.config = replace(cluster.config, policy=replace(POLICY, approvals=("plan",)))
-    made = await plan(lax, ETCD)
-    approve(lax, made, by="ana")
+    original = await plan(lax, ETCD)
+    approve(lax, original, by="ana")
     worker = lax if same_machine else cluster.session()
     worker.config = cluster.config
     with pytest.raises(Refused, match="differs in `approval`"):
-        await run(worker, made.digest)
+        await run(worker, original.digest)
 
 
 @pytest.mark.parametrize("kubeadm", [False, True])
 @virtual
 async def test_plan_from_another_machine_runs_after_harmless_drift(kubeadm: bool) -> None:
     cluster = new_cluster(kubeadm=kubeadm)
-    made = await plan(cluster.session(), EVERYTHING)
+    original = await plan(cluster.session(), EVERYTHING)
     world = cluster.world
     world.etcd.lead(sorted(world.etcd.members)[1])
     world.nodes["worker-1"].unschedulable = True
     await cluster.session().clock.sleep(30.0)
     assert [s.id for s in (await plan(cluster.session(), EVERYTHING)).steps] != [
-        s.id for s in made.steps
+        s.id for s in original.steps
     ]
-    assert (await run_elsewhere(cluster, made)).done
+    assert (await run_elsewhere(cluster, original)).done
 
 
 @virtual
 async def test_plan_runs_after_a_node_has_joined() -> None:
     goal = Goal(kubernetes="1.37.0")
-    made = await plan(new_cluster(workers=2).session(), goal)
-    assert (await run_elsewhere(new_cluster(workers=3), made)).done
+    original = await plan(new_cluster(workers=2).session(), goal)
+    assert (await run_elsewhere(new_cluster(workers=3), original)).done
 
 
 @virtual
 async def test_plan_without_evidence_runs_if_its_steps_are_the_same() -> None:
     cluster = new_cluster(kubeadm=True)
-    made = planned(cluster, Target(kubernetes="1.37.0", only=("control-plane",)))
-    assert (await run_elsewhere(cluster, made)).done
+    original = planned(cluster, Target(kubernetes="1.37.0", only=("control-plane",)))
+    assert (await run_elsewhere(cluster, original)).done
 
 
 async def crashed(cluster: SimCluster, goal: Goal = ETCD, effect: int = 6) -> Plan:
-    made = await plan(cluster.session(), goal)
+    original = await plan(cluster.session(), goal)
     with pytest.raises(Crash):
-        await run_elsewhere(cluster, made, hook=EffectRecorder(effect, "after"))
-    return made
+        await run_elsewhere(cluster, original, hook=EffectRecorder(effect, "after"))
+    return original
 
 
 @virtual
 async def test_run_resumes_elsewhere_after_a_forged_plan_was_put_into_its_journal() -> None:
     cluster = new_cluster()
-    made = await crashed(cluster)
-    (run_id,), forged = cluster.journal.runs(), without(made, Soak).with_digest()
+    original = await crashed(cluster)
+    (run_id,), forged = cluster.journal.runs(), without(original, Soak).with_digest()
     cluster.journal.save_plan(forged)
     cluster.journal.append(RunStarted(at=0.0, run=run_id, plan=forged.digest, operator="x"))
     with pytest.raises(Refused, match="PAWL-P006"):
         await run(cluster.session(), run_id, wait=False)
     with pytest.raises(Refused, match="PAWL-P006"):
         await find_rollback(cluster.session(), run_id)
-    assert (await run(cluster.session(), made.digest, wait=False)).done
+    assert (await run(cluster.session(), original.digest, wait=False)).done
     assert versions(cluster)["etcd"] == {"3.6.14"}
 
 
@@ -195,9 +195,9 @@ async def test_record_on_a_worker_node_is_not_trusted() -> None:
 @virtual
 async def test_stored_rollback_plan_is_verified() -> None:
     cluster = new_cluster()
-    made = await plan(cluster.session(), ETCD)
-    approve(cluster.session(), made, by="ana")
-    await run(cluster.session(), made.digest, wait=False)  # up to the point of no return
+    original = await plan(cluster.session(), ETCD)
+    approve(cluster.session(), original, by="ana")
+    await run(cluster.session(), original.digest, wait=False)  # up to the point of no return
     back = (await find_rollback(cluster.session())).taken.plan
     assert back is not None
     for forged in (without(back, BackupEtcd), other_checksums(back, released=False)):
@@ -213,7 +213,7 @@ async def test_stored_rollback_plan_is_verified() -> None:
 @virtual
 async def test_approvals_end_with_their_run(end: str) -> None:
     cluster = new_cluster()
-    made, session = await crashed(cluster), cluster.session()
+    original, session = await crashed(cluster), cluster.session()
     (run_id,) = cluster.journal.runs()
     if end == "abort":
         await abort(session, by="ana")
@@ -224,7 +224,7 @@ async def test_approvals_end_with_their_run(end: str) -> None:
         assert back is not None
         assert (await run_rollback(session, run_id, back, by="ana")).done
     runs = cluster.journal.runs()
-    again = (await run(session, made.digest, wait=False)).ended
+    again = (await run(session, original.digest, wait=False)).ended
     assert again is not None
     assert "needs an approval" in again.why
     assert cluster.journal.runs() == runs
@@ -233,14 +233,14 @@ async def test_approvals_end_with_their_run(end: str) -> None:
 @virtual
 async def test_plan_that_was_rolled_back_is_verified_again() -> None:
     cluster = new_cluster()
-    made, session = await crashed(cluster), cluster.session()
+    original, session = await crashed(cluster), cluster.session()
     (run_id,) = cluster.journal.runs()
     back = (await find_rollback(session)).taken.plan
     assert back is not None
     assert (await run_rollback(session, run_id, back, by="ana")).done
     cluster.config = replace(cluster.config, policy=replace(POLICY, soak=SoakConfig(etcd=600.0)))
     with pytest.raises(Refused, match="PAWL-P006"):
-        await run_elsewhere(cluster, made)
+        await run_elsewhere(cluster, original)
 
 
 def test_snapshot_record_with_a_path_as_its_version_is_ignored() -> None:

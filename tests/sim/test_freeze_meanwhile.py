@@ -1,4 +1,4 @@
-"""A freeze that somebody writes while a run goes: the run reads it, and stops at a safe point."""
+"""Tests that a run notices a change freeze added during the run and stops at a safe point."""
 
 from __future__ import annotations
 
@@ -28,22 +28,22 @@ from support.sim.harness import EffectRecorder
 from support.sim.windows import QUICK, approved
 
 FREEZE = {"from": "2027-01-01", "until": "2027-01-16", "reason": "An incident"}
-THAWS = EPOCH + 40 * 3600.0
+FREEZE_END = EPOCH + 40 * 3600.0
 
 
 def freeze(file: Path) -> None:
     """Write a freeze into a pawl.yaml or a fleet.yaml."""
-    said = yaml.safe_load(file.read_text())
-    said.get("policy", said)["freeze"] = [FREEZE]
-    file.write_text(yaml.safe_dump(said))
+    document = yaml.safe_load(file.read_text())
+    document.get("policy", document)["freeze"] = [FREEZE]
+    file.write_text(yaml.safe_dump(document))
 
 
-def frozen(config: Config) -> Config:
+def with_freeze(config: Config) -> Config:
     written = Freeze(begin=FREEZE["from"], until=FREEZE["until"], reason=FREEZE["reason"])
     return replace(config, policy=replace(config.policy, freeze=(written,)))
 
 
-def reading(files: Session) -> SimSession:
+def session_with_schedule_of(files: Session) -> SimSession:
     """Return a simulated cluster with the windows and freezes that a real session reads."""
     session = SimCluster(policy=QUICK, elections=None).session()
 
@@ -56,8 +56,8 @@ def reading(files: Session) -> SimSession:
     return session
 
 
-class Writes(EffectRecorder):
-    """Somebody writes before the first effect of this name, which takes ten seconds more."""
+class WriteBeforeEffect(EffectRecorder):
+    """Calls `write` before the first effect with the given name and delays it by ten seconds."""
 
     def __init__(self, session: SimSession, effect: str, write: Callable[[], object]) -> None:
         super().__init__()
@@ -71,20 +71,20 @@ class Writes(EffectRecorder):
 
 
 @pytest.mark.parametrize("where", ["dev-1/pawl.yaml", "fleet.yaml"])
-def test_it_stops_the_run_which_goes_on_when_the_freeze_is_taken_out(
-    tmp_path: Path, where: str
-) -> None:
+def test_new_freeze_stops_the_run_until_the_freeze_is_removed(tmp_path: Path, where: str) -> None:
     site, fleet = Site(tmp_path, "dev-1"), fleet_yaml(tmp_path, ["dev"])
     file = tmp_path / where
     before = file.read_text()
 
     async def go() -> None:
         async with open_session(site.file, offline=True, fleet=fleet) as files:
-            session = reading(files)
+            session = session_with_schedule_of(files)
             digest = await approved(session)
-            result = await run(session, digest, hook=Writes(session, "stop", partial(freeze, file)))
+            result = await run(
+                session, digest, hook=WriteBeforeEffect(session, "stop", partial(freeze, file))
+            )
             assert result.ended
-            assert (result.ended.outcome, result.until) == ("waiting", THAWS)
+            assert (result.ended.outcome, result.until) == ("waiting", FREEZE_END)
             assert "An incident" in result.ended.why
             members = (await session.observer.observe()).members
             assert [m.healthy for m in members] == [True] * 3
@@ -94,7 +94,7 @@ def test_it_stops_the_run_which_goes_on_when_the_freeze_is_taken_out(
     run_virtual(go())
 
 
-def test_a_mistake_ends_no_run_and_is_told_once(tmp_path: Path) -> None:
+def test_invalid_config_is_reported_once_and_does_not_stop_the_run(tmp_path: Path) -> None:
     site, said = Site(tmp_path, "dev-1"), list[str]()
 
     class Hears(Progress):
@@ -103,15 +103,15 @@ def test_a_mistake_ends_no_run_and_is_told_once(tmp_path: Path) -> None:
 
     async def go() -> None:
         async with open_session(site.file, offline=True) as files:
-            session = reading(files)
-            hook = Writes(session, "stop", partial(site.file.write_text, "polcy: ["))
+            session = session_with_schedule_of(files)
+            hook = WriteBeforeEffect(session, "stop", partial(site.file.write_text, "polcy: ["))
             assert (await run(session, await approved(session), hook=hook, progress=Hears())).done
 
     run_virtual(go())
     assert sum("previous windows and freezes" in line for line in said) == 1
 
 
-def test_no_other_setting_changes_under_a_run(tmp_path: Path) -> None:
+def test_only_the_schedule_is_reloaded_during_a_run(tmp_path: Path) -> None:
     site = Site(tmp_path, "dev-1", {"soak": {"etcd": 77}})
 
     async def go() -> None:
@@ -129,7 +129,7 @@ def test_no_other_setting_changes_under_a_run(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("ordered", [False, True])
-def test_a_drain_that_is_under_way_stops_too_unless_it_is_to_run_now(ordered: bool) -> None:
+def test_freeze_stops_a_drain_in_progress_unless_overridden(ordered: bool) -> None:
     async def go() -> None:
         session = SimCluster(policy=QUICK, elections=None).session()
         made = await plan(session, Goal(kubernetes="1.37.0", etcd="3.6.14"))
@@ -139,10 +139,10 @@ def test_a_drain_that_is_under_way_stops_too_unless_it_is_to_run_now(ordered: bo
         drains: list[str] = []
 
         def write() -> None:
-            session.config = frozen(session.config)
+            session.config = with_freeze(session.config)
             drains.extend(read_run_state(session.journal, session.journal.runs()[0]).running)
 
-        result = await run(session, made, hook=Writes(session, "cordon", write))
+        result = await run(session, made, hook=WriteBeforeEffect(session, "cordon", write))
         view = read_run_state(session.journal, result.run)
         assert view.outcome == ("done" if ordered else "waiting")
         assert drains

@@ -1,4 +1,4 @@
-"""Gates in whole runs, in virtual time: what is worse on new nodes stops a roll, and only that."""
+"""Tests that metric checks stop a rolling upgrade only for regressions on upgraded nodes."""
 
 from __future__ import annotations
 
@@ -46,13 +46,13 @@ POLICY = PolicyConfig(
 )
 
 
-async def judge_here(sides: Sequence[MetricComparison]) -> tuple[MetricResult, ...]:
-    """Without a thread, which does not live in virtual time."""
+async def evaluate_inline(sides: Sequence[MetricComparison]) -> tuple[MetricResult, ...]:
+    """Evaluate without a worker thread, because threads do not run in virtual time."""
     return evaluate_checks(sides)
 
 
-class Roll:
-    """Nodes go from 1.36 to 1.37 one by one, watched."""
+class MonitoredUpgrade:
+    """A rolling upgrade of nodes from 1.36 to 1.37 with metric checks enabled."""
 
     def __init__(
         self,
@@ -76,7 +76,7 @@ class Roll:
                 self.metrics, MetricsConfig(url="http://sim"), CATALOG, window=3600.0
             ),
             advisory_reason=self.held,
-            evaluator=judge_here,
+            evaluator=evaluate_inline,
         )
         return session
 
@@ -98,8 +98,8 @@ class Roll:
 
 
 @virtual
-async def test_a_quiet_roll_passes_its_gates_between_all_batches() -> None:
-    roll = Roll()
+async def test_healthy_upgrade_passes_metric_checks_between_all_batches() -> None:
+    roll = MonitoredUpgrade()
     ended = await roll.go()
     assert ended.outcome == "done", ended.why
     assert roll.pauses == []
@@ -114,15 +114,15 @@ async def test_a_quiet_roll_passes_its_gates_between_all_batches() -> None:
         assert "pass" in between, (earlier.step, later.step)
 
 
-def soaks(roll: Roll) -> list[str]:
-    return [s.id for s in roll.plan.steps if isinstance(s.action, Soak)]
+def soaks(upgrade: MonitoredUpgrade) -> list[str]:
+    return [s.id for s in upgrade.plan.steps if isinstance(s.action, Soak)]
 
 
 @pytest.mark.parametrize("strategy", ["in-place", "replace"])
-def test_the_last_nodes_are_judged_before_the_run_has_landed(strategy: str) -> None:
+def test_last_nodes_are_evaluated_before_the_run_completes(strategy: str) -> None:
     @virtual
     async def go() -> None:
-        roll = Roll(strategy=strategy)
+        roll = MonitoredUpgrade(strategy=strategy)
         roll.metrics.since = roll.cluster.world.now - 7200
         assert soaks(roll) == ["nodes/1.37.0/default/soak", "nodes/1.37.0/soak"]
         ended = await roll.go()
@@ -141,10 +141,10 @@ def test_the_last_nodes_are_judged_before_the_run_has_landed(strategy: str) -> N
 
 
 @pytest.mark.parametrize("strategy", ["in-place", "replace"])
-def test_worse_latency_on_the_last_node_alone_is_found(strategy: str) -> None:
+def test_latency_regression_on_only_the_last_node_is_detected(strategy: str) -> None:
     @virtual
     async def go() -> None:
-        roll = Roll(strategy=strategy)
+        roll = MonitoredUpgrade(strategy=strategy)
         roll.metrics.latency_on_new, roll.metrics.worse = 1.6, "worker-4"
         ended = await roll.go()
         assert ended.outcome == "paused", ended.why
@@ -156,8 +156,8 @@ def test_worse_latency_on_the_last_node_alone_is_found(strategy: str) -> None:
 
 
 @virtual
-async def test_what_cannot_be_told_of_the_last_nodes_is_said_and_keeps_the_run_no_longer() -> None:
-    roll = Roll()
+async def test_inconclusive_final_check_is_reported_and_does_not_block_the_run() -> None:
+    roll = MonitoredUpgrade()
 
     class Lost(NoHook):
         async def after(self, effect: Effect) -> None:
@@ -175,22 +175,22 @@ async def test_what_cannot_be_told_of_the_last_nodes_is_said_and_keeps_the_run_n
 
 
 @virtual
-async def test_without_a_time_for_it_or_without_gates_the_run_lands_at_once() -> None:
+async def test_final_soak_is_omitted_if_it_is_zero_or_checks_are_off() -> None:
     none = replace(POLICY, soak=replace(POLICY.soak, final=0.0))
     off = replace(POLICY, gates=GatesConfig(mode="off"))
-    assert [len(soaks(Roll(policy=p))) for p in (POLICY, none, off)] == [2, 1, 1]
+    assert [len(soaks(MonitoredUpgrade(policy=p))) for p in (POLICY, none, off)] == [2, 1, 1]
     unmeasured = SimCluster(policy=POLICY)
     plan = planned(unmeasured, nodes_only(unmeasured))
     assert sum(isinstance(s.action, Soak) for s in plan.steps) == 1
 
 
 @virtual
-async def test_worse_latency_on_the_canary_stops_the_roll_and_names_the_way_back() -> None:
-    roll = Roll()
+async def test_latency_regression_on_the_canary_pauses_the_run_and_offers_a_rollback() -> None:
+    roll = MonitoredUpgrade()
     roll.metrics.latency_on_new = 1.6
     ended = await roll.go()
     assert ended.outcome == "paused"
-    assert roll.swapped == 1, "only the canary"
+    assert roll.swapped == 1, "only the canary should be upgraded"
     assert "http latency of shop/DaemonSet/web is 1" in ended.why
     assert "on old nodes (+" in ended.why
     assert (
@@ -204,8 +204,8 @@ async def test_worse_latency_on_the_canary_stops_the_roll_and_names_the_way_back
 
 
 @virtual
-async def test_a_soak_does_not_end_before_it_was_judged_however_slow_the_judge_is() -> None:
-    roll = Roll()
+async def test_soak_waits_for_a_slow_evaluation() -> None:
+    roll = MonitoredUpgrade()
     roll.metrics.latency_on_new = 1.6
 
     class Slow(NoHook):
@@ -217,13 +217,13 @@ async def test_a_soak_does_not_end_before_it_was_judged_however_slow_the_judge_i
     judged = [e.at for e in roll.events if isinstance(e, HealthChecksEvaluated)]
     assert max(later - earlier for earlier, later in pairwise(judged)) > POLICY.soak.node
     assert ended.outcome == "paused", ended.why
-    assert roll.swapped == 1, "only the canary"
+    assert roll.swapped == 1, "only the canary should be upgraded"
 
 
 @virtual
-async def test_who_takes_a_run_over_waits_for_no_other_clock() -> None:
-    """The machine that died was two hours ahead: what it wrote was later than each look, and the
-    next nodes waited for two hours."""
+async def test_takeover_ignores_the_clock_skew_of_the_previous_runner() -> None:
+    """Regression test: the crashed runner's clock was two hours ahead, so its journal entries
+    seemed newer than every observation and the remaining nodes waited for two hours."""
 
     class Last(MemoryJournal):
         def append(self, event: AnyEvent) -> None:
@@ -231,7 +231,7 @@ async def test_who_takes_a_run_over_waits_for_no_other_clock() -> None:
             if isinstance(event, StepDone) and event.step.endswith("swap/worker-2"):
                 raise Crash
 
-    roll = Roll(policy=replace(POLICY, limits=LimitConfig(clock_offset=1e9)))
+    roll = MonitoredUpgrade(policy=replace(POLICY, limits=LimitConfig(clock_offset=1e9)))
     roll.cluster.journal = Last()
     first = roll.session("first")
     first.process.clock.offset = 7200.0
@@ -244,19 +244,19 @@ async def test_who_takes_a_run_over_waits_for_no_other_clock() -> None:
 
 
 @virtual
-async def test_a_person_may_go_on_with_what_was_told() -> None:
-    roll = Roll()
+async def test_operator_can_resume_after_a_reported_regression() -> None:
+    roll = MonitoredUpgrade()
     roll.metrics.latency_on_new = 1.6
     assert (await roll.go()).outcome == "paused"
     resume(roll.cluster)
     ended = await roll.go("after a look")
     assert ended.outcome == "done", ended.why
-    assert len(roll.pauses) == 1, "it is not blamed again"
+    assert len(roll.pauses) == 1, "the same regression paused the run again"
 
 
 @virtual
-async def test_a_monitoring_that_is_down_pauses_and_blames_nothing() -> None:
-    roll = Roll()
+async def test_monitoring_outage_pauses_the_run_without_reporting_a_regression() -> None:
+    roll = MonitoredUpgrade()
     roll.metrics.down = True
     ended = await roll.go()
     assert ended.outcome == "paused"
@@ -271,8 +271,8 @@ async def test_a_monitoring_that_is_down_pauses_and_blames_nothing() -> None:
 
 
 @virtual
-async def test_a_monitoring_that_moves_with_its_node_holds_the_next_one_alone() -> None:
-    roll = Roll()
+async def test_next_node_waits_while_the_monitoring_pod_is_rescheduled() -> None:
+    roll = MonitoredUpgrade()
 
     class Moves(NoHook):
         async def after(self, effect: Effect) -> None:
@@ -289,8 +289,8 @@ async def test_a_monitoring_that_moves_with_its_node_holds_the_next_one_alone() 
 
 
 @virtual
-async def test_no_data_holds_the_end_of_the_soak_until_a_person_tells() -> None:
-    roll = Roll()
+async def test_missing_data_blocks_the_soak_until_an_operator_resumes() -> None:
+    roll = MonitoredUpgrade()
     roll.metrics.empty = True
     ended = await roll.go()
     assert ended.outcome == "paused"
@@ -302,8 +302,8 @@ async def test_no_data_holds_the_end_of_the_soak_until_a_person_tells() -> None:
 
 
 @virtual
-async def test_gates_that_are_not_proven_only_watch() -> None:
-    roll = Roll(held="the gates have not been proven.")
+async def test_advisory_checks_do_not_pause_the_run() -> None:
+    roll = MonitoredUpgrade(held="the gates have not been proven.")
     roll.metrics.latency_on_new = 1.6
     ended = await roll.go()
     assert ended.outcome == "done"
@@ -312,12 +312,14 @@ async def test_gates_that_are_not_proven_only_watch() -> None:
     failing = [e.failed for e in judged if e.failed]
     assert len(failing) > 5
     kept = [e for e in roll.events if isinstance(e, Evidence) and e.name == "gates"]
-    assert len(kept) <= len({key for keys in failing for key in keys}) + 1, "not at every look"
+    assert len(kept) <= len({key for keys in failing for key in keys}) + 1, (
+        "evidence stored on every poll"
+    )
 
 
 @virtual
-async def test_a_mistake_in_the_measuring_breaks_off_no_step() -> None:
-    roll = Roll()
+async def test_bug_in_metric_collection_pauses_the_run_without_failing_a_step() -> None:
+    roll = MonitoredUpgrade()
 
     async def mistaken(query: str, at: float) -> None:
         raise IndexError("tuple index out of range")
@@ -329,8 +331,8 @@ async def test_a_mistake_in_the_measuring_breaks_off_no_step() -> None:
 
 
 @virtual
-async def test_the_nodes_alone_go_back_after_a_fail() -> None:
-    roll = Roll()
+async def test_only_nodes_are_rolled_back_after_a_failed_check() -> None:
+    roll = MonitoredUpgrade()
     roll.metrics.latency_on_new = 1.6
     assert (await roll.go()).outcome == "paused"
     view = read_run_state(roll.cluster.journal, RUN)
@@ -346,7 +348,7 @@ async def test_the_nodes_alone_go_back_after_a_fail() -> None:
     watched = [
         e for e in roll.cluster.journal.events("run-back") if isinstance(e, HealthChecksStarted)
     ]
-    assert [e.blocking for e in watched] == [False], "gates stop nobody who goes back"
+    assert [e.blocking for e in watched] == [False], "checks must not block a rollback"
     assert roll.swapped == 0
     nothing = RollbackOptions(
         plan=found.plan, view=found.view, state=found.state, paths=(), made={}
@@ -356,8 +358,8 @@ async def test_the_nodes_alone_go_back_after_a_fail() -> None:
 
 
 @virtual
-async def test_the_report_shows_what_the_gates_saw() -> None:
-    roll = Roll()
+async def test_report_shows_the_metric_check_results() -> None:
+    roll = MonitoredUpgrade()
     roll.metrics.latency_on_new = 1.6
     await roll.go()
     made = report.build(roll.plan, roll.events, None)
@@ -370,8 +372,8 @@ async def test_the_report_shows_what_the_gates_saw() -> None:
 
 
 @virtual
-async def test_without_gates_nothing_is_asked() -> None:
-    roll = Roll()
+async def test_no_metrics_are_queried_when_checks_are_disabled() -> None:
+    roll = MonitoredUpgrade()
     session = roll.cluster.session("me")
     ended = await drive(roll.cluster, roll.plan, session=session)
     assert ended.outcome == "done"
