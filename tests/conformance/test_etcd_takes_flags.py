@@ -1,4 +1,4 @@
-"""What `pawl.core.model.facts.etcd_flags` says of etcd's flags, against etcd itself."""
+"""Checks the flag rules in `pawl.core.model.facts.etcd_flags` against real etcd binaries."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ from support.ports import free_ports
 BEFORE, BOTH, AFTER = "3.5.33", "3.6.14", "3.7.0"
 _DROPPED = re.compile(r"^  (--experimental-\S+).*\n.* Use '(--\S+)' instead", re.MULTILINE)
 ONLY_NEW = "--experimental-warning-unary-request-duration"
-"""3.5 has no such flag by any name."""
+"""etcd 3.5 has no equivalent of this flag."""
 
 
 def value_for(flag: str) -> str:
-    """Return a value that the flag's type takes."""
+    """Return a valid value for the flag's type."""
     bare = flag.removeprefix(etcd_flags.EXPERIMENTAL_PREFIX)
     if bare in etcd_flags.GATED or bare.startswith(("enable", "memory", "peer")):
         return "true"
@@ -37,40 +37,44 @@ def value_for(flag: str) -> str:
 
 @pytest.fixture(scope="module")
 def programs(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
-    at = tmp_path_factory.mktemp("etcd")
-    return {v: binaries("etcd", v, at / v) / "etcd" for v in (BEFORE, BOTH)}
+    directory = tmp_path_factory.mktemp("etcd")
+    return {v: binaries("etcd", v, directory / v) / "etcd" for v in (BEFORE, BOTH)}
 
 
 @pytest.fixture(scope="module")
 def dropped(programs: dict[str, Path]) -> dict[str, str]:
-    """Return each flag that 3.7 drops with its successor, as 3.6 tells them."""
-    said = subprocess.run([programs[BOTH], "--help"], capture_output=True, text=True, check=True)
-    found = dict(_DROPPED.findall(said.stdout + said.stderr))
+    """Map each flag that 3.7 removes to its replacement, according to the help text of 3.6."""
+    result = subprocess.run([programs[BOTH], "--help"], capture_output=True, text=True, check=True)
+    found = dict(_DROPPED.findall(result.stdout + result.stderr))
     assert len(found) > 20
     return found
 
 
-def refused(program: Path, flags: tuple[str, ...]) -> tuple[str, ...]:
-    poison = flagcheck.probe_of("etcd", flags).stop_flags
-    ran = subprocess.run([program, *flags, *poison], capture_output=True, text=True, check=False)
-    return flagcheck.validation_errors("etcd", flags, ran.returncode, f"{ran.stdout}\n{ran.stderr}")
+def flag_errors(binary: Path, flags: tuple[str, ...]) -> tuple[str, ...]:
+    stop_flags = flagcheck.probe_of("etcd", flags).stop_flags
+    result = subprocess.run(
+        [binary, *flags, *stop_flags], capture_output=True, text=True, check=False
+    )
+    return flagcheck.validation_errors(
+        "etcd", flags, result.returncode, f"{result.stdout}\n{result.stderr}"
+    )
 
 
 def test_flags_of_3_4_that_3_5_rejects_have_rules(
     programs: dict[str, Path], tmp_path: Path
 ) -> None:
-    def listed(program: Path) -> set[str]:
-        ran = subprocess.run([program, "--help"], capture_output=True, text=True, check=True)
-        return set(re.findall(r"^  (--[\w-]+)", ran.stdout + ran.stderr, re.MULTILINE))
+    def listed(binary: Path) -> set[str]:
+        result = subprocess.run([binary, "--help"], capture_output=True, text=True, check=True)
+        return set(re.findall(r"^  (--[\w-]+)", result.stdout + result.stderr, re.MULTILINE))
 
     old, new = binaries("etcd", "3.4.16", tmp_path) / "etcd", programs[BEFORE]
     removed = (*(listed(old) - listed(new)), "--logger=capnslog")
     assert len(etcd.dropped_flags(removed, Version.parse(BEFORE))) == len(removed) > 1
-    assert refused(old, ("--logger=capnslog",)) == ()
-    assert refused(new, ("--logger=capnslog",))
+    assert flag_errors(old, ("--logger=capnslog",)) == ()
+    assert flag_errors(new, ("--logger=capnslog",))
 
 
-def test_each_dropped_flag_has_the_successor_that_etcd_names(dropped: dict[str, str]) -> None:
+def test_removed_flags_map_to_the_replacements_that_etcd_documents(dropped: dict[str, str]) -> None:
     known = {*etcd_flags.GATED, *etcd_flags.RENAMED}
     assert {flag.removeprefix(etcd_flags.EXPERIMENTAL_PREFIX) for flag in dropped} == known
     for flag, successor in dropped.items():
@@ -80,23 +84,23 @@ def test_each_dropped_flag_has_the_successor_that_etcd_names(dropped: dict[str, 
 
 
 @pytest.mark.full
-def test_each_release_takes_what_it_is_given(
+def test_each_release_accepts_its_translated_flags(
     programs: dict[str, Path], dropped: dict[str, str], tmp_path: Path
 ) -> None:
     programs = programs | {AFTER: binaries("etcd", AFTER, tmp_path) / "etcd"}
     old = tuple(f"{flag}={value_for(flag)}" for flag in dropped)
-    assert refused(programs[AFTER], old)
+    assert flag_errors(programs[AFTER], old)
     new = etcd_flags.for_version(AFTER, old)
-    assert not refused(programs[AFTER], new)
-    assert not refused(programs[BOTH], new)
-    assert not refused(programs[BOTH], old)
+    assert not flag_errors(programs[AFTER], new)
+    assert not flag_errors(programs[BOTH], new)
+    assert not flag_errors(programs[BOTH], old)
     again = etcd_flags.for_version(BEFORE, new)
     assert sorted(again) == sorted(old)
-    assert not refused(programs[BEFORE], tuple(f for f in again if ONLY_NEW not in f))
+    assert not flag_errors(programs[BEFORE], tuple(f for f in again if ONLY_NEW not in f))
 
 
 class Member:
-    """One of three members on this machine; `flags` are those that name others."""
+    """One of three etcd members on loopback. The `flags` of `runs` describe the cluster."""
 
     def __init__(self, program: Path, at: Path, name: str, ports: tuple[int, int]) -> None:
         client, peer = (f"http://127.0.0.1:{port}" for port in ports)
@@ -119,15 +123,16 @@ class Member:
     @contextmanager
     def runs(self, flags: tuple[str, ...]) -> Iterator[subprocess.Popen[bytes]]:
         argv = [self.program, *self.own, *flags]
-        with subprocess.Popen(argv, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as it:
+        with subprocess.Popen(
+            argv, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
+        ) as process:
             try:
-                yield it
+                yield process
             finally:
-                it.kill()
+                process.kill()
 
     def keys(self) -> str:
-        """Return the keys that this member has; raises `CalledProcessError` where it has no
-        quorum."""
+        """Return this member's keys. Raise `CalledProcessError` if it has no quorum."""
         return self._etcdctl("get", "--prefix", "--keys-only", "").strip()
 
     def put(self, key: str) -> None:
@@ -139,8 +144,8 @@ class Member:
         return subprocess.run(argv, capture_output=True, text=True, check=True).stdout
 
 
-def answer(member: Member, process: subprocess.Popen[bytes]) -> str | None:
-    """Return the member's keys as soon as it answers; None once it has ended."""
+def wait_for_keys(member: Member, process: subprocess.Popen[bytes]) -> str | None:
+    """Return the member's keys as soon as it responds, or None if its process has exited."""
     end = time.monotonic() + 30
     while process.poll() is None:
         try:
@@ -152,10 +157,11 @@ def answer(member: Member, process: subprocess.Popen[bytes]) -> str | None:
     return None
 
 
-def test_a_member_without_its_data_founds_no_cluster(
+def test_member_without_data_does_not_bootstrap_a_new_cluster(
     programs: dict[str, Path], tmp_path: Path
 ) -> None:
-    """It ends at the leader's first word, or gets the others' data where they have elected anew."""
+    """The member exits on the leader's first message, or it replicates the data if there has been a
+    new election."""
     ports = free_ports(6)
     first, second, third = members = [
         Member(programs[BOTH], tmp_path, f"m{n}", (ports[2 * n], ports[2 * n + 1]))
@@ -165,13 +171,13 @@ def test_a_member_without_its_data_founds_no_cluster(
     founding = everybody[:1]
     with first.runs(founding), second.runs(founding):
         with third.runs(founding) as it:
-            assert answer(third, it) == ""
+            assert wait_for_keys(third, it) == ""
             first.put("k")
         with third.runs(everybody) as it:
-            assert answer(third, it) == "k"
+            assert wait_for_keys(third, it) == "k"
         third.data.rename(tmp_path / "lost")
         with third.runs(third.alone) as it:
-            assert answer(third, it) == "", "what pawl guards against"
+            assert wait_for_keys(third, it) == "", "the failure that pawl prevents"
         third.data.rename(tmp_path / "founded")
         with third.runs(everybody) as it:
-            assert answer(third, it) in (None, "k")
+            assert wait_for_keys(third, it) in (None, "k")

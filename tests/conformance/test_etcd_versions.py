@@ -44,18 +44,18 @@ class Rig:
 
     async def members(self, cluster_release: str) -> tuple[EtcdMember, ...]:
         """Return the members once all are healthy and report this release's cluster version."""
-        wanted, deadline = f"{Minor.parse(cluster_release)}.0", time.monotonic() + 120
+        expected, deadline = f"{Minor.parse(cluster_release)}.0", time.monotonic() + 120
         while True:
             found, unread = await EtcdReader(self.gateway, self.cluster.client).read(HOSTS)
-            if not unread and {(m.healthy, m.cluster_version) for m in found} == {(True, wanted)}:
+            if not unread and {(m.healthy, m.cluster_version) for m in found} == {(True, expected)}:
                 return found
             assert time.monotonic() < deadline, (found, unread)
             await asyncio.sleep(0.2)
 
     async def write(self, method: str, **request: Any) -> int:
         """Send a write to the first member, and return its revision."""
-        answer = await self.gateway.call(self.urls[0], f"kv/{method}", request, Range)
-        return answer.header.revision
+        response = await self.gateway.call(self.urls[0], f"kv/{method}", request, Range)
+        return response.header.revision
 
     async def compact_at_a_deletion(self) -> None:
         """Releases differ in whether such a compaction keeps the tombstone (etcd-io/etcd#18274)."""
@@ -74,20 +74,20 @@ class Rig:
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[Cluster]:
-    made = Cluster(tmp_path, binaries("etcd", RELEASES[0], tmp_path / RELEASES[0]) / "etcd")
+    instance = Cluster(tmp_path, binaries("etcd", RELEASES[0], tmp_path / RELEASES[0]) / "etcd")
     for host in HOSTS:
-        made.start(host)
-    yield made
-    made.stop()
+        instance.start(host)
+    yield instance
+    instance.stop()
 
 
 @pytest.fixture
 async def rig(cluster: Cluster) -> AsyncIterator[Rig]:
-    made = Rig(cluster)
-    await made.members(RELEASES[0])
-    await made.write("put", key=b"first", value=b"written by 3.4")
-    yield made
-    await made.gateway.aclose()
+    instance = Rig(cluster)
+    await instance.members(RELEASES[0])
+    await instance.write("put", key=b"first", value=b"written by 3.4")
+    yield instance
+    await instance.gateway.aclose()
 
 
 async def test_hashes_are_equal_at_every_step_from_3_4_to_3_7(rig: Rig) -> None:
@@ -140,7 +140,7 @@ async def test_grpc_fallback_works_with_the_transport_for_ssh_forwarding(rig: Ri
 
     connections, revision = Connections(), await rig.write("put", key=b"k")
     gateway = Gateway(rig.cluster.config, 10, partial(SshTunnelTransport, connections))
-    answer = await gateway.hash_kv(rig.urls[0], revision, 10)
+    response = await gateway.hash_kv(rig.urls[0], revision, 10)
     await gateway.aclose()
-    assert answer == await rig.gateway.hash_kv(rig.urls[0], revision, 10)
+    assert response == await rig.gateway.hash_kv(rig.urls[0], revision, 10)
     assert connections.calls == 2  # the gateway, then gRPC

@@ -1,4 +1,4 @@
-"""Readings of all workloads while watches go on: each list once, and never an old one."""
+"""Workload reads use the watch cache, which lists each kind once and never serves stale data."""
 
 from __future__ import annotations
 
@@ -42,26 +42,27 @@ class Rig:
 
 @asynccontextmanager
 async def watched(directory: Path, pods: Callable[[RecordedRequest], Answer]) -> AsyncIterator[Rig]:
-    """`pods` answers for them; Rollouts are a kind that this cluster does not serve."""
+    """Start watching a fake API server. `pods` handles pod requests, and Rollouts are not
+    served."""
     served = [path for path in WATCHED if path != ROLLOUTS]
     async with fake_api(directory, {**dict.fromkeys(served, quiet), PODS: pods}) as (api, path):
         client = KubeClient(path, "", 30.0)
-        heard: list[WatchEvent] = []
-        task = asyncio.create_task(ApiKube(client, FIRST_WAIT).watch(heard.append))
+        events: list[WatchEvent] = []
+        task = asyncio.create_task(ApiKube(client, FIRST_WAIT).watch(events.append))
         try:
-            await until(lambda: heard)
-            yield Rig(api, client, heard)
+            await until(lambda: events)
+            yield Rig(api, client, events)
         finally:
             task.cancel()
             await asyncio.gather(task, return_exceptions=True)
             await client.aclose()
 
 
-def of_pods(rig: Rig) -> int:
+def pod_event_count(rig: Rig) -> int:
     return sum(c.what == "pods" for c in rig.heard)
 
 
-async def test_each_list_is_asked_for_once_however_often_it_is_read(tmp_path: Path) -> None:
+async def test_repeated_reads_list_each_kind_only_once(tmp_path: Path) -> None:
     async with watched(tmp_path, Script([listing("5", pod("a", "3"))], [])) as rig:
         served = set(WATCHED) - {ROLLOUTS}
         await until(lambda: {a.path for a in rig.api.asked if "watch" in a.query} == served)
@@ -71,20 +72,20 @@ async def test_each_list_is_asked_for_once_however_often_it_is_read(tmp_path: Pa
         assert rig.lists() == before
 
 
-async def test_a_reading_knows_what_has_changed_since(tmp_path: Path) -> None:
+async def test_read_reflects_watch_events(tmp_path: Path) -> None:
     changes = event("ADDED", pod("b", "6")) + event("DELETED", pod("a", "7"))
     async with watched(tmp_path, Script([listing("5", pod("a", "3"))], [(200, changes)])) as rig:
-        await until(lambda: of_pods(rig) == 3)
+        await until(lambda: pod_event_count(rig) == 3)
         assert await rig.pods() == ["b"]
         assert rig.lists()[PODS] == 1
 
 
-async def test_a_pod_that_goes_while_the_list_is_read_breaks_no_reading(tmp_path: Path) -> None:
-    """A long list is read page by page, and a node that is emptied loses pods meanwhile."""
+async def test_pod_deleted_during_a_paged_read_does_not_break_the_read(tmp_path: Path) -> None:
+    """A long list is read in pages, while a drain deletes pods from it."""
     names = [f"pod-{n:04}" for n in range(PAGE_SIZE + 2)]
     pods = listing("5", *(pod(name, "3") for name in names))
     async with watched(tmp_path, Script([pods], [])) as rig:
-        await until(lambda: of_pods(rig) == 1)
+        await until(lambda: pod_event_count(rig) == 1)
         read: list[str] = []
         async for page in rig.client.pages(PODS, MovingPod, followed=True):
             read += [p.metadata.name for p in page]
@@ -93,28 +94,28 @@ async def test_a_pod_that_goes_while_the_list_is_read_breaks_no_reading(tmp_path
         assert await rig.pods() == names[:-1]
 
 
-async def test_after_a_gap_the_list_is_read_anew(tmp_path: Path) -> None:
+async def test_expired_watch_causes_a_relist(tmp_path: Path) -> None:
     lists = [listing("5", pod("a", "3")), listing("50", pod("z", "40"))]
     async with watched(tmp_path, Script(lists, [(200, expired())])) as rig:
-        await until(lambda: of_pods(rig) == 2)
+        await until(lambda: pod_event_count(rig) == 2)
         assert await rig.pods() == ["z"]
         assert rig.lists()[PODS] == 2
 
 
-async def test_while_a_watch_hears_nothing_the_api_is_asked(tmp_path: Path) -> None:
+async def test_read_queries_the_api_server_while_the_watch_is_down(tmp_path: Path) -> None:
     asked: list[RecordedRequest] = []
 
     def api(request: RecordedRequest) -> Answer:
-        """Its watch breaks, and is there again once somebody has read the list."""
+        """Fail the watch until the pods have been listed a second time."""
         if "watch" not in request.query:
             asked.append(request)
             return 200, listing("5", pod(f"read-{len(asked)}", "3"))
         return (200, bookmark("9")) if len(asked) > 1 else BROKEN
 
     async with watched(tmp_path, api) as rig:
-        await until(lambda: of_pods(rig) > 1)
+        await until(lambda: pod_event_count(rig) > 1)
         assert await rig.pods() == ["read-2"]
-        heard = of_pods(rig)
-        await until(lambda: of_pods(rig) > heard)
-        assert await rig.pods() == ["read-1"], "nothing has happened since the first list"
+        heard = pod_event_count(rig)
+        await until(lambda: pod_event_count(rig) > heard)
+        assert await rig.pods() == ["read-1"], "nothing has changed since the first list"
         assert len(asked) == 2

@@ -1,4 +1,4 @@
-"""etcd and API servers whose ports are closed to this machine, reached by a real sshd."""
+"""Reaching etcd and API servers through an SSH tunnel when their ports are blocked."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ pytestmark = [
 H1 = HostConfig(name="h1", address="127.0.0.1", roles=("control-plane",))
 
 
-async def asked(ssh: SshConfig, kubeconfig: Path, *hosts: HostConfig) -> dict[str, Any]:
+async def get_version(ssh: SshConfig, kubeconfig: Path, *hosts: HostConfig) -> dict[str, Any]:
     connections = Connections(ssh, Inventory(hosts))
     client = KubeClient(
         kubeconfig, "", 5.0, transport_factory=partial(SshTunnelTransport, connections)
@@ -39,21 +39,23 @@ async def asked(ssh: SshConfig, kubeconfig: Path, *hosts: HostConfig) -> dict[st
         await connections.aclose()
 
 
-async def test_requests_go_by_the_ssh_of_their_host_or_by_the_jump_host(tmp_path: Path) -> None:
-    """Who answers is verified by the name that was asked for, not by the port that leads there."""
+async def test_requests_are_tunneled_through_their_host_or_the_jump_host(tmp_path: Path) -> None:
+    """TLS verification uses the requested server name, not the local end of the tunnel."""
     with sshd(tmp_path) as ssh:
         async with fake_api(tmp_path, {"/version": (200, {"major": "1"})}) as (api, kubeconfig):
-            assert await asked(ssh, kubeconfig, H1) == {"major": "1"}
+            assert await get_version(ssh, kubeconfig, H1) == {"major": "1"}
             assert api.asked[-1].headers["host"] == f"127.0.0.1:{api.port}"
             jump = replace(ssh, jump=f"{ssh.user}@127.0.0.1:{ssh.port}")
-            assert await asked(jump, kubeconfig) == {"major": "1"}
+            assert await get_version(jump, kubeconfig) == {"major": "1"}
             with pytest.raises(Unreachable, match="h1 cannot be reached over SSH"):
-                await asked(replace(ssh, port=1), kubeconfig, H1)
+                await get_version(replace(ssh, port=1), kubeconfig, H1)
 
 
-async def test_who_answers_by_ssh_has_the_name_that_the_kubeconfig_says(tmp_path: Path) -> None:
+async def test_tunneled_server_is_verified_with_the_tls_server_name_of_the_kubeconfig(
+    tmp_path: Path,
+) -> None:
     routes = {"/version": (200, {"major": "1"})}
     name = "kubernetes"
     with sshd(tmp_path) as ssh:
         async with fake_api(tmp_path, routes, only_for=name, tls_server_name=name) as (_, path):
-            assert await asked(ssh, path, H1) == {"major": "1"}
+            assert await get_version(ssh, path, H1) == {"major": "1"}

@@ -1,4 +1,4 @@
-"""The `Hosts` port over a real sshd: the fence, staging, links, flags, lost connections."""
+"""Tests the `Hosts` port over a real sshd: fencing, staging, links, flags and lost connections."""
 
 from __future__ import annotations
 
@@ -46,8 +46,8 @@ def server(
 
 @pytest.fixture
 def layout() -> Iterator[LayoutConfig]:
-    # In memory where that is possible: the guard flushes every change to disk, and how long a
-    # busy disk takes for that is not what is tested here.
+    # Prefer tmpfs. The guard syncs every change to disk, and these tests should not depend on disk
+    # latency.
     memory = Path("/dev/shm")
     with tempfile.TemporaryDirectory(dir=memory if memory.is_dir() else None) as base:
         yield LayoutConfig(
@@ -60,9 +60,9 @@ def layout() -> Iterator[LayoutConfig]:
 
 @pytest.fixture
 async def connections(server: SshConfig) -> AsyncIterator[Connections]:
-    made = Connections(server, Inventory([H1]))
-    yield made
-    await made.aclose()
+    created = Connections(server, Inventory([H1]))
+    yield created
+    await created.aclose()
 
 
 @pytest.fixture
@@ -85,7 +85,7 @@ def release(component: str, version: str, content: bytes) -> HostRelease:
     return HostRelease(component=component, version=version, files={component: sha256})
 
 
-async def test_the_fence_keeps_the_highest_epoch(hosts: SshHosts, layout: LayoutConfig) -> None:
+async def test_host_keeps_the_highest_epoch(hosts: SshHosts, layout: LayoutConfig) -> None:
     await hosts.claim("h1", 3)
     await hosts.claim("h1", 3)
     await hosts.claim("h1", 7)
@@ -95,21 +95,21 @@ async def test_the_fence_keeps_the_highest_epoch(hosts: SshHosts, layout: Layout
 
 
 async def test_host_records_the_status_of_each_plan(hosts: SshHosts) -> None:
-    one, other = "a" * 64, "b" * 64
-    assert await hosts.plan_status("h1", one) is None
-    await hosts.record_plan("h1", one, "running", 3)
-    assert [await hosts.plan_status("h1", digest) for digest in (one, other)] == ["running", None]
+    item, other = "a" * 64, "b" * 64
+    assert await hosts.plan_status("h1", item) is None
+    await hosts.record_plan("h1", item, "running", 3)
+    assert [await hosts.plan_status("h1", digest) for digest in (item, other)] == ["running", None]
     with pytest.raises(Fenced):
-        await hosts.record_plan("h1", one, "ended", 2)
-    await hosts.record_plan("h1", one, "ended", 3)
-    assert await hosts.plan_status("h1", one) == "ended"
+        await hosts.record_plan("h1", item, "ended", 2)
+    await hosts.record_plan("h1", item, "ended", 3)
+    assert await hosts.plan_status("h1", item) == "ended"
 
 
 @pytest.mark.parametrize("held", ["3000000000", "99999999999999999999999", "", "7x"])
-async def test_an_epoch_that_no_operator_has_had_is_told(
+async def test_implausible_or_invalid_epoch_is_reported(
     hosts: SshHosts, layout: LayoutConfig, held: str
 ) -> None:
-    """Whoever may write that file must not make a run take it for a newer operator unseen."""
+    """A tampered epoch file must not silently pass for a newer runner."""
     await hosts.claim("h1", 3)
     Path(layout.epoch).write_text(f"{held}\n")
     with pytest.raises((Fenced, StepFailed)) as refused:
@@ -123,7 +123,7 @@ async def test_an_epoch_that_no_operator_has_had_is_told(
 async def test_two_clusters_share_a_host_and_its_lock(
     connections: Connections, layout: LayoutConfig
 ) -> None:
-    """Each has an epoch of its own there, and one waits for the other."""
+    """Each cluster has its own epoch on the host, but they wait for the same lock."""
     both = msgspec.structs.replace(layout, epoch=layout.epoch.replace("epoch", "{cluster}.epoch"))
     shop, bank = (
         SshHosts(connections, both.for_cluster(n), TimeoutConfig()) for n in ("shop", "bank")
@@ -134,18 +134,18 @@ async def test_two_clusters_share_a_host_and_its_lock(
     shop.call_seconds = bank.call_seconds = 2.0
     with Path(layout.epoch).with_name("lock").open() as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        for one in (shop, bank):
+        for item in (shop, bank):
             with pytest.raises(Temporary, match="another pawl process holds the lock"):
-                await one.claim("h1", 70_000)
+                await item.claim("h1", 70_000)
 
 
-async def test_an_order_on_an_old_look_is_not_carried_out(
+async def test_command_is_rejected_after_the_safety_check_expires(
     hosts: SshHosts, runtime: Units, systemd: Systemd
 ) -> None:
-    """It waited for the host's lock, say; what it was based on may be different by now."""
-    systemd.set_state("masked")  # whatever comes that far fails
+    """The cluster may have changed while the command was delayed, for example by the host lock."""
+    systemd.set_state("masked")  # Any command that reaches systemd fails.
     now = await hosts.uptime("h1")
-    for since in (now - 5.0, now + 5000.0):  # the host has been started anew since, in the second
+    for since in (now - 5.0, now + 5000.0):  # The second value simulates a reboot since the check.
         with pytest.raises(Temporary, match="the safety check expired"):
             await runtime.stop("h1", "etcd", 1, 20, checked_at_uptime=since)
     hosts._timeouts = TimeoutConfig(check_ttl=600.0)
@@ -153,11 +153,11 @@ async def test_an_order_on_an_old_look_is_not_carried_out(
         await runtime.stop("h1", "etcd", 1, 20, checked_at_uptime=now)
 
 
-async def test_a_link_that_is_slower_than_the_setting_is_not_refused_for_ever(
+async def test_slow_connection_extends_the_safety_check_ttl(
     hosts: SshHosts, runtime: Units, systemd: Systemd
 ) -> None:
-    """Each order that came late gives the next one to this host more time, within a bound."""
-    systemd.set_state("masked")  # whatever comes that far fails
+    """Each late command gives the next command to that host more time, up to a limit."""
+    systemd.set_state("masked")  # Any command that reaches systemd fails.
     for refused in (True, True, False):
         error, why = (Temporary, "check expired") if refused else (StepFailed, "masked")
         with pytest.raises(error, match=why):
@@ -169,12 +169,12 @@ async def test_a_link_that_is_slower_than_the_setting_is_not_refused_for_ever(
 
 
 async def stopped_by_pawl(connections: Connections, layout: LayoutConfig) -> bool:
-    """Whether the facts say so of etcd."""
+    """Return whether the host facts show that pawl stopped etcd."""
     host = await HostReader(connections, layout, "/nonexistent", 5.0).read(H1)
     return host.component("etcd").by_pawl
 
 
-async def test_what_an_operator_left_stopped_runs_again_as_it_did(
+async def test_component_left_stopped_by_a_runner_restarts_with_its_previous_release(
     hosts: SshHosts,
     runtime: Units,
     connections: Connections,
@@ -182,7 +182,7 @@ async def test_what_an_operator_left_stopped_runs_again_as_it_did(
     systemd: Systemd,
     tmp_path: Path,
 ) -> None:
-    """It died after the new binary and its flags were in place, and before the start."""
+    """The runner crashed after it installed the new binary and flags but before it started them."""
     old, new = (release("etcd", v, b"e") for v in ("3.5.33", "3.6.14"))
     for each in (old, new):
         await runtime.stage("h1", "etcd", each.version, [staged(tmp_path / "etcd", b"e")], 5)
@@ -203,13 +203,15 @@ async def test_what_an_operator_left_stopped_runs_again_as_it_did(
     assert await hosts.claim("h1", 8) == ()
     await runtime.switch("h1", new, 8)
     await runtime.revive("h1", "etcd", 8)
-    assert os.readlink(f"{layout.root}/etcd/current") == new.version, "it was started since"
+    assert os.readlink(f"{layout.root}/etcd/current") == new.version, (
+        "the component has already been restarted"
+    )
 
 
 @pytest.mark.parametrize(
     "why", ["for good", "it runs again", "the host was started anew", "its record is damaged"]
 )
-async def test_what_was_not_left_stopped(
+async def test_component_is_not_reported_as_left_stopped(
     hosts: SshHosts,
     runtime: Units,
     connections: Connections,
@@ -232,16 +234,16 @@ async def test_what_was_not_left_stopped(
     assert not await stopped_by_pawl(connections, layout)
     assert await hosts.claim("h1", 5) == ()
     systemd.set_state("running", etcd="inactive")
-    assert await hosts.claim("h1", 5) == (), "a person has stopped it since"
+    assert await hosts.claim("h1", 5) == (), "an operator stopped it this time"
 
 
-async def test_whether_a_port_is_listened_on(hosts: SshHosts, server: SshConfig) -> None:
+async def test_listens_reports_whether_a_port_is_open(hosts: SshHosts, server: SshConfig) -> None:
     assert await hosts.listens("h1", server.port) is True
     assert await hosts.listens("h1", free_port()) is False
 
 
-async def test_who_is_connected_to_a_port(hosts: SshHosts) -> None:
-    """The host itself and whoever asks do not count: they would never fall silent."""
+async def test_connected_peers_lists_remote_clients_of_a_port(hosts: SshHosts) -> None:
+    """Connections from the host itself and from pawl are ignored because they never close."""
     listener = await asyncio.start_server(lambda r, w: None, "127.0.0.1", 0)
     port = listener.sockets[0].getsockname()[1]
     assert await hosts.connected_peers("h1", port) == frozenset()
@@ -256,7 +258,7 @@ async def test_who_is_connected_to_a_port(hosts: SshHosts) -> None:
     listener.close()
 
 
-async def test_a_server_that_a_cloud_has_drained_is_told_to_the_next_operator(
+async def test_server_drained_in_a_cloud_load_balancer_is_reported_to_the_next_runner(
     hosts: SshHosts,
 ) -> None:
     await hosts.record_drain_state("h1", 20, "drain", "cp-1")
@@ -273,7 +275,7 @@ async def test_a_server_that_a_cloud_has_drained_is_told_to_the_next_operator(
     assert await hosts.claim("h1", 21) == ()
 
 
-async def test_a_fenced_operator_changes_nothing(
+async def test_fenced_runner_changes_nothing(
     runtime: Units, layout: LayoutConfig, tmp_path: Path
 ) -> None:
     file = staged(tmp_path / "etcd", b"binary")
@@ -301,14 +303,14 @@ async def test_staging_verifies_on_the_host_and_is_idempotent(
     at = Path(layout.root, "etcd", "3.6.14")
     assert sorted(f.name for f in at.glob("[!.]*")) == ["etcd", "etcdctl", "etcdutl"]
     assert os.access(at / "etcd", os.X_OK)
-    # A damaged binary is put right, not trusted because its directory is there.
+    # A corrupt binary is replaced even though its directory exists.
     (at / "etcdctl").write_bytes(b"rot")
     await runtime.stage("h1", "etcd", "3.6.14", files, 1)
     assert (at / "etcdctl").read_bytes() == b"etcdctl" * 1000
     assert os.listdir(at.parent) == ["3.6.14"]
 
 
-async def test_a_wrong_checksum_leaves_nothing_behind(
+async def test_checksum_mismatch_leaves_no_staged_files(
     runtime: Units, layout: LayoutConfig, tmp_path: Path
 ) -> None:
     file = msgspec.structs.replace(staged(tmp_path / "etcd", b"good"), sha256="0" * 64)
@@ -317,7 +319,7 @@ async def test_a_wrong_checksum_leaves_nothing_behind(
     assert os.listdir(f"{layout.root}/etcd") == []
 
 
-async def test_a_binary_that_is_too_slow_to_say_refuses_nothing(
+async def test_flag_check_timeout_is_not_a_flag_error(
     hosts: SshHosts, layout: LayoutConfig
 ) -> None:
     binary = Path(layout.root, "kubelet", "1.37.0", "kubelet")
@@ -329,7 +331,7 @@ async def test_a_binary_that_is_too_slow_to_say_refuses_nothing(
         await runtime.flag_errors("h1", "kubelet", "1.37.0", ())
 
 
-async def test_a_place_from_which_nothing_may_run_is_told(
+async def test_noexec_install_directory_is_reported(
     runtime: Units, layout: LayoutConfig, tmp_path: Path
 ) -> None:
     binary = Path(layout.root, "kubelet", "1.37.0", "kubelet")
@@ -340,7 +342,7 @@ async def test_a_place_from_which_nothing_may_run_is_told(
     assert "Permission denied. Check whether `layout.root` is mounted noexec" in said
 
 
-async def test_switch_is_one_rename_and_needs_the_version(
+async def test_switch_is_atomic_and_requires_a_staged_version(
     runtime: Units, layout: LayoutConfig, tmp_path: Path
 ) -> None:
     for version in ("1.36.0", "1.37.0"):
@@ -354,10 +356,10 @@ async def test_switch_is_one_rename_and_needs_the_version(
     assert os.readlink(link) == "1.37.0"
 
 
-async def test_only_what_was_approved_is_switched_to(
+async def test_switch_requires_the_approved_checksums(
     runtime: Units, layout: LayoutConfig, tmp_path: Path
 ) -> None:
-    """A directory of the version's name is there in all cases, and an etcd that would run."""
+    """In every case the version's directory exists and contains a runnable etcd."""
     await runtime.stage("h1", "etcd", "3.5.33", [staged(tmp_path / "etcd", b"old")], 1)
     await runtime.switch("h1", release("etcd", "3.5.33", b"old"), 1)
     files = [staged(tmp_path / n, n.encode()) for n in ("etcd", "etcdctl")]
@@ -381,7 +383,7 @@ async def test_only_what_was_approved_is_switched_to(
     assert os.readlink(f"{layout.root}/etcd/current") == "3.6.14"
 
 
-async def test_facts_tell_what_was_compared_until_it_changes(
+async def test_facts_report_verified_checksums_until_the_file_changes(
     runtime: Units, connections: Connections, layout: LayoutConfig, tmp_path: Path
 ) -> None:
     reader = HostReader(connections, layout, str(tmp_path), 5.0)
@@ -392,14 +394,14 @@ async def test_facts_tell_what_was_compared_until_it_changes(
     program = Path(layout.root, "etcd", "3.6.14", "etcd")
     program.parent.mkdir(parents=True)
     program.write_bytes(b"etcd")
-    assert await known() == {}, "nobody has compared it"
+    assert await known() == {}, "the file has not been verified"
     file = staged(tmp_path / "etcd", b"etcd")
     await runtime.stage("h1", "etcd", "3.6.14", [file], 1)
     assert await known() == {"etcd": file.sha256}
     before = program.stat()
     program.write_bytes(b"ETCD")
     os.utime(program, ns=(before.st_atime_ns, before.st_mtime_ns))
-    assert await known() == {}, "of the same size and date"
+    assert await known() == {}, "the size and mtime are unchanged"
     assert await runtime.checksums("h1", "etcd", "3.6.14") == release("etcd", "", b"ETCD").files
     await runtime.stage("h1", "etcd", "3.6.14", [file], 1)
     assert await known() == {"etcd": file.sha256}
@@ -409,10 +411,10 @@ async def test_facts_tell_what_was_compared_until_it_changes(
     assert await runtime.checksums("h1", "etcd", "3.7.1") == {}
 
 
-async def test_a_program_is_told_by_the_bytes_that_run(
+async def test_running_checksum_is_taken_from_the_running_process(
     runtime: Units, systemd: Systemd, tmp_path: Path
 ) -> None:
-    """The file was replaced under it."""
+    """The file on disk is replaced while the process runs."""
     program = tmp_path / "etcd"
     shutil.copy("/bin/sleep", program)
     sha256 = hashlib.sha256(program.read_bytes()).hexdigest()
@@ -432,7 +434,7 @@ async def test_a_program_is_told_by_the_bytes_that_run(
         await runtime.running_checksum("h1", "etcd")
 
 
-async def test_a_guard_that_was_changed_is_not_used(
+async def test_modified_guard_script_is_reinstalled(
     hosts: SshHosts, connections: Connections, layout: LayoutConfig
 ) -> None:
     await hosts.claim("h1", 5)
@@ -455,7 +457,7 @@ async def test_flags_keep_mode_and_other_lines(runtime: Units, layout: LayoutCon
         await runtime.set_flags("h1", "kube-apiserver", ["--a=b c"], 1)
 
 
-async def test_somebody_elses_edit_is_not_overwritten(
+async def test_concurrent_edit_is_not_overwritten(
     hosts: SshHosts, runtime: Units, layout: LayoutConfig
 ) -> None:
     await runtime.set_flags("h1", "etcd", ["--name=a"], 1)
@@ -469,10 +471,10 @@ def digest(text: str) -> str:
 
 
 @pytest.mark.parametrize("arrived", ["", "FLAGS=--na"])
-async def test_a_file_that_did_not_arrive_as_a_whole_replaces_nothing(
+async def test_incomplete_upload_does_not_replace_the_file(
     hosts: SshHosts, runtime: Units, layout: LayoutConfig, arrived: str
 ) -> None:
-    """What a host has when pawl or the network dies after the command and before its input."""
+    """pawl or the network can fail after the command starts and before its input arrives."""
     await runtime.set_flags("h1", "etcd", ["--name=a"], 1)
     before, after = "FLAGS=--name=a\n", "FLAGS=--name=b\n"
     args = (layout.etcd_flags, digest(before), digest(after))
@@ -484,9 +486,8 @@ async def test_a_file_that_did_not_arrive_as_a_whole_replaces_nothing(
     assert Path(layout.etcd_flags).read_text() == after
 
 
-async def test_a_link_to_a_file_stays_one(hosts: SshHosts, tmp_path: Path) -> None:
-    """Somebody keeps the file in another place, a repository say, and links it to where it is
-    read."""
+async def test_write_preserves_a_symlink(hosts: SshHosts, tmp_path: Path) -> None:
+    """An operator may keep the file elsewhere, such as in a repository, and link to it."""
     kept, link = tmp_path / "kept.cfg", tmp_path / "haproxy.cfg"
     kept.write_text("old")
     link.symlink_to(kept.name)
@@ -494,16 +495,16 @@ async def test_a_link_to_a_file_stays_one(hosts: SshHosts, tmp_path: Path) -> No
     assert (link.readlink(), kept.read_text()) == (Path(kept.name), "new")
 
 
-async def test_a_file_that_is_not_in_utf_8_is_left_alone(hosts: SshHosts, tmp_path: Path) -> None:
+async def test_file_that_is_not_utf_8_is_rejected(hosts: SshHosts, tmp_path: Path) -> None:
     (tmp_path / "haproxy.cfg").write_bytes("# für die API\n".encode("latin-1"))
     with pytest.raises(StepFailed, match="is not valid UTF-8"):
         await hosts.read_file("h1", str(tmp_path / "haproxy.cfg"))
 
 
-async def test_a_file_is_never_readable_for_more_than_may_read_it(
+async def test_temporary_file_is_private_while_it_is_written(
     hosts: SshHosts, layout: LayoutConfig, connections: Connections
 ) -> None:
-    """A balancer's configuration holds passwords, also in the moment before it has its mode."""
+    """A load balancer configuration contains passwords, even before its final mode is set."""
     await hosts.claim("h1", 1)
     path = f"{layout.root}/secret.cfg"
     writing = hosts._argv(1, 10.0, "write", path, "absent", digest("x"))
@@ -516,8 +517,10 @@ async def test_a_file_is_never_readable_for_more_than_may_read_it(
 
 
 @pytest.mark.parametrize("part", [0, 0.5])
-async def test_half_a_guard_is_none(hosts: SshHosts, layout: LayoutConfig, part: float) -> None:
-    """A shell whose script ends early says 0, and whatever was ordered would count as done."""
+async def test_truncated_guard_script_is_not_installed(
+    hosts: SshHosts, layout: LayoutConfig, part: float
+) -> None:
+    """A truncated shell script exits with 0, so its command would appear to have succeeded."""
     await hosts.claim("h1", 5)
     guard = next(Path(layout.epoch).parent.glob("guard-*"))
     guard.unlink()
@@ -536,9 +539,7 @@ async def test_half_a_guard_is_none(hosts: SshHosts, layout: LayoutConfig, part:
         await hosts.claim("h1", 4)
 
 
-async def test_an_epoch_that_cannot_be_read_is_not_none(
-    hosts: SshHosts, layout: LayoutConfig
-) -> None:
+async def test_unreadable_epoch_is_an_error(hosts: SshHosts, layout: LayoutConfig) -> None:
     await hosts.claim("h1", 5)
     epoch = Path(layout.epoch)
     epoch.unlink()
@@ -547,10 +548,10 @@ async def test_an_epoch_that_cannot_be_read_is_not_none(
         await hosts.claim("h1", 4)
 
 
-async def test_an_order_that_nobody_waits_for_is_not_carried_out_later(
+async def test_timed_out_command_is_not_executed_later(
     hosts: SshHosts, runtime: Units, layout: LayoutConfig, tmp_path: Path
 ) -> None:
-    """While somebody has the host's lock; `call_seconds` is how long pawl waits for an answer."""
+    """Another process holds the host lock for longer than `call_seconds`, the command timeout."""
     for version in ("1.36.0", "1.37.0"):
         await runtime.stage("h1", "kubelet", version, [staged(tmp_path / "kubelet", b"k")], 1)
     await runtime.switch("h1", release("kubelet", "1.36.0", b"k"), 1)
@@ -562,7 +563,9 @@ async def test_an_order_that_nobody_waits_for_is_not_carried_out_later(
     assert os.readlink(f"{layout.root}/kubelet/current") == "1.36.0"
 
 
-async def test_arguments_are_never_shell(hosts: SshHosts, runtime: Units, tmp_path: Path) -> None:
+async def test_arguments_are_never_interpreted_by_a_shell(
+    hosts: SshHosts, runtime: Units, tmp_path: Path
+) -> None:
     evil = "$(touch pwned); `touch pwned` ' \" \n*"
     ran = await hosts.connections.run("h1", ["printf", "%s", evil], timeout=5)
     assert ran.out == evil
@@ -571,13 +574,15 @@ async def test_arguments_are_never_shell(hosts: SshHosts, runtime: Units, tmp_pa
     assert not (tmp_path / "pwned").exists()
 
 
-async def test_a_deadline_means_unknown_and_the_next_call_works(connections: Connections) -> None:
+async def test_timeout_raises_unreachable_and_the_next_call_succeeds(
+    connections: Connections,
+) -> None:
     with pytest.raises(Unreachable, match=r"within 0\.2 s"):
         await connections.run("h1", ["sleep", "5"], timeout=0.2)
     assert (await connections.run("h1", ["echo", "back"], timeout=5)).out == "back\n"
 
 
-async def test_facts_of_a_host(
+async def test_host_facts_are_read_and_static_facts_are_cached(
     hosts: SshHosts, runtime: Units, connections: Connections, layout: LayoutConfig, tmp_path: Path
 ) -> None:
     await runtime.stage("h1", "etcd", "3.5.33", [staged(tmp_path / "etcd", b"e")], 4)
@@ -606,14 +611,14 @@ async def test_facts_of_a_host(
     assert host.disk_free[str(tmp_path)] > 0
     old = msgspec.structs.replace(host, disk_free={"/": 7})
     again = await reader.read(H1, old)
-    assert again.disk_free == {"/": 7}, "what lasts is not read each time"
+    assert again.disk_free == {"/": 7}, "static facts are cached"
     assert again.processor == host.processor
     again = await reader.read(H1)
     assert (again.disk_free.keys(), again.certificates) == (
         host.disk_free.keys(),
         host.certificates,
     )
-    assert host.etcd_data == "", "the disk holds no member"
+    assert host.etcd_data == "", "the disk has no member directory"
     (tmp_path / "member").mkdir()
     (tmp_path / "member" / "wal").mkdir()
     first = (await reader.read(H1)).etcd_data
@@ -627,21 +632,21 @@ async def test_facts_of_a_host(
     (tmp_path / "etcd.crt").unlink(missing_ok=True)
     await hosts.claim("h1", 7)
     again = await reader.read(H1, host)
-    assert again.epoch == 7, "what changes is read again"
-    assert again.certificates == host.certificates, "what lasts is kept, and its file not looked at"
+    assert again.epoch == 7, "dynamic facts are read again"
+    assert again.certificates == host.certificates, "cached certificates are not read again"
     assert again.disk_free == host.disk_free
     rebooted = msgspec.structs.replace(host, boot_id="another")
-    assert (await reader.read(H1, rebooted)).certificates == (), "a new boot is read as a whole"
+    assert (await reader.read(H1, rebooted)).certificates == (), "a reboot clears the cache"
 
 
 @pytest.fixture
 def systemd(server: SshConfig) -> Iterator[Systemd]:
-    made = Systemd(server)
-    yield made
-    made.set_state("running")
+    created = Systemd(server)
+    yield created
+    created.set_state("running")
 
 
-async def test_units_as_systemd_tells_them(
+async def test_unit_states_are_read_from_systemd(
     connections: Connections, layout: LayoutConfig, systemd: Systemd
 ) -> None:
     reader = HostReader(connections, layout, "/nonexistent", 5.0)
@@ -653,10 +658,10 @@ async def test_units_as_systemd_tells_them(
     }
 
 
-async def test_a_worker_of_kubeadm_tells_the_package_of_its_kubelet(
+async def test_kubeadm_worker_reports_its_kubelet_package_version(
     connections: Connections, systemd: Systemd, server: SshConfig
 ) -> None:
-    """It has no static pods, by which a control plane is known."""
+    """A worker has no static pods, unlike a control plane node."""
     query = Path(server.key).parent / "sshd-bin" / "dpkg-query"
     query.write_text("#!/bin/sh\necho installed 1.36.0-1.1\n")
     query.chmod(0o755)
@@ -666,7 +671,7 @@ async def test_a_worker_of_kubeadm_tells_the_package_of_its_kubelet(
     assert (await reader.read(worker)).component("kubelet").chosen == "1.36.0"
 
 
-async def test_a_control_plane_tells_which_api_server_its_controllers_ask(
+async def test_control_plane_node_reports_the_api_endpoint_of_its_controllers(
     server: SshConfig, connections: Connections, systemd: Systemd, tmp_path: Path
 ) -> None:
     kubelet(server, tmp_path, "3.6.14")
@@ -691,7 +696,7 @@ async def test_a_control_plane_tells_which_api_server_its_controllers_ask(
 async def test_missing_file_of_a_pod_is_named_by_its_host_path(
     server: SshConfig, connections: Connections, systemd: Systemd, tmp_path: Path
 ) -> None:
-    """A volume may show a file of the host under another path, where the host has none."""
+    """A volume can mount a host file at a path that does not exist on the host."""
     kubelet(server, tmp_path, "3.6.14")
     (tmp_path / "pki").mkdir()
     (tmp_path / "kube-scheduler.yaml").write_text(
@@ -707,14 +712,14 @@ async def test_missing_file_of_a_pod_is_named_by_its_host_path(
     layout = LayoutConfig(kind="kubeadm", manifests=str(tmp_path))
     reader = HostReader(connections, layout, "/nonexistent", 5.0)
     host = await reader.read(msgspec.structs.replace(H1, roles=("control-plane",)))
-    gone = {path for path, by in host.missing.items() if by == "kube-scheduler"}
-    assert gone == {f"{tmp_path}/pki/ca.crt", "/srv/certs/scheduler.crt"}
+    missing = {path for path, by in host.missing.items() if by == "kube-scheduler"}
+    assert missing == {f"{tmp_path}/pki/ca.crt", "/srv/certs/scheduler.crt"}
 
 
-async def test_a_host_that_goes_down_tells_nothing_of_its_units(
+async def test_host_that_is_shutting_down_is_unreachable(
     runtime: Units, connections: Connections, layout: LayoutConfig, systemd: Systemd
 ) -> None:
-    """A unit that is down because all are is no answer, and nor is a systemd that says nothing."""
+    """Unit states mean nothing during a shutdown or while systemd is not responding."""
     reader = HostReader(connections, layout, "/nonexistent", 5.0)
     systemd.set_state("stopping", etcd="active")
     assert (await reader.read(H1)).reachable
@@ -730,9 +735,7 @@ async def test_a_host_that_goes_down_tells_nothing_of_its_units(
         await runtime.stop("h1", "etcd", 1, 20)
 
 
-async def test_a_systemd_that_is_too_busy_for_an_order_is_asked_again(
-    runtime: Units, systemd: Systemd
-) -> None:
+async def test_systemd_timeout_is_retryable(runtime: Units, systemd: Systemd) -> None:
     systemd.set_state("busy")
     with pytest.raises(Temporary, match=r"is not responding: .*Connection timed out"):
         await runtime.stop("h1", "etcd", 1, 20)
@@ -743,15 +746,16 @@ async def test_a_systemd_that_is_too_busy_for_an_order_is_asked_again(
 
 
 @pytest.mark.parametrize("active", ["inactive", "failed"])
-async def test_a_start_that_waits_for_its_turn_has_not_failed(
+async def test_queued_start_is_not_a_failure(
     hosts: SshHosts, layout: LayoutConfig, systemd: Systemd, active: str
 ) -> None:
-    """An order stands in systemd's queue, and the unit is down until its turn comes."""
-    states = iter([active] * 15 + ["active"] * 3)  # some two seconds
+    """The unit stays inactive while its start job waits in the systemd queue."""
+    states = iter([active] * 15 + ["active"] * 3)  # About two seconds.
 
     class Queued(Units):
         async def _active_state(self, host: str, unit: str) -> str:
-            hosts.call_seconds = 1.0  # only once it is ordered, which takes long on a busy machine
+            # Shorten the timeout only now, because sending the command can be slow.
+            hosts.call_seconds = 1.0
             return next(states)
 
     runtime = Queued(hosts, layout, TimeoutConfig())
@@ -772,7 +776,7 @@ esac
 """
 
 
-async def test_etcd_before_3_5_is_proven_with_the_utility_that_lies_ready(
+async def test_snapshot_of_etcd_3_4_is_verified_with_the_staged_etcdutl(
     hosts: SshHosts, layout: LayoutConfig, tmp_path: Path
 ) -> None:
     etcd, snapshot = Path(layout.root, "etcd"), tmp_path / "snapshot.db"

@@ -1,4 +1,4 @@
-"""What a host has in use, over a real sshd: files of flags, configuration, secrets, processes."""
+"""Reading a host's flags, configuration files and processes over a real sshd, without secrets."""
 
 from __future__ import annotations
 
@@ -33,29 +33,27 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SshConfig]:
 
 @pytest.fixture
 async def connections(server: SshConfig) -> AsyncIterator[Connections]:
-    made = Connections(server, Inventory([H1]))
-    yield made
-    await made.aclose()
+    created = Connections(server, Inventory([H1]))
+    yield created
+    await created.aclose()
 
 
 def layout(base: Path) -> LayoutConfig:
     return LayoutConfig(
         root=f"{base}/opt",
         flags=f"{base}/{{component}}.env",
-        # No unit of this name is there: the flags file alone is read.
+        # No unit has this name, so only the flags file is read.
         unit="pawl-test-{component}.service",
         epoch=f"{base}/epoch",
     )
 
 
 async def read(connections: Connections, base: Path) -> HostConfigSnapshot:
-    (reading,) = await UseReader(connections, layout(base), 20.0).read([H1])
-    return reading
+    (snapshot,) = await UseReader(connections, layout(base), 20.0).read([H1])
+    return snapshot
 
 
-async def test_flags_lead_to_the_files_that_they_name(
-    connections: Connections, tmp_path: Path
-) -> None:
+async def test_files_referenced_by_flags_are_read(connections: Connections, tmp_path: Path) -> None:
     (tmp_path / "kubelet.env").write_text(
         f"# ours\nFLAGS=--config={tmp_path}/kubelet.json --config-dir={tmp_path}/drop "
         f"--kubeconfig={tmp_path}/kubeconfig --bootstrap-kubeconfig={tmp_path}/none\n"
@@ -123,10 +121,10 @@ async def test_flags_lead_to_the_files_that_they_name(
     assert use.selinux in ("disabled", "permissive", "enforcing")
 
 
-async def test_a_process_of_the_unit_tells_what_no_file_does_and_no_other_process_is_asked(
+async def test_flags_are_read_only_from_the_main_process_of_the_unit(
     connections: Connections, server: SshConfig, tmp_path: Path
 ) -> None:
-    """What a process is called proves nothing: any pod may call its own kube-scheduler."""
+    """A process name proves nothing, because any pod can name its process kube-scheduler."""
     (tmp_path / "theirs.yaml").write_text("a: 1\n")
     command = 'exec -a /opt/x/kube-scheduler bash -c "sleep 60; true"'
     ours, theirs = (
@@ -150,10 +148,10 @@ async def test_a_process_of_the_unit_tells_what_no_file_does_and_no_other_proces
     assert "theirs.yaml" not in repr(reading)
 
 
-async def test_an_older_systemd_names_the_files_of_a_unit_too(
+async def test_environment_files_are_read_from_older_systemd_versions(
     connections: Connections, server: SshConfig, tmp_path: Path
 ) -> None:
-    """Before 239 `systemctl show` prints EnvironmentFile, afterwards EnvironmentFiles."""
+    """`systemctl show` prints EnvironmentFile before version 239 and EnvironmentFiles since."""
     (tmp_path / "its.service").write_text("[Service]\nExecStart=/usr/bin/kube-scheduler $MORE\n")
     (tmp_path / "its.env").write_text("MORE=--profiling=false\n")
     (Path(server.key).parent / "sshd-bin/units").write_text(
@@ -167,10 +165,10 @@ async def test_an_older_systemd_names_the_files_of_a_unit_too(
     assert f"{tmp_path}/its.env" in {f.path for f in reading.use.flags}
 
 
-async def test_static_pods_of_another_directory_and_their_files_are_read_on_the_host(
+async def test_static_pods_in_a_custom_directory_and_their_files_are_read(
     connections: Connections, tmp_path: Path
 ) -> None:
-    """The component's path is one of its container: what its manifest mounts there is read."""
+    """Paths in flags are container paths, so they are resolved through the volume mounts."""
     (tmp_path / "kubelet.env").write_text(f"FLAGS=--config={tmp_path}/kubelet.yaml\n")
     (tmp_path / "kubelet.yaml").write_text(f"staticPodPath: {tmp_path}/pods\n")
     (tmp_path / "pods").mkdir()
@@ -189,7 +187,7 @@ async def test_static_pods_of_another_directory_and_their_files_are_read_on_the_
     assert f"{tmp_path}/files/gone (exec plugin of kube-scheduler)" in unread
 
 
-async def test_entries_that_the_kubelet_skips_are_not_unread(
+async def test_entries_that_the_kubelet_skips_are_not_reported_as_unreadable(
     connections: Connections, tmp_path: Path
 ) -> None:
     (tmp_path / "kubelet.env").write_text(f"FLAGS=--pod-manifest-path={tmp_path}/pods\n")
@@ -204,7 +202,7 @@ async def test_entries_that_the_kubelet_skips_are_not_unread(
     assert [u.source for u in use.unread] == [f"{pods}/kube-scheduler.yaml"]
 
 
-async def test_a_file_that_would_take_for_ever_is_named(
+async def test_yaml_bombs_are_reported_as_unreadable(
     connections: Connections, tmp_path: Path
 ) -> None:
     lines = ["a0: &a0 [1, 1]"] + [f"a{n}: &a{n} [*a{n - 1}, *a{n - 1}]" for n in range(1, 40)]
@@ -221,7 +219,7 @@ async def test_a_file_that_would_take_for_ever_is_named(
     assert reading.contents == {}
 
 
-async def test_a_file_that_is_too_large_is_named_not_read(
+async def test_oversized_file_is_reported_as_unreadable(
     connections: Connections, tmp_path: Path
 ) -> None:
     (tmp_path / "kube-proxy.env").write_text(f"FLAGS=--config={tmp_path}/proxy.yaml\n")
@@ -230,7 +228,7 @@ async def test_a_file_that_is_too_large_is_named_not_read(
     assert any("larger than" in u.why for u in use.unread)
 
 
-async def test_a_host_that_does_not_answer_is_named(server: SshConfig, tmp_path: Path) -> None:
+async def test_unreachable_host_is_reported(server: SshConfig, tmp_path: Path) -> None:
     gone = HostConfig(name="h2", address="127.0.0.2", roles=("worker",))
     connections = Connections(SshConfig(**{**_fields(server), "port": 1}), Inventory([gone]))
     readings = await UseReader(connections, layout(tmp_path), 5.0).read(

@@ -1,4 +1,4 @@
-"""Packages that a host cannot install are not laid there: asked of the real apt."""
+"""Packages are staged only if the host can install them, as checked by the real apt."""
 
 from __future__ import annotations
 
@@ -52,8 +52,8 @@ def package(directory: Path, name: str, depends: str) -> StagedFile:
     return StagedFile(name=file.name, path=file, sha256=sha256)
 
 
-async def staged(server: SshConfig, files: list[StagedFile], base: str) -> dict[str, str]:
-    """Stage these packages as the kubelet; returns what lies there afterwards."""
+async def stage(server: SshConfig, files: list[StagedFile], base: str) -> dict[str, str]:
+    """Stage the packages as the kubelet release, and return the checksums of the staged files."""
     h1 = HostConfig(name="h1", address="127.0.0.1", roles=("worker",))
     layout = LayoutConfig(kind="kubeadm", root=f"{base}/opt", epoch=f"{base}/var/epoch")
     connections = Connections(server, Inventory([h1]))
@@ -68,20 +68,18 @@ async def staged(server: SshConfig, files: list[StagedFile], base: str) -> dict[
     return dict(await runtime.checksums("h1", "kubelet", "1.37.0"))
 
 
-def test_packages_whose_needs_are_met_by_the_host_or_each_other_are_laid_there(
-    server: SshConfig, tmp_path: Path
-) -> None:
+def test_packages_with_satisfied_dependencies_are_staged(server: SshConfig, tmp_path: Path) -> None:
     files = [package(tmp_path, "kubelet", "dpkg, kubectl (>= 1.37)")]
     files += [package(tmp_path, "kubectl", "dpkg")]
     with tempfile.TemporaryDirectory(dir="/dev/shm") as base:
-        laid = anyio.run(staged, server, files, base)
+        laid = anyio.run(stage, server, files, base)
     assert set(laid) == {"kubelet.deb", "kubectl.deb"}
 
 
-def test_a_program_is_taken_out_of_its_package_and_else_sent(
+def test_binary_is_extracted_from_its_package_or_else_uploaded(
     server: SshConfig, tmp_path: Path
 ) -> None:
-    """It is as large as the package."""
+    """Extracting avoids a second upload that is as large as the package."""
     files = [package(tmp_path, "kubelet", "dpkg")]
     sums = {name: hashlib.sha256(f"the {name}".encode()).hexdigest() for name in ("kubelet", "cni")}
     (tmp_path / "there").write_text("the cni")
@@ -90,11 +88,11 @@ def test_a_program_is_taken_out_of_its_package_and_else_sent(
         StagedFile(name="cni", path=tmp_path / "there", sha256=sums["cni"]),
     ]
     with tempfile.TemporaryDirectory(dir="/dev/shm") as base:
-        laid = anyio.run(staged, server, files, base)
+        laid = anyio.run(stage, server, files, base)
     assert laid == sums | {"kubelet.deb": files[0].sha256}
 
 
-def test_what_a_host_lacks_is_named_and_nothing_is_laid_there(
+def test_missing_dependencies_are_reported_and_nothing_is_staged(
     server: SshConfig, tmp_path: Path
 ) -> None:
     files = [package(tmp_path, "kubelet", "kubernetes-cni (>= 1.9), dpkg (>= 99)")]
@@ -106,4 +104,4 @@ def test_what_a_host_lacks_is_named_and_nothing_is_laid_there(
         tempfile.TemporaryDirectory(dir="/dev/shm") as base,
         pytest.raises(StepFailed, match=wanted),
     ):
-        anyio.run(staged, server, files, base)
+        anyio.run(stage, server, files, base)

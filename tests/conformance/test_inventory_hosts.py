@@ -1,4 +1,4 @@
-"""What an inventory reads over SSH: programs of pods and audit logs, by a real sshd."""
+"""The client inventory reads pod binaries and audit logs over a real sshd."""
 
 from __future__ import annotations
 
@@ -33,9 +33,9 @@ def ssh(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SshConfig]:
 @pytest.fixture
 async def connections(ssh: SshConfig) -> AsyncIterator[Connections]:
     hosts = (HostConfig(name="worker-1", address="127.0.0.1", roles=("worker",)),)
-    made = Connections(ssh, Inventory(hosts))
-    yield made
-    await made.aclose()
+    created = Connections(ssh, Inventory(hosts))
+    yield created
+    await created.aclose()
 
 
 def process(proc: Path, pid: int, cgroup: str, exe: Path) -> None:
@@ -50,7 +50,7 @@ def workload(name: str, uid: str, node: str = "node-1") -> WorkloadFact:
 
 
 @pytest.mark.skipif(GO is None, reason="no Go program on this machine")
-async def test_the_program_of_a_pod_is_found_by_its_cgroup(
+async def test_binary_of_a_pod_is_found_by_its_cgroup(
     connections: Connections, tmp_path: Path
 ) -> None:
     proc = tmp_path / "proc"
@@ -77,10 +77,10 @@ async def test_the_program_of_a_pod_is_found_by_its_cgroup(
     assert all(b.go.startswith("go1.") and b.where == "worker-1" for b in found)
 
 
-async def test_a_program_with_a_line_of_its_own_names_no_other_process(
+async def test_binary_path_with_a_newline_cannot_forge_another_process(
     connections: Connections, tmp_path: Path
 ) -> None:
-    """Its name would be read as "pid, pod, program": another pod's, or a path on the host."""
+    """The path could be parsed as a "pid, pod, binary" record for another pod or a host file."""
     proc = tmp_path / "proc"
     exe = tmp_path / f"x\n../../secret\t{UID}\ty\n7\tnobody\tz"
     (tmp_path / "x\n..").mkdir()
@@ -111,9 +111,7 @@ async def test_pod_cannot_impersonate_or_crowd_out_another_pod(
     assert paths["Deployment web/victim"] == str(GO)
 
 
-async def test_a_program_that_may_not_be_read_is_told(
-    connections: Connections, tmp_path: Path
-) -> None:
+async def test_unreadable_binary_is_reported(connections: Connections, tmp_path: Path) -> None:
     proc = tmp_path / "proc"
     process(proc, 11, f"0::/kubepods/pod{UID}/a\n", tmp_path)  # a directory cannot be opened
     found, unread = await processes.read(
@@ -124,7 +122,7 @@ async def test_a_program_that_may_not_be_read_is_told(
 
 
 def record(user: str, agent: str, time: str = "2026-11-20T10:00:00.000000Z", **more: object) -> str:
-    """A record as kube-apiserver writes it, fields in its order."""
+    """Build an audit record with the fields in the order that kube-apiserver writes them."""
     return json.dumps(
         {
             "kind": "Event",
@@ -144,7 +142,7 @@ def record(user: str, agent: str, time: str = "2026-11-20T10:00:00.000000Z", **m
     )
 
 
-def old(name: str) -> dict[str, object]:
+def deprecated_fields(name: str) -> dict[str, object]:
     return {
         "objectRef": {
             "resource": "flowschemas",
@@ -162,8 +160,8 @@ def old(name: str) -> dict[str, object]:
 SA = "system:serviceaccount:web:app"
 LOG = [
     record(SA, "app/v1 (linux)"),
-    record(SA, "app/v1 (linux)", "2026-11-20T11:00:00.000000Z", **old("x")),
-    record(SA, "app/v1 (linux)", **old("y")),
+    record(SA, "app/v1 (linux)", "2026-11-20T11:00:00.000000Z", **deprecated_fields("x")),
+    record(SA, "app/v1 (linux)", **deprecated_fields("y")),
     record("ada", 'odd "agent"\tx'),
     record("ada", "pawl/0.1.0"),
     record(SA, "app/v1 (linux)").replace("ResponseComplete", "RequestReceived"),
@@ -179,15 +177,15 @@ EXPECTED = {
 }
 
 
-async def called(logs: AuditLogReader) -> CallerSummary:
+async def summarize(logs: AuditLogReader) -> CallerSummary:
     return summarize_calls([fact async for facts in logs.read() for fact in facts])
 
 
-def there(connections: Connections, *flags: str) -> AuditLogReader:
+def remote_reader(connections: Connections, *flags: str) -> AuditLogReader:
     return AuditLogReader(hosts=[audit_log_from_flags("worker-1", flags)], connections=connections)
 
 
-async def test_audit_logs_fold_alike_on_a_host_and_here(
+async def test_remote_and_local_audit_logs_give_the_same_summary(
     connections: Connections, tmp_path: Path
 ) -> None:
     log, packed = tmp_path / "audit.log", tmp_path / "audit-2026-11-19T00-00-00.000.log.gz"
@@ -195,33 +193,34 @@ async def test_audit_logs_fold_alike_on_a_host_and_here(
     with gzip.open(packed, "wt") as file:
         file.write(record("bob", "kubectl/v1.30") + "\n")
     for logs in (
-        there(connections, "--v=2", f"--audit-log-path={log}"),
+        remote_reader(connections, "--v=2", f"--audit-log-path={log}"),
         AuditLogReader(files=[log, packed]),
     ):
-        found = await called(logs)
+        found = await summarize(logs)
         assert (found.unread, found.logged) == ((), True)
         by = {(c.user, c.agent): (c.count, c.last, c.deprecated) for c in found.calls}
-        assert by == EXPECTED, "all but its own calls"
+        assert by == EXPECTED, "only pawl's own calls are omitted"
 
 
-async def test_a_log_that_is_not_there_is_told_and_a_server_without_one_is_not_unread(
+async def test_missing_audit_log_is_reported_but_disabled_auditing_is_not(
     connections: Connections, tmp_path: Path
 ) -> None:
-    absent = await called(there(connections, "--audit-log-path=/no/such/audit.log"))
+    absent = await summarize(remote_reader(connections, "--audit-log-path=/no/such/audit.log"))
     assert not absent.logged
     assert [u.source for u in absent.unread] == ["hosts/worker-1/no/such/audit.log"]
-    none = await called(there(connections, "--v=2"))
+    none = await summarize(remote_reader(connections, "--v=2"))
     assert (none.unread, none.logged) == ((), False)
-    missing = await called(AuditLogReader(files=[tmp_path / "none"]))
+    missing = await summarize(AuditLogReader(files=[tmp_path / "none"]))
     assert "No such file" in missing.unread[0].why
 
 
-async def test_lines_that_are_no_records_are_counted(
-    connections: Connections, tmp_path: Path
-) -> None:
+async def test_unparsable_audit_lines_are_counted(connections: Connections, tmp_path: Path) -> None:
     log = tmp_path / "audit.log"
     log.write_text(f"{LOG[0]}\npanic: something\n{{}}\n")
-    for logs in (there(connections, f"--audit-log-path={log}"), AuditLogReader(files=[log])):
-        found = await called(logs)
+    for logs in (
+        remote_reader(connections, f"--audit-log-path={log}"),
+        AuditLogReader(files=[log]),
+    ):
+        found = await summarize(logs)
         assert [u.why for u in found.unread] == ["2 audit records could not be parsed"]
         assert len(found.calls) == 1

@@ -1,4 +1,4 @@
-"""What every journal must do, and what the SQLite one must say when its file fails."""
+"""Contract tests for every journal, and the errors of the SQLite journal when its file fails."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from pawl.simulator.journal import MemoryJournal
 from support.postgres import journal_in
 
 
-def a_plan(cluster: str = "lab") -> Plan:
+def make_plan(cluster: str = "lab") -> Plan:
     source = Source(taken_at=1.0, fingerprint="f", versions={})
     return Plan(cluster=cluster, target=Target(), source=source).with_digest()
 
@@ -43,11 +43,11 @@ def fresh(request: pytest.FixtureRequest, tmp_path: Path) -> Callable[[], Journa
     return lambda: SqliteJournal(tmp_path / "state" / "journal.db")
 
 
-def test_events_come_back_in_order_and_by_run(fresh: Callable[[], Journal]) -> None:
+def test_events_are_returned_in_write_order_for_each_run(fresh: Callable[[], Journal]) -> None:
     journal = fresh()
     first = RunStarted(at=1.0, run="a", epoch=3, plan="d", operator="me")
     other = Paused(at=2.0, run="b", why="lunch", by="me")
-    last = StepDone(at=0.5, run="a", step="s")  # the clock jumped back: order is of writing
+    last = StepDone(at=0.5, run="a", step="s")  # The clock jumped back, but write order applies.
     for event in (first, other, last):
         journal.append(event)
     assert journal.events("a") == (first, last)
@@ -55,7 +55,7 @@ def test_events_come_back_in_order_and_by_run(fresh: Callable[[], Journal]) -> N
     assert journal.events("nobody") == ()
 
 
-def test_evidence_is_found_by_its_name_in_all_runs(fresh: Callable[[], Journal]) -> None:
+def test_evidence_is_found_by_name_across_runs(fresh: Callable[[], Journal]) -> None:
     journal = fresh()
     first = Evidence(at=1.0, run="a", name="backup", data='{"a": 1}')
     last = Evidence(at=2.0, run="b", name="backup", data="2")
@@ -69,7 +69,7 @@ def test_evidence_is_found_by_its_name_in_all_runs(fresh: Callable[[], Journal])
     assert journal.evidence("backup") == (first, last)
 
 
-def test_only_what_is_new_is_read_again(fresh: Callable[[], Journal]) -> None:
+def test_since_returns_only_new_events(fresh: Callable[[], Journal]) -> None:
     journal = fresh()
     assert journal.since(0, "", "a") == ((), 0)
     first = StepDone(at=1.0, run="a", step="s")
@@ -77,18 +77,18 @@ def test_only_what_is_new_is_read_again(fresh: Callable[[], Journal]) -> None:
     for event in (first, StepDone(at=1.0, run="b", step="s"), said):
         journal.append(event)
     news, mark = journal.since(0, "", "a")
-    assert news == (first, said), "in the order of writing, whatever the run"
+    assert news == (first, said), "write order applies across runs"
     assert journal.since(mark, "", "a") == ((), mark)
     journal.append(first)
     assert journal.since(mark, "", "a")[0] == (first,)
 
 
-def test_whatever_is_written_can_be_noticed(fresh: Callable[[], Journal]) -> None:
+def test_every_write_changes_the_change_token(fresh: Callable[[], Journal]) -> None:
     journal, seen = fresh(), set[int]()
     for write in (
         lambda: None,
         lambda: journal.append(StepDone(at=1.0, run="a", step="s")),
-        lambda: journal.save_plan(a_plan()),
+        lambda: journal.save_plan(make_plan()),
         lambda: journal.append(StepDone(at=1.0, run="a", step="s")),
     ):
         write()
@@ -96,7 +96,7 @@ def test_whatever_is_written_can_be_noticed(fresh: Callable[[], Journal]) -> Non
     assert len(seen) == 4
 
 
-def test_how_a_run_began_and_ended_is_read_without_the_rest(fresh: Callable[[], Journal]) -> None:
+def test_first_and_last_events_are_read_without_the_rest(fresh: Callable[[], Journal]) -> None:
     journal = fresh()
     events = [StepDone(at=float(n), run="a", step=str(n)) for n in range(9)]
     for event in events:
@@ -107,7 +107,7 @@ def test_how_a_run_began_and_ended_is_read_without_the_rest(fresh: Callable[[], 
     assert journal.first_and_last("nobody", 2) == ()
 
 
-def test_runs_are_newest_first_and_approvals_are_no_run(fresh: Callable[[], Journal]) -> None:
+def test_runs_are_listed_newest_first_without_approvals(fresh: Callable[[], Journal]) -> None:
     journal = fresh()
     journal.append(Approved(at=1.0, run="", digest="d", name="plan", by="me"))
     for run in ("one", "two", "one"):
@@ -117,7 +117,7 @@ def test_runs_are_newest_first_and_approvals_are_no_run(fresh: Callable[[], Jour
 
 def test_plans_are_found_by_digest_and_unique_prefix(fresh: Callable[[], Journal]) -> None:
     journal = fresh()
-    plan, other = a_plan(), a_plan("other")
+    plan, other = make_plan(), make_plan("other")
     journal.save_plan(plan)
     journal.save_plan(plan)
     journal.save_plan(other)
@@ -129,11 +129,11 @@ def test_plans_are_found_by_digest_and_unique_prefix(fresh: Callable[[], Journal
             journal.plan(bad)
 
 
-def test_a_plan_that_was_changed_is_not_handed_out_under_its_approved_digest(
+def test_tampered_plan_is_not_returned_for_its_approved_digest(
     tmp_path: Path,
 ) -> None:
     path = tmp_path / "journal.db"
-    journal, plan, other = SqliteJournal(path), a_plan(), a_plan("other")
+    journal, plan, other = SqliteJournal(path), make_plan(), make_plan("other")
     journal.save_plan(plan)
     raw = sqlite3.connect(path)
     for (trigger,) in raw.execute("SELECT name FROM sqlite_master WHERE type='trigger'").fetchall():
@@ -148,26 +148,26 @@ def test_a_plan_that_was_changed_is_not_handed_out_under_its_approved_digest(
         journal.plan(plan.digest)
 
 
-def test_another_process_sees_each_event_at_once(tmp_path: Path) -> None:
+def test_second_connection_sees_each_event_immediately(tmp_path: Path) -> None:
     path = tmp_path / "journal.db"
     writer, reader = SqliteJournal(path), SqliteJournal(path)
     writer.append(StepDone(at=1.0, run="a", step="s"))
     assert len(reader.events("a")) == 1
 
 
-def in_another_process(file: Path, does: str) -> str:
-    """Open the journal `j`, do this with it, and return what that has printed."""
+def in_another_process(file: Path, code: str) -> str:
+    """Run code in a subprocess with the journal open as `j`, and return its output."""
     lines = (
         "from pathlib import Path; from pawl.core.adapters.store import SqliteJournal",
         "from pawl.core.model.events import Paused",
-        f"j = SqliteJournal(Path({str(file)!r})); {does}; j.close()",
+        f"j = SqliteJournal(Path({str(file)!r})); {code}; j.close()",
     )
-    words = [sys.executable, "-c", "\n".join(lines)]
-    return subprocess.run(words, check=True, capture_output=True, text=True).stdout
+    args = [sys.executable, "-c", "\n".join(lines)]
+    return subprocess.run(args, check=True, capture_output=True, text=True).stdout
 
 
-def test_an_order_is_not_lost_where_a_process_opens_the_journal_twice(tmp_path: Path) -> None:
-    """The page does so when it makes a report; SQLite's locks are those of the whole process."""
+def test_no_event_is_lost_when_a_process_opens_the_journal_twice(tmp_path: Path) -> None:
+    """The web UI does this when it builds a report, and SQLite's file locks are per process."""
     page = SqliteJournal(tmp_path / "journal.db")
     page.append(Paused(at=1.0, run="r", why="first", by="me"))
     SqliteJournal(page.path).close()
@@ -177,7 +177,7 @@ def test_an_order_is_not_lost_where_a_process_opens_the_journal_twice(tmp_path: 
     assert seen.split() == ["first", "second", "third"]
 
 
-def test_a_file_that_its_last_user_cleans_up_is_waited_for() -> None:
+def test_enabling_wal_retries_while_the_database_is_locked() -> None:
     class CleanedUp(sqlite3.Connection):
         looks = 0
 
@@ -197,7 +197,7 @@ def test_a_file_that_its_last_user_cleans_up_is_waited_for() -> None:
             _enable_wal(db, time.monotonic() - 1.0)
 
 
-def test_modes_are_private(tmp_path: Path) -> None:
+def test_journal_files_are_private(tmp_path: Path) -> None:
     old = os.umask(0)
     try:
         journal = SqliteJournal(tmp_path / "state" / "journal.db")
@@ -217,14 +217,14 @@ def test_history_cannot_be_rewritten(tmp_path: Path, statement: str) -> None:
         sqlite3.connect(path).execute(statement)
 
 
-def test_a_damaged_file_is_a_sentence(tmp_path: Path) -> None:
+def test_corrupt_file_gives_a_clear_error(tmp_path: Path) -> None:
     path = tmp_path / "journal.db"
     path.write_bytes(b"not a database at all, but long enough to be taken for one" * 40)
     with pytest.raises(PawlError, match=r"is corrupt. Move it away"):
         SqliteJournal(path)
 
 
-def test_a_deleted_file_stops_the_next_write(tmp_path: Path) -> None:
+def test_deleted_file_fails_the_next_write(tmp_path: Path) -> None:
     path = tmp_path / "journal.db"
     journal = SqliteJournal(path)
     path.unlink()
@@ -233,7 +233,7 @@ def test_a_deleted_file_stops_the_next_write(tmp_path: Path) -> None:
     assert SqliteJournal(path).runs() == ()
 
 
-def test_a_full_disk_is_a_sentence(tmp_path: Path) -> None:
+def test_full_disk_gives_a_clear_error(tmp_path: Path) -> None:
     journal = SqliteJournal(tmp_path / "journal.db")
     (pages,) = journal._db.execute("PRAGMA page_count").fetchone()
     journal._db.execute(f"PRAGMA max_page_count={pages}")
@@ -241,8 +241,8 @@ def test_a_full_disk_is_a_sentence(tmp_path: Path) -> None:
         _append_many(journal)
 
 
-def test_an_error_of_the_disk_is_a_sentence(tmp_path: Path) -> None:
-    """A limit on file sizes makes the kernel refuse a write, as a failing disk does."""
+def test_disk_io_error_gives_a_clear_error(tmp_path: Path) -> None:
+    """A file size limit makes the kernel reject a write, like a failing disk."""
     journal = SqliteJournal(tmp_path / "journal.db")
     before = resource.getrlimit(resource.RLIMIT_FSIZE)
     size = (tmp_path / "journal.db-wal").stat().st_size
@@ -256,21 +256,23 @@ def test_an_error_of_the_disk_is_a_sentence(tmp_path: Path) -> None:
         signal.signal(signal.SIGXFSZ, handler)
 
 
-def test_a_directory_that_is_a_file_is_a_sentence(tmp_path: Path) -> None:
+def test_state_directory_that_is_a_file_gives_a_clear_error(tmp_path: Path) -> None:
     (tmp_path / "state").write_text("")
     with pytest.raises(PawlError, match="cannot be opened"):
         SqliteJournal(tmp_path / "state" / "journal.db")
 
 
-def test_a_read_only_database_is_a_sentence(tmp_path: Path) -> None:
+def test_read_only_database_gives_a_clear_error(tmp_path: Path) -> None:
     path = tmp_path / "journal.db"
     journal = SqliteJournal(path)
-    journal._db.execute("PRAGMA query_only=1")  # what root meets instead of file modes
+    journal._db.execute("PRAGMA query_only=1")  # File modes do not apply to root.
     with pytest.raises(PawlError, match="read-only"):
         journal.append(StepDone(at=1.0, run="a", step="s"))
 
 
-def test_the_file_lock_names_the_other_and_passes_its_note_on(tmp_path: Path) -> None:
+def test_file_lock_names_its_holder_and_passes_its_record_to_the_next_holder(
+    tmp_path: Path,
+) -> None:
     path = tmp_path / "lock"
     first, second = FileLock(path), FileLock(path)
     assert first.acquire() == LockRecord()

@@ -1,4 +1,4 @@
-"""Questions to a host share one shell, over a real sshd."""
+"""Queries to a host share one persistent shell. These tests use a real sshd."""
 
 from __future__ import annotations
 
@@ -37,22 +37,22 @@ def server(
 
 @pytest.fixture
 async def connections(server: SshConfig) -> AsyncIterator[Connections]:
-    made = Connections(server, Inventory([H1]), max_bytes=4 << 20)
-    yield made
-    await made.aclose()
+    created = Connections(server, Inventory([H1]), max_bytes=4 << 20)
+    yield created
+    await created.aclose()
 
 
-async def shell_of(connections: Connections) -> int:
-    """Return the process id of the shell that runs the next question."""
+async def shell_pid(connections: Connections) -> int:
+    """Return the PID of the shell that runs the next query."""
     return int((await connections.query("h1", ["sh", "-c", "echo $PPID"], timeout=20)).out)
 
 
-async def test_one_shell_answers_them_all_as_root(connections: Connections) -> None:
-    first = await shell_of(connections)
+async def test_all_queries_run_as_root_in_one_shell(connections: Connections) -> None:
+    first = await shell_pid(connections)
     assert (await connections.query("h1", ["id", "-u"], timeout=20)).out == "0\n"
     assert (await connections.query("h1", ["no-such-program"], timeout=20)).code == 127
     assert (await connections.query("h1", ["sh"], timeout=20, stdin="cd /tmp; exit 3")).code == 3
-    assert await shell_of(connections) == first
+    assert await shell_pid(connections) == first
 
 
 @pytest.mark.parametrize(
@@ -67,7 +67,7 @@ async def test_one_shell_answers_them_all_as_root(connections: Connections) -> N
     ],
     ids=["words", "input", "no input", "long", "input that is not read", "no line ends"],
 )
-async def test_an_answer_is_that_of_a_session_of_its_own(
+async def test_query_result_matches_a_separate_session(
     connections: Connections, argv: list[str], stdin: str
 ) -> None:
     alone = await connections.run("h1", argv, timeout=60, stdin=stdin)
@@ -75,26 +75,26 @@ async def test_an_answer_is_that_of_a_session_of_its_own(
         assert await connections.query("h1", argv, timeout=60, stdin=stdin) == alone
 
 
-async def test_questions_at_once_get_their_own_answers(connections: Connections) -> None:
+async def test_concurrent_queries_get_their_own_results(connections: Connections) -> None:
     asked = [connections.query("h1", ["echo", str(n)], timeout=60) for n in range(6)]
     assert [int(ran.out) for ran in await asyncio.gather(*asked)] == list(range(6))
 
 
-async def test_an_answer_that_nobody_waits_for_is_not_taken_for_the_next(
+async def test_output_of_a_canceled_query_is_not_returned_for_the_next_query(
     connections: Connections,
 ) -> None:
-    await shell_of(connections)
+    await shell_pid(connections)
     with anyio.move_on_after(0.2):
         await connections.query("h1", ["sh", "-c", "sleep 0.5; echo late"], timeout=20)
     assert (await connections.query("h1", ["echo", "next"], timeout=20)).out == "next\n"
 
 
-async def test_sessions_that_were_being_opened_are_not_left_open(tmp_path: Path) -> None:
+async def test_canceled_query_does_not_leak_its_session(tmp_path: Path) -> None:
     with sshd(tmp_path, sessions=1) as config:
         connections = Connections(config, Inventory([H1]))
         for turns in range(1, 4):
             await connections.run("h1", ["true"], timeout=20)
-            await asyncio.sleep(0.1)  # sshd counts a session for a moment after its end
+            await asyncio.sleep(0.1)  # sshd counts a session briefly after it closes.
             asked = asyncio.create_task(connections.query("h1", ["true"], timeout=20))
             for _ in range(turns):
                 await asyncio.sleep(0)
@@ -104,25 +104,25 @@ async def test_sessions_that_were_being_opened_are_not_left_open(tmp_path: Path)
         await connections.aclose()
 
 
-async def test_a_nul_is_refused_and_not_dropped(connections: Connections) -> None:
+async def test_nul_byte_is_rejected(connections: Connections) -> None:
     with pytest.raises(ValueError, match="NUL"):
         await connections.query("h1", ["cat"], timeout=20, stdin="a\0b")
 
 
-async def test_a_shell_that_somebody_has_ended_is_replaced(connections: Connections) -> None:
-    first = await shell_of(connections)
+async def test_killed_shell_is_replaced(connections: Connections) -> None:
+    first = await shell_pid(connections)
     os.kill(first, signal.SIGKILL)
-    assert await shell_of(connections) != first
+    assert await shell_pid(connections) != first
 
 
-async def test_half_an_answer_is_none(connections: Connections) -> None:
+async def test_incomplete_output_is_an_error(connections: Connections) -> None:
     with pytest.raises(Unreachable, match="h1 returned incomplete output"):
         await connections.query("h1", ["sh", "-c", "echo half; kill -KILL $PPID"], timeout=20)
     assert (await connections.query("h1", ["echo", "back"], timeout=20)).out == "back\n"
 
 
 @pytest.mark.parametrize("argv", [["yes"], ["sh", "-c", "yes >&2"]])
-async def test_an_answer_without_end_fills_no_memory(
+async def test_endless_output_hits_the_size_limit(
     connections: Connections, argv: list[str]
 ) -> None:
     with pytest.raises(Unreachable, match="exceeded the limit"):
@@ -130,10 +130,10 @@ async def test_an_answer_without_end_fills_no_memory(
     assert (await connections.query("h1", ["echo", "x"], timeout=20)).out == "x\n"
 
 
-async def test_it_gives_way_where_a_host_allows_one_session(tmp_path: Path) -> None:
+async def test_shell_is_closed_when_the_host_allows_only_one_session(tmp_path: Path) -> None:
     with sshd(tmp_path, sessions=1) as config:
         connections = Connections(config, Inventory([H1]))
-        await shell_of(connections)
+        await shell_pid(connections)
         for _ in range(3):
             assert (await connections.run("h1", ["true"], timeout=20)).code == 0
             slow = connections.query("h1", ["sleep", "0.2"], timeout=20)
@@ -152,5 +152,5 @@ async def test_late_output_of_a_leftover_process_is_discarded(connections: Conne
         with anyio.fail_after(60):
             while not done.exists():
                 await anyio.sleep(0.05)
-    ran = await connections.query("h1", ["echo", "next"], timeout=20)
-    assert (ran.out, ran.error_line) == ("next\n", "")
+    result = await connections.query("h1", ["echo", "next"], timeout=20)
+    assert (result.out, result.error_line) == ("next\n", "")

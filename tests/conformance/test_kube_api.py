@@ -1,4 +1,4 @@
-"""The `Kube` and `Lease` ports and their readers against a real kube-apiserver on a real etcd."""
+"""Tests the `Kube` and `Lease` ports and their readers against a real kube-apiserver and etcd."""
 
 from __future__ import annotations
 
@@ -52,15 +52,15 @@ class FixedClock:
 
 @pytest.fixture(scope="module")
 def api(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Api]:
-    with api_server(tmp_path_factory.mktemp("kube")) as made:
-        yield made
+    with api_server(tmp_path_factory.mktemp("kube")) as created:
+        yield created
 
 
 @pytest.fixture
 async def client(api: Api) -> AsyncIterator[KubeClient]:
-    made = KubeClient(api.kubeconfig, api.url, 10.0)
-    yield made
-    await made.aclose()
+    created = KubeClient(api.kubeconfig, api.url, 10.0)
+    yield created
+    await created.aclose()
 
 
 @pytest.fixture
@@ -92,7 +92,7 @@ async def only_node(client: KubeClient) -> object:
     return found
 
 
-async def test_one_api_server_at_its_own_address(client: KubeClient, api: Api) -> None:
+async def test_api_server_is_read_at_its_own_address(client: KubeClient, api: Api) -> None:
     host = HostConfig(name="cp-1", address="127.0.0.1", roles=("control-plane",))
     server, unread = await read_api_server(client, host, api.port, load=True)
     assert unread == ()
@@ -108,7 +108,7 @@ async def test_one_api_server_at_its_own_address(client: KubeClient, api: Api) -
     assert unread
 
 
-async def test_a_cordon_is_ours_only_if_we_set_it(client: KubeClient, node: str) -> None:
+async def test_cordon_is_owned_only_by_the_run_that_set_it(client: KubeClient, node: str) -> None:
     kube = ApiKube(client)
     for _ in range(2):
         assert await kube.cordon(node, "pawl:r1")
@@ -122,7 +122,7 @@ async def test_a_cordon_is_ours_only_if_we_set_it(client: KubeClient, node: str)
     assert (found.unschedulable, found.cordoned_by) == (False, "")  # type: ignore[attr-defined]
 
 
-async def test_taints_of_others_stay(client: KubeClient, node: str) -> None:
+async def test_taints_set_by_others_are_preserved(client: KubeClient, node: str) -> None:
     kube = ApiKube(client)
     old, late = Taint(key="pawl.dev/old"), Taint(key="autoscaler", value="pawl")
     await kube.taint(node, Taint(key="theirs", value="x"))
@@ -143,8 +143,8 @@ async def test_taints_of_others_stay(client: KubeClient, node: str) -> None:
     await kube.untaint("absent", old)
 
 
-async def test_who_tolerates_a_cordon_is_told_from_others(client: KubeClient, node: str) -> None:
-    """The scheduler puts such a pod on a cordoned node (plugin NodeUnschedulable)."""
+async def test_pods_that_tolerate_a_cordon_are_identified(client: KubeClient, node: str) -> None:
+    """The scheduler's NodeUnschedulable plugin allows these pods on a cordoned node."""
     kube = ApiKube(client)
     await pod(client, "all", {"operator": "Exists"})
     await pod(client, "typha", {"operator": "Exists", "effect": "NoSchedule"})
@@ -155,12 +155,14 @@ async def test_who_tolerates_a_cordon_is_told_from_others(client: KubeClient, no
     assert {p.name for p in found if p.tolerates_cordon} == {"all", "typha"}
 
 
-async def test_eviction_by_uid_and_the_budget_that_says_no(client: KubeClient, node: str) -> None:
+async def test_eviction_uses_the_pod_uid_and_respects_the_pdb(
+    client: KubeClient, node: str
+) -> None:
     kube = ApiKube(client)
     await pod(client, "web-1")
     (found,) = await kube.pods_on(node)
     other = msgspec.structs.replace(found, uid="0" * 36)
-    assert (await kube.evict(other)).ok  # another pod has that name now: ours is gone
+    assert (await kube.evict(other)).ok  # The name belongs to another UID, so this pod is gone.
     assert [p.uid for p in await kube.pods_on(node)] == [found.uid]
     budget = {
         "apiVersion": "policy/v1",
@@ -186,7 +188,7 @@ async def test_eviction_by_uid_and_the_budget_that_says_no(client: KubeClient, n
     assert (await kube.evict(found)).ok
 
 
-async def test_a_watch_sees_a_pod_come_and_go(client: KubeClient, node: str) -> None:
+async def test_watch_reports_pod_creation_and_deletion(client: KubeClient, node: str) -> None:
     kube = ApiKube(client)
     seen: list[WatchEvent] = []
 
@@ -220,8 +222,8 @@ async def test_a_watch_sees_a_pod_come_and_go(client: KubeClient, node: str) -> 
         await asyncio.gather(watch, return_exceptions=True)
 
 
-async def test_what_is_lent_is_marked_and_given_back(client: KubeClient) -> None:
-    """No controller runs here: what the API keeps is what counts."""
+async def test_temporary_changes_are_marked_and_reverted(client: KubeClient) -> None:
+    """No controllers run here, so only the stored objects are checked."""
     temporary_changes = ApiTemporaryChanges(client, FixedClock())
     labels = {"app": "lent"}
     deployment = {
@@ -264,8 +266,9 @@ async def test_what_is_lent_is_marked_and_given_back(client: KubeClient) -> None
         assert new["metadata"].get("labels") == old["metadata"].get("labels")
 
 
-async def test_a_mark_that_was_written_over_is_taken_away_all_the_same(client: KubeClient) -> None:
-    """Every drain, and `pawl abort`, gives back all that is marked: none may fail over it."""
+async def test_tampered_marker_is_still_removed(client: KubeClient) -> None:
+    """Every drain and `pawl abort` revert all marked changes, so a bad marker must not fail
+    them."""
     temporary_changes = ApiTemporaryChanges(client, FixedClock())
     budgets = "/apis/policy/v1/namespaces/default/poddisruptionbudgets"
     await client.send("POST", budgets, {"metadata": {"name": "over"}}, IgnoredResponse)
@@ -278,10 +281,10 @@ async def test_a_mark_that_was_written_over_is_taken_away_all_the_same(client: K
     assert not (await client.get(f"{budgets}/over", dict[str, Any]))["spec"]
 
 
-async def test_a_rolling_update_of_a_daemonset_is_told_until_it_is_complete(
+async def test_daemonset_rollout_is_reported_until_it_completes(
     client: KubeClient,
 ) -> None:
-    """No controller runs here, so the test writes what one would."""
+    """No controllers run here, so the test writes the status itself."""
     labels = {"app": "proxy"}
     template = {
         "metadata": {"labels": labels},
@@ -292,7 +295,7 @@ async def test_a_rolling_update_of_a_daemonset_is_told_until_it_is_complete(
     rolled_out = partial(
         ApiTemporaryChanges(client, FixedClock()).rollout_blocker, "default", "DaemonSet/proxy"
     )
-    assert await rolled_out() == "", "there is none"
+    assert await rolled_out() == "", "the DaemonSet does not exist"
     await client.send("POST", sets, {"metadata": {"name": "proxy"}, "spec": spec}, IgnoredResponse)
     assert "has not observed the change yet" in await rolled_out()
     counts = {"currentNumberScheduled": 3, "numberMisscheduled": 0, "desiredNumberScheduled": 3}
@@ -304,8 +307,10 @@ async def test_a_rolling_update_of_a_daemonset_is_told_until_it_is_complete(
         assert bool(told) is bool(await rolled_out())
 
 
-async def test_add_ons_are_read_and_get_other_images(client: KubeClient, tmp_path: Path) -> None:
-    """kubespray marks the CoreDNS that it brings; kube-proxy may be another program's work."""
+async def test_add_ons_are_read_and_their_images_are_updated(
+    client: KubeClient, tmp_path: Path
+) -> None:
+    """kubespray labels the CoreDNS that it installs, and another tool may manage kube-proxy."""
     add_ons = LiveAddOns(client, directory=tmp_path, kubeconfig=tmp_path, log=tmp_path / "log")
     assert await add_ons.read(KUBE_PROXY) is None
     labels = {"k8s-app": "a"}
@@ -333,11 +338,12 @@ async def test_add_ons_are_read_and_get_other_images(client: KubeClient, tmp_pat
     assert now["spec"]["template"]["spec"]["containers"][0]["args"] == ["--kept"]
 
 
-async def test_kubeadms_configuration_names_the_release_that_runs(client: KubeClient) -> None:
-    """Else a kubeadm two minors on refuses the cluster. What else stands there stays."""
+async def test_kubeadm_config_records_the_running_version(client: KubeClient) -> None:
+    """Otherwise kubeadm rejects the cluster two minor versions later. Other fields are
+    preserved."""
     kube = ApiKube(client)
     assert await kube.kubeadm_config() == ""
-    await kube.set_kubeadm_version("1.37.0")  # there is none
+    await kube.set_kubeadm_version("1.37.0")  # The ConfigMap does not exist yet.
     held = "kind: ClusterConfiguration\nkubernetesVersion: v{}\nnetworking: {{}}\n"
     where = "/api/v1/namespaces/kube-system/configmaps"
     data = {"ClusterConfiguration": held.format("1.35.4")}
@@ -350,7 +356,7 @@ async def test_kubeadms_configuration_names_the_release_that_runs(client: KubeCl
         assert await kube.kubeadm_config() == held.format(named)
 
 
-async def test_what_somebody_else_has_changed_since_stays_his(client: KubeClient) -> None:
+async def test_revert_preserves_a_later_change_by_another_client(client: KubeClient) -> None:
     temporary_changes = ApiTemporaryChanges(client, FixedClock())
     path = "/apis/apps/v1/namespaces/default/deployments/lent"
     await temporary_changes.scale("default", "Deployment/lent", "pawl:r-1")
@@ -362,7 +368,7 @@ async def test_what_somebody_else_has_changed_since_stays_his(client: KubeClient
     assert now["spec"]["replicas"] == 7
     assert await temporary_changes.active() == ()
     await client.send("DELETE", path, None, IgnoredResponse)
-    await temporary_changes.revert(lent)  # gone: nothing to give back
+    await temporary_changes.revert(lent)  # The Deployment is gone, so there is nothing to revert.
 
 
 def hook(name: str, resource: str, group: str = "", **more: object) -> dict[str, object]:
@@ -384,8 +390,9 @@ def hook(name: str, resource: str, group: str = "", **more: object) -> dict[str,
     }
 
 
-async def test_webhooks_that_could_hold_up_a_drain(client: KubeClient) -> None:
-    """Which fail closed, on which nodes, over what, and whether over their own namespace."""
+async def test_webhooks_that_can_block_a_drain_are_read(client: KubeClient) -> None:
+    """Covers the failure policy, backend nodes, matched resources and the webhook's own
+    namespace."""
     labels = {"guarded": "yes"}
     named = {"key": "kubernetes.io/metadata.name", "operator": "NotIn", "values": ["hooks"]}
     await client.send(
@@ -426,7 +433,7 @@ async def test_webhooks_that_could_hold_up_a_drain(client: KubeClient) -> None:
     assert not found["exempt"].blocks_backend
 
 
-async def test_the_lease_is_written_over_what_was_read_and_nothing_else(client: KubeClient) -> None:
+async def test_lease_write_uses_compare_and_swap(client: KubeClient) -> None:
     lease = ApiLease(client, SystemClock())
     assert await lease.read() is None
     made = await lease.write(LeaseRecord(holder="a", epoch=5, duration=12.0), None)
@@ -434,19 +441,19 @@ async def test_the_lease_is_written_over_what_was_read_and_nothing_else(client: 
     assert made is not None
     assert (made.holder, made.epoch, made.duration) == ("a", 5, 12.0)
     other = LeaseRecord(holder="b", epoch=6, duration=12.0)
-    assert await lease.write(other, None) is None, "there is one"
+    assert await lease.write(other, None) is None, "the Lease already exists"
     renewed = await lease.write(made, made)
     assert renewed is not None
-    assert await lease.write(other, made) is None, "somebody has written since"
+    assert await lease.write(other, made) is None, "the Lease has changed since it was read"
     assert await lease.read() == renewed
     taken = await lease.write(other, renewed)
     assert taken is not None
     await client.send("DELETE", f"{LEASES}/pawl", None, IgnoredResponse)
-    assert await lease.write(taken, taken) is None, "it is gone"
+    assert await lease.write(taken, taken) is None, "the Lease was deleted"
     assert await lease.read() is None
 
 
-async def test_a_deleted_lease_is_written_anew(client: KubeClient) -> None:
+async def test_deleted_lease_is_recreated(client: KubeClient) -> None:
     election = Election(LeaseWatch(ApiLease(client, SystemClock())), "a")
     assert await election.acquire(lambda now: 6) == 7
     await client.send("DELETE", f"{LEASES}/pawl", None, IgnoredResponse)
@@ -461,7 +468,7 @@ async def test_a_deleted_lease_is_written_anew(client: KubeClient) -> None:
     await client.send("DELETE", f"{LEASES}/pawl", None, IgnoredResponse)
 
 
-async def test_the_lease_of_a_holder_that_has_ended_is_freed_and_no_other(
+async def test_leader_lease_is_released_only_for_the_given_holder(
     client: KubeClient,
 ) -> None:
     holders = ApiHolders(client, FixedClock())
@@ -486,7 +493,7 @@ async def test_the_lease_of_a_holder_that_has_ended_is_freed_and_no_other(
     assert (read.spec.duration, read.spec.transitions) == (1, 3)
 
 
-async def test_a_lease_that_etcd_cannot_write_is_nobodys_answer(
+async def test_lease_write_that_etcd_rejects_counts_as_unreachable(
     api: Api, client: KubeClient
 ) -> None:
     election = Election(LeaseWatch(ApiLease(client, SystemClock())), "full")
@@ -509,7 +516,7 @@ async def test_a_lease_that_etcd_cannot_write_is_nobodys_answer(
     await election.release()
 
 
-async def test_a_server_that_does_not_answer_gives_way_to_one_that_does(api: Api) -> None:
+async def test_client_fails_over_to_a_reachable_api_server(api: Api) -> None:
     client = KubeClient(api.kubeconfig, "https://127.0.0.9:1", 5.0, lambda: [api.url])
     assert (await KubeReader(client).read(())).unread == ()
     await client.aclose()
@@ -522,16 +529,14 @@ async def test_a_server_that_does_not_answer_gives_way_to_one_that_does(api: Api
 
 
 @pytest.mark.parametrize("text", ["clusters: []\n", "", "[]\n", "a: [\n", "clusters: 3\n"])
-def test_a_broken_kubeconfig_is_a_sentence(tmp_path: Path, text: str) -> None:
+def test_invalid_kubeconfig_gives_a_clear_error(tmp_path: Path, text: str) -> None:
     (tmp_path / "k").write_text(text)
     with pytest.raises(ConfigError, match="kubeconfig"):
         KubeClient(tmp_path / "k", "https://127.0.0.1:1", 1.0)
 
 
-def test_a_fleet_s_workers_and_page_are_taken_by_a_strict_namespace(
-    api: Api, tmp_path: Path
-) -> None:
-    """As deploy/fleet says it, each field by its right name."""
+def test_fleet_manifests_are_accepted_in_a_restricted_namespace(api: Api, tmp_path: Path) -> None:
+    """The manifests in deploy/fleet also pass strict field validation."""
     kubectl = binaries("kubectl", OLD, tmp_path) / "kubectl"
     fleet = ROOT / "deploy/fleet"
 

@@ -1,4 +1,4 @@
-"""What kube-proxy has in use where it is a DaemonSet: against a TLS server on loopback."""
+"""Reading the configuration of a kube-proxy DaemonSet from a fake API server."""
 
 from __future__ import annotations
 
@@ -39,8 +39,8 @@ def daemons(namespace: str = "kube-system") -> Any:
     return {"metadata": {}, "items": [{"metadata": meta, "spec": {"template": {"spec": POD}}}]}
 
 
-async def read(directory: Path, answers: dict[str, Any]) -> Facts:
-    routes: Any = {path: (200, body) for path, body in answers.items()}
+async def read(directory: Path, responses: dict[str, Any]) -> Facts:
+    routes: Any = {path: (200, body) for path, body in responses.items()}
     async with fake_api(directory, routes) as (_, kubeconfig):
         client = KubeClient(kubeconfig, "", 5.0)
         try:
@@ -49,7 +49,9 @@ async def read(directory: Path, answers: dict[str, Any]) -> Facts:
             await client.aclose()
 
 
-async def test_flags_gates_and_variables_are_read_where_kubeadm_puts_them(tmp_path: Path) -> None:
+async def test_flags_feature_gates_and_variables_are_read_from_the_kubeadm_locations(
+    tmp_path: Path,
+) -> None:
     facts = await read(tmp_path, {DAEMONS: daemons(), MAP: CONFIG})
     assert facts.gate("A") == ["kube-proxy on DaemonSet kube-system/kube-proxy sets A=true"]
     assert facts.flag("config", {"kube-proxy"})
@@ -58,9 +60,11 @@ async def test_flags_gates_and_variables_are_read_where_kubeadm_puts_them(tmp_pa
 
 
 @pytest.mark.parametrize("answers", [{}, {DAEMONS: daemons()}, {DAEMONS: daemons(), MAP: {}}])
-async def test_what_is_not_told_is_not_read(answers: dict[str, Any], tmp_path: Path) -> None:
+async def test_missing_configuration_is_reported_as_unavailable(
+    answers: dict[str, Any], tmp_path: Path
+) -> None:
     assert (await read(tmp_path, answers)).unread_components(["kube-proxy"])
 
 
-async def test_a_tenants_program_of_that_name_does_not_count(tmp_path: Path) -> None:
+async def test_kube_proxy_in_a_tenant_namespace_is_ignored(tmp_path: Path) -> None:
     assert (await read(tmp_path, {DAEMONS: daemons("tenant")})).api.proxies == ()

@@ -1,4 +1,4 @@
-"""Watches: a list, its changes, and going on after whatever ends them."""
+"""Watches deliver a list and then its changes, and they resume after any interruption."""
 
 from __future__ import annotations
 
@@ -36,26 +36,26 @@ pytestmark = pytest.mark.anyio
 async def told(
     directory: Path, script: Callable[[RecordedRequest], tuple[int, object]]
 ) -> AsyncIterator[list[WatchEvent]]:
-    """All changes of pods so far; the watch lasts as long as the block."""
+    """Watch pods for the duration of the block, and yield the list that collects their events."""
     others = ("/api/v1/nodes", "/apis/policy/v1/poddisruptionbudgets",
               "/apis/storage.k8s.io/v1/volumeattachments")  # fmt: skip
     async with fake_api(directory, {PODS: script, **dict.fromkeys(others, quiet)}) as (_, path):
         client = KubeClient(path, "", 30.0)
-        seen: list[WatchEvent] = []
+        events: list[WatchEvent] = []
         task = asyncio.create_task(
             ApiKube(client, FIRST_WAIT).watch(
-                lambda c: seen.append(c) if c.what == "pods" else None
+                lambda c: events.append(c) if c.what == "pods" else None
             )
         )
         try:
-            yield seen
+            yield events
         finally:
             task.cancel()
             await asyncio.gather(task, return_exceptions=True)
             await client.aclose()
 
 
-async def test_a_watch_goes_on_from_the_last_version_and_bookmarks_move_it(tmp_path: Path) -> None:
+async def test_watch_resumes_from_the_last_event_or_bookmark(tmp_path: Path) -> None:
     script = Script(
         [listing("5", pod("a", "3"))],
         [
@@ -77,15 +77,16 @@ async def test_a_watch_goes_on_from_the_last_version_and_bookmarks_move_it(tmp_p
     assert {q["allowWatchBookmarks"] for q in script.asked} == {"true"}
 
 
-async def test_a_watch_goes_on_when_its_address_has_moved(tmp_path: Path) -> None:
-    """Nobody closes such a connection, and its silence alone is borne for 100 s."""
+async def test_watch_resumes_when_the_virtual_ip_moves(tmp_path: Path) -> None:
+    """The connection is never closed, and the idle timeout alone would take 100 s."""
     script = Script([listing("5")], [])
     async with fake_api(tmp_path, {PODS: script}) as (api, path):
         client = KubeClient(path, "", 30.0)
         task = asyncio.create_task(ApiKube(client, FIRST_WAIT).watch(lambda _: None))
         try:
             await until(lambda: PODS in api.unanswered)
-            await asyncio.sleep(0.5)  # until the request is acknowledged, else it is sent again
+            # Wait for the TCP acknowledgment, or the request is retransmitted.
+            await asyncio.sleep(0.5)
             try:
                 api.forget(PODS)
             except PermissionError:
@@ -97,7 +98,7 @@ async def test_a_watch_goes_on_when_its_address_has_moved(tmp_path: Path) -> Non
             await client.aclose()
 
 
-async def test_a_silent_stream_names_the_time_that_was_waited(tmp_path: Path) -> None:
+async def test_idle_stream_error_includes_the_timeout(tmp_path: Path) -> None:
     async with fake_api(tmp_path, {PODS: (200, None)}) as (_, path):
         client = KubeClient(path, "", 30.0)
         with pytest.raises(Unreachable, match=r"within 0\.2 s"):
@@ -105,9 +106,9 @@ async def test_a_silent_stream_names_the_time_that_was_waited(tmp_path: Path) ->
         await client.aclose()
 
 
-async def test_an_object_that_holds_an_odd_letter_ends_no_watch(tmp_path: Path) -> None:
-    """Some take U+0085 for the end of a line. It is what Windows' "…" becomes when it is misread,
-    and the API sends it as it is."""
+async def test_unicode_line_separator_in_an_object_does_not_end_the_watch(tmp_path: Path) -> None:
+    """Some libraries treat U+0085 as a line break. It results from decoding a Windows-1252 ellipsis
+    as Latin-1, and the API server sends it unescaped."""
     odd = json.dumps({"type": "ADDED", "object": pod("b", "6", annotations={"a": "and so on\x85"})},
                      ensure_ascii=False)  # fmt: skip
     script = Script([listing("5")], [(200, f"{odd}\n".encode())])
@@ -119,7 +120,7 @@ async def test_an_object_that_holds_an_odd_letter_ends_no_watch(tmp_path: Path) 
 @pytest.mark.parametrize(
     "gone", [(200, expired()), (410, {"kind": "Status", "code": 410, "message": "gone"})]
 )
-async def test_after_410_all_is_listed_again_and_replaces_what_was_known(
+async def test_http_410_causes_a_relist_that_replaces_the_cache(
     tmp_path: Path, gone: tuple[int, object]
 ) -> None:
     script = Script([listing("5", pod("a", "3")), listing("50", pod("z", "40"))], [gone])
@@ -132,11 +133,11 @@ async def test_after_410_all_is_listed_again_and_replaces_what_was_known(
 @pytest.mark.parametrize(
     "answer", [(200, expired()), (410, {"kind": "Status", "code": 410}), (200, b"")]
 )
-async def test_a_watch_that_always_ends_at_once_is_opened_after_a_pause(
+async def test_watch_that_ends_immediately_is_reopened_with_backoff(
     tmp_path: Path, answer: tuple[int, object]
 ) -> None:
-    """An API server whose watch cache is behind was asked for all pods hundreds of times a
-    second."""
+    """Regression test: pawl listed all pods hundreds of times per second when the API server's
+    watch cache was behind."""
     asked: list[str] = []
 
     def pods(request: RecordedRequest) -> tuple[int, object]:
@@ -150,7 +151,7 @@ async def test_a_watch_that_always_ends_at_once_is_opened_after_a_pause(
     assert len(asked) <= 2 * (1 + 1.0 / FIRST_WAIT) + 1
 
 
-async def test_an_api_that_refuses_makes_it_blind_until_it_answers_again(tmp_path: Path) -> None:
+async def test_watch_is_reported_as_lost_until_the_api_server_recovers(tmp_path: Path) -> None:
     broken = (500, {"kind": "Status", "code": 500, "message": "etcdserver: no leader"})
     script = Script([listing("5")], [broken, broken, (200, event("ADDED", pod("b", "6")))])
     async with told(tmp_path, script) as seen:
@@ -158,17 +159,19 @@ async def test_an_api_that_refuses_makes_it_blind_until_it_answers_again(tmp_pat
         assert [type(c) for c in seen] == [Listed, WatchLost, WatchLost, Upserted]
         assert isinstance(seen[1], WatchLost)
         assert "no leader" in seen[1].why
-    assert [q["resourceVersion"] for q in script.asked][:3] == ["5", "5", "5"], "nothing is missed"
+    assert [q["resourceVersion"] for q in script.asked][:3] == ["5", "5", "5"], (
+        "no events are missed"
+    )
 
 
-async def test_a_line_that_is_no_event_is_not_taken_for_one(tmp_path: Path) -> None:
+async def test_invalid_event_line_is_reported_as_a_lost_watch(tmp_path: Path) -> None:
     script = Script([listing("5")], [(200, b"<html>502</html>\n")])
     async with told(tmp_path, script) as seen:
         await until(lambda: len(script.asked) == 2)
         assert [type(c) for c in seen] == [Listed, WatchLost], seen
 
 
-async def test_what_a_pod_asks_for_is_what_the_scheduler_counts(tmp_path: Path) -> None:
+async def test_pod_requests_are_computed_like_the_scheduler_does(tmp_path: Path) -> None:
     def asks(cpu: str, memory: str = "0", **more: str) -> dict[str, object]:
         return {"resources": {"requests": {"cpu": cpu, "memory": memory}}, **more}
 
@@ -188,7 +191,7 @@ async def test_what_a_pod_asks_for_is_what_the_scheduler_counts(tmp_path: Path) 
     assert (found.cpu, found.memory) == (2000, 80 << 20)
 
 
-async def test_what_is_seen_of_a_node(tmp_path: Path) -> None:
+async def test_node_fields_are_decoded(tmp_path: Path) -> None:
     meta = {"name": "n1", "annotations": {"pawl.dev/cordoned-by": "pawl:r1"}}
     spec = {"unschedulable": True, "taints": [{"key": "pawl/closed", "effect": "NoSchedule"}]}
     status = {
@@ -225,7 +228,7 @@ async def test_what_is_seen_of_a_node(tmp_path: Path) -> None:
     )
 
 
-async def test_a_pod_that_goes_meanwhile_has_no_budget(tmp_path: Path) -> None:
+async def test_deleted_pod_has_no_pdb(tmp_path: Path) -> None:
     gone = Pod(namespace="shop", name="web-1", uid="1", node="n1")
     async with fake_api(tmp_path, {}) as (_, path):
         client = KubeClient(path, "", 30.0)
@@ -233,7 +236,7 @@ async def test_a_pod_that_goes_meanwhile_has_no_budget(tmp_path: Path) -> None:
         await client.aclose()
 
 
-async def test_the_load_of_pods_where_somebody_measures_it(tmp_path: Path) -> None:
+async def test_cpu_utilization_is_read_when_metrics_are_available(tmp_path: Path) -> None:
     def limited(name: str, *limits: str) -> dict[str, object]:
         containers = [{"resources": {"limits": {"cpu": c}} if c else {}} for c in limits]
         return {"metadata": {"name": name, "namespace": "shop"}, "spec": {"containers": containers}}
@@ -256,6 +259,6 @@ async def test_the_load_of_pods_where_somebody_measures_it(tmp_path: Path) -> No
         await client.aclose()
         hurried = KubeClient(path, "", 0.3)
         assert await ApiKube(hurried).cpu_utilization("silent") == {}, (
-            "a drain moves the metrics server too"
+            "a drain also evicts the metrics server"
         )
         await hurried.aclose()

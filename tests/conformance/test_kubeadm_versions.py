@@ -137,8 +137,8 @@ class Rig:
 
 @pytest.fixture(scope="module")
 def api(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Api]:
-    with api_server(tmp_path_factory.mktemp("kube")) as made:
-        yield made
+    with api_server(tmp_path_factory.mktemp("kube")) as created:
+        yield created
 
 
 @pytest.fixture

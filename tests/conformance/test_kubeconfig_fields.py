@@ -1,4 +1,4 @@
-"""What kubectl takes from a kubeconfig, pawl does too: against a TLS server on loopback."""
+"""pawl supports the same kubeconfig fields as kubectl. These tests use a fake API server."""
 
 from __future__ import annotations
 
@@ -27,8 +27,8 @@ async def version(kubeconfig: Path, endpoint: str = "") -> dict[str, Any]:
         await client.aclose()
 
 
-async def test_the_server_is_verified_by_tls_server_name(tmp_path: Path) -> None:
-    """At the kubeconfig's address, at each API server's own, and in a watch."""
+async def test_server_is_verified_with_tls_server_name(tmp_path: Path) -> None:
+    """This applies to the kubeconfig's address, to each API server's address and to watches."""
     name = "kubernetes"
     async with fake_api(tmp_path, ROUTES, only_for=name, tls_server_name=name) as (api, path):
         assert await version(path) == {"major": "1"}
@@ -39,13 +39,13 @@ async def test_the_server_is_verified_by_tls_server_name(tmp_path: Path) -> None
         await client.aclose()
 
 
-async def test_a_server_of_another_name_is_not_trusted(tmp_path: Path) -> None:
+async def test_certificate_for_another_name_is_rejected(tmp_path: Path) -> None:
     async with fake_api(tmp_path, ROUTES, only_for="kubernetes") as (_, path):
         with pytest.raises(Unreachable, match="certificate"):
             await version(path)
 
 
-async def test_a_user_acts_as_another_one(tmp_path: Path) -> None:
+async def test_impersonation_headers_are_sent(tmp_path: Path) -> None:
     user = {
         "token": "t",
         "as": "jürgen",
@@ -67,10 +67,10 @@ async def test_a_user_acts_as_another_one(tmp_path: Path) -> None:
 
 @contextlib.asynccontextmanager
 async def proxy() -> AsyncIterator[tuple[str, list[str]]]:
-    """An HTTP proxy that leads to where it is asked; the URL of it, and what it was asked."""
-    asked: list[str] = []
+    """Run an HTTP CONNECT proxy, and yield its URL and the list of requests that it received."""
+    requests: list[str] = []
 
-    async def pass_on(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.suppress(OSError):
             while data := await reader.read(1 << 16):
                 writer.write(data)
@@ -78,20 +78,20 @@ async def proxy() -> AsyncIterator[tuple[str, list[str]]]:
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         head = (await reader.readuntil(b"\r\n\r\n")).decode()
-        asked.append(head.splitlines()[0])
+        requests.append(head.splitlines()[0])
         host, _, port = head.split()[1].rpartition(":")
-        there = await asyncio.open_connection(host, int(port))
+        upstream = await asyncio.open_connection(host, int(port))
         writer.write(b"HTTP/1.1 200 OK\r\n\r\n")
-        await asyncio.gather(pass_on(reader, there[1]), pass_on(there[0], writer))
+        await asyncio.gather(relay(reader, upstream[1]), relay(upstream[0], writer))
 
     server = await asyncio.start_server(serve, "127.0.0.1", 0)
     try:
-        yield f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}", asked
+        yield f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}", requests
     finally:
         server.close()
 
 
-async def test_requests_go_by_the_proxy_of_the_cluster(tmp_path: Path) -> None:
+async def test_requests_use_the_proxy_url_of_the_cluster(tmp_path: Path) -> None:
     name = "kubernetes"
     async with (
         proxy() as (url, asked),
@@ -101,8 +101,8 @@ async def test_requests_go_by_the_proxy_of_the_cluster(tmp_path: Path) -> None:
         assert asked == [f"CONNECT 127.0.0.1:{api.port} HTTP/1.1"]
 
 
-async def test_a_plugin_beside_the_kubeconfig_is_told_of_the_cluster(tmp_path: Path) -> None:
-    """And reads nothing: there may be nobody at the terminal."""
+async def test_relative_exec_plugin_receives_the_cluster_info(tmp_path: Path) -> None:
+    """The plugin gets no input, because pawl may be running unattended."""
     plugin = tmp_path / "bin" / "login"
     plugin.parent.mkdir()
     plugin.write_text(

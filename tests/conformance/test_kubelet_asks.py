@@ -1,4 +1,4 @@
-"""Where a kubelet reaches the API, read from the kubeconfig that its flags name."""
+"""The kubelet's API endpoint is read from the kubeconfig that its flags refer to."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ YAML = "clusters:\n- cluster:\n    server: https://localhost:6443\n  name: a\n"
 JSON = '{"clusters": [{"name": "a", "cluster": {\n "server": "https://10.0.0.1:6443",\n "x": 1}}]}'
 
 
-def test_the_server_of_its_kubeconfig_is_told(tmp_path: Path) -> None:
+def test_api_endpoint_is_read_from_the_kubelet_kubeconfig(tmp_path: Path) -> None:
     flags, kubeconfig = tmp_path / "kubelet.env", tmp_path / "kubelet.conf"
     flags.write_text(
         f'# KUBELET_ARGS="--kubeconfig={tmp_path}/old.conf --tls-cert-file={tmp_path}/old.crt"\n'
@@ -46,12 +46,14 @@ def test_the_server_of_its_kubeconfig_is_told(tmp_path: Path) -> None:
                     assert told.asks == {"kubelet": server}
                     assert told.missing == {}
                     kubeconfig.write_text("")
-                    assert (await reader.read(host, told)).asks == told.asks, "it lasts"
+                    assert (await reader.read(host, told)).asks == told.asks, (
+                        "the endpoint is cached"
+                    )
                 kubeconfig.unlink()
                 told = await reader.read(host)
                 assert told.missing == {str(kubeconfig): "kubelet"}
                 kubeconfig.write_text(YAML)
-                assert (await reader.read(host, told)).missing == {}, "it has come since"
+                assert (await reader.read(host, told)).missing == {}, "the file exists again"
             finally:
                 await connections.aclose()
 

@@ -1,4 +1,4 @@
-"""How often a command lists each kind of the Kubernetes API, counted by a server on loopback."""
+"""Counts how often each command lists each Kubernetes resource, using a fake API server."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ OBJECTS: dict[str, list[dict[str, Any]]] = {
 
 
 def discovery(paths: tuple[str, ...]) -> dict[str, Any]:
-    """What an API server says of these lists, as it does since 1.27."""
+    """Build the aggregated discovery document (Kubernetes 1.27 and later) for these list paths."""
     groups: dict[tuple[str, str], list[dict[str, Any]]] = {}
     for path in paths:
         *root, version, resource = path.strip("/").split("/")
@@ -66,12 +66,12 @@ def discovery(paths: tuple[str, ...]) -> dict[str, Any]:
 
 
 class Cluster(dict[str, Answer]):
-    """Routes of an API server that serves `SERVED`; pods come in two pages."""
+    """Routes of an API server that serves `SERVED`. The pod list has two pages."""
 
     def get(self, path: str, default: Any = None) -> Any:
         if path == "/version":
             return 200, {"gitVersion": "v1.36.0"}
-        if path.endswith(RELEASE):  # with the server's address before it, too
+        if path.endswith(RELEASE):  # The path may be prefixed with the server's address.
             return 200, {"data": {"release": PAYLOAD}}
         if path in ("/api", "/apis"):
             return 200, discovery(tuple(p for p in SERVED if p.startswith(f"{path}/")))
@@ -87,8 +87,8 @@ class Cluster(dict[str, Answer]):
         return 200, {"metadata": {"continue": "more"} if more else {}, "items": items}
 
 
-def lists(api: FakeApi) -> Counter[tuple[str, str]]:
-    """(path, selector) -> how often that list was begun, or the release fetched."""
+def list_counts(api: FakeApi) -> Counter[tuple[str, str]]:
+    """Count the lists and Helm release fetches for each (path, label selector) pair."""
     return Counter(
         (a.path, a.query.get("labelSelector", ""))
         for a in api.asked
@@ -96,8 +96,8 @@ def lists(api: FakeApi) -> Counter[tuple[str, str]]:
     )
 
 
-async def asked(directory: Path, command: Any) -> Counter[tuple[str, str]]:
-    """Run `command` with a session of a cluster that has no hosts, and count its lists."""
+async def count_lists(directory: Path, command: Any) -> Counter[tuple[str, str]]:
+    """Run `command` against a cluster without hosts, and count its list requests."""
     (directory / "etcd").mkdir()
     async with fake_api(directory, Cluster()) as (api, kubeconfig), AsyncExitStack() as stack:
         crt, key = Authority(directory / "etcd").issue("etcd")
@@ -110,36 +110,36 @@ async def asked(directory: Path, command: Any) -> Counter[tuple[str, str]]:
             state=str(directory),
         )
         await command(Session(config, directory / "pawl.yaml", stack))
-        return lists(api)
+        return list_counts(api)
 
 
-async def test_a_plan_lists_each_kind_once(tmp_path: Path) -> None:
+async def test_plan_lists_each_kind_once(tmp_path: Path) -> None:
     async def planned(session: Session) -> None:
         with pytest.raises(Refused):
             await plan(session, Goal(kubernetes="1.37.0"))
 
-    found = await asked(tmp_path, planned)
-    assert {p for p, _ in found} >= {*SERVED, RELEASE}, "something was not looked at"
+    found = await count_lists(tmp_path, planned)
+    assert {p for p, _ in found} >= {*SERVED, RELEASE}, "a kind was not listed"
     assert {k: n for k, n in found.items() if n > 1} == {}
 
 
-async def test_a_look_of_watch_lists_each_kind_once(tmp_path: Path) -> None:
+async def test_watch_scan_lists_each_kind_once(tmp_path: Path) -> None:
     async def looked(session: Session) -> None:
         seen = await make_scanner(session, "1.37")()
         assert seen.target == "1.37"
 
-    found = await asked(tmp_path, looked)
+    found = await count_lists(tmp_path, looked)
     assert found[RELEASE, ""] == 1
     assert {k: n for k, n in found.items() if n > 1} == {}
 
 
-async def test_a_status_lists_what_it_shows_and_nothing_twice(tmp_path: Path) -> None:
-    found = await asked(tmp_path, status)
+async def test_status_lists_only_the_kinds_it_shows_and_each_only_once(tmp_path: Path) -> None:
+    found = await count_lists(tmp_path, status)
     assert set(found.values()) == {1}
     assert len(found) == 10, found
 
 
-async def test_an_observation_reads_anew_and_values_of_config_maps_are_not_kept(
+async def test_each_observation_lists_again_and_config_map_data_is_not_cached(
     tmp_path: Path,
 ) -> None:
     async def observed_twice(session: Session) -> None:
@@ -152,5 +152,5 @@ async def test_an_observation_reads_anew_and_values_of_config_maps_are_not_kept(
                 assert b"settings" in body
                 assert b"http://web" not in body
 
-    found = await asked(tmp_path, observed_twice)
+    found = await count_lists(tmp_path, observed_twice)
     assert set(found.values()) == {2}

@@ -1,6 +1,6 @@
-"""The `Machines` port: what pawl relies on, asked of each provider in the same words.
+"""Contract tests for the `Machines` port, run against every provider.
 
-A new provider adds its harness. The lab's own is used by whole runs in tests/lab.
+To test a new provider, add a harness. The end-to-end runs in tests/lab cover the lab provider.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ Test = Callable[[Machines], Awaitable[None]]
 
 
 def simulated(test: Test) -> None:
-    """A provider with machines in all roles, of which etcd-1 is at OLD and off duty."""
+    """Run a test against a simulated provider with all roles. etcd-1 runs `OLD` and is stopped."""
 
     async def run() -> None:
         cluster = SimCluster(etcd_version=OLD)
@@ -42,16 +42,16 @@ def simulated(test: Test) -> None:
     run_virtual(run())
 
 
-def declared(test: Test) -> None:
-    """Terraform's real core over pretended machines: etcd members alone."""
-    with tempfile.TemporaryDirectory() as place:
-        rig = Rig(Path(place))
+def on_terraform(test: Test) -> None:
+    """Run a test against the real Terraform core with fake machines, which are all etcd members."""
+    with tempfile.TemporaryDirectory() as directory:
+        rig = Rig(Path(directory))
         rig.create_members(OLD)
         anyio.run(test, rig.machines())
 
 
 def on_simulated_aws(test: Test) -> None:
-    """Auto Scaling groups, with the delays of AWS."""
+    """Run a test against simulated Auto Scaling groups with realistic delays."""
 
     async def run() -> None:
         cluster = AwsCluster()
@@ -65,7 +65,7 @@ def on_simulated_aws(test: Test) -> None:
 
 
 def on_moto(test: Test) -> None:
-    """The same groups through boto3."""
+    """Run a test against the same Auto Scaling groups through boto3."""
     with moto() as url:
         account = Account(url)
         anyio.run(test, AwsMachines(BotoClient(REGION, url), GROUPS, StubHosts(), 5.0))
@@ -73,9 +73,9 @@ def on_moto(test: Test) -> None:
 
 
 HARNESSES = {"simulated": simulated, "simulated AWS": on_simulated_aws, "moto": on_moto}
-REPLACING = {"simulated": simulated, "terraform": declared}
-"""Those that make machines anew, with the disk and address that they have. What is declared in git
-is neither added nor removed."""
+REPLACING = {"simulated": simulated, "terraform": on_terraform}
+"""Providers that recreate a machine with its existing disk and address. Machines that are declared
+in Git are never added or removed."""
 
 
 @pytest.fixture(params=HARNESSES)
@@ -92,7 +92,7 @@ async def named(machines: Machines, name: str) -> list[Machine]:
     return [m for m in await machines.list() if m.name == name]
 
 
-def test_a_machine_is_there_when_add_returns(provided: Callable[[Test], None]) -> None:
+def test_machine_exists_when_add_returns(provided: Callable[[Test], None]) -> None:
     async def test(machines: Machines) -> None:
         made = await machines.add("worker-9", "worker", "default", WORKER)
         assert (made.name, made.pool, made.roles) == ("worker-9", "default", ("worker",))
@@ -104,8 +104,8 @@ def test_a_machine_is_there_when_add_returns(provided: Callable[[Test], None]) -
     provided(test)
 
 
-def test_adding_it_again_makes_no_second_one(provided: Callable[[Test], None]) -> None:
-    """As after a crash, when nobody knows any more whether it was made."""
+def test_add_is_idempotent(provided: Callable[[Test], None]) -> None:
+    """After a crash, pawl does not know whether the machine was created."""
 
     async def test(machines: Machines) -> None:
         made = await machines.add("worker-9", "worker", "default", WORKER)
@@ -115,7 +115,7 @@ def test_adding_it_again_makes_no_second_one(provided: Callable[[Test], None]) -
     provided(test)
 
 
-def test_a_replaced_machine_keeps_its_name_and_address(replacing: Callable[[Test], None]) -> None:
+def test_replaced_machine_keeps_its_name_and_address(replacing: Callable[[Test], None]) -> None:
     async def test(machines: Machines) -> None:
         (before,) = await named(machines, "etcd-1")
         made = await machines.replace("etcd-1", MachineImage(versions={"etcd": NEW}, epoch=7))
@@ -126,7 +126,7 @@ def test_a_replaced_machine_keeps_its_name_and_address(replacing: Callable[[Test
     replacing(test)
 
 
-def test_a_removed_machine_is_not_listed_and_may_be_removed_again(
+def test_remove_is_idempotent(
     provided: Callable[[Test], None],
 ) -> None:
     async def test(machines: Machines) -> None:
@@ -148,7 +148,7 @@ def test_new_machine_reports_what_it_replaces(provided: Callable[[Test], None]) 
     provided(test)
 
 
-def test_what_was_held_is_given_back_and_may_be_again(provided: Callable[[Test], None]) -> None:
+def test_cleanup_is_idempotent(provided: Callable[[Test], None]) -> None:
     async def test(machines: Machines) -> None:
         await machines.add("worker-9", "worker", "default", WORKER)
         await machines.clean_up({})
@@ -158,7 +158,7 @@ def test_what_was_held_is_given_back_and_may_be_again(provided: Callable[[Test],
     provided(test)
 
 
-def test_a_group_makes_no_machine_anew_and_names_who_can() -> None:
+def test_auto_scaling_group_rejects_replace_and_suggests_terraform() -> None:
     async def test(machines: Machines) -> None:
         with pytest.raises(Refused, match="provider: terraform"):
             await machines.replace("worker-1", WORKER)

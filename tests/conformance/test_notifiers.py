@@ -1,4 +1,4 @@
-"""The `Notifier` port over a real SMTP server and a real HTTPS receiver on loopback."""
+"""Tests the `Notifier` port against real SMTP and HTTPS servers on loopback."""
 
 from __future__ import annotations
 
@@ -32,15 +32,15 @@ from support.pki import Authority
 
 pytestmark = pytest.mark.anyio
 TOKEN = "T0P-s3cret"
-SEEN = TrackedFinding(
+FINDING = TrackedFinding(
     key="k1", source="pawl scan", code="api-removed", severity=Severity.BLOCKER, minor="1.37",
     subject="CronJob web/report", message="batch/v1beta1 is <gone> & done", owner="ada",
     remedy="Use batch/v1.",
 )  # fmt: skip
 NOTIFICATION = FindingsNotification(
     id="0123456789abcdef", kind="new", cluster="shop", owner="ada", notifier="n",
-    to=("ada@example.com", "bob@example.com"), new=(SEEN,), open=(SEEN,), since=("2026-11-20",),
-    target="1.37", deadline="2027-01-31", days_left=68,
+    to=("ada@example.com", "bob@example.com"), new=(FINDING,), open=(FINDING,),
+    since=("2026-11-20",), target="1.37", deadline="2027-01-31", days_left=68,
 )  # fmt: skip
 
 
@@ -71,7 +71,7 @@ def mail(pki: tuple[Authority, Path, Path], port: int, **more: object) -> EmailN
     return EmailNotifier(config, Secret(TOKEN))
 
 
-async def test_a_mail_arrives_over_starttls_with_everything_an_owner_needs(
+async def test_email_is_sent_over_starttls_with_the_finding_details(
     pki: tuple[Authority, Path, Path], mailbox: Mailbox
 ) -> None:
     await mail(pki, mailbox.port).send(NOTIFICATION)
@@ -89,13 +89,13 @@ async def test_a_mail_arrives_over_starttls_with_everything_an_owner_needs(
     assert TOKEN not in message.as_string()
 
 
-async def test_tls_from_the_first_byte(pki: tuple[Authority, Path, Path]) -> None:
+async def test_email_is_sent_over_implicit_tls(pki: tuple[Authority, Path, Path]) -> None:
     with smtp(pki[1], pki[2], implicit=True) as box:
         await mail(pki, box.port, tls="implicit").send(NOTIFICATION)
         assert box.encrypted == [True]
 
 
-async def test_a_mail_server_with_a_foreign_certificate_gets_no_password(
+async def test_password_is_not_sent_to_an_untrusted_mail_server(
     pki: tuple[Authority, Path, Path], mailbox: Mailbox, tmp_path: Path
 ) -> None:
     other = Authority(tmp_path)
@@ -106,7 +106,7 @@ async def test_a_mail_server_with_a_foreign_certificate_gets_no_password(
 
 
 @pytest.mark.parametrize("command", ["AUTH", "MAIL", "RCPT", "STARTTLS"])
-async def test_a_refusal_is_told_without_the_password(
+async def test_smtp_error_does_not_contain_the_password(
     pki: tuple[Authority, Path, Path], mailbox: Mailbox, command: str
 ) -> None:
     mailbox.refuse[command] = f"550 no, {TOKEN}"
@@ -116,7 +116,7 @@ async def test_a_refusal_is_told_without_the_password(
     assert mailbox.mails == []
 
 
-async def test_an_address_cannot_add_headers(
+async def test_address_cannot_inject_headers(
     pki: tuple[Authority, Path, Path], mailbox: Mailbox
 ) -> None:
     import msgspec
@@ -130,7 +130,7 @@ async def test_an_address_cannot_add_headers(
     assert mailbox.mails == []
 
 
-async def test_a_webhook_gets_the_whole_notification_once_and_by_its_id(
+async def test_webhook_receives_the_full_notification_with_an_idempotency_key(
     pki: tuple[Authority, Path, Path], posts: Posts
 ) -> None:
     hook = WebhookNotifier("ops", Secret(f"{posts.url}/hook/{TOKEN}"), ca=str(pki[0].ca))
@@ -145,7 +145,7 @@ async def test_a_webhook_gets_the_whole_notification_once_and_by_its_id(
 
 
 @pytest.mark.parametrize("status", [302, 404, 429, 500])
-async def test_anything_but_2xx_is_undelivered_and_says_no_secret(
+async def test_non_2xx_status_is_undeliverable_without_leaking_the_url(
     pki: tuple[Authority, Path, Path], posts: Posts, status: int
 ) -> None:
     posts.status = [status]
@@ -156,14 +156,14 @@ async def test_anything_but_2xx_is_undelivered_and_says_no_secret(
     assert len(posts.received) == 1
 
 
-async def test_a_dead_receiver_is_undelivered_and_says_no_secret() -> None:
+async def test_unreachable_receiver_is_undeliverable_without_leaking_the_url() -> None:
     hook = WebhookNotifier("ops", Secret(f"https://127.0.0.1:1/{TOKEN}"), timeout=2.0)
     with pytest.raises(Undeliverable) as refused:
         await hook.send(NOTIFICATION)
     assert TOKEN not in f"{refused.value} {refused.value.__cause__} {hook.__dict__}"
 
 
-async def test_slack_text_is_escaped_and_never_too_long(
+async def test_slack_text_is_escaped_and_truncated(
     pki: tuple[Authority, Path, Path], posts: Posts
 ) -> None:
     import msgspec
@@ -172,7 +172,7 @@ async def test_slack_text_is_escaped_and_never_too_long(
     await chat.send(NOTIFICATION)
     text = posts.received[0][2]["text"]
     assert "batch/v1beta1 is &lt;gone&gt; &amp; done" in text
-    many = tuple(msgspec.structs.replace(SEEN, key=str(n)) for n in range(60))
+    many = tuple(msgspec.structs.replace(FINDING, key=str(n)) for n in range(60))
     await chat.send(
         msgspec.structs.replace(NOTIFICATION, new=many, open=many, since=("2026",) * 60)
     )
@@ -180,15 +180,15 @@ async def test_slack_text_is_escaped_and_never_too_long(
     assert "and more" in posts.received[1][2]["text"]
 
 
-# -- of runs ----------------------------------------------------------------------------------
+# Run notifications
 
 
-async def test_what_a_run_needs_is_told_once_whoever_tells(
+async def test_run_notification_is_sent_once_by_the_runner_or_the_web_ui(
     pki: tuple[Authority, Path, Path], posts: Posts, tmp_path: Path
 ) -> None:
-    """Over a kill before and after the notification, and by the page as by the run itself."""
+    """Also covers a runner that is killed before or after it sends the notification."""
     hook = {"name": "ops", "kind": "webhook", "ca": str(pki[0].ca)}
-    hook["url_file"] = held(tmp_path / "url", f"{posts.url}/hook")
+    hook["url_file"] = write_secret(tmp_path / "url", f"{posts.url}/hook")
     site = Site(
         tmp_path, "shop", page={"url": "https://pawl.example"},
         watch={"notifiers": [hook], "runs": [{"notifier": "ops"}]},
@@ -199,7 +199,7 @@ async def test_what_a_run_needs_is_told_once_whoever_tells(
             open_session(site.file, offline=True) as session,
             run_notifications(session, retry_delays=()),
         ):
-            pass  # a run that ends at once
+            pass  # A run that ends immediately.
 
     async def told_by_the_page() -> None:
         seen = TrackedCluster(site.file, "shop")
@@ -210,7 +210,7 @@ async def test_what_a_run_needs_is_told_once_whoever_tells(
     site.planned()
     await told_by_the_page()
     site.approved().with_started_run(3).ended("paused", "The gates have failed.")
-    posts.status = [503]  # as if it had been killed before the notification was accepted
+    posts.status = [503]  # Simulate a crash before the notification was accepted.
     await told_by_its_run()
     posts.status = [200]
     for _ in range(2):
@@ -235,17 +235,19 @@ async def test_what_a_run_needs_is_told_once_whoever_tells(
     ]  # fmt: skip
     assert notifications[1]["id"] == notifications[2]["id"] != notifications[3]["id"]
     assert f"pawl approve --config {site.file} {digest[:12]}\n" in notifications[0]["text"]
-    assert f"pawl approve {digest[:12]}" not in notifications[0]["text"], "nor in the reason"
+    assert f"pawl approve {digest[:12]}" not in notifications[0]["text"], (
+        "the reason must not repeat the command"
+    )
     assert f"https://fleet.example/cluster/shop/plan/{digest}\n" in notifications[0]["text"]
     assert f"pawl resume --config {site.file} run-shop\n" in notifications[2]["text"]
     assert "https://pawl.example/cluster/shop\n" in notifications[2]["text"]
 
 
-async def test_a_plan_that_waits_is_told_though_a_newer_one_was_made(
+async def test_pending_plan_is_announced_even_if_a_newer_plan_exists(
     pki: tuple[Authority, Path, Path], posts: Posts, tmp_path: Path
 ) -> None:
     hook = {"name": "ops", "kind": "webhook", "ca": str(pki[0].ca)}
-    hook["url_file"] = held(tmp_path / "url", f"{posts.url}/hook")
+    hook["url_file"] = write_secret(tmp_path / "url", f"{posts.url}/hook")
     site = Site(tmp_path, "shop", watch={"notifiers": [hook], "runs": [{"notifier": "ops"}]})
     older = site.planned().plan
     site.plan = replace(older, steps=older.steps[:-1]).with_digest()
@@ -260,11 +262,11 @@ async def test_a_plan_that_waits_is_told_though_a_newer_one_was_made(
     assert older.digest[:12] in body["text"]
 
 
-async def test_the_end_of_a_run_is_told_again_when_nobody_heard_it(
+async def test_failed_run_notification_is_retried(
     pki: tuple[Authority, Path, Path], posts: Posts, tmp_path: Path
 ) -> None:
-    """Many end at once, and a chat takes one message a second."""
-    url = held(tmp_path / "url", f"{posts.url}/runs")
+    """Many runs can end at once, and a chat service accepts one message per second."""
+    url = write_secret(tmp_path / "url", f"{posts.url}/runs")
     hook = {"name": "ops", "kind": "webhook", "url_file": url, "ca": str(pki[0].ca)}
     site = Site(tmp_path, "shop", watch={"notifiers": [hook], "runs": [{"notifier": "ops"}]})
     site.planned().approved().with_started_run(3).ended("failed", "The disk is full.")
@@ -277,7 +279,7 @@ async def test_the_end_of_a_run_is_told_again_when_nobody_heard_it(
     assert [body["what"] for _, _, body in posts.received] == 2 * ["has failed"]
 
 
-async def test_a_run_goes_on_when_nobody_can_be_told(
+async def test_run_continues_when_a_notification_fails(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     hook = {"name": "ops", "kind": "webhook", "url_file": str(tmp_path / "not-there")}
@@ -288,10 +290,10 @@ async def test_a_run_goes_on_when_nobody_can_be_told(
     assert "notification failed: " in capsys.readouterr().err
 
 
-# -- out of pawl.yaml ------------------------------------------------------------------------
+# Notifiers configured in pawl.yaml
 
 
-def held(path: Path, text: str, mode: int = 0o600) -> str:
+def write_secret(path: Path, text: str, mode: int = 0o600) -> str:
     path.write_text(text + "\n")
     path.chmod(mode)
     return str(path)
@@ -300,28 +302,28 @@ def held(path: Path, text: str, mode: int = 0o600) -> str:
 async def test_secrets_come_from_a_file_or_the_environment(
     pki: tuple[Authority, Path, Path], posts: Posts, mailbox: Mailbox, tmp_path: Path
 ) -> None:
-    made = build_notifiers(
+    notifiers = build_notifiers(
         [
             NotifierConfig(name="a", kind="slack", ca=str(pki[0].ca),
-                           url_file=held(tmp_path / "url", f"{posts.url}/a")),
+                           url_file=write_secret(tmp_path / "url", f"{posts.url}/a")),
             NotifierConfig(name="b", kind="webhook", ca=str(pki[0].ca), url_env="HOOK"),
             NotifierConfig(name="c", kind="email", ca=str(pki[0].ca), server="127.0.0.1",
                            port=mailbox.port, sender="p@example.com", user="u",
-                           password_file=held(tmp_path / "password", TOKEN)),
+                           password_file=write_secret(tmp_path / "password", TOKEN)),
         ],
         agent="pawl/test",
         environment={"HOOK": f"{posts.url}/b"},
     )  # fmt: skip
-    for notifier in made.values():
+    for notifier in notifiers.values():
         await notifier.send(NOTIFICATION)
     assert [path for path, _, _ in posts.received] == ["/a", "/b"]
     assert mailbox.logins == [("u", TOKEN)]
-    assert TOKEN not in repr(made["c"].__dict__)
+    assert TOKEN not in repr(notifiers["c"].__dict__)
 
 
-def test_every_notifier_that_cannot_be_used_is_told_at_once(tmp_path: Path) -> None:
-    open_file = held(tmp_path / "open", f"https://hooks.example/{TOKEN}", mode=0o644)
-    plain = held(tmp_path / "plain", f"http://hooks.example/{TOKEN}")
+def test_all_invalid_notifiers_are_reported_together(tmp_path: Path) -> None:
+    open_file = write_secret(tmp_path / "open", f"https://hooks.example/{TOKEN}", mode=0o644)
+    plain = write_secret(tmp_path / "plain", f"http://hooks.example/{TOKEN}")
     with pytest.raises(ConfigError) as refused:
         build_notifiers(
             [

@@ -1,4 +1,4 @@
-"""What a journal that many machines share must do beside what every journal does."""
+"""Requirements for the shared PostgreSQL journal, in addition to the journal contract tests."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ from support.postgres import Postgres, journal_in
 FIRST, SECOND = (StepDone(at=1.0, run="a", step=step) for step in ("first", "second"))
 
 
-def test_an_entry_that_commits_late_is_not_missed(postgres: Postgres, tmp_path: Path) -> None:
-    """Two writers take numbers in one order; without turns they could commit in the other."""
+def test_entry_that_commits_late_is_not_missed(postgres: Postgres, tmp_path: Path) -> None:
+    """Without serialization, two writers could commit in a different order than their IDs."""
     import psycopg
 
     slow, quick, reader = (journal_in(postgres, str(tmp_path)) for _ in range(3))
@@ -42,21 +42,21 @@ def test_an_entry_that_commits_late_is_not_missed(postgres: Postgres, tmp_path: 
         psycopg.connect(postgres.url).execute("DELETE FROM pawl.events")
 
 
-def test_the_mark_on_a_pod_may_name_a_run_that_no_database_could_hold(
+def test_nul_byte_in_a_pod_annotation_does_not_break_the_journal(
     postgres: Postgres, tmp_path: Path
 ) -> None:
-    """An annotation holds any text. With a NUL in it, the run had lost its journal."""
+    """An annotation can contain any text. A NUL in a run ID once made the run lose its journal."""
     unused: Any = None
     record = RunJournal(journal_in(postgres, str(tmp_path)), unused, unused, "a", RunListener())
     assert not record.intended("a\0", "release", "eve/p")
 
 
-def test_who_ends_or_falls_silent_lets_go_of_its_clusters(postgres: Postgres) -> None:
+def test_worker_releases_its_clusters_when_it_disconnects(postgres: Postgres) -> None:
     from pawl.fleet.store.postgres import Database
 
     one, other = Database(postgres.url), Database(postgres.url)
     assert one.claim("eu-1")
-    assert one.claim("eu-1"), "who has it may take it again"
+    assert one.claim("eu-1"), "the holder can claim it again"
     assert not other.claim("eu-1")
     one.release("eu-1")
     assert other.taken("eu-1")
@@ -65,7 +65,7 @@ def test_who_ends_or_falls_silent_lets_go_of_its_clusters(postgres: Postgres) ->
         time.sleep(0.05)
 
 
-def test_a_lost_connection_comes_back_with_what_it_held(postgres: Postgres, tmp_path: Path) -> None:
+def test_reconnect_restores_the_held_locks(postgres: Postgres, tmp_path: Path) -> None:
     import psycopg
 
     journal = journal_in(postgres, str(tmp_path))
@@ -78,10 +78,10 @@ def test_a_lost_connection_comes_back_with_what_it_held(postgres: Postgres, tmp_
     assert not journal_in(postgres, "x")._database.claim("eu-2")  # type: ignore[attr-defined]
 
 
-def test_what_is_written_after_a_failover_that_lost_entries_is_read(
+def test_entries_written_after_a_lossy_failover_are_read(
     postgres: Postgres, tmp_path: Path
 ) -> None:
-    """It took the numbers of those, which readers had passed already: an order to pause, say."""
+    """New entries, such as a pause command, reused the lost IDs that readers had already passed."""
     import psycopg
 
     journal, reader = (journal_in(postgres, str(tmp_path)) for _ in range(2))
@@ -98,7 +98,7 @@ def test_what_is_written_after_a_failover_that_lost_entries_is_read(
     assert reader.since(mark, "a")[0] == (SECOND,)
 
 
-def test_a_worker_that_hangs_is_missed_soon(postgres: Postgres) -> None:
+def test_worker_session_has_an_idle_timeout(postgres: Postgres) -> None:
     from pawl.fleet.store.postgres import WORKER_IDLE_SESSION_TIMEOUT, Database
 
     worker = Database(postgres.url)
@@ -106,10 +106,9 @@ def test_a_worker_that_hangs_is_missed_soon(postgres: Postgres) -> None:
     assert worker.execute("SHOW idle_session_timeout") == [(f"{WORKER_IDLE_SESSION_TIMEOUT}s",)]
 
 
-def test_a_standby_that_is_not_promoted_yet_is_waited_for(
-    postgres: Postgres, tmp_path: Path
-) -> None:
-    """It answers, and takes no entries: a run had ended there, in the middle of its step."""
+def test_write_waits_for_a_standby_to_be_promoted(postgres: Postgres, tmp_path: Path) -> None:
+    """A standby accepts connections but not writes. This once ended a run in the middle of a
+    step."""
     import psycopg
 
     from pawl.fleet.store.postgres import Database
@@ -132,7 +131,7 @@ def test_a_standby_that_is_not_promoted_yet_is_waited_for(
     assert journal.events("a") == (FIRST, SECOND)
 
 
-def test_what_others_took_during_an_outage_is_taken_back_once_it_is_free(
+def test_lock_lost_during_an_outage_is_reacquired_when_it_is_free(
     postgres: Postgres,
 ) -> None:
     import psycopg
@@ -152,9 +151,7 @@ def test_what_others_took_during_an_outage_is_taken_back_once_it_is_free(
     assert not third.claim("eu-3")
 
 
-def test_a_lock_of_somebody_else_is_waited_for_as_a_database_that_is_away(
-    postgres: Postgres, tmp_path: Path
-) -> None:
+def test_lock_timeout_is_retried_like_an_outage(postgres: Postgres, tmp_path: Path) -> None:
     import psycopg
 
     from pawl.fleet.store.postgres import Database, advisory_lock_key
@@ -166,34 +163,34 @@ def test_a_lock_of_somebody_else_is_waited_for_as_a_database_that_is_away(
     assert patient.claim("eu-5")
     with psycopg.connect(postgres.url, autocommit=True) as admin:
         admin.execute("SELECT pg_advisory_lock(%s)", [advisory_lock_key(f"turn {tmp_path}")])
-        admin.execute("SET idle_session_timeout = '20s'")  # so that a test that fails ends too
+        admin.execute("SET idle_session_timeout = '20s'")  # Lets the test end if it fails.
         with pytest.raises(JournalLost, match="lock timeout"):
             PostgresJournal(hasty, str(tmp_path)).append(FIRST)
         Timer(0.5, admin.close).start()
         journal = PostgresJournal(patient, str(tmp_path))
         journal.append(SECOND)
     assert journal.events("a") == (SECOND,)
-    assert patient.lost_count() == 0, "it has kept its connection, and so its clusters"
+    assert patient.lost_count() == 0, "the connection and its cluster locks are kept"
 
 
-def test_a_statement_that_takes_too_long_is_ended(postgres: Postgres) -> None:
+def test_slow_statement_times_out(postgres: Postgres) -> None:
     from pawl.fleet.store.postgres import Database
 
     database = Database(postgres.url, reconnect_timeout=0.0, statement_timeout=1.0)
     with pytest.raises(JournalLost, match="statement timeout"):
         database.execute("SELECT pg_sleep(10)")
-    assert database.execute("SELECT 1") == [(1,)], "for others the database is not away"
+    assert database.execute("SELECT 1") == [(1,)], "other callers can still use the database"
 
 
-def test_a_server_that_hangs_is_left_for_a_new_connection(postgres: Postgres) -> None:
-    """Its kernel still answers, so neither TCP nor the server's own timeouts end the wait."""
+def test_client_reconnects_when_the_server_hangs(postgres: Postgres) -> None:
+    """The kernel still responds, so neither TCP nor the server's timeouts end the wait."""
     from pawl.fleet.store.postgres import Database
 
     database = Database(postgres.url, lock_timeout=0.1, statement_timeout=1.0)
     assert database.claim("eu-6")
     [(hangs,)] = database.execute("SELECT pg_backend_pid()")
     os.kill(hangs, signal.SIGSTOP)
-    wakes = Timer(12.0, os.kill, [hangs, signal.SIGCONT])  # so that a test that fails ends too
+    wakes = Timer(12.0, os.kill, [hangs, signal.SIGCONT])  # Lets the test end if it fails.
     wakes.start()
     try:
         assert database.execute("SELECT pg_backend_pid()") != [(hangs,)]
@@ -203,7 +200,7 @@ def test_a_server_that_hangs_is_left_for_a_new_connection(postgres: Postgres) ->
     assert database.lost_count() == 1
 
 
-def test_who_makes_the_tables_is_not_waited_for_without_end(postgres: Postgres) -> None:
+def test_waiting_for_the_schema_lock_times_out(postgres: Postgres) -> None:
     import psycopg
 
     from pawl.fleet.store.postgres import Database, advisory_lock_key
@@ -219,9 +216,7 @@ def test_who_makes_the_tables_is_not_waited_for_without_end(postgres: Postgres) 
     assert Database(url).execute("SELECT count(*) FROM pawl.events") == [(0,)]
 
 
-def test_old_measurements_are_deleted_however_many_they_are(
-    postgres: Postgres, tmp_path: Path
-) -> None:
+def test_old_measurements_are_deleted_in_batches(postgres: Postgres, tmp_path: Path) -> None:
     from pawl.fleet.store.fleet_prober import DELETE_BATCH_ROWS, FleetProber
     from pawl.fleet.store.postgres import Database
 
@@ -235,7 +230,7 @@ def test_old_measurements_are_deleted_however_many_they_are(
     assert not database.execute("SELECT 1 FROM pawl.probes WHERE cluster = %s", cluster)
 
 
-def test_a_database_that_is_not_there_is_a_sentence() -> None:
+def test_unreachable_database_gives_a_clear_error() -> None:
     pytest.importorskip("psycopg")
     from pawl.fleet.store.postgres import shared_database
 
@@ -244,9 +239,9 @@ def test_a_database_that_is_not_there_is_a_sentence() -> None:
             shared_database("postgresql://127.0.0.1:1/pawl").execute("SELECT 1")
 
 
-def test_a_database_that_stays_away_is_waited_for_once() -> None:
-    """Runs that had given up could not start again what they had stopped: each question of another
-    run held them up for as long again."""
+def test_reconnect_timeout_applies_once_per_outage() -> None:
+    """Regression test: runs that had given up could not restart stopped components, because each
+    query from another run blocked them for the full timeout again."""
     pytest.importorskip("psycopg")
     from pawl.fleet.store.postgres import Database
 
@@ -259,7 +254,7 @@ def test_a_database_that_stays_away_is_waited_for_once() -> None:
     assert time.monotonic() - began < 30.0
 
 
-def test_a_clock_that_is_off_is_told_and_deletes_nothing(
+def test_clock_skew_is_reported_and_deletes_no_measurements(
     postgres: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     from pawl.fleet.store.fleet_prober import RETENTION_SECONDS, FleetProber
@@ -276,11 +271,9 @@ def test_a_clock_that_is_off_is_told_and_deletes_nothing(
     assert [r.at for r in prober.records(now, now)] == [now]
 
 
-def test_what_a_prober_has_measured_is_found_on_every_machine(
-    postgres: Postgres, tmp_path: Path
-) -> None:
-    """Each line once, also one that was half written when it was copied; of probers that were alive
-    at the time alone."""
+def test_probe_records_are_available_on_every_worker(postgres: Postgres, tmp_path: Path) -> None:
+    """Each line is stored once, even if it was incomplete when it was first copied. Only probers
+    that ran during the requested period are included."""
     from pawl.fleet.store.fleet_prober import RETENTION_SECONDS, FleetProber
     from pawl.fleet.store.postgres import Database
 
@@ -306,7 +299,9 @@ def test_what_a_prober_has_measured_is_found_on_every_machine(
     (tmp_path / "old/probe-0.ndjson").write_text(f'["n",{now},"api","forgotten"]\n')
     os.utime(tmp_path / "old/probe-0.ndjson", (now - 2 * RETENTION_SECONDS,) * 2)
     anyio.run(prober("old").stop)
-    assert len(list(elsewhere.records(now, now + 5.0))) == 4, "it would come back with each run"
+    assert len(list(elsewhere.records(now, now + 5.0))) == 4, (
+        "expired records would return with every run"
+    )
     written = (tmp_path / "one/probe-1.ndjson").read_bytes()
     name, size = elsewhere.newest() or ("", 0)
     assert size == len(written)

@@ -1,6 +1,6 @@
-"""What a metrics server may answer, over loopback HTTP and TLS: only a whole answer is one.
+"""Prometheus API responses over loopback HTTP and TLS. Only a complete response is accepted.
 
-The real server is in tests/lab/test_prometheus.py; here are the answers that it gives on a bad day.
+These tests cover failure responses. tests/lab/test_prometheus.py tests a real server.
 """
 
 from __future__ import annotations
@@ -42,7 +42,8 @@ VECTOR = {
 
 
 class Server:
-    """Answers each request with `answer(path, form, headers) -> (status, body)`."""
+    """A fake server that handles each request with `answer(path, form, headers) -> (status,
+    body)`."""
 
     def __init__(self, authority: Authority | None = None) -> None:
         self.answer: Callable[[str, dict[str, str], Any], tuple[int, Any]] = lambda *_: (
@@ -89,19 +90,19 @@ class Server:
 
 @pytest.fixture
 def server() -> Iterator[Server]:
-    made = Server()
-    yield made
-    made.close()
+    instance = Server()
+    yield instance
+    instance.close()
 
 
-def ask(
+def call_api(
     url: str,
     call: Callable[[PrometheusMetrics], Any],
     timeout: float = 5.0,
     clock: Callable[[], float] = time.time,
     **login: str,
 ) -> Any:
-    async def go() -> Any:
+    async def run() -> Any:
         config = msgspec.convert({"url": url, "timeout": timeout, **login}, MetricsConfig)
         http = Http("Prometheus", url, config, clock)
         try:
@@ -109,11 +110,11 @@ def ask(
         finally:
             await http.aclose()
 
-    return asyncio.run(go())
+    return asyncio.run(run())
 
 
-def test_an_instant_vector_without_what_is_not_a_number(server: Server) -> None:
-    (series,) = ask(server.url, lambda m: m.query("up", 1000.5))
+def test_instant_vector_omits_nan_samples(server: Server) -> None:
+    (series,) = call_api(server.url, lambda m: m.query("up", 1000.5))
     assert series.labels == {"pod": "a"}
     assert (series.at, series.values) == ((1000.5,), (0.25,))
     path, form, _ = server.seen[0]
@@ -121,7 +122,7 @@ def test_an_instant_vector_without_what_is_not_a_number(server: Server) -> None:
     assert form == {"query": "up", "time": "1000.500", "nocache": "1"}
 
 
-def test_of_a_server_with_several_clusters_one_is_asked_for(server: Server) -> None:
+def test_queries_are_scoped_to_one_cluster_of_a_shared_server(server: Server) -> None:
     async def go() -> None:
         http = Http("Prometheus", server.url, MetricsConfig(url=server.url))
         metrics = PrometheusMetrics(http, {"cluster": "shop"})
@@ -138,13 +139,13 @@ def test_of_a_server_with_several_clusters_one_is_asked_for(server: Server) -> N
 
 
 @pytest.mark.parametrize("off", [3600.0, -3600.0, 60.0])
-def test_a_server_with_another_time_is_none(server: Server, off: float) -> None:
-    """What it measured before a change would pass for what came after it."""
+def test_server_with_clock_skew_is_rejected(server: Server, off: float) -> None:
+    """Samples from before a change could be treated as samples from after it."""
     with pytest.raises(Unreachable, match=r"Prometheus at .* differs from the local clock"):
-        ask(server.url, lambda m: m.query("up", 1000.5), clock=lambda: time.time() + off)
+        call_api(server.url, lambda m: m.query("up", 1000.5), clock=lambda: time.time() + off)
 
 
-def test_a_long_range_is_asked_for_in_parts_and_joined(server: Server) -> None:
+def test_long_range_is_queried_in_chunks_and_merged(server: Server) -> None:
     def answer(path: str, form: dict[str, str], _: Any) -> tuple[int, Any]:
         start, end, step = (float(form[k]) for k in ("start", "end", "step"))
         assert (end - start) / step <= 11_000
@@ -155,7 +156,7 @@ def test_a_long_range_is_asked_for_in_parts_and_joined(server: Server) -> None:
         }
 
     server.answer = answer
-    (series,) = ask(server.url, lambda m: m.range("up", 0.0, 250_000.0, 15.0))
+    (series,) = call_api(server.url, lambda m: m.range("up", 0.0, 250_000.0, 15.0))
     assert len(server.seen) == 2
     assert series.values == (1.0, 2.0, 1.0, 2.0)
     assert list(series.at) == sorted(series.at)
@@ -185,39 +186,40 @@ def test_a_long_range_is_asked_for_in_parts_and_joined(server: Server) -> None:
         (302, b"<a>Found</a>", MetricsRefused, "redirects to https://login.example/"),
     ],
 )  # fmt: skip
-def test_nothing_but_a_whole_answer_is_one(
+def test_error_and_partial_responses_are_rejected(
     server: Server, status: int, body: Any, error: type[Exception], said: str
 ) -> None:
     server.answer = lambda *_: (status, body)
     with pytest.raises(error, match=said):
-        ask(server.url, lambda m: m.query("up", 0.0))
+        call_api(server.url, lambda m: m.query("up", 0.0))
 
 
-def test_a_long_complaint_of_the_server_is_cut_off(server: Server) -> None:
+def test_long_server_error_is_truncated(server: Server) -> None:
     server.answer = lambda *_: (500, {"status": "error", "error": "x" * 100_000})
     with pytest.raises(Unreachable, match="could not run the query: xxx") as failed:
-        ask(server.url, lambda m: m.query("up", 1000.5))
+        call_api(server.url, lambda m: m.query("up", 1000.5))
     assert len(str(failed.value)) < 1_000
 
 
-def test_promql_notes_do_not_make_an_answer_partial(server: Server) -> None:
+def test_promql_annotations_do_not_make_a_response_partial(server: Server) -> None:
     note = "PromQL info: metric might not be a counter"
     server.answer = lambda *_: (200, {**VECTOR, "warnings": [note], "infos": [note]})
-    assert len(ask(server.url, lambda m: m.query("up", 0.0))) == 1
+    assert len(call_api(server.url, lambda m: m.query("up", 0.0))) == 1
 
 
-def test_a_server_that_is_not_there_or_silent(server: Server) -> None:
+def test_unresponsive_or_missing_server_is_unreachable(server: Server) -> None:
     release = threading.Event()
     server.answer = lambda *_: (release.wait(5), (200, VECTOR))[1]
     with pytest.raises(Unreachable, match=r"did not respond within 0.2 s"):
-        ask(server.url, lambda m: m.query("up", 0.0), timeout=0.2)
+        call_api(server.url, lambda m: m.query("up", 0.0), timeout=0.2)
     release.set()
     with pytest.raises(Unreachable, match="cannot be reached"):
-        ask("http://127.0.0.1:1", lambda m: m.query("up", 0.0))
+        call_api("http://127.0.0.1:1", lambda m: m.query("up", 0.0))
 
 
-def test_a_server_that_answers_drop_by_drop_is_given_up() -> None:
-    """No look of the gates ended, so the run neither paused nor told anybody."""
+def test_slowly_streamed_response_times_out() -> None:
+    """Regression test: the metric checks hung, so the run neither paused nor sent a
+    notification."""
 
     async def drip(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.suppress(OSError), contextlib.closing(writer):
@@ -231,13 +233,13 @@ def test_a_server_that_answers_drop_by_drop_is_given_up() -> None:
     async def go() -> None:
         async with await asyncio.start_server(drip, "127.0.0.1", 0) as server:
             url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
-            await asyncio.to_thread(ask, url, lambda m: m.query("up", 0.0), 0.5)
+            await asyncio.to_thread(call_api, url, lambda m: m.query("up", 0.0), 0.5)
 
     with pytest.raises(Unreachable, match=r"did not respond within 0.5 s"):
         asyncio.run(go())
 
 
-def test_tls_with_a_token_that_is_rotated(tmp_path: Path) -> None:
+def test_rotated_token_is_sent_over_tls(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     server = Server(authority)
     token = tmp_path / "token"
@@ -261,36 +263,36 @@ def test_tls_with_a_token_that_is_rotated(tmp_path: Path) -> None:
         told = [(h["authorization"], h["x-scope-orgid"]) for _, _, h in server.seen]
         assert told == [("Bearer first", "shop"), ("Bearer second", "shop")]
         with pytest.raises(Unreachable, match=r"(?i)certificate"):
-            ask(server.url, lambda m: m.query("up", 0.0))
+            call_api(server.url, lambda m: m.query("up", 0.0))
     finally:
         server.close()
 
 
-def test_a_server_that_asks_for_a_name_and_a_password(server: Server, tmp_path: Path) -> None:
+def test_basic_auth_credentials_are_sent(server: Server, tmp_path: Path) -> None:
     (tmp_path / "password").write_text("geheim: ü\n")
     file = str(tmp_path / "password")
-    ask(server.url, lambda m: m.query("up", 0.0), user="pawl", password_file=file)
+    call_api(server.url, lambda m: m.query("up", 0.0), user="pawl", password_file=file)
     (told,) = (h["authorization"] for _, _, h in server.seen)
     assert base64.b64decode(told.removeprefix("Basic ")).decode() == "pawl:geheim: ü"
 
 
 @pytest.mark.parametrize("secret", ["token_file", "password_file"])
-def test_a_secret_is_not_sent_in_the_clear(tmp_path: Path, secret: str) -> None:
+def test_credentials_are_not_sent_over_plain_http(tmp_path: Path, secret: str) -> None:
     told = {"url": "http://198.18.0.9:9090", secret: str(tmp_path / "t")}
     config = msgspec.convert(told, MetricsConfig)
     with pytest.raises(ConfigError, match="not https"):
         Http("Prometheus", config.url, config)
 
 
-def test_a_token_that_cannot_be_sent_is_not_told(server: Server, tmp_path: Path) -> None:
-    """Errors reach the journal, the page and chats. `base64` breaks its lines, for one."""
+def test_invalid_token_is_not_included_in_the_error(server: Server, tmp_path: Path) -> None:
+    """Errors reach the journal, the web UI and chat. Wrapped `base64` output is one such token."""
     (tmp_path / "token").write_text("s3cret\nmore\n")
     with pytest.raises(Unreachable, match="line break") as caught:
-        ask(server.url, lambda m: m.query("up", 0.0), token_file=str(tmp_path / "token"))
+        call_api(server.url, lambda m: m.query("up", 0.0), token_file=str(tmp_path / "token"))
     assert "s3cret" not in str(caught.value)
 
 
-def test_rules_from_files(tmp_path: Path) -> None:
+def test_alert_rules_are_loaded_from_files(tmp_path: Path) -> None:
     (tmp_path / "mixin.yaml").write_text(
         "groups:\n- name: a\n  rules:\n"
         "  - {record: x:y, expr: sum(x)}\n"

@@ -1,4 +1,4 @@
-"""Tells what the real kubeadm writes into manifests from what people write there."""
+"""Distinguishes the manifest flags that a real kubeadm writes from manual edits."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ from support.versions import NEW, OLD
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="kubeadm --rootfs needs root")
 COMPONENTS = ("kube-apiserver", "kube-controller-manager", "kube-scheduler", "etcd")
-THIS_MACHINE = {
+INIT_CONFIG = {
     "apiVersion": "kubeadm.k8s.io/v1beta4",
     "kind": "InitConfiguration",
     "localAPIEndpoint": {"advertiseAddress": "198.18.0.11", "bindPort": 6443},
     "nodeRegistration": {"name": "cp-1", "criSocket": "unix:///run/containerd/containerd.sock"},
 }
 PLAIN = {"networking": {}}
-OTHERS = {
+CUSTOMIZED = {
     "certificatesDir": "/etc/kubernetes/ssl",
     "clusterName": "shop",
     "networking": {
@@ -47,8 +47,8 @@ OTHERS = {
 
 
 @pytest.mark.parametrize("version", [OLD, NEW])
-@pytest.mark.parametrize("settings", [PLAIN, OTHERS])
-def test_flags_of_kubeadm_are_told_from_a_persons(
+@pytest.mark.parametrize("settings", [PLAIN, CUSTOMIZED])
+def test_kubeadm_flags_are_distinguished_from_manual_flags(
     version: str, settings: dict[str, object], tmp_path: Path
 ) -> None:
     kubeadm = binaries("kubeadm", version, tmp_path / "bin") / "kubeadm"
@@ -58,7 +58,7 @@ def test_flags_of_kubeadm_are_told_from_a_persons(
         "kubernetesVersion": version,
         **settings,
     }
-    (tmp_path / "config.yaml").write_text(yaml.safe_dump_all([THIS_MACHINE, kept]))
+    (tmp_path / "config.yaml").write_text(yaml.safe_dump_all([INIT_CONFIG, kept]))
     for phase in (("control-plane", "all"), ("etcd", "local")):
         argv = [kubeadm, "init", "phase", *phase, f"--rootfs={tmp_path}", "--config=/config.yaml"]
         subprocess.run(argv, check=True, capture_output=True)
@@ -79,7 +79,7 @@ def test_flags_of_an_old_kubeadm_are_not_reported_as_manual_edits(
     kubeadm = binaries("kubeadm", version, tmp_path / "bin") / "kubeadm"
     api = {"apiVersion": "kubeadm.k8s.io/v1beta3"}
     cluster = {**api, "kind": "ClusterConfiguration", "kubernetesVersion": version}
-    (tmp_path / "config.yaml").write_text(yaml.safe_dump_all([{**THIS_MACHINE, **api}, cluster]))
+    (tmp_path / "config.yaml").write_text(yaml.safe_dump_all([{**INIT_CONFIG, **api}, cluster]))
     for phase in (("control-plane", "all"), ("etcd", "local")):
         argv = [kubeadm, "init", "phase", *phase, f"--rootfs={tmp_path}", "--config=/config.yaml"]
         subprocess.run(argv, check=True, capture_output=True)

@@ -158,10 +158,12 @@ class Rig:
         argv = [f"{self.at}/opt/etcd/{NEW}/etcdctl", f"--cacert={self.at}/ca.crt"]
         argv += ["--endpoints", ends, *words]
         end = time.monotonic() + 60
-        while (ran := subprocess.run(argv, capture_output=True, text=True, check=False)).returncode:
-            assert time.monotonic() < end, ran.stderr
+        while (
+            result := subprocess.run(argv, capture_output=True, text=True, check=False)
+        ).returncode:
+            assert time.monotonic() < end, result.stderr
             time.sleep(0.2)
-        return ran.stdout.strip()
+        return result.stdout.strip()
 
     def values(self) -> set[str]:
         return {self.etcdctl("get", "key", "--print-value-only", hosts=[h]) for h in HOSTS}
@@ -172,19 +174,19 @@ class Rig:
     def pawl(self, verb: str, *words: str, code: int = 0, stdin: str = "") -> str:
         """Run `pawl etcd`; return its output, or its error message if it is expected to fail."""
         argv = [*self.argv(verb), *words]
-        ran = subprocess.run(argv, input=stdin, capture_output=True, text=True, check=False)
-        assert ran.returncode == code, ran.stdout + ran.stderr
-        return ran.stderr if code else ran.stdout
+        result = subprocess.run(argv, input=stdin, capture_output=True, text=True, check=False)
+        assert result.returncode == code, result.stdout + result.stderr
+        return result.stderr if code else result.stdout
 
 
 @pytest.fixture
 def rig(tmp_path: Path) -> Iterator[Rig]:
     (tmp_path / "sshd").mkdir()
     with sshd(tmp_path / "sshd", ("127.0.0.1", *HOSTS.values())) as ssh:
-        made = Rig(tmp_path, ssh)
-        yield made
-    made.api.shutdown()
-    made.api.server_close()
+        created = Rig(tmp_path, ssh)
+        yield created
+    created.api.shutdown()
+    created.api.server_close()
     for file in tmp_path.glob("*.pid"):
         with suppress(ValueError, ProcessLookupError):
             os.kill(int(file.read_text()), signal.SIGKILL)
@@ -217,19 +219,19 @@ def test_rollback_script_restores_data_and_binary_and_verifies_them(
 
     async def generate() -> str:
         async with open_session(rig.config) as session:
-            made, versions = (
+            created, versions = (
                 BackupRecord(run="r", at=0.0, backup=backup),
                 {("etcd", h): old for h in HOSTS},
             )
             state = await session.observe()
-            return restore.script(state, session.config, made, versions, rig.argv("verify"))
+            return restore.script(state, session.config, created, versions, rig.argv("verify"))
 
     script = rig.at / "restore.sh"
     script.write_text(anyio.run(generate))
     for _ in range(2):  # a second run changes nothing
-        ran = subprocess.run(["sh", script], capture_output=True, text=True, check=False)
-        assert ran.returncode == 0, f"{ran.stdout}{ran.stderr}"
-        assert ran.stdout.count("verified at revision") == len(HOSTS)
+        result = subprocess.run(["sh", script], capture_output=True, text=True, check=False)
+        assert result.returncode == 0, f"{result.stdout}{result.stderr}"
+        assert result.stdout.count("verified at revision") == len(HOSTS)
         assert rig.values() == {"then"}
         status = rig.etcdctl("endpoint", "status", "-w", "json")
         assert status.count(f'"version":"{old}"') == len(HOSTS)

@@ -1,4 +1,4 @@
-"""RPM packages by the real rpm and createrepo_c: out of a repository, onto a host, and back."""
+"""Fetching, installing and rolling back RPM packages with the real rpm and createrepo_c."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from support.deb_packages import NAMES, stand_in_checksums
 from support.fake_releases import program, release_server
 
 OLD, NEW = "1.36.0", "1.37.0"
-PROCESSOR = {"amd64": "x86_64", "arm64": "aarch64"}[Platform.here().arch]
+RPM_ARCH = {"amd64": "x86_64", "arm64": "aarch64"}[Platform.here().arch]
 GUARD = str(resources.files("pawl.core.adapters.hosts").joinpath("guard.sh"))
 SPEC = """\
 %global debug_package %{{nil}}
@@ -51,21 +51,21 @@ pytestmark = pytest.mark.skipif(
 
 
 def build(place: Path, name: str, version: str, revision: str = "1.1", requires: str = "") -> None:
-    """Make a package with the stand-in of a program, packed with xz, in the repository `place`."""
+    """Build an xz-compressed package with a fake binary in the repository `place`."""
     work = place.parent / f"build-{name}-{version}-{revision}"
     work.mkdir(parents=True)
     (work / "program").write_bytes(program(name, version))
-    told = {"name": name, "version": version, "revision": revision, "requires": requires}
-    (work / "spec").write_text(SPEC.format(program=work / "program", **told))
+    fields = {"name": name, "version": version, "revision": revision, "requires": requires}
+    (work / "spec").write_text(SPEC.format(program=work / "program", **fields))
     defined = {"_topdir": work, "_rpmdir": place, "_binary_payload": "w6.xzdio"}
     options = [word for key, value in defined.items() for word in ("--define", f"{key} {value}")]
-    command = ["rpmbuild", "-bb", f"--target={PROCESSOR}-linux", *options, str(work / "spec")]
+    command = ["rpmbuild", "-bb", f"--target={RPM_ARCH}-linux", *options, str(work / "spec")]
     subprocess.run(command, check=True, capture_output=True)
 
 
 @pytest.fixture(scope="module")
 def place(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A repository as pkgs.k8s.io has one for each minor; both releases are in one here."""
+    """Create a repository in the pkgs.k8s.io format that contains both releases."""
     place = tmp_path_factory.mktemp("rpm") / "repository"
     for name in NAMES:
         build(place, name, OLD)
@@ -84,7 +84,7 @@ def fetch(cache: Path, version: str, packages: str) -> Artifact:
     return anyio.run(store.artifacts.fetch, "kubelet", version)
 
 
-def test_a_repository_gives_programs_and_packages_of_the_newest_revision(
+def test_repository_provides_binaries_and_packages_of_the_newest_revision(
     place: Path, tmp_path: Path
 ) -> None:
     with release_server(place) as address:
@@ -95,13 +95,13 @@ def test_a_repository_gives_programs_and_packages_of_the_newest_revision(
     newest = next(place.rglob(f"kubelet-{NEW}-150500.1.10.*.rpm")).read_bytes()
     assert artifact.file("kubelet.rpm").sha256 == hashlib.sha256(newest).hexdigest()
     alone = tmp_path / "stick"
-    shutil.copytree(next(place.glob(PROCESSOR)), alone)
+    shutil.copytree(next(place.glob(RPM_ARCH)), alone)
     assert fetch(tmp_path / "stick-cache", NEW, str(alone)).files[-1].sha256 == (
         artifact.files[-1].sha256
     )
 
 
-def test_a_changed_package_is_not_taken(place: Path, tmp_path: Path) -> None:
+def test_modified_package_is_rejected(place: Path, tmp_path: Path) -> None:
     copy = shutil.copytree(place, tmp_path / "copy")
     changed = next(copy.rglob(f"kubeadm-{NEW}-*.rpm"))
     changed.write_bytes(changed.read_bytes() + b"\n")
@@ -110,7 +110,7 @@ def test_a_changed_package_is_not_taken(place: Path, tmp_path: Path) -> None:
 
 
 class Machine:
-    """A root in which rpm has nothing installed, with an /etc of its own."""
+    """An empty RPM root with its own /etc."""
 
     def __init__(self, at: Path, place: Path) -> None:
         self.at = at
@@ -129,7 +129,7 @@ class Machine:
                 shutil.copy(source, at / version / f"{name}.rpm")
 
     def run(self, *words: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
-        """Run a command that sees this machine's /etc."""
+        """Run a command with this root's /etc mounted."""
         inside = f'mount --bind {self.at}/etc /etc && exec "$@"'
         return subprocess.run(
             ["unshare", "-m", "sh", "-c", inside, "sh", *words],
@@ -141,11 +141,13 @@ class Machine:
         )
 
     def install(self, version: str) -> subprocess.CompletedProcess[str]:
-        """As pawl does: the guard's verb with all packages of a release."""
+        """Install all packages of a release with the guard script, as pawl does."""
         files = sorted((self.at / version).glob("*.rpm"))
-        sums = "".join(f"{hashlib.sha256(f.read_bytes()).hexdigest()}  {f.name}\n" for f in files)
-        order = [str(self.at / "var/epoch"), "5", "5", "", "package", str(self.at / version)]
-        return self.run("sh", GUARD, *order, *(f.name for f in files), stdin=sums)
+        checksums = "".join(
+            f"{hashlib.sha256(f.read_bytes()).hexdigest()}  {f.name}\n" for f in files
+        )
+        args = [str(self.at / "var/epoch"), "5", "5", "", "package", str(self.at / version)]
+        return self.run("sh", GUARD, *args, *(f.name for f in files), stdin=checksums)
 
 
 TOML = """\
@@ -187,10 +189,10 @@ value = "5.9-1"
         ("dnf/versionlock.toml", TOML),
     ],
 )
-def test_packages_are_installed_both_ways_and_stay_locked(
+def test_upgrade_and_rollback_update_the_version_locks(
     place: Path, tmp_path: Path, file: str, locks: str
 ) -> None:
-    """By dnf, by yum as its `locklist` says, and by dnf5."""
+    """Covers the lock files of dnf, yum (at its configured `locklist`) and dnf5."""
     machine = Machine(tmp_path, place)
     assert (done := machine.install(OLD)).returncode == 0, done.stderr
     plugin = machine.at / "etc/yum/pluginconf.d/versionlock.conf"
@@ -208,7 +210,7 @@ def test_packages_are_installed_both_ways_and_stay_locked(
 
 
 @pytest.mark.parametrize(("held", "ended"), [(0.5, 0), (60.0, 75)])
-def test_another_transaction_is_waited_for_with_an_end(
+def test_install_waits_for_another_transaction_up_to_a_timeout(
     place: Path, tmp_path: Path, held: float, ended: int
 ) -> None:
     machine = Machine(tmp_path, place)
@@ -225,7 +227,7 @@ def test_another_transaction_is_waited_for_with_an_end(
     assert there == (OLD if ended else NEW)
 
 
-def test_what_a_host_lacks_is_named_before_anything_stops(place: Path, tmp_path: Path) -> None:
+def test_dry_run_reports_missing_dependencies(place: Path, tmp_path: Path) -> None:
     machine = Machine(tmp_path, place)
     build(tmp_path / "needs", "kubelet", NEW, requires="Requires: kubernetes-cni >= 1.9")
     needs = next((tmp_path / "needs").rglob("*.rpm"))

@@ -1,6 +1,6 @@
-"""The `Runtime` port: what pawl relies on, asked of each way to run components in the same words.
+"""Contract tests for the `Runtime` port, run against every way of running components.
 
-A new adapter adds a fixture that runs a test against a `Rig`, and its name to `RUNTIMES`.
+To test a new adapter, add a fixture that runs a test against a `Rig`, and list it in `RUNTIMES`.
 """
 
 from __future__ import annotations
@@ -31,12 +31,12 @@ from support.sshd import SSHD, Systemd, sshd
 
 RUNTIMES = ("simulated", "units", "units_of_other_names", "plain_files", "static_pods")
 OLD, NEW = "3.5.33", "3.6.14"
-PROGRAM = "#!/bin/sh\necho etcd Version: {}\n"
+FAKE_BINARY = "#!/bin/sh\necho etcd Version: {}\n"
 
 
 @dataclass(frozen=True)
 class Rig:
-    """A host with the role etcd whose epoch is 5 at most. `read`: etcd there, as facts tell it."""
+    """An etcd host with an epoch of at most 5. `read` returns the facts about its etcd."""
 
     host: str
     hosts: Hosts
@@ -49,7 +49,7 @@ Test = Callable[[Rig], Awaitable[None]]
 
 @pytest.fixture
 def simulated() -> Callable[[Test], None]:
-    def go(test: Test) -> None:
+    def run_test(test: Test) -> None:
         async def run() -> None:
             session = SimCluster(etcd_version=OLD, elections=None).session("me")
 
@@ -60,7 +60,7 @@ def simulated() -> Callable[[Test], None]:
 
         run_virtual(run())
 
-    return go
+    return run_test
 
 
 @pytest.fixture(scope="module")
@@ -72,8 +72,10 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SshConfig]:
 
 
 def over_ssh(server: SshConfig, unit: str, *, plain: bool = False) -> Callable[[Test], None]:
-    """Units with that name, below a directory of their own. `plain`: as kubespray has etcd, a plain
-    file with a variable for each flag."""
+    """Run tests against systemd units with the given name, in a temporary directory.
+
+    With `plain`, etcd is a plain file with one environment variable per flag, as in kubespray.
+    """
     h1 = HostConfig(name="h1", address="127.0.0.1", roles=("etcd",))
 
     async def run(test: Test, base: str) -> None:
@@ -81,12 +83,14 @@ def over_ssh(server: SshConfig, unit: str, *, plain: bool = False) -> Callable[[
             root=f"{base}/opt", etcd_flags=f"{base}/etcd.env", epoch=f"{base}/var/epoch", unit=unit
         )
         if plain:
-            program = Path(base, "bin/etcd")
-            program.parent.mkdir()
-            program.write_text(PROGRAM.format(OLD))
-            program.chmod(0o755)
-            way = BinaryConfig(file=str(program), flags=f"{base}/etcd.env", variable="ETCD_")
-            layout = msgspec.structs.replace(layout, programs={"etcd": way})
+            binary = Path(base, "bin/etcd")
+            binary.parent.mkdir()
+            binary.write_text(FAKE_BINARY.format(OLD))
+            binary.chmod(0o755)
+            binary_config = BinaryConfig(
+                file=str(binary), flags=f"{base}/etcd.env", variable="ETCD_"
+            )
+            layout = msgspec.structs.replace(layout, programs={"etcd": binary_config})
         connections = Connections(server, Inventory([h1]))
         hosts = SshHosts(connections, layout, TimeoutConfig())
         reader = HostReader(connections, layout, "/nonexistent", 10.0)
@@ -99,7 +103,7 @@ def over_ssh(server: SshConfig, unit: str, *, plain: bool = False) -> Callable[[
         finally:
             await connections.aclose()
 
-    def go(test: Test) -> None:
+    def run_test(test: Test) -> None:
         systemd = Systemd(server, unit)
         systemd.set_state("running", etcd="active")
         with tempfile.TemporaryDirectory(
@@ -107,7 +111,7 @@ def over_ssh(server: SshConfig, unit: str, *, plain: bool = False) -> Callable[[
         ) as d:
             anyio.run(run, test, d)
 
-    return go
+    return run_test
 
 
 @pytest.fixture
@@ -149,14 +153,14 @@ def static_pods(server: SshConfig, tmp_path: Path) -> Callable[[Test], None]:
         finally:
             await connections.aclose()
 
-    def go(test: Test) -> None:
+    def run_test(test: Test) -> None:
         with tempfile.TemporaryDirectory(
             dir="/dev/shm" if Path("/dev/shm").is_dir() else None
         ) as d:
             kubelet(server, Path(d) / "manifests", OLD)
             anyio.run(run, test, d)
 
-    return go
+    return run_test
 
 
 @pytest.fixture(params=RUNTIMES)
@@ -165,23 +169,23 @@ def provided(request: pytest.FixtureRequest) -> Callable[[Test], None]:
     return found
 
 
-async def laid(rig: Rig, version: str, directory: Path, epoch: int = 5) -> HostRelease:
-    """Stage a program that is no other's; returns it as a release."""
+async def stage_release(rig: Rig, version: str, directory: Path, epoch: int = 5) -> HostRelease:
+    """Stage a binary that is unique to this version, and return its release."""
     file = directory / "etcd"
-    file.write_text(PROGRAM.format(version))
+    file.write_text(FAKE_BINARY.format(version))
     sha256 = hashlib.sha256(file.read_bytes()).hexdigest()
     files = [StagedFile(name="etcd", path=file, sha256=sha256)]
     await rig.runtime.stage(rig.host, "etcd", version, files, epoch)
     return HostRelease(component="etcd", version=version, files={"etcd": sha256})
 
 
-def test_what_is_staged_lies_ready_and_changes_nothing(
+def test_staging_does_not_change_the_running_component(
     provided: Callable[[Test], None], tmp_path: Path
 ) -> None:
     async def test(rig: Rig) -> None:
         before = await rig.read()
         for _ in range(2):
-            release = await laid(rig, NEW, tmp_path)
+            release = await stage_release(rig, NEW, tmp_path)
         now = await rig.read()
         assert now.ready[NEW] == release.files
         assert await rig.runtime.checksums(rig.host, "etcd", NEW) == release.files
@@ -191,11 +195,11 @@ def test_what_is_staged_lies_ready_and_changes_nothing(
     provided(test)
 
 
-def test_a_start_runs_what_was_switched_to_and_nothing_else(
+def test_switch_selects_only_a_staged_release_with_matching_checksums(
     provided: Callable[[Test], None], tmp_path: Path
 ) -> None:
     async def test(rig: Rig) -> None:
-        old, new = [await laid(rig, v, tmp_path) for v in (OLD, NEW)]
+        old, new = [await stage_release(rig, v, tmp_path) for v in (OLD, NEW)]
         for release in (old, new, new):
             await rig.runtime.switch(rig.host, release, 5)
             assert (await rig.read()).chosen == release.version
@@ -209,7 +213,7 @@ def test_a_start_runs_what_was_switched_to_and_nothing_else(
     provided(test)
 
 
-def test_flags_are_those_that_were_set(provided: Callable[[Test], None]) -> None:
+def test_flags_are_read_back_as_set(provided: Callable[[Test], None]) -> None:
     async def test(rig: Rig) -> None:
         for flags in (("--name=a", "--v=2"), ("--name=a",)):
             await rig.runtime.set_flags(rig.host, "etcd", flags, 5)
@@ -218,7 +222,7 @@ def test_flags_are_those_that_were_set(provided: Callable[[Test], None]) -> None
     provided(test)
 
 
-def test_stop_and_start_find_their_work_done(provided: Callable[[Test], None]) -> None:
+def test_stop_and_start_are_idempotent(provided: Callable[[Test], None]) -> None:
     async def test(rig: Rig) -> None:
         for _ in range(2):
             await rig.runtime.stop(rig.host, "etcd", 5.0, 5)
@@ -232,14 +236,15 @@ def test_stop_and_start_find_their_work_done(provided: Callable[[Test], None]) -
     provided(test)
 
 
-def test_what_an_operator_left_stopped_runs_again_as_it_did(
+def test_component_left_stopped_by_a_runner_restarts_with_its_previous_release(
     provided: Callable[[Test], None], tmp_path: Path
 ) -> None:
-    """It died after the new version and its flags were in place, and before the start."""
+    """The runner crashed after it installed the new version and flags but before it started
+    them."""
 
     async def test(rig: Rig) -> None:
         runtime, host = rig.runtime, rig.host
-        old, new = [await laid(rig, v, tmp_path) for v in (OLD, NEW)]
+        old, new = [await stage_release(rig, v, tmp_path) for v in (OLD, NEW)]
         await runtime.switch(host, old, 5)
         await runtime.set_flags(host, "etcd", ["--name=a"], 5)
         await runtime.stop(host, "etcd", 5.0, 5, restart_release=old)
@@ -255,22 +260,20 @@ def test_what_an_operator_left_stopped_runs_again_as_it_did(
         assert await rig.hosts.claim(host, 8) == ()
         await runtime.switch(host, new, 8)
         await runtime.revive(host, "etcd", 8)
-        assert (await rig.read()).chosen == NEW, "it was started since"
+        assert (await rig.read()).chosen == NEW, "the component has already been restarted"
 
     provided(test)
 
 
-def test_a_fenced_operator_changes_nothing(
-    provided: Callable[[Test], None], tmp_path: Path
-) -> None:
+def test_fenced_runner_changes_nothing(provided: Callable[[Test], None], tmp_path: Path) -> None:
     async def test(rig: Rig) -> None:
         runtime, host = rig.runtime, rig.host
-        old = await laid(rig, OLD, tmp_path)
+        old = await stage_release(rig, OLD, tmp_path)
         await runtime.switch(host, old, 5)
         await rig.hosts.claim(host, 9)
         before = await rig.read()
         for attempt in (
-            laid(rig, NEW, tmp_path, epoch=8),
+            stage_release(rig, NEW, tmp_path, epoch=8),
             runtime.switch(host, old, 8),
             runtime.set_flags(host, "etcd", ["--name=b"], 8),
             runtime.stop(host, "etcd", 1.0, 8),
@@ -284,7 +287,7 @@ def test_a_fenced_operator_changes_nothing(
     provided(test)
 
 
-def test_a_stop_on_an_old_look_is_not_carried_out(provided: Callable[[Test], None]) -> None:
+def test_stop_is_rejected_after_the_safety_check_expires(provided: Callable[[Test], None]) -> None:
     async def test(rig: Rig) -> None:
         since = await rig.hosts.uptime(rig.host) - 60.0
         with pytest.raises(Temporary):
@@ -297,10 +300,11 @@ def test_a_stop_on_an_old_look_is_not_carried_out(provided: Callable[[Test], Non
 TASKS = "/run/containerd/io.containerd.runtime.v2.task/k8s.io"
 
 
-def test_a_container_runtime_is_asked_only_for_what_may_have_changed(
+def test_container_runtime_is_queried_only_when_its_state_may_have_changed(
     server: SshConfig, tmp_path: Path
 ) -> None:
-    """Images where a pod runs another one; containers where containerd's tasks came or went."""
+    """Images are listed when a pod's image changes, and containers when containerd's tasks
+    change."""
     manifests = tmp_path / "manifests"
     kubelet(server, manifests, OLD)
     crictl = Path(server.key).parent / "sshd-bin/crictl"
@@ -344,7 +348,7 @@ def test_a_container_runtime_is_asked_only_for_what_may_have_changed(
             await connections.run("h1", ["umount", "/run/containerd"], timeout=10.0)
             await connections.aclose()
 
-    place = Path("/run/containerd")  # over which the server's own mount namespace has another
+    place = Path("/run/containerd")  # The test mounts over this in sshd's mount namespace.
     made = not place.exists()
     place.mkdir(exist_ok=True)
     try:

@@ -1,4 +1,4 @@
-"""Audit logs over a real sshd: looked at where they lie, rotated and compressed files too."""
+"""Audit logs, including rotated and compressed files, are filtered on the host over a real sshd."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ async def read(server: SshConfig, path: str, days: float = 7.0) -> tuple[ScanFac
         await connections.aclose()
 
 
-async def test_the_log_and_its_rotated_files(server: SshConfig, tmp_path: Path) -> None:
+async def test_current_and_rotated_logs_are_read(server: SshConfig, tmp_path: Path) -> None:
     log = tmp_path / "audit.log"
     quiet = record("quiet/1", "2026-11-22T00:00:00Z", deprecated=False)
     log.write_bytes(
@@ -84,14 +84,14 @@ async def test_the_log_and_its_rotated_files(server: SshConfig, tmp_path: Path) 
     assert not [f for f in facts if isinstance(f, Missed)]
 
 
-async def test_records_are_read_as_a_stream_and_folded(server: SshConfig, tmp_path: Path) -> None:
+async def test_records_are_streamed_and_aggregated(server: SshConfig, tmp_path: Path) -> None:
     log = tmp_path / "audit.log"
     log.write_bytes((record("busy/1", "2026-11-23T10:00:00Z") + b"\n") * 20_000)
     (call,) = [f for f in await read(server, str(log)) if isinstance(f, Call)]
     assert call.count == 20_000
 
 
-async def test_a_log_that_is_not_there_is_not_read(server: SshConfig, tmp_path: Path) -> None:
+async def test_missing_log_is_reported_as_unavailable(server: SshConfig, tmp_path: Path) -> None:
     facts = await read(server, str(tmp_path / "none.log"))
     (missed,) = facts
     assert isinstance(missed, Missed)
@@ -100,14 +100,16 @@ async def test_a_log_that_is_not_there_is_not_read(server: SshConfig, tmp_path: 
     assert isinstance(missed, Missed)
 
 
-async def test_no_audit_log_at_all_is_said(server: SshConfig) -> None:
+async def test_disabled_audit_logging_is_reported_as_a_note(server: SshConfig) -> None:
     (note,) = await read(server, "")
     assert isinstance(note, Note)
     (note,) = await read(server, "-")
     assert isinstance(note, Note)
 
 
-async def test_a_host_that_does_not_answer_is_not_read(server: SshConfig, tmp_path: Path) -> None:
+async def test_unreachable_host_is_reported_as_unavailable(
+    server: SshConfig, tmp_path: Path
+) -> None:
     gone = HostConfig(name="cp-1", address="127.0.0.9", roles=("control-plane",))
     connections = Connections(server, Inventory((gone,)))
     log = AuditLog(host="cp-1", path="/audit.log")

@@ -1,4 +1,4 @@
-"""`ScanSource` over a TLS server that answers as an API server of 1.24 would."""
+"""Tests `ScanSource` against a fake Kubernetes 1.24 API server."""
 
 from __future__ import annotations
 
@@ -83,11 +83,12 @@ def job(name: str, *entries: dict[str, object], **more: object) -> dict[str, obj
     return {"metadata": {"name": name, "namespace": "a", "managedFields": entries, **more}}
 
 
-def cronjobs(asked: RecordedRequest) -> Answer:
-    """Metadata on three pages; the token of the second expires once, as after a compaction."""
-    if METADATA not in asked.headers["accept"]:
+def cronjobs(request: RecordedRequest) -> Answer:
+    """Serve three pages of metadata. The second page's token expires once, as after a
+    compaction."""
+    if METADATA not in request.headers["accept"]:
         return EMPTY
-    token = asked.query.get("continue", "")
+    token = request.query.get("continue", "")
     if token == "two":
         more = {"code": 410, "message": "too old", "metadata": {"continue": "two-again"}}
         return 410, more
@@ -155,8 +156,8 @@ def stored(name: str, revision: int, status: str, release_: str = "web") -> dict
     return {"metadata": {"name": name, "namespace": "a", "labels": labels}}
 
 
-def secrets(asked: RecordedRequest) -> Answer:
-    if asked.query.get("labelSelector") != "owner=helm":
+def secrets(request: RecordedRequest) -> Answer:
+    if request.query.get("labelSelector") != "owner=helm":
         return FORBIDDEN
     items = [
         stored("web.v1", 1, "superseded"),
@@ -270,7 +271,7 @@ def routes() -> dict[str, Any]:
     }
 
 
-async def scanned(
+async def run_scan(
     directory: Path,
     routes_: dict[str, Any],
     *,
@@ -302,8 +303,8 @@ async def scanned(
         return report, api
 
 
-async def test_what_it_finds_and_what_it_could_not_read(tmp_path: Path) -> None:
-    report, _ = await scanned(tmp_path, routes())
+async def test_scan_reports_findings_and_unreadable_sources(tmp_path: Path) -> None:
+    report, _ = await run_scan(tmp_path, routes())
     found = {(f.path, f.line): (f.rule, f.grade) for f in report.findings}
     assert found == {
         ("live/a/CronJob/likely", 0): ("api-removed", "likely"),
@@ -327,8 +328,8 @@ async def test_what_it_finds_and_what_it_could_not_read(tmp_path: Path) -> None:
     assert "hunter2" not in msgspec.json.encode(report).decode()
 
 
-async def test_what_kubeadm_has_left_behind_configures_no_kubelet(tmp_path: Path) -> None:
-    """A cluster that was 1.15 once has ten of them."""
+async def test_obsolete_kubeadm_kubelet_config_maps_are_ignored(tmp_path: Path) -> None:
+    """A cluster that started at 1.15 has ten of these ConfigMaps."""
     text = "apiVersion: kubelet.config.k8s.io/v1beta1\nkind: KubeletConfiguration\nfeatureGates: "
     maps = [
         {
@@ -338,14 +339,14 @@ async def test_what_kubeadm_has_left_behind_configures_no_kubelet(tmp_path: Path
         for name in ("kubelet-config", "kubelet-config-1.15", "kubelet-config-1.23")
     ]
     path = "/api/v1/namespaces/kube-system/configmaps"
-    report, _ = await scanned(
+    report, _ = await run_scan(
         tmp_path, {**routes(), path: (200, {**CONFIGS, "items": maps})}, target="1.27"
     )
     found = [f.path for f in report.findings if f.rule == "gate-removed"]
     assert found == ["live/kube-system/ConfigMap/kubelet-config"]
 
 
-async def test_a_webhook_of_many_definitions_is_looked_at_once(tmp_path: Path) -> None:
+async def test_conversion_webhook_shared_by_crds_is_checked_once(tmp_path: Path) -> None:
     calls = {"clientConfig": {"service": {"namespace": "a", "name": "convert"}}}
     crds = [
         {
@@ -359,13 +360,13 @@ async def test_a_webhook_of_many_definitions_is_looked_at_once(tmp_path: Path) -
         for name in ("a", "b", "c")
     ]
     path = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
-    report, api = await scanned(tmp_path, {**routes(), path: (200, {"items": crds})})
+    report, api = await run_scan(tmp_path, {**routes(), path: (200, {"items": crds})})
     assert [f.rule for f in report.findings].count("crd-conversion-dead") == 3
     assert api.paths().count("/api/v1/namespaces/a/services/convert") == 1
 
 
-async def test_it_reads_only_and_pollutes_no_signal(tmp_path: Path) -> None:
-    _, api = await scanned(tmp_path, routes())
+async def test_scan_does_not_trigger_deprecated_api_metrics(tmp_path: Path) -> None:
+    _, api = await run_scan(tmp_path, routes())
     assert all(a.headers["user-agent"].startswith("pawl/") for a in api.asked)
     assert [p for p in api.paths() if "beta" in p] == []
     assert [p for p in api.paths() if p.endswith(("/events", "/podsecuritypolicies"))] == []
@@ -381,18 +382,20 @@ async def test_it_reads_only_and_pollutes_no_signal(tmp_path: Path) -> None:
     assert api.paths().count("/api/v1/namespaces/a/secrets/web.v1") == 0
 
 
-async def test_each_api_server_is_asked_at_the_address_that_it_announces(tmp_path: Path) -> None:
-    report, api = await scanned(tmp_path, routes(), announced=True)
+async def test_each_api_server_is_queried_at_its_advertised_address(tmp_path: Path) -> None:
+    report, api = await run_scan(tmp_path, routes(), announced=True)
     metrics = {a.address for a in api.asked if a.path == "/metrics"}
     assert metrics == {"127.0.0.1", "127.0.0.2"}
     assert any("on 127.0.0.2" in e for f in report.findings for e in f.evidence)
 
 
 def always_expired() -> Callable[[RecordedRequest], Answer]:
-    """An API whose tokens have all expired, as have those that it gives instead."""
+    """Return a handler whose continue tokens always expire, including the replacement tokens."""
     token = {"metadata": {"continue": "another"}}
-    answers = itertools.chain([(200, {"items": [], **token})], [(410, {"code": 410, **token})] * 99)
-    return lambda _: next(answers, EMPTY)
+    responses = itertools.chain(
+        [(200, {"items": [], **token})], [(410, {"code": 410, **token})] * 99
+    )
+    return lambda _: next(responses, EMPTY)
 
 
 @pytest.mark.parametrize(
@@ -408,15 +411,15 @@ def always_expired() -> Callable[[RecordedRequest], Answer]:
          "live/apiservices.apiregistration.k8s.io"),
     ],
 )  # fmt: skip
-async def test_a_source_that_fails_is_named_and_costs_the_others_nothing(
+async def test_failing_source_is_reported_without_affecting_the_others(
     tmp_path: Path, path: str, answer: Answer | Callable[[RecordedRequest], Answer], where: str
 ) -> None:
-    report, _ = await scanned(tmp_path, {**routes(), path: answer}, timeout=0.5)
+    report, _ = await run_scan(tmp_path, {**routes(), path: answer}, timeout=0.5)
     assert where in {n.path for n in report.not_read}
     assert any(f.path == "helm/a/web" for f in report.findings)
 
 
-async def test_discovery_as_it_was_before_it_was_aggregated(tmp_path: Path) -> None:
+async def test_legacy_discovery_is_supported(tmp_path: Path) -> None:
     plain = {
         "/api": (200, {"kind": "APIVersions", "versions": ["v1"]}),
         "/api/v1": (
@@ -447,16 +450,16 @@ async def test_discovery_as_it_was_before_it_was_aggregated(tmp_path: Path) -> N
         },
         "/apis/broken.example.com/v1": (503, {"message": "no backend"}),
     }  # fmt: skip
-    report, api = await scanned(tmp_path, {**routes(), **plain})
+    report, api = await run_scan(tmp_path, {**routes(), **plain})
     assert {f.name for f in report.findings if f.kind == "CronJob" and f.name} == {"likely", "both"}
     assert "live/broken.example.com/v1" in {n.path for n in report.not_read}
     assert "/apis/batch/v1beta1/cronjobs" not in api.paths()
 
 
-async def test_a_configuration_that_kubeadm_no_longer_reads_is_to_be_migrated_first(
+async def test_unsupported_kubeadm_config_version_must_be_migrated_first(
     tmp_path: Path,
 ) -> None:
-    """`kubeadm upgrade` of the target reads it from the cluster, in the middle of a run."""
+    """The target's `kubeadm upgrade` reads this configuration in the middle of a run."""
     held = "apiVersion: kubeadm.k8s.io/v1beta3\nkind: ClusterConfiguration\n"
     kept = {
         "metadata": {"name": "kubeadm-config", "namespace": "kube-system"},
@@ -467,7 +470,7 @@ async def test_a_configuration_that_kubeadm_no_longer_reads_is_to_be_migrated_fi
         "/version": (200, {"gitVersion": "v1.36.0"}),
         "/api/v1/namespaces/kube-system/configmaps": (200, {**CONFIGS, "items": [kept]}),
     }
-    report, _ = await scanned(tmp_path, cluster, target="1.37")
+    report, _ = await run_scan(tmp_path, cluster, target="1.37")
     (told,) = [f for f in plan_findings(report.findings) if "kubeadm-config" in f.where]
     assert (told.code, told.is_blocking, told.minor) == ("PAWL-S008", True, "1.37")
     assert "with a kubeadm older than 1.37" in told.remedy
@@ -475,7 +478,7 @@ async def test_a_configuration_that_kubeadm_no_longer_reads_is_to_be_migrated_fi
     assert "kubeadm config migrate --old-config" in told.remedy
 
 
-async def test_a_clean_cluster_is_clean(tmp_path: Path) -> None:
+async def test_clean_cluster_has_no_findings(tmp_path: Path) -> None:
     clean = {
         **routes(),
         "/apis/batch/v1/cronjobs": (
@@ -490,11 +493,11 @@ async def test_a_clean_cluster_is_clean(tmp_path: Path) -> None:
         "/api/v1/namespaces": (200, {"items": [{"metadata": {"name": "a"}}], "metadata": {}}),
         "127.0.0.2/metrics": (200, b"# HELP apiserver_storage_objects x\n"),
     }
-    report, _ = await scanned(tmp_path, clean)
+    report, _ = await run_scan(tmp_path, clean)
     assert (report.findings, report.not_read, report.exit_code) == ((), (), 0)
 
 
-# -- Helm, the parts -------------------------------------------------------------------------------
+# Helm release storage
 
 
 def revision(number: int, status: str, release_: str = "web") -> Revision:
@@ -519,7 +522,9 @@ def revision(number: int, status: str, release_: str = "web") -> Revision:
         (["superseded", "uninstalled"], []),
     ],
 )
-def test_revisions_that_an_upgrade_starts_from(states: list[str], expected: list[int]) -> None:
+def test_revisions_that_a_helm_upgrade_uses_are_selected(
+    states: list[str], expected: list[int]
+) -> None:
     found = [revision(n, s) for n, s in enumerate(states, 1)]
     assert [r.number for r in in_use(list(reversed(found)))] == expected
 
@@ -537,10 +542,10 @@ def test_revisions_that_an_upgrade_starts_from(states: list[str], expected: list
     ],
     ids=["empty", "no base64", "not packed", "cut off", "no manifest", "too large", "too deep"],
 )
-def test_a_payload_that_is_no_release_is_refused(payload: str) -> None:
+def test_invalid_release_payload_is_rejected(payload: str) -> None:
     with pytest.raises(ValueError, match=r"\w"):
         unpack(payload, encoded=True)
 
 
-def test_a_release_in_a_config_map_is_encoded_once() -> None:
+def test_release_in_a_config_map_is_encoded_once() -> None:
     assert unpack(release().decode(), encoded=False).manifest == MANIFEST

@@ -1,4 +1,4 @@
-"""The lane of a service asks what its users ask: over TLS where the URL says so."""
+"""The service probe sends the same request as the service's users, with TLS for https URLs."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class Quiet(BaseHTTPRequestHandler):
 
 
 def first_record(server: ThreadingHTTPServer, url: str) -> Any:
-    """Return what the lane of a service writes of its first request; the server ends then."""
+    """Return the record of the service probe's first request, and stop the server."""
     records: Any = Records()
 
     async def go() -> None:
@@ -47,7 +47,7 @@ def first_record(server: ThreadingHTTPServer, url: str) -> Any:
     return records[0]
 
 
-def test_a_service_behind_tls_is_asked_by_its_whole_url(
+def test_https_service_is_probed_with_its_full_url(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     asked: list[str] = []
@@ -70,8 +70,8 @@ def test_a_service_behind_tls_is_asked_by_its_whole_url(
     assert asked[0] == "/ready?full=1"
 
 
-def test_an_answer_may_end_with_its_connection() -> None:
-    """A server that names no length says so by that (RFC 9112, 6.3)."""
+def test_response_body_may_end_when_the_connection_closes() -> None:
+    """A response without a length ends when the server closes the connection (RFC 9112, 6.3)."""
 
     class Handler(Quiet):
         def do_GET(self) -> None:
@@ -85,8 +85,8 @@ def test_an_answer_may_end_with_its_connection() -> None:
 
 
 @pytest.mark.parametrize("status", [200, 503])
-def test_early_hints_are_not_the_answer(status: int) -> None:
-    """Any number of interim answers may come before it (RFC 9110, 15.2)."""
+def test_early_hints_are_not_the_final_response(status: int) -> None:
+    """Any number of interim responses may precede the final one (RFC 9110, 15.2)."""
 
     class Handler(Quiet):
         def do_GET(self) -> None:
@@ -99,7 +99,7 @@ def test_early_hints_are_not_the_answer(status: int) -> None:
     assert (record.status, record.ok) == (status, status == 200)
 
 
-def test_an_answer_that_breaks_off_is_none() -> None:
+def test_truncated_response_is_a_failure() -> None:
     class Handler(Quiet):
         def do_GET(self) -> None:
             self.send_response(200)

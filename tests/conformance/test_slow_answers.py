@@ -1,4 +1,4 @@
-"""A server that sends a byte now and then is given up; a large answer on a slow link arrives."""
+"""A response that trickles in times out, but a large response on a slow connection succeeds."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ pytestmark = pytest.mark.anyio
 SECONDS = 1.0
 PAUSE = 0.05
 PIECES = 40
-"""Enough of them for twice the clients' deadline."""
+"""Enough pieces to last twice the clients' timeout."""
 OK = b"HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n"
 Clients = tuple[KubeClient, Gateway, str]
 Call = Callable[[KubeClient, Gateway, str], Awaitable[object]]
@@ -33,7 +33,7 @@ Call = Callable[[KubeClient, Gateway, str], Awaitable[object]]
 
 @contextlib.asynccontextmanager
 async def slowly(directory: Path, pieces: Sequence[bytes]) -> AsyncIterator[Clients]:
-    """Yield both clients, and the URL of a server that pauses after each piece of its answer."""
+    """Yield both clients and the URL of a server that pauses after each piece of its response."""
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.suppress(OSError), contextlib.closing(writer):
@@ -76,8 +76,8 @@ async def snapshot(_: KubeClient, etcd: Gateway, url: str) -> object:
 
 
 @pytest.mark.parametrize("call", [listed, metrics, status, snapshot])
-async def test_an_answer_that_comes_byte_by_byte_is_given_up(tmp_path: Path, call: Call) -> None:
-    """What came quickly at first earns no time for the rest."""
+async def test_trickling_response_times_out(tmp_path: Path, call: Call) -> None:
+    """A fast start does not extend the timeout for the rest of the response."""
     async with slowly(
         tmp_path, [OK + b" " * 100 * MIN_BYTES_PER_SECOND, *[b" "] * PIECES, b"{}"]
     ) as clients:
@@ -86,13 +86,13 @@ async def test_an_answer_that_comes_byte_by_byte_is_given_up(tmp_path: Path, cal
 
 
 @pytest.mark.parametrize("call", [watched, snapshot])
-async def test_so_is_a_refusal(tmp_path: Path, call: Call) -> None:
+async def test_trickling_error_response_times_out(tmp_path: Path, call: Call) -> None:
     async with slowly(tmp_path, [OK.replace(b"200", b"403"), *[b" "] * PIECES]) as clients:
         with pytest.raises(Unreachable, match="is too slow"):
             await call(*clients)
 
 
-async def test_so_are_headers(tmp_path: Path) -> None:
+async def test_trickling_headers_time_out(tmp_path: Path) -> None:
     pieces = [b"HTTP/1.1 200 OK\r\nx: ", *[b"a"] * PIECES, b"\r\n\r\n"]
     async with slowly(tmp_path, pieces) as (_, _, url):
         trusted = ssl.create_default_context(cafile=tmp_path / "ca.crt")
@@ -103,7 +103,7 @@ async def test_so_are_headers(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("call", [listed, metrics, status, snapshot])
-async def test_a_large_answer_may_take_longer_than_the_deadline(tmp_path: Path, call: Call) -> None:
+async def test_large_response_may_take_longer_than_the_timeout(tmp_path: Path, call: Call) -> None:
     line = json.dumps({"result": {"blob": base64.b64encode(b"db").decode()}}).encode()
     async with slowly(
         tmp_path, [OK, *[b" " * MIN_BYTES_PER_SECOND] * PIECES, line + b"\n"]
@@ -111,12 +111,12 @@ async def test_a_large_answer_may_take_longer_than_the_deadline(tmp_path: Path, 
         assert await call(*clients)
 
 
-async def test_a_watch_stays_open_however_little_it_hears(tmp_path: Path) -> None:
+async def test_watch_with_little_traffic_stays_open(tmp_path: Path) -> None:
     async with slowly(tmp_path, [OK, *[b"{}\n"] * PIECES]) as clients:
         assert await watched(*clients) == ["{}"] * PIECES
 
 
-async def test_a_stall_of_this_process_is_not_the_fault_of_the_server() -> None:
+async def test_local_stall_does_not_count_against_the_server() -> None:
     async def body() -> AsyncIterator[bytes]:
         time.sleep(2 * SECONDS)
         yield b" " * (MIN_BYTES_PER_SECOND // 2)

@@ -1,4 +1,4 @@
-"""The ways to log in to a host, over a real sshd: a key, an agent, a jump host, OpenSSH's files."""
+"""Logging in to a real sshd with a key, an agent, a jump host or the OpenSSH configuration."""
 
 from __future__ import annotations
 
@@ -34,8 +34,8 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SshConfig]:
         yield config
 
 
-async def says_who(ssh: SshConfig, host: HostConfig = H1) -> str:
-    """Who pawl is on a host to which it logs in so."""
+async def whoami(ssh: SshConfig, host: HostConfig = H1) -> str:
+    """Log in with these settings and return the user that pawl's commands run as."""
     connections = Connections(ssh, Inventory([host]))
     try:
         return (await connections.run(host.name, ["id", "-un"], timeout=20)).out.strip()
@@ -43,15 +43,15 @@ async def says_who(ssh: SshConfig, host: HostConfig = H1) -> str:
         await connections.aclose()
 
 
-async def test_through_a_jump_host(server: SshConfig) -> None:
+async def test_login_through_a_jump_host(server: SshConfig) -> None:
     jump = f"root@127.0.0.2:{server.port}"
-    assert await says_who(replace(server, jump=jump)) == "root"
+    assert await whoami(replace(server, jump=jump)) == "root"
     with pytest.raises(Unreachable, match="the jump host"):
-        await says_who(replace(server, jump="127.0.0.2:1"))
+        await whoami(replace(server, jump="127.0.0.2:1"))
 
 
-async def test_a_login_has_its_own_deadline(server: SshConfig) -> None:
-    """A long command has minutes, and a host that only takes connections must not use them up."""
+async def test_login_has_its_own_timeout(server: SshConfig) -> None:
+    """A host that accepts connections but never responds must not use up a long command timeout."""
     silent = await asyncio.start_server(lambda *_: None, "127.0.0.1", 0)
     port = silent.sockets[0].getsockname()[1]
     connections = Connections(replace(server, port=port), Inventory([H1]), login_timeout=0.2)
@@ -60,35 +60,35 @@ async def test_a_login_has_its_own_deadline(server: SshConfig) -> None:
             await connections.run("h1", ["true"], timeout=300)
 
 
-async def test_a_jump_host_proves_itself_too(server: SshConfig, tmp_path: Path) -> None:
+async def test_jump_host_key_is_verified(server: SshConfig, tmp_path: Path) -> None:
     own = [line for line in Path(server.known_hosts).read_text().splitlines() if "0.0.1]" in line]
     (tmp_path / "known").write_text("\n".join(own) + "\n")
     ssh = replace(server, known_hosts=str(tmp_path / "known"), jump=f"127.0.0.2:{server.port}")
     with pytest.raises(NotTrusted, match="the host key of the jump host"):
-        await says_who(ssh)
+        await whoami(ssh)
 
 
 @pytest.mark.parametrize("text", ["", None, "[127.0.0.1]:{port} {other}\n"])
-async def test_a_host_key_that_is_not_known(
+async def test_unknown_host_key_is_rejected(
     server: SshConfig, tmp_path: Path, text: str | None
 ) -> None:
-    """None: there is no such file, as on a new machine."""
+    """None means that the known_hosts file does not exist, as on a new workstation."""
     other = (Path(server.key).with_suffix(".pub")).read_text().strip()
     if text is not None:
         (tmp_path / "known").write_text(text.format(port=server.port, other=other))
     with pytest.raises(NotTrusted) as caught:
-        await says_who(replace(server, known_hosts=str(tmp_path / "known")))
+        await whoami(replace(server, known_hosts=str(tmp_path / "known")))
     key = Path(server.key).parent / "host.pub"
     told = subprocess.run(["ssh-keygen", "-lf", key], capture_output=True, text=True, check=True)
     assert caught.value.shown.split()[1] in told.stdout
     assert caught.value.other == bool(text)
 
 
-async def test_an_agent_and_the_configuration_of_openssh(
+async def test_login_with_an_agent_or_the_openssh_configuration(
     server: SshConfig, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "config").write_text(f"Host 127.*\n  IdentityFile {server.key}\n")
-    assert await says_who(replace(server, key="", config=str(tmp_path / "config"))) == "root"
+    assert await whoami(replace(server, key="", config=str(tmp_path / "config"))) == "root"
     socket = Path("/dev/shm") / f"agent-{os.getpid()}"
     with subprocess.Popen(["ssh-agent", "-D", "-a", socket], stdout=subprocess.DEVNULL) as agent:
         while not socket.exists():
@@ -96,13 +96,13 @@ async def test_an_agent_and_the_configuration_of_openssh(
         monkeypatch.setenv("SSH_AUTH_SOCK", str(socket))
         subprocess.run(["ssh-add", "-q", server.key], check=True)
         try:
-            assert await says_who(replace(server, key="", agent=True)) == "root"
+            assert await whoami(replace(server, key="", agent=True)) == "root"
         finally:
             agent.terminate()
 
 
-async def test_a_host_that_takes_no_ed25519_is_offered_the_next_key(tmp_path: Path) -> None:
-    """As in FIPS mode."""
+async def test_next_key_is_offered_when_the_host_rejects_ed25519(tmp_path: Path) -> None:
+    """Hosts in FIPS mode reject Ed25519 keys."""
     takes = "PubkeyAcceptedAlgorithms ecdsa-sha2-nistp256,rsa-sha2-512\n"
     (mine := tmp_path / "ssh").mkdir()
     (host := tmp_path / "host").mkdir()
@@ -112,7 +112,7 @@ async def test_a_host_that_takes_no_ed25519_is_offered_the_next_key(tmp_path: Pa
             keygen(mine / f"id_{kind}", kind)
             authorized.write_text(authorized.read_text() + (mine / f"id_{kind}.pub").read_text())
         ssh = replace(config, key=str(mine / "id_ed25519"))
-        assert await says_who(ssh) == "root"
+        assert await whoami(ssh) == "root"
         argv = [*openssh.command(ssh), "root@127.0.0.1", "id -un"]
         done = subprocess.run(argv, capture_output=True, text=True, check=False)
         assert (done.stdout, done.stderr) == ("root\n", "")
@@ -120,12 +120,12 @@ async def test_a_host_that_takes_no_ed25519_is_offered_the_next_key(tmp_path: Pa
         with pytest.raises(
             Unreachable, match="not accept ed25519 keys, only ecdsa and rsa"
         ) as caught:
-            await says_who(ssh)
+            await whoami(ssh)
         assert "ssh-keygen -t ecdsa" in str(caught.value)
 
 
-async def test_a_host_says_which_types_of_keys_it_takes(tmp_path: Path) -> None:
-    """As sshd does since 9.6."""
+async def test_error_lists_the_key_types_that_the_host_advertises(tmp_path: Path) -> None:
+    """sshd advertises its accepted key types since 9.6."""
     for name, kind in (("host", "ecdsa"), ("client", "ed25519")):
         keygen(tmp_path / name, kind)
     server = await asyncssh.listen(
@@ -143,22 +143,22 @@ async def test_a_host_says_which_types_of_keys_it_takes(tmp_path: Path) -> None:
         with pytest.raises(
             Unreachable, match="host does not accept ed25519 keys, only ecdsa: ssh-keygen"
         ):
-            await says_who(ssh)
+            await whoami(ssh)
 
 
-async def test_a_host_key_of_another_type_than_the_known_one_is_shown(
+async def test_host_key_of_a_different_type_is_shown_in_the_error(
     server: SshConfig, tmp_path: Path
 ) -> None:
     keygen(tmp_path / "old", "ecdsa")
     known = tmp_path / "known"
     known.write_text(f"[127.0.0.1]:{server.port} {(tmp_path / 'old.pub').read_text()}")
     with pytest.raises(NotTrusted, match=r"\(ssh-ed25519 SHA256:") as caught:
-        await says_who(replace(server, known_hosts=str(known)))
+        await whoami(replace(server, known_hosts=str(known)))
     assert caught.value.other
 
 
-def test_openssh_logs_in_the_same_way(server: SshConfig) -> None:
-    """What scripts and hints use."""
+def test_openssh_command_uses_the_same_login_settings(server: SshConfig) -> None:
+    """Generated scripts and error hints use this command."""
     ssh = replace(server, jump=f"root@127.0.0.2:{server.port}")
     argv = [*openssh.command(ssh), f"{ssh.user}@127.0.0.1", "id -un"]
     done = subprocess.run(argv, capture_output=True, text=True, check=False)

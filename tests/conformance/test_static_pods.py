@@ -1,4 +1,4 @@
-"""What a host tells of its static pods, over a real sshd."""
+"""Reading and changing static pods on a host over a real sshd."""
 
 from __future__ import annotations
 
@@ -55,10 +55,10 @@ def layout(tmp_path: Path) -> LayoutConfig:
     )
 
 
-async def test_a_pod_has_its_files_where_its_manifest_mounts_them(
+async def test_flag_check_ignores_files_that_exist_only_in_the_pod(
     connections: Connections, layout: LayoutConfig, tmp_path: Path
 ) -> None:
-    """So its program, asked on the host, may miss them, and that is no complaint."""
+    """The check runs the binary on the host, where the pod's mounted files may not exist."""
     program = tmp_path / "opt/etcd/3.7.0/etcd"
     program.parent.mkdir(parents=True)
     program.write_text(
@@ -77,10 +77,10 @@ async def test_binary_outside_the_root_directory_is_not_executed(
         await pods.flag_errors("h1", "/bin/true", "/tmp", [])
 
 
-async def test_the_time_to_end_is_set_while_the_pod_is_away(
+async def test_grace_period_is_set_while_the_pod_is_stopped(
     connections: Connections, layout: LayoutConfig
 ) -> None:
-    """And whoever takes over starts it as it was."""
+    """A runner that takes over restarts the pod with its previous settings."""
     pods = StaticPods(SshHosts(connections, layout, TimeoutConfig()), layout, TimeoutConfig())
     reader = HostReader(connections, layout, "/none", 10.0)
     before = (await reader.read(H1)).component("etcd")
@@ -98,11 +98,11 @@ FILES = [StagedFile(name=name, path=None, sha256=sha256) for name, sha256 in ETC
 RELEASE = HostRelease(component="etcd", version="3.7.0", files=ETCD)
 
 
-async def test_an_image_that_was_removed_since_is_pulled_and_compared_again(
+async def test_removed_image_is_pulled_and_verified_again(
     connections: Connections, layout: LayoutConfig, server: SshConfig
 ) -> None:
-    """A kubelet removes unused ones where its disk is full. Whoever has the registry may give the
-    name to another image meanwhile."""
+    """The kubelet removes unused images under disk pressure, and the tag may then refer to a
+    different image in the registry."""
     pods = StaticPods(SshHosts(connections, layout, TimeoutConfig()), layout, TimeoutConfig())
     removed, build = (Path(server.key).parent / "sshd-bin" / name for name in ("removed", "build"))
     await pods.stage("h1", "etcd", "3.7.0", FILES, 1)
@@ -127,11 +127,11 @@ async def test_an_image_that_was_removed_since_is_pulled_and_compared_again(
     assert (await reader.read(H1)).component("etcd").chosen == "3.6.14"
 
 
-async def test_no_pod_starts_from_an_image_that_was_changed_at_the_last_moment(
+async def test_pod_does_not_start_from_an_image_that_changed_after_staging(
     connections: Connections, layout: LayoutConfig, server: SshConfig, tmp_path: Path
 ) -> None:
-    """Any pod on that node may pull a name anew. The release that ran before is compared too,
-    whoever puts it back."""
+    """Any pod on the node can pull the tag again. The previous release is also verified when it is
+    restored."""
     pods = StaticPods(SshHosts(connections, layout, TimeoutConfig()), layout, TimeoutConfig())
     build = Path(server.key).parent / "sshd-bin/build"
     manifest = tmp_path / "manifests/etcd.yaml"
@@ -177,10 +177,10 @@ async def test_upgrade_leaves_the_frozen_registry_and_rollback_needs_no_pull(
     assert present.read_text().split() == [old, new]
 
 
-async def test_an_image_of_other_bytes_that_lies_there_is_pulled_anew(
+async def test_image_is_pulled_again_only_if_the_local_copy_does_not_match(
     connections: Connections, layout: LayoutConfig, server: SshConfig
 ) -> None:
-    """But only then: the registry may have another one by now under the name of what runs."""
+    """The registry may now serve a different image under the tag that is running."""
     pods = StaticPods(SshHosts(connections, layout, TimeoutConfig()), layout, TimeoutConfig())
     crictl, build = (Path(server.key).parent / "sshd-bin" / name for name in ("crictl", "build"))
     text = crictl.read_text()
@@ -193,10 +193,10 @@ async def test_an_image_of_other_bytes_that_lies_there_is_pulled_anew(
     assert await pods.has_image("h1", "etcd", "3.7.0")
 
 
-async def test_a_program_that_an_image_lacks_is_brought(
+async def test_binary_missing_from_the_image_is_uploaded(
     connections: Connections, layout: LayoutConfig, tmp_path: Path
 ) -> None:
-    """Images that were made for Kubernetes until etcd 3.6.5 have no etcdutl."""
+    """The Kubernetes etcd images up to 3.6.5 do not contain etcdutl."""
     pods = StaticPods(SshHosts(connections, layout, TimeoutConfig()), layout, TimeoutConfig())
     etcd = hashlib.sha256(b"#!/bin/sh\necho etcd Version: 3.5.21\n").hexdigest()
     tool = tmp_path / "etcdutl"
@@ -211,10 +211,11 @@ async def test_a_program_that_an_image_lacks_is_brought(
     assert await pods.checksums("h1", "etcd", "3.5.21") == {f.name: f.sha256 for f in files}
 
 
-async def test_a_program_is_taken_out_of_the_layers_of_cri_o(
+async def test_binary_is_extracted_from_cri_o_layers(
     connections: Connections, layout: LayoutConfig, server: SshConfig, tmp_path: Path
 ) -> None:
-    """The newest layer that has it counts, and one that removed it: there it is a device 0:0."""
+    """The newest layer that has the file wins, even if it is a whiteout (a 0:0 character
+    device)."""
     image, other, top, base = "a" * 64, "b" * 64, "c" * 64, "d" * 64
     store = tmp_path / "storage/overlay"
     for layer, program in ((top, "echo etcd Version: 3.7.0"), (base, "exit 1")):
@@ -246,10 +247,10 @@ imagefsinfo*) echo '"fsId": {{"mountpoint": "{store}-images"}},' ;;
     assert await pods.checksums("h1", "etcd", "3.7.0") == {"etcd": etcd}
 
 
-async def test_a_copy_of_a_manifest_is_told(
+async def test_copy_of_a_manifest_is_reported(
     connections: Connections, layout: LayoutConfig, tmp_path: Path
 ) -> None:
-    """The kubelet runs it too."""
+    """The kubelet also runs the copy."""
     manifest = tmp_path / "manifests/etcd.yaml"
     for name in ("etcd.yaml.bak", ".etcd.yaml.swp"):
         (manifest.parent / name).write_text(manifest.read_text())
@@ -259,10 +260,10 @@ async def test_a_copy_of_a_manifest_is_told(
     assert (await reader.read(H1, first)).manifests == first.manifests
 
 
-async def test_a_container_runtime_that_does_not_answer_is_told(
+async def test_unresponsive_container_runtime_is_reported(
     connections: Connections, layout: LayoutConfig, server: SshConfig
 ) -> None:
-    """Pods that nobody has seen were once taken for pods that start."""
+    """Regression test: pods that could not be listed were reported as starting."""
     crictl = Path(server.key).parent / "sshd-bin/crictl"
     crictl.write_text("#!/bin/sh\necho 'dial unix: no such file' >&2\nexit 1\n")
     with pytest.raises(Unreachable, match="dial unix"):
@@ -280,10 +281,10 @@ async def test_a_container_runtime_that_does_not_answer_is_told(
         'mv bin "$genuine" && ln -s "$genuine" bin && mkdir x && cp /bin/sh x/etcd',
     ],
 )
-async def test_an_image_that_would_start_another_program_than_is_compared(
+async def test_image_that_could_run_an_unverified_binary_is_rejected(
     connections: Connections, layout: LayoutConfig, server: SshConfig, tmp_path: Path, built: str
 ) -> None:
-    """The manifest says `etcd`, and the image's own PATH and links say which file that is."""
+    """The manifest runs `etcd`, and the image's PATH and symlinks determine which file that is."""
     ctr = Path(server.key).parent / "sshd-bin/ctr"
     more = f'genuine={tmp_path}/bin; cd "$6/usr/local" && mkdir sbin && {built}'
     ctr.write_text(ctr.read_text().replace("\t;;\nunmount)", f"\t{more}\n\t;;\nunmount)"))

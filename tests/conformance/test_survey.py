@@ -1,4 +1,4 @@
-"""What `pawl init` asks of hosts, over a real sshd."""
+"""The host survey of `pawl init`, over a real sshd."""
 
 from __future__ import annotations
 
@@ -28,13 +28,13 @@ pytestmark = [
 ]
 H1 = HostConfig(name="h1", address="127.0.0.1", roles=())
 H2 = HostConfig(name="h2", address="127.0.0.2", roles=())
-SHOWN = """\
+UNIT_PROPERTIES = """\
 ExecStart={ path=/opt/pawl/etcd/current/etcd ; argv[]=/opt/pawl/etcd/current/etcd $FLAGS ; \
 ignore_errors=no ; start_time=[n/a] ; pid=7 ; code=(null) ; status=0/0 }
 EnvironmentFiles=/etc/etcd/etcd.env (ignore_errors=no)
 EnvironmentFile=/etc/etcd/old.env (ignore_errors=yes)
 """
-"""A systemd prints one of the last two: the second is that of RHEL 7."""
+"""systemd prints only one of the last two lines. RHEL 7 prints the second."""
 HAPROXY = """\
 global
 	stats socket /run/haproxy/admin.sock level admin
@@ -68,19 +68,21 @@ def set_main_pids(server: SshConfig, pids: dict[str, int]) -> None:
     """Make the host's systemd report these main processes, by unit name without the suffix."""
     directory = Path(server.key).parent / "sshd-bin"
     (directory / "systemctl").write_text(SYSTEMCTL)
-    (directory / "units").write_text(SHOWN)
+    (directory / "units").write_text(UNIT_PROPERTIES)
     (directory / "main-pids").write_text("".join(f"{u}.service {p}\n" for u, p in pids.items()))
 
 
-def process(proc: Path, pid: int, program: str, cgroup: str, *words: str, parent: int = 1) -> None:
+def process(proc: Path, pid: int, binary: str, cgroup: str, *words: str, parent: int = 1) -> None:
     (proc / str(pid)).mkdir(parents=True)
     (proc / str(pid) / "status").write_text(f"Name:\tx\nPPid:\t{parent}\n")
-    (proc / str(pid) / "exe").symlink_to(program)
+    (proc / str(pid) / "exe").symlink_to(binary)
     (proc / str(pid) / "cgroup").write_text(f"0::{cgroup}\n")
     (proc / str(pid) / "cmdline").write_bytes(b"\0".join(w.encode() for w in words) + b"\0")
 
 
-async def test_units_static_pods_and_haproxy_are_seen(server: SshConfig, tmp_path: Path) -> None:
+async def test_units_static_pods_and_haproxy_are_detected(
+    server: SshConfig, tmp_path: Path
+) -> None:
     proc, manifests = Path("/dev/shm") / tmp_path.name, tmp_path / "manifests"
     subprocess.run(["rm", "-rf", proc], check=True)
     manifests.mkdir()
@@ -99,7 +101,7 @@ async def test_units_static_pods_and_haproxy_are_seen(server: SshConfig, tmp_pat
     process(proc, 9, "/usr/bin/kube-apiserver", "/kubepods/pod1/abc", "kube-apiserver")
     process(proc, 10, "/usr/sbin/haproxy", f"{own}/haproxy.service", "haproxy", "-f",
             f"{tmp_path}/haproxy.cfg")  # fmt: skip
-    inside = "/kubepods.slice/cri-containerd-1.scope/system.slice"  # of kind in a pod, say
+    inside = "/kubepods.slice/cri-containerd-1.scope/system.slice"  # For example, kind in a pod.
     process(proc, 11, "/usr/bin/etcd", f"{inside}/etcd.service", "etcd", "--data-dir=/of-a-pod")
     set_main_pids(server, {"etcd": 7, "kubelet": 8, "haproxy": 10, "etcd-events": 12})
     process(proc, 12, "/opt/etcd", f"{own}/etcd-events.service", "etcd")
@@ -121,9 +123,9 @@ async def test_units_static_pods_and_haproxy_are_seen(server: SshConfig, tmp_pat
     scheduler = seen.component("kube-scheduler")
     assert scheduler
     assert (scheduler.unit, scheduler.flags) == ("", ("--leader-elect",))
-    assert seen.unpackaged, "no package has that file here"
+    assert seen.unpackaged, "no package owns the file"
     assert seen.manifests == str(manifests)
-    assert seen.component("kube-apiserver") is None  # a workload's, or it would have a manifest
+    assert seen.component("kube-apiserver") is None  # It has no manifest, so it is a workload.
     assert "server cp-1 10.0.0.11:6443" in seen.balancer
     assert "secret" not in seen.balancer
     assert "option httpchk GET /healthz\nhttp-check send uri /readyz\n\tdefault-" in seen.balancer
@@ -167,7 +169,7 @@ def node(
     return {"metadata": {"name": name}, "status": status}
 
 
-async def asked(
+async def run_discovery(
     directory: Path,
     ssh: SshConfig,
     *nodes: dict[str, object],
@@ -184,14 +186,14 @@ async def asked(
         await discover(kubeconfig, ssh, balancer=balancer)
 
 
-async def test_all_hosts_whose_keys_are_not_known_are_told_at_once(
+async def test_all_unknown_host_keys_are_reported_together(
     server: SshConfig, tmp_path: Path
 ) -> None:
     ssh = replace(server, known_hosts=str(tmp_path / "none"))
-    windows = node("win-1", "127.0.0.4", system="windows")  # pawl has nothing to do there
+    windows = node("win-1", "127.0.0.4", system="windows")  # pawl does not manage this node.
     nodes = node("cp-1", "127.0.0.1"), node("w-1", "127.0.0.2"), windows
     with pytest.raises(ConfigError) as caught:
-        await asked(tmp_path, ssh, *nodes, balancer=("lb", "127.0.0.3"))
+        await run_discovery(tmp_path, ssh, *nodes, balancer=("lb", "127.0.0.3"))
     first, second, balancer, how = caught.value.problems
     assert first.startswith("has no key for cp-1 (127.0.0.1), which presents ssh-ed25519 SHA256:")
     assert second.startswith("has no key for w-1 (127.0.0.2), which presents ssh-ed25519 SHA256:")
@@ -199,16 +201,18 @@ async def test_all_hosts_whose_keys_are_not_known_are_told_at_once(
     assert "for host in 127.0.0.1 127.0.0.2 127.0.0.3; do ssh -o UserKnownHostsFile=" in how
 
 
-async def test_a_cluster_of_another_tool_is_told_before_any_host_is_asked(
+async def test_unsupported_distribution_is_rejected_before_connecting_to_hosts(
     server: SshConfig, tmp_path: Path
 ) -> None:
     nobody = replace(server, port=1)
     with pytest.raises(Refused, match="managed by k3s"):
-        await asked(tmp_path, nobody, node("n", "127.0.0.1", "v1.36.0+k3s1"))
+        await run_discovery(tmp_path, nobody, node("n", "127.0.0.1", "v1.36.0+k3s1"))
 
 
-async def test_a_common_endpoint_that_only_the_hosts_know(tmp_path: Path) -> None:
-    """kubespray writes its name into their /etc/hosts."""
+async def test_control_plane_endpoint_that_resolves_only_on_the_hosts_is_reported(
+    tmp_path: Path,
+) -> None:
+    """kubespray writes the name to /etc/hosts on each host."""
     nobody = SshConfig(known_hosts="", port=1)
     with pytest.raises(ConfigError, match=r"does not resolve here: add `ADDRESS lb\.invalid`"):
-        await asked(tmp_path, nobody, node("cp-1", "127.0.0.1"), common="lb.invalid:6443")
+        await run_discovery(tmp_path, nobody, node("cp-1", "127.0.0.1"), common="lb.invalid:6443")

@@ -1,4 +1,4 @@
-"""Machines of Terraform with its real core: replaced one by one, cut off, refused."""
+"""Replacing machines with the real Terraform core, including interrupted and rejected applies."""
 
 from __future__ import annotations
 
@@ -30,14 +30,14 @@ def rig(tmp_path: Path) -> Rig:
     return rig
 
 
-def soon(what: Callable[[], object]) -> None:
+def wait_until(condition: Callable[[], object]) -> None:
     deadline = time.monotonic() + 60
-    while not what():
+    while not condition():
         assert time.monotonic() < deadline
         time.sleep(0.05)
 
 
-def test_a_changed_version_touches_no_machine_until_pawl_replaces_it(rig: Rig) -> None:
+def test_version_change_affects_no_machine_until_pawl_replaces_it(rig: Rig) -> None:
     async def test() -> None:
         rig.set_desired_version(NEW)
         terraform = rig.terraform()
@@ -58,12 +58,12 @@ def test_a_changed_version_touches_no_machine_until_pawl_replaces_it(rig: Rig) -
     anyio.run(test)
     assert rig.done() == ["power-off etcd-1", REPLACED, "power-off etcd-1",
                           f"replace etcd-1 {OLD} 8"]  # fmt: skip
-    assert not list(rig.place.glob("kept/pawl-plan-*")), "a saved plan holds secrets"
+    assert not list(rig.place.glob("kept/pawl-plan-*")), "a saved plan contains secrets"
 
 
-def test_a_plan_that_somebody_makes_meanwhile_is_not_applied(rig: Rig) -> None:
-    """As `pawl terraform check` does, beside a run that has stopped etcd-1. What others keep beside
-    the plans stays."""
+def test_concurrent_plan_is_not_applied(rig: Rig) -> None:
+    """`pawl terraform check` can plan while a run has stopped etcd-1. Unrelated files in the plan
+    directory are kept."""
     theirs = rig.place / "kept" / "plan-prod.tf"
     theirs.parent.mkdir(exist_ok=True)
     theirs.write_text("")
@@ -98,7 +98,7 @@ def test_module_receives_the_checksums_of_the_plan(rig: Rig) -> None:
     anyio.run(test)
 
 
-def test_machines_are_declared_in_git(rig: Rig) -> None:
+def test_machines_cannot_be_added_or_removed_outside_git(rig: Rig) -> None:
     async def test() -> None:
         machines = rig.machines()
         with pytest.raises(Refused, match="add it to the Terraform configuration"):
@@ -107,13 +107,13 @@ def test_machines_are_declared_in_git(rig: Rig) -> None:
             await machines.remove("etcd-1")
         with pytest.raises(Refused, match=r"no machine etcd-9 \(it lists etcd-1, etcd-2, etcd-3\)"):
             await machines.replace("etcd-9", IMAGE)
-        await machines.remove("etcd-9")  # it is gone
+        await machines.remove("etcd-9")  # Already removed.
 
     anyio.run(test)
     assert rig.done() == []
 
 
-def test_a_plan_that_does_more_is_not_applied(rig: Rig) -> None:
+def test_plan_with_extra_changes_is_not_applied(rig: Rig) -> None:
     main = rig.module / "main.tf"
     main.write_text(main.read_text().replace("  lifecycle { ignore_changes = [input] }\n", ""))
     rig.set_desired_version(NEW)
@@ -128,7 +128,7 @@ def test_a_plan_that_does_more_is_not_applied(rig: Rig) -> None:
     assert rig.done() == []
 
 
-def test_what_terraform_complains_of_is_told(rig: Rig) -> None:
+def test_terraform_errors_are_reported(rig: Rig) -> None:
     (rig.module / "more.tf").write_text('variable "more" { type = string }\n')
 
     async def test() -> None:
@@ -151,24 +151,22 @@ anyio.run(Rig(Path(sys.argv[1])).machines().replace, "etcd-1", image)
 """
 
 
-def cut_off(rig: Rig, until: Callable[[], bool]) -> None:
-    """A pawl that replaces etcd-1 and is killed in the middle."""
+def kill_during_replace(rig: Rig, until: Callable[[], bool]) -> None:
+    """Start a pawl process that replaces etcd-1, and kill it partway through."""
     (rig.place / "slow").write_text("3")
     path = os.pathsep.join([str(TESTS), *sys.path])
     pawl = subprocess.Popen(
         [sys.executable, "-c", REPLACE, str(rig.place), NEW], env={**os.environ, "PYTHONPATH": path}
     )
-    soon(until)
+    wait_until(until)
     pawl.kill()
     pawl.wait()
 
 
 @pytest.mark.parametrize("beside", [False, True])
-def test_an_apply_outlives_the_pawl_that_began_it_and_is_not_repeated(
-    rig: Rig, beside: bool
-) -> None:
-    """`beside`: nor where the next job applies what was merged beside the machines before."""
-    cut_off(rig, lambda: rig.done() == ["power-off etcd-1"])
+def test_apply_survives_a_killed_runner_and_is_not_repeated(rig: Rig, beside: bool) -> None:
+    """With `beside`, the next job first applies other merged changes."""
+    kill_during_replace(rig, lambda: rig.done() == ["power-off etcd-1"])
 
     async def test() -> None:
         if beside:
@@ -185,8 +183,8 @@ def test_an_apply_outlives_the_pawl_that_began_it_and_is_not_repeated(
     assert rig.done() == ["power-off etcd-1", REPLACED]
 
 
-def test_an_apply_that_was_killed_too_is_finished(rig: Rig) -> None:
-    """As when a runner goes away with all that runs on it."""
+def test_killed_apply_is_completed_by_the_next_run(rig: Rig) -> None:
+    """This happens when the runner is lost with all of its processes."""
 
     def processes() -> list[int]:
         found = subprocess.run(
@@ -195,7 +193,7 @@ def test_an_apply_that_was_killed_too_is_finished(rig: Rig) -> None:
         )  # fmt: skip
         return [int(p) for p in found.stdout.split()]
 
-    cut_off(rig, lambda: rig.done() == ["power-off etcd-1"] and bool(processes()))
+    kill_during_replace(rig, lambda: rig.done() == ["power-off etcd-1"] and bool(processes()))
     for process in processes():
         os.kill(process, signal.SIGKILL)
 

@@ -1,4 +1,4 @@
-"""`pawl terraform check` with the real core: what is unsafe, and the lines that fix it."""
+"""`pawl terraform check` with the real core reports unsafe modules and suggests fixes."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ def rig(tmp_path_factory: pytest.TempPathFactory) -> Rig:
     return rig
 
 
-def asked(rig: Rig) -> tuple[Advice, ...]:
+def run_check(rig: Rig) -> tuple[Advice, ...]:
     return anyio.run(check, rig.terraform())
 
 
-def test_a_safe_module_needs_nothing_and_stays_as_it_is(rig: Rig) -> None:
-    assert asked(rig) == ()
+def test_safe_module_has_no_findings_and_is_not_changed(rig: Rig) -> None:
+    assert run_check(rig) == ()
     assert rig.done() == []
     assert not list(rig.place.glob("kept/pawl-plan-*"))
 
@@ -38,7 +38,7 @@ def test_a_safe_module_needs_nothing_and_stays_as_it_is(rig: Rig) -> None:
         ('variable "image"', 'variable "other"', "has no variable `image`", "variable", True),
     ],
 )
-def test_what_is_unsafe_is_told_with_the_lines_that_mend_it(
+def test_unsafe_module_is_reported_with_a_suggested_fix(
     rig: Rig, old: str, new: str, what: str, line: str, refuses: bool
 ) -> None:
     main = rig.module / "main.tf"
@@ -49,7 +49,7 @@ def test_what_is_unsafe_is_told_with_the_lines_that_mend_it(
         text = text.replace("var.image", "var.other")
     main.write_text(text)
     try:
-        found = asked(rig)
+        found = run_check(rig)
     finally:
         main.write_text(whole)
     told = [a for a in found if what in a.what]

@@ -1,6 +1,8 @@
-"""Machines measure one cluster, on a real kube-apiserver and etcd. The upgrade moves from one to
-another, whose prober is alone with it soon, is not disturbed, and in a fleet reads back what others
-wrote."""
+"""Several runners probe one cluster, with a real kube-apiserver and etcd.
+
+When another runner takes over the upgrade, the old prober stops without disturbing the new one. In
+a fleet, the new prober also reads back the keys that the others wrote.
+"""
 
 from __future__ import annotations
 
@@ -31,8 +33,8 @@ from support.kube_apiserver import Api, api_server
 LOST, ONE, TWO = "lost/boot/1/7/70", "one/boot/1/7/70", "two/boot/1/7/70"
 
 
-async def moves(api: Api) -> None:
-    """The Lease goes from the first machine to the second."""
+async def transfer_lease(api: Api) -> None:
+    """Transfer the Lease from the first runner to the second."""
     client = KubeClient(api.kubeconfig, api.url, 10.0)
     lease = ApiLease(client, SystemClock())
     over = None
@@ -42,19 +44,19 @@ async def moves(api: Api) -> None:
     await client.aclose()
 
 
-async def removed(api: Api) -> bool:
-    """Whether somebody has deleted the namespace: here nothing would empty it, so it stays."""
+async def is_namespace_deleted(api: Api) -> bool:
+    """Return whether the namespace was deleted. It stays Terminating because no controllers run."""
     client = KubeClient(api.kubeconfig, api.url, 10.0)
     found = await client.find(f"/api/v1/namespaces/{NAMESPACE}", dict[str, Any])
     await client.aclose()
     return found is not None and "deletionTimestamp" in found["metadata"]
 
 
-def left_in_etcd(api: Api) -> int:
-    """How many keys of probers there are."""
+def probe_key_count(api: Api) -> int:
+    """Return the number of prober keys in etcd."""
     body = {"key": b64(PREFIX), "range_end": b64(f"{PREFIX}~"), "count_only": True}
-    with urllib.request.urlopen(f"{api.etcd}/v3/kv/range", json.dumps(body).encode()) as answer:
-        return int(json.load(answer).get("count", 0))
+    with urllib.request.urlopen(f"{api.etcd}/v3/kv/range", json.dumps(body).encode()) as response:
+        return int(json.load(response).get("count", 0))
 
 
 def evidence(handle: process.Handle) -> tuple[AnyRecord, ...]:
@@ -62,7 +64,7 @@ def evidence(handle: process.Handle) -> tuple[AnyRecord, ...]:
 
 
 @pytest.mark.parametrize("store", ["", "postgresql://fleet"])
-def test_a_prober_ends_when_its_upgrade_moves_and_leaves_the_other_its_namespace(
+def test_prober_stops_after_a_takeover_and_leaves_the_namespace_to_its_successor(
     tmp_path: Path, store: str
 ) -> None:
     with api_server(tmp_path) as api:
@@ -86,7 +88,7 @@ def test_a_prober_ends_when_its_upgrade_moves_and_leaves_the_other_its_namespace
         first = process.start(config, tmp_path / "one", holder=ONE)
         second = process.start(config, tmp_path / "two", holder=TWO)
         try:
-            anyio.run(moves, api)
+            anyio.run(transfer_lease, api)
             while process.running(tmp_path / "one"):
                 time.sleep(0.1)
             ended = time.time()
@@ -100,11 +102,11 @@ def test_a_prober_ends_when_its_upgrade_moves_and_leaves_the_other_its_namespace
         assert last.why == f"{TWO} has taken over the upgrade"
         for handle in (first, second):
             assert [r for r in evidence(handle) if isinstance(r, Request) and not r.ok] == []
-        assert anyio.run(removed, api), "by the last one that used it"
-        if not store:  # the other's evidence lies on another machine, and no report has both
+        assert anyio.run(is_namespace_deleted, api), "the last prober deletes it"
+        if not store:  # Each runner stores its evidence locally, so no report combines both.
             assert [r.lost for r in evidence(first) if isinstance(r, ReadBack)] == [0]
             return
-        assert left_in_etcd(api) == 0
+        assert probe_key_count(api) == 0
         records = [r for handle in (killed, first, second) for r in evidence(handle)]
         measured = measure(records, records[0].at, time.time())
         assert measured

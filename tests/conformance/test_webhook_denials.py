@@ -1,4 +1,4 @@
-"""An admission webhook chooses status, reason and causes of its denial; none of them decides."""
+"""A webhook controls the status, reason and causes of its denial, so pawl does not trust them."""
 
 from __future__ import annotations
 
@@ -15,30 +15,34 @@ from support.fake_api_server import Answer, RecordedRequest, fake_api
 
 pytestmark = pytest.mark.anyio
 POD = Pod(namespace="shop", name="web", uid="u1", node="n1", owner="ReplicaSet/web-1")
-OWN = "/api/v1/namespaces/shop/pods/web"
+POD_PATH = "/api/v1/namespaces/shop/pods/web"
 NODE = "/api/v1/nodes/n1"
-SAID = 'admission webhook "gate.example.com" denied the request: not today, UID'
+DENIAL_MESSAGE = 'admission webhook "gate.example.com" denied the request: not today, UID'
 
 
 @pytest.mark.parametrize("code", [400, 403, 404, 409, 410, 429, 500, 503])
-async def test_a_denial_is_none_of_the_answers_that_mean_it_is_done(
-    tmp_path: Path, code: int
-) -> None:
-    """With 404 a pod was "already gone", and the run waited for its end until it gave up."""
+async def test_denial_is_never_treated_as_success(tmp_path: Path, code: int) -> None:
+    """Regression test: a 404 counted as "already gone", and the run timed out waiting for the
+    pod."""
     budget = {"reason": "DisruptionBudget", "message": "The disruption budget web needs 3"}
-    denial = {"kind": "Status", "code": code, "message": SAID, "details": {"causes": [budget]}}
+    denial = {
+        "kind": "Status",
+        "code": code,
+        "message": DENIAL_MESSAGE,
+        "details": {"causes": [budget]},
+    }
 
     def there(asked: RecordedRequest) -> Answer:
-        if "content-type" in asked.headers:  # it is written
+        if "content-type" in asked.headers:  # A write request.
             return code, denial
         return 200, {"metadata": {"name": asked.path.rpartition("/")[2], "uid": "u1"}}
 
-    routes = {OWN: there, f"{OWN}/eviction": there, NODE: there, LEASES: there}
+    routes = {POD_PATH: there, f"{POD_PATH}/eviction": there, NODE: there, LEASES: there}
     async with fake_api(tmp_path, routes) as (api, kubeconfig):
         client = KubeClient(kubeconfig, f"https://127.0.0.1:{api.port}", 5.0)
         kube, lease = ApiKube(client), ApiLease(client, SystemClock())
         evicted = await kube.evict(POD)
-        assert (evicted.ok, evicted.retry, evicted.why) == (False, True, SAID)
+        assert (evicted.ok, evicted.retry, evicted.why) == (False, True, DENIAL_MESSAGE)
         assert (evicted.budget, evicted.busy) == ("", False)
         record = LeaseRecord(holder="a", epoch=1, duration=12.0)
         for call in (

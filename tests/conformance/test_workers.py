@@ -1,4 +1,4 @@
-"""Workers of a fleet over a real PostgreSQL: the clusters are simulated, the engine is pawl's."""
+"""Fleet workers with a real PostgreSQL server, the real engine and simulated clusters."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ from support.postgres import Postgres
 
 @contextmanager
 def worker(fleet: Path) -> Iterator[subprocess.Popen[bytes]]:
-    """A worker, killed at the end. What it says lies beside fleet.yaml, in `told`."""
-    with fleet.with_name("told").open("a") as told:
-        process = subprocess.Popen([sys.executable, _simfleet.__file__, str(fleet)], stdout=told)
+    """Run a worker until the block ends. Its output goes to the file `told` next to fleet.yaml."""
+    with fleet.with_name("told").open("a") as log:
+        process = subprocess.Popen([sys.executable, _simfleet.__file__, str(fleet)], stdout=log)
     try:
         yield process
     finally:
@@ -35,9 +35,9 @@ def worker(fleet: Path) -> Iterator[subprocess.Popen[bytes]]:
         process.wait()
 
 
-def until(true: Callable[[], object], *workers: subprocess.Popen[bytes]) -> None:
-    """Wait for it, as long as these workers live."""
-    while not true():
+def until(condition: Callable[[], object], *workers: subprocess.Popen[bytes]) -> None:
+    """Wait for the condition, and fail if one of the workers exits."""
+    while not condition():
         assert all(w.poll() is None for w in workers)
         time.sleep(0.1)
 
@@ -47,23 +47,23 @@ def journals(at: Path) -> list[Journal]:
 
 
 def outcomes(at: Path) -> list[str]:
-    """How each run has ended that has begun."""
+    """Return the outcome of each run that has started."""
     return [read_run_state(j, run).outcome for j in journals(at) for run in j.runs()]
 
 
 def changed(at: Path) -> list[Path]:
-    """The clusters of which something was changed."""
+    """Return the clusters that have been modified."""
     return [file.parent for file in at.glob("*/cluster")]
 
 
-def test_others_go_on_with_the_runs_of_a_worker_that_is_killed(
+def test_other_workers_resume_the_runs_of_a_killed_worker(
     postgres: Postgres, tmp_path: Path
 ) -> None:
     fleet = _simfleet.make(tmp_path, postgres.url, {"dev": (3, 2)})
 
     def done() -> bool:
         now = outcomes(tmp_path)
-        assert now.count("") <= 2, "more are at work than the cap allows"
+        assert now.count("") <= 2, "more runs are active than the limit allows"
         return now == 3 * ["done"]
 
     with worker(fleet) as first, worker(fleet) as second:
@@ -81,7 +81,7 @@ def sessions(postgres: Postgres) -> set[int]:
         return {pid for (pid,) in found}
 
 
-def test_a_worker_that_slept_leaves_its_runs_to_who_took_them(
+def test_suspended_worker_leaves_its_runs_to_the_worker_that_took_over(
     postgres: Postgres, tmp_path: Path
 ) -> None:
     import psycopg
@@ -91,7 +91,7 @@ def test_a_worker_that_slept_leaves_its_runs_to_who_took_them(
     with worker(fleet) as sleeper:
         until(lambda: changed(tmp_path), sleeper)
         sleeper.send_signal(signal.SIGSTOP)
-        with psycopg.connect(postgres.url) as admin:  # as the server does after `SILENT` seconds
+        with psycopg.connect(postgres.url) as admin:  # Simulate the server's idle session timeout.
             for pid in sessions(postgres) - others:
                 admin.execute("SELECT pg_terminate_backend(%s)", [pid])
         with worker(fleet) as second:
@@ -102,8 +102,8 @@ def test_a_worker_that_slept_leaves_its_runs_to_who_took_them(
     assert [_simfleet.wrong(cluster) for cluster in changed(tmp_path)] == [[], [], []]
 
 
-def test_a_worker_that_is_replaced_hands_its_runs_on(postgres: Postgres, tmp_path: Path) -> None:
-    """As a new version of pawl is rolled out under running upgrades."""
+def test_terminated_worker_hands_over_its_runs(postgres: Postgres, tmp_path: Path) -> None:
+    """This happens when a new version of pawl is deployed during upgrades."""
     fleet = _simfleet.make(tmp_path, postgres.url, {"us": (3, 3)})
     with worker(fleet) as old:
         until(lambda: len(changed(tmp_path)) == 3, old)
@@ -112,15 +112,15 @@ def test_a_worker_that_is_replaced_hands_its_runs_on(postgres: Postgres, tmp_pat
             assert old.wait() == 0
             until(lambda: outcomes(tmp_path) == 3 * ["done"], new)
     events = [e for j in journals(tmp_path) for e in j.events(j.runs()[0])]
-    assert sum(isinstance(e, RunStarted) for e in events) == 6, "each changes hands once"
+    assert sum(isinstance(e, RunStarted) for e in events) == 6, "each run is handed over once"
     assert not any(isinstance(e, StepFailed) for e in events)
     assert [_simfleet.wrong(cluster) for cluster in changed(tmp_path)] == [[], [], []]
 
 
-def test_what_the_prober_of_a_killed_worker_measures_on_is_kept(
+def test_measurements_from_the_prober_of_a_killed_worker_are_kept(
     postgres: Postgres, tmp_path: Path
 ) -> None:
-    """Until it ends: then it has read back what it wrote."""
+    """They are copied until the prober exits, which happens after it reads back its writes."""
     fleet = _simfleet.make(tmp_path, postgres.url, {"ap": (1, 1)})
     [file] = tmp_path.glob("*/pawl.yaml")
     config = load_config(file, offline=True)

@@ -1,4 +1,4 @@
-"""An address that a real keepalived moves between two machines, as before API servers."""
+"""A virtual IP address that a real keepalived moves between two hosts, as for API servers."""
 
 from __future__ import annotations
 
@@ -35,12 +35,12 @@ vrrp_instance api {{
 
 @pytest.fixture
 def address(small_lab: Lab) -> str:
-    """One that the machine with the higher priority holds by now."""
+    """Return a virtual IP address once the host with the higher priority holds it."""
     found = str(small_lab.spec.network.hosts[200])
     for host, priority in zip(HOSTS, (150, 100), strict=True):
         config = CONFIG.format(priority=priority, address=found)
-        place = "/etc/keepalived"
-        ssh(small_lab, host, f"mkdir -p {place}; echo '{config}' >{place}/keepalived.conf")
+        directory = "/etc/keepalived"
+        ssh(small_lab, host, f"mkdir -p {directory}; echo '{config}' >{directory}/keepalived.conf")
         ssh(small_lab, host, "systemctl", "restart", "keepalived")
     end = time.monotonic() + 60
     while f" {found}/" not in ssh(small_lab, HOSTS[0], "ip", "-o", "address"):
@@ -49,7 +49,9 @@ def address(small_lab: Lab) -> str:
     return found
 
 
-def test_it_leaves_a_control_plane_before_that_stops(small_lab: Lab, address: str) -> None:
+def test_drain_moves_the_virtual_ip_off_the_control_plane_node(
+    small_lab: Lab, address: str
+) -> None:
     known = load_config(small_lab.dir.config)
     planes = [h for name in HOSTS for h in known.hosts if h.name == name]
 
@@ -75,8 +77,8 @@ def test_it_leaves_a_control_plane_before_that_stops(small_lab: Lab, address: st
                 OutOfServiceRecord(what="drained", name="cp-1", epoch=5),
             )
             with pytest.raises(StepFailed, match="no other control plane host took over"):
-                await balancer.drain("worker-1", 6)  # nobody else takes part
-            # It takes part again, and has to notice that nobody else does.
+                await balancer.drain("worker-1", 6)  # No other host participates.
+            # keepalived restarts, and needs time to detect that it has no peers.
             with anyio.fail_after(60):
                 while ("worker-1", True, "ready") not in await seen():
                     await anyio.sleep(0.2)
