@@ -1,4 +1,4 @@
-"""Waivers: a named owner, a last day; shown always, hidden never, and never over a guard."""
+"""Waivers have an owner and an expiry date, are always shown, and never cover a safety check."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from pawl.core.preflight.plan_evidence import PlanEvidence
 from support.cluster_states import TAKEN_AT, cluster, config
 
 TODAY = iso_date(TAKEN_AT)
-GOAL = Target(kubernetes="1.37.0")
+TARGET = Target(kubernetes="1.37.0")
 WAIVER = accept.Waiver(
     code="PAWL-U001",
     owner="ada",
@@ -40,49 +40,49 @@ USE = HostUse(
         ),
     ),
 )
-KNOWN = PlanEvidence(uses=(USE,))
+EVIDENCE = PlanEvidence(uses=(USE,))
 
 
-def made(*waivers: accept.Waiver, known: PlanEvidence = KNOWN) -> Plan:
+def make_plan(*waivers: accept.Waiver, known: PlanEvidence = EVIDENCE) -> Plan:
     state = cluster()
-    return plan(state, GOAL, config(state), evidence=known, waivers=waivers)
+    return plan(state, TARGET, config(state), evidence=known, waivers=waivers)
 
 
-def test_without_a_waiver_the_plan_is_refused_with_place_and_remedy() -> None:
+def test_unwaived_blocker_rejects_plan_with_location_and_remedy() -> None:
     with pytest.raises(Refused, match=r"PAWL-U001 .*cp-1:/etc/kubernetes/kube-apiserver.env:1"):
-        made()
+        make_plan()
 
 
 def test_a_waived_blocker_stays_in_the_plan_and_in_its_digest() -> None:
-    the_plan = made(WAIVER)
-    (finding,) = [f for f in the_plan.findings if f.code == "PAWL-U001"]
+    upgrade_plan = make_plan(WAIVER)
+    (finding,) = [f for f in upgrade_plan.findings if f.code == "PAWL-U001"]
     assert finding.severity is Severity.BLOCKER
     assert finding.waived == "waived by ada until 2027-01-31: change 4711"
-    assert the_plan.waivers == (WAIVER,)
-    other = made(replace(WAIVER, owner="bob"))
-    assert other.digest != the_plan.digest
-    assert decode(encode(the_plan)) == the_plan
+    assert upgrade_plan.waivers == (WAIVER,)
+    other = make_plan(replace(WAIVER, owner="bob"))
+    assert other.digest != upgrade_plan.digest
+    assert decode(encode(upgrade_plan)) == upgrade_plan
 
 
-def test_a_waiver_that_is_over_refuses_and_says_so() -> None:
+def test_expired_waiver_rejects_plan_and_is_reported() -> None:
     assert TODAY > "2026-01-01"
     with pytest.raises(Refused) as caught:
-        made(replace(WAIVER, expires="2026-01-01"))
+        make_plan(replace(WAIVER, expires="2026-01-01"))
     assert "PAWL-U001" in str(caught.value)
     assert "PAWL-K005" in str(caught.value)
-    assert made(replace(WAIVER, expires=TODAY))
+    assert make_plan(replace(WAIVER, expires=TODAY))
 
 
-def test_a_waiver_of_something_else_changes_nothing_and_is_told() -> None:
+def test_unmatched_waiver_has_no_effect_and_is_reported() -> None:
     with pytest.raises(Refused):
-        made(replace(WAIVER, where="cp-2:*"))
-    idle = made(replace(WAIVER, where="cp-2:*"), known=PlanEvidence())
-    assert [f.code for f in idle.findings] == ["PAWL-K004"]
-    assert idle.waivers == ()
+        make_plan(replace(WAIVER, where="cp-2:*"))
+    unused = make_plan(replace(WAIVER, where="cp-2:*"), known=PlanEvidence())
+    assert [f.code for f in unused.findings] == ["PAWL-K004"]
+    assert unused.waivers == ()
 
 
 @pytest.mark.parametrize("code", [c for c in checks.CODES if c[5] in "ECHNW"])
-def test_what_guards_the_run_itself_cannot_be_waived(code: str) -> None:
+def test_run_safety_checks_cannot_be_waived(code: str) -> None:
     entry = {"code": code, "owner": "a", "expires": "2027-01-31", "reason": "b"}
     if code in ("PAWL-H019", "PAWL-H023", "PAWL-H025", "PAWL-C010", "PAWL-W000", "PAWL-W003"):
         assert accept.decode([entry], "w", checks.CODES)
@@ -91,7 +91,7 @@ def test_what_guards_the_run_itself_cannot_be_waived(code: str) -> None:
         accept.decode([entry], "w", checks.CODES)
 
 
-def test_every_mistake_of_the_file_is_told_at_once() -> None:
+def test_all_waiver_file_errors_are_reported_together() -> None:
     good = {"code": "PAWL-U001", "owner": "a", "expires": "2027-01-31", "reason": "b"}
     with pytest.raises(ConfigError) as caught:
         accept.decode(
@@ -113,7 +113,7 @@ def test_every_mistake_of_the_file_is_told_at_once() -> None:
         accept.decode({"waiver": []}, "waivers.yaml", checks.CODES)
 
 
-def test_a_day_without_quotes_stays_text_and_entries_of_lint_are_passed_over(
+def test_unquoted_date_stays_a_string_and_lint_entries_are_skipped(
     tmp_path: Path,
 ) -> None:
     file = tmp_path / "waivers.yaml"
@@ -126,12 +126,12 @@ def test_a_day_without_quotes_stays_text_and_entries_of_lint_are_passed_over(
     assert waiver.expires == "2027-01-31"
 
 
-def test_a_plan_whose_waiver_has_ended_may_not_begin() -> None:
+def test_plan_with_expired_waiver_cannot_start() -> None:
     assert accept.expiry_errors((WAIVER,), "2027-01-31") == ()
     assert "ended on 2027-01-31" in accept.expiry_errors((WAIVER,), "2027-02-01")[0]
 
 
-def test_acknowledgements_and_what_was_left_out_are_in_the_digest() -> None:
+def test_digest_covers_acknowledgements_and_skipped_checks() -> None:
     note = EvaluatedNote(
         item=ReleaseNote(
             id="1-a", version="1.37.0", section="U", category="urgent", text="Mind this."
@@ -140,18 +140,22 @@ def test_acknowledgements_and_what_was_left_out_are_in_the_digest() -> None:
         evidence=("not known",),
         acknowledged="ada on 2026-11-24",
     )
-    whole = made(known=PlanEvidence(notes=(note,)))
-    assert whole.notes == (note,)
+    full_plan = make_plan(known=PlanEvidence(notes=(note,)))
+    assert full_plan.notes == (note,)
     digests = {
-        whole.digest,
-        made(known=PlanEvidence(notes=(replace(note, acknowledged="bob on 2026-11-24"),))).digest,
-        made(known=PlanEvidence()).digest,
-        made(known=PlanEvidence(left_out=(SkippedCheck(what="scan", why="--no-scan"),))).digest,
+        full_plan.digest,
+        make_plan(
+            known=PlanEvidence(notes=(replace(note, acknowledged="bob on 2026-11-24"),))
+        ).digest,
+        make_plan(known=PlanEvidence()).digest,
+        make_plan(
+            known=PlanEvidence(left_out=(SkippedCheck(what="scan", why="--no-scan"),))
+        ).digest,
     }
     assert len(digests) == 4
 
 
-def test_a_finding_waived_by_the_first_valid_waiver_names_it() -> None:
+def test_finding_names_the_first_valid_waiver() -> None:
     finding = Finding(
         code="PAWL-U001",
         severity=Severity.BLOCKER,
@@ -160,8 +164,8 @@ def test_a_finding_waived_by_the_first_valid_waiver_names_it() -> None:
         remedy="r",
         where="cp-1:/x:1",
     )
-    over = replace(WAIVER, expires="2020-01-01", owner="old")
-    (first, *rest), used = accept.apply([finding], (over, WAIVER), TODAY)
+    expired = replace(WAIVER, expires="2020-01-01", owner="old")
+    (first, *rest), used = accept.apply([finding], (expired, WAIVER), TODAY)
     assert first.waived.startswith("waived by ada")
     assert used == (WAIVER,)
     assert [f.code for f in rest] == ["PAWL-K005"]

@@ -1,4 +1,4 @@
-"""Whoever adds a kind of step is told here what it still lacks."""
+"""Every kind of step has a duration estimate and an executor."""
 
 from __future__ import annotations
 

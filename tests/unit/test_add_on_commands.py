@@ -1,4 +1,4 @@
-"""The command of an add-on, run for real: its words, its cluster, and what it prints."""
+"""Add-on install commands, run as real processes: arguments, kubeconfig and output."""
 
 from __future__ import annotations
 
@@ -34,17 +34,21 @@ def add_ons(tmp_path: Path) -> LiveAddOns:
     return LiveAddOns(no_api, directory=tmp_path, kubeconfig=Path("/shop"), log=tmp_path / "log")
 
 
-async def test_it_gets_the_release_and_the_cluster(add_ons: LiveAddOns, tmp_path: Path) -> None:
-    own = add_on(tmp_path, 'printf "%s|" "$KUBECONFIG" "$@" >>calls; echo >>calls')
-    await add_ons.install(own, "1.0.0", dry_run=True)
-    await add_ons.install(own, "2.0.0")
+async def test_install_command_receives_version_and_kubeconfig(
+    add_ons: LiveAddOns, tmp_path: Path
+) -> None:
+    config = add_on(tmp_path, 'printf "%s|" "$KUBECONFIG" "$@" >>calls; echo >>calls')
+    await add_ons.install(config, "1.0.0", dry_run=True)
+    await add_ons.install(config, "2.0.0")
     assert (tmp_path / "calls").read_text().splitlines() == [
         "/shop|cni 1.0.0.yaml|$HOME|--dry-run|",
         "/shop|cni 2.0.0.yaml|$HOME|",
     ]
 
 
-async def test_what_it_prints_goes_into_no_message(add_ons: LiveAddOns, tmp_path: Path) -> None:
+async def test_command_output_is_logged_but_not_included_in_errors(
+    add_ons: LiveAddOns, tmp_path: Path
+) -> None:
     with pytest.raises(StepFailed, match="it exited with status 3") as failed:
         await add_ons.install(add_on(tmp_path, "echo password: hunter2 >&2; exit 3"), "2.0.0")
     log = tmp_path / "log"
@@ -54,6 +58,6 @@ async def test_what_it_prints_goes_into_no_message(add_ons: LiveAddOns, tmp_path
     assert stat.S_IMODE(log.stat().st_mode) == 0o600
 
 
-async def test_one_that_hangs_is_ended(add_ons: LiveAddOns, tmp_path: Path) -> None:
+async def test_hanging_command_times_out(add_ons: LiveAddOns, tmp_path: Path) -> None:
     with pytest.raises(StepFailed, match=r"timed out after 0\.2 s"):
         await add_ons.install(add_on(tmp_path, "exec sleep 600", timeout=0.2), "2.0.0")

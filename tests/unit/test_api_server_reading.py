@@ -1,4 +1,4 @@
-"""An API server that tells its version and readiness, but hangs on its metrics."""
+"""Observing an API server that returns its version and readiness but hangs on /metrics."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from pawl.simulator.virtual import run_virtual
 HOST = HostConfig(name="cp-1", address="198.18.0.51", roles=("control-plane",))
 
 
-class Hanging:
-    """What is used of KubeClient, as a server answers whose etcd lacks a member."""
+class HangingClient:
+    """A fake KubeClient that behaves like an API server whose etcd cluster is missing a member."""
 
     async def get(self, path: str, kind: type, params: Any = None, base: str = "") -> VersionInfo:
         return VersionInfo(git_version="v1.36.0")
@@ -28,14 +28,14 @@ class Hanging:
         yield "apiserver_current_inflight_requests 3"
 
 
-def test_hanging_metrics_neither_delay_nor_spoil_an_observation() -> None:
+def test_hanging_metrics_do_not_delay_or_fail_an_observation() -> None:
     async def read() -> tuple[Any, Any, float]:
         loop = asyncio.get_running_loop()
-        began = loop.time()
-        server, unread = await read_api_server(Hanging(), HOST, 6443, load=True)  # type: ignore[arg-type]
-        return server, unread, loop.time() - began
+        started = loop.time()
+        server, unread = await read_api_server(HangingClient(), HOST, 6443, load=True)  # type: ignore[arg-type]
+        return server, unread, loop.time() - started
 
-    server, unread, took = run_virtual(read())
+    server, unread, elapsed = run_virtual(read())
     assert (server.version, server.ready, server.inflight) == ("1.36.0", True, None)
     assert unread == ()
-    assert took < 5.0
+    assert elapsed < 5.0

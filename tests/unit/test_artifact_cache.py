@@ -1,4 +1,4 @@
-"""The cache hands out nothing that it has not verified, and survives what machines do."""
+"""The artifact cache returns only verified files and tolerates corruption and crashes."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def cache(tmp_path: Path) -> Cache:
     return Cache(tmp_path / "cache")
 
 
-def test_what_was_stored_is_found_by_another_process_object(cache: Cache, tmp_path: Path) -> None:
+def test_stored_artifact_is_found_by_another_cache_instance(cache: Cache, tmp_path: Path) -> None:
     stored = put(cache, tmp_path, "kubelet", b"x" * 3_000_000)
     found = get(Cache(cache.root), "kubelet")
     assert found == stored
@@ -55,11 +55,11 @@ def test_what_was_stored_is_found_by_another_process_object(cache: Cache, tmp_pa
     assert found.source == "local (test)"
 
 
-def test_nothing_there_is_a_plain_miss(cache: Cache) -> None:
+def test_empty_cache_returns_a_miss(cache: Cache) -> None:
     assert get(cache, "kubelet") == CacheMiss()
 
 
-def test_directory_is_closed_to_others_and_binaries_are_executable_not_writable(
+def test_directory_is_private_and_binaries_are_read_only_executables(
     cache: Cache, tmp_path: Path
 ) -> None:
     path = put(cache, tmp_path, "kubelet", b"x").file("kubelet").path
@@ -68,7 +68,7 @@ def test_directory_is_closed_to_others_and_binaries_are_executable_not_writable(
 
 
 @pytest.mark.parametrize("damage", [b"tampered!!", b"short", b""])
-def test_a_damaged_object_is_named_and_discarded(
+def test_corrupt_object_is_reported_and_discarded(
     cache: Cache, tmp_path: Path, damage: bytes
 ) -> None:
     path = put(cache, tmp_path, "kubelet", b"0123456789").file("kubelet").path
@@ -82,7 +82,7 @@ def test_a_damaged_object_is_named_and_discarded(
     assert get(cache, "kubelet") == CacheMiss()
 
 
-def test_damage_after_verification_is_seen_by_the_same_process(
+def test_corruption_after_verification_is_detected_by_the_same_process(
     cache: Cache, tmp_path: Path
 ) -> None:
     path = put(cache, tmp_path, "kubelet", b"0123456789").file("kubelet").path
@@ -93,7 +93,7 @@ def test_damage_after_verification_is_seen_by_the_same_process(
     assert isinstance(get(cache, "kubelet"), CacheMiss)
 
 
-def test_a_lost_object_and_a_damaged_index_are_misses(cache: Cache, tmp_path: Path) -> None:
+def test_missing_object_and_corrupt_index_are_misses(cache: Cache, tmp_path: Path) -> None:
     put(cache, tmp_path, "kubelet", b"a").file("kubelet").path.unlink()
     lost = get(cache, "kubelet")
     assert isinstance(lost, CacheMiss)
@@ -107,7 +107,7 @@ def test_a_lost_object_and_a_damaged_index_are_misses(cache: Cache, tmp_path: Pa
     assert get(cache, "kubelet") == CacheMiss()
 
 
-def test_an_index_cannot_lead_outside_of_the_cache(cache: Cache, tmp_path: Path) -> None:
+def test_index_cannot_point_outside_the_cache(cache: Cache, tmp_path: Path) -> None:
     put(cache, tmp_path, "kubelet", b"a")
     entry = next((cache.root / "index").rglob("*.json"))
     digest = next(p.name for p in objects(cache))
@@ -116,7 +116,7 @@ def test_an_index_cannot_lead_outside_of_the_cache(cache: Cache, tmp_path: Path)
     assert Path("/etc/passwd").exists()
 
 
-def test_equal_content_is_kept_once_and_storing_heals(cache: Cache, tmp_path: Path) -> None:
+def test_equal_content_is_stored_once_and_storing_repairs_it(cache: Cache, tmp_path: Path) -> None:
     path = put(cache, tmp_path, "kubelet", b"same").file("kubelet").path
     put(cache, tmp_path, "kubectl", b"same")
     assert objects(cache) == [path]
@@ -126,7 +126,7 @@ def test_equal_content_is_kept_once_and_storing_heals(cache: Cache, tmp_path: Pa
     assert isinstance(get(Cache(cache.root), "kubelet"), Artifact)
 
 
-def test_prune_takes_the_longest_unused_first_and_only_what_is_too_much(tmp_path: Path) -> None:
+def test_prune_removes_least_recently_used_until_under_the_limit(tmp_path: Path) -> None:
     clock = Clock()
     cache = Cache(tmp_path / "cache", clock=clock)
     for name in ("kubelet", "kubectl", "kube-proxy"):
@@ -142,7 +142,7 @@ def test_prune_takes_the_longest_unused_first_and_only_what_is_too_much(tmp_path
     assert len(objects(cache)) == 2
 
 
-def test_prune_spares_what_was_just_handed_out(tmp_path: Path) -> None:
+def test_prune_keeps_recently_used_artifacts(tmp_path: Path) -> None:
     clock = Clock()
     cache = Cache(tmp_path / "cache", clock=clock)
     put(cache, tmp_path, "kubelet", b"a")
@@ -168,7 +168,7 @@ def _store_from(root: Path, pipe: Path) -> None:
     Cache(root).store("kubelet", V, LINUX, {"kubelet": pipe}, "local (test)")
 
 
-def test_a_write_that_is_killed_half_way_leaves_nothing_that_counts(tmp_path: Path) -> None:
+def test_killed_write_leaves_no_cache_entry(tmp_path: Path) -> None:
     clock = Clock()
     cache = Cache(tmp_path / "cache", clock=clock)
     pipe = tmp_path / "pipe"
@@ -196,9 +196,7 @@ def _store_many(root: Path, source: Path, times: int) -> None:
         Cache(root).store("kubelet", Version(1, n, 0), LINUX, {"kubelet": source}, "local (test)")
 
 
-def test_processes_that_store_and_prune_at_once_leave_a_sound_cache(
-    cache: Cache, tmp_path: Path
-) -> None:
+def test_concurrent_store_and_prune_leave_a_consistent_cache(cache: Cache, tmp_path: Path) -> None:
     context = multiprocessing.get_context("fork")
     sources = [tmp_path / "a", tmp_path / "b"]
     for source in sources:
@@ -220,8 +218,8 @@ def test_processes_that_store_and_prune_at_once_leave_a_sound_cache(
         assert isinstance(get(Cache(cache.root), "kubelet", Version(1, n, 0)), Artifact)
 
 
-def test_a_directory_that_others_use_loses_nothing_of_theirs(tmp_path: Path) -> None:
-    """PAWL_CACHE=/var would be one: /var/tmp is the tmp of everybody."""
+def test_unrelated_files_in_the_cache_directory_are_preserved(tmp_path: Path) -> None:
+    """For example, PAWL_CACHE=/var would put the cache's tmp directory at the shared /var/tmp."""
     theirs = [
         tmp_path / "tmp" / "thesis.odt",
         tmp_path / "tmp" / "stage-left" / "scenery",

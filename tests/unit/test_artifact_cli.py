@@ -1,4 +1,4 @@
-"""`pawl artifact` as a person or a script uses it, in a process of its own."""
+"""`pawl artifact`, run as a subprocess."""
 
 from __future__ import annotations
 
@@ -29,15 +29,15 @@ class Pawl:
         }
 
     def __call__(self, *arguments: str, code: int = 0) -> subprocess.CompletedProcess[str]:
-        done = subprocess.run(
+        result = subprocess.run(
             [sys.executable, "-m", "pawl", "artifact", *arguments],
             env=self._environment,
             capture_output=True,
             text=True,
             check=False,
         )
-        assert done.returncode == code, done.stderr
-        return done
+        assert result.returncode == code, result.stderr
+        return result
 
 
 @pytest.fixture
@@ -48,11 +48,11 @@ def pawl(tmp_path: Path) -> Pawl:
 def test_import_then_fetch_list_and_prune(pawl: Pawl, tmp_path: Path) -> None:
     write_programs(tmp_path / "mine" / "bin", ["etcd", "etcdctl", "etcdutl"], "3.6.14")
     write_sums(tmp_path / "mine" / "bin")
-    taken = pawl("import", str(tmp_path / "mine"), "etcd", "3.6.14", "-o", "json")
-    rows = json.loads(taken.stdout)
+    imported = pawl("import", str(tmp_path / "mine"), "etcd", "3.6.14", "-o", "json")
+    rows = json.loads(imported.stdout)
     assert [r["name"] for r in rows] == ["etcd", "etcdctl", "etcdutl"]
     assert all(len(r["sha256"]) == 64 for r in rows)
-    assert f"served by local ({tmp_path}/mine)" in taken.stderr
+    assert f"served by local ({tmp_path}/mine)" in imported.stderr
 
     fetched = pawl("fetch", "etcd", "3.6.14", "--into", str(tmp_path / "out"))
     assert fetched.stderr == ""
@@ -64,19 +64,19 @@ def test_import_then_fetch_list_and_prune(pawl: Pawl, tmp_path: Path) -> None:
     assert pawl("list", "-o", "yaml").stdout.startswith("- component: etcd\n")
 
     assert json.loads(pawl("prune", "--max-gb", "0", "-o", "json").stdout) == []
-    (gone,) = json.loads(pawl("prune", "--max-gb", "0", "--now", "-o", "json").stdout)
-    assert gone["component"] == "etcd"
+    (pruned,) = json.loads(pawl("prune", "--max-gb", "0", "--now", "-o", "json").stdout)
+    assert pruned["component"] == "etcd"
     assert json.loads(pawl("list", "-o", "json").stdout) == []
 
 
-def test_fetch_from_a_directory_looks_there_first(pawl: Pawl, tmp_path: Path) -> None:
+def test_fetch_tries_the_given_directory_first(pawl: Pawl, tmp_path: Path) -> None:
     write_programs(tmp_path / "mine", ["kubelet"], "1.37.0")
     write_sums(tmp_path / "mine")
-    done = pawl("fetch", "kubelet", "1.37.0", "--from", str(tmp_path / "mine"))
-    assert f"kubelet 1.37.0: served by local ({tmp_path}/mine)" in done.stderr
+    result = pawl("fetch", "kubelet", "1.37.0", "--from", str(tmp_path / "mine"))
+    assert f"kubelet 1.37.0: served by local ({tmp_path}/mine)" in result.stderr
 
 
-def test_a_cluster_made_by_kubeadm_gets_packages(pawl: Pawl, tmp_path: Path) -> None:
+def test_kubeadm_cluster_fetches_packages(pawl: Pawl, tmp_path: Path) -> None:
     arch = Platform.here().arch
     publish_packages(tmp_path / "repo", "1.37.0", "1.1", arch)
     index(tmp_path / "repo")
@@ -90,19 +90,19 @@ def test_a_cluster_made_by_kubeadm_gets_packages(pawl: Pawl, tmp_path: Path) -> 
         "artifacts": {"packages": "repo"},
     }
     (tmp_path / "pawl.yaml").write_text(json.dumps(config))
-    done = pawl("fetch", "kubelet", "1.37.0", "-c", str(tmp_path / "pawl.yaml"), "-o", "json")
-    files = [row["name"] for row in json.loads(done.stdout)]
+    result = pawl("fetch", "kubelet", "1.37.0", "-c", str(tmp_path / "pawl.yaml"), "-o", "json")
+    files = [row["name"] for row in json.loads(result.stdout)]
     assert files == ["kubeadm", "kubeadm.deb", "kubectl.deb", "kubelet", "kubelet.deb"]
     (listed,) = json.loads(pawl("list", "-o", "json").stdout)
     assert listed["platform"] == f"linux-{arch}-deb"
 
 
-def test_when_nothing_serves_each_source_is_named_and_the_code_is_4(pawl: Pawl) -> None:
-    done = pawl("fetch", "kubelet", "1.37.0", "--source", "cache", "--source", "download", code=4)
-    assert "no source has kubelet 1.37.0" in done.stderr
-    assert "cache: not cached" in done.stderr
-    assert "cannot be reached" in done.stderr
-    assert "Traceback" not in done.stderr
+def test_failed_fetch_lists_every_source_and_exits_4(pawl: Pawl) -> None:
+    result = pawl("fetch", "kubelet", "1.37.0", "--source", "cache", "--source", "download", code=4)
+    assert "no source has kubelet 1.37.0" in result.stderr
+    assert "cache: not cached" in result.stderr
+    assert "cannot be reached" in result.stderr
+    assert "Traceback" not in result.stderr
 
 
 @pytest.mark.parametrize(
@@ -113,7 +113,7 @@ def test_when_nothing_serves_each_source_is_named_and_the_code_is_4(pawl: Pawl) 
         (("import", "/nonexistent", "kubelet", "1.37.0"), "/nonexistent is not a directory"),
     ],
 )
-def test_a_mistake_is_a_sentence_and_code_4(
+def test_usage_error_prints_a_message_and_exits_4(
     pawl: Pawl, arguments: tuple[str, ...], says: str
 ) -> None:
     assert says in pawl(*arguments, code=4).stderr

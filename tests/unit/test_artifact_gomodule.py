@@ -1,4 +1,4 @@
-"""The throw-away module's text, and progress from go's lines."""
+"""The generated go.mod of the temporary build module, and build progress from go's output."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ replace (
 """
 
 
-def test_staging_modules_get_their_published_twin_and_others_stay() -> None:
+def test_staging_modules_are_replaced_by_their_published_versions() -> None:
     text = throwaway_go_mod("kubernetes", Version(1, 36, 2), {KUBERNETES_MODULE: UPSTREAM})
     assert "go 1.26.0\n" in text
     assert "godebug default=go1.26\n" in text
@@ -57,12 +57,12 @@ def test_staging_modules_get_their_published_twin_and_others_stay() -> None:
     assert "\tgithub.com/old/lib => github.com/new/lib v1.2.3\n" in text
 
 
-def test_a_release_candidate_has_a_candidate_as_twin() -> None:
+def test_release_candidate_uses_release_candidate_staging_modules() -> None:
     text = throwaway_go_mod("kubernetes", Version(1, 37, 0, "rc.1"), {KUBERNETES_MODULE: UPSTREAM})
     assert "k8s.io/api => k8s.io/api v0.37.0-rc.1\n" in text
 
 
-def test_etcd_needs_no_replacement_and_the_newest_go_of_its_modules() -> None:
+def test_etcd_needs_no_replacements_and_uses_the_newest_go_directive() -> None:
     modules = upstream_modules("etcd", expand("etcd"))
     upstream = {m: f"module {m}\n\ngo 1.{24 + n}.0\n" for n, m in enumerate(modules)}
     text = throwaway_go_mod("etcd", Version(3, 6, 14), upstream)
@@ -71,7 +71,7 @@ def test_etcd_needs_no_replacement_and_the_newest_go_of_its_modules() -> None:
     assert text.count(" v3.6.14\n") == 3
 
 
-def test_coredns_is_built_from_a_copy_with_fewer_plug_ins(tmp_path: Path) -> None:
+def test_coredns_is_built_from_a_copy_with_fewer_plugins(tmp_path: Path) -> None:
     upstream = tmp_path / "coredns@v1.14.6"
     (upstream / "core/plugin").mkdir(parents=True)
     (upstream / "core/plugin/zplugin.go").write_text("package plugin\n")
@@ -118,12 +118,12 @@ def test_kubernetes_is_stamped_with_its_version_and_etcd_is_not() -> None:
     assert link_flags("etcd", Version(3, 6, 14)) == "-s -w"
 
 
-def test_sums_are_read_as_sha256sum_writes_them() -> None:
+def test_checksums_are_parsed_in_sha256sum_format() -> None:
     a, b = "a" * 64, "B" * 64
     assert parse_checksums(f"{a}  ./x\n{b} *y\nnonsense\n{a[:10]}  z\n") == {"x": a, "y": b.lower()}
 
 
-def test_counter_gives_an_eta_once_it_can_and_says_when_it_links(tmp_path: Path) -> None:
+def test_package_counter_reports_progress_and_eta(tmp_path: Path) -> None:
     now, seen = [0.0], list[ArtifactProgress]()
     counter = PackageCounter("building etcd 3.6.14", seen.append, clock=lambda: now[0])
     counter.total = 40

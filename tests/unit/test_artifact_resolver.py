@@ -1,4 +1,4 @@
-"""The resolver asks in order, says who served, and never passes over a wrong checksum."""
+"""The resolver tries sources in order, reports which one it used, and fails on a bad checksum."""
 
 from __future__ import annotations
 
@@ -33,11 +33,11 @@ from support.fake_releases import (
     write_sums,
 )
 
-HERE = Platform.here()
+LOCAL_PLATFORM = Platform.here()
 
 
-class Lines:
-    """Collects the lines that a person would see."""
+class ProgressLines:
+    """Collects the progress lines that the user would see."""
 
     def __init__(self) -> None:
         self.all: list[str] = []
@@ -51,8 +51,8 @@ class Lines:
         return "\n".join(self.all)
 
 
-class Shelf:
-    """A source with some components, that counts how often it was asked."""
+class FakeSource:
+    """A source that provides some components and records the requests it receives."""
 
     def __init__(self, name: str, *components: str, says: str = "", wait: float = 0) -> None:
         self.name = name
@@ -89,20 +89,24 @@ def resolver(cache: Cache, *order: Source | str) -> Resolver:
 
 
 def fetch(
-    r: Resolver, component: str, version: str = "1.37.0", lines: Lines | None = None
+    r: Resolver, component: str, version: str = "1.37.0", lines: ProgressLines | None = None
 ) -> Artifact:
     async def run() -> Artifact:
-        return await r.fetch(component, version, progress=lines or Lines())
+        return await r.fetch(component, version, progress=lines or ProgressLines())
 
     return anyio.run(run)
 
 
-def test_first_source_that_has_it_serves_and_later_ones_are_not_asked(
+def test_first_source_with_the_artifact_is_used_and_later_ones_are_skipped(
     cache: Cache, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level("DEBUG", "pawl")
-    first, second, third = Shelf("local"), Shelf("download", "kubelet"), Shelf("build", "kubelet")
-    lines = Lines()
+    first, second, third = (
+        FakeSource("local"),
+        FakeSource("download", "kubelet"),
+        FakeSource("build", "kubelet"),
+    )
+    lines = ProgressLines()
     artifact = fetch(resolver(cache, first, CACHE, second, third), "kubelet", lines=lines)
     assert artifact.source == "download (download shelf)"
     assert artifact.version == Version(1, 37, 0)
@@ -111,57 +115,57 @@ def test_first_source_that_has_it_serves_and_later_ones_are_not_asked(
     assert "kubelet 1.37.0: not from local: the shelf is empty" in caplog.messages
 
 
-def test_second_fetch_is_served_by_the_cache_without_a_word(cache: Cache) -> None:
-    shelf, lines = Shelf("download", "kubelet"), Lines()
-    r = resolver(cache, CACHE, shelf)
+def test_second_fetch_is_served_silently_from_the_cache(cache: Cache) -> None:
+    fake, lines = FakeSource("download", "kubelet"), ProgressLines()
+    r = resolver(cache, CACHE, fake)
     first = fetch(r, "kubelet")
     again = fetch(r, "kubelet", lines=lines)
     assert again == first
-    assert len(shelf.asked) == 1
+    assert len(fake.asked) == 1
     assert lines.all == []
 
 
-def test_hosts_with_another_processor_get_programs_of_their_own(cache: Cache) -> None:
-    other = "arm64" if HERE.arch == "amd64" else "amd64"
-    shelf = Shelf("download", "kubelet")
-    r = resolver(cache, CACHE, shelf)
+def test_binaries_are_fetched_per_cpu_architecture(cache: Cache) -> None:
+    other = "arm64" if LOCAL_PLATFORM.arch == "amd64" else "amd64"
+    fake = FakeSource("download", "kubelet")
+    r = resolver(cache, CACHE, fake)
     fetch(r, "kubelet")
     anyio.run(partial(r.fetch, "kubelet", "1.37.0", architecture=other))
-    assert [p.arch for p in shelf.platforms] == [HERE.arch, other]
+    assert [p.arch for p in fake.platforms] == [LOCAL_PLATFORM.arch, other]
 
 
-def test_an_operator_on_macos_gets_programs_for_linux(
+def test_macos_workstation_fetches_linux_binaries(
     cache: Cache, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("platform.system", lambda: "Darwin")
-    shelf = Shelf("download", "kubelet")
-    fetch(resolver(cache, shelf), "kubelet")
-    assert [p.os for p in shelf.platforms] == ["linux"]
+    fake = FakeSource("download", "kubelet")
+    fetch(resolver(cache, fake), "kubelet")
+    assert [p.os for p in fake.platforms] == ["linux"]
 
 
-def test_sources_complete_one_another(cache: Cache) -> None:
+def test_bundle_can_be_assembled_from_several_sources(cache: Cache) -> None:
     bundle = [c.name for c in expand("kubernetes")]
-    some, rest = Shelf("download", *bundle[:2]), Shelf("build", *bundle)
+    some, rest = FakeSource("download", *bundle[:2]), FakeSource("build", *bundle)
     artifact = fetch(resolver(cache, some, rest), "kubernetes")
     assert rest.asked == [f"{', '.join(bundle[2:])} 1.37.0"]
     assert [f.name for f in artifact.files] == bundle
     assert artifact.source == "download (download shelf); build (build shelf)"
 
 
-def test_a_corrupted_entry_is_named_discarded_and_fetched_again(cache: Cache) -> None:
-    shelf, lines = Shelf("download", "kubelet"), Lines()
-    path = fetch(resolver(cache, CACHE, shelf), "kubelet").file("kubelet").path
+def test_corrupt_entry_is_reported_discarded_and_fetched_again(cache: Cache) -> None:
+    fake, lines = FakeSource("download", "kubelet"), ProgressLines()
+    path = fetch(resolver(cache, CACHE, fake), "kubelet").file("kubelet").path
     good = path.read_bytes()
     path.chmod(0o755)
     path.write_bytes(good[:-2] + b"!!")
-    healed = fetch(resolver(Cache(cache.root), CACHE, shelf), "kubelet", lines=lines)
+    healed = fetch(resolver(Cache(cache.root), CACHE, fake), "kubelet", lines=lines)
     assert healed.file("kubelet").path.read_bytes() == good
-    assert len(shelf.asked) == 2
+    assert len(fake.asked) == 2
     assert "cached kubelet 1.37.0 is damaged" in lines.text
 
 
-def test_a_program_of_another_version_is_refused(cache: Cache) -> None:
-    wrong = Shelf("local", "kubelet", says="1.36.0")
+def test_binary_with_wrong_version_is_rejected(cache: Cache) -> None:
+    wrong = FakeSource("local", "kubelet", says="1.36.0")
     with pytest.raises(ArtifactError, match=r"not kubelet 1\.37\.0.*cmd/kubelet 1\.36\.0"):
         fetch(resolver(cache, wrong), "kubelet")
     assert cache.entries() == ()
@@ -170,13 +174,15 @@ def test_a_program_of_another_version_is_refused(cache: Cache) -> None:
 def test_a_wrong_checksum_does_not_fall_through_to_the_next_source(
     cache: Cache, tmp_path: Path
 ) -> None:
-    sums = publish_kubernetes(tmp_path / "k", "1.37.0", ["kubelet"], (HERE.os, HERE.arch))
+    checksums = publish_kubernetes(
+        tmp_path / "k", "1.37.0", ["kubelet"], (LOCAL_PLATFORM.os, LOCAL_PLATFORM.arch)
+    )
     kubelet = next((tmp_path / "k").rglob("kubelet"))
     kubelet.write_text("#!/bin/sh\necho evil\n")
-    build = Shelf("build", "kubelet")
-    with release_server(tmp_path / "k") as place:
+    build = FakeSource("build", "kubelet")
+    with release_server(tmp_path / "k") as url:
         download = OfficialRelease(
-            ReachabilityCache(tmp_path / "reach"), kubernetes=place, checksums=known(sums)
+            ReachabilityCache(tmp_path / "reach"), kubernetes=url, checksums=known(checksums)
         )
         with pytest.raises(ArtifactError, match="does not match the published release"):
             fetch(resolver(cache, download, build), "kubelet")
@@ -184,39 +190,39 @@ def test_a_wrong_checksum_does_not_fall_through_to_the_next_source(
     assert cache.entries() == ()
 
 
-def test_an_unreachable_place_gives_way_and_is_not_asked_again(
+def test_unreachable_source_is_skipped_and_not_retried(
     cache: Cache, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level("DEBUG", "pawl")
-    place = closed_port()
+    url = closed_port()
     reach = ReachabilityCache(tmp_path / "reach.json")
-    build = Shelf("build", "kubelet", "kubectl")
-    r = resolver(cache, CACHE, OfficialRelease(reach, kubernetes=place), build)
+    build = FakeSource("build", "kubelet", "kubectl")
+    r = resolver(cache, CACHE, OfficialRelease(reach, kubernetes=url), build)
     assert fetch(r, "kubelet").source.startswith("build")
-    assert f"{place} cannot be reached" in caplog.text
+    assert f"{url} cannot be reached" in caplog.text
     with release_server(tmp_path) as other:
-        assert reach.down_since(place) is not None
+        assert reach.down_since(url) is not None
         assert reach.down_since(other) is None
-    later = Lines()
+    later = ProgressLines()
     r = resolver(
-        cache, CACHE, OfficialRelease(ReachabilityCache(tmp_path / "reach.json"), kubernetes=place)
+        cache, CACHE, OfficialRelease(ReachabilityCache(tmp_path / "reach.json"), kubernetes=url)
     )
     with pytest.raises(ArtifactError, match="was recently unreachable"):
         fetch(r, "kubectl", lines=later)
 
 
-def test_a_place_that_never_answers_is_given_up(tmp_path: Path) -> None:
+def test_unresponsive_source_times_out(tmp_path: Path) -> None:
     assert RESPONSE_TIMEOUT_SECONDS <= 5
-    request = Request(expand("kubelet"), Version(1, 37, 0), HERE)
-    with silent_port() as place:
+    request = Request(expand("kubelet"), Version(1, 37, 0), LOCAL_PLATFORM)
+    with silent_port() as url:
         source = OfficialRelease(
-            ReachabilityCache(tmp_path / "reach"), kubernetes=place, response_timeout=0.2
+            ReachabilityCache(tmp_path / "reach"), kubernetes=url, response_timeout=0.2
         )
         with pytest.raises(SourceUnavailable, match="no response within"):
-            anyio.run(source.provide, request, tmp_path, Lines())
+            anyio.run(source.provide, request, tmp_path, ProgressLines())
 
 
-def test_reach_forgets_after_a_while_and_when_a_place_answers(tmp_path: Path) -> None:
+def test_unreachable_mark_clears_after_timeout_or_response(tmp_path: Path) -> None:
     now = [1000.0]
     reach = ReachabilityCache(tmp_path / "reach.json", clock=lambda: now[0])
     reach.mark_down("a")
@@ -230,62 +236,62 @@ def test_reach_forgets_after_a_while_and_when_a_place_answers(tmp_path: Path) ->
     assert reach.down_since("a") is None
 
 
-def test_when_nobody_serves_every_reason_is_named_at_once(cache: Cache) -> None:
+def test_error_lists_the_reason_for_every_failed_source(cache: Cache) -> None:
     with pytest.raises(ArtifactError) as raised:
-        fetch(resolver(cache, CACHE, Shelf("download"), Shelf("build")), "kubelet")
+        fetch(resolver(cache, CACHE, FakeSource("download"), FakeSource("build")), "kubelet")
     text = str(raised.value)
-    assert f"no source has kubelet 1.37.0 for {HERE}" in text
+    assert f"no source has kubelet 1.37.0 for {LOCAL_PLATFORM}" in text
     assert "cache: not cached" in text
     assert "download: the shelf is empty" in text
     assert "build: the shelf is empty" in text
 
 
-def test_two_at_once_fetch_only_once(cache: Cache) -> None:
-    shelf, lines = Shelf("build", "kubelet", wait=0.5), Lines()
+def test_concurrent_fetches_download_only_once(cache: Cache) -> None:
+    fake, lines = FakeSource("build", "kubelet", wait=0.5), ProgressLines()
 
     async def run() -> None:
         async with anyio.create_task_group() as group:
             for _ in range(2):
                 group.start_soon(
-                    lambda: resolver(Cache(cache.root), CACHE, shelf).fetch(
+                    lambda: resolver(Cache(cache.root), CACHE, fake).fetch(
                         "kubelet", "1.37.0", progress=lines
                     )
                 )
 
     anyio.run(run)
-    assert len(shelf.asked) == 1
+    assert len(fake.asked) == 1
     assert "is fetching kubernetes 1.37.0; waiting for it" in lines.text
 
 
 def test_an_interrupted_fetch_frees_the_lock_and_leaves_no_staging(cache: Cache) -> None:
     async def run() -> None:
         with anyio.move_on_after(0.3):
-            slow = Shelf("build", "kubelet", wait=60)
+            slow = FakeSource("build", "kubelet", wait=60)
             await resolver(cache, CACHE, slow).fetch("kubelet", "1.37.0")
         assert list((cache.root / "tmp").iterdir()) == []
         with anyio.fail_after(30):
-            await resolver(cache, CACHE, Shelf("build", "kubelet")).fetch("kubelet", "1.37.0")
+            await resolver(cache, CACHE, FakeSource("build", "kubelet")).fetch("kubelet", "1.37.0")
 
     anyio.run(run)
 
 
-def test_held_lists_versions_of_which_every_part_is_there(cache: Cache) -> None:
+def test_local_versions_lists_only_complete_bundles(cache: Cache) -> None:
     names = [c.name for c in expand("kubernetes")]
-    fetch(resolver(cache, Shelf("download", *names)), "kubernetes", "1.37.0")
-    fetch(resolver(cache, Shelf("download", *names)), "kubernetes", "1.36.0")
-    fetch(resolver(cache, Shelf("download", *names)), "kubelet", "1.35.0")
+    fetch(resolver(cache, FakeSource("download", *names)), "kubernetes", "1.37.0")
+    fetch(resolver(cache, FakeSource("download", *names)), "kubernetes", "1.36.0")
+    fetch(resolver(cache, FakeSource("download", *names)), "kubelet", "1.35.0")
     r = resolver(cache, CACHE)
     assert anyio.run(r.local_versions, "kubernetes") == (Version(1, 36, 0), Version(1, 37, 0))
     assert anyio.run(r.local_versions, "kubelet")[0] == Version(1, 35, 0)
     assert anyio.run(r.local_versions, "etcd") == ()
 
 
-def test_take_replaces_what_the_cache_holds(cache: Cache, tmp_path: Path) -> None:
-    fetch(resolver(cache, Shelf("build", "kubelet")), "kubelet")
+def test_fetch_from_directory_replaces_cached_artifact(cache: Cache, tmp_path: Path) -> None:
+    fetch(resolver(cache, FakeSource("build", "kubelet")), "kubelet")
     path = write_programs(tmp_path / "mine", ["kubelet"], "1.37.0")["kubelet"]
     path.write_bytes(path.read_bytes() + b"my own")
     write_sums(tmp_path / "mine")
-    r = resolver(cache, CACHE, Shelf("build"))
+    r = resolver(cache, CACHE, FakeSource("build"))
     anyio.run(r.fetch_from, "kubelet", "1.37.0", LocalDirectory(tmp_path / "mine"))
     assert fetch(r, "kubelet").file("kubelet").path.read_bytes().endswith(b"my own")
 
@@ -296,7 +302,7 @@ def test_a_version_must_be_a_release(version: str) -> None:
         parse_version("kubelet", version)
 
 
-def test_an_unknown_name_lists_the_known_ones() -> None:
+def test_unknown_artifact_name_lists_the_known_names() -> None:
     with pytest.raises(ArtifactError, match="kubernetes, etcd, kube-apiserver"):
         expand("kuberentes")
     assert "kubeadm" not in {c.name for c in expand("kubernetes")}
@@ -310,27 +316,27 @@ def test_mirrors_must_be_https_unless_they_are_on_loopback(tmp_path: Path) -> No
         OfficialRelease(reach, kubernetes="http://mirror.example")
 
 
-def test_go_that_is_too_old_is_said_with_the_version_that_is_needed(tmp_path: Path) -> None:
+def test_outdated_go_reports_the_required_version(tmp_path: Path) -> None:
     go = write_go(tmp_path, "1.37.0", go_version="go1.24.6")
     source = GoModules(tmp_path / "cache", go=str(go))
-    request = Request(expand("kubelet"), Version(1, 37, 0), HERE)
+    request = Request(expand("kubelet"), Version(1, 37, 0), LOCAL_PLATFORM)
     with pytest.raises(
         SourceUnavailable, match=r"needs Go 1\.26\.0 or newer.*is go1\.24\.6.*install"
     ):
-        anyio.run(source.provide, request, tmp_path, Lines())
+        anyio.run(source.provide, request, tmp_path, ProgressLines())
 
 
 def test_a_build_without_verification_is_refused(tmp_path: Path) -> None:
     go = write_go(tmp_path, "1.37.0", settings={"gosumdb": "off\n"})
     source = GoModules(tmp_path / "cache", go=str(go))
-    request = Request(expand("kubelet"), Version(1, 37, 0), HERE)
+    request = Request(expand("kubelet"), Version(1, 37, 0), LOCAL_PLATFORM)
     with pytest.raises(ArtifactError, match="GOSUMDB is off"):
-        anyio.run(source.provide, request, tmp_path, Lines())
+        anyio.run(source.provide, request, tmp_path, ProgressLines())
 
 
-def test_private_build_caches_go_after_success_and_stay_when_asked(tmp_path: Path) -> None:
-    """PAWL_CACHE may name a directory in which others keep theirs, under `go` too."""
-    request = Request(expand("etcd"), Version(3, 6, 14), HERE)
+def test_build_caches_are_removed_after_success_unless_kept(tmp_path: Path) -> None:
+    """PAWL_CACHE may be a shared directory that contains unrelated files, even under `go`."""
+    request = Request(expand("etcd"), Version(3, 6, 14), LOCAL_PLATFORM)
     go = write_go(tmp_path, "3.6.14")
     cache = tmp_path / "cache"
     theirs = cache / "go" / "payments" / "payments-linux-amd64"
@@ -338,14 +344,14 @@ def test_private_build_caches_go_after_success_and_stay_when_asked(tmp_path: Pat
     theirs.write_text("mine")
     for keep in (False, True):
         source = GoModules(cache, go=str(go), keep=keep)
-        anyio.run(source.provide, request, tmp_path, Lines())
+        anyio.run(source.provide, request, tmp_path, ProgressLines())
         assert ({p.name for p in cache.iterdir() if p.is_dir()} > {"go"}) is keep
     assert GoModules(cache).clean() >= 0
     assert [p.name for p in cache.iterdir() if p.is_dir()] == ["go"]
     assert theirs.read_text() == "mine"
 
 
-def test_settings_order_sources_and_place_the_cache(tmp_path: Path) -> None:
+def test_settings_control_source_order_and_cache_location(tmp_path: Path) -> None:
     assert cache_home({"PAWL_CACHE": "/a"}) == Path("/a")
     assert cache_home({"XDG_CACHE_HOME": "/b"}) == Path("/b/pawl")
     assert cache_home({}) == Path.home() / ".cache" / "pawl"
@@ -353,7 +359,7 @@ def test_settings_order_sources_and_place_the_cache(tmp_path: Path) -> None:
     write_sums(tmp_path / "mine")
     config = ArtifactsConfig(local=str(tmp_path / "mine"), sources=("cache", "local"))
     store = artifact_store(config, environment={"PAWL_CACHE": str(tmp_path / "c")})
-    lines = Lines()
+    lines = ProgressLines()
     for _ in range(2):  # the cache comes first, so it serves the second fetch
         fetch(store.resolver, "kubelet", lines=lines)
     (served,) = lines.all

@@ -1,4 +1,4 @@
-"""tools/setup and requirements.lock: what a stranger's first command rests on."""
+"""tools/setup and requirements.lock, which a new contributor's first command depends on."""
 
 from __future__ import annotations
 
@@ -27,44 +27,46 @@ def test_lock_names_every_dependency_with_a_version_and_hashes() -> None:
     extras = project["optional-dependencies"]
     own = next((r for r in extras["dev"] if _name(r) == _name(project["name"])), "")
     named = re.findall(r"[a-z]+", own.partition("[")[2])  # "kubepawl[schedule,web]"
-    wanted = project["dependencies"] + extras["dev"] + [r for extra in named for r in extras[extra]]
-    absent = {_name(r) for r in wanted} - set(locked) - {_name(project["name"])}
+    expected = (
+        project["dependencies"] + extras["dev"] + [r for extra in named for r in extras[extra]]
+    )
+    absent = {_name(r) for r in expected} - set(locked) - {_name(project["name"])}
     assert not absent, f"requirements.lock lacks {sorted(absent)}: run `tools/setup lock`"
     for name, block in locked.items():
         assert re.match(r"\S+==\S+", block), name
         assert "--hash=sha256:" in block, name
 
 
-def test_setup_names_all_that_is_missing_at_once(tmp_path: Path) -> None:
+def test_setup_reports_all_missing_prerequisites_together(tmp_path: Path) -> None:
     for tool in ("bash", "sh", "grep", "id", "df", "tail", "mkdir", "dirname", "readlink"):
         found = next(p for d in os.get_exec_path() if (p := Path(d, tool)).exists())
         (tmp_path / tool).symlink_to(found)
     (tmp_path / "uname").write_text("#!/bin/sh\necho Plan9\n")
     (tmp_path / "uname").chmod(0o755)
-    done = subprocess.run(
+    result = subprocess.run(
         ["bash", str(SETUP)],
         env={"PATH": str(tmp_path), "PAWL_CACHE": "/proc/no/such/place"},
         capture_output=True,
         text=True,
         check=False,
     )
-    assert done.returncode == 4
+    assert result.returncode == 4
     for part in ("Python 3.11 or newer", "Linux:", "Debian or Ubuntu", "a writable cache"):
-        assert part in done.stderr, done.stderr
-    assert "Set PAWL_CACHE" in done.stderr
+        assert part in result.stderr, result.stderr
+    assert "Set PAWL_CACHE" in result.stderr
 
 
 def _functions(script: str, directory: Path) -> subprocess.CompletedProcess[str]:
-    """Run setup's own functions on a policy-rc.d of ours, without its entry point."""
+    """Run the setup script's functions, without its entry point, on a temporary policy-rc.d."""
     text = SETUP.read_text().split("# -- entry")[0]
     text = text.replace("POLICY=/usr/sbin/policy-rc.d", f"POLICY={directory}/policy-rc.d")
     text = text.replace("SAVED=/usr/sbin/", f"SAVED={directory}/")
-    program = directory / "setup"
-    program.write_text(f"{text}\n{script}\n")
-    return subprocess.run(["bash", str(program)], capture_output=True, text=True, check=False)
+    script_path = directory / "setup"
+    script_path.write_text(f"{text}\n{script}\n")
+    return subprocess.run(["bash", str(script_path)], capture_output=True, text=True, check=False)
 
 
-def test_policy_of_the_host_comes_back_after_success_failure_and_kill(tmp_path: Path) -> None:
+def test_host_policy_is_restored_after_success_failure_and_kill(tmp_path: Path) -> None:
     policy = tmp_path / "policy-rc.d"
     policy.write_text("#!/bin/sh\n# the host's own\n")
     own = policy.read_text()
@@ -80,6 +82,6 @@ def test_policy_of_the_host_comes_back_after_success_failure_and_kill(tmp_path: 
     assert sorted(p.name for p in tmp_path.iterdir()) == ["policy-rc.d", "setup"]
 
 
-def test_a_host_without_policy_has_none_afterwards(tmp_path: Path) -> None:
+def test_no_policy_file_is_left_on_a_host_that_had_none(tmp_path: Path) -> None:
     assert _functions("forbid_services", tmp_path).returncode == 0
     assert not (tmp_path / "policy-rc.d").exists()

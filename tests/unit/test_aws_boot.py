@@ -1,4 +1,4 @@
-"""The first boot of a machine on AWS; metadata service, S3 and systemd are played by scripts."""
+"""Boot scripts for AWS instances, with stubs for the metadata service, S3 and systemd."""
 
 from __future__ import annotations
 
@@ -49,33 +49,34 @@ for row in jmespath.search(words[words.index("--query") + 1], found):
     print(*([row] if isinstance(row, str) else row), sep="\\t")
 """
 )
-"""`aws --output text`, as far as it is called."""
+"""A stub for the subset of `aws --output text` that the scripts use."""
 SYSTEMCTL = """\
 #!/bin/sh
 echo $*
 [ "$1" != start ] || [ -e "$TAGS.attached" ] || { touch "$TAGS.attached" && exit 1; }
 """
-"""A mount that fails until the disk is there, which is at the second time."""
+"""A stub whose first mount fails because the disk is not attached yet."""
 
 
 class Machine:
-    """A root directory, its instance's tags, and what its first boot may call."""
+    """A fake instance: a root directory, tags, and stubs for the commands that boot scripts
+    call."""
 
     def __init__(self, root: Path, **tags: str) -> None:
         self.root = root / "machine"
         self.bucket = root / "bucket"
         self.tags = root / "tags"
-        programs = root / "bin"
-        for place in (self.root / "etc/kubernetes", self.bucket, programs):
+        bin_dir = root / "bin"
+        for place in (self.root / "etc/kubernetes", self.bucket, bin_dir):
             place.mkdir(parents=True)
         self.checksums: dict[str, str] = {}
         self.tagged(**tags)
-        played = {"curl": CURL, "aws": AWS, "systemctl": SYSTEMCTL, "sleep": "#!/bin/sh\n"}
-        for name, text in played.items():
-            (programs / name).write_text(text)
-            (programs / name).chmod(0o755)
+        stubs = {"curl": CURL, "aws": AWS, "systemctl": SYSTEMCTL, "sleep": "#!/bin/sh\n"}
+        for name, text in stubs.items():
+            (bin_dir / name).write_text(text)
+            (bin_dir / name).chmod(0o755)
         self.environment = {
-            "PATH": f"{programs}:{os.environ['PATH']}",
+            "PATH": f"{bin_dir}:{os.environ['PATH']}",
             "ROOT": str(self.root),
             "TAGS": str(self.tags),
             "BUCKET": str(self.bucket),
@@ -86,7 +87,7 @@ class Machine:
         self.tags.write_text(json.dumps(self._tags | self.checksums))
 
     def boots(self, script: str, *words: str) -> subprocess.CompletedProcess[str]:
-        """As cloud-init runs it: the text of the script, and plain arguments."""
+        """Run a boot script the way cloud-init does: as script text with plain arguments."""
         argv = ["sh", "-c", (BOOT / script).read_text(), script, *words]
         return subprocess.run(argv, env=self.environment, capture_output=True, text=True)
 
@@ -103,7 +104,7 @@ class Machine:
     ("tags", "words", "epoch"),
     [({"pawl__epoch": "12"}, (), "12"), ({}, (), "0"), ({"pawl__epoch": "x; id"}, ("7",), "7")],
 )
-def test_a_machine_knows_its_operator_from_its_first_boot_on(
+def test_fencing_epoch_is_written_on_first_boot_only(
     tmp_path: Path, tags: dict[str, str], words: tuple[str, ...], epoch: str
 ) -> None:
     machine = Machine(tmp_path, **tags)
@@ -116,19 +117,19 @@ def test_a_machine_knows_its_operator_from_its_first_boot_on(
 
 
 @pytest.mark.parametrize("quote", ["", '"', "'"])
-def test_the_release_of_the_tags_is_installed_as_pawl_lays_it_out(
-    tmp_path: Path, quote: str
-) -> None:
+def test_tagged_release_is_installed_in_the_pawl_layout(tmp_path: Path, quote: str) -> None:
     machine = Machine(tmp_path, pawl__kubernetes="1.37.0", pawl__name="worker-9")
     machine.release("kubelet", "1.37.0")
     flags = machine.root / "etc/kubernetes/kubelet.env"
     flags.write_text(f"FLAGS=--old\nFLAGS={quote}--v=2 --config=/k.yaml{quote}\n")
-    done = machine.boots("release.sh", "binaries", "kubelet")
-    assert (done.returncode, done.stdout) == (0, "enable --now kubelet.service\n"), done.stderr
-    there = machine.root / "opt/pawl/kubelet"
-    assert (there / "current").readlink() == Path("1.37.0")
-    assert [f.name for f in (there / "current/").iterdir()] == ["kubelet"]
-    assert os.access(there / "current/kubelet", os.X_OK)
+    result = machine.boots("release.sh", "binaries", "kubelet")
+    assert (result.returncode, result.stdout) == (0, "enable --now kubelet.service\n"), (
+        result.stderr
+    )
+    install_dir = machine.root / "opt/pawl/kubelet"
+    assert (install_dir / "current").readlink() == Path("1.37.0")
+    assert [f.name for f in (install_dir / "current/").iterdir()] == ["kubelet"]
+    assert os.access(install_dir / "current/kubelet", os.X_OK)
     last = flags.read_text().splitlines()[-1]
     assert last.split() == [
         "FLAGS=--v=2",
@@ -138,37 +139,39 @@ def test_the_release_of_the_tags_is_installed_as_pawl_lays_it_out(
     ]
 
 
-def test_a_machine_does_not_start_without_what_it_could_not_ask_for(tmp_path: Path) -> None:
-    """An API server without its `--emulated-version` would write what the others cannot read."""
+def test_service_does_not_start_if_tags_cannot_be_read(tmp_path: Path) -> None:
+    """Without `--emulated-version`, an API server would write data that its peers cannot read."""
     machine = Machine(tmp_path)
     machine.release("kube-apiserver", "1.37.0")
     flags = machine.root / "etc/kubernetes/kube-apiserver.env"
     flags.write_text("FLAGS=--v=2\n")
     machine.tags.write_text("null")
-    done = machine.boots("release.sh", "binaries", "kube-apiserver")
-    assert done.returncode != 0
-    assert "enable" not in done.stdout
+    result = machine.boots("release.sh", "binaries", "kube-apiserver")
+    assert result.returncode != 0
+    assert "enable" not in result.stdout
     emulates = {"pawl__flags__kube-apiserver": "--emulated-version=1.36"}
     machine.tagged(**{"kubernetes.io/cluster/shop": "owned"}, pawl__kubernetes="1.37.0", **emulates)
-    done = machine.boots("release.sh", "binaries", "kube-apiserver")
-    assert (done.returncode, done.stdout) == (0, "enable --now kube-apiserver.service\n"), (
-        done.stderr
+    result = machine.boots("release.sh", "binaries", "kube-apiserver")
+    assert (result.returncode, result.stdout) == (0, "enable --now kube-apiserver.service\n"), (
+        result.stderr
     )
     assert flags.read_text().endswith("\nFLAGS=--v=2 --emulated-version=1.36\n")
 
 
-def test_etcd_waits_for_the_disk_that_is_attached_after_the_boot(tmp_path: Path) -> None:
-    done = Machine(tmp_path).boots("disk.sh", "/var/lib/etcd")
-    assert (done.returncode, done.stdout) == (0, "start var-lib-etcd.mount\n" * 2), done.stderr
+def test_etcd_waits_for_disk_attached_after_boot(tmp_path: Path) -> None:
+    result = Machine(tmp_path).boots("disk.sh", "/var/lib/etcd")
+    assert (result.returncode, result.stdout) == (0, "start var-lib-etcd.mount\n" * 2), (
+        result.stderr
+    )
 
 
-def test_what_is_not_as_its_checksum_says_never_starts(tmp_path: Path) -> None:
+def test_binary_with_wrong_checksum_never_starts(tmp_path: Path) -> None:
     machine = Machine(tmp_path, pawl__kubernetes="1.37.0", pawl__name="cp-9")
     machine.release("kube-apiserver", "1.37.0", sums="0" * 64)
     (machine.root / "etc/kubernetes/kube-apiserver.env").write_text("FLAGS=--v=2\n")
-    done = machine.boots("release.sh", "binaries", "kube-apiserver")
-    assert done.returncode != 0
-    assert "enable" not in done.stdout
+    result = machine.boots("release.sh", "binaries", "kube-apiserver")
+    assert result.returncode != 0
+    assert "enable" not in result.stdout
 
 
 @pytest.mark.parametrize("tagged", [True, False])
@@ -182,8 +185,8 @@ def test_checksums_in_the_bucket_are_not_trusted(tmp_path: Path, tagged: bool) -
     if not tagged:
         machine.checksums.clear()
         machine.tagged(pawl__kubernetes="1.37.0")
-    done = machine.boots("release.sh", "binaries", "kubelet")
-    assert (done.returncode, done.stdout.count("enable")) == (1, 0)
+    result = machine.boots("release.sh", "binaries", "kubelet")
+    assert (result.returncode, result.stdout.count("enable")) == (1, 0)
     assert not (machine.root / "opt/pawl/kubelet/current").is_symlink()
 
 
@@ -201,9 +204,9 @@ def test_tags_cannot_set_other_flags_or_paths(tmp_path: Path, key: str, value: s
     machine = Machine(tmp_path, **{"pawl:kubernetes": "1.37.0", key: value})
     machine.release("kubelet", "1.37.0")
     (machine.root / "etc/kubernetes/kubelet.env").write_text("FLAGS=--v=2\n")
-    done = machine.boots("release.sh", "binaries", "kubelet")
-    assert (done.returncode, done.stdout) == (1, "")
-    assert "not allowed" in done.stderr
+    result = machine.boots("release.sh", "binaries", "kubelet")
+    assert (result.returncode, result.stdout) == (1, "")
+    assert "not allowed" in result.stderr
 
 
 def test_etcd_installs_only_the_files_that_terraform_passes_checksums_for(tmp_path: Path) -> None:
@@ -213,6 +216,6 @@ def test_etcd_installs_only_the_files_that_terraform_passes_checksums_for(tmp_pa
     (machine.root / "etc/etcd").mkdir()
     (machine.root / "etc/etcd/etcd.env").write_text("FLAGS=--name=etcd-1\n")
     machine.environment["SHA256SUMS"] = f"{hashlib.sha256(b'etcd 3.6.14').hexdigest()}  etcd\n"
-    done = machine.boots("release.sh", "binaries", "etcd")
-    assert (done.returncode, done.stdout) == (0, "enable --now etcd.service\n"), done.stderr
+    result = machine.boots("release.sh", "binaries", "etcd")
+    assert (result.returncode, result.stdout) == (0, "enable --now etcd.service\n"), result.stderr
     assert [f.name for f in (machine.root / "opt/pawl/etcd/current/").iterdir()] == ["etcd"]

@@ -1,4 +1,4 @@
-"""AWS without AWS: which calls pawl makes, what refusals mean, and whose host key is trusted."""
+"""Offline AWS tests: IAM policies, error classification and trusted host keys."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ from pawl.infra.aws.host_keys import KnownHosts, parse_host_keys
 from support.paths import ROOT
 
 SERVICES = {"ec2": "ec2", "autoscaling": "autoscaling"}
-BALANCING = "elasticloadbalancing"
-"""What IAM calls both kinds of load balancers."""
+ELB_SERVICE = "elasticloadbalancing"
+"""The IAM service name for both kinds of load balancer."""
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJqkJ4cQ1b1m0D8vB2m2m0m4m3f9l6eY2qk9y4b0aZxq"
 
 
@@ -36,24 +36,24 @@ def calls() -> Iterator[tuple[str, str]]:
 
 
 def action(service: str, operation: str) -> str:
-    """Return what IAM calls an operation; botocore's own model knows its name."""
+    """Return the IAM action name of an operation, using botocore's service model."""
     names = get_session().get_service_model(service).operation_names
     (name,) = [n for n in names if xform_name(n) == operation]
-    return f"{SERVICES.get(service, BALANCING)}:{name}"
+    return f"{SERVICES.get(service, ELB_SERVICE)}:{name}"
 
 
 def allowed(policy: str) -> set[str]:
-    told: dict[str, Any] = json.loads((ROOT / f"deploy/aws/iam/{policy}.json").read_text())
-    actions = [s["Action"] for s in told["Statement"]]
+    document: dict[str, Any] = json.loads((ROOT / f"deploy/aws/iam/{policy}.json").read_text())
+    actions = [s["Action"] for s in document["Statement"]]
     return {a for each in actions for a in ([each] if isinstance(each, str) else each)}
 
 
-def test_the_policies_allow_every_call_that_pawl_makes_and_no_other() -> None:
-    made = {action(*call) for call in calls()}
-    assert len(made) > 15
-    reads = {a for a in made if a.partition(":")[2].startswith("Describe")}
+def test_policies_allow_exactly_the_calls_that_pawl_makes() -> None:
+    used = {action(*call) for call in calls()}
+    assert len(used) > 15
+    reads = {a for a in used if a.partition(":")[2].startswith("Describe")}
     assert allowed("read") == reads
-    assert allowed("run") == made - reads
+    assert allowed("run") == used - reads
 
 
 def test_write_access_is_scoped_to_one_cluster() -> None:
@@ -68,19 +68,19 @@ def test_write_access_is_scoped_to_one_cluster() -> None:
             assert scope == {"aws:ResourceTag/pawl-cluster": "CLUSTER"}
 
 
-def test_what_passes_by_itself_is_waited_for() -> None:
-    """Auto Scaling refuses a change while it works on the one before."""
-    passes = set[str]()
+def test_transient_errors_are_classified_as_temporary() -> None:
+    """Auto Scaling rejects a change while the previous change is in progress."""
+    transient = set[str]()
     for service, operation in calls():
         model = get_session().get_service_model(service)
         (name,) = [n for n in model.operation_names if xform_name(n) == operation]
         for error in model.operation_model(name).error_shapes:
             status = error.metadata["error"]["httpStatusCode"]
             if status >= 500 or error.error_code.endswith(("InUse", "InProgress")):
-                passes.add(error.error_code)
-                told = classify_error(service, operation, error.error_code, "", status)
-                assert isinstance(told, Temporary), (operation, error.error_code)
-    assert {"ResourceContention", "ResourceInUse", "ScalingActivityInProgress"} <= passes
+                transient.add(error.error_code)
+                reported = classify_error(service, operation, error.error_code, "", status)
+                assert isinstance(reported, Temporary), (operation, error.error_code)
+    assert {"ResourceContention", "ResourceInUse", "ScalingActivityInProgress"} <= transient
 
 
 @pytest.mark.parametrize(
@@ -92,13 +92,13 @@ def test_what_passes_by_itself_is_waited_for() -> None:
         ("ValidationError", AwsError, "AWS rejected ec2 describe_instances: it says why."),
     ],
 )
-def test_what_a_refusal_means(code: str, kind: type[StepFailed], told: str) -> None:
+def test_aws_errors_are_classified(code: str, kind: type[StepFailed], told: str) -> None:
     error = classify_error("ec2", "describe_instances", code, "it says why.")
     assert type(error) is kind
     assert told in str(error)
 
 
-def test_host_keys_are_those_of_the_last_boot() -> None:
+def test_host_keys_come_from_the_last_boot() -> None:
     begin, end = "-----BEGIN SSH HOST KEY KEYS-----", "-----END SSH HOST KEY KEYS-----"
     old = KEY.replace("JqkJ", "JqkX")
     console = (
@@ -108,7 +108,7 @@ def test_host_keys_are_those_of_the_last_boot() -> None:
     assert parse_host_keys(f"{KEY}\n{begin}") == ()
 
 
-def test_an_address_that_is_given_to_another_machine_gets_its_key(tmp_path: Path) -> None:
+def test_reused_address_gets_the_key_of_the_new_instance(tmp_path: Path) -> None:
     file = tmp_path / "known_hosts"
     file.write_text("10.0.0.1 ssh-ed25519 OLD\n10.0.0.12 ssh-ed25519 OTHER\n@cert-authority * K\n")
     file.chmod(0o600)
@@ -116,7 +116,9 @@ def test_an_address_that_is_given_to_another_machine_gets_its_key(tmp_path: Path
     known.put("10.0.0.1", (KEY,), "i-1")
     assert known.has_key("10.0.0.1", "i-1")
     assert not known.has_key("10.0.0.2", "i-1")
-    assert not known.has_key("10.0.0.1", "i-2"), "it would never be asked for its own key"
+    assert not known.has_key("10.0.0.1", "i-2"), (
+        "the key of the new instance would never be fetched"
+    )
     known.put("10.0.0.1", (KEY,), "i-2")
     assert file.read_text().splitlines() == [
         "10.0.0.12 ssh-ed25519 OTHER",
@@ -127,7 +129,7 @@ def test_an_address_that_is_given_to_another_machine_gets_its_key(tmp_path: Path
     assert [f.name for f in tmp_path.iterdir()] == ["known_hosts"]
 
 
-def test_a_link_stays_one(tmp_path: Path) -> None:
+def test_known_hosts_symlink_is_preserved(tmp_path: Path) -> None:
     (tmp_path / "known_hosts").symlink_to(tmp_path / "settings")
     (tmp_path / "settings").write_text("10.0.0.12 ssh-ed25519 OTHER\n")
     KnownHosts(tmp_path / "known_hosts", 22).put("10.0.0.1", (KEY,), "i-1")
@@ -140,8 +142,8 @@ def _learn(file: Path, network: int) -> None:
         KnownHosts(file, 22).put(f"10.0.{network}.{host}", (KEY,), "i-1")
 
 
-def test_runs_of_two_clusters_learn_keys_into_one_file(tmp_path: Path) -> None:
-    """Each wrote back what it had read, without the keys that the other had learnt meanwhile."""
+def test_concurrent_runs_add_keys_to_the_same_file(tmp_path: Path) -> None:
+    """Regression test: each process overwrote the keys that the other had just added."""
     file = tmp_path / "known_hosts"
     others = [Process(target=_learn, args=(file, n)) for n in range(2)]
     for other in others:
@@ -151,7 +153,7 @@ def test_runs_of_two_clusters_learn_keys_into_one_file(tmp_path: Path) -> None:
     assert len(file.read_text().splitlines()) == 80
 
 
-def test_another_port_has_entries_of_its_own(tmp_path: Path) -> None:
+def test_known_hosts_entries_are_per_port(tmp_path: Path) -> None:
     known = KnownHosts(tmp_path / "known_hosts", 2222)
     known.put("10.0.0.1", (KEY,), "i-1")
     assert known.has_key("10.0.0.1", "i-1")

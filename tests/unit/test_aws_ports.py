@@ -1,4 +1,4 @@
-"""API servers as AWS knows them: by their address, and the port that they were registered with."""
+"""API servers as AWS load balancer targets, identified by address and registered port."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from pawl.infra.aws.api import BotoClient
 from pawl.infra.aws.targets import TargetGroup, instance_ids
 
 
-def test_a_target_is_named_with_the_port_that_it_was_registered_with() -> None:
-    """Else AWS leaves it where it is, without a word, and registers it a second time."""
-    asked: list[tuple[str, Any]] = []
+def test_target_is_identified_with_its_registered_port() -> None:
+    """Without the port, AWS silently keeps the target and then registers it a second time."""
+    requests: list[tuple[str, Any]] = []
 
     async def aws(service: str, operation: str, /, **arguments: Any) -> dict[str, Any]:
-        asked.append((operation, arguments.get("Targets")))
+        requests.append((operation, arguments.get("Targets")))
         health = {"Target": {"Id": "i-1", "Port": 6443}, "TargetHealth": {"State": "healthy"}}
         return {"TargetHealthDescriptions": [health]}
 
@@ -32,14 +32,14 @@ def test_a_target_is_named_with_the_port_that_it_was_registered_with() -> None:
         await group.register("i-2")
 
     anyio.run(test)
-    assert asked[1:] == [
+    assert requests[1:] == [
         ("deregister_targets", [{"Id": "i-1", "Port": 6443}]),
         ("register_targets", [{"Id": "i-2", "Port": 6443}]),
     ]
 
 
-def test_a_server_that_is_known_by_its_address_is_asked_for_in_no_group_of_machines() -> None:
-    """AWS wants the id of an instance there."""
+def test_ip_target_is_not_looked_up_in_auto_scaling_groups() -> None:
+    """That lookup requires an instance ID."""
 
     async def aws(service: str, operation: str, /, **arguments: Any) -> dict[str, Any]:
         assert operation == "describe_target_groups"
@@ -48,13 +48,13 @@ def test_a_server_that_is_known_by_its_address_is_asked_for_in_no_group_of_machi
     anyio.run(TargetGroup(aws, "arn").check_can_deregister, "2001:db8:0:0:1:2:3:4")
 
 
-def test_hosts_that_pawl_yaml_names_by_dns_are_found() -> None:
-    """They seemed to be out of the load balancer, all of them."""
+def test_hosts_configured_by_dns_name_are_found() -> None:
+    """Regression test: all such hosts appeared to be missing from the load balancer."""
 
     async def aws(service: str, operation: str, /, **arguments: Any) -> dict[str, Any]:
-        (asked,) = arguments["Filters"]
+        (requests,) = arguments["Filters"]
         machine = {"InstanceId": "i-1", "PrivateIpAddress": "127.0.0.1"}
-        found = [machine] if asked["Values"] == ["127.0.0.1"] else []
+        found = [machine] if requests["Values"] == ["127.0.0.1"] else []
         return {"Reservations": [{"Instances": found}]}
 
     async def test() -> dict[str, str]:
@@ -64,39 +64,39 @@ def test_hosts_that_pawl_yaml_names_by_dns_are_found() -> None:
     assert anyio.run(test) == {"cp-1": "i-1"}
 
 
-class OnlyRenewed(BaseHTTPRequestHandler):
-    """Auto Scaling, for which all credentials but RENEWED have run out."""
+class ExpiringCredentialsHandler(BaseHTTPRequestHandler):
+    """A fake Auto Scaling API that treats every credential except RENEWED as expired."""
 
     def do_POST(self) -> None:
         self.rfile.read(int(self.headers["Content-Length"]))
         known = "Credential=RENEWED/" in self.headers["Authorization"]
-        said = "<Error><Code>ExpiredToken</Code></Error>"
-        body = b"<R/>" if known else f"<ErrorResponse>{said}</ErrorResponse>".encode()
+        error_xml = "<Error><Code>ExpiredToken</Code></Error>"
+        body = b"<R/>" if known else f"<ErrorResponse>{error_xml}</ErrorResponse>".encode()
         self.send_response(200 if known else 403)
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
         self.wfile.write(body)
 
 
-def test_credentials_that_were_renewed_in_a_run_are_used(
+def test_credentials_renewed_during_a_run_are_used(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Those of a role last an hour, and a run may take longer."""
+    """Role credentials expire after an hour, and a run can take longer."""
     file = tmp_path / "credentials"
     monkeypatch.setenv("AWS_SHARED_CREDENTIALS_FILE", str(file))
     for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_PROFILE"):
         monkeypatch.delenv(name, raising=False)
-    server = HTTPServer(("127.0.0.1", 0), OnlyRenewed)
+    server = HTTPServer(("127.0.0.1", 0), ExpiringCredentialsHandler)
     Thread(target=server.serve_forever, daemon=True).start()
     aws = BotoClient("eu-central-1", f"http://127.0.0.1:{server.server_port}")
 
-    async def ask(key: str) -> None:
+    async def query(key: str) -> None:
         file.write_text(f"[default]\naws_access_key_id={key}\naws_secret_access_key=x\n")
         await aws("autoscaling", "suspend_processes", AutoScalingGroupName="web")
 
     try:
         with pytest.raises(Unreachable, match="renew them"):
-            anyio.run(ask, "OLD")
-        anyio.run(ask, "RENEWED")
+            anyio.run(query, "OLD")
+        anyio.run(query, "RENEWED")
     finally:
         server.shutdown()

@@ -1,4 +1,4 @@
-"""Capacity on the nodes that stay: a lack is told only where no placement could help."""
+"""Capacity of the remaining nodes: a shortage is reported only if no placement is possible."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def pod(name: str, where: str, cpu: int = 400, **more: object) -> Pod:
     )  # fmt: skip
 
 
-def room(*items: WatchedNode | Pod) -> CapacityTracker:
+def make_tracker(*items: WatchedNode | Pod) -> CapacityTracker:
     found = CapacityTracker()
     nodes = tuple(i for i in items if isinstance(i, WatchedNode))
     found.apply(Listed(what="nodes", items=nodes))
@@ -34,68 +34,70 @@ def room(*items: WatchedNode | Pod) -> CapacityTracker:
 OLD = node("old", closed=True)
 
 
-def test_what_still_has_to_move_must_fit() -> None:
-    assert not room(OLD, node("new"), pod("a", "old"), pod("b", "new")).shortage({"old"})
-    told = room(OLD, node("new"), pod("a", "old"), pod("b", "new", 700)).shortage({"old"})
-    assert told == (
+def test_pods_still_to_be_moved_must_fit() -> None:
+    assert not make_tracker(OLD, node("new"), pod("a", "old"), pod("b", "new")).shortage({"old"})
+    shortage = make_tracker(OLD, node("new"), pod("a", "old"), pod("b", "new", 700)).shortage(
+        {"old"}
+    )
+    assert shortage == (
         "Not enough capacity: 1 schedulable node has 300m CPU free in total, but the pods that "
         "still have to leave old request 400m CPU."
     )
 
 
-def test_pods_are_counted_by_places_too() -> None:
+def test_pod_slots_count_as_capacity() -> None:
     crowd = [pod(f"p{i}", "new", 0) for i in range(10)]
-    told = room(OLD, node("new"), pod("a", "old"), *crowd).shortage({"old"})
-    assert "has 0 pod slots free" in told
+    shortage = make_tracker(OLD, node("new"), pod("a", "old"), *crowd).shortage({"old"})
+    assert "has 0 pod slots free" in shortage
 
 
-def test_a_successor_counts_once() -> None:
-    """A pod that is released or ends is not counted beside the one that comes in its place."""
+def test_replacement_pod_is_counted_once() -> None:
+    """A released or terminating pod is not counted in addition to its replacement."""
     for gone in ({"released": "ReplicaSet/web-1", "owner": ""}, {"terminating": True}):
-        bound = room(OLD, node("new", 400), pod("a", "old", **gone), pod("b", "new"))
+        bound = make_tracker(OLD, node("new", 400), pod("a", "old", **gone), pod("b", "new"))
         assert not bound.shortage({"old"})
-        waits = room(OLD, node("new", 400), pod("a", "old", **gone), pod("b", ""))
+        waits = make_tracker(OLD, node("new", 400), pod("a", "old", **gone), pod("b", ""))
         assert not waits.shortage({"old"})
-        lost = room(OLD, node("new", 300), pod("a", "old", **gone), pod("b", ""))
+        lost = make_tracker(OLD, node("new", 300), pod("a", "old", **gone), pod("b", ""))
         assert "request 400m CPU" in lost.shortage({"old"})
 
 
-def test_pods_of_others_that_wait_for_a_node_are_no_matter_of_the_move() -> None:
+def test_unrelated_pending_pods_are_ignored() -> None:
     other = pod("c", "", 9000, owner="ReplicaSet/other-1")
-    assert not room(OLD, node("new"), pod("a", "old"), other).shortage({"old"})
+    assert not make_tracker(OLD, node("new"), pod("a", "old"), other).shortage({"old"})
 
 
-def test_what_belongs_to_the_node_or_has_ended_does_not_move() -> None:
+def test_node_bound_and_finished_pods_need_no_capacity() -> None:
     for stays in ({"mirror": True}, {"owner": "DaemonSet/net"}, {"finished": True}):
-        assert not room(OLD, node("new", 0), pod("a", "old", **stays)).shortage({"old"})
+        assert not make_tracker(OLD, node("new", 0), pod("a", "old", **stays)).shortage({"old"})
 
 
-def test_a_node_that_takes_no_pods_is_no_room() -> None:
+def test_unschedulable_node_provides_no_capacity() -> None:
     for no in ({"ready": False}, {"unschedulable": True}, {"closed": True}):
-        assert room(OLD, node("new", **no), pod("a", "old")).shortage({"old"})
+        assert make_tracker(OLD, node("new", **no), pod("a", "old")).shortage({"old"})
 
 
-def test_where_a_node_does_not_tell_nothing_is_told() -> None:
-    assert not room(OLD, WatchedNode(name="new"), pod("a", "old", 9000)).shortage({"old"})
+def test_no_shortage_is_reported_when_node_capacity_is_unknown() -> None:
+    assert not make_tracker(OLD, WatchedNode(name="new"), pod("a", "old", 9000)).shortage({"old"})
 
 
-def test_what_changes_no_sum_is_no_reason_to_look() -> None:
-    seen = room(OLD, node("new"), pod("a", "old"))
+def test_irrelevant_events_do_not_trigger_a_recheck() -> None:
+    seen = make_tracker(OLD, node("new"), pod("a", "old"))
     assert not seen.apply(Upserted(what="pods", item=pod("a", "old", ready=True)))
     assert not seen.apply(Upserted(what="nodes", item=node("new")))
     assert not seen.apply(
         Upserted(what="budgets", item=WatchedBudget(namespace="a", name="b", allowed=1))
     )
     for matters in ({"terminating": True}, {"finished": True}, {"released": "x/y", "owner": ""}):
-        assert room(OLD, pod("a", "old")).apply(
+        assert make_tracker(OLD, pod("a", "old")).apply(
             Upserted(what="pods", item=pod("a", "old", **matters))
         )
     assert seen.apply(Upserted(what="pods", item=pod("a", "new")))
     assert seen.apply(Upserted(what="nodes", item=node("new", ready=False)))
 
 
-def test_changes_come_to_the_same_as_a_new_list() -> None:
-    changed = room(OLD, node("new"), pod("a", "old"), pod("b", "new", 700))
+def test_incremental_updates_match_a_relist() -> None:
+    changed = make_tracker(OLD, node("new"), pod("a", "old"), pod("b", "new", 700))
     changed.apply(Deleted(what="pods", item=pod("b", "new")))
     assert not changed.shortage({"old"})
     changed.apply(Upserted(what="pods", item=pod("a", "old", terminating=True)))
@@ -113,8 +115,8 @@ def test_changes_come_to_the_same_as_a_new_list() -> None:
     st.lists(st.integers(0, 1000), min_size=1, max_size=4),
     st.lists(st.integers(0, 600), max_size=4),
 )
-def test_what_has_a_placement_is_never_said_to_lack_room(has: list[int], asks: list[int]) -> None:
-    """Every placement is tried."""
+def test_no_shortage_is_reported_when_a_placement_exists(has: list[int], asks: list[int]) -> None:
+    """Compare the result with a brute-force search over all placements."""
     fits = any(
         all(
             sum(a for a, to in zip(asks, where, strict=True) if to == i) <= cpu
@@ -123,7 +125,7 @@ def test_what_has_a_placement_is_never_said_to_lack_room(has: list[int], asks: l
         for where in itertools.product(range(len(has)), repeat=len(asks))
     )
     nodes = [node(f"n{i}", cpu) for i, cpu in enumerate(has)]
-    told = room(OLD, *nodes, *(pod(f"p{i}", "old", a) for i, a in enumerate(asks))).shortage(
-        {"old"}
-    )
-    assert not (fits and told)
+    shortage = make_tracker(
+        OLD, *nodes, *(pod(f"p{i}", "old", a) for i, a in enumerate(asks))
+    ).shortage({"old"})
+    assert not (fits and shortage)

@@ -1,4 +1,4 @@
-"""Release notes: found wherever they hide, each once, and judged only by facts."""
+"""Release notes: extraction, deduplication and evaluation against cluster facts."""
 
 from __future__ import annotations
 
@@ -86,11 +86,11 @@ filename | sha512 hash
 
 NOTES = NOTES.replace("(URL/", "(https://github.com/kubernetes/kubernetes/pull/")
 
-HERE = Version.parse("1.36.6")
+CURRENT = Version.parse("1.36.6")
 
 
 def notes(to: str = "1.37.1") -> dict[int, ReleaseNote]:
-    return {i.prs[0]: i for i in between([NOTES], HERE, Version.parse(to))}
+    return {i.prs[0]: i for i in between([NOTES], CURRENT, Version.parse(to))}
 
 
 def state(*flags: str, reachable: bool = True, runtime: str = "containerd://2.2.0") -> ClusterState:
@@ -104,7 +104,7 @@ def state(*flags: str, reachable: bool = True, runtime: str = "containerd://2.2.
     )
 
 
-def test_everything_that_matters_is_found_once_with_section_pr_and_sig() -> None:
+def test_relevant_notes_are_found_once_with_section_pr_and_sig() -> None:
     found = notes()
     assert set(found) == {10, 11, 13, 14, 15}
     assert found[11].category == "urgent"
@@ -127,23 +127,25 @@ def test_everything_that_matters_is_found_once_with_section_pr_and_sig() -> None
         ("API Change", "`A` may be removed; the flag `--a` is removed now", "removal"),
     ],
 )
-def test_what_is_announced_is_told_apart_from_what_is_gone(
+def test_deprecations_are_distinguished_from_removals(
     section: str, text: str, category: str
 ) -> None:
     notes = f"# v1.37.0\n\n## Changes by Kind\n\n### {section}\n\n- {text}. ([#7](URL/7))\n"
-    (item,) = between([notes.replace("(URL/", "(https://x/pull/")], HERE, Version.parse("1.37.0"))
+    (item,) = between(
+        [notes.replace("(URL/", "(https://x/pull/")], CURRENT, Version.parse("1.37.0")
+    )
     assert item.category == category
 
 
-def test_sigs_that_a_minor_leaves_out_are_those_of_its_alphas() -> None:
-    """The notes of v1.24.0 name no SIG at all."""
+def test_missing_sigs_are_taken_from_alpha_releases() -> None:
+    """The release notes of v1.24.0 list no SIGs."""
     bare = re.sub(r" \[SIG [^\]]*\]$", "", NOTES, flags=re.M)
     alpha = "# v1.37.0-alpha.1\n\n### Feature\n\n- X ([#13](https://x/pull/13)) [SIG A, B, and C]\n"
-    found = {i.prs[0]: i.sigs for i in between([bare + alpha], HERE, Version.parse("1.37.0"))}
+    found = {i.prs[0]: i.sigs for i in between([bare + alpha], CURRENT, Version.parse("1.37.0"))}
     assert (found[13], found[14]) == (("A", "B", "C"), ())
 
 
-def test_exact_versions_bound_it() -> None:
+def test_notes_are_bounded_by_exact_versions() -> None:
     assert not between([NOTES], Version.parse("1.37.1"), Version.parse("1.37.9"))
     only = between([NOTES], Version.parse("1.37.0"), Version.parse("1.37.1"))
     assert [(i.version, i.prs) for i in only] == [("1.37.1", (10,))]
@@ -159,9 +161,7 @@ def test_exact_versions_bound_it() -> None:
         ("1.37.1", "1.37.3", "v1.37.3"),
     ],
 )
-def test_a_file_that_is_older_than_a_release_is_not_its_notes(
-    since: str, to: str, what: str
-) -> None:
+def test_changelog_older_than_the_release_is_incomplete(since: str, to: str, what: str) -> None:
     bounds = Version.parse(since), Version.parse(to)
     assert missing_release(NOTES, *bounds, Minor(1, 37)) == what
     only_a_candidate = NOTES.replace("# v1.37.0\n", "# v1.37.0-rc.1\n")
@@ -169,7 +169,7 @@ def test_a_file_that_is_older_than_a_release_is_not_its_notes(
         assert missing_release(only_a_candidate, *bounds, Minor(1, 37)) == "v1.37.0"
 
 
-def test_an_old_file_is_not_read_and_the_shipped_urgent_notes_stand_in(
+def test_outdated_changelog_falls_back_to_shipped_urgent_notes(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     old = NOTES.replace("# v1.37.0\n", "# v1.37.0-rc.1\n").replace(
@@ -179,9 +179,9 @@ def test_an_old_file_is_not_read_and_the_shipped_urgent_notes_stand_in(
     (tmp_path / "CHANGELOG-1.36.md").write_text("# v1.36.0\n")
     acks = tmp_path / "acks.json"
     assert command("1.36", "1.37", source=str(tmp_path), acks=acks) == 2
-    said = capsys.readouterr().out
-    assert "has no notes for v1.37.0" in said
-    assert "138572-57d9d1" in said
+    output = capsys.readouterr().out
+    assert "has no notes for v1.37.0" in output
+    assert "138572-57d9d1" in output
 
 
 def test_evidence_names_the_host_the_flag_the_gate_and_the_object() -> None:
@@ -190,18 +190,18 @@ def test_evidence_names_the_host_the_flag_the_gate_and_the_object() -> None:
         (Use("scheduling.k8s.io/v1alpha2", "Workload", "a.yaml:3"),),
     )
     found = notes()
-    for pr, says in ((10, "kubelet on w1 runs with --boot-id-file"),
+    for pr, expected in ((10, "kubelet on w1 runs with --boot-id-file"),
                      (13, "kubelet on w1 sets GangScheduling=true"),
                      (14, "a.yaml:3 uses scheduling.k8s.io/v1alpha2 Workload")):  # fmt: skip
         verdict, evidence = evaluate_note(found[pr], facts, default_release_data())
         assert verdict == "applies"
-        assert says in evidence
+        assert expected in evidence
 
 
 def in_use(host: Host, **fields: object) -> HostUse:
-    """What a host of `cluster` has in use, all of it read."""
-    programs = WORKER if "worker" in host.roles else CONTROL_PLANE
-    flags = tuple(FlagUse(component=c, flag="--v=2", path="/x.env", line=1) for c in programs)
+    """Return fully collected usage data for a host of `cluster`."""
+    binaries = WORKER if "worker" in host.roles else CONTROL_PLANE
+    flags = tuple(FlagUse(component=c, flag="--v=2", path="/x.env", line=1) for c in binaries)
     return replace(HostUse(host=host.name, flags=flags), **fields)
 
 
@@ -209,51 +209,51 @@ HOSTS = [h for h in cluster().hosts if {"control-plane", "worker"} & set(h.roles
 ALL_READ = Facts(cluster(), (), tuple(map(in_use, HOSTS)))
 
 
-def test_it_does_not_apply_only_where_facts_rule_it_out() -> None:
+def test_note_does_not_apply_only_if_facts_rule_it_out() -> None:
     found = notes()
     for pr in (10, 13, 14, 15):
         assert evaluate_note(found[pr], ALL_READ, default_release_data())[0] == "does not apply", pr
     assert evaluate_note(found[11], ALL_READ, default_release_data())[0] == "needs a person"
 
 
-def but(**fields: object) -> Facts:
+def facts_with(**fields: object) -> Facts:
     return dataclasses.replace(ALL_READ, **fields)  # type: ignore[arg-type]
 
 
-STRANGER = Node(name="somebody-else's", os_image="Debian")
+UNKNOWN_NODE = Node(name="somebody-else's", os_image="Debian")
 DENIED = in_use(HOSTS[0], unread=(Unread(source="/x", why="denied"),))
 REST = tuple(map(in_use, HOSTS[1:]))
 NOT_READ = {
     "no facts at all": Facts(),
-    "a saved state holds the flags of one file": but(in_use=None),
-    "one host": but(in_use=REST),
-    "a host of which nothing was found": but(in_use=(in_use(HOSTS[0], flags=()), *REST)),
-    "one file": but(in_use=(DENIED, *REST)),
-    "a node that is none of the hosts": but(
-        state=replace(cluster(), nodes=(*cluster().nodes, STRANGER))
+    "a saved state holds the flags of one file": facts_with(in_use=None),
+    "one host": facts_with(in_use=REST),
+    "a host of which nothing was found": facts_with(in_use=(in_use(HOSTS[0], flags=()), *REST)),
+    "one file": facts_with(in_use=(DENIED, *REST)),
+    "a node that is none of the hosts": facts_with(
+        state=replace(cluster(), nodes=(*cluster().nodes, UNKNOWN_NODE))
     ),
-    "the nodes": but(state=replace(cluster(), nodes=())),
+    "the nodes": facts_with(state=replace(cluster(), nodes=())),
 }
 
 
 @pytest.mark.parametrize("pr", [10, 13])
 @pytest.mark.parametrize("facts", NOT_READ.values(), ids=NOT_READ)
-def test_flags_and_gates_that_were_not_read_need_a_person(facts: Facts, pr: int) -> None:
+def test_unread_flags_and_gates_require_manual_review(facts: Facts, pr: int) -> None:
     assert evaluate_note(notes()[pr], facts, default_release_data())[0] == "needs a person"
 
 
-def test_objects_and_programs_that_were_not_read_need_a_person() -> None:
+def test_unread_objects_and_binaries_require_manual_review() -> None:
     found = notes()
-    for facts in (but(uses=None), but(uses_unread=("x.yaml:1: is a template",))):
+    for facts in (facts_with(uses=None), facts_with(uses_unread=("x.yaml:1: is a template",))):
         assert evaluate_note(found[14], facts, default_release_data())[0] == "needs a person"
-    made = tuple(replace(h, installed=()) for h in cluster().hosts)  # static pods: kubeadm's way
-    facts = but(state=replace(cluster(), hosts=made))
+    made = tuple(replace(h, installed=()) for h in cluster().hosts)  # kubeadm uses static pods
+    facts = facts_with(state=replace(cluster(), hosts=made))
     assert evaluate_note(found[15], facts, default_release_data())[0] == "needs a person"
     windows = ReleaseNote(id="1", version="1.37.0", section="Bug", category="removal",
                    text="Removed the Windows `winkernel` mode")  # fmt: skip
     for image, verdict in (("Debian", "does not apply"), ("", "needs a person")):
         nodes = tuple(replace(n, os_image=image) for n in cluster().nodes)
-        facts = but(state=replace(cluster(), nodes=nodes))
+        facts = facts_with(state=replace(cluster(), nodes=nodes))
         assert evaluate_note(windows, facts, default_release_data())[0] == verdict
 
 
@@ -271,9 +271,9 @@ def test_objects_and_programs_that_were_not_read_need_a_person() -> None:
         "Removed the `GangScheduling` feature gate, which may break plugins.",
     ],
 )
-def test_a_note_that_names_more_than_was_looked_for_needs_a_person(text: str) -> None:
+def test_note_with_unchecked_references_requires_manual_review(text: str) -> None:
     notes = f"# v1.37.0\n\n### Other\n\n- {text} ([#7](https://x/pull/7))\n"
-    (item,) = between([notes], HERE, Version.parse("1.37.0"))
+    (item,) = between([notes], CURRENT, Version.parse("1.37.0"))
     verdict, evidence = evaluate_note(item, ALL_READ, default_release_data())
     assert verdict == "needs a person", evidence
 
@@ -302,13 +302,15 @@ WORKLOAD, FLOWS = "scheduling.k8s.io", "flowcontrol.apiserver.k8s.io"
         ("Removed a field of `batch/v1`", "apps/v1 Deployment", "needs a person"),
     ],
 )  # fmt: skip
-def test_an_api_note_is_about_the_version_that_goes(text: str, used: str, verdict: str) -> None:
+def test_api_note_matches_only_the_removed_version(text: str, used: str, verdict: str) -> None:
     item = ReleaseNote(
         id="1", version="1.37.0", section="API Change", category="removal", text=text
     )
     api, kind = used.split()
     assert (
-        evaluate_note(item, but(uses=(Use(api, kind, "a.yaml:1"),)), default_release_data())[0]
+        evaluate_note(item, facts_with(uses=(Use(api, kind, "a.yaml:1"),)), default_release_data())[
+            0
+        ]
         == verdict
     )
     alone = Facts(None, (Use(api, kind, "a.yaml:1"),))  # manifests without a cluster count too
@@ -347,11 +349,13 @@ def test_an_api_note_is_about_the_version_that_goes(text: str, used: str, verdic
         ("Feature", "The new `X` feature gate must be enabled to use it", ""),
     ],
 )  # fmt: skip
-def test_what_breaks_is_found_in_every_section(section: str, text: str, category: str) -> None:
+def test_breaking_changes_are_found_in_every_section(
+    section: str, text: str, category: str
+) -> None:
     notes = (
         f"# v1.37.0\n\n## Changes by Kind\n\n### {section}\n\n- {text}. ([#7](https://x/pull/7))\n"
     )
-    found = between([notes], HERE, Version.parse("1.37.0"))
+    found = between([notes], CURRENT, Version.parse("1.37.0"))
     assert [i.category for i in found] == [category] * bool(category)
 
 
@@ -414,8 +418,8 @@ def test_the_command_reads_offline_and_keeps_acknowledgements(
         command("1.37", "1.36", **run)  # type: ignore[arg-type]
 
 
-def test_a_manifest_that_cannot_be_read_is_told_and_the_rest_counts(tmp_path: Path) -> None:
-    """What was not seen must not rule a note out."""
+def test_unreadable_manifest_is_reported_and_others_are_still_used(tmp_path: Path) -> None:
+    """A manifest that could not be read must not rule out a note."""
     file = tmp_path / "x.yaml"
     cron = "apiVersion: batch/v1\nkind: CronJob\n"
     for encoding in ("utf-8", "utf-16"):
@@ -437,7 +441,7 @@ def test_a_manifest_that_cannot_be_read_is_told_and_the_rest_counts(tmp_path: Pa
         uses((str(tmp_path / "absent"),))
 
 
-def test_a_chart_in_the_tree_leaves_the_notes(
+def test_notes_are_still_shown_when_the_tree_contains_a_chart(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (tmp_path / "CHANGELOG-1.37.md").write_text(NOTES)
@@ -445,14 +449,14 @@ def test_a_chart_in_the_tree_leaves_the_notes(
     run = {"source": str(tmp_path), "manifests": (str(tmp_path),), "acks": tmp_path / "acks"}
     ack = {"ack": (notes()[11].id,), "by": "Ada"}
     assert command("1.36", "1.37", **run, **ack) == 3  # type: ignore[arg-type]
-    said = capsys.readouterr().out
-    assert "ingress.yaml:1: is a template" in said
-    assert "Dropped the API" in said
+    output = capsys.readouterr().out
+    assert "ingress.yaml:1: is a template" in output
+    assert "Dropped the API" in output
     assert command("1.36", "1.37", **run, output="html") == 3  # type: ignore[arg-type]
     assert "ingress.yaml:1: is a template" in capsys.readouterr().out
 
 
-def test_manifests_in_json_are_evidence_and_a_link_elsewhere_is_told(tmp_path: Path) -> None:
+def test_json_manifests_are_evidence_and_external_symlinks_are_reported(tmp_path: Path) -> None:
     apps, shared = tmp_path / "apps", tmp_path / "shared"
     for directory in (apps, shared):
         directory.mkdir()
@@ -475,7 +479,7 @@ def test_manifests_in_json_are_evidence_and_a_link_elsewhere_is_told(tmp_path: P
     ]  # fmt: skip
 
 
-def test_the_same_evidence_of_many_hosts_is_no_screen_full() -> None:
+def test_long_evidence_lists_are_truncated() -> None:
     where = tuple(Use("scheduling.k8s.io/v1alpha2", "Workload", f"{i}.yaml:1") for i in range(300))
     _, evidence = evaluate_note(notes()[14], Facts(uses=where), default_release_data())
     assert len(evidence) == 11
@@ -483,15 +487,15 @@ def test_the_same_evidence_of_many_hosts_is_no_screen_full() -> None:
 
 
 @pytest.mark.parametrize("text", [b"", b"<html>404</html>", b"\xff\xfe#\x00", b"# words\n"])
-def test_what_is_no_changelog_is_not_read(
+def test_invalid_changelog_is_reported_as_unread(
     text: bytes, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (tmp_path / "CHANGELOG-1.37.md").write_bytes(text)
     acks = tmp_path / "acks.json"
     assert command("1.36", "1.37", source=str(tmp_path), acks=acks) == 2
-    said = capsys.readouterr().out
-    assert "**Not read:** " in said
-    assert "138572-57d9d1" in said
+    output = capsys.readouterr().out
+    assert "**Not read:** " in output
+    assert "138572-57d9d1" in output
     (tmp_path / "CHANGELOG-1.37.md").write_text(f"\ufeff{NOTES}", encoding="utf-8")
     command("1.36", "1.37", source=str(tmp_path), acks=acks)
     assert "Not read" not in capsys.readouterr().out
@@ -501,33 +505,33 @@ def test_what_is_no_changelog_is_not_read(
         command("1.36", "2.0", source=str(tmp_path), acks=acks)
 
 
-def test_the_note_in_the_example_is_there() -> None:
-    told = re.search(r"changelog (\S+) (\S+) --ack (\S+)", command.__doc__ or "")
-    assert told
-    since, to, name = told.groups()
+def test_note_id_in_help_example_exists() -> None:
+    reported = re.search(r"changelog (\S+) (\S+) --ack (\S+)", command.__doc__ or "")
+    assert reported
+    since, to, name = reported.groups()
     notes = urgent(default_release_data(), Version.parse(f"{since}.0"), Version.parse(f"{to}.0"))
     assert name in [i.id for i in notes.items]
 
 
-def test_notes_are_not_read_where_anybody_could_change_them() -> None:
+def test_changelog_is_not_fetched_over_plain_http() -> None:
     with pytest.raises(Unreachable, match="use https"):
         changelogs.read("1.37", "http://mirror.example/CHANGELOG")
 
 
-def without(program: str, api: ApiFacts) -> Facts:
-    """A cluster that was read whole, where no host has anything of a program."""
+def facts_without(component: str, api: ApiFacts) -> Facts:
+    """Return facts for a fully read cluster in which no host has flags for the given component."""
     hosts = [in_use(host) for host in HOSTS]
-    rest = [replace(u, flags=tuple(f for f in u.flags if f.component != program)) for u in hosts]
-    return but(in_use=tuple(rest), api=api)
+    rest = [replace(u, flags=tuple(f for f in u.flags if f.component != component)) for u in hosts]
+    return facts_with(in_use=tuple(rest), api=api)
 
 
 @pytest.mark.parametrize("program", ["kube-proxy", "kube-scheduler", "kube-controller-manager"])
-def test_a_program_that_is_on_no_host_may_set_a_gate(program: str) -> None:
-    facts = without(program, ApiFacts())
+def test_component_found_on_no_host_may_still_set_a_gate(program: str) -> None:
+    facts = facts_without(program, ApiFacts())
     why = f"the settings of {program} were not read"
     assert evaluate_note(notes()[13], facts, default_release_data()) == ("needs a person", (why,))
     assert evaluate_note(notes()[10], facts, default_release_data())[0] == "does not apply", (
-        "a flag of the kubelet"
+        "the note is about a kubelet flag"
     )
 
 
@@ -543,8 +547,8 @@ GATE = FlagUse(component="kube-proxy", flag="--feature-gates=GangScheduling=true
         ((HostUse(host="DaemonSet", unread=DENIED.unread),), "needs a person"),
     ],
 )
-def test_the_daemon_set_of_kube_proxy_tells_in_place_of_hosts(
+def test_kube_proxy_daemonset_is_used_instead_of_host_data(
     proxies: tuple[HostUse, ...], verdict: str
 ) -> None:
-    facts = without("kube-proxy", ApiFacts(proxies=proxies))
+    facts = facts_without("kube-proxy", ApiFacts(proxies=proxies))
     assert evaluate_note(notes()[13], facts, default_release_data())[0] == verdict

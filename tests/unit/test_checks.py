@@ -1,4 +1,5 @@
-"""Each risk is found, and a healthy cluster has none. Every code is proven and documented."""
+"""Preflight checks detect each risk and pass a healthy cluster. Every code is tested and
+documented."""
 
 from __future__ import annotations
 
@@ -106,11 +107,11 @@ def node(**changes: object) -> Callable[[], ClusterState]:
     return make
 
 
-def of(**changes: object) -> Callable[[], ClusterState]:
+def cluster_with(**changes: object) -> Callable[[], ClusterState]:
     return lambda: replace(cluster(), **changes)
 
 
-def part(name: str, component: str, **changes: object) -> Callable[[], ClusterState]:
+def with_component(name: str, component: str, **changes: object) -> Callable[[], ClusterState]:
     return lambda: edits.installed(cluster(), name, component, **changes)
 
 
@@ -133,7 +134,7 @@ def drained() -> ClusterState:
     return replace(s, balancer=(replace(first, admin="maint"), *rest))
 
 
-def stopped_mid_swap(component: str, name: str, versions: tuple[str, ...]) -> ClusterState:
+def stopped_mid_upgrade(component: str, name: str, versions: tuple[str, ...]) -> ClusterState:
     ready = {v: {} for v in versions}
     s = edits.installed(edits.stopped(cluster(), name, component), name, component, ready=ready)
     return replace(
@@ -152,7 +153,7 @@ def stopped_mid_swap(component: str, name: str, versions: tuple[str, ...]) -> Cl
 
 
 def budget(**changes: object) -> DisruptionBudget:
-    whole: dict[str, object] = {
+    defaults: dict[str, object] = {
         "namespace": "shop",
         "name": "web",
         "allowed": 1,
@@ -161,11 +162,11 @@ def budget(**changes: object) -> DisruptionBudget:
         "expected": 3,
         "selected": ("shop/web-1",),
     }
-    return DisruptionBudget(**{**whole, **changes})  # type: ignore[arg-type]
+    return DisruptionBudget(**{**defaults, **changes})  # type: ignore[arg-type]
 
 
-def unseen(**changes: object) -> DisruptionBudget:
-    """A budget over two pods that its controller has not computed yet."""
+def unobserved_budget(**changes: object) -> DisruptionBudget:
+    """Return a PDB over two pods whose status the controller has not computed yet."""
     pods = ("default/web-1", "default/web-2")
     return budget(observed=False, expected=0, desired_healthy=0, selected=pods, **changes)
 
@@ -177,13 +178,13 @@ def workload(desired: int, ready: int) -> Workload:
     return Workload(kind="Deployment", namespace="shop", name="web", desired=desired, ready=ready)
 
 
-def breached() -> ClusterState:
+def skew_violation() -> ClusterState:
     s = cluster()
     first, *rest = s.controllers
     return replace(s, controllers=(replace(first, version="1.37.0"), *rest))
 
 
-def sick_controller() -> ClusterState:
+def unhealthy_controller() -> ClusterState:
     s = cluster()
     first, *rest = s.controllers
     return replace(s, controllers=(replace(first, healthy=False), *rest))
@@ -208,132 +209,168 @@ def only_one_untainted() -> ClusterState:
     return replace(cluster(), nodes=(first, *tainted))
 
 
-def kept_beside() -> ClusterState:
+def with_stray_manifest() -> ClusterState:
     s = edits.installed(cluster(), "cp-1", "kube-apiserver", pod=True)
     files = ("/m/kube-apiserver.yaml", "/m/kube-apiserver.yaml.bak")
     return edits.host(s, "cp-1", manifests={"kube-apiserver": files, "kube-vip": ("/m/vip.yaml",)})
 
 
-ETCD_REPLACE = replace(GOAL, etcd_strategy="replace")
-CP_REPLACE = replace(GOAL, control_plane_strategy="replace")
-NODE_REPLACE = replace(GOAL, node_strategy="replace")
+ETCD_REPLACE = replace(TARGET, etcd_strategy="replace")
+CP_REPLACE = replace(TARGET, control_plane_strategy="replace")
+NODE_REPLACE = replace(TARGET, node_strategy="replace")
 
 B, W = Severity.BLOCKER, Severity.WARNING
 NAME = Setting(name="--name", value="a")
 MOVED_ETCD = Installed(component="etcd", settings=EtcdSettings(member_dir="/new/member"))
 NAME_VARIABLE = replace(NAME, source="environment")
 CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
-    ("E001", B, member(healthy=False), GOAL),
-    ("E002", B, member(version=None), GOAL),
-    ("E003", B, member(alarms=("NOSPACE",)), GOAL),
-    ("E003", B, member(alarms=("CORRUPT",)), GOAL),
-    ("E004", B, member(learner=True), GOAL),
-    ("E005", B, member(leader=True), GOAL),
-    ("E005", B, member(term=9), GOAL),
-    ("E006", B, member(raft_index=9000, applied_index=1), GOAL),
-    ("E007", B, member(db_size=2_000_000_000), GOAL),
-    ("E008", W, sized(members=2), GOAL),
-    ("E025", W, sized(etcd="3.5.9"), replace(GOAL, etcd="")),
-    ("E028", B, part("etcd-1", "etcd", settings=EtcdSettings(given=(NAME, NAME_VARIABLE))), GOAL),
-    ("E029", B, part("etcd-1", "etcd", settings=EtcdSettings(error="it is missing")), GOAL),
-    ("E030", B, part("etcd-1", "etcd", pod=True, settings=EtcdSettings(given=(NAME,))), GOAL),
-    ("E031", B, host("etcd-1", etcd_data="", installed=(MOVED_ETCD,)), GOAL),
-    ("E009", W, sized(members=1), GOAL),
-    ("E010", W, sized(etcd="3.5.25"), GOAL),
-    ("E011", B, sized(), replace(GOAL, etcd="3.6.4")),
-    ("E012", B, part("etcd-1", "etcd", flags=("--enable-v2=true",)), GOAL),
-    ("E012", B, part("etcd-1", "etcd", flags=("--logger=capnslog",), by_environment=True), GOAL),
+    ("E001", B, member(healthy=False), TARGET),
+    ("E002", B, member(version=None), TARGET),
+    ("E003", B, member(alarms=("NOSPACE",)), TARGET),
+    ("E003", B, member(alarms=("CORRUPT",)), TARGET),
+    ("E004", B, member(learner=True), TARGET),
+    ("E005", B, member(leader=True), TARGET),
+    ("E005", B, member(term=9), TARGET),
+    ("E006", B, member(raft_index=9000, applied_index=1), TARGET),
+    ("E007", B, member(db_size=2_000_000_000), TARGET),
+    ("E008", W, sized(members=2), TARGET),
+    ("E025", W, sized(etcd="3.5.9"), replace(TARGET, etcd="")),
+    (
+        "E028",
+        B,
+        with_component("etcd-1", "etcd", settings=EtcdSettings(given=(NAME, NAME_VARIABLE))),
+        TARGET,
+    ),
+    (
+        "E029",
+        B,
+        with_component("etcd-1", "etcd", settings=EtcdSettings(error="it is missing")),
+        TARGET,
+    ),
+    (
+        "E030",
+        B,
+        with_component("etcd-1", "etcd", pod=True, settings=EtcdSettings(given=(NAME,))),
+        TARGET,
+    ),
+    ("E031", B, host("etcd-1", etcd_data="", installed=(MOVED_ETCD,)), TARGET),
+    ("E009", W, sized(members=1), TARGET),
+    ("E010", W, sized(etcd="3.5.25"), TARGET),
+    ("E011", B, sized(), replace(TARGET, etcd="3.6.4")),
+    ("E012", B, with_component("etcd-1", "etcd", flags=("--enable-v2=true",)), TARGET),
+    (
+        "E012",
+        B,
+        with_component("etcd-1", "etcd", flags=("--logger=capnslog",), by_environment=True),
+        TARGET,
+    ),
     (
         "E022",
         W,
-        part("etcd-1", "etcd", flags=("--proxy=on",), by_environment=True),
-        GOAL,
+        with_component("etcd-1", "etcd", flags=("--proxy=on",), by_environment=True),
+        TARGET,
     ),
     (
         "E012",
         W,
-        part("etcd-1", "etcd", flags=("--experimental-memory-mlock",)),
-        replace(GOAL, etcd="3.7.1"),
+        with_component("etcd-1", "etcd", flags=("--experimental-memory-mlock",)),
+        replace(TARGET, etcd="3.7.1"),
     ),
     (
         "E024",
         W,
-        part("etcd-1", "etcd", flags=("--initial-cluster=etcd-1=https://198.18.0.1:2380",)),
-        replace(GOAL, etcd=""),
+        with_component(
+            "etcd-1", "etcd", flags=("--initial-cluster=etcd-1=https://198.18.0.1:2380",)
+        ),
+        replace(TARGET, etcd=""),
     ),
     ("E013", B, member(downgrade_target="3.4.0"), Target(kubernetes="1.37.0")),
-    ("E014", B, sized(), GOAL),
-    ("E015", B, two_clusters, GOAL),
-    ("E016", B, member(host="stranger"), GOAL),
-    ("E018", W, sized(members=4), GOAL),
-    ("E019", W, lambda: stopped_mid_swap("etcd", "etcd-2", ("3.5.33", "3.6.14")), GOAL),
-    ("E020", B, member(version="3.3.27"), GOAL),
+    ("E014", B, sized(), TARGET),
+    ("E015", B, two_clusters, TARGET),
+    ("E016", B, member(host="stranger"), TARGET),
+    ("E018", W, sized(members=4), TARGET),
+    ("E019", W, lambda: stopped_mid_upgrade("etcd", "etcd-2", ("3.5.33", "3.6.14")), TARGET),
+    ("E020", B, member(version="3.3.27"), TARGET),
     ("E023", W, member(version="3.6.14"), Target(kubernetes="1.37.0")),
     ("E021", B, sized(stacked=True), ETCD_REPLACE),
-    ("C001", B, server(ready=False), GOAL),
-    ("C002", B, drained, GOAL),
-    ("C002", W, sized(control_planes=2), GOAL),
-    ("C003", W, sized(control_planes=1), GOAL),
-    ("C004", W, breached, GOAL),
-    ("C004", W, node(kube_proxy="1.32.0"), GOAL),
-    ("C004", B, breached, replace(GOAL, only=("nodes",))),
-    ("C005", W, sized(), replace(GOAL, two_step=False)),
+    ("C001", B, server(ready=False), TARGET),
+    ("C002", B, drained, TARGET),
+    ("C002", W, sized(control_planes=2), TARGET),
+    ("C003", W, sized(control_planes=1), TARGET),
+    ("C004", W, skew_violation, TARGET),
+    ("C004", W, node(kube_proxy="1.32.0"), TARGET),
+    ("C004", B, skew_violation, replace(TARGET, only=("nodes",))),
+    ("C005", W, sized(), replace(TARGET, two_step=False)),
     ("C005", W, sized(kubernetes="1.29.0"), Target(kubernetes="1.30.0")),
-    ("C007", B, sick_controller, GOAL),
+    ("C007", B, unhealthy_controller, TARGET),
     (
         "C008",
         W,
-        lambda: stopped_mid_swap("kube-apiserver", "cp-1", ("1.36.0", "1.37.0")),
-        replace(GOAL, only=("control-plane",)),
+        lambda: stopped_mid_upgrade("kube-apiserver", "cp-1", ("1.36.0", "1.37.0")),
+        replace(TARGET, only=("control-plane",)),
     ),
     (
         "C008",
         B,
-        lambda: stopped_mid_swap("kube-apiserver", "cp-1", ("1.36.0", "1.37.0")),
-        GOAL,
+        lambda: stopped_mid_upgrade("kube-apiserver", "cp-1", ("1.36.0", "1.37.0")),
+        TARGET,
     ),
-    ("C009", W, of(balancer=()), GOAL),
-    ("C010", B, sized(), GOAL),
-    ("C011", W, part("cp-1", "kube-apiserver", flags=("--etcd-servers=https://e:2379",)), GOAL),
-    ("C012", W, part("cp-1", "kube-apiserver", flags=("--v=2",)), GOAL),
+    ("C009", W, cluster_with(balancer=()), TARGET),
+    ("C010", B, sized(), TARGET),
+    (
+        "C011",
+        W,
+        with_component("cp-1", "kube-apiserver", flags=("--etcd-servers=https://e:2379",)),
+        TARGET,
+    ),
+    ("C012", W, with_component("cp-1", "kube-apiserver", flags=("--v=2",)), TARGET),
     ("C013", B, sized(stacked=True), CP_REPLACE),
     (
         "C013",
         B,
-        of(balancer=(BalancerMember(name="cp-1", address="198.18.0.4:6443", fixed=True),)),
+        cluster_with(
+            balancer=(BalancerMember(name="cp-1", address="198.18.0.4:6443", fixed=True),)
+        ),
         CP_REPLACE,
     ),
     ("C013", B, sized(control_plane_nodes=True), CP_REPLACE),
     (
         "C027",
         B,
-        of(balancer=(BalancerMember(name="cp-1", address="a:6443", rewrite_blocker="has `id`"),)),
+        cluster_with(
+            balancer=(BalancerMember(name="cp-1", address="a:6443", rewrite_blocker="has `id`"),)
+        ),
         CP_REPLACE,
     ),
-    ("C028", W, sized(), GOAL),
-    ("C014", W, part("cp-1", "kubectl", chosen="1.34.0"), GOAL),
+    ("C028", W, sized(), TARGET),
+    ("C014", W, with_component("cp-1", "kubectl", chosen="1.34.0"), TARGET),
     (
         "C015",
         W,
-        part("cp-1", "kube-apiserver", flags=("--runtime-config=api/alpha=true",)),
-        GOAL,
+        with_component("cp-1", "kube-apiserver", flags=("--runtime-config=api/alpha=true",)),
+        TARGET,
     ),
     (
         "C015",
         W,
-        part("cp-1", "kube-apiserver", flags=("--feature-gates=A=true,AllAlpha=true",)),
-        GOAL,
+        with_component("cp-1", "kube-apiserver", flags=("--feature-gates=A=true,AllAlpha=true",)),
+        TARGET,
     ),
-    ("C017", W, host("worker-1", asks={"kubelet": "https://198.18.0.4:6443"}), GOAL),
-    ("C018", W, cluster, GOAL),
-    ("H014", B, host("cp-1", missing={"/etc/kubernetes/admin.conf": "kubeadm"}), GOAL),
+    ("C017", W, host("worker-1", asks={"kubelet": "https://198.18.0.4:6443"}), TARGET),
+    ("C018", W, cluster, TARGET),
+    ("H014", B, host("cp-1", missing={"/etc/kubernetes/admin.conf": "kubeadm"}), TARGET),
     ("H014", B, host("cp-1", missing={"/pki/sa.key": "kube-apiserver"}), Target(etcd="3.6.14")),
-    ("C019", B, pods_in("docker://28.5.1"), GOAL),
-    ("C020", B, kept_beside, GOAL),
-    ("C021", B, part("cp-1", "kube-apiserver", flags=("--a=b c",)), GOAL),
-    ("C021", B, part("cp-1", "kube-scheduler", flags=("--a=$B",)), CP_REPLACE),
-    ("H001", B, of(unread=(Unread(source="kube-apiserver cp-1", why="timed out"),)), GOAL),
-    ("H002", B, host("worker-1", reachable=False), GOAL),
+    ("C019", B, pods_in("docker://28.5.1"), TARGET),
+    ("C020", B, with_stray_manifest, TARGET),
+    ("C021", B, with_component("cp-1", "kube-apiserver", flags=("--a=b c",)), TARGET),
+    ("C021", B, with_component("cp-1", "kube-scheduler", flags=("--a=$B",)), CP_REPLACE),
+    (
+        "H001",
+        B,
+        cluster_with(unread=(Unread(source="kube-apiserver cp-1", why="timed out"),)),
+        TARGET,
+    ),
+    ("H002", B, host("worker-1", reachable=False), TARGET),
     (
         "H003",
         B,
@@ -341,14 +378,14 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
             "cp-1",
             certificates=(Certificate(where="/x.crt", subject="x", not_after=TAKEN_AT + 86400),),
         ),
-        GOAL,
+        TARGET,
     ),
-    ("H020", B, startup_problem("invalid"), GOAL),
-    ("H021", B, host("worker-1", kubelet_identity=KubeletIdentity(node_name="other")), GOAL),
-    ("H022", B, startup_problem("swap"), GOAL),
-    ("H022", W, startup_problem("swap"), replace(GOAL, only=("etcd",))),
-    ("H023", B, startup_problem("checkpoint"), GOAL),
-    ("H024", B, startup_problem("manifest", "kube-apiserver"), GOAL),
+    ("H020", B, startup_problem("invalid"), TARGET),
+    ("H021", B, host("worker-1", kubelet_identity=KubeletIdentity(node_name="other")), TARGET),
+    ("H022", B, startup_problem("swap"), TARGET),
+    ("H022", W, startup_problem("swap"), replace(TARGET, only=("etcd",))),
+    ("H023", B, startup_problem("checkpoint"), TARGET),
+    ("H024", B, startup_problem("manifest", "kube-apiserver"), TARGET),
     (
         "H025",
         B,
@@ -365,26 +402,26 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
                 for h in cluster().hosts
             ),
         ),
-        GOAL,
+        TARGET,
     ),
-    ("H004", B, host("etcd-1", disk_free={"/": 1_000_000}), GOAL),
-    ("H005", B, host("cp-1", clock_offset=-4.0), GOAL),
-    ("H006", W, host("cp-1", clock_offset=None), GOAL),
-    ("H007", W, part("etcd-1", "etcd", chosen="3.6.14"), GOAL),
-    ("H010", W, host("worker-1", epoch=3_000_000_000), GOAL),
-    ("H017", W, part("cp-1", "kube-scheduler", pod=True, flags=("--v=4",)), GOAL),
-    ("H018", B, part("cp-1", "kube-scheduler", pod=True, chosen=""), GOAL),
-    ("H019", B, part("cp-1", "kube-scheduler", pod=True, pulls="tag"), GOAL),
-    ("H031", B, host("worker-1", missing_tools=("flock",)), GOAL),
-    ("H032", B, lambda: cluster(kubernetes="1.23.17"), GOAL),
-    ("H033", W, of(add_ons=(FROZEN_PROXY,)), GOAL),
-    ("H030", W, host("worker-1", missing_tools=("crictl",)), GOAL),
-    ("C022", W, of(add_ons=(NEWER_COREDNS,)), GOAL),
-    ("H015", W, host("worker-1", awaits_reboot=True), GOAL),
-    ("H016", B, of(machines=(REPLACED,)), GOAL),
-    ("H009", B, part("etcd-1", "etcd", state="failed"), GOAL),
-    ("H011", B, part("etcd-1", "etcd", program="f" * 64), GOAL),
-    ("H012", W, part("etcd-1", "etcd", program="f" * 64), GOAL),
+    ("H004", B, host("etcd-1", disk_free={"/": 1_000_000}), TARGET),
+    ("H005", B, host("cp-1", clock_offset=-4.0), TARGET),
+    ("H006", W, host("cp-1", clock_offset=None), TARGET),
+    ("H007", W, with_component("etcd-1", "etcd", chosen="3.6.14"), TARGET),
+    ("H010", W, host("worker-1", epoch=3_000_000_000), TARGET),
+    ("H017", W, with_component("cp-1", "kube-scheduler", pod=True, flags=("--v=4",)), TARGET),
+    ("H018", B, with_component("cp-1", "kube-scheduler", pod=True, chosen=""), TARGET),
+    ("H019", B, with_component("cp-1", "kube-scheduler", pod=True, pulls="tag"), TARGET),
+    ("H031", B, host("worker-1", missing_tools=("flock",)), TARGET),
+    ("H032", B, lambda: cluster(kubernetes="1.23.17"), TARGET),
+    ("H033", W, cluster_with(add_ons=(FROZEN_PROXY,)), TARGET),
+    ("H030", W, host("worker-1", missing_tools=("crictl",)), TARGET),
+    ("C022", W, cluster_with(add_ons=(NEWER_COREDNS,)), TARGET),
+    ("H015", W, host("worker-1", awaits_reboot=True), TARGET),
+    ("H016", B, cluster_with(machines=(REPLACED,)), TARGET),
+    ("H009", B, with_component("etcd-1", "etcd", state="failed"), TARGET),
+    ("H011", B, with_component("etcd-1", "etcd", program="f" * 64), TARGET),
+    ("H012", W, with_component("etcd-1", "etcd", program="f" * 64), TARGET),
     (
         "H013",
         W,
@@ -398,46 +435,96 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
                 ),
             ),
         ),
-        GOAL,
+        TARGET,
     ),
-    ("N001", B, node(ready=False), GOAL),
-    ("N001", W, node(ready=False), replace(GOAL, only=("etcd",))),
-    ("N002", W, node(unschedulable=True, cordoned_by="kubectl"), GOAL),
-    ("N003", W, node(unschedulable=True, cordoned_by="pawl:r1", ready=False), GOAL),
-    ("N004", W, node(conditions=("DiskPressure",)), GOAL),
-    ("N005", B, node(kubelet=None), GOAL),
+    ("N001", B, node(ready=False), TARGET),
+    ("N001", W, node(ready=False), replace(TARGET, only=("etcd",))),
+    ("N002", W, node(unschedulable=True, cordoned_by="kubectl"), TARGET),
+    ("N003", W, node(unschedulable=True, cordoned_by="pawl:r1", ready=False), TARGET),
+    ("N004", W, node(conditions=("DiskPressure",)), TARGET),
+    ("N005", B, node(kubelet=None), TARGET),
     ("N006", B, sized(), NODE_REPLACE),
-    ("N007", W, sized(workers=1), GOAL),
-    ("N007", W, only_one_untainted, GOAL),
-    ("N008", W, cluster, GOAL),
-    ("N009", B, node(name="joined-since", host=""), GOAL),
-    ("N010", W, of(left_alone=(Node(name="w", kubelet="1.35.9", apart="Windows"),)), GOAL),
-    ("N010", B, of(left_alone=(Node(name="w", kubelet="1.33.9", apart="Windows"),)), GOAL),
-    ("N010", W, of(left_alone=(Node(name="v", kubelet="1.19.10", apart="virtual"),)), GOAL),
-    ("N011", B, sized(), GOAL),
-    ("N011", B, of(add_ons=(cni("latest"),)), GOAL),
-    ("N012", B, of(add_ons=(cni("v1.0.0", f"{CNI}: 2 of 3 new pods are available"),)), GOAL),
-    ("N012", W, of(add_ons=(cni("v2.0.0", f"{CNI}: 2 of 3 new pods are available"),)), GOAL),
-    ("W001", B, of(budgets=(budget(max_unavailable="0", allowed=0),)), GOAL),
-    ("W001", B, of(budgets=(budget(desired_healthy=3, allowed=0),)), GOAL),
-    ("W001", B, of(budgets=(unseen(min_available="2"),)), GOAL),
-    ("W001", B, of(budgets=(unseen(min_available="100%"),)), GOAL),
-    ("W001", B, of(budgets=(budget(sync_failed="no controller", allowed=0, expected=0),)), GOAL),
-    ("W002", B, of(budgets=(budget(), budget(name="other"))), GOAL),
-    ("W003", W, of(workloads=(workload(3, 2),)), GOAL),
-    ("W003", W, of(workloads=(workload(3, 2),)), replace(GOAL, only=("etcd",))),
-    ("W004", B, of(webhooks=(Webhook(name="w", service="a/b", nodes=("worker-1",)),)), GOAL),
-    ("W004", B, of(webhooks=(Webhook(name="w", service="a/b"),)), GOAL),
-    ("W004", W, of(webhooks=(Webhook(name="w", service="a/b"),)), Target(etcd="3.6.14")),
-    ("W004", B, of(webhooks=(replace(HOOK, nodes=(), holds=("leases",)),)), Target(etcd="3.6.14")),
-    ("W004", W, of(webhooks=(replace(HOOK, nodes=(), in_use=False),)), GOAL),
-    ("W001", W, of(budgets=(budget(desired_healthy=3, allowed=0, operator="Kafka/k"),)), GOAL),
-    ("W004", W, of(webhooks=(replace(HOOK, holds=()),)), GOAL),
-    ("W004", W, of(webhooks=(Webhook(name="left-over", service="a/b", holds=()),)), GOAL),
-    ("W004", W, of(webhooks=(replace(HOOK, blocks_backend=False),)), GOAL),
-    ("W000", B, of(), GOAL),
-    ("W005", W, of(workloads=(workload(1, 1),)), GOAL),
-    ("W006", W, of(budgets=(budget(allowed=0, healthy=2),)), GOAL),
+    ("N007", W, sized(workers=1), TARGET),
+    ("N007", W, only_one_untainted, TARGET),
+    ("N008", W, cluster, TARGET),
+    ("N009", B, node(name="joined-since", host=""), TARGET),
+    (
+        "N010",
+        W,
+        cluster_with(left_alone=(Node(name="w", kubelet="1.35.9", apart="Windows"),)),
+        TARGET,
+    ),
+    (
+        "N010",
+        B,
+        cluster_with(left_alone=(Node(name="w", kubelet="1.33.9", apart="Windows"),)),
+        TARGET,
+    ),
+    (
+        "N010",
+        W,
+        cluster_with(left_alone=(Node(name="v", kubelet="1.19.10", apart="virtual"),)),
+        TARGET,
+    ),
+    ("N011", B, sized(), TARGET),
+    ("N011", B, cluster_with(add_ons=(cni("latest"),)), TARGET),
+    (
+        "N012",
+        B,
+        cluster_with(add_ons=(cni("v1.0.0", f"{CNI}: 2 of 3 new pods are available"),)),
+        TARGET,
+    ),
+    (
+        "N012",
+        W,
+        cluster_with(add_ons=(cni("v2.0.0", f"{CNI}: 2 of 3 new pods are available"),)),
+        TARGET,
+    ),
+    ("W001", B, cluster_with(budgets=(budget(max_unavailable="0", allowed=0),)), TARGET),
+    ("W001", B, cluster_with(budgets=(budget(desired_healthy=3, allowed=0),)), TARGET),
+    ("W001", B, cluster_with(budgets=(unobserved_budget(min_available="2"),)), TARGET),
+    ("W001", B, cluster_with(budgets=(unobserved_budget(min_available="100%"),)), TARGET),
+    (
+        "W001",
+        B,
+        cluster_with(budgets=(budget(sync_failed="no controller", allowed=0, expected=0),)),
+        TARGET,
+    ),
+    ("W002", B, cluster_with(budgets=(budget(), budget(name="other"))), TARGET),
+    ("W003", W, cluster_with(workloads=(workload(3, 2),)), TARGET),
+    ("W003", W, cluster_with(workloads=(workload(3, 2),)), replace(TARGET, only=("etcd",))),
+    (
+        "W004",
+        B,
+        cluster_with(webhooks=(Webhook(name="w", service="a/b", nodes=("worker-1",)),)),
+        TARGET,
+    ),
+    ("W004", B, cluster_with(webhooks=(Webhook(name="w", service="a/b"),)), TARGET),
+    ("W004", W, cluster_with(webhooks=(Webhook(name="w", service="a/b"),)), Target(etcd="3.6.14")),
+    (
+        "W004",
+        B,
+        cluster_with(webhooks=(replace(HOOK, nodes=(), holds=("leases",)),)),
+        Target(etcd="3.6.14"),
+    ),
+    ("W004", W, cluster_with(webhooks=(replace(HOOK, nodes=(), in_use=False),)), TARGET),
+    (
+        "W001",
+        W,
+        cluster_with(budgets=(budget(desired_healthy=3, allowed=0, operator="Kafka/k"),)),
+        TARGET,
+    ),
+    ("W004", W, cluster_with(webhooks=(replace(HOOK, holds=()),)), TARGET),
+    (
+        "W004",
+        W,
+        cluster_with(webhooks=(Webhook(name="left-over", service="a/b", holds=()),)),
+        TARGET,
+    ),
+    ("W004", W, cluster_with(webhooks=(replace(HOOK, blocks_backend=False),)), TARGET),
+    ("W000", B, cluster_with(), TARGET),
+    ("W005", W, cluster_with(workloads=(workload(1, 1),)), TARGET),
+    ("W006", W, cluster_with(budgets=(budget(allowed=0, healthy=2),)), TARGET),
 ]
 
 
@@ -484,112 +571,116 @@ def found(code: str, state: ClusterState, target: Target) -> dict[str, Severity]
     CASES,
     ids=[f"{c}-{i}" for i, (c, *_) in enumerate(CASES)],
 )
-def test_the_risk_is_found(
+def test_risk_is_detected(
     code: str, severity: Severity, make: Callable[[], ClusterState], target: Target
 ) -> None:
     assert found(code, make(), target).get(f"PAWL-{code}") is severity
 
 
-def test_a_setting_that_does_nothing_today_is_not_told() -> None:
+def test_setting_without_effect_is_not_reported() -> None:
     for flag, version in (("--proxy=off", "3.5.33"), ("--proxy=on", "3.6.14")):
-        state = part("etcd-1", "etcd", flags=(flag,), by_environment=True, chosen=version)()
+        state = with_component(
+            "etcd-1", "etcd", flags=(flag,), by_environment=True, chosen=version
+        )()
         state = edits.installed(state, "etcd-1", "etcd", runs=version)
-        assert "PAWL-E022" not in found("E022", state, GOAL)
+        assert "PAWL-E022" not in found("E022", state, TARGET)
 
 
-def test_a_build_of_ones_own_is_told_also_where_hosts_have_different_processors() -> None:
-    """It had refused the plan, as a program that is nowhere on the disk."""
-    state = part("etcd-1", "etcd", program="f" * 64)()
+def test_custom_build_is_reported_on_mixed_architecture_hosts() -> None:
+    """Regression test: the plan was rejected as if the running binary were not on disk."""
+    state = with_component("etcd-1", "etcd", program="f" * 64)()
     files = release_checksums("etcd", "3.5.33")
     rows = [
         Binaries(component="etcd", version="3.5.33", files=files, hosts=hosts, processor=kind)
         for hosts, kind in ((("etcd-2", "etcd-3"), "amd64"), (("etcd-1",), "arm64"))
     ]
-    facts = Facts(state=state, target=GOAL, config=config(state), binaries=rows)
+    facts = Facts(state=state, target=TARGET, config=config(state), binaries=rows)
     codes = {f.code for f in checks.run(facts)}
     assert codes & {"PAWL-H011", "PAWL-H012"} == {"PAWL-H012"}
 
 
 @pytest.mark.parametrize(("version", "first"), [("3.5.33", True), ("3.6.14", False)])
-def test_a_flag_is_renamed_once_its_new_name_is_known(version: str, first: bool) -> None:
-    """Where machines are replaced: their flags come with the image."""
+def test_flag_rename_is_advised_once_the_new_name_is_supported(version: str, first: bool) -> None:
+    """This applies when machines are replaced, because their flags are part of the image."""
     flags = ("--experimental-initial-corrupt-check=true",)
-    state = part("etcd-1", "etcd", flags=flags, chosen=version, runs=version)()
+    state = with_component("etcd-1", "etcd", flags=flags, chosen=version, runs=version)()
     target = Target(etcd="3.7.1", etcd_strategy="replace")
     facts = Facts(state=state, target=target, config=config(state))
-    (told,) = [f for f in checks.run(facts) if f.code == "PAWL-E012"]
+    (findings,) = [f for f in checks.run(facts) if f.code == "PAWL-E012"]
     new = "se --feature-gates=InitialCorruptCheck=true, in "
-    assert told.remedy.startswith(f"Upgrade etcd to 3.6 first. Then u{new}" if first else f"U{new}")
+    assert findings.remedy.startswith(
+        f"Upgrade etcd to 3.6 first. Then u{new}" if first else f"U{new}"
+    )
 
 
-def test_a_control_planes_own_kubelet_may_ask_the_api_server_beside_it() -> None:
-    for address, told in (("198.18.0.4", False), ("198.18.0.5", True), ("127.0.0.1", False)):
+def test_control_plane_kubelet_may_use_the_local_api_server() -> None:
+    for address, findings in (("198.18.0.4", False), ("198.18.0.5", True), ("127.0.0.1", False)):
         state = host("cp-1", asks={"kubelet": f"https://{address}:6443"})()
-        assert ("PAWL-C017" in found("C017", state, GOAL)) is told
+        assert ("PAWL-C017" in found("C017", state, TARGET)) is findings
 
 
 def test_static_pods_may_run_in_containerd_and_in_cri_o() -> None:
     for runtime in ("containerd://2.1.4", "cri-o://1.34.2"):
-        assert "PAWL-C019" not in found("C019", pods_in(runtime)(), GOAL)
+        assert "PAWL-C019" not in found("C019", pods_in(runtime)(), TARGET)
 
 
 @pytest.mark.parametrize(
     ("pulls", "chosen", "target", "refused"),
     [
-        ("tag", GOAL.etcd, GOAL, True),
-        ("digest", GOAL.etcd, GOAL, False),
-        ("digest", "3.5.33", GOAL, True),  # the next image is named without a digest
-        ("tag", "3.5.33", replace(GOAL, etcd=""), False),
+        ("tag", TARGET.etcd, TARGET, True),
+        ("digest", TARGET.etcd, TARGET, False),
+        ("digest", "3.5.33", TARGET, True),  # the next image is named without a digest
+        ("tag", "3.5.33", replace(TARGET, etcd=""), False),
     ],
 )
-def test_a_pod_may_pull_at_each_start_by_a_digest_that_stays(
+def test_pod_may_always_pull_if_its_digest_does_not_change(
     pulls: str, chosen: str, target: Target, refused: bool
 ) -> None:
-    state = part("etcd-1", "etcd", pod=True, pulls=pulls, runs=chosen, chosen=chosen)()
+    state = with_component("etcd-1", "etcd", pod=True, pulls=pulls, runs=chosen, chosen=chosen)()
     assert ("PAWL-H019" in found("H019", state, target)) is refused
 
 
-def test_flags_that_no_step_writes_may_hold_anything() -> None:
-    odd = part("cp-1", "kube-apiserver", flags=("--a='b'",))()
-    kubelet = part("cp-1", "kubelet", flags=("--a='b'",))()
-    single, patch = replace(GOAL, two_step=False), replace(GOAL, kubernetes="1.36.9")
+def test_flags_that_no_step_writes_may_contain_any_value() -> None:
+    odd = with_component("cp-1", "kube-apiserver", flags=("--a='b'",))()
+    kubelet = with_component("cp-1", "kubelet", flags=("--a='b'",))()
+    single, patch = replace(TARGET, two_step=False), replace(TARGET, kubernetes="1.36.9")
     pod = edits.installed(odd, "cp-1", "kube-apiserver", pod=True)
-    for state, target in ((odd, single), (odd, patch), (kubelet, GOAL), (pod, GOAL)):
+    for state, target in ((odd, single), (odd, patch), (kubelet, TARGET), (pod, TARGET)):
         assert "PAWL-C021" not in found("C021", state, target)
 
 
-def test_budgets_that_keep_pods_on_the_only_node_are_named() -> None:
+def test_pdbs_that_block_draining_the_only_node_are_listed() -> None:
     budgets = (budget(), budget(name="any", desired_healthy=0), budget(name="empty", selected=()))
     state = replace(sized(workers=1)(), budgets=budgets)
-    facts = Facts(state=state, target=GOAL, config=config(state))
-    (told,) = [f for f in checks.run(facts) if f.code == "PAWL-N007"]
-    assert told.message.endswith("block the drain: shop/web.")
+    facts = Facts(state=state, target=TARGET, config=config(state))
+    (findings,) = [f for f in checks.run(facts) if f.code == "PAWL-N007"]
+    assert findings.message.endswith("block the drain: shop/web.")
 
 
 def test_a_healthy_cluster_has_no_findings() -> None:
     state = cluster()
-    assert checks.run(Facts(state=state, target=GOAL, config=config(state))) == ()
+    assert checks.run(Facts(state=state, target=TARGET, config=config(state))) == ()
 
 
-def test_a_soak_lasts_for_as_long_as_the_gates_need() -> None:
+def test_soak_must_be_long_enough_for_metric_checks() -> None:
     state = cluster()
     conf = replace(config(state), metrics=MetricsConfig(url="http://m"))
-    assert checks.run(Facts(state=state, target=GOAL, config=conf)) == ()
+    assert checks.run(Facts(state=state, target=TARGET, config=conf)) == ()
     for soak, named in (
         (SoakConfig(final=224.0), ["policy.soak.final"]),
         (SoakConfig(final=0.0), []),
         (SoakConfig(node=0.0, final=1.0), ["policy.soak.final", "policy.soak.node"]),
     ):
         short = replace(conf, policy=replace(conf.policy, soak=soak))
-        told = checks.run(Facts(state=state, target=GOAL, config=short))
-        assert sorted(f.subject for f in told) == named
+        findings = checks.run(Facts(state=state, target=TARGET, config=short))
+        assert sorted(f.subject for f in findings) == named
 
 
 @pytest.mark.parametrize(("delay", "told"), [("5s", True), ("30s", False)])
-def test_an_api_server_ends_later_than_a_balancer_that_only_asks_notices(
-    delay: str, told: bool
-) -> None:
-    state = part("cp-1", "kube-apiserver", flags=(f"--shutdown-delay-duration={delay}",))()
+def test_shutdown_delay_must_exceed_load_balancer_detection_time(delay: str, told: bool) -> None:
+    state = with_component(
+        "cp-1", "kube-apiserver", flags=(f"--shutdown-delay-duration={delay}",)
+    )()
     conf = replace(
         config(state), load_balancer=LoadBalancerConfig(kind="health", detection_time=20.0)
     )
@@ -598,7 +689,7 @@ def test_an_api_server_ends_later_than_a_balancer_that_only_asks_notices(
         ("kubeadm", "/etc/kubernetes/manifests/kube-apiserver.yaml"),
     ):
         conf = replace(conf, layout=LayoutConfig(kind=kind))
-        found = checks.run(Facts(state=state, target=GOAL, config=conf))
+        found = checks.run(Facts(state=state, target=TARGET, config=conf))
         where = [f.where for f in found if f.code == "PAWL-C012" and "cp-1" in f.subject]
         assert where == [f"cp-1:{file}"] * told
 
@@ -624,17 +715,17 @@ LONG = "--shutdown-delay-duration=40s"
         ({"pod": False}, "health", "has no --shutdown-delay", "^Set --shutdown-delay-duration=40"),
     ],
 )
-def test_how_an_api_server_stops_is_mended_at_one_go(
+def test_api_server_shutdown_remedy_is_complete(
     has: dict[str, Any], kind: Any, says: str, remedy: str
 ) -> None:
-    """Whoever follows the remedy reads no other one afterwards."""
-    state = part("cp-1", "kube-apiserver", **{"flags": ("--v=2",), "pod": True, **has})()
+    """Applying the remedy must not lead to another finding."""
+    state = with_component("cp-1", "kube-apiserver", **{"flags": ("--v=2",), "pod": True, **has})()
     balancer = LoadBalancerConfig(kind=kind, detection_time=40.0)
     conf = replace(config(state), load_balancer=balancer, layout=LayoutConfig(kind="kubeadm"))
-    found = checks.run(Facts(state=state, target=GOAL, config=conf))
-    told = [f for f in found if f.code == "PAWL-C012" and "cp-1" in f.subject]
-    assert len(told) == bool(says)
-    for f in told:
+    found = checks.run(Facts(state=state, target=TARGET, config=conf))
+    findings = [f for f in found if f.code == "PAWL-C012" and "cp-1" in f.subject]
+    assert len(findings) == bool(says)
+    for f in findings:
         assert says in f.message
         assert re.search(remedy, f.remedy)
 
@@ -644,13 +735,13 @@ def test_shutdown_remedy_names_only_flags_that_the_running_release_accepts(
     version: str, recommended: bool
 ) -> None:
     state = edits.installed(cluster(kubernetes=version), "cp-1", "kube-apiserver", flags=("--v=2",))
-    found = checks.run(Facts(state=state, target=GOAL, config=config(state)))
+    found = checks.run(Facts(state=state, target=TARGET, config=config(state)))
     (remedy,) = (f.remedy for f in found if f.code == "PAWL-C012" and "cp-1" in f.subject)
     assert ("--shutdown-watch-termination-grace-period" in remedy) is recommended
 
 
 def test_plan_does_not_rely_on_a_delay_that_the_load_balancer_cannot_detect() -> None:
-    state = part("cp-1", "kube-apiserver", flags=("--shutdown-delay-duration=30s",))()
+    state = with_component("cp-1", "kube-apiserver", flags=("--shutdown-delay-duration=30s",))()
     balancer = LoadBalancerConfig(kind="health", detection_time=6.0)
     conf = replace(config(state), load_balancer=balancer)
     assert api_server_stops.disruption("cp-1", state, conf).startswith("none")
@@ -660,8 +751,8 @@ def test_plan_does_not_rely_on_a_delay_that_the_load_balancer_cannot_detect() ->
     )
 
 
-def test_every_code_is_proven_here() -> None:
-    """But for what is found out beforehand: test_in_use.py and test_accept.py."""
+def test_every_code_has_a_test_case() -> None:
+    """Codes based on plan evidence are tested with the in-use checks and the waivers."""
     assert {f"PAWL-{c}" for c, *_ in CASES} == {c for c in CODES if c[5] in "ECHNW"} - {
         "PAWL-C029",  # only in rollback plans: tests/sim/test_canary.py
         "PAWL-E033",
@@ -677,7 +768,7 @@ def test_every_code_is_documented_with_its_meaning() -> None:
         assert f"### {code}: {meaning}" in page
 
 
-def test_a_refusal_lists_every_reason_at_once_with_its_remedy() -> None:
+def test_rejection_lists_every_reason_with_its_remedy() -> None:
     s = cluster()
     state = replace(
         s,
@@ -687,39 +778,39 @@ def test_a_refusal_lists_every_reason_at_once_with_its_remedy() -> None:
         hosts=(replace(s.hosts[0], clock_offset=9.0), *s.hosts[1:]),
     )
     with pytest.raises(Refused) as caught:
-        plan(state, GOAL, config(state))
+        plan(state, TARGET, config(state))
     text = str(caught.value)
     for code in ("E003", "C002", "W004", "H005"):
         assert f"PAWL-{code}" in text
     assert "etcdctl alarm disarm" in text
 
 
-def test_what_a_crash_left_is_planned_first() -> None:
-    """A member that was stopped in the middle of its swap does not refuse the plan: it leads it."""
-    state = stopped_mid_swap("etcd", "etcd-3", ("3.5.33", "3.6.14"))
-    swaps = [s.id for s in plan(state, GOAL, config(state)).steps if "/swap/etcd" in s.id]
-    assert swaps[0] == "etcd/3.6.14/swap/etcd-3"
+def test_interrupted_upgrade_is_planned_first() -> None:
+    """A member that was stopped mid-upgrade does not block the plan and is upgraded first."""
+    state = stopped_mid_upgrade("etcd", "etcd-3", ("3.5.33", "3.6.14"))
+    upgrades = [s.id for s in plan(state, TARGET, config(state)).steps if "/swap/etcd" in s.id]
+    assert upgrades[0] == "etcd/3.6.14/swap/etcd-3"
 
 
-def test_what_an_earlier_upgrade_left_behind_is_no_evidence() -> None:
-    """Somebody stopped this member; 3.5.32 lies there since the last patch release."""
-    state = stopped_mid_swap("etcd", "etcd-3", ("3.5.32", "3.5.33"))
-    assert found("", state, GOAL)["PAWL-E001"] is B
+def test_old_staged_version_does_not_indicate_an_interrupted_upgrade() -> None:
+    """The member was stopped manually, and 3.5.32 is left over from the last patch upgrade."""
+    state = stopped_mid_upgrade("etcd", "etcd-3", ("3.5.32", "3.5.33"))
+    assert found("", state, TARGET)["PAWL-E001"] is B
 
 
-def test_a_failed_member_is_a_fault_and_not_a_left_over() -> None:
-    s = stopped_mid_swap("etcd", "etcd-3", ("3.5.33", "3.6.14"))
+def test_failed_member_is_a_fault_not_an_interrupted_upgrade() -> None:
+    s = stopped_mid_upgrade("etcd", "etcd-3", ("3.5.33", "3.6.14"))
     state = edits.installed(s, "etcd-3", "etcd", state="failed")
-    codes = found("", state, GOAL)
+    codes = found("", state, TARGET)
     assert codes["PAWL-E001"] is B
     assert codes["PAWL-H009"] is B
 
 
-def test_a_workload_that_pawls_own_drain_moves_is_no_refusal() -> None:
+def test_workload_degraded_by_pawls_drain_does_not_block_the_plan() -> None:
     s = cluster()
-    closed = replace(s.nodes[0], taints=(Taint(key="pawl/closed"),))
-    state = replace(s, nodes=(closed, *s.nodes[1:]), workloads=(workload(3, 2),))
-    assert found("", state, GOAL)["PAWL-W003"] is W
+    cordoned = replace(s.nodes[0], taints=(Taint(key="pawl/closed"),))
+    state = replace(s, nodes=(cordoned, *s.nodes[1:]), workloads=(workload(3, 2),))
+    assert found("", state, TARGET)["PAWL-W003"] is W
 
 
 def test_unhealthy_coredns_blocks_a_plan_that_upgrades_it() -> None:
@@ -728,14 +819,14 @@ def test_unhealthy_coredns_blocks_a_plan_that_upgrades_it() -> None:
     )
     add_on = AddOn(workload="kube-system/Deployment/coredns")
     state = replace(cluster(), workloads=(coredns,), add_ons=(add_on,))
-    assert found("", state, GOAL)["PAWL-W003"] is B
-    assert found("", edits.node(state, "worker-1", ready=False), GOAL)["PAWL-W003"] is W
+    assert found("", state, TARGET)["PAWL-W003"] is B
+    assert found("", edits.node(state, "worker-1", ready=False), TARGET)["PAWL-W003"] is W
     state = replace(state, add_ons=(replace(add_on, kept_by_others=True),))
-    assert found("", state, GOAL)["PAWL-W003"] is W
+    assert found("", state, TARGET)["PAWL-W003"] is W
 
 
 def test_host_whose_inspection_fails_is_not_reported_as_unreachable() -> None:
     why = f"worker-1 {INSPECTION_FAILED} (exit status 0): systemctl is not installed"
     unread = (Unread(source="host worker-1", why=why),)
-    codes = found("", replace(host("worker-1", reachable=False)(), unread=unread), GOAL)
+    codes = found("", replace(host("worker-1", reachable=False)(), unread=unread), TARGET)
     assert ("PAWL-H001" in codes, "PAWL-H002" in codes) == (True, False)

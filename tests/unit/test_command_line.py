@@ -1,4 +1,4 @@
-"""The command as a shell starts it: what its exit codes and its "-" mean."""
+"""The CLI as run from a shell: exit codes, standard streams and the "-" argument."""
 
 from __future__ import annotations
 
@@ -29,11 +29,11 @@ users: [{name: c, user: {}}]
 
 
 def pawl(*argv: str, given: str = "", at: Path | None = None) -> tuple[int, str, str]:
-    done = subprocess.run(
+    completed = subprocess.run(
         [sys.executable, "-m", "pawl", *argv],
         input=given, capture_output=True, text=True, check=False, cwd=at,
     )  # fmt: skip
-    return done.returncode, done.stdout, done.stderr
+    return completed.returncode, completed.stdout, completed.stderr
 
 
 def test_a_dash_is_standard_input_and_output(tmp_path: Path) -> None:
@@ -71,34 +71,34 @@ def test_a_dash_is_standard_input_and_output(tmp_path: Path) -> None:
         (["watch-upgrade", "--", "kubeadmm", "--yes", "-c", "x"], "'kubeadmm' was not found"),
     ],
 )  # fmt: skip
-def test_a_mistake_on_the_command_line_is_no_finding(
+def test_usage_error_exits_4(
     argv: list[str], said: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """2 means blockers to a pipeline, and 1 warnings: a mistake is 4."""
-    with pytest.raises(SystemExit) as ended:
+    """Exit code 2 means blockers and 1 means warnings, so a usage error must use 4."""
+    with pytest.raises(SystemExit) as exited:
         main(argv)
-    assert ended.value.code == 4
+    assert exited.value.code == 4
     assert said in " ".join(capsys.readouterr().err.split())
 
 
-def test_a_place_that_is_not_there_is_a_sentence(tmp_path: Path) -> None:
+def test_missing_output_directory_gives_a_clear_error(tmp_path: Path) -> None:
     (tmp_path / "k").write_text(KUBECONFIG)
     code, _, err = pawl("init", "-", "-o", "no/such/x", "-k", "k", given=HOSTS, at=tmp_path)
-    said = "pawl: no/such/x:\n  - there is no directory no/such; create it first\n"
-    assert (code, err) == (4, said)
+    output = "pawl: no/such/x:\n  - there is no directory no/such; create it first\n"
+    assert (code, err) == (4, output)
 
 
-def test_bash_completes_words_and_offers_files_where_there_are_none() -> None:
+def test_bash_completion_offers_choices_and_falls_back_to_files() -> None:
     _, script, _ = pawl("completion", "bash")
-    ask = (
+    request = (
         'COMP_WORDS=(pawl lint -o "s"); COMP_CWORD=3; _pawl; echo ${COMPREPLY[*]}; complete -p pawl'
     )
-    end = subprocess.run(["bash", "-c", f"{script}\n{ask}"], capture_output=True, text=True)
-    assert end.stdout == "sarif\ncomplete -o default -F _pawl pawl\n"
+    result = subprocess.run(["bash", "-c", f"{script}\n{request}"], capture_output=True, text=True)
+    assert result.stdout == "sarif\ncomplete -o default -F _pawl pawl\n"
 
 
 @pytest.mark.parametrize("text", ["", "hello", "- a", "a: [", "{}"])
-def test_what_is_no_kubeconfig_is_a_sentence(text: str, tmp_path: Path) -> None:
+def test_invalid_kubeconfig_gives_a_clear_error(text: str, tmp_path: Path) -> None:
     (tmp_path / "k").write_text(text)
     code, _, err = pawl("init", "-", "-o", "-", "-k", "k", given=HOSTS, at=tmp_path)
     assert (code, err) == (
@@ -107,17 +107,17 @@ def test_what_is_no_kubeconfig_is_a_sentence(text: str, tmp_path: Path) -> None:
     )
 
 
-def test_without_an_ssh_key_the_options_are_named_and_no_pawl_yaml(tmp_path: Path) -> None:
+def test_missing_ssh_key_error_lists_the_options(tmp_path: Path) -> None:
     (tmp_path / "k").write_text(KUBECONFIG)
-    done = subprocess.run(
+    completed = subprocess.run(
         [sys.executable, "-m", "pawl", "init", "-k", "k"],
         capture_output=True, text=True, check=False, cwd=tmp_path,
         env=dict(os.environ, HOME=str(tmp_path)),
     )  # fmt: skip
-    assert (done.returncode, "--ssh-key FILE or --ssh-agent" in done.stderr) == (4, True)
+    assert (completed.returncode, "--ssh-key FILE or --ssh-agent" in completed.stderr) == (4, True)
 
 
-def test_several_kubeconfigs_are_told_with_the_command_that_merges_them(
+def test_multiple_kubeconfigs_suggest_the_merge_command(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for name in "ab":
@@ -128,19 +128,19 @@ def test_several_kubeconfigs_are_told_with_the_command_that_merges_them(
     assert "config view --flatten --minify >admin.conf" in capsys.readouterr().err
 
 
-def test_a_kubeconfig_that_is_named_twice_is_one(
+def test_duplicate_kubeconfig_path_counts_once(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A shell's profile that is read again appends it again."""
+    """Sourcing a shell profile twice appends the same path twice."""
     (file := tmp_path / "a").write_text(KUBECONFIG)
     (hosts := tmp_path / "hosts.csv").write_text(HOSTS)
     monkeypatch.setenv("KUBECONFIG", f"{file}:{file}")
-    with pytest.raises(SystemExit) as ended:
+    with pytest.raises(SystemExit) as exited:
         main(["init", str(hosts), "-o", "-"])
-    assert (ended.value.code, str(file) in capsys.readouterr().out) == (0, True)
+    assert (exited.value.code, str(file) in capsys.readouterr().out) == (0, True)
 
 
-def test_a_kubeconfig_in_place_of_the_host_list_is_told_with_its_option(
+def test_kubeconfig_passed_as_host_list_suggests_the_option(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (file := tmp_path / "admin.conf").write_text(KUBECONFIG)
@@ -149,7 +149,7 @@ def test_a_kubeconfig_in_place_of_the_host_list_is_told_with_its_option(
     assert f"pawl init --kubeconfig {file}\n" in capsys.readouterr().err
 
 
-def test_a_host_list_out_of_a_spreadsheet_has_its_mark_at_the_start(tmp_path: Path) -> None:
+def test_host_list_may_start_with_a_byte_order_mark(tmp_path: Path) -> None:
     (tmp_path / "k").write_text(KUBECONFIG)
     text = HOSTS.replace("\n", "\r\n")
     for encoding in ("utf-8-sig", "utf-16"):
@@ -164,38 +164,38 @@ def test_a_host_list_out_of_a_spreadsheet_has_its_mark_at_the_start(tmp_path: Pa
 
 
 @pytest.mark.parametrize("command", ["scan", "inventory"])
-def test_without_pawl_yaml_the_way_without_it_is_named(command: str, tmp_path: Path) -> None:
+def test_missing_config_suggests_the_kubeconfig_option(command: str, tmp_path: Path) -> None:
     code, _, err = pawl(command, at=tmp_path)
     assert code == 4
     assert "or pass --kubeconfig FILE" in err
 
 
-def test_a_bug_in_pawl_is_no_finding_either(capsys: pytest.CaptureFixture[str]) -> None:
-    """Python's own exit code for a traceback is 1, which a pipeline reads as findings."""
+def test_internal_error_exits_4(capsys: pytest.CaptureFixture[str]) -> None:
+    """Python exits with 1 after a traceback, which a pipeline would interpret as findings."""
 
     def broken(_: list[str]) -> int:
         raise ZeroDivisionError("so it is")
 
-    with pytest.raises(SystemExit) as ended:
+    with pytest.raises(SystemExit) as exited:
         main(["versions", "--current", "1.36"], broken)
-    assert ended.value.code == 4
-    said = capsys.readouterr().err
-    assert "ZeroDivisionError: so it is" in said
-    assert "bug in pawl" in said
+    assert exited.value.code == 4
+    output = capsys.readouterr().err
+    assert "ZeroDivisionError: so it is" in output
+    assert "bug in pawl" in output
 
 
-def test_a_crash_in_a_library_says_where_it_was(tmp_path: Path) -> None:
+def test_segfault_prints_a_traceback(tmp_path: Path) -> None:
     code = (
         "import ctypes; from pawl.cli.main import main; main(['x'], lambda _: ctypes.string_at(0))"
     )
-    done = subprocess.run(
+    completed = subprocess.run(
         [sys.executable, "-c", code], capture_output=True, text=True, check=False, cwd=tmp_path
     )
-    assert "Segmentation fault" in done.stderr
-    assert "in string_at" in done.stderr
+    assert "Segmentation fault" in completed.stderr
+    assert "in string_at" in completed.stderr
 
 
-def test_an_object_that_is_nested_as_deep_as_the_api_allows_ends_no_command() -> None:
+def test_deeply_nested_object_does_not_crash_a_command() -> None:
     code = (
         "import msgspec; from pawl.cli.main import main; "
         "main(['x'], lambda _: msgspec.json.decode(b'[' * 10_000 + b']' * 10_000) and 0)"
@@ -203,8 +203,8 @@ def test_an_object_that_is_nested_as_deep_as_the_api_allows_ends_no_command() ->
     subprocess.run([sys.executable, "-c", code], check=True)
 
 
-def test_a_reader_that_goes_away_makes_nothing_clean(tmp_path: Path) -> None:
-    """`pawl lint … | head` under `set -o pipefail`: more than a pipe holds, and nobody reads on."""
+def test_broken_pipe_does_not_exit_with_success(tmp_path: Path) -> None:
+    """Like `pawl lint … | head` with `set -o pipefail` and more output than the pipe buffer."""
     (tmp_path / "x.yaml").write_text(f"{OLD}---\n" * 2000)
     linting = subprocess.Popen(
         [sys.executable, "-m", "pawl", "lint", "--kube-version", "1.37", "x.yaml"],
@@ -213,55 +213,55 @@ def test_a_reader_that_goes_away_makes_nothing_clean(tmp_path: Path) -> None:
     assert linting.stdout
     assert linting.stderr
     linting.stdout.close()
-    said = linting.stderr.read()
-    assert (linting.wait(), said) == (141, b"")
+    output = linting.stderr.read()
+    assert (linting.wait(), output) == (141, b"")
     linting.stderr.close()
 
 
 @pytest.mark.parametrize(
     "argv", [["--version"], ["lint", "--help"], ["versions", "--current", "1.36"]]
 )
-def test_little_output_to_nobody_is_told_apart_from_findings_too(argv: list[str]) -> None:
-    """It is still buffered when the command is done: Python alone would exit with 1 or 120."""
-    end = subprocess.Popen(
+def test_broken_pipe_with_short_output_exits_141(argv: list[str]) -> None:
+    """The output is still buffered when the command returns, so Python would exit with 1 or 120."""
+    result = subprocess.Popen(
         [sys.executable, "-m", "pawl", *argv], stdout=subprocess.PIPE, stderr=subprocess.PIPE,
         env=dict(os.environ, PYTHONUNBUFFERED=""),
     )  # fmt: skip
-    assert end.stdout
-    end.stdout.close()
-    assert end.communicate()[1] == b""
-    assert end.returncode == 141
+    assert result.stdout
+    result.stdout.close()
+    assert result.communicate()[1] == b""
+    assert result.returncode == 141
 
 
 @pytest.mark.parametrize("argv", [["--version"], ["knowledge", "releases"], ["config", "schema"]])
-def test_a_full_disk_is_no_bug_of_pawl(argv: list[str]) -> None:
+def test_full_disk_is_not_reported_as_a_bug(argv: list[str]) -> None:
     with open("/dev/full", "w") as full:
-        end = subprocess.run(
+        result = subprocess.run(
             [sys.executable, "-m", "pawl", *argv], stdout=full, stderr=subprocess.PIPE, text=True,
             check=False, env=dict(os.environ, PYTHONUNBUFFERED=""),
         )  # fmt: skip
-    assert (end.returncode, end.stderr) == (4, "pawl: the output: No space left on device\n")
+    assert (result.returncode, result.stderr) == (4, "pawl: the output: No space left on device\n")
 
 
-def test_a_terminal_that_lacks_a_letter_gets_its_escape(tmp_path: Path) -> None:
+def test_unencodable_characters_are_escaped(tmp_path: Path) -> None:
     (tmp_path / "x.yaml").write_text(OLD.replace("name: c", "name: Zoë"), encoding="utf-8")
-    end = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-m", "pawl", "lint", "--kube-version", "1.37", "x.yaml"],
         capture_output=True, check=False, cwd=tmp_path,
         env=dict(os.environ, PYTHONIOENCODING="ascii"),
     )  # fmt: skip
-    assert (end.returncode, end.stderr) == (2, b"")
-    assert rb"CronJob Zo\xeb" in end.stdout
+    assert (result.returncode, result.stderr) == (2, b"")
+    assert rb"CronJob Zo\xeb" in result.stdout
 
 
-def test_a_closed_standard_output_leaves_the_exit_code(tmp_path: Path) -> None:
+def test_closed_stdout_preserves_the_exit_code(tmp_path: Path) -> None:
     (tmp_path / "x.yaml").write_text(OLD)
     line = f"{sys.executable} -m pawl lint --kube-version 1.37 x.yaml >&-"
-    end = subprocess.run(["sh", "-c", line], capture_output=True, check=False, cwd=tmp_path)
-    assert (end.returncode, end.stderr) == (2, b"")
+    result = subprocess.run(["sh", "-c", line], capture_output=True, check=False, cwd=tmp_path)
+    assert (result.returncode, result.stderr) == (2, b"")
 
 
-def test_a_narrow_terminal_cuts_nothing(
+def test_narrow_terminal_truncates_nothing(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("COLUMNS", "40")
@@ -269,16 +269,16 @@ def test_a_narrow_terminal_cuts_nothing(
     print_table(
         [["certificates.k8s.io", "ClusterTrustBundle", "v1alpha1"]], ("group", "kind", "version")
     )
-    said = capsys.readouterr().out
-    assert "…" not in said
-    columns = [line.split() for line in said.splitlines()[1:]]
+    output = capsys.readouterr().out
+    assert "…" not in output
+    columns = [line.split() for line in output.splitlines()[1:]]
     assert "".join(c[0] for c in columns).startswith("certificates")
 
 
-def test_a_command_in_a_sentence_is_not_broken_on_a_narrow_terminal(
+def test_suggested_command_is_not_wrapped_on_a_narrow_terminal(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """`pawl runs` had squeezed why a run stopped, and what goes on with it, into a column."""
+    """Regression test: `pawl runs` wrapped the stop reason and resume command inside a column."""
     monkeypatch.setenv("COLUMNS", "80")
     monkeypatch.setattr(sys.stdout, "isatty", lambda: True, raising=False)
     why = "failed: worker-1 is not Ready. Fix that, then: pawl resume 20261223-010000-5f1bf8"
@@ -296,22 +296,22 @@ TABLES = (
 
 
 @pytest.mark.parametrize("argv", TABLES)
-def test_what_prints_a_table_prints_yaml_and_json_of_the_same(
+def test_yaml_and_json_output_are_equivalent(
     argv: list[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     for name in (
         "PAWL_CACHE",
         "XDG_CACHE_HOME",
         "PAWL_LAB_ROOT",
-    ):  # this machine's own changes between two looks
+    ):  # isolate from local state, which can change between the two commands
         monkeypatch.setenv(name, str(tmp_path))
     (code, js, _), (same, ya, _) = (pawl(*argv, "-o", kind) for kind in ("json", "yaml"))
     assert code == same
     assert yaml.safe_load(ya) == json.loads(js)
 
 
-def test_every_command_with_a_table_takes_yaml() -> None:
-    """A table is for people; who asks for one as data should not have to know which kind it has."""
+def test_every_table_command_supports_json_and_yaml() -> None:
+    """Tables are for humans, so each one must be available in both machine-readable formats."""
     seen = set()
     for name, choices in _outputs(app):
         seen.add(name)
@@ -321,7 +321,7 @@ def test_every_command_with_a_table_takes_yaml() -> None:
 
 
 LIVE = {"run", "resume", "rollback", "gitops apply"}
-"""Their table is a live view; `json` is the events, one a line."""
+"""Commands whose table is a live view. Their `json` output has one event per line."""
 
 
 def _outputs(command: App, path: str = "") -> Iterator[tuple[str, tuple[object, ...]]]:

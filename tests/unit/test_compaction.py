@@ -1,4 +1,4 @@
-"""When an etcd member has the hash of its data ready."""
+"""Detecting when an etcd member has computed the hash of its data."""
 
 from __future__ import annotations
 
@@ -20,5 +20,5 @@ def test_the_hash_is_ready_after_two_compactions(times: str, ready: int) -> None
     assert hashed_revision(metrics) == ready
 
 
-def test_a_member_that_tells_no_such_metrics_has_none_ready() -> None:
+def test_member_without_compaction_metrics_has_no_hash() -> None:
     assert hashed_revision("up 1\n") == 0
