@@ -1,4 +1,4 @@
-"""pawl.yaml: all mistakes at once, each with path, what is wrong, and how to fix it."""
+"""Loading pawl.yaml reports all errors together, each with its path, cause and fix."""
 
 from __future__ import annotations
 
@@ -47,7 +47,9 @@ def problems(data: Any, tmp_path: Path) -> tuple[str, ...]:
     return caught.value.problems
 
 
-def test_relative_paths_start_at_the_file(good: dict[str, Any], tmp_path: Path) -> None:
+def test_relative_paths_are_resolved_against_the_config_file(
+    good: dict[str, Any], tmp_path: Path
+) -> None:
     config = load(good, tmp_path)
     assert config.ssh.key == str(tmp_path / "key")
     assert config.etcd.ca == str(tmp_path / "ca.crt")
@@ -67,13 +69,17 @@ def test_relative_paths_start_at_the_file(good: dict[str, Any], tmp_path: Path) 
         ("http://[::1]/deb", "http://[::1]/deb"),
     ],
 )
-def test_the_place_of_packages(good: dict[str, Any], tmp_path: Path, given: str, read: str) -> None:
+def test_package_repository_accepts_paths_and_trusted_urls(
+    good: dict[str, Any], tmp_path: Path, given: str, read: str
+) -> None:
     good["artifacts"] = {"packages": given.format()}
     assert load(good, tmp_path).artifacts.packages == read.format(here=tmp_path)
 
 
 @pytest.mark.parametrize(("given", "read"), [("", ""), ("default", "default"), ("go", "{here}/go")])
-def test_the_go_cache(good: dict[str, Any], tmp_path: Path, given: str, read: str) -> None:
+def test_go_cache_path_is_resolved(
+    good: dict[str, Any], tmp_path: Path, given: str, read: str
+) -> None:
     good["artifacts"] = {"go_cache": given}
     assert load(good, tmp_path).artifacts.go_cache == read.format(here=tmp_path)
 
@@ -90,7 +96,7 @@ def test_the_go_cache(good: dict[str, Any], tmp_path: Path, given: str, read: st
         ("", "is empty"),
     ],
 )
-def test_a_place_of_packages_that_is_refused(
+def test_invalid_package_repository_is_rejected(
     good: dict[str, Any], tmp_path: Path, given: str, why: str
 ) -> None:
     good["artifacts"] = {"packages": given}
@@ -114,7 +120,7 @@ def test_signing_key_must_exist(good: dict[str, Any], tmp_path: Path) -> None:
     assert load(good, tmp_path).artifacts.packages_key == str(tmp_path / "Release.key")
 
 
-def test_five_errors_at_once(good: dict[str, Any], tmp_path: Path) -> None:
+def test_multiple_errors_are_reported_together(good: dict[str, Any], tmp_path: Path) -> None:
     good["hosts"][2]["roles"] = ["workr"]
     good["hosts"][0]["address"] = "198.18.0.2"
     good["ssh"]["prot"] = 2222
@@ -163,14 +169,14 @@ def test_five_errors_at_once(good: dict[str, Any], tmp_path: Path) -> None:
         ("api", {"endpoint": "https://h.invalid", "kubeconfig": "kubeconfig"}, "does not resolve"),
     ],
 )
-def test_each_mistake_is_named(
+def test_each_error_names_its_setting(
     good: dict[str, Any], tmp_path: Path, section: str, change: Any, sentence: str
 ) -> None:
     good[section] = change
     assert any(sentence in p for p in problems(good, tmp_path)), problems(good, tmp_path)
 
 
-def test_mistakes_in_the_pace(good: dict[str, Any], tmp_path: Path) -> None:
+def test_invalid_pace_settings_are_reported(good: dict[str, Any], tmp_path: Path) -> None:
     good["policy"] = {
         "pace": {
             "min_starts": 0,
@@ -193,15 +199,15 @@ def test_mistakes_in_the_pace(good: dict[str, Any], tmp_path: Path) -> None:
     )
 
 
-def test_a_pace_of_your_own(good: dict[str, Any], tmp_path: Path) -> None:
+def test_custom_pace_is_loaded(good: dict[str, Any], tmp_path: Path) -> None:
     good["policy"] = {"pace": {"settle": 0, "min_starts": 4}}
     assert load(good, tmp_path).policy.pace == Pace(settle=0.0, min_starts=4)
 
 
-def test_files_that_cannot_be_used_are_told_with_the_other_mistakes(
+def test_unusable_files_are_reported_with_the_other_errors(
     good: dict[str, Any], tmp_path: Path
 ) -> None:
-    """Each would be a failure of the first reading, or a traceback."""
+    """Otherwise each file would cause a failed first observation or a traceback."""
     locked = asyncssh.generate_private_key("ssh-ed25519")
     (tmp_path / "key").unlink()
     locked.write_private_key(tmp_path / "key", "pkcs8-pem", passphrase="secret")
@@ -222,10 +228,10 @@ def test_files_that_cannot_be_used_are_told_with_the_other_mistakes(
     assert "ssh.port" in found
 
 
-def test_a_kubeconfig_that_trusts_every_server_is_refused(
+def test_kubeconfig_that_skips_tls_verification_is_rejected(
     good: dict[str, Any], tmp_path: Path
 ) -> None:
-    """An administrator's token would go to whoever answers."""
+    """The administrator's token would be sent to an unverified server."""
     path = tmp_path / "kubeconfig"
     path.write_text(path.read_text().replace("server:", "insecure-skip-tls-verify: true, server:"))
     (found,) = problems(good, tmp_path)
@@ -246,7 +252,7 @@ def test_a_kubeconfig_that_trusts_every_server_is_refused(
         ("etcd.crt", "are not a certificate and an unencrypted private key"),
     ],
 )
-def test_a_file_of_another_kind_is_named(
+def test_file_of_the_wrong_type_is_reported(
     good: dict[str, Any], tmp_path: Path, name: str, sentence: str
 ) -> None:
     (tmp_path / name).write_text("x\n")
@@ -256,10 +262,8 @@ def test_a_file_of_another_kind_is_named(
     assert sentence in problems(good, tmp_path)[0]
 
 
-def test_files_that_are_needed_later_are_looked_for_now(
-    good: dict[str, Any], tmp_path: Path
-) -> None:
-    """A pack that is not there would refuse the run that a person has just approved."""
+def test_files_needed_later_are_checked_at_load_time(good: dict[str, Any], tmp_path: Path) -> None:
+    """A missing verification pack would otherwise fail the run right after its approval."""
     good["policy"] = {"packs": ["pack.yaml", "typo.yaml"]}
     good["findings"] = {"corrections": "typo.yaml", "addons": ["typo.yaml"]}
     good["watch"] = {"owners": "typo.yaml", "waivers": "typo.yaml"}
@@ -273,12 +277,12 @@ def test_files_that_are_needed_later_are_looked_for_now(
     }
 
 
-def test_no_host_with_a_role(good: dict[str, Any], tmp_path: Path) -> None:
+def test_missing_host_role_is_reported(good: dict[str, Any], tmp_path: Path) -> None:
     good["hosts"][0]["roles"] = ["control-plane"]
     assert any("no host has the role `etcd`" in p for p in problems(good, tmp_path))
 
 
-def test_a_key_given_twice_is_not_silently_the_last(tmp_path: Path) -> None:
+def test_duplicate_key_is_rejected(tmp_path: Path) -> None:
     (tmp_path / "pawl.yaml").write_text("cluster: a\ncluster: b\n")
     with pytest.raises(ConfigError, match="duplicate key `cluster`"):
         load_config(tmp_path / "pawl.yaml")
@@ -297,20 +301,20 @@ def test_a_key_given_twice_is_not_silently_the_last(tmp_path: Path) -> None:
         (b"a: \x00\n", "it contains null bytes"),
     ],
 )
-def test_a_file_that_is_no_yaml_says_where(text: bytes, said: str, tmp_path: Path) -> None:
+def test_invalid_yaml_reports_the_location(text: bytes, said: str, tmp_path: Path) -> None:
     (tmp_path / "pawl.yaml").write_bytes(text)
     with pytest.raises(ConfigError, match="is not YAML: ") as refused:
         load_config(tmp_path / "pawl.yaml")
     assert said in str(refused.value)
 
 
-def test_an_empty_file_and_a_missing_one(tmp_path: Path) -> None:
+def test_empty_and_missing_config_files_are_reported(tmp_path: Path) -> None:
     assert "the file: is empty" in problems(None, tmp_path)[0]
     with pytest.raises(ConfigError, match="cannot be read"):
         load_config(tmp_path / "absent.yaml")
 
 
-def test_gates_from_a_file_lie_under_those_of_pawl_yaml(
+def test_inline_metric_checks_override_those_from_a_file(
     good: dict[str, Any], tmp_path: Path
 ) -> None:
     (tmp_path / "gates.yaml").write_text(
@@ -331,7 +335,7 @@ def test_gates_from_a_file_lie_under_those_of_pawl_yaml(
     assert "5: a health check name must be a string" in problems(good, tmp_path)
 
 
-def test_mistakes_in_metrics(good: dict[str, Any], tmp_path: Path) -> None:
+def test_invalid_metrics_settings_are_reported(good: dict[str, Any], tmp_path: Path) -> None:
     (tmp_path / "token").touch(mode=0o644)
     good["metrics"] = {
         "url": "http://prometheus.example:9090",
@@ -360,19 +364,19 @@ def test_mistakes_in_metrics(good: dict[str, Any], tmp_path: Path) -> None:
     assert "needs `kind` and `query`" in problems(good, tmp_path)[0]
 
 
-def test_pawl_knows_how_long_every_kind_of_load_balancer_takes() -> None:
-    """Without a row of its own a kind would end `pawl plan` with a KeyError."""
+def test_every_load_balancer_kind_has_default_timing() -> None:
+    """A kind without an entry would crash `pawl plan` with a KeyError."""
     assert set(DEFAULT_TIMING) == set(get_args(get_type_hints(LoadBalancerConfig)["kind"]))
 
 
-def test_a_password_is_never_repeated() -> None:
-    told = ConfigError(
+def test_passwords_are_redacted_from_errors() -> None:
+    errors = ConfigError(
         "pawl.yaml", ["`mysql://u:s3cr/et@db/pawl?password=s3cret&a=1` is no database"]
     )
-    assert str(told).endswith("`mysql://…@db/pawl?password=…&a=1` is no database")
+    assert str(errors).endswith("`mysql://…@db/pawl?password=…&a=1` is no database")
 
 
-def test_a_wrong_directory_names_the_file_that_was_meant(
+def test_missing_config_suggests_the_file_in_a_parent_directory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     below = tmp_path / "pki"
@@ -389,7 +393,7 @@ def test_a_wrong_directory_names_the_file_that_was_meant(
         find_config(None)
 
 
-def test_every_mistake_of_add_ons_is_told(good: dict[str, Any], tmp_path: Path) -> None:
+def test_all_add_on_errors_are_reported(good: dict[str, Any], tmp_path: Path) -> None:
     cni = {
         "workload": "kube-system/DaemonSet/cni",
         "version": "v2.0.0",
@@ -398,7 +402,7 @@ def test_every_mistake_of_add_ons_is_told(good: dict[str, Any], tmp_path: Path) 
     }
     assert load({**good, "add_ons": [cni]}, tmp_path).add_ons[0].release == "2.0.0"
     bad = {"workload": "a/../cni", "version": "latest", "install": ["make"], "dry_run": []}
-    told = problems({**good, "add_ons": [cni, bad]}, tmp_path)
-    assert [problem.split(":")[0] for problem in told] == [
+    errors = problems({**good, "add_ons": [cni, bad]}, tmp_path)
+    assert [problem.split(":")[0] for problem in errors] == [
         f"add_ons[1].{key}" for key in ("workload", "workload", "version", "install", "dry_run")
     ]

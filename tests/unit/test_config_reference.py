@@ -1,4 +1,4 @@
-"""Schema, reference and draft follow the structs."""
+"""The JSON schema, the settings reference and the draft config match the settings structs."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from pawl.core.model.settings.config import Config
 from support.paths import ROOT
 
 
-def test_the_page_is_what_the_code_says() -> None:
+def test_settings_reference_is_up_to_date() -> None:
     page = (ROOT / "docs" / "configuration.md").read_text()
     assert page == reference(), "run `make pages`"
 
@@ -37,7 +37,7 @@ def test_a_draft_has_the_structure_of_a_configuration(tmp_path: Path) -> None:
     assert data["hosts"][1]["pool"] == "web"
 
 
-def test_a_host_list_tells_all_its_mistakes() -> None:
+def test_host_list_reports_all_errors() -> None:
     with pytest.raises(ConfigError) as caught:
         draft.parse_hosts_csv(b"cp-1,198.18.0.1,control-plan\nw-1\n", "hosts.csv")
     assert caught.value.problems == (
@@ -46,7 +46,7 @@ def test_a_host_list_tells_all_its_mistakes() -> None:
     )
 
 
-def test_every_setting_has_a_meaning() -> None:
-    """A name and a number are not documentation."""
+def test_every_setting_has_a_description() -> None:
+    """A name and a default value alone are not documentation."""
     without = [line for line in reference().splitlines() if line.endswith("|  |")]
     assert without == []

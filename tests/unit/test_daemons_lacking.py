@@ -1,4 +1,4 @@
-"""Which DaemonSets a node lacks, and whose fault that is."""
+"""Which DaemonSet pods a node is missing, and whether the node or the DaemonSet is at fault."""
 
 from __future__ import annotations
 
@@ -26,36 +26,37 @@ def facts(*daemons: Controller, pods: list[Pod]) -> Workloads:
     return Workloads(nodes=(NEW, *OLD), controllers=daemons, pods=tuple(pods))
 
 
-def test_only_what_belongs_on_the_node_is_missed() -> None:
+def test_only_daemonsets_that_target_the_node_are_expected() -> None:
     cni, gpu = daemon("cni"), daemon("gpu", node_selector=(("gpu", "yes"),))
-    later = Controller(kind="DaemonSet", namespace="ns", name="later")  # its taint keeps it out yet
+    # excluded by the node's taint for now
+    later = Controller(kind="DaemonSet", namespace="ns", name="later")
     web = Controller(kind="Deployment", namespace="ns", name="web")
-    (lack,) = daemonset_gaps(facts(cni, gpu, later, web, pods=[]), "new")
-    assert lack == DaemonSetGap(daemon="ns/cni", node="new")
-    assert str(lack) == (
+    (gap,) = daemonset_gaps(facts(cni, gpu, later, web, pods=[]), "new")
+    assert gap == DaemonSetGap(daemon="ns/cni", node="new")
+    assert str(gap) == (
         "DaemonSet ns/cni: it has no pod on new yet; 0 of 0 pods on other nodes are Ready"
     )
-    assert (lack.fails_everywhere, lack.fails_only_here) == (False, False)
+    assert (gap.fails_everywhere, gap.fails_only_here) == (False, False)
     assert daemonset_gaps(facts(cni, pods=[pod(cni, "new")]), "new") == ()
     assert daemonset_gaps(facts(cni, pods=[]), "gone") == ()
 
 
-def test_how_it_does_elsewhere_is_counted_on_ready_nodes_that_are_not_new_too() -> None:
+def test_comparison_counts_only_ready_existing_nodes() -> None:
     cni = daemon("cni")
     here = pod(cni, "new", ready=False, waiting="CrashLoopBackOff")
-    beside = pod(cni, "b", ready=False)
-    away = pod(cni, "lost", ready=False)
-    (lack,) = daemonset_gaps(facts(cni, pods=[here, pod(cni, "a"), beside, away]), "new")
-    assert (lack.ready, lack.others) == (1, 2)
+    other_pod = pod(cni, "b", ready=False)
+    on_lost_node = pod(cni, "lost", ready=False)
+    (gap,) = daemonset_gaps(facts(cni, pods=[here, pod(cni, "a"), other_pod, on_lost_node]), "new")
+    assert (gap.ready, gap.others) == (1, 2)
     assert (
         "pod ns/cni-new on new is not Ready (CrashLoopBackOff); 1 of 2 pods on other nodes"
-        in str(lack)
+        in str(gap)
     )
-    (lack,) = daemonset_gaps(
-        facts(cni, pods=[here, pod(cni, "a"), beside]), "new", ignored_nodes=("b",)
+    (gap,) = daemonset_gaps(
+        facts(cni, pods=[here, pod(cni, "a"), other_pod]), "new", ignored_nodes=("b",)
     )
-    assert lack.fails_only_here
-    (lack,) = daemonset_gaps(facts(cni, pods=[here, beside]), "new")
-    assert lack.fails_everywhere
+    assert gap.fails_only_here
+    (gap,) = daemonset_gaps(facts(cni, pods=[here, other_pod]), "new")
+    assert gap.fails_everywhere
     ending = pod(cni, "new", terminating=True)
     assert daemonset_gaps(facts(cni, pods=[ending, pod(cni, "a")]), "new")[0].fails_only_here

@@ -1,4 +1,5 @@
-"""What a run does next: each decision has a reason, and no effect begins against an invariant."""
+"""`decide()` gives a reason for each decision and never starts a step that violates an
+invariant."""
 
 from __future__ import annotations
 
@@ -49,7 +50,7 @@ def failed(step: str, at: float = NOW) -> AnyEvent:
 
 
 def before(step_id: str) -> tuple[list[AnyEvent], ClusterState]:
-    """An approved run that stands just before a step: its journal and its cluster."""
+    """Return the journal and cluster state of an approved run just before the given step."""
     events, state = approved("plan"), STATE
     for step in PLAN.steps:
         if step.id == step_id:
@@ -59,7 +60,7 @@ def before(step_id: str) -> tuple[list[AnyEvent], ClusterState]:
     raise KeyError(step_id)
 
 
-def answer(events: list[AnyEvent], state: ClusterState, now: float = NOW) -> Decision:
+def next_decision(events: list[AnyEvent], state: ClusterState, now: float = NOW) -> Decision:
     return decide(PLAN, fold(events), state, now, POLICY)
 
 
@@ -68,33 +69,37 @@ def started(decision: Decision) -> str:
     return decision.step.id
 
 
-def test_nothing_begins_without_the_approval_of_this_very_plan() -> None:
+def test_nothing_starts_until_this_exact_plan_is_approved() -> None:
     other = [Approved(at=NOW, run="r", digest="other", name="plan", by="me")]
     for events in ([], other):
-        decision = answer(events, STATE)
+        decision = next_decision(events, STATE)
         assert isinstance(decision, Wait)
         assert f"pawl approve {PLAN.digest[:12]}" in decision.why
-    assert started(answer(approved("plan"), STATE)) == "preflight"
+    assert started(next_decision(approved("plan"), STATE)) == "preflight"
 
 
 def test_the_point_of_no_return_needs_its_own_approval() -> None:
     events, state = before("etcd/3.6.14/point-of-no-return")
-    meanwhile = [s for s in PLAN.steps if s.id.startswith("control-plane/1.37.0/stage/")]
-    assert started(answer(events, state)) == meanwhile[0].id, "a wait is no reason to be idle"
-    for step in meanwhile:
+    staging_steps = [s for s in PLAN.steps if s.id.startswith("control-plane/1.37.0/stage/")]
+    assert started(next_decision(events, state)) == staging_steps[0].id, (
+        "staging must continue while waiting for approval"
+    )
+    for step in staging_steps:
         events += done(step.id)
         state = step.action.after(state)
-    decision = answer(events, state)
+    decision = next_decision(events, state)
     assert isinstance(decision, Wait)
     assert decision.until is None
     assert "etcd-last-member" in decision.why
-    assert started(answer(events + approved("etcd-last-member"), state)).endswith("no-return")
+    assert started(next_decision(events + approved("etcd-last-member"), state)).endswith(
+        "no-return"
+    )
 
 
-def test_a_step_that_somebody_else_has_done_is_done() -> None:
+def test_step_completed_externally_is_skipped() -> None:
     events, state = before(FIRST)
     by_hand = PLAN.step(FIRST).action.after(state)
-    assert started(answer(events, by_hand)) == SECOND
+    assert started(next_decision(events, by_hand)) == SECOND
 
 
 def test_an_unexpected_version_halts_with_its_reason() -> None:
@@ -102,7 +107,7 @@ def test_an_unexpected_version_halts_with_its_reason() -> None:
     members = tuple(
         replace(m, version="3.5.30") if m.host == "etcd-3" else m for m in state.members
     )
-    decision = answer(events, replace(state, members=members))
+    decision = next_decision(events, replace(state, members=members))
     assert isinstance(decision, Halt)
     assert "etcd on etcd-3 runs 3.5.30" in decision.why
     assert "new plan" in decision.why
@@ -111,187 +116,197 @@ def test_an_unexpected_version_halts_with_its_reason() -> None:
 def test_a_changed_membership_halts() -> None:
     events, state = before(FIRST)
     gone = replace(state, members=state.members[:-1])
-    assert isinstance(answer(events, gone), Halt)
-    swapped = tuple(
+    assert isinstance(next_decision(events, gone), Halt)
+    replaced = tuple(
         replace(m, member_id="ffff") if m.host == "etcd-3" else m for m in state.members
     )
-    decision = answer(events, replace(state, members=swapped))
+    decision = next_decision(events, replace(state, members=replaced))
     assert isinstance(decision, Halt)
     assert "ffff" in decision.why
 
 
-def test_a_step_done_by_the_run_and_undone_by_hand_halts() -> None:
+def test_completed_step_that_was_reverted_manually_is_repeated() -> None:
     events, state = before(SECOND)
-    back = tuple(replace(m, version="3.5.33") if m.host == "etcd-2" else m for m in state.members)
-    decision = answer(events, replace(state, members=back))
-    assert started(decision) == FIRST  # the plan's own source: it is simply done again
+    reverted = tuple(
+        replace(m, version="3.5.33") if m.host == "etcd-2" else m for m in state.members
+    )
+    decision = next_decision(events, replace(state, members=reverted))
+    assert started(decision) == FIRST  # back at the plan's source version, so the step is repeated
 
 
-def test_no_second_member_stops_while_one_is_unwell() -> None:
+def test_no_second_member_stops_while_one_is_unhealthy() -> None:
     events, state = before(SECOND)
-    sick = tuple(replace(m, healthy=m.host != "etcd-1") for m in state.members)
-    decision = answer(events, replace(state, members=sick))
+    unhealthy = tuple(replace(m, healthy=m.host != "etcd-1") for m in state.members)
+    decision = next_decision(events, replace(state, members=unhealthy))
     assert isinstance(decision, Wait)
     assert "etcd-1" in decision.why
     assert decision.until is not None
 
 
-def test_an_interrupted_swap_is_finished_though_another_member_died_meanwhile() -> None:
-    """The stopped member is what brings quorum back."""
+def test_interrupted_upgrade_finishes_even_if_another_member_has_failed() -> None:
+    """Starting the stopped member is what restores quorum."""
     events, state = before(SECOND)
     events += [
         StepStarted(at=NOW, run="r", step=SECOND, attempt=1),
         RunStarted(at=NOW, run="r", plan=PLAN.digest, operator="o", resumed=True),
     ]
     state = PLAN.step(SECOND).action.during(state)
-    sick = tuple(replace(m, healthy=False) if m.host == "etcd-1" else m for m in state.members)
-    decision = answer(events, replace(state, members=sick))
+    unhealthy = tuple(replace(m, healthy=False) if m.host == "etcd-1" else m for m in state.members)
+    decision = next_decision(events, replace(state, members=unhealthy))
     assert started(decision) == SECOND
     assert "Resuming this unfinished step" in decision.why
 
 
-def test_no_api_server_leaves_while_another_is_out() -> None:
+def test_no_api_server_is_removed_while_another_is_out_of_rotation() -> None:
     events, state = before("control-plane/1.37.0/swap/cp-2")
     balancer = tuple(replace(b, admin="maint") if b.host == "cp-3" else b for b in state.balancer)
-    decision = answer(events, replace(state, balancer=balancer))
+    decision = next_decision(events, replace(state, balancer=balancer))
     assert isinstance(decision, Wait)
     assert "cp-3" in decision.why
 
 
 def test_an_api_server_waits_for_etcd_and_etcd_for_api_servers() -> None:
     events, state = before("control-plane/1.37.0/swap/cp-2")
-    sick = tuple(replace(m, healthy=m.host != "etcd-3") for m in state.members)
-    assert isinstance(answer(events, replace(state, members=sick)), Wait)
+    unhealthy = tuple(replace(m, healthy=m.host != "etcd-3") for m in state.members)
+    assert isinstance(next_decision(events, replace(state, members=unhealthy)), Wait)
     events, state = before(SECOND)
     servers = tuple(replace(a, ready=a.host != "cp-1") for a in state.api_servers)
-    decision = answer(events, replace(state, api_servers=servers))
+    decision = next_decision(events, replace(state, api_servers=servers))
     assert isinstance(decision, Wait)
     assert "cp-1 is not serving" in decision.why
 
 
-def test_a_node_that_does_not_come_back_stops_the_roll() -> None:
+def test_node_that_stays_not_ready_stops_the_rolling_upgrade() -> None:
     events, state = before("nodes/1.37.0/swap/worker-2")
     nodes = tuple(replace(n, ready=n.name != "worker-1") for n in state.nodes)
-    decision = answer(events, replace(state, nodes=nodes))
+    decision = next_decision(events, replace(state, nodes=nodes))
     assert isinstance(decision, Wait)
     assert "worker-1 is not Ready" in decision.why
 
 
-def test_not_read_is_not_clean() -> None:
+def test_unread_source_is_not_treated_as_healthy() -> None:
     events, state = before(SECOND)
-    blind = replace(state, unread=(Unread(source="etcd member etcd-1", why="timed out"),))
-    decision = answer(events, blind)
+    incomplete = replace(state, unread=(Unread(source="etcd member etcd-1", why="timed out"),))
+    decision = next_decision(events, incomplete)
     assert isinstance(decision, Wait)
     assert "etcd member etcd-1 could not be read (timed out)" in decision.why
     own = replace(state, unread=(Unread(source="etcd member etcd-3", why="refused"),))
-    assert started(answer(events, own)) == SECOND
+    assert started(next_decision(events, own)) == SECOND
 
 
-def test_waiting_ends_when_patience_does() -> None:
+def test_waiting_ends_after_the_recovery_timeout() -> None:
     events, state = before(SECOND)
-    sick = replace(
+    unhealthy = replace(
         state, members=tuple(replace(m, healthy=m.host != "etcd-1") for m in state.members)
     )
     events.append(Waiting(at=NOW, run="r", step=SECOND, why="x", trouble=True))
-    assert isinstance(answer(events, sick, NOW + POLICY.recovery_timeout - 1), Wait)
-    decision = answer(events, sick, NOW + POLICY.recovery_timeout)
+    assert isinstance(next_decision(events, unhealthy, NOW + POLICY.recovery_timeout - 1), Wait)
+    decision = next_decision(events, unhealthy, NOW + POLICY.recovery_timeout)
     assert isinstance(decision, Halt)
     assert decision.outcome == "failed"
     assert "pawl resume" in decision.why
 
 
-def test_failures_are_retried_within_a_budget_and_a_resume_gives_a_new_one() -> None:
+def test_failures_are_retried_up_to_a_limit_that_resume_resets() -> None:
     events, state = before(FIRST)
     once = [*events, failed(FIRST)]
-    waiting = answer(once, state)
+    waiting = next_decision(once, state)
     assert isinstance(waiting, Wait)
     assert waiting.until == NOW + POLICY.retry_delay
-    assert started(answer(once, state, NOW + POLICY.retry_delay)) == FIRST
-    assert started(answer(once, state, NOW - 3600)) == FIRST, "the clock was set back meanwhile"
+    assert started(next_decision(once, state, NOW + POLICY.retry_delay)) == FIRST
+    assert started(next_decision(once, state, NOW - 3600)) == FIRST, (
+        "the clock was set back after the failure"
+    )
     spent = events + [failed(FIRST)] * POLICY.attempts
-    halted = answer(spent, state, NOW + 60)
+    halted = next_decision(spent, state, NOW + 60)
     assert isinstance(halted, Halt)
     assert "the disk is full" in halted.why
     again = [*spent, Resumed(at=NOW, run="r", by="me")]
-    assert started(answer(again, state, NOW + 60)) == FIRST
+    assert started(next_decision(again, state, NOW + 60)) == FIRST
 
 
 def test_pause_resume_abort() -> None:
     events, state = before(FIRST)
     paused = [*events, Paused(at=NOW, run="r", why="tea.", by="ann")]
-    decision = answer(paused, state)
+    decision = next_decision(paused, state)
     assert isinstance(decision, Halt)
     assert "ann" in decision.why
-    assert started(answer([*paused, Resumed(at=NOW, run="r", by="ann")], state)) == FIRST
-    aborted = answer([*events, Aborted(at=NOW, run="r", why="enough.", by="ann")], state)
+    assert started(next_decision([*paused, Resumed(at=NOW, run="r", by="ann")], state)) == FIRST
+    aborted = next_decision([*events, Aborted(at=NOW, run="r", why="enough.", by="ann")], state)
     assert isinstance(aborted, Halt)
     assert aborted.outcome == "aborted"
 
 
-def test_staging_goes_on_side_by_side() -> None:
+def test_staging_steps_run_in_parallel() -> None:
     events = approved("plan") + done("preflight")
-    first = started(answer(events, STATE))
+    first = started(next_decision(events, STATE))
     events.append(StepStarted(at=NOW, run="r", step=first, attempt=1))
-    second = started(answer(events, STATE))
+    second = started(next_decision(events, STATE))
     assert {first, second} == {"etcd/3.6.14/stage/etcd-1", "etcd/3.6.14/stage/etcd-2"}
 
 
-def test_a_running_step_that_all_wait_for_is_named() -> None:
+def test_wait_names_the_running_step() -> None:
     events, state = before(FIRST)
     events.append(StepStarted(at=NOW, run="r", step=FIRST, attempt=1))
-    decision = answer(events, state)
+    decision = next_decision(events, state)
     assert isinstance(decision, Wait)
     assert decision.step == FIRST
 
 
-def test_a_question_is_asked_though_the_end_state_stands() -> None:
-    """Converging also compares hashes: a cluster version that is new already is not enough."""
+def test_verification_step_runs_even_if_its_end_state_is_reached() -> None:
+    """The converge step also compares hashes, so a new cluster version alone is not enough."""
     events, state = before("etcd/3.6.14/converge")
     events += approved("etcd-last-member")
-    there = PLAN.step("etcd/3.6.14/converge").action.after(state)
-    assert started(answer(events, there)) == "etcd/3.6.14/converge"
+    converged = PLAN.step("etcd/3.6.14/converge").action.after(state)
+    assert started(next_decision(events, converged)) == "etcd/3.6.14/converge"
 
 
-def went_on(events: list[AnyEvent], state: ClusterState, until: str) -> list[str]:
-    """The steps that begin one after the other, up to this one."""
-    begun: list[str] = []
-    while until not in begun:
-        begun.append(started(answer(events, state)))
-        events = events + done(begun[-1])
-        state = PLAN.step(begun[-1]).action.after(state)
-    return begun
+def steps_started_until(events: list[AnyEvent], state: ClusterState, until: str) -> list[str]:
+    """Return the IDs of the steps that start in sequence, up to and including `until`."""
+    step_ids: list[str] = []
+    while until not in step_ids:
+        step_ids.append(started(next_decision(events, state)))
+        events = events + done(step_ids[-1])
+        state = PLAN.step(step_ids[-1]).action.after(state)
+    return step_ids
 
 
-def test_a_lost_journal_is_not_dangerous() -> None:
-    """What the cluster tells is not done twice, and no gate is passed again behind which it is."""
+def test_run_resumes_safely_without_its_journal() -> None:
+    """Steps that the cluster state shows as complete are not repeated, nor are earlier
+    approvals."""
     _, state = before("control-plane/1.37.0/swap/cp-2")
-    begun = went_on(approved("plan"), state, "control-plane/1.37.0/swap/cp-2")
+    step_ids = steps_started_until(approved("plan"), state, "control-plane/1.37.0/swap/cp-2")
     again = ("preflight", "/stage/", "/backup", "/converge")
-    assert [step for step in begun[:-1] if not any(part in step for part in again)] == []
+    assert [step for step in step_ids[:-1] if not any(part in step for part in again)] == []
 
 
-def test_what_stands_before_its_turn_is_not_counted() -> None:
-    """An election has moved the leadership away from the last member, and somebody has upgraded the
-    second one: the first is swapped all the same before anything else."""
+def test_step_is_not_counted_as_complete_before_its_dependencies() -> None:
+    """The first member is still upgraded first.
+
+    Here an election has moved leadership off the last member, and the second member was upgraded
+    manually.
+    """
     events, state = before(FIRST)
     move = PLAN.step("etcd/3.6.14/move-leader/etcd-1").action
     state = PLAN.step(SECOND).action.after(move.after(state))
-    assert started(answer(events, state)) == FIRST
+    assert started(next_decision(events, state)) == FIRST
     assert completed_steps(PLAN, fold(events), state) == fold(events).steps.keys()
 
 
-def test_a_soak_is_watched_again_when_a_member_was_swapped_since() -> None:
+def test_soak_is_repeated_after_a_member_is_upgraded_again() -> None:
     events, state = before("etcd/3.6.14/point-of-no-return")
-    back = tuple(replace(m, version="3.5.33") if m.host == "etcd-2" else m for m in state.members)
-    assert started(answer(events, replace(state, members=back))) == FIRST
-    assert started(answer(events + done(FIRST), state)) == "etcd/3.6.14/soak"
+    reverted = tuple(
+        replace(m, version="3.5.33") if m.host == "etcd-2" else m for m in state.members
+    )
+    assert started(next_decision(events, replace(state, members=reverted))) == FIRST
+    assert started(next_decision(events + done(FIRST), state)) == "etcd/3.6.14/soak"
 
 
 @pytest.mark.parametrize(("ahead", "passed_again"), [(0.0, False), (3600.0, True), (-3600.0, True)])
-def test_only_a_fresh_snapshot_lets_another_process_go_beyond(
+def test_resumed_run_needs_a_recent_snapshot_to_skip_the_point_of_no_return(
     ahead: float, passed_again: bool
 ) -> None:
-    """A time that is yet to come tells nothing: the clock of the machine before was ahead."""
+    """A timestamp in the future is not trusted: the previous runner's clock was ahead."""
     events, state = before(LAST)
     events = [replace(e, at=NOW + ahead) for e in events]
     events.append(RunStarted(at=NOW + 1, run="r", plan=PLAN.digest, operator="o", resumed=True))
@@ -299,26 +314,28 @@ def test_only_a_fresh_snapshot_lets_another_process_go_beyond(
     assert ("etcd/3.6.14/point-of-no-return" not in done) is passed_again
 
 
-def test_what_is_half_done_is_finished_before_what_somebody_has_undone() -> None:
-    """The last member is stopped and the first one is old again: neither waits for the other."""
+def test_interrupted_step_finishes_before_a_reverted_step_is_repeated() -> None:
+    """The last member is stopped and the first was downgraded. This must not deadlock."""
     events, state = before(LAST)
     events.append(StepStarted(at=NOW, run="r", step=LAST, attempt=1))
     events.append(RunStarted(at=NOW, run="r", plan=PLAN.digest, operator="o", resumed=True))
     state = PLAN.step(LAST).action.during(state)
-    back = tuple(replace(m, version="3.5.33") if m.host == "etcd-2" else m for m in state.members)
-    assert started(answer(events, replace(state, members=back))) == LAST
+    reverted = tuple(
+        replace(m, version="3.5.33") if m.host == "etcd-2" else m for m in state.members
+    )
+    assert started(next_decision(events, replace(state, members=reverted))) == LAST
 
 
-def test_done() -> None:
+def test_run_is_done_after_the_final_verification() -> None:
     events, state = before("landed")
-    assert started(answer(events, state)) == "landed"
-    assert isinstance(answer(events + done("landed"), state), Done)
+    assert started(next_decision(events, state)) == "landed"
+    assert isinstance(next_decision(events + done("landed"), state), Done)
 
 
-# -- the fold --------------------------------------------------------------------------------------
+# -- folding events into the run state --
 
 
-def test_effects_that_were_intended_and_not_done_are_remembered() -> None:
+def test_unfinished_effects_are_tracked() -> None:
     intended = EffectIntended(at=NOW, run="r", step=FIRST, effect="stop", target="etcd-2")
     ended = EffectDone(at=NOW, run="r", step=FIRST, effect="stop", target="etcd-2")
     assert [e.effect for e in fold([intended]).unfinished] == ["stop"]
@@ -326,16 +343,16 @@ def test_effects_that_were_intended_and_not_done_are_remembered() -> None:
     assert fold([intended, *done(FIRST)]).unfinished == ()
 
 
-def test_a_new_process_finds_what_the_old_one_left_begun() -> None:
+def test_new_process_finds_interrupted_steps() -> None:
     events: list[AnyEvent] = [
         RunStarted(at=NOW, run="r", plan="p", operator="one"),
         StepStarted(at=NOW, run="r", step=FIRST, attempt=1),
         RunStarted(at=NOW + 5, run="r", plan="p", operator="two", resumed=True),
     ]
-    view = fold(events)
-    assert view.interrupted == (FIRST,)
-    assert view.running == ()
-    assert view.started_at == NOW
+    run_state = fold(events)
+    assert run_state.interrupted == (FIRST,)
+    assert run_state.running == ()
+    assert run_state.started_at == NOW
     again = fold([*events, StepStarted(at=NOW + 6, run="r", step=FIRST, attempt=2)])
     assert again.interrupted == ()
     assert again.step(FIRST).attempts == 2

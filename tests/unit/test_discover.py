@@ -1,4 +1,4 @@
-"""What is seen of a cluster becomes a pawl.yaml, or a reason why pawl cannot upgrade it."""
+"""Discovery turns a cluster survey into a pawl.yaml, or explains why pawl cannot upgrade it."""
 
 from __future__ import annotations
 
@@ -68,20 +68,23 @@ def apiserver(etcd: str, make: Any = pod) -> SurveyedComponent:
     return replace(made, flags=(f"--etcd-servers={etcd}", *flags))
 
 
-def host(name: str, *programs: SurveyedComponent, address: str = "", **more: Any) -> SurveyedHost:
+def host(name: str, *components: SurveyedComponent, address: str = "", **more: Any) -> SurveyedHost:
     return SurveyedHost(
         name=name,
         addresses=(address,),
         manifests="/etc/kubernetes/manifests",
-        programs=programs,
+        programs=components,
         **more,
     )
 
 
 def cluster(
-    planes: tuple[SurveyedComponent, ...], more: dict[str, SurveyedHost] | None = None, **told: Any
+    planes: tuple[SurveyedComponent, ...],
+    more: dict[str, SurveyedHost] | None = None,
+    **overrides: Any,
 ) -> Survey:
-    """Three control planes and a worker behind 10.0.0.10, and `more` hosts by address."""
+    """Return three control plane nodes and a worker behind 10.0.0.10, plus `more` hosts by
+    address."""
     named = {f"10.0.0.1{n}": f"cp-{n}" for n in (1, 2, 3)}
     nodes = [SurveyedNode(name=name, address=a, control_plane=True) for a, name in named.items()]
     nodes.append(SurveyedNode(name="w-1", address="10.0.0.21", kubelet="v1.36.0"))
@@ -94,7 +97,7 @@ def cluster(
         api=ApiSurvey(nodes=tuple(nodes), servers=tuple(f"{a}:6443" for a in named)),
         hosts=hosts | (more or {}),
     )
-    return replace(survey, **told)
+    return replace(survey, **overrides)
 
 
 BALANCER = {"10.0.0.10": host("lb", address="10.0.0.10", balancer=HAPROXY,
@@ -103,7 +106,8 @@ STACKED = (apiserver(OWN), *map(pod, CONTROL[1:]), ETCD_POD)
 
 
 def own_layout() -> Survey:
-    """As pawl's lab has it: units, etcd and control planes on machines that are no nodes."""
+    """Return the lab layout: systemd units, with etcd and control plane hosts that are not
+    nodes."""
     planes = {
         f"10.0.0.1{n}": host(
             f"cp-{n}", apiserver(EXTERNAL, unit), *map(unit, CONTROL[1:]), address=f"10.0.0.1{n}"
@@ -124,7 +128,7 @@ def own_layout() -> Survey:
 
 
 def written(survey: Survey) -> tuple[dict[str, Any], tuple[str, ...]]:
-    """The draft as pawl.yaml would be read, and its notes."""
+    """Return the draft, parsed and validated as pawl.yaml, and its notes."""
     made = draft_config(survey)
     ssh = {"key": "k", "known_hosts": "h"}
     text = render_config({**made.config, "ssh": ssh}, made.notes)
@@ -136,7 +140,7 @@ def written(survey: Survey) -> tuple[dict[str, Any], tuple[str, ...]]:
     return data, made.notes
 
 
-def test_kubeadm_with_stacked_etcd() -> None:
+def test_discovers_kubeadm_with_stacked_etcd() -> None:
     data, notes = written(cluster(STACKED, BALANCER))
     assert [(h["name"], h["roles"]) for h in data["hosts"]] == [
         *((f"cp-{n}", ["control-plane", "etcd"]) for n in (1, 2, 3)),
@@ -148,15 +152,15 @@ def test_kubeadm_with_stacked_etcd() -> None:
     assert notes == ()
 
 
-def test_a_worker_cannot_pass_for_a_control_plane() -> None:
-    """Whoever is root there could have pawl ask it as an administrator."""
+def test_worker_cannot_impersonate_a_control_plane_node() -> None:
+    """Otherwise root on that worker could make pawl send it administrator requests."""
     survey = cluster(STACKED, BALANCER)
-    liar = host("w-1", KUBELET, *STACKED, address="10.0.0.11")
-    data, _ = written(replace(survey, hosts=survey.hosts | {"10.0.0.21": liar}))
+    impostor = host("w-1", KUBELET, *STACKED, address="10.0.0.11")
+    data, _ = written(replace(survey, hosts=survey.hosts | {"10.0.0.21": impostor}))
     assert {"name": "w-1", "address": "10.0.0.21", "roles": ["worker"]} in data["hosts"]
 
 
-def test_an_etcd_of_somebody_else_on_a_worker_is_none_of_the_cluster() -> None:
+def test_unrelated_etcd_on_a_worker_is_ignored() -> None:
     survey = cluster(STACKED, BALANCER)
     other = unit("etcd", "/usr/bin/etcd --data-dir=/srv")
     hosts = survey.hosts | {"10.0.0.21": host("w-1", KUBELET, other)}
@@ -164,20 +168,20 @@ def test_an_etcd_of_somebody_else_on_a_worker_is_none_of_the_cluster() -> None:
     assert {"name": "w-1", "address": "10.0.0.21", "roles": ["worker"]} in data["hosts"]
 
 
-def test_a_control_plane_that_could_not_be_looked_at() -> None:
+def test_uninspectable_control_plane_node_fails_discovery() -> None:
     survey = cluster(STACKED, BALANCER)
     hosts = {a: h for a, h in survey.hosts.items() if a != "10.0.0.12"}
     with pytest.raises(Unreachable, match=r"cp-2 .* could not be inspected: no route"):
         draft_config(replace(survey, hosts=hosts, silent={"10.0.0.12": "no route"}))
 
 
-def test_an_etcd_that_lets_nobody_in_is_told_with_what_pawl_can_do() -> None:
+def test_unreachable_etcd_host_suggests_watch_upgrade() -> None:
     survey = cluster((apiserver(EXTERNAL), *map(pod, CONTROL[1:])), BALANCER)
     with pytest.raises(Unreachable, match=r"10.0.0.31 \(etcd\) .* watch-upgrade -- kubeadm"):
         draft_config(survey)
 
 
-def test_etcd_that_is_asked_by_a_name_is_on_the_node_that_answers() -> None:
+def test_etcd_dns_name_is_matched_to_the_responding_node() -> None:
     named = apiserver("https://etcd-1.example:2379")
     survey = cluster((named, *map(pod, CONTROL[1:]), ETCD_POD), BALANCER)
     hosts = survey.hosts | {"etcd-1.example": survey.hosts["10.0.0.12"]}
@@ -196,8 +200,9 @@ def test_the_client_certificate_is_the_one_that_api_servers_use() -> None:
     )
 
 
-def test_a_control_plane_is_asked_at_the_address_that_it_announces() -> None:
-    """Its node may tell the one of another network, for which it has no certificate."""
+def test_control_plane_node_uses_its_advertised_address() -> None:
+    """The Node object may report an address on another network that the certificate does not
+    cover."""
     survey, inside = cluster(STACKED, BALANCER), "192.168.0.12"
     both = replace(survey.hosts["10.0.0.12"], addresses=("10.0.0.12", inside))
     servers = ("10.0.0.11:6443", f"{inside}:6443", "10.0.0.13:6443")
@@ -211,7 +216,7 @@ def test_a_control_plane_is_asked_at_the_address_that_it_announces() -> None:
     assert {"name": "cp-2", "address": inside, "roles": ["control-plane", "etcd"]} in data["hosts"]
 
 
-def test_pawls_own_layout_with_machines_that_are_no_nodes() -> None:
+def test_discovers_pawl_layout_with_hosts_that_are_not_nodes() -> None:
     data, _ = written(own_layout())
     roles = {h["name"]: h["roles"] for h in data["hosts"]}
     assert roles == {
@@ -221,7 +226,7 @@ def test_pawls_own_layout_with_machines_that_are_no_nodes() -> None:
     assert "layout" not in data
 
 
-def test_units_with_other_paths_and_names() -> None:
+def test_discovers_units_with_custom_paths_and_names() -> None:
     survey = own_layout()
 
     def moved(p: SurveyedComponent) -> SurveyedComponent:
@@ -237,7 +242,7 @@ def test_units_with_other_paths_and_names() -> None:
     }
 
 
-def test_units_that_cannot_be_expressed_are_refused_with_what_was_seen() -> None:
+def test_unsupported_units_are_rejected_with_details() -> None:
     survey = own_layout()
     plane = survey.hosts["10.0.0.11"]
     direct = unit("kube-scheduler", "/usr/local/bin/kube-scheduler --v=2")
@@ -254,7 +259,7 @@ KUBESPRAY_KUBELET = unit(
     "/usr/local/bin/kubelet $KUBE_LOG_LEVEL $KUBELET_ADDRESS $KUBELET_ARGS",
     "/etc/kubernetes/kubelet.env",
 )
-WAYS = {
+INSTALLATIONS = {
     "etcd": {"file": "/usr/local/bin/etcd", "flags": "/etc/etcd.env", "variable": "ETCD_"},
     "kubelet": {
         "file": "/usr/local/bin/kubelet",
@@ -265,9 +270,9 @@ WAYS = {
 
 
 def kubespray() -> Survey:
-    """Etcd as a unit on the control planes, and no packages."""
-    beside = EXTERNAL.replace("10.0.0.3", "10.0.0.1")
-    survey = cluster((apiserver(beside), *map(pod, CONTROL[1:]), KUBESPRAY_ETCD), BALANCER)
+    """Return a kubespray cluster: etcd units on the control plane nodes, and no packages."""
+    local_etcd = EXTERNAL.replace("10.0.0.3", "10.0.0.1")
+    survey = cluster((apiserver(local_etcd), *map(pod, CONTROL[1:]), KUBESPRAY_ETCD), BALANCER)
     hosts = {
         a: replace(h, programs=tuple(KUBESPRAY_KUBELET if p == KUBELET else p for p in h.programs))
         for a, h in survey.hosts.items()
@@ -277,7 +282,7 @@ def kubespray() -> Survey:
 
 def test_kubespray_has_etcd_and_kubelets_as_plain_files() -> None:
     data, _ = written(kubespray())
-    assert data["layout"] == {"kind": "kubeadm", "programs": WAYS}
+    assert data["layout"] == {"kind": "kubeadm", "programs": INSTALLATIONS}
     assert data["etcd"]["data_dir"] == "/srv"
     layout = msgspec.convert(data["layout"], LayoutConfig)
     assert [c for c in (*CONTROL, "etcd") if layout.is_pod(c)] == list(CONTROL)
@@ -291,7 +296,7 @@ def events(port: int) -> SurveyedComponent:
 
 @pytest.mark.parametrize("first", [True, False])
 def test_kubesprays_second_etcd_for_events_is_left_alone(first: bool) -> None:
-    """Whichever process was seen first had been taken for the cluster's etcd."""
+    """Regression test: the first etcd process found was assumed to be the cluster's etcd."""
     survey = kubespray()
     urls = "--listen-client-urls=https://10.0.0.11:2379"
     main = replace(KUBESPRAY_ETCD, flags=(*KUBESPRAY_ETCD.flags, urls))
@@ -303,7 +308,7 @@ def test_kubesprays_second_etcd_for_events_is_left_alone(first: bool) -> None:
 
     hosts = {a: with_both(h, 2383) for a, h in survey.hosts.items()}
     data, notes = written(replace(survey, hosts=hosts))
-    assert data["layout"]["programs"]["etcd"] == WAYS["etcd"]
+    assert data["layout"]["programs"]["etcd"] == INSTALLATIONS["etcd"]
     assert data["etcd"]["data_dir"] == "/srv"
     assert [n for n in notes if n.startswith("etcd-events.service on cp-1, cp-2 is a separate")]
     for port, others in ((2379, urls), (2383, urls.replace("2379", "4001"))):
@@ -315,8 +320,8 @@ def test_kubesprays_second_etcd_for_events_is_left_alone(first: bool) -> None:
         assert "different" not in str(refused.value)
 
 
-def test_kubeadm_without_a_package_manager() -> None:
-    """As its documentation installs it: the packages' unit, and programs in another directory."""
+def test_discovers_kubeadm_without_a_package_manager() -> None:
+    """The kubeadm docs install the packaged unit file but put the binaries in another directory."""
     flags = "/var/lib/kubelet/kubeadm-flags.env"
     start = "/usr/local/bin/kubelet $KUBELET_CONFIG_ARGS $KUBELET_KUBEADM_ARGS $KUBELET_EXTRA_ARGS"
     plain = replace(unit("kubelet", start), files=(flags, "/etc/default/kubelet"))
@@ -326,12 +331,16 @@ def test_kubeadm_without_a_package_manager() -> None:
         for a, h in survey.hosts.items()
     }
     data, _ = written(replace(survey, hosts=hosts))
-    way = {"file": "/usr/local/bin/kubelet", "flags": flags, "variable": "KUBELET_KUBEADM_ARGS"}
-    assert data["layout"] == {"kind": "kubeadm", "programs": {"kubelet": way}}
+    installation = {
+        "file": "/usr/local/bin/kubelet",
+        "flags": flags,
+        "variable": "KUBELET_KUBEADM_ARGS",
+    }
+    assert data["layout"] == {"kind": "kubeadm", "programs": {"kubelet": installation}}
 
 
-def test_a_kubelet_of_no_package_is_a_plain_file_or_part_of_an_image() -> None:
-    """The second is Flatcar's: a system extension has it, in a /usr that nobody can write."""
+def test_unpackaged_kubelet_is_accepted_unless_it_is_read_only() -> None:
+    """On Flatcar, a system extension provides the kubelet in a read-only /usr."""
 
     def seen(*, read_only: bool) -> Survey:
         flags = "/var/lib/kubelet/kubeadm-flags.env"
@@ -351,10 +360,10 @@ def test_a_kubelet_of_no_package_is_a_plain_file_or_part_of_an_image() -> None:
         written(seen(read_only=True))
 
 
-def test_kubeadm_with_etcd_on_machines_of_its_own() -> None:
+def test_discovers_kubeadm_with_external_etcd() -> None:
     members = {f"10.0.0.3{n}": host(f"etcd-{n}", KUBESPRAY_ETCD) for n in (1, 2)}
     data, _ = written(cluster((apiserver(EXTERNAL), *map(pod, CONTROL[1:])), BALANCER | members))
-    assert data["layout"] == {"kind": "kubeadm", "programs": {"etcd": WAYS["etcd"]}}
+    assert data["layout"] == {"kind": "kubeadm", "programs": {"etcd": INSTALLATIONS["etcd"]}}
     roles = {h["name"]: h["roles"] for h in data["hosts"]}
     assert (roles["etcd-1"], roles["cp-1"]) == (["etcd"], ["control-plane"])
 
@@ -366,7 +375,7 @@ def test_kubeadm_with_etcd_on_machines_of_its_own() -> None:
         (unit("etcd", "/usr/bin/etcd", "/etc/e"), "etcd is installed differently"),
     ],
 )
-def test_units_beside_static_pods_that_pawl_does_not_understand(
+def test_unsupported_etcd_units_with_static_pods_are_rejected(
     etcd: SurveyedComponent, said: str
 ) -> None:
     members = {"10.0.0.31": host("etcd-1", etcd), "10.0.0.32": host("etcd-2", KUBESPRAY_ETCD)}
@@ -414,31 +423,33 @@ def test_kubelets_of_different_origin_are_refused() -> None:
         ({"kubelet": "v1.36.0", "marks": {"kubernetes.io/os": "linux"}}, None),
     ],
 )
-def test_clusters_of_other_tools(node: dict[str, Any], owner: str | None) -> None:
+def test_clusters_managed_by_other_tools_are_detected(
+    node: dict[str, Any], owner: str | None
+) -> None:
     found = detect_managing_tool([SurveyedNode(name="n", address="10.0.0.1", **node)])
     assert (found[0] if found else None) == owner
 
 
-def test_owners_are_told_apart() -> None:
+def test_managing_tool_markers_are_unambiguous() -> None:
     signs = [sign for sign, _, _ in OWNERS]
     assert not [(a, b) for a in signs for b in signs if a != b and a in b]
 
 
-def test_hosts_whose_kubelet_is_an_rpm_package() -> None:
+def test_discovers_rpm_packaged_kubelets() -> None:
     survey = cluster(STACKED)
     assert "artifacts" not in written(survey)[0]
     hosts = {address: replace(seen, rpm=True) for address, seen in survey.hosts.items()}
     assert written(replace(survey, hosts=hosts))[0]["artifacts"] == {"package_format": "rpm"}
 
 
-def test_without_a_balancer() -> None:
+def test_discovers_cluster_without_a_load_balancer() -> None:
     data, notes = written(cluster(STACKED, endpoint_addresses=("10.0.0.12",)))
     assert "load_balancer" not in data
     assert "the API endpoint is cp-2 itself" in notes[0]
 
 
-def test_a_control_plane_by_its_public_address_is_no_balancer() -> None:
-    """A cloud's, which the machine itself does not know."""
+def test_public_address_of_a_control_plane_node_is_not_a_load_balancer() -> None:
+    """The cloud provider assigns this address, and the host itself does not know it."""
     survey = cluster(STACKED, endpoint="https://203.0.113.9:6443", endpoint_addresses=())
     hosts = survey.hosts | {"203.0.113.9": survey.hosts["10.0.0.12"]}
     data, notes = written(replace(survey, hosts=hosts))
@@ -446,8 +457,8 @@ def test_a_control_plane_by_its_public_address_is_no_balancer() -> None:
     assert "the API endpoint is cp-2 itself" in notes[0]
 
 
-def test_nodes_with_a_proxy_of_their_own() -> None:
-    """kubespray without a load balancer: its nodes have one, its administrators do not."""
+def test_discovers_node_local_proxies() -> None:
+    """In kubespray without a load balancer, nodes have a local proxy but administrators do not."""
     survey = replace(kubespray(), endpoint_addresses=("10.0.0.11",))
     worker = replace(survey.hosts["10.0.0.21"], asks="https://localhost:6443")
     data, notes = written(replace(survey, hosts=survey.hosts | {"10.0.0.21": worker}))
@@ -462,14 +473,16 @@ def test_nodes_with_a_proxy_of_their_own() -> None:
         ({}, "the host could not be inspected"),
     ],
 )
-def test_a_balancer_that_pawl_cannot_drive(silent: dict[str, str], said: str) -> None:
+def test_uncontrollable_load_balancer_falls_back_to_health_checks(
+    silent: dict[str, str], said: str
+) -> None:
     data, notes = written(cluster(STACKED, silent=silent))
     assert data["load_balancer"] == {"kind": "health"}
     assert f"from the load balancer 10.0.0.10 ({said})" in notes[0]
-    assert "reacts within 10 s" in notes[1], "an assumption, which is told as all are"
+    assert "reacts within 10 s" in notes[1], "every assumption is listed in the notes"
 
 
-def test_a_load_balancer_of_aws_is_named() -> None:
+def test_aws_load_balancer_is_recognized() -> None:
     survey = cluster(STACKED, endpoint="https://api-1.elb.eu-central-1.amazonaws.com:6443")
     data, notes = written(survey)
     assert data["load_balancer"] == {"kind": "health"}
@@ -487,15 +500,17 @@ def test_a_load_balancer_of_aws_is_named() -> None:
         ("https://k8s.example:443", "10.0.0.9:6443", "https://k8s.example:443"),
     ],
 )
-def test_where_users_connect(server: str, common: str, endpoint: str) -> None:
-    """An admin.conf that was copied from a control plane may name that one alone."""
+def test_endpoint_prefers_the_shared_control_plane_address(
+    server: str, common: str, endpoint: str
+) -> None:
+    """An admin.conf copied from a control plane node may point to that node only."""
     assert (
         endpoint_of(server, replace(cluster(STACKED).api, control_plane_endpoint=common))
         == endpoint
     )
 
 
-def test_an_address_that_moves_between_control_planes() -> None:
+def test_discovers_a_virtual_ip_on_control_plane_nodes() -> None:
     survey = cluster(STACKED)
     plane = replace(survey.hosts["10.0.0.13"], addresses=("10.0.0.13", "10.0.0.10"))
     _, notes = written(replace(survey, hosts=survey.hosts | {"10.0.0.13": plane}))
@@ -503,7 +518,7 @@ def test_an_address_that_moves_between_control_planes() -> None:
 
 
 @pytest.mark.parametrize("mover", ["keepalived.service", "/etc/kubernetes/manifests/kube-vip.yml"])
-def test_an_address_that_pawl_can_move(mover: str) -> None:
+def test_discovers_a_virtual_ip_that_pawl_can_move(mover: str) -> None:
     survey = cluster(STACKED)
     hosts = {a: replace(h, mover=mover) for a, h in survey.hosts.items()}
     hosts["10.0.0.13"] = replace(hosts["10.0.0.13"], addresses=("10.0.0.13", "10.0.0.10"))
@@ -512,12 +527,12 @@ def test_an_address_that_pawl_can_move(mover: str) -> None:
     assert "currently on cp-3" in notes[0]
     ingress = HAPROXY.replace("6443", "443")
     behind = replace(hosts["10.0.0.13"], balancer_file="/etc/haproxy/haproxy.cfg", balancer=ingress)
-    beside = written(replace(survey, hosts=hosts | {"10.0.0.13": behind}))
-    assert beside == (data, notes), "an HAProxy for something else"
+    adjacent = written(replace(survey, hosts=hosts | {"10.0.0.13": behind}))
+    assert adjacent == (data, notes), "this HAProxy serves other traffic"
     behind = replace(behind, balancer=HAPROXY)
     as_unit = replace(survey, hosts=hosts | {"10.0.0.13": behind})
     as_pod = cluster(STACKED, hosts=hosts, endpoint="https://10.0.0.10:8443")
-    for each in (as_unit, as_pod):  # HAProxy there sends users to any API server
+    for each in (as_unit, as_pod):  # the local HAProxy routes clients to any API server
         data, notes = written(each)
         own = {"kind": "health", "address": "10.0.0.10", "mover": mover}
         assert data["load_balancer"] == own | (TCP_CHECK if each is as_unit else {})
@@ -525,7 +540,7 @@ def test_an_address_that_pawl_can_move(mover: str) -> None:
         assert ("load_balancer.detection_time" in notes[1]) is (each is as_pod)
 
 
-def test_a_balancer_on_each_control_plane_behind_an_address_that_nobody_is_seen_to_move() -> None:
+def test_virtual_ip_with_unknown_manager_falls_back_to_health_checks() -> None:
     survey = cluster(STACKED, endpoint="https://10.0.0.10:8443")
     plane = replace(survey.hosts["10.0.0.13"], addresses=("10.0.0.13", "10.0.0.10"))
     data, _ = written(replace(survey, hosts=survey.hosts | {"10.0.0.13": plane}))
@@ -542,7 +557,9 @@ def test_a_balancer_on_each_control_plane_behind_an_address_that_nobody_is_seen_
         ({"balancer_file": ""}, "HAProxy does not run as a systemd unit"),
     ],
 )  # fmt: skip
-def test_a_haproxy_that_cannot_be_driven_says_why(change: dict[str, Any], said: str) -> None:
+def test_uncontrollable_haproxy_is_reported_with_the_reason(
+    change: dict[str, Any], said: str
+) -> None:
     lb = replace(BALANCER["10.0.0.10"], **change)
     data, notes = written(cluster(STACKED, {"10.0.0.10": lb}))
     has_backend = "control plane" not in said
@@ -558,8 +575,8 @@ def test_init_records_a_health_check_that_misses_the_shutdown_delay() -> None:
     assert "checks /healthz and reacts within 6 s. It cannot detect" in notes[1]
 
 
-def test_the_backend_of_the_api_among_others_of_the_same_machines() -> None:
-    """Ingress runs on control planes too, and servers may be named by DNS."""
+def test_api_backend_is_found_among_backends_with_the_same_hosts() -> None:
+    """Ingress can also run on control plane nodes, and servers may have DNS names."""
     others = "backend web\n\tserver cp-1 10.0.0.11:443\nlisten api\n\tserver a cp-1.example:6443\n"
     lb = replace(BALANCER["10.0.0.10"], balancer=HAPROXY.partition("frontend")[0] + others)
     data, notes = written(cluster(STACKED, {"10.0.0.10": lb}))
@@ -570,7 +587,7 @@ def test_the_backend_of_the_api_among_others_of_the_same_machines() -> None:
     assert "keepalived.service may move 10.0.0.10 to another host" in notes[0]
 
 
-def test_a_silent_worker_stands_there_by_its_label_and_is_named() -> None:
+def test_unreachable_node_is_assumed_to_be_a_worker_and_reported() -> None:
     survey = cluster(STACKED, BALANCER)
     hosts = {a: h for a, h in survey.hosts.items() if a != "10.0.0.21"}
     data, notes = written(replace(survey, hosts=hosts))
@@ -582,5 +599,5 @@ def test_a_silent_worker_stands_there_by_its_label_and_is_named() -> None:
     ("text", "endpoint"),
     [("controlPlaneEndpoint: lb:6443\n", "lb:6443"), ("kind: X\n", ""), ("", ""), ("a: [", "")],
 )
-def test_the_common_endpoint_of_kubeadm(text: str, endpoint: str) -> None:
+def test_control_plane_endpoint_is_read_from_kubeadm_config(text: str, endpoint: str) -> None:
     assert control_plane_endpoint(text) == endpoint

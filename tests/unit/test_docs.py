@@ -1,4 +1,4 @@
-"""Documentation keeps up with the code: every command and every setting is described."""
+"""The documentation matches the code and covers every command and setting."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def test_every_command_is_documented(name: str) -> None:
     )
 
 
-def test_the_page_of_commands_is_what_the_code_says() -> None:
+def test_command_reference_is_up_to_date() -> None:
     page = (ROOT / "docs" / "commands.md").read_text()
     assert page == reference(), "run `make pages`"
 
@@ -54,7 +54,7 @@ def test_support_matrix_marks_only_recorded_clean_runs_as_real(
     assert rows == [f"| 1.27 → 1.28 | simulated | {REAL} | simulated |"] * real_cells
 
 
-def test_the_completion_scripts_know_every_command_and_option() -> None:
+def test_completion_scripts_are_up_to_date() -> None:
     folder = ROOT / "src/pawl/cli/completions"
     assert {p.name: p.read_text() for p in folder.iterdir()} == scripts(), "run `make pages`"
 
@@ -79,47 +79,48 @@ def test_every_page_can_be_reached_from_the_readme() -> None:
 
 
 @pytest.mark.parametrize("page", ["README.md", "docs/demo.md"])
-def test_the_run_that_a_page_shows_is_worded_as_runs_are(page: str) -> None:
-    """It was a real one: of the golden run, times, counts and releases differ."""
+def test_sample_run_output_matches_the_current_format(page: str) -> None:
+    """The sample is from a real run, so its times, counts and versions differ from the golden
+    run."""
     lines = re.findall(r"(?m)^ *\d[\w. ]*?  +(?:run|done).*", (ROOT / page).read_text())
-    printed = _worded((ROOT / "tests/golden/made_by_kubeadm/run.txt").read_text())
+    printed = _normalized((ROOT / "tests/golden/made_by_kubeadm/run.txt").read_text())
     assert len(lines) > 5
-    assert [line for line in lines if _worded(line.removesuffix(" …")) not in printed] == []
+    assert [line for line in lines if _normalized(line.removesuffix(" …")) not in printed] == []
 
 
 @pytest.mark.parametrize("page", ["docs/kubeadm.md", "docs/demo.md"])
-def test_the_plan_that_a_page_shows_is_worded_as_plans_are(page: str) -> None:
+def test_sample_plan_output_matches_the_current_format(page: str) -> None:
     shown = re.search(
         r"(?ms)^Plan \w+ for .*?(?=^(?:Approve|```|\$|===))", (ROOT / page).read_text()
     )
     assert shown
-    printed = _worded((ROOT / "tests/golden/made_by_kubeadm/plan.txt").read_text()).splitlines()
-    lines = [line for line in _worded(shown[0]).splitlines() if line not in ("", "...")]
+    printed = _normalized((ROOT / "tests/golden/made_by_kubeadm/plan.txt").read_text()).splitlines()
+    lines = [line for line in _normalized(shown[0]).splitlines() if line not in ("", "...")]
     assert len(lines) > 2
     assert [line for line in lines if line not in printed] == []
 
 
-def _worded(text: str) -> str:
-    """Return the text without what differs from run to run."""
+def _normalized(text: str) -> str:
+    """Return the text without the parts that vary between runs."""
     text = re.sub(r"Plan \w+ for \w+", "Plan", text)
     text = re.sub(r"run \S+ (started|resumed)", r"run \1", text)
     text = re.sub(r"\d[\d.,]*(?: (?:h|min|s|ms)\b(?: \d+ (?:min|s)\b)?)?", "#", text)
     return re.sub(r"(?m)^ +", "", text)
 
 
-def test_every_link_between_the_documents_leads_somewhere() -> None:
+def test_links_between_documents_resolve() -> None:
     pages = [*ROOT.glob("*.md"), *(ROOT / "docs").glob("*.md")]
     headings = {p.resolve(): _anchors(p) for p in pages}
     for page in pages:
         for target, anchor in re.findall(r"\]\(([^)#:]*)(?:#([^)]*))?\)", page.read_text()):
-            there = (page.parent / target).resolve() if target else page.resolve()
-            assert there.exists(), f"{page.name} links to {target}, not there"
+            linked_page = (page.parent / target).resolve() if target else page.resolve()
+            assert linked_page.exists(), f"{page.name} links to {target}, not there"
             if anchor:
-                assert anchor in headings[there], f"{page.name} links to {target}#{anchor}"
+                assert anchor in headings[linked_page], f"{page.name} links to {target}#{anchor}"
 
 
 def _anchors(page: Path) -> set[str]:
-    """As GitHub makes them of headings."""
+    """Return the anchors that GitHub generates for the page's headings."""
     heads = re.findall(r"^#+ (.*)$", page.read_text(), re.MULTILINE)
     return {re.sub(r"[^\w\- ]", "", h.lower()).strip().replace(" ", "-") for h in heads}
 
@@ -140,14 +141,13 @@ def test_every_benchmark_is_documented() -> None:
     assert [name for name in benches if f"| `bench/{name}` |" not in page] == []
 
 
-def test_every_shipped_gate_is_documented() -> None:
+def test_every_built_in_metric_check_is_documented() -> None:
     page = (ROOT / "docs" / "verify.md").read_text()
     assert [g.name for g in CATALOG if not re.search(rf"[ ,|]{g.name}[ ,(]", page)] == []
 
 
-def _shown() -> dict[str, list[str]]:
-    """Every command line that a page, a help text or a shipped workflow has, without what the shell
-    does with it."""
+def _documented_commands() -> dict[str, list[str]]:
+    """Return every command line in the docs, help texts and workflows, without shell syntax."""
     pages = {p.name: p.read_text() for p in [*ROOT.glob("*.md"), *(ROOT / "docs").glob("*.md")]}
     pages |= {f"{p.parent.name}/{p.name}": p.read_text() for p in ROOT.glob("deploy/*/*.y*ml")}
     pages.update({f"pawl {n} --help": text for n, text in _helps(app)})
@@ -183,21 +183,23 @@ def test_every_command_shows_an_example_that_fits_a_terminal(name: str) -> None:
     assert [line for line in examples if len(line) > 78] == []
 
 
-SHOWN = _shown()
+DOCUMENTED_COMMANDS = _documented_commands()
 
 
 def test_enough_commands_are_shown() -> None:
-    assert len(SHOWN) > 150
+    assert len(DOCUMENTED_COMMANDS) > 150
 
 
-@pytest.mark.parametrize("line", SHOWN)
-def test_what_is_shown_is_understood(line: str) -> None:
-    """An option that a page names and no command has is found by a reader at the worst moment."""
-    app.parse_args(split_verbosity(SHOWN[line])[0], exit_on_error=False, print_error=False)
+@pytest.mark.parametrize("line", DOCUMENTED_COMMANDS)
+def test_documented_command_lines_parse(line: str) -> None:
+    """Otherwise a reader could discover a nonexistent option in the middle of an incident."""
+    app.parse_args(
+        split_verbosity(DOCUMENTED_COMMANDS[line])[0], exit_on_error=False, print_error=False
+    )
 
 
-def test_what_a_sentence_mentions_is_understood() -> None:
-    """It may leave out what a command must be given."""
+def test_inline_command_mentions_parse() -> None:
+    """An inline mention may omit required arguments."""
     text = re.sub(r"(?s)```.*?```", "", DOCS + (ROOT / "README.md").read_text())
     names = {name for _, name, _, _ in COMMANDS}
     mentioned = {m for m in re.findall(r"`pawl ([a-z][^`|>]*)", text) if m.split()[0] in names}

@@ -1,4 +1,4 @@
-"""What draining the nodes asks for, before the plan is made: resolved, or a person's to decide."""
+"""Forecasting drain obstacles before planning: pawl either resolves them or reports them."""
 
 from __future__ import annotations
 
@@ -50,8 +50,8 @@ from support.cluster_states import cluster, config
 
 KEY = "shop/Deployment/web"
 NODES = ("worker-1", "worker-2", "worker-3")
-UP = Target(kubernetes="1.37.0", only=("nodes",))
-REPLACED = replace(UP, node_strategy="replace")
+IN_PLACE = Target(kubernetes="1.37.0", only=("nodes",))
+REPLACED = replace(IN_PLACE, node_strategy="replace")
 
 
 def facts(
@@ -61,7 +61,7 @@ def facts(
     pod: dict[str, object] | None = None,
     **controller: object,
 ) -> Workloads:
-    """One Deployment with a pod on each of `nodes`, and budgets of it."""
+    """Return one Deployment with a pod on each of `nodes`, and an optional PDB."""
     shape = PodShape(has_readiness_probe=True)
     web = {"replicas": len(nodes), "strategy": "RollingUpdate", "shape": shape, **controller}
     labels = {"app": "web", HASH: "5d9c7b4f6"}
@@ -89,17 +89,19 @@ def facts(
 
 
 def state(**budget: object) -> ClusterState:
-    """As the observer reads the same: a budget of all three pods."""
-    whole: dict[str, object] = {
+    """Return the matching cluster state, with a PDB that selects all three pods."""
+    defaults: dict[str, object] = {
         "allowed": 0, "desired_healthy": 3, "expected": 3, "healthy": 3, "observed": True,
         "selected": tuple(f"shop/web-{i}" for i in range(3)), "min_available": "3", **budget,
     }  # fmt: skip
     found = cluster(workers=3, kubernetes="1.37.0", kubelet="1.36.0")
-    budgets = (DisruptionBudget(namespace="shop", name="b0", **whole),)  # type: ignore[arg-type]
+    budgets = (DisruptionBudget(namespace="shop", name="b0", **defaults),)  # type: ignore[arg-type]
     return replace(found, budgets=budgets)
 
 
-def found(moves: DrainForecast | None, s: ClusterState, target: Target = UP) -> dict[str, str]:
+def found(
+    moves: DrainForecast | None, s: ClusterState, target: Target = IN_PLACE
+) -> dict[str, str]:
     made = checks.run(checks.Facts(state=s, target=target, config=config(s), moves=moves))
     return {f.code: f"{f.severity}: {f.message} {f.remedy}" for f in made}
 
@@ -123,29 +125,29 @@ ALL = {"min_available": "3"}
     ],
     ids=["surge", "surge-max-unavailable", "scale", "no-count", "volume"],
 )
-def test_a_budget_that_never_allows_is_resolved_in_this_order(
+def test_pdb_that_allows_no_disruption_is_resolved_by_the_first_viable_method(
     given: Workloads, severity: str, says: str, temporary_changes: tuple[PlannedChange, ...]
 ) -> None:
     s = state()
-    moves = forecast_drains(given, s, UP, eviction_timeout=900.0)
+    moves = forecast_drains(given, s, IN_PLACE, eviction_timeout=900.0)
     assert moves.temporary_changes == temporary_changes
-    said = found(moves, s)["PAWL-W001"]
-    assert said.startswith(severity), said
-    assert says in said
+    finding_text = found(moves, s)["PAWL-W001"]
+    assert finding_text.startswith(severity), finding_text
+    assert says in finding_text
 
 
-def test_a_budget_whose_pods_stay_where_they_are_stops_nothing() -> None:
+def test_pdb_whose_pods_are_not_drained_does_not_block() -> None:
     s = state()
     nodes = [replace(n, kubelet="1.37.0" if n.name in NODES else n.kubelet) for n in s.nodes]
     s = replace(s, nodes=tuple(nodes))
-    moves = forecast_drains(facts(ALL, max_surge="0"), s, UP, eviction_timeout=900.0)
+    moves = forecast_drains(facts(ALL, max_surge="0"), s, IN_PLACE, eviction_timeout=900.0)
     assert "PAWL-W001" not in found(moves, s)
 
 
-def test_what_was_not_read_resolves_nothing() -> None:
+def test_obstacles_are_not_resolved_from_incomplete_data() -> None:
     s = state()
     unread = (Unread(source="Service", why="forbidden"),)
-    moves = forecast_drains(replace(facts(ALL), unread=unread), s, UP, eviction_timeout=900.0)
+    moves = forecast_drains(replace(facts(ALL), unread=unread), s, IN_PLACE, eviction_timeout=900.0)
     assert not moves.is_available
     assert moves.temporary_changes == ()
     for known in (moves, None):
@@ -159,44 +161,53 @@ def test_what_was_not_read_resolves_nothing() -> None:
         ("Deployment eve/odd", {"Deployment eve/odd": "eve"}, Severity.WARNING),
     ],
 )
-def test_a_plan_says_what_was_not_read(
+def test_plan_reports_unread_sources(
     source: str, unread_in: dict[str, str], severity: Severity
 ) -> None:
-    """Without a list nothing is known of local data, which goes with its machine."""
+    """Without the full list, local data that would be lost with its machine cannot be detected."""
     s = state()
     read = replace(facts(), unread=(Unread(source=source, why="too large"),), unread_in=unread_in)
-    moves = forecast_drains(read, s, UP, eviction_timeout=900.0)
-    given = checks.Facts(state=s, target=UP, config=config(s), evidence=PlanEvidence(moves=moves))
-    said = [(f.subject, f.severity) for f in checks.run(given) if f.code == "PAWL-W000"]
-    assert said == [(f"workloads of {source}", severity)]
+    moves = forecast_drains(read, s, IN_PLACE, eviction_timeout=900.0)
+    given = checks.Facts(
+        state=s, target=IN_PLACE, config=config(s), evidence=PlanEvidence(moves=moves)
+    )
+    finding_text = [(f.subject, f.severity) for f in checks.run(given) if f.code == "PAWL-W000"]
+    assert finding_text == [(f"workloads of {source}", severity)]
 
 
-def test_a_single_replica_that_surges_is_not_called_down() -> None:
+def test_surged_single_replica_is_not_reported_as_downtime() -> None:
     s = replace(state(), budgets=(), workloads=(
         Workload(kind="Deployment", namespace="shop", name="web", desired=1, ready=1),
     ))  # fmt: skip
-    one = {"nodes": ("worker-1",)}
-    assert "PAWL-W005" not in found(forecast_drains(facts(**one), s, UP, eviction_timeout=900.0), s)  # type: ignore[arg-type]
-    stiff = forecast_drains(facts(**one, strategy="Recreate"), s, UP, eviction_timeout=900.0)  # type: ignore[arg-type]
-    assert "PAWL-W005" in found(stiff, s)
+    single_node = {"nodes": ("worker-1",)}
+    assert "PAWL-W005" not in found(
+        forecast_drains(facts(**single_node), s, IN_PLACE, eviction_timeout=900.0), s
+    )  # type: ignore[arg-type]
+    recreate = forecast_drains(
+        facts(**single_node, strategy="Recreate"), s, IN_PLACE, eviction_timeout=900.0
+    )  # type: ignore[arg-type]
+    assert "PAWL-W005" in found(recreate, s)
     assert "PAWL-W005" in found(None, s)
 
 
-def test_no_place_refuses_new_nodes_and_warns_where_the_node_comes_back() -> None:
+def test_unschedulable_pod_blocks_replacement_and_warns_for_in_place_upgrade() -> None:
     s = replace(state(), budgets=())
     pinned = PodShape(has_readiness_probe=True, node_selector=((HOSTNAME, "worker-1"),))
     given = facts(nodes=("worker-1",), pod={"shape": pinned}, shape=pinned)
     replaced = found(forecast_drains(given, s, REPLACED, eviction_timeout=900.0), s, REPLACED)
     assert replaced["PAWL-W104"].startswith("blocker")
-    back = found(forecast_drains(given, s, UP, eviction_timeout=900.0), s)
-    assert "PAWL-W104" not in back
-    assert back["PAWL-W121"].startswith("warning")
+    in_place = found(forecast_drains(given, s, IN_PLACE, eviction_timeout=900.0), s)
+    assert "PAWL-W104" not in in_place
+    assert in_place["PAWL-W121"].startswith("warning")
 
 
 @pytest.mark.parametrize("zones", ["abc", "aaa"])
-def test_volumes_in_a_zone_want_a_pool_for_each(zones: str) -> None:
-    """A group of machines makes the next one in any of its zones, and old nodes are closed."""
-    s, there = replace(state(), budgets=()), Requirement(key=ZONE, operator="In", values=("a",))
+def test_zonal_volumes_require_one_pool_per_zone(zones: str) -> None:
+    """A machine group may create the next machine in any zone, and the old nodes are cordoned."""
+    s, zone_requirement = (
+        replace(state(), budgets=()),
+        Requirement(key=ZONE, operator="In", values=("a",)),
+    )
     given = facts(nodes=("worker-1",), claims=("data",), strategy="Recreate")
     given = replace(
         given,
@@ -205,16 +216,16 @@ def test_volumes_in_a_zone_want_a_pool_for_each(zones: str) -> None:
             for n, zone in zip(given.nodes, zones, strict=True)
         ),
         claims=(Claim(namespace="shop", name="data", volume="pv-1"),),
-        volumes=(Volume(name="pv-1", node_terms=(NodeTerm(expressions=(there,)),)),),
+        volumes=(Volume(name="pv-1", node_terms=(NodeTerm(expressions=(zone_requirement,)),)),),
     )
-    told = found(forecast_drains(given, s, REPLACED, eviction_timeout=900.0), s, REPLACED)
-    assert ("one pool per zone" in told.get("PAWL-W104", "")) is (zones == "abc")
-    assert "PAWL-W104" not in found(forecast_drains(given, s, UP, eviction_timeout=900.0), s)
+    findings = found(forecast_drains(given, s, REPLACED, eviction_timeout=900.0), s, REPLACED)
+    assert ("one pool per zone" in findings.get("PAWL-W104", "")) is (zones == "abc")
+    assert "PAWL-W104" not in found(forecast_drains(given, s, IN_PLACE, eviction_timeout=900.0), s)
 
 
 @pytest.mark.parametrize("others", ["taken", "closed"])
-def test_a_pod_that_has_no_other_node_does_not_wait_for_a_successor(others: str) -> None:
-    """Its node comes back, and the pod with it: an ingress on each node, or an only worker."""
+def test_pod_without_another_eligible_node_is_evicted_without_surge(others: str) -> None:
+    """The pod returns with its node, such as a per-node ingress or a pod on the only worker."""
     apart = PodTerm(selector=Selector(labels=(("app", "web"),)), key=HOSTNAME, namespaces=("shop",))
     shape = PodShape(has_readiness_probe=True, anti_affinity=(apart,) if others == "taken" else ())
     given = facts(pod={"shape": shape}, shape=shape)
@@ -226,66 +237,69 @@ def test_a_pod_that_has_no_other_node_does_not_wait_for_a_successor(others: str)
     assert web.method == "evict"
 
 
-def test_a_long_grace_is_warned_of_and_refuses_nothing() -> None:
+def test_long_grace_period_is_only_a_warning() -> None:
     s = replace(state(), budgets=())
     slow = PodShape(has_readiness_probe=True, grace=3600.0)
-    said = found(
-        forecast_drains(facts(pod={"shape": slow}, shape=slow), s, UP, eviction_timeout=900.0), s
+    finding_text = found(
+        forecast_drains(
+            facts(pod={"shape": slow}, shape=slow), s, IN_PLACE, eviction_timeout=900.0
+        ),
+        s,
     )
-    assert said["PAWL-W112"].startswith("warning")
+    assert finding_text["PAWL-W112"].startswith("warning")
 
 
-def test_what_is_lost_with_a_pod_is_a_persons_and_can_be_waived() -> None:
+def test_data_loss_on_eviction_blocks_unless_waived() -> None:
     from pawl.core.model.waivers import Waiver
 
     s = replace(state(), budgets=())
     kept = {"kept": "cluster-autoscaler.kubernetes.io/safe-to-evict"}
-    moves = forecast_drains(facts(pod=kept), s, UP, eviction_timeout=900.0)
+    moves = forecast_drains(facts(pod=kept), s, IN_PLACE, eviction_timeout=900.0)
     with pytest.raises(Refused) as refused:
-        plan(s, UP, config(s), evidence=PlanEvidence(moves=moves))
+        plan(s, IN_PLACE, config(s), evidence=PlanEvidence(moves=moves))
     assert "PAWL-W111" in str(refused.value)
     waiver = Waiver(code="PAWL-W111", owner="shop", expires="2999-01-01", reason="Agreed.")
-    made = plan(s, UP, config(s), evidence=PlanEvidence(moves=moves), waivers=(waiver,))
+    made = plan(s, IN_PLACE, config(s), evidence=PlanEvidence(moves=moves), waivers=(waiver,))
     (accepted,) = [f for f in made.findings if f.code == "PAWL-W111"]
     assert accepted.severity is Severity.BLOCKER
     assert accepted.waived
 
 
-def test_the_plan_names_all_that_it_loosens_and_its_digest_covers_it() -> None:
+def test_plan_lists_temporary_changes_and_digest_covers_them() -> None:
     s = state()
-    moves = forecast_drains(facts(ALL, max_surge="0"), s, UP, eviction_timeout=900.0)
-    made = plan(s, UP, config(s), evidence=PlanEvidence(moves=moves))
+    moves = forecast_drains(facts(ALL, max_surge="0"), s, IN_PLACE, eviction_timeout=900.0)
+    made = plan(s, IN_PLACE, config(s), evidence=PlanEvidence(moves=moves))
     assert made.temporary_changes == moves.temporary_changes != ()
     assert unplanned_changes(made.temporary_changes, moves) == ()
     assert unplanned_changes((), moves) == moves.temporary_changes
     assert replace(made, temporary_changes=()).with_digest().digest != made.digest
 
 
-def test_the_nodes_that_are_drained_are_those_that_change() -> None:
+def test_only_nodes_that_change_are_drained() -> None:
     s = state()
-    assert set(NODES) <= set(nodes_to_drain(s, UP))
-    assert nodes_to_drain(s, replace(UP, only=("etcd",))) == ()
-    assert nodes_to_drain(s, replace(UP, kubernetes="")) == ()
-    assert nodes_to_drain(s, replace(UP, pool="nowhere")) == ()
+    assert set(NODES) <= set(nodes_to_drain(s, IN_PLACE))
+    assert nodes_to_drain(s, replace(IN_PLACE, only=("etcd",))) == ()
+    assert nodes_to_drain(s, replace(IN_PLACE, kubernetes="")) == ()
+    assert nodes_to_drain(s, replace(IN_PLACE, pool="nowhere")) == ()
     newer = edits.node(s, "worker-2", kubelet="1.37.1")
-    assert nodes_to_drain(newer, UP) == ("worker-1", "worker-3")
+    assert nodes_to_drain(newer, IN_PLACE) == ("worker-1", "worker-3")
 
 
-def test_control_planes_are_a_pool_whose_drains_are_foreseen_too() -> None:
-    """`--pool control-plane` drained them with none of these checks."""
+def test_control_plane_pool_drains_are_forecast_too() -> None:
+    """Regression test: `--pool control-plane` drained nodes without any of these checks."""
     s = cluster(control_plane_nodes=True)
     planes = tuple(f"cp-{i}" for i in (1, 2, 3))
-    assert nodes_to_drain(s, replace(UP, pool=CONTROL_PLANE_POOL)) == planes
-    assert nodes_to_drain(s, replace(UP, pool="default")) == NODES
+    assert nodes_to_drain(s, replace(IN_PLACE, pool=CONTROL_PLANE_POOL)) == planes
+    assert nodes_to_drain(s, replace(IN_PLACE, pool="default")) == NODES
 
 
-def test_a_nodes_own_pods_tell_how_long_it_takes_to_empty_it_unless_the_policy_does() -> None:
+def test_drain_time_is_estimated_from_pods_unless_policy_overrides_it() -> None:
     crowded = facts(nodes=("worker-1",) * 6 + ("worker-2",))
     found = forecast_drains(crowded, state(), REPLACED, eviction_timeout=300.0)
     assert found.drain_seconds["worker-3"] == 0.0
     assert found.drain_seconds["worker-1"] > found.drain_seconds["worker-2"] > 0.0
 
-    def took(**durations: float) -> dict[str, float]:
+    def retire_seconds(**durations: float) -> dict[str, float]:
         policy = replace(config(state()).policy, durations=durations)
         made = plan(
             state(), REPLACED, config(state(), policy=policy), evidence=PlanEvidence(moves=found)
@@ -294,7 +308,7 @@ def test_a_nodes_own_pods_tell_how_long_it_takes_to_empty_it_unless_the_policy_d
         assert set(retired) == set(NODES)
         return retired
 
-    assert took() == {
+    assert retire_seconds() == {
         n: s + RetireNode.SECONDS_WITHOUT_DRAIN for n, s in found.drain_seconds.items()
     }
-    assert set(took(**{"retire-node": 7.0}).values()) == {7.0}
+    assert set(retire_seconds(**{"retire-node": 7.0}).values()) == {7.0}

@@ -1,4 +1,4 @@
-"""Durations, as people read them and as Go's flags take them."""
+"""Formatting durations for display and parsing Go duration flags."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from pawl.core.model.durations import format_duration, parse_go_duration
 @pytest.mark.parametrize(
     ("seconds", "told"), [(0.84, "0.8 s"), (42, "42 s"), (187, "3 min 7 s"), (7260, "2 h 1 min")]
 )
-def test_one_format(seconds: float, told: str) -> None:
+def test_duration_is_formatted_for_display(seconds: float, told: str) -> None:
     assert format_duration(seconds) == told
 
 
 @pytest.mark.parametrize(
     ("text", "seconds"), [("5s", 5), ("1m30s", 90), ("500ms", 0.5), ("1.5h", 5400), ("5", 0)]
 )
-def test_flags_of_go(text: str, seconds: float) -> None:
+def test_go_duration_is_parsed(text: str, seconds: float) -> None:
     assert parse_go_duration(text) == seconds

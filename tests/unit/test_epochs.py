@@ -1,4 +1,4 @@
-"""Which operators' epochs are believed."""
+"""Which fencing epochs reported by hosts are trusted."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ numbers = st.integers(min_value=0, max_value=1 << 40)
     [
         (7, [], 7),
         (7, [7, 7, 6], 7),
-        (7, [7, 7, 40_000], 40_000),  # its operator found no API
+        (7, [7, 7, 40_000], 40_000),  # written by a runner that could not reach the API
         (7, [7, 7, 8 + MAX_JUMP], 7),
         (7, [7, 7, 3_000_000_000], 7),
         (0, [500_000, 500_000, 3], 500_000),  # Lease and journal are lost
@@ -24,12 +24,12 @@ numbers = st.integers(min_value=0, max_value=1 << 40)
         (7, [3_000_000_000], 7),
     ],
 )
-def test_the_highest_epoch_that_is_believed(known: int, told: list[int], is_highest: int) -> None:
+def test_highest_plausible_epoch_is_selected(known: int, told: list[int], is_highest: int) -> None:
     assert highest(known, told) == is_highest
 
 
 @given(known=st.integers(0, MAX_EPOCH), told=st.lists(numbers, min_size=2), made_up=numbers)
-def test_one_host_moves_it_no_further_than_its_reach(
+def test_single_host_cannot_raise_the_epoch_beyond_the_maximum_jump(
     known: int, told: list[int], made_up: int
 ) -> None:
     honest = highest(known, [min(e, MAX_EPOCH) for e in told])
@@ -39,6 +39,6 @@ def test_one_host_moves_it_no_further_than_its_reach(
 
 
 @given(known=st.integers(0, MAX_EPOCH), told=st.lists(numbers))
-def test_what_is_beyond_is_not_believed(known: int, told: list[int]) -> None:
+def test_only_implausible_epochs_are_ignored(known: int, told: list[int]) -> None:
     found = highest(known, told)
     assert all(e <= found or is_implausible(e, known) for e in told)

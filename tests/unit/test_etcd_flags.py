@@ -1,4 +1,4 @@
-"""etcd's flags for another release. The programs themselves: tests/conformance."""
+"""Converting etcd flags between releases. tests/conformance checks against the real binaries."""
 
 from __future__ import annotations
 
@@ -41,18 +41,18 @@ OLD = "--experimental-initial-corrupt-check"
         ("", (OLD,), (OLD,)),
     ],
 )
-def test_flags_as_a_release_takes_them(
+def test_flags_are_converted_for_the_target_release(
     version: str, before: tuple[str, ...], after: tuple[str, ...]
 ) -> None:
     assert etcd_flags.for_version(version, before) == after
     assert etcd_flags.for_version(version, after) == after
 
 
-def test_a_list_that_names_every_member_stays_as_it_is() -> None:
+def test_complete_initial_cluster_list_is_unchanged() -> None:
     members = cluster().members
     alone = (f"--initial-cluster={members[0].name}={members[0].peer_urls[0]}", "--name=a")
-    whole = etcd_flags.with_all_members(members, alone)
-    assert whole[0].count("=https://") == len(members)
-    assert whole[1:] == ("--name=a", "--initial-cluster-state=existing")
-    assert etcd_flags.with_all_members(members, whole) is whole
+    complete = etcd_flags.with_all_members(members, alone)
+    assert complete[0].count("=https://") == len(members)
+    assert complete[1:] == ("--name=a", "--initial-cluster-state=existing")
+    assert etcd_flags.with_all_members(members, complete) is complete
     assert etcd_flags.with_all_members(members, ("--discovery-srv=a",)) == ("--discovery-srv=a",)

@@ -1,4 +1,4 @@
-"""Comparing the data of etcd's members never holds up the writes of two at once."""
+"""Comparing etcd member data never blocks writes on two members at once."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ HOSTS = tuple(HostConfig(name=f"e{n}", address=f"10.0.0.{n}", roles=("etcd",)) f
 
 
 class Members:
-    """A gateway whose members take a while to hash their data."""
+    """A fake gateway whose members take some time to hash their data."""
 
     hashing = most = 0
 
@@ -34,7 +34,7 @@ class Members:
         return HashKV(hash=revision)
 
 
-def test_members_hash_their_data_one_after_the_other() -> None:
+def test_members_hash_their_data_sequentially() -> None:
     members = Members()
     hashes = anyio.run(GatewayEtcd(members, lambda: HOSTS, 2379).hashes)
     assert [(h.host, h.hash) for h in hashes] == [("e1", 7), ("e2", 7), ("e3", 7)]

@@ -1,4 +1,4 @@
-"""Which host each entry of etcd's member list runs on."""
+"""Matching the entries of the etcd member list to hosts."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ def listed(number: int, name: str, host: str) -> MemberEntry:
     return MemberEntry(id=number, name=name, peer_urls=(f"https://{host}:2380",))
 
 
-def test_its_urls_decide_and_its_name_only_for_a_host_without_a_member() -> None:
+def test_members_match_hosts_by_url_and_fall_back_to_name() -> None:
     members = (
         listed(10, "etcd-3", "198.18.0.99"),  # rebuilt at another address, and never removed
         listed(11, "a", "198.18.0.1"),

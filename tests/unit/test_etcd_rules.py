@@ -1,4 +1,4 @@
-"""Hops, floors and dropped flags of etcd; quorum arithmetic."""
+"""etcd upgrade paths, minimum patch versions, dropped flags and quorum rules."""
 
 from __future__ import annotations
 
@@ -30,17 +30,19 @@ def path(start: str, end: str) -> list[str]:
         ("3.5.33", "3.5.33", []),
     ],
 )
-def test_hops(start: str, end: str, expected: list[str]) -> None:
+def test_upgrade_path_includes_required_intermediate_versions(
+    start: str, end: str, expected: list[str]
+) -> None:
     assert path(start, end) == expected
 
 
-def test_a_hop_below_its_floor_is_a_problem() -> None:
+def test_hop_below_the_minimum_patch_version_is_reported() -> None:
     low = {Minor(3, 5): Version.parse("3.5.30")}
     _, problems = etcd.hops(Version.parse("3.5.20"), Version.parse("3.6.14"), low)
     assert "3.5.32 or newer" in problems[0]
 
 
-def test_an_unknown_minor_cannot_be_passed() -> None:
+def test_path_through_an_unknown_minor_is_rejected() -> None:
     _, problems = etcd.hops(Version.parse("3.7.1"), Version.parse("3.9.0"), KNOWN)
     assert "No intermediate release of etcd 3.8 is known" in problems[0]
 
@@ -59,11 +61,13 @@ def test_an_unknown_minor_cannot_be_passed() -> None:
         ("--name=a", "3.7.1", False),
     ],
 )
-def test_dropped_flags(flag: str, target: str, refused: bool) -> None:
+def test_dropped_flags_are_detected_per_target_version(
+    flag: str, target: str, refused: bool
+) -> None:
     assert bool(etcd.dropped_flags((flag,), Version.parse(target))) is refused
 
 
-def test_a_dropped_flag_is_told_once_with_the_remedy_of_its_own() -> None:
+def test_dropped_flag_is_reported_once_with_its_own_remedy() -> None:
     flag = "--experimental-enable-v2v3=/v2"
     ((_, row),) = etcd.dropped_flags((flag,), Version.parse("3.7.1"))
     assert etcd.remedy(flag, row, Version.parse("3.7.1")) == "remove it"
@@ -85,11 +89,13 @@ def test_every_row_names_its_source() -> None:
         (3, (1,), False),
         (4, (), True),
         (4, (1,), False),
-        (5, (1,), False),  # quorum would hold, but a voluntary stop asks for more
+        (5, (1,), False),  # quorum would hold, but a voluntary stop needs all peers healthy
         (7, (), True),
     ],
 )
-def test_when_a_member_may_stop(members: int, sick: tuple[int, ...], allowed: bool) -> None:
+def test_member_may_stop_only_if_the_others_are_healthy(
+    members: int, sick: tuple[int, ...], allowed: bool
+) -> None:
     state = cluster(members=members)
     state = replace(
         state, members=tuple(replace(m, healthy=i not in sick) for i, m in enumerate(state.members))
@@ -97,7 +103,7 @@ def test_when_a_member_may_stop(members: int, sick: tuple[int, ...], allowed: bo
     assert (quorum.stop_blocker(state, "etcd-1") == "") is allowed
 
 
-def test_a_member_that_is_down_may_be_finished_though_another_failed() -> None:
+def test_stopped_member_may_be_upgraded_even_if_another_failed() -> None:
     state = cluster()
     down = tuple(replace(m, healthy=m.host == "etcd-3") for m in state.members)
     state = replace(state, members=down)
@@ -105,8 +111,8 @@ def test_a_member_that_is_down_may_be_finished_though_another_failed() -> None:
     assert "only 0 of 3" in quorum.stop_blocker(state, "etcd-3")
 
 
-def test_of_two_members_on_one_host_the_one_that_runs_is_meant() -> None:
-    """One was rebuilt, and never removed: it is listed first, and answers nothing."""
+def test_running_member_is_selected_when_a_host_has_two() -> None:
+    """The stale member was rebuilt and never removed. It is listed first and does not respond."""
     state = cluster()
     lost = replace(state.members[0], member_id="f00", healthy=False, version=None)
     state = replace(state, members=(lost, *state.members))

@@ -1,4 +1,4 @@
-"""What an API server's answer to an eviction means, and that a webhook cannot put words in it."""
+"""Interpreting eviction responses, including webhook errors that imitate API server messages."""
 
 from __future__ import annotations
 
@@ -24,27 +24,26 @@ TWO = "This pod has more than one PodDisruptionBudget, which the eviction subres
         (403, "forbidden", False, False),
     ],
 )
-def test_an_answer_is_taken_at_its_own_word(
+def test_eviction_response_is_classified_by_its_own_message(
     code: int, said: str, ok: bool, overlapping: bool
 ) -> None:
-    answer = _eviction_result(KubeRefused(said, code, Failure(message=said, code=code)))
-    assert (answer.ok, answer.overlapping) == (ok, overlapping)
+    result = _eviction_result(KubeRefused(said, code, Failure(message=said, code=code)))
+    assert (result.ok, result.overlapping) == (ok, overlapping)
 
 
-def test_a_pod_whose_namespace_is_being_deleted_is_waited_for() -> None:
-    """As kube-apiserver 1.34 answers. The namespace's controller ends the pod."""
-    said = "unable to create new content in namespace t because it is being terminated"
+def test_pod_in_terminating_namespace_is_waited_for() -> None:
+    """This is the response of kube-apiserver 1.34. The namespace controller deletes the pod."""
+    message = "unable to create new content in namespace t because it is being terminated"
     details = Details(causes=(Cause(reason="NamespaceTerminating"),))
-    answer = _eviction_result(
-        KubeRefused(said, 403, Failure(message=said, code=403, details=details))
+    result = _eviction_result(
+        KubeRefused(message, 403, Failure(message=message, code=403, details=details))
     )
-    assert (answer.ok, answer.retry) == (False, True)
+    assert (result.ok, result.retry) == (False, True)
 
 
 @pytest.mark.parametrize(("phase", "pending"), [("Pending", True), ("Running", False)])
-def test_a_pod_that_has_not_started_is_told_from_one_that_is_not_ready(
-    phase: str, pending: bool
-) -> None:
-    """A Job's, of which one container is done, runs on: nobody may be told to delete it."""
+def test_pending_pod_is_distinguished_from_unready_pod(phase: str, pending: bool) -> None:
+    """A Job pod with one finished container is still running, so pawl must not suggest deleting
+    it."""
     found = pod_of(MovingPod(status=ReadyPart(phase=phase)))
     assert (found.ready, found.pending) == (False, pending)

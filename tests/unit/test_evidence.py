@@ -1,4 +1,4 @@
-"""The maths over the prober's records: what was not measured must never look like zero."""
+"""Statistics over prober records. Missing measurements must never be reported as zero."""
 
 from __future__ import annotations
 
@@ -14,25 +14,25 @@ from pawl.core.report.measured import measure
 from pawl.core.verify.prober.process import ProberProcess
 
 
-def test_a_torn_last_line_is_counted_and_the_rest_is_read() -> None:
+def test_truncated_last_line_is_counted_and_the_rest_is_read() -> None:
     line = msgspec.json.encode(ev.Tick(at=1.0, control_ms=1, loop_ms=1, cpu=0.1))
-    record, torn = ev.parse([line, line[:9]])
+    record, truncated = ev.parse([line, line[:9]])
     assert record.at == 1.0
-    assert torn == ev.Unreadable(at=1.0)
+    assert truncated == ev.Unreadable(at=1.0)
 
 
-def test_a_prober_that_was_silent_leaves_a_hole() -> None:
+def test_silent_prober_leaves_an_unmeasured_interval() -> None:
     ticks = [1.0, 2.0, 3.0, 20.0, 21.0]
     assert ev.unmeasured_intervals(ticks, 1.0, 21.0) == (ev.Interval(3.0, 20.0),)
     assert ev.unmeasured_intervals([], 0.0, 60.0) == (ev.Interval(0.0, 60.0),)
 
 
-def test_a_write_gap_across_a_hole_says_nothing_about_etcd() -> None:
+def test_write_gap_across_an_unmeasured_interval_is_ignored() -> None:
     gaps = ev.write_gaps([1.0, 1.1, 9.0, 9.3], (ev.Interval(2.0, 8.0),))
     assert round(gaps[0].seconds, 3) == 0.3
 
 
-def test_members_that_follow_each_other_are_not_down_at_once() -> None:
+def test_consecutive_member_outages_are_not_concurrent() -> None:
     seen = [
         ev.MemberSeen(at=1, host="a", up=False),
         ev.MemberSeen(at=2, host="a", up=True),
@@ -45,17 +45,17 @@ def test_members_that_follow_each_other_are_not_down_at_once() -> None:
 
 
 def test_a_term_is_one_leader_change_however_many_members_report_it() -> None:
-    def said(at: float, host: str, leader: str, term: int) -> ev.MemberStatus:
+    def status(at: float, host: str, leader: str, term: int) -> ev.MemberStatus:
         return ev.MemberStatus(
             at=at, host=host, member_id=host, version="3.5.33", leader_id=leader, term=term
         )
 
-    statuses = [said(1, "a", "a", 2), said(1, "b", "a", 2), said(5, "b", "b", 3)]
-    statuses += [said(5.1, "a", "0", 3), said(5.2, "a", "b", 3)]
+    statuses = [status(1, "a", "a", 2), status(1, "b", "a", 2), status(5, "b", "b", 3)]
+    statuses += [status(5.1, "a", "0", 3), status(5.2, "a", "b", 3)]
     assert [t[1:] for t in ev.leader_changes(statuses)] == [("a", 2), ("b", 3)]
 
 
-def test_nothing_read_back_is_not_nothing_lost() -> None:
+def test_lost_writes_are_unknown_without_a_read_back() -> None:
     write = ev.EtcdWrite(at=1.0, writer=0, seq=0, ms=2.0, revision=7, endpoint="e")
     measured = measure([write], 0.0, 2.0)
     assert measured is not None
@@ -66,7 +66,7 @@ def test_nothing_read_back_is_not_nothing_lost() -> None:
 
 
 def _prober(at: float, hash_: int, *, ends: bool = True, lost: int = 0) -> list[ev.AnyRecord]:
-    """Records of a prober that writes to three members of etcd for nine seconds, and reads back."""
+    """Return records of a prober that writes to three etcd members for 9 s and then reads back."""
     found: list[ev.AnyRecord] = [
         ev.Started(at=at, cluster="c", pid=1, version="1", lanes={"etcd": 1.0})
     ]
@@ -94,17 +94,19 @@ def _prober(at: float, hash_: int, *, ends: bool = True, lost: int = 0) -> list[
     return found
 
 
-def test_a_run_over_two_windows_has_two_probers_and_each_has_read_back_its_own() -> None:
+def test_each_prober_of_a_two_window_run_verifies_its_own_writes() -> None:
     measured = measure([*_prober(100.0, 1), *_prober(200.0, 2)], 100.0, 208.0)
     assert measured is not None
     assert measured.etcd is not None
     assert measured.exited_cleanly
     assert measured.cpu_share == 0.1
     assert (measured.etcd.lost, measured.etcd.read_back_from) == (0, 3)
-    assert measured.etcd.hashes_equal, "the data has changed between two looks, on all members"
+    assert measured.etcd.hashes_equal, (
+        "hashes are compared within each prober, because the data changes in between"
+    )
 
 
-def test_what_a_killed_prober_wrote_is_not_proven_by_the_next_one() -> None:
+def test_writes_of_a_killed_prober_are_not_verified_by_the_next_one() -> None:
     killed = _prober(100.0, 1, ends=False)
     measured = measure([*killed, *_prober(200.0, 2)], 100.0, 208.0)
     assert measured is not None
@@ -113,7 +115,7 @@ def test_what_a_killed_prober_wrote_is_not_proven_by_the_next_one() -> None:
     measured = measure([*killed, *_prober(200.0, 2, lost=3), *_prober(300.0, 3, lost=2)], 0, 400)
     assert measured is not None
     assert measured.etcd is not None
-    assert measured.etcd.lost == 5, "losses are told, though something else is not known"
+    assert measured.etcd.lost == 5, "known losses are reported even if other results are unknown"
 
 
 @pytest.mark.parametrize(
@@ -127,22 +129,22 @@ def test_what_a_killed_prober_wrote_is_not_proven_by_the_next_one() -> None:
     ],
     ids=["all", "one is lost", "in two looks", "written since", "of another prober"],
 )
-def test_what_a_killed_prober_wrote_is_proven_by_who_has_read_it_back(
+def test_writes_of_a_killed_prober_are_verified_by_an_orphan_read_back(
     looks: list[tuple[Any, ...]], lost: int | None
 ) -> None:
-    """Whoever has read it removes it, so what the killed one says of it afterwards is no loss."""
-    started, *wrote = _prober(100.0, 1, lost=9)
-    records = [msgspec.structs.replace(started, writes="one"), *wrote, *_prober(200.0, 2)]
+    """The reader deletes the keys, so a later read-back by the killed prober is not a loss."""
+    started, *writes = _prober(100.0, 1, lost=9)
+    records = [msgspec.structs.replace(started, writes="one"), *writes, *_prober(200.0, 2)]
     for name, revision, *held in looks:
-        told = {"at": 209.0, "endpoints": ("a", "b", "c"), "writes": name}
-        records.append(ev.OrphanedWrites(revision=revision, held=tuple(held), **told))
+        reported = {"at": 209.0, "endpoints": ("a", "b", "c"), "writes": name}
+        records.append(ev.OrphanedWrites(revision=revision, held=tuple(held), **reported))
     measured = measure(records, 100.0, 208.0)
     assert measured is not None
     assert measured.etcd is not None
     assert measured.etcd.lost == lost
 
 
-def test_a_loss_is_told_though_another_member_could_not_be_asked() -> None:
+def test_loss_is_reported_even_if_another_member_is_unreachable() -> None:
     records = _prober(100.0, 1, lost=3)
     records = [
         msgspec.structs.replace(r, lost=0, error="no answer in time")
@@ -150,12 +152,12 @@ def test_a_loss_is_told_though_another_member_could_not_be_asked() -> None:
         else r
         for r in records
     ]
-    figure = next(f for f in _figures(records, 100.0, 108.0) if f.name == WRITES_LOST)
-    assert (figure.ok, figure.value) == (False, "3 of 9")
+    indicator = next(f for f in _indicators(records, 100.0, 108.0) if f.name == WRITES_LOST)
+    assert (indicator.ok, indicator.value) == (False, "3 of 9")
 
 
-def test_a_lane_that_ended_early_is_no_proof() -> None:
-    """A fault of the prober has ended it: the other lanes and the ticks go on."""
+def test_lane_that_ended_early_is_inconclusive() -> None:
+    """A prober bug ended the lane, while the other lanes and the ticks continued."""
     lanes = {"api new": 1.0, "api reused": 1.0, "etcd": 1.0}
     records: list[ev.AnyRecord] = [
         ev.Started(at=100.0, cluster="c", pid=1, version="1", lanes=lanes)
@@ -168,47 +170,49 @@ def test_a_lane_that_ended_early_is_no_proof() -> None:
                 ev.Request(at=at, lane="api reused", op="get", ms=2.0, status=200),
                 ev.EtcdWrite(at=at, writer=0, seq=int(at), ms=2.0, revision=7, endpoint="e"),
             ]
-    told = {f.name: f for f in _figures(records, 100.0, 300.0)}
-    assert told["API through the load balancer, new connections: requests failed"].ok
-    kept = told["API through the load balancer, reused connections: requests failed"]
+    reported = {f.name: f for f in _indicators(records, 100.0, 300.0)}
+    assert reported["API through the load balancer, new connections: requests failed"].ok
+    kept = reported["API through the load balancer, reused connections: requests failed"]
     assert (kept.ok, kept.value) == (None, "0 of 51; 0 retried, but nothing was sent for 150 s")
-    assert told["etcd writes failed by their deadline"].ok is None
+    assert reported["etcd writes failed by their deadline"].ok is None
 
 
-def test_what_cannot_be_read_or_put_in_order_is_not_measured() -> None:
-    """A line in the midst of the run, and a clock that was set back by five seconds."""
+def test_unreadable_and_out_of_order_records_count_as_unmeasured() -> None:
+    """Covers a corrupt line in mid-run and a clock that was set back by five seconds."""
     records = _prober(100.0, 1)
-    whole, *_ = _figures(records, 100.0, 108.0)
-    torn, *_ = _figures([*records, ev.Unreadable(at=104.0)], 100.0, 108.0)
+    complete, *_ = _indicators(records, 100.0, 108.0)
+    truncated, *_ = _indicators([*records, ev.Unreadable(at=104.0)], 100.0, 108.0)
     late = ev.Tick(at=103.5, control_ms=1, loop_ms=1, cpu=0)
-    back, *_ = _figures([*records, late], 100.0, 108.0)
-    assert [f.ok for f in (whole, torn, back)] == [True, None, None]
-    assert "1 line of the prober's output cannot be read" in torn.description
+    back, *_ = _indicators([*records, late], 100.0, 108.0)
+    assert [f.ok for f in (complete, truncated, back)] == [True, None, None]
+    assert "1 line of the prober's output cannot be read" in truncated.description
     assert "4.5 s of 8 s were not measured" in back.description
     short = [*records, msgspec.structs.replace(late, at=107.98)]
-    assert _figures(short, 100.0, 108.0)[0].value == "99 %", "it is not all of it"
+    assert _indicators(short, 100.0, 108.0)[0].value == "99 %", (
+        "partial coverage must not be rounded up to 100 %"
+    )
 
 
-def _figures(records: list[ev.AnyRecord], start: float, end: float) -> tuple[Indicator, ...]:
+def _indicators(records: list[ev.AnyRecord], start: float, end: float) -> tuple[Indicator, ...]:
     return evaluate_indicators(measure(records, start, end), unreverted_changes=0)
 
 
-def test_the_prober_of_an_earlier_run_says_nothing_of_this_one() -> None:
-    """It is read all the same, for how fast the cluster was before."""
+def test_prober_of_an_earlier_run_does_not_affect_this_run() -> None:
+    """Its records are still read, because they provide the latency baseline."""
     measured = measure([*_prober(100.0, 1, lost=3), *_prober(200.0, 2)], 200.0, 208.0)
     assert measured is not None
     assert measured.etcd is not None
     assert (measured.etcd.lost, measured.etcd.read_back_from) == (0, 3)
 
 
-def test_only_probers_that_were_alive_are_read(tmp_path: Path) -> None:
-    """A file of an hour has 20 MB, so the others are told by their first and last records."""
+def test_only_probe_files_that_overlap_the_interval_are_read(tmp_path: Path) -> None:
+    """One hour of records is 20 MB, so files are selected by their first and last records."""
     for at, more in ((100.0, b""), (200.0, b'["t",20'), (300.0, b"")):
         lines = (msgspec.json.encode(r) + b"\n" for r in _prober(at, 1))
         (tmp_path / f"probe-{at:.0f}.ndjson").write_bytes(b"".join(lines) + more)
     prober = ProberProcess(None, tmp_path)
-    *records, torn = prober.records(202.0, 205.0)
+    *records, truncated = prober.records(202.0, 205.0)
     assert records == _prober(200.0, 1)
-    assert isinstance(torn, ev.Unreadable)
+    assert isinstance(truncated, ev.Unreadable)
     assert not list(prober.records(150.0, 199.0))
     assert {r.at // 100 for r in prober.records(105.0, 205.0)} == {1.0, 2.0}

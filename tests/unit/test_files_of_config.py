@@ -1,4 +1,4 @@
-"""A file that pawl.yaml names and that is of no use is told by its name, whoever needs it."""
+"""Every command reports the name of an unusable file that pawl.yaml refers to."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ api: {endpoint: "https://127.0.0.1:9", kubeconfig: kubeconfig}
 """
 
 
-def _gone(file: Path) -> None:
+def _delete(file: Path) -> None:
     file.unlink()
 
 
@@ -37,14 +37,14 @@ def _directory(file: Path) -> None:
     file.mkdir()
 
 
-def _no_text(file: Path) -> None:
+def _binary_garbage(file: Path) -> None:
     file.write_bytes(b"\xff\xfe\x00\x80")
 
 
 @pytest.mark.parametrize("command", ["status", "probe start"])
 @pytest.mark.parametrize("name", ["ca.crt", "etcd.crt", "etcd.key", "key", "kubeconfig"])
-@pytest.mark.parametrize("breaks", [_gone, _empty, _directory, _no_text])
-def test_credentials_that_cannot_be_used_are_named(
+@pytest.mark.parametrize("breaks", [_delete, _empty, _directory, _binary_garbage])
+def test_unusable_credential_file_is_named(
     tmp_path: Path,
     capsys: pytest.CaptureFixture[str],
     command: str,
@@ -54,33 +54,33 @@ def test_credentials_that_cannot_be_used_are_named(
     credentials(tmp_path)
     (tmp_path / "pawl.yaml").write_text(CONFIG)
     breaks(tmp_path / name)
-    with pytest.raises(SystemExit) as ended:
+    with pytest.raises(SystemExit) as exited:
         main([*command.split(), "--config", str(tmp_path / "pawl.yaml")])
-    said = capsys.readouterr().err
-    assert ended.value.code == 4
-    assert f"{tmp_path}/{name}" in said
-    assert "Traceback" not in said
+    output = capsys.readouterr().err
+    assert exited.value.code == 4
+    assert f"{tmp_path}/{name}" in output
+    assert "Traceback" not in output
 
 
-def test_an_expired_certificate_is_told_before_it_is_shown(
+def test_expired_certificate_is_reported_before_it_is_used(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """etcd and the API answer it with a TLS alert or a 401, which tell nobody why."""
+    """etcd and the API server would respond with a TLS alert or a 401 that gives no reason."""
     credentials(tmp_path)
     (tmp_path / "pawl.yaml").write_text(CONFIG)
     Authority(tmp_path).issue("etcd", days=-1)
-    told = yaml.safe_load(KUBECONFIG)
-    told["users"][0]["user"] = {"client-certificate": "etcd.crt", "client-key": "etcd.key"}
-    (tmp_path / "kubeconfig").write_text(yaml.safe_dump(told))
+    kubeconfig = yaml.safe_load(KUBECONFIG)
+    kubeconfig["users"][0]["user"] = {"client-certificate": "etcd.crt", "client-key": "etcd.key"}
+    (tmp_path / "kubeconfig").write_text(yaml.safe_dump(kubeconfig))
     with pytest.raises(SystemExit):
         main(["config", "check", "--config", str(tmp_path / "pawl.yaml")])
-    said = capsys.readouterr()
-    assert f"etcd.cert: {tmp_path}/etcd.crt expired on" in said.out + said.err
+    output = capsys.readouterr()
+    assert f"etcd.cert: {tmp_path}/etcd.crt expired on" in output.out + output.err
     with pytest.raises(ConfigError, match="its client certificate expired on"):
         current_context(tmp_path / "kubeconfig").tls()
 
 
-def test_the_prober_names_a_certificate_that_went_away_meanwhile(tmp_path: Path) -> None:
+def test_prober_names_a_deleted_certificate(tmp_path: Path) -> None:
     Authority(tmp_path).issue("etcd")
     files = [tmp_path / name for name in ("ca.crt", "etcd.crt", "etcd.key")]
     files[1].unlink()

@@ -1,4 +1,4 @@
-"""Flags: changed and compared."""
+"""Editing and comparing command-line flags."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import pytest
 from pawl.core.model.facts import flags
 
 
-def test_emulation_is_set_in_place_and_taken_away() -> None:
+def test_emulation_flag_is_set_in_place_and_removed() -> None:
     start = ("--a=b", "--emulated-version=1.35", "--c=d")
     assert flags.with_emulation(start, "1.36") == ("--a=b", "--emulated-version=1.36", "--c=d")
     assert flags.with_emulation(start, "") == ("--a=b", "--c=d")
@@ -18,7 +18,7 @@ def test_emulation_is_set_in_place_and_taken_away() -> None:
     ("value", "minor"),
     [("1.36", "1.36"), ("kube=1.36", "1.36"), ("wardle=1.2,kube=1.36", "1.36"), ("wardle=1.2", "")],
 )
-def test_the_emulated_minor_of_kube(value: str, minor: str) -> None:
+def test_emulated_minor_is_read_from_the_kube_component(value: str, minor: str) -> None:
     assert flags.emulated_minor((f"--emulated-version={value}",)) == minor
 
 

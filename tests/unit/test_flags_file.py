@@ -1,4 +1,4 @@
-"""The file of flags: read as systemd reads it, written so that systemd reads the same."""
+"""Flags files are parsed and written with the same rules that systemd uses."""
 
 from __future__ import annotations
 
@@ -25,21 +25,21 @@ def test_a_file_is_read_as_systemd_reads_it(text: str, flags: tuple[str, ...]) -
     assert parse(text, "FLAGS") == flags
 
 
-def test_a_value_in_a_word_of_its_own_goes_with_its_flag() -> None:
-    """Else the old minor would be left behind as an argument that nothing takes."""
+def test_separate_value_argument_stays_with_its_flag() -> None:
+    """Otherwise the old minor version would remain as a stray positional argument."""
     flags = parse("FLAGS=--a=b --emulated-version 1.36 --c=d\n", "FLAGS")
     assert emulated_minor(flags) == "1.36"
     assert rewrite("", "FLAGS", with_emulation(flags, "")) == "FLAGS=--a=b --c=d\n"
 
 
-def test_other_lines_stay_and_the_variable_is_there_once() -> None:
+def test_rewrite_keeps_other_lines_and_sets_the_variable_once() -> None:
     text = "# by hand\nFLAGS=--old\nOTHER=1\nFLAGS=--older\n"
     assert rewrite(text, "FLAGS", ["--a=b"]) == "# by hand\nFLAGS=--a=b\nOTHER=1\n"
     assert rewrite("OTHER=1\n", "FLAGS", ["--a=b"]) == "OTHER=1\nFLAGS=--a=b\n"
 
 
 @pytest.mark.parametrize("bad", ["--a=b c", "--a='x'", "--a=$HOME", "", "--a=b\n--c"])
-def test_what_the_format_would_change_is_refused(bad: str) -> None:
+def test_flag_that_cannot_round_trip_is_rejected(bad: str) -> None:
     with pytest.raises(StepFailed, match="flag"):
         rewrite("", "FLAGS", [bad])
 
@@ -53,7 +53,7 @@ ETCDCTL_CACERT=/etc/ssl/etcd/ssl/ca.pem
 """
 
 
-def test_each_flag_in_a_variable_of_its_own() -> None:
+def test_each_flag_can_have_its_own_variable() -> None:
     flags = parse(ETCD, "ETCD_")
     assert flags == ("--name=etcd1", "--initial-cluster=etcd1=https://10.0.0.1:2380")
     assert rewrite(ETCD, "ETCD_", ["--name=a", "--pre-vote"]) == (

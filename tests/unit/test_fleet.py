@@ -1,4 +1,4 @@
-"""A campaign: which sentence each cluster gets, what opens a wave, and who goes first."""
+"""Fleet rollouts: the status of each cluster, promotion between waves and canary selection."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ EDGE = Wave(name="edge", clusters=("edge-*",), after="dev")
 
 
 def nightly(lasts: float, **more: str) -> Schedule:
-    """Windows at midnight of UTC, from the first of 1970 on."""
+    """Return a schedule with a window at midnight UTC, starting on 1970-01-01."""
     window = {"rule": "FREQ=DAILY", "first": "1970-01-01"} | more
     return Schedule(windows=(Window(lasts=lasts, **window),))
 
@@ -90,28 +90,29 @@ def why(found: dict[str, StartDecision], name: str) -> str:
     return found[name].why
 
 
-def test_a_wave_opens_by_what_the_one_before_has_shown() -> None:
-    def answer(now: float, **dev: object) -> StartDecision:
+def test_wave_opens_based_on_the_results_of_the_previous_wave() -> None:
+    def decision_for(now: float, **dev: object) -> StartDecision:
         return decide((DEV, PROD), [member("dev-1", **dev), member("prod-1")], now)["prod-1"]
 
-    assert "Waiting for 1 cluster of dev, dev-1 first" in answer(0.0, begun=0.0).why
-    assert answer(30 * HOUR, begun=0.0, done=2 * HOUR) == StartNow()
-    soaks = answer(3 * HOUR, begun=0.0, done=2 * HOUR)
+    assert "Waiting for 1 cluster of dev, dev-1 first" in decision_for(0.0, begun=0.0).why
+    assert decision_for(30 * HOUR, begun=0.0, done=2 * HOUR) == StartNow()
+    soaks = decision_for(3 * HOUR, begun=0.0, done=2 * HOUR)
     assert isinstance(soaks, Wait)
     assert (soaks.why, soaks.until) == ("dev is soaking for another 23 h.", 26 * HOUR)
-    told = answer(99 * HOUR, begun=0.0, done=HOUR, against="3 API requests failed")
-    assert told.why == "dev-1 of dev blocks promotion: 3 API requests failed"
+    decision = decision_for(99 * HOUR, begun=0.0, done=HOUR, against="3 API requests failed")
+    assert decision.why == "dev-1 of dev blocks promotion: 3 API requests failed"
 
 
-def test_a_wave_without_clusters_opens_none() -> None:
-    """What comes after it waits for the one before: no cluster of staging is named yet, say."""
+def test_empty_wave_does_not_open_the_next_one() -> None:
+    """The next wave waits for the one before the empty wave, for example if staging has no
+    clusters."""
     waves = (DEV, Wave(name="staging", clusters=("staging-*",)), PROD)
     found = decide(waves, [member("dev-1"), member("prod-1")], 0.0)
     assert "Waiting for 1 cluster of dev" in why(found, "prod-1")
     assert isinstance(decide(waves, [member("prod-1")], 0.0)["prod-1"], StartNow)
 
 
-def test_a_failed_cluster_holds_its_wave_and_not_the_world() -> None:
+def test_failed_cluster_blocks_only_its_wave_and_dependent_waves() -> None:
     alone = replace(PROD, after="edge")
     known = [
         member("dev-1", begun=0.0, failed="The disk is full."),
@@ -122,34 +123,35 @@ def test_a_failed_cluster_holds_its_wave_and_not_the_world() -> None:
     assert why(found, "dev-2") == "dev-1 has stopped and blocks dev: The disk is full."
     assert "dev-1 of dev has stopped" in why(found, "prod-1")
     assert isinstance(decide((DEV, alone), known, 1.0)["prod-1"], StartNow)
-    borne = decide((replace(DEV, failures=1), PROD), known, 1.0)
-    assert isinstance(borne["dev-2"], StartNow)
+    tolerated = decide((replace(DEV, failures=1), PROD), known, 1.0)
+    assert isinstance(tolerated["dev-2"], StartNow)
 
 
-def test_a_wave_in_which_all_have_failed_opens_none_though_it_bears_them() -> None:
+def test_fully_failed_wave_does_not_promote_even_within_its_failure_limit() -> None:
     waves, failed = (replace(DEV, failures=1), PROD), member("dev-1", begun=0.0, failed="No disk.")
 
-    def answer(*dev: RolloutMember) -> StartDecision:
+    def decision_for(*dev: RolloutMember) -> StartDecision:
         return decide(waves, [*dev, member("prod-1")], 99 * HOUR)["prod-1"]
 
-    assert answer(failed) == Wait(
+    assert decision_for(failed) == Wait(
         "No cluster of dev has completed the upgrade; dev-1 has stopped: No disk."
     )
-    assert answer(failed, member("dev-2", begun=0.0, done=HOUR)) == StartNow()
-    assert answer(replace(failed, skipped="It is switched off.")) == StartNow()
+    assert decision_for(failed, member("dev-2", begun=0.0, done=HOUR)) == StartNow()
+    assert decision_for(replace(failed, skipped="It is switched off.")) == StartNow()
 
 
-def test_a_full_wave_names_those_that_fill_it() -> None:
-    """Of clusters that merely may begin it said that they are at work."""
+def test_full_wave_lists_the_clusters_in_progress() -> None:
+    """Regression test: clusters that were only eligible to start were described as running."""
     for first in ({}, {"begun": 0.0}):
         known = [member("dev-1", **first), member("dev-2"), member("dev-3")]
-        said = why(decide((DEV,), known, 1.0), "dev-3")
+        message = why(decide((DEV,), known, 1.0), "dev-3")
         assert (
-            said == "At most 2 clusters of dev may be upgraded at once; in progress: dev-1, dev-2."
+            message
+            == "At most 2 clusters of dev may be upgraded at once; in progress: dev-1, dev-2."
         )
 
 
-def test_who_teaches_the_most_goes_first_and_the_others_wait_for_it() -> None:
+def test_canary_with_the_widest_coverage_starts_first() -> None:
     uses = {"a": {"x"}, "b": {"x", "y"}, "c": {"z"}, "d": {"y"}}
     assert select_canaries(uses, 9) == ("b", "c")
     assert select_canaries(uses, 1) == ("b",)
@@ -159,16 +161,16 @@ def test_who_teaches_the_most_goes_first_and_the_others_wait_for_it() -> None:
     assert "dev-2 is a canary" in why(found, "dev-1")
 
 
-def test_who_went_first_in_an_earlier_campaign_has_not_taught_this_one() -> None:
-    """Its plan for the new release is made and nobody has approved it."""
+def test_canary_of_an_earlier_rollout_does_not_count_for_this_one() -> None:
+    """The canary has a plan for the new release that is not approved yet."""
     old = member("dev-1", begun=0.0, done=1.0, to={"etcd": "3.6.14"})
-    teacher = member("dev-1", first=True, missing="?", to={"etcd": "3.7.0"}, landed=old)
+    canary = member("dev-1", first=True, missing="?", to={"etcd": "3.7.0"}, landed=old)
     for release, waits in (("3.7.0", True), ("3.6.14", False)):
-        found = decide((DEV,), [teacher, member("dev-2", to={"etcd": release})], 9.0)["dev-2"]
+        found = decide((DEV,), [canary, member("dev-2", to={"etcd": release})], 9.0)["dev-2"]
         assert ("dev-1 is a canary" in found.why) == waits
 
 
-def test_what_cannot_end_in_its_window_waits_for_one_in_which_it_can() -> None:
+def test_run_waits_for_a_window_that_is_long_enough() -> None:
     long, short = nightly(4 * HOUR, rule="FREQ=DAILY;INTERVAL=2"), nightly(HOUR)
     nights = Schedule(windows=long.windows + short.windows)
     found = decide((DEV,), [member("dev-1", schedule=nights)], 3 * HOUR)["dev-1"]
@@ -178,7 +180,7 @@ def test_what_cannot_end_in_its_window_waits_for_one_in_which_it_can() -> None:
     assert (never[0].begins, "No window within a year is open" in never[0].why) == (None, True)
 
 
-def test_one_that_cannot_begin_for_long_does_not_go_first() -> None:
+def test_cluster_that_cannot_start_soon_is_not_a_canary() -> None:
     others = (member("dev-2", to={"etcd": "3.7.0"}),)
 
     def may(**more: object) -> bool:
@@ -187,35 +189,37 @@ def test_one_that_cannot_begin_for_long_does_not_go_first() -> None:
     assert may(missing="The plan needs an approval.")
     assert may(schedule=nightly(4 * HOUR, first="1970-01-08"))
     assert not may(schedule=nightly(4 * HOUR, first="1970-01-22"))
-    assert not may(schedule=nightly(HOUR)), "it never fits"
+    assert not may(schedule=nightly(HOUR)), "the run never fits in its window"
     assert not may(begun=0.0, failed="The disk is full.")
     assert may(begun=0.0, done=1.0, to={"etcd": "3.7.0"})
-    assert not may(begun=0.0, done=1.0, to={"etcd": "3.6.14"}), "in an earlier campaign"
+    assert not may(begun=0.0, done=1.0, to={"etcd": "3.6.14"}), (
+        "it was upgraded in an earlier rollout"
+    )
 
 
-def test_another_goes_first_in_place_of_one_that_cannot(tmp_path: Path) -> None:
-    """It held its wave without end."""
+def test_canary_that_cannot_start_is_replaced(tmp_path: Path) -> None:
+    """Regression test: the canary blocked its wave indefinitely."""
     sites = [Site(tmp_path, f"prod-{n}").planned() for n in (1, 2, 3)]
     waves = [{"name": "prod", "clusters": ["*"], "cap": 3, "first": 1}]
     fleet = load_fleet(fleet_file(tmp_path, waves=waves))
 
-    def answers() -> dict[str, StartDecision]:
+    def decisions() -> dict[str, StartDecision]:
         return decide(fleet.waves, anyio.run(read, fleet), time.time())
 
     for site in sites[1:]:
         site.approved()
-    said = why(answers(), "prod-2")
-    assert said.startswith("prod-1 is a canary")
-    assert f"pawl approve --config {sites[0].file} {sites[0].plan.digest[:12]}" in said
+    message = why(decisions(), "prod-2")
+    assert message.startswith("prod-1 is a canary")
+    assert f"pawl approve --config {sites[0].file} {sites[0].plan.digest[:12]}" in message
     sites[0].approved()
     sites[0].file.write_text(sites[0].file.read_text() + "\nhosst: []\n")
-    found = answers()
+    found = decisions()
     assert isinstance(found["prod-2"], StartNow)
     assert why(found, "prod-3").startswith("prod-2 is a canary")
 
 
-def test_a_run_that_waits_for_its_next_window_is_not_done_by_now(tmp_path: Path) -> None:
-    """The calendar said so, and let the next one begin."""
+def test_run_waiting_for_its_next_window_is_not_predicted_as_done(tmp_path: Path) -> None:
+    """Regression test: the calendar showed it as done and let the next cluster start."""
     tomorrow = time.gmtime(time.time() + 24 * HOUR)
     window = {"rule": f"FREQ=YEARLY;BYMONTH={tomorrow.tm_mon};BYMONTHDAY={tomorrow.tm_mday}"}
     site = Site(tmp_path, "dev-1", {"window": [window | {"lasts": 86400}]}).planned().approved()
@@ -232,7 +236,7 @@ def test_a_run_that_waits_for_its_next_window_is_not_done_by_now(tmp_path: Path)
     assert prod.begins == dev.done
 
 
-def test_the_calendar_is_one_for_calendars_too() -> None:
+def test_calendar_exports_as_icalendar() -> None:
     text = to_icalendar(predict_calendar((DEV,), [member("dev-1")], 0.0), 0.0)
     assert "DTSTART:19700101T000000Z\r\nDTEND:19700101T020000Z\r\n" in text
 
@@ -253,23 +257,23 @@ def fleet_file(at: Path, **more: object) -> Path:
     ("outcome", "keeps"),
     [("failed", True), ("paused", True), ("interrupted", True), ("", True), ("aborted", False)],
 )
-def test_a_cluster_that_may_be_resumed_keeps_its_place_under_the_cap(
+def test_resumable_cluster_counts_toward_the_concurrency_cap(
     tmp_path: Path, outcome: str, keeps: bool
 ) -> None:
-    """Another began in its place, somebody resumed it, and two were at work."""
+    """Regression test: another cluster started, an operator resumed this one, and both ran."""
     site = Site(tmp_path, "dev-1").planned().approved().with_started_run(3, alive=False)
     if outcome:
         site.ended(outcome, "The disk is full.")
     Site(tmp_path, "dev-2").planned().approved()
 
-    def answer(**more: object) -> StartDecision:
+    def decision_for(**more: object) -> StartDecision:
         waves = [{"name": "dev", "clusters": ["*"], "cap": 1, "failures": 1}]
         fleet = load_fleet(fleet_file(tmp_path, waves=waves, **more))
         return decide(fleet.waves, anyio.run(read, fleet), time.time())["dev-2"]
 
-    said = "dev-1 has stopped, and counts until" if keeps else StartNow().why
-    assert said in answer().why
-    assert answer(skip=[{"cluster": "dev-1", "reason": "given up"}]) == StartNow()
+    message = "dev-1 has stopped, and counts until" if keeps else StartNow().why
+    assert message in decision_for().why
+    assert decision_for(skip=[{"cluster": "dev-1", "reason": "given up"}]) == StartNow()
 
 
 def test_members_are_read_from_journals(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -285,17 +289,17 @@ def test_members_are_read_from_journals(tmp_path: Path, capsys: pytest.CaptureFi
     assert "needs an approval" in found["prod-2"].missing
     assert found["prod-3"].guessed
     assert found["prod-3"].seconds == found["prod-1"].seconds
-    with pytest.raises(SystemExit) as ended:
+    with pytest.raises(SystemExit) as exited:
         main(["fleet", "status", "-f", str(file)])
-    said = capsys.readouterr().out
-    assert ended.value.code == 0
-    assert "Waiting for 1 cluster of dev, dev-2 first." in said
+    message = capsys.readouterr().out
+    assert exited.value.code == 0
+    assert "Waiting for 1 cluster of dev, dev-2 first." in message
     with pytest.raises(SystemExit):
         main(["fleet", "plan", "-f", str(file)])
     assert "about " in capsys.readouterr().out
 
 
-def test_a_cluster_that_is_done_stays_so_while_its_file_has_a_mistake(tmp_path: Path) -> None:
+def test_completed_cluster_stays_done_while_its_config_is_invalid(tmp_path: Path) -> None:
     site = Site(tmp_path, "dev-1").with_completed_run()
     site.file.write_text(site.file.read_text() + "\nhosst: []\n")
     [found] = anyio.run(read, load_fleet(fleet_file(tmp_path)))
@@ -303,8 +307,8 @@ def test_a_cluster_that_is_done_stays_so_while_its_file_has_a_mistake(tmp_path: 
     assert "did you mean `hosts`?" in found.missing
 
 
-def test_who_decides_beside_workers_is_refused(tmp_path: Path) -> None:
-    """Each would begin as many as the caps allow."""
+def test_local_scheduler_is_rejected_when_clusters_share_a_database(tmp_path: Path) -> None:
+    """The scheduler and the workers would each start as many runs as the caps allow."""
     shared = SimpleNamespace(config=SimpleNamespace(store="postgresql://db"))
     cluster: Any = SimpleNamespace(name="dev-1", path=tmp_path, session=shared)
     assert start_ready_runs([cluster], {"dev-1": StartNow()}, None) == ("dev-1",)
@@ -312,42 +316,43 @@ def test_who_decides_beside_workers_is_refused(tmp_path: Path) -> None:
         start_ready_runs([cluster], {"dev-1": StartNow()}, Launcher())
 
 
-def test_a_page_that_cannot_begin_runs_refuses_to(
+def test_serve_run_is_rejected_when_clusters_share_a_database(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """It started, and began nothing: where clusters share a database, workers do that."""
+    """Regression test: the web UI started but launched no runs, because that is the workers'
+    job."""
     site = Site(tmp_path, "dev-1")
     site.file.write_text(site.file.read_text() + "\nstore: postgresql://pawl@db.example/pawl\n")
     file = fleet_file(tmp_path)
-    with pytest.raises(SystemExit) as ended:
+    with pytest.raises(SystemExit) as exited:
         main(["serve", str(file), "--run", "--listen", "nowhere"])
-    assert ended.value.code == exit_codes.ERROR
-    said = capsys.readouterr().err
-    assert f"omit --run and start `pawl fleet work --fleet {file}` alongside the web UI" in said
+    assert exited.value.code == exit_codes.ERROR
+    message = capsys.readouterr().err
+    assert f"omit --run and start `pawl fleet work --fleet {file}` alongside the web UI" in message
 
 
 @pytest.mark.anyio
-async def test_the_plan_that_was_judged_is_begun_and_none_that_was_made_meanwhile(
+async def test_evaluated_plan_is_started_instead_of_a_newer_one(
     tmp_path: Path,
 ) -> None:
-    """Reports of other clusters are made in between, which takes its time."""
+    """A newer plan can appear while pawl builds the reports of other clusters."""
     site, launcher = Site(tmp_path, "dev-1").planned().approved(), RecordingLauncher()
     newer = replace(site.plan, source=replace(site.plan.source, taken_at=time.time())).with_digest()
     fleet = load_fleet(fleet_file(tmp_path))
     async with open_tracked_clusters(fleet) as clusters:
-        answers = decide(fleet.waves, await rollout_members(fleet, clusters), time.time())
+        decisions = decide(fleet.waves, await rollout_members(fleet, clusters), time.time())
         site.journal.save_plan(newer)
-        start_ready_runs(clusters, answers, launcher)
+        start_ready_runs(clusters, decisions, launcher)
         assert launcher.runs == [site.plan.digest]
         await clusters[0].poll(time.time())
-        start_ready_runs(clusters, answers, launcher)
+        start_ready_runs(clusters, decisions, launcher)
     assert launcher.runs == [site.plan.digest] * 2
 
 
-def test_a_run_that_ends_before_it_begins_waits_longer_each_time_and_holds_up_no_other(
+def test_run_that_fails_to_launch_backs_off_without_blocking_others(
     tmp_path: Path,
 ) -> None:
-    """It was started every 20 s, and took the place of the next one for ever."""
+    """Regression test: it was relaunched every 20 s and starved the next cluster."""
     first = Site(tmp_path, "dev-1").planned().approved()
     Site(tmp_path, "dev-2").planned().approved()
     fleet = load_fleet(fleet_file(tmp_path))
@@ -357,8 +362,10 @@ def test_a_run_that_ends_before_it_begins_waits_longer_each_time_and_holds_up_no
     def begins(starts: int, ago: float) -> list[str]:
         note.write_text("\n".join([f"a/b/c/1/2 {first.plan.digest}"] * starts))
         os.utime(note, (time.time() - ago,) * 2)
-        answers = decide(waves, anyio.run(read, fleet), time.time())
-        return [name for name, answer in answers.items() if isinstance(answer, StartNow)]
+        decisions = decide(waves, anyio.run(read, fleet), time.time())
+        return [
+            name for name, decision_for in decisions.items() if isinstance(decision_for, StartNow)
+        ]
 
     assert begins(starts=1, ago=30) == ["dev-2"]
     assert begins(starts=1, ago=70) == ["dev-1"]
@@ -366,24 +373,24 @@ def test_a_run_that_ends_before_it_begins_waits_longer_each_time_and_holds_up_no
     assert begins(starts=8, ago=3700) == ["dev-1"]
 
 
-def test_a_run_whose_process_is_gone_is_not_at_work(
+def test_run_without_a_live_process_is_shown_as_stopped(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """The page says the same of it."""
+    """The web UI shows the same status."""
     Site(tmp_path, "dev-1").planned().approved().with_started_run(3, alive=False)
     Site(tmp_path, "dev-2").planned().approved().with_started_run(3)
-    with pytest.raises(SystemExit) as ended:
+    with pytest.raises(SystemExit) as exited:
         main(["fleet", "status", "-o", "json", "-f", str(fleet_file(tmp_path))])
-    assert ended.value.code == exit_codes.FINDINGS
-    gone, works = json.loads(capsys.readouterr().out)
-    assert (gone["stands"], works["stands"]) == ("stopped", "at work")
+    assert exited.value.code == exit_codes.FINDINGS
+    orphaned, running = json.loads(capsys.readouterr().out)
+    assert (orphaned["stands"], running["stands"]) == ("stopped", "at work")
     given = f"--config {tmp_path}/dev-1/pawl.yaml --fleet {tmp_path}/fleet.yaml"
-    assert f"To continue, run: pawl run {given} run-dev-1." in gone["why"]
+    assert f"To continue, run: pawl run {given} run-dev-1." in orphaned["why"]
 
 
 @pytest.mark.anyio
-async def test_a_run_of_the_fleet_whose_process_was_killed_goes_on(tmp_path: Path) -> None:
-    """After an outage of this machine each of them waited for a person."""
+async def test_fleet_run_is_resumed_after_its_process_is_killed(tmp_path: Path) -> None:
+    """Regression test: after a runner outage, every run had to be resumed manually."""
     begun, shell, paused, lives, restarted, stopped = (
         Site(tmp_path, f"dev-{n}").planned().approved().with_started_run(3, alive=n == 4)
         for n in range(1, 7)
@@ -405,15 +412,15 @@ async def test_a_run_of_the_fleet_whose_process_was_killed_goes_on(tmp_path: Pat
         (begun.state / LAUNCH_FILE).write_text(
             f"{socket.gethostname()}/earlier-boot/1/2/1 {begun.run}"
         )
-        assert resume_orphaned_runs(clusters, launcher) == (), "it has died again, and rests"
+        assert resume_orphaned_runs(clusters, launcher) == (), "it died again and is backing off"
         os.utime(begun.state / LAUNCH_FILE, (time.time() - 70,) * 2)
         assert resume_orphaned_runs(clusters, launcher) == ("dev-1",)
     assert shell.run not in launcher.runs
 
 
 @pytest.mark.anyio
-async def test_a_clock_that_is_set_back_keeps_no_cluster_from_being_judged(tmp_path: Path) -> None:
-    """Its windows would have opened and closed unseen for as long."""
+async def test_cluster_is_still_polled_after_the_clock_is_set_back(tmp_path: Path) -> None:
+    """Otherwise its maintenance windows would be missed until the clock caught up."""
     seen, now = TrackedCluster(Site(tmp_path, "dev-1").planned().file, "dev-1"), time.time()
     assert await seen.poll(now + 3 * HOUR)
     assert not seen.is_unchanged(now)
@@ -422,10 +429,10 @@ async def test_a_clock_that_is_set_back_keeps_no_cluster_from_being_judged(tmp_p
     await seen.aclose()
 
 
-def test_a_command_names_the_cluster_that_it_is_about(
+def test_suggested_command_uses_the_config_of_the_affected_cluster(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """The sentence beside prod tells of a run of dev, which no journal of prod knows."""
+    """The status of prod refers to a run of dev, which is not in the journal of prod."""
     Site(tmp_path, "dev-1").planned().approved().with_started_run(3, alive=False)
     Site(tmp_path, "prod-1").planned().approved()
     with pytest.raises(SystemExit):
@@ -434,19 +441,19 @@ def test_a_command_names_the_cluster_that_it_is_about(
     assert re.findall(r"--config (\S+)", prod["why"]) == [f"{tmp_path}/dev-1/pawl.yaml"]
 
 
-def test_an_upgrade_that_was_taken_back_opens_no_wave(tmp_path: Path) -> None:
+def test_rolled_back_upgrade_does_not_promote(tmp_path: Path) -> None:
     dev = Site(tmp_path, "dev-1").with_completed_run()
     Site(tmp_path, "prod-1").planned().approved()
     fleet = load_fleet(fleet_file(tmp_path))
     assert isinstance(decide(fleet.waves, anyio.run(read, fleet), time.time())["prod-1"], StartNow)
-    landed = replace(dev.plan.steps[-1], id="back/landed", after=())
-    dev.plan, dev.run = replace(dev.plan, steps=(landed,)).with_digest(), "run-back"
+    final_step = replace(dev.plan.steps[-1], id="back/landed", after=())
+    dev.plan, dev.run = replace(dev.plan, steps=(final_step,)).with_digest(), "run-back"
     dev.with_completed_run()
     found = decide(fleet.waves, anyio.run(read, fleet), time.time())
     assert "dev-1 of dev has stopped: The upgrade was rolled back" in why(found, "prod-1")
 
 
-def test_what_landed_in_an_earlier_campaign_opens_no_wave(tmp_path: Path) -> None:
+def test_upgrade_from_an_earlier_rollout_does_not_promote(tmp_path: Path) -> None:
     dev = Site(tmp_path, "dev-1")
     dev.plan = replace(dev.plan, target=replace(dev.plan.target, kubernetes="1.36.2")).with_digest()
     dev.with_completed_run()
@@ -456,10 +463,10 @@ def test_what_landed_in_an_earlier_campaign_opens_no_wave(tmp_path: Path) -> Non
     assert "dev-1 of dev runs kubernetes 1.36.2" in why(found, "prod-1")
 
 
-def test_a_release_goes_first_where_its_wave_is_first_though_each_product_has_its_plan(
+def test_promotion_is_checked_per_product(
     tmp_path: Path,
 ) -> None:
-    """Dev has landed Kubernetes alone, and no cluster has ever run the etcd that prod is to get."""
+    """Dev upgraded only Kubernetes, so no cluster has run the etcd version planned for prod."""
     dev, prod = Site(tmp_path, "dev-1"), Site(tmp_path, "prod-1")
     dev.plan = replace(dev.plan, target=replace(dev.plan.target, etcd="")).with_digest()
     dev.with_completed_run()
@@ -470,8 +477,8 @@ def test_a_release_goes_first_where_its_wave_is_first_though_each_product_has_it
     assert "dev-1 of dev runs etcd 3.5.33, but this plan targets 3.6.14" in why(found, "prod-1")
 
 
-def test_a_plan_that_nobody_has_approved_takes_back_nothing_that_has_landed(tmp_path: Path) -> None:
-    """Somebody looked what the next upgrade of dev would be, or a pull request did."""
+def test_unapproved_plan_does_not_revoke_promotion(tmp_path: Path) -> None:
+    """An operator or a pull request only previewed the next upgrade of dev."""
     dev = Site(tmp_path, "dev-1").with_completed_run()
     Site(tmp_path, "prod-1").planned().approved()
     fleet = load_fleet(fleet_file(tmp_path))
@@ -487,15 +494,15 @@ def test_a_plan_that_nobody_has_approved_takes_back_nothing_that_has_landed(tmp_
     entries = {
         e.cluster: e.begins or 0.0 for e in predict_calendar(fleet.waves, known, time.time())
     }
-    assert entries["prod-1"] > entries["dev-1"], "as if it were approved at once"
+    assert entries["prod-1"] > entries["dev-1"], "the calendar assumes immediate approval"
     dev.approved()
     found = decide(fleet.waves, anyio.run(read, fleet), time.time())
     assert "Waiting for 1 cluster of dev" in why(found, "prod-1")
 
 
-def test_a_fleet_begins_no_plan_that_nobody_has_approved(tmp_path: Path) -> None:
-    """Where `pawl run` asks for no approval, who starts it means it: `pawl plan` and `pawl
-    rollback` only show what they would do."""
+def test_fleet_never_starts_an_unapproved_plan(tmp_path: Path) -> None:
+    """This holds even if `pawl run` requires no approval, because `pawl plan` and `pawl rollback`
+    save plans that are only previews."""
     dev = Site(tmp_path, "dev-1", {"approvals": []}).planned()
     fleet = load_fleet(fleet_file(tmp_path))
     found = decide(fleet.waves, anyio.run(read, fleet), time.time())
@@ -511,13 +518,13 @@ def test_a_fleet_begins_no_plan_that_nobody_has_approved(tmp_path: Path) -> None
     assert isinstance(found["dev-1"], StartNow)
 
 
-def test_what_speaks_against_a_release_does_so_after_another_run(tmp_path: Path) -> None:
-    """Users felt the new etcd; the patch of Kubernetes that followed says nothing of it."""
+def test_promotion_blocker_persists_after_a_later_run(tmp_path: Path) -> None:
+    """The etcd upgrade affected users, and the later Kubernetes patch does not clear that."""
     dev = Site(tmp_path, "dev-1").with_completed_run()
     data = '["3 requests of api new failed."]'
     dev.journal.append(Evidence(at=time.time(), run=dev.run, name=IMPACT_EVIDENCE, data=data))
-    there = {**dev.plan.source.versions, "etcd": ("3.6.14",)}
-    source = replace(dev.plan.source, versions=there, taken_at=time.time())
+    versions = {**dev.plan.source.versions, "etcd": ("3.6.14",)}
+    source = replace(dev.plan.source, versions=versions, taken_at=time.time())
     dev.plan, dev.run = replace(dev.plan, source=source).with_digest(), "run-patch"
     dev.with_completed_run()
     prod = Site(tmp_path, "prod-1").planned()
@@ -529,35 +536,35 @@ def test_what_speaks_against_a_release_does_so_after_another_run(tmp_path: Path)
     prod.plan = replace(prod.plan, target=target, source=taken).with_digest()
     prod.planned().approved()
     found = decide(fleet.waves, anyio.run(read, fleet), time.time())
-    assert isinstance(found["prod-1"], StartNow), "Kubernetes alone"
+    assert isinstance(found["prod-1"], StartNow), "the plan upgrades only Kubernetes"
 
 
-def test_a_wave_opens_when_the_checks_after_the_run_have_passed(tmp_path: Path) -> None:
-    """They are made once the run is done, and may take a while."""
+def test_wave_opens_after_post_run_checks_pass(tmp_path: Path) -> None:
+    """These checks start after the run is done and can take some time."""
     dev = (
         Site(tmp_path, "dev-1").planned().approved().with_started_run(3).ended("done", "All done.")
     )
     Site(tmp_path, "prod-1").planned().approved()
     fleet = load_fleet(fleet_file(tmp_path))
 
-    def answer() -> StartDecision:
+    def decision_for() -> StartDecision:
         return decide(fleet.waves, anyio.run(read, fleet), time.time())["prod-1"]
 
-    assert "Waiting for 1 cluster of dev" in answer().why, "its process lives"
+    assert "Waiting for 1 cluster of dev" in decision_for().why, "its process is still running"
     FileLock(dev.state / "lock").path.unlink()
-    assert isinstance(answer(), StartNow)
+    assert isinstance(decision_for(), StartNow)
     for verdict, opens in (("fail", False), ("error", False), ("pass", True)):
         outcome = Outcome(check="smoke", phase="after", verdict=verdict, why="smoke ended with 1.")
         data = msgspec.json.encode([outcome]).decode()
         dev.journal.append(Evidence(at=time.time(), run=dev.run, name="packs", data=data))
-        assert isinstance(answer(), StartNow) == opens
-        assert ("dev-1 of dev blocks promotion: smoke ended with 1." in answer().why) != opens
+        assert isinstance(decision_for(), StartNow) == opens
+        assert ("dev-1 of dev blocks promotion: smoke ended with 1." in decision_for().why) != opens
 
 
-def test_what_speaks_against_a_run_is_accepted_for_a_reason(
+def test_promotion_blocker_can_be_accepted_with_a_reason(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """It opens the wave for this run alone: what the next one shows must be accepted anew."""
+    """Acceptance applies to one run only. Problems in the next run must be accepted separately."""
     dev = Site(tmp_path, "dev-1").with_completed_run()
     Site(tmp_path, "prod-1").planned().approved()
     fleet = load_fleet(fleet_file(tmp_path))
@@ -573,20 +580,20 @@ def test_what_speaks_against_a_run_is_accepted_for_a_reason(
         dev.journal.append(Evidence(at=time.time(), run=dev.run, name="packs", data=data))
 
     def accepts(*words: str) -> tuple[object, str]:
-        with pytest.raises(SystemExit) as ended:
+        with pytest.raises(SystemExit) as exited:
             main(["approve", dev.run, *words, "-c", str(dev.file)])
-        told = capsys.readouterr()
-        return ended.value.code, told.out + told.err
+        decision = capsys.readouterr()
+        return exited.value.code, decision.out + decision.err
 
     assert "run run-dev-1 has no problems to accept" in accepts("--why", "x")[1]
     fails()
     assert not opens()
-    code, said = accepts()
+    code, message = accepts()
     assert code == exit_codes.ERROR
-    assert "requires a reason" in said
+    assert "requires a reason" in message
     assert not opens()
-    code, said = accepts("--why", "its own host was down", "--by", "ana")
-    assert (code, opens()) == (0, True), said
+    code, message = accepts("--why", "its own host was down", "--by", "ana")
+    assert (code, opens()) == (0, True), message
     with pytest.raises(SystemExit):
         main(["report", dev.run, "-c", str(dev.file)])
     assert "ana: its own host was down" in capsys.readouterr().out
@@ -596,11 +603,11 @@ def test_what_speaks_against_a_run_is_accepted_for_a_reason(
     assert not opens()
 
 
-def test_nobody_accepts_that_data_were_lost(tmp_path: Path) -> None:
+def test_data_loss_cannot_be_accepted(tmp_path: Path) -> None:
     lost = EtcdStats(acked=10, lost=3, read_back_from=3, ids_unchanged=True, hashes_equal=False)
-    nothing: Any = dict.fromkeys(f.name for f in msgspec.structs.fields(ProbeResults) if f.required)
-    nothing |= {"start": 0.0, "end": 1.0, "holes": (), "lanes": (), "etcd": lost}
-    measured = ProbeResults(**nothing)
+    fields: Any = dict.fromkeys(f.name for f in msgspec.structs.fields(ProbeResults) if f.required)
+    fields |= {"start": 0.0, "end": 1.0, "holes": (), "lanes": (), "etcd": lost}
+    measured = ProbeResults(**fields)
     missed = [f for f in evaluate_indicators(measured, unreverted_changes=2) if f.ok is False]
     assert [f.name for f in missed if is_data_integrity_failure(f.description)] == list(
         DATA_INTEGRITY_INDICATORS
@@ -612,16 +619,16 @@ def test_nobody_accepts_that_data_were_lost(tmp_path: Path) -> None:
 
     async def go() -> None:
         async with open_session(dev.file, offline=True) as session:
-            doubt = promotion_blocker(session, dev.run)
-            assert doubt is not None
+            blocker = promotion_blocker(session, dev.run)
+            assert blocker is not None
             with pytest.raises(Refused, match="Data loss cannot be accepted"):
-                accept(session, doubt, by="ana", why="never mind")
+                accept(session, blocker, by="ana", why="never mind")
 
     anyio.run(go)
 
 
-def test_what_another_pawl_has_run_holds_nothing(tmp_path: Path) -> None:
-    """pawl was updated in the middle of a campaign, and its plans have another schema by now."""
+def test_run_completed_by_another_pawl_version_does_not_block(tmp_path: Path) -> None:
+    """pawl was updated during the rollout, and the plan schema has changed."""
     Site(tmp_path, "dev-1").with_old_plan_schema().with_completed_run()
     prod = Site(tmp_path, "prod-1").planned().approved()
 
@@ -639,14 +646,14 @@ def test_what_another_pawl_has_run_holds_nothing(tmp_path: Path) -> None:
     assert "can only be run by the version of pawl" in why(found, "prod-1")
 
 
-def test_a_mistake_in_waves_is_told(tmp_path: Path) -> None:
+def test_invalid_wave_is_reported(tmp_path: Path) -> None:
     Site(tmp_path, "dev-1")
     wrong = [*WAVES, {"name": "dev", "clusters": [], "after": "stagin"}]
     with pytest.raises(Exception, match="no earlier wave is named `stagin`"):
         load_fleet(fleet_file(tmp_path, waves=wrong))
 
 
-def test_who_approves_in_one_file_does_not_approve_in_another(tmp_path: Path) -> None:
+def test_configs_with_different_access_settings_are_not_merged(tmp_path: Path) -> None:
     files = [Site(tmp_path, name, page={"look": [name]}).file for name in ("dev", "prod")]
     assert load_merged_fleet(files[:1]).clusters == (str(files[0]),)
     with pytest.raises(
@@ -655,7 +662,7 @@ def test_who_approves_in_one_file_does_not_approve_in_another(tmp_path: Path) ->
         load_merged_fleet(files)
 
 
-def test_what_users_felt_is_known_where_nobody_measured_it(tmp_path: Path) -> None:
+def test_user_impact_is_read_from_the_journal_without_probe_files(tmp_path: Path) -> None:
     site = Site(tmp_path, "dev-1").with_completed_run()
     data = '["3 requests of api new failed."]'
     site.journal.append(Evidence(at=time.time(), run=site.run, name=IMPACT_EVIDENCE, data=data))
@@ -663,8 +670,8 @@ def test_what_users_felt_is_known_where_nobody_measured_it(tmp_path: Path) -> No
     assert found.against.startswith("3 requests of api new failed. To continue, accept this")
 
 
-def test_a_worker_reads_what_was_measured_beside_its_other_runs(tmp_path: Path) -> None:
-    """Hours of it take longer than their Leases last."""
+def test_worker_reads_probe_records_off_the_event_loop(tmp_path: Path) -> None:
+    """Reading hours of records takes longer than the Leases of its other runs last."""
     site, journal, threads = (
         Site(tmp_path, "dev-1").with_completed_run(),
         MemoryJournal(),
@@ -689,8 +696,8 @@ def test_a_worker_reads_what_was_measured_beside_its_other_runs(tmp_path: Path) 
     assert journal.evidence(IMPACT_EVIDENCE)
 
 
-def test_a_freeze_that_would_hold_nothing_back_is_refused(tmp_path: Path) -> None:
-    """Only waves ask for the fleet's schedule: without them a run would begin inside its freeze."""
+def test_freeze_without_waves_is_rejected(tmp_path: Path) -> None:
+    """Only waves use the fleet schedule, so without them a run could start during the freeze."""
     Site(tmp_path, "dev-1")
     freeze = [{"from": "2026-12-18", "until": "2027-01-03", "reason": "Christmas trade"}]
     assert load_fleet(fleet_file(tmp_path, freeze=freeze)).freeze
@@ -698,7 +705,7 @@ def test_a_freeze_that_would_hold_nothing_back_is_refused(tmp_path: Path) -> Non
         load_fleet(fleet_file(tmp_path, freeze=freeze, waves=[]))
 
 
-def test_a_run_that_the_fleet_has_begun_obeys_its_freezes_too(tmp_path: Path) -> None:
+def test_fleet_run_also_obeys_fleet_freezes(tmp_path: Path) -> None:
     own = {"from": "2026-11-01", "until": "2026-11-02", "reason": "own"}
     window = {"rule": "FREQ=DAILY", "lasts": 3600}
     Site(tmp_path, "dev-1", {"freeze": [own]})
@@ -718,20 +725,22 @@ def test_a_run_that_the_fleet_has_begun_obeys_its_freezes_too(tmp_path: Path) ->
     ("outcome", "goes_on"),
     [("", True), ("waiting", True), ("failed", False), ("paused", False), ("interrupted", False)],
 )
-def test_workers_go_on_with_what_no_person_holds(
+def test_workers_resume_runs_that_need_no_operator_action(
     tmp_path: Path, outcome: str, goes_on: bool
 ) -> None:
     plan = Site(tmp_path, "dev-1").plan
-    view = RunState(run="a", plan=plan.digest, outcome=outcome)
-    assert scheduling.should_resume(plan, view, 0.0, Schedule()) == goes_on
-    ordered = run_state.apply(view, Resumed(at=1.0, run="a", by="ana"))
-    assert scheduling.should_resume(plan, ordered, 0.0, Schedule()), "an order lifts it"
+    state = RunState(run="a", plan=plan.digest, outcome=outcome)
+    assert scheduling.should_resume(plan, state, 0.0, Schedule()) == goes_on
+    resumed = run_state.apply(state, Resumed(at=1.0, run="a", by="ana"))
+    assert scheduling.should_resume(plan, resumed, 0.0, Schedule()), (
+        "an explicit resume command overrides the outcome"
+    )
 
 
-def test_a_plan_names_clusters_whose_file_has_a_mistake(
+def test_fleet_plan_reports_clusters_with_invalid_config(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """It stood in the calendar as if it could begin."""
+    """Regression test: the cluster appeared in the calendar as if it could start."""
     (tmp_path / "pawl.yaml").write_text("cluster: dev-1\n")
     fleet = tmp_path / "fleet.yaml"
     fleet.write_text("clusters: [pawl.yaml]\nwaves: [{name: dev, clusters: ['*']}]\n")

@@ -1,4 +1,4 @@
-"""`pawl fleet approve`: what a person sees of a whole wave, and that just this is approved."""
+"""`pawl fleet approve` shows the plans of a wave and approves exactly those plans."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def approved(site: Site, plan: Plan, name: str = "plan") -> bool:
 
 
 class Answers(io.StringIO):
-    """What a person types, and what happens while they read."""
+    """Simulated user input that can create a newer plan while the prompt is waiting."""
 
     def __init__(self, text: str, meanwhile: Site | None = None) -> None:
         super().__init__(text)
@@ -44,10 +44,10 @@ class Shell:
         self.file, self._capsys = fleet_yaml(at, ["dev", "prod"]), capsys
 
     def approve(self, *words: str) -> tuple[object, str, str]:
-        with pytest.raises(SystemExit) as ended:
+        with pytest.raises(SystemExit) as exited:
             main(["fleet", "approve", *words, "-f", str(self.file)])
-        said = self._capsys.readouterr()
-        return ended.value.code, said.out, said.err
+        captured = self._capsys.readouterr()
+        return exited.value.code, captured.out, captured.err
 
 
 def test_exactly_the_plans_that_were_shown_are_approved(
@@ -71,7 +71,7 @@ def test_exactly_the_plans_that_were_shown_are_approved(
     assert "approved 2 plans by ana" in out
     assert all(map(approved, dev, shown))
     assert dev[0].plan != shown[0]
-    assert not approved(dev[0], dev[0].plan), "it was made while they read"
+    assert not approved(dev[0], dev[0].plan), "this plan was created while the prompt was open"
     assert not approved(prod, prod.plan)
     given = dev[1].journal.events(APPROVALS)[-1]
     assert (given.by, given.why) == ("ana", "change 1234")  # type: ignore[union-attr]
@@ -93,14 +93,14 @@ def test_points_of_no_return_are_approved_by_name(
     assert (code, out) == (exit_codes.DONE, "no plan in dev is waiting for this approval\n")
 
 
-def test_what_cannot_be_approved_is_said_with_its_remedy(
+def test_unapprovable_clusters_are_listed_with_a_remedy(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     Site(tmp_path, "dev-1").with_completed_run()
     Site(tmp_path, "dev-2")
     broken = Site(tmp_path, "dev-3").planned()
     broken.file.write_text(broken.file.read_text() + "\nhosst: []\n")
-    whole, back = Site(tmp_path, "dev-4").planned(), Site(tmp_path, "dev-5")
+    valid, back = Site(tmp_path, "dev-4").planned(), Site(tmp_path, "dev-5")
     steps = tuple(replace(s, id=f"back/{s.id}", after=()) for s in back.plan.steps[:2])
     back.plan = replace(back.plan, steps=steps).with_digest()
     back.planned()
@@ -108,7 +108,7 @@ def test_what_cannot_be_approved_is_said_with_its_remedy(
     code, out, err = shell.approve("dev", "--yes")
     assert code == exit_codes.DONE
     assert "approved 1 plan by" in out
-    assert approved(whole, whole.plan)
+    assert approved(valid, valid.plan)
     assert not approved(back, back.plan)
     assert "dev-1" not in err
     assert f"dev-2: No plan exists yet: pawl plan --config {tmp_path}/dev-2/pawl.yaml" in err
@@ -121,10 +121,10 @@ def test_what_cannot_be_approved_is_said_with_its_remedy(
 
 
 @pytest.mark.parametrize("lost", ["dev-2", "prod-1"])
-def test_a_journal_that_cannot_be_read_leaves_out_its_cluster_alone(
+def test_unreadable_journal_skips_only_its_cluster(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], lost: str
 ) -> None:
-    """Nobody could approve anything of the fleet until it was mended."""
+    """Regression test: one corrupt journal blocked approvals for the whole fleet."""
     site, damaged = Site(tmp_path, "dev-1").planned(), Site(tmp_path, lost).planned()
     damaged.journal.close()
     (damaged.state / "journal.db").write_bytes(b"no database" * 100)
@@ -137,19 +137,19 @@ def test_a_journal_that_cannot_be_read_leaves_out_its_cluster_alone(
     assert left_out.endswith("until you fix this or add the cluster to `skip`.")
 
 
-def test_who_cannot_ask_the_database_does_not_say_that_there_is_no_plan(
+def test_unreachable_database_is_not_reported_as_missing_plans(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """A fleet's database is opened by the first question only."""
+    """The fleet database is opened lazily, on the first query."""
     Site(tmp_path, "dev-1", store="postgresql://127.0.0.1:1/pawl")
-    with pytest.raises(SystemExit) as ended:
+    with pytest.raises(SystemExit) as exited:
         main(["fleet", "status", "-f", str(fleet_yaml(tmp_path, ["dev"]))])
-    said = capsys.readouterr()
-    assert (ended.value.code, said.out) == (exit_codes.ERROR, "")
-    assert "the journal pawl@127.0.0.1 cannot be opened" in said.err
+    captured = capsys.readouterr()
+    assert (exited.value.code, captured.out) == (exit_codes.ERROR, "")
+    assert "the journal pawl@127.0.0.1 cannot be opened" in captured.err
 
 
-def test_plans_that_differ_are_told_by_what_sets_them_apart() -> None:
+def test_plans_are_grouped_by_their_differences() -> None:
     found = Finding(
         code="PAWL-S017", severity=Severity.WARNING, subject="pods", message="m", remedy="r"
     )
@@ -157,17 +157,17 @@ def test_plans_that_differ_are_told_by_what_sets_them_apart() -> None:
         healthy_cluster_plan(),
         replace(healthy_cluster_plan(), findings=(found,), steps=healthy_cluster_plan().steps[:3]),
     )
-    one = replace(usual, cluster="b", digest="b")
-    largest, rest = group_plans([other, usual, one])
-    assert largest.plans == (usual, one)
+    similar = replace(usual, cluster="b", digest="b")
+    largest, rest = group_plans([other, usual, similar])
+    assert largest.plans == (usual, similar)
     assert (largest.extra_traits, largest.missing_traits) == ((), ())
     assert rest.extra_traits == ("PAWL-S017",)
     assert "swap-etcd-member" in rest.missing_traits
     assert group_plans([]) == ()
 
 
-def test_flags_that_a_plan_writes_set_it_apart() -> None:
+def test_plans_that_write_extra_flags_form_their_own_group() -> None:
     more = GracefulStop(flags=("--shutdown-delay-duration=20s",), grace=80)
-    writes = replace(healthy_cluster_plan(), graceful_stops={"cp-1": more, "cp-2": more})
-    _, told = group_plans([healthy_cluster_plan(), healthy_cluster_plan(), writes])
-    assert told.extra_traits == (f"kube-apiserver's manifest gets {more}",)
+    with_flags = replace(healthy_cluster_plan(), graceful_stops={"cp-1": more, "cp-2": more})
+    _, different = group_plans([healthy_cluster_plan(), healthy_cluster_plan(), with_flags])
+    assert different.extra_traits == (f"kube-apiserver's manifest gets {more}",)

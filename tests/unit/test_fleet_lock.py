@@ -1,4 +1,4 @@
-"""The lock of a cluster that lies in a fleet's database too."""
+"""The cluster lock that is held both locally and in the fleet database."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from pawl.fleet.store.postgres import Database
 from pawl.simulator.journal import MemoryJournal
 
 
-class Away:
-    """A database that does not answer the first question."""
+class FlakyDatabase:
+    """A fake database that fails the first request."""
 
     def __init__(self) -> None:
         self.asked = 0
@@ -26,9 +26,9 @@ class Away:
         return True
 
 
-def test_a_worker_goes_on_after_an_outage_of_the_database(tmp_path: Path) -> None:
-    """It held the lock on its own machine for as long as it lived, and so refused itself."""
-    database = cast(Database, Away())
+def test_worker_recovers_after_a_database_outage(tmp_path: Path) -> None:
+    """Regression test: the worker kept its local lock after the failure and locked itself out."""
+    database = cast(Database, FlakyDatabase())
     locks = [FleetLock(tmp_path / "lock", database, "prod", MemoryJournal()) for _ in range(2)]
     with pytest.raises(PawlError, match="cannot be opened"):
         locks[0].acquire()

@@ -1,4 +1,4 @@
-"""A campaign's windows and freezes, and those of its clusters: both hold a run, and say why."""
+"""Fleet and cluster maintenance windows and freezes both delay a run and give a reason."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def berlin(text: str) -> float:
 
 
 def test_a_cluster_is_changed_only_when_its_windows_and_the_fleets_are_open() -> None:
-    """Its run was told to begin on a Wednesday, and went on on a Sunday."""
+    """Regression test: a run was started on a Wednesday and resumed on a Sunday."""
     own = PolicyConfig(window=(NIGHTS,))
     schedule = Fleet(clusters=(), window=(SATURDAYS,)).effective_policy(own).schedule
     assert delay_for(schedule, HOUR, berlin("2026-12-26 22:30")) is None
@@ -43,19 +43,19 @@ def test_a_cluster_is_changed_only_when_its_windows_and_the_fleets_are_open() ->
         assert found.why.startswith("No maintenance window is open. The run begins on Sat")
 
 
-def test_a_fleets_freeze_is_in_its_own_zone_else_in_that_of_each_cluster() -> None:
+def test_fleet_freeze_uses_the_fleet_time_zone_or_falls_back_to_the_cluster() -> None:
     friday = Freeze(begin="2026-11-27", until="2026-11-27", reason="Black Friday")
-    there = PolicyConfig(window=(Window(rule="FREQ=DAILY", lasts=HOUR, zone=PACIFIC),))
+    policy = PolicyConfig(window=(Window(rule="FREQ=DAILY", lasts=HOUR, zone=PACIFIC),))
     for window, zone in (((), PACIFIC), ((SATURDAYS,), BERLIN)):
         schedule = (
-            Fleet(clusters=(), window=window, freeze=(friday,)).effective_policy(there).schedule
+            Fleet(clusters=(), window=window, freeze=(friday,)).effective_policy(policy).schedule
         )
         begins = datetime(2026, 11, 27, tzinfo=ZoneInfo(zone)).timestamp()
         assert bounds(schedule.freezes[0], schedule.zone)[0] == begins
 
 
-def test_who_waits_for_the_end_of_a_freeze_reads_its_reason() -> None:
-    """It was told that its run fits into a window; it had none."""
+def test_wait_during_a_freeze_shows_the_freeze_reason() -> None:
+    """Regression test: the message referred to a maintenance window, but none was configured."""
     trade = Freeze(begin="2026-12-18", until="2027-01-03", reason="Christmas trade", zone=BERLIN)
     member = RolloutMember(
         name="dev-1", wave="dev", seconds=HOUR, schedule=Schedule(freezes=(trade,))
@@ -68,7 +68,7 @@ def test_who_waits_for_the_end_of_a_freeze_reads_its_reason() -> None:
     )
 
 
-def test_status_and_calendar_name_the_whole_command_that_runs_outside_of_windows(
+def test_status_and_calendar_show_the_command_that_overrides_windows(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     short = {"rule": "FREQ=DAILY;BYHOUR=22", "lasts": 600}
@@ -83,17 +83,17 @@ def test_status_and_calendar_name_the_whole_command_that_runs_outside_of_windows
         assert f'pawl run --config {site.file} --fleet {file} --now "REASON"' in row["why"]
 
 
-def test_a_run_that_the_fleet_begins_knows_the_windows_of_both(tmp_path: Path) -> None:
+def test_fleet_run_uses_both_fleet_and_cluster_windows(tmp_path: Path) -> None:
     now = datetime.now(ZoneInfo("UTC"))
     own, fleets = ((now + timedelta(hours=h)).hour for h in (2, 3))
     Site(tmp_path, "dev-1", {"window": [{"rule": f"FREQ=DAILY;BYHOUR={own}", "lasts": 7200}]})
     file = tmp_path / "fleet.yaml"
-    whole = {
+    settings = {
         "clusters": ["*/pawl.yaml"],
         "waves": [{"name": "dev", "clusters": ["*"]}],
         "window": [{"rule": f"FREQ=DAILY;BYHOUR={fleets}", "lasts": 7200}],
     }
-    file.write_text(yaml.safe_dump(whole))
+    file.write_text(yaml.safe_dump(settings))
 
     async def schedule() -> Schedule:
         path = tmp_path / "dev-1/pawl.yaml"
