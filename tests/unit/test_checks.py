@@ -55,7 +55,7 @@ from pawl.simulator.machine import release_checksums
 from support.cluster_states import TAKEN_AT, cluster, config
 from support.paths import ROOT
 
-GOAL = Target(kubernetes="1.37.0", etcd="3.6.14")
+TARGET = Target(kubernetes="1.37.0", etcd="3.6.14")
 REPLACED = Machine(name="worker-1", address="", roles=("worker",), replaced_by="a refresh")
 CNI = "kube-system/DaemonSet/cni"
 
