@@ -1,4 +1,4 @@
-"""Clusters that a campaign skips: they begin nothing, and hold nobody."""
+"""Clusters that a rollout skips never start and do not block other clusters."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from support.fleet import ROLES, Site, client_with_running_board
 
 DEV = Wave(name="dev", clusters=("dev-*",), first=1)
 PROD = Wave(name="prod", clusters=("prod-*",))
-GONE = "It is switched off in March."
+SKIP_REASON = "It is switched off in March."
 
 
 def member(name: str, **more: object) -> RolloutMember:
@@ -41,9 +41,9 @@ async def read(fleet: Fleet) -> tuple[RolloutMember, ...]:
 def fleet_file(at: Path, *skipped: str) -> Path:
     file = at / "fleet.yaml"
     waves = [{"name": w, "clusters": [f"{w}-*"]} for w in ("dev", "prod")]
-    skip = [{"cluster": name, "reason": GONE} for name in skipped]
-    whole = {"clusters": ["*/pawl.yaml"], "waves": waves, "skip": skip}
-    file.write_text(yaml.safe_dump(whole | {"page": {"trusted_proxies": ["10.0.0.5"], **ROLES}}))
+    skip = [{"cluster": name, "reason": SKIP_REASON} for name in skipped]
+    settings = {"clusters": ["*/pawl.yaml"], "waves": waves, "skip": skip}
+    file.write_text(yaml.safe_dump(settings | {"page": {"trusted_proxies": ["10.0.0.5"], **ROLES}}))
     return file
 
 
@@ -56,28 +56,28 @@ def fleet_file(at: Path, *skipped: str) -> Path:
         {"first": True},
     ],
 )
-def test_one_that_is_skipped_holds_neither_its_wave_nor_the_next(old: dict[str, object]) -> None:
-    for skipped in ("", GONE):
+def test_skipped_cluster_blocks_neither_its_wave_nor_the_next(old: dict[str, object]) -> None:
+    for skipped in ("", SKIP_REASON):
         dev = member("dev-old", skipped=skipped, **old)
-        landed = member("dev-1", begun=0.0, done=1.0)
-        found = decide((DEV, PROD), (dev, landed, member("prod-1")), 9.0)
+        completed = member("dev-1", begun=0.0, done=1.0)
+        found = decide((DEV, PROD), (dev, completed, member("prod-1")), 9.0)
         assert isinstance(found["prod-1"], StartNow) == bool(skipped)
         assert not isinstance(found.get("dev-old"), StartNow) or not skipped
 
 
-def test_one_that_is_at_work_counts_for_the_cap_though_it_is_skipped() -> None:
-    known = (member("dev-old", begun=0.0, skipped=GONE), member("dev-1"))
+def test_running_cluster_counts_toward_the_cap_even_if_skipped() -> None:
+    known = (member("dev-old", begun=0.0, skipped=SKIP_REASON), member("dev-1"))
     assert "in progress: dev-old" in decide((DEV,), known, 9.0)["dev-1"].why
 
 
-def test_the_calendar_lists_it_and_goes_on_without_it() -> None:
-    known = (member("dev-old", skipped=GONE), member("dev-1"), member("prod-1"))
+def test_calendar_lists_skipped_cluster_without_scheduling_it() -> None:
+    known = (member("dev-old", skipped=SKIP_REASON), member("dev-1"), member("prod-1"))
     dev, prod, old = predict_calendar((DEV, PROD), known, 60.0)
     assert (dev.begins, prod.begins) == (60.0, 3660.0)
-    assert (old.cluster, old.begins, old.skipped) == ("dev-old", None, GONE)
+    assert (old.cluster, old.begins, old.skipped) == ("dev-old", None, SKIP_REASON)
 
 
-def test_who_looks_at_the_fleet_is_told_what_is_skipped_and_why(
+def test_status_and_plan_show_skipped_clusters_with_the_reason(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     Site(tmp_path, "dev-1").with_completed_run()
@@ -85,27 +85,27 @@ def test_who_looks_at_the_fleet_is_told_what_is_skipped_and_why(
     Site(tmp_path, "prod-1").planned().approved()
     file = fleet_file(tmp_path, "dev-old")
     for command in ("status", "plan"):
-        with pytest.raises(SystemExit) as ended:
+        with pytest.raises(SystemExit) as exited:
             main(["fleet", command, "-f", str(file)])
-        assert ended.value.code == 0
+        assert exited.value.code == 0
         [line] = [t for t in capsys.readouterr().out.splitlines() if t.startswith("dev-old")]
         assert "skipped" in line
-        assert GONE in line
+        assert SKIP_REASON in line
 
 
-def test_an_approval_of_its_wave_leaves_it_out(
+def test_wave_approval_excludes_skipped_clusters(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     for name in ("dev-1", "dev-old"):
         Site(tmp_path, name).planned()
     with pytest.raises(SystemExit):
         main(["fleet", "approve", "dev", "--yes", "-f", str(fleet_file(tmp_path, "dev-old"))])
-    said = capsys.readouterr()
-    assert "approved 1 plan by" in said.out
-    assert f"skipped dev-old: fleet.yaml skips it: {GONE}" in said.err
+    captured = capsys.readouterr()
+    assert "approved 1 plan by" in captured.out
+    assert f"skipped dev-old: fleet.yaml skips it: {SKIP_REASON}" in captured.err
 
 
-def test_it_is_taken_up_again_when_the_line_goes(tmp_path: Path) -> None:
+def test_cluster_rejoins_when_removed_from_the_skip_list(tmp_path: Path) -> None:
     Site(tmp_path, "dev-old").planned()
     Site(tmp_path, "prod-1").planned().approved()
     for skipped in (["dev-old"], []):
@@ -114,7 +114,7 @@ def test_it_is_taken_up_again_when_the_line_goes(tmp_path: Path) -> None:
         assert isinstance(found["prod-1"], StartNow) == bool(skipped)
 
 
-def test_the_page_asks_nobody_to_approve_what_is_skipped(tmp_path: Path) -> None:
+def test_web_ui_requests_no_approval_for_skipped_clusters(tmp_path: Path) -> None:
     Site(tmp_path, "dev-old").planned()
     board = Dashboard.from_fleet(load_fleet(fleet_file(tmp_path, "dev-old")))
 
@@ -124,12 +124,12 @@ def test_the_page_asks_nobody_to_approve_what_is_skipped(tmp_path: Path) -> None
             return (await browser.get("/")).text
 
     page = anyio.run(go)
-    assert GONE in page
+    assert SKIP_REASON in page
     assert "No action needed" in page
 
 
 @pytest.mark.parametrize("lost", ["journal.db", "pawl.yaml", "one line"])
-def test_nobody_waits_for_a_skipped_cluster_of_which_nothing_can_be_read(
+def test_unreadable_skipped_cluster_blocks_nothing(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], lost: str
 ) -> None:
     old = Site(tmp_path, "dev-old").planned()
@@ -144,24 +144,22 @@ def test_nobody_waits_for_a_skipped_cluster_of_which_nothing_can_be_read(
     assert isinstance(decide(fleet.waves, anyio.run(read, fleet), time.time())["prod-1"], StartNow)
     with pytest.raises(SystemExit):
         main(["fleet", "approve", "dev", "--yes", "-f", str(file)])
-    assert f"skipped dev-old: fleet.yaml skips it: {GONE}" in capsys.readouterr().err
+    assert f"skipped dev-old: fleet.yaml skips it: {SKIP_REASON}" in capsys.readouterr().err
     board = Dashboard.from_fleet(fleet)
     anyio.run(board.poll)
     assert board.clusters["dev-old"].standing.kind == "idle"
 
 
-def test_a_skipped_cluster_that_nobody_knows_is_a_mistake(tmp_path: Path) -> None:
-    """With a letter too few its upgrade would begin."""
+def test_skipping_an_unknown_cluster_is_an_error(tmp_path: Path) -> None:
+    """Otherwise a typo would let the cluster's upgrade start."""
     Site(tmp_path, "dev-old").planned().approved()
     with pytest.raises(ConfigError, match="skip: no cluster is named `dev-od`"):
         anyio.run(read, load_fleet(fleet_file(tmp_path, "dev-od")))
 
 
 @pytest.mark.parametrize("lost", ["an entry", "the plan"])
-def test_a_damaged_run_that_has_landed_holds_nobody_once_it_is_skipped(
-    tmp_path: Path, lost: str
-) -> None:
-    """Only its report reads all of it. Nor does it keep plans of others from being approved."""
+def test_corrupt_completed_run_stops_blocking_once_skipped(tmp_path: Path, lost: str) -> None:
+    """Only its report reads the whole run. It does not block approvals of other clusters either."""
     old = Site(tmp_path, "dev-old").with_completed_run()
     prod = Site(tmp_path, "prod-1").planned()
     with closing(sqlite3.connect(old.state / "journal.db")) as db:

@@ -1,4 +1,4 @@
-"""A command in the person's terminal, with real processes and a real terminal."""
+"""Running a command in the user's terminal, with real processes and a real pseudo-terminal."""
 
 from __future__ import annotations
 
@@ -45,27 +45,27 @@ async def _run(*words: str) -> int:
         return await command.run()
 
 
-def test_arguments_reach_it_as_they_are_and_its_exit_code_comes_back(tmp_path: Path) -> None:
-    said = "import sys; open(sys.argv[1], 'w').write(sys.argv[2]); sys.exit(5)"
-    words = (sys.executable, "-c", said, str(tmp_path / "out"), "$HOME; a  b")
+def test_arguments_and_exit_code_pass_through_unchanged(tmp_path: Path) -> None:
+    output = "import sys; open(sys.argv[1], 'w').write(sys.argv[2]); sys.exit(5)"
+    words = (sys.executable, "-c", output, str(tmp_path / "out"), "$HOME; a  b")
     assert anyio.run(_run, *words) == 5
     assert (tmp_path / "out").read_text() == "$HOME; a  b"
 
 
-def test_a_signal_that_ended_it_is_told_as_a_shell_does() -> None:
+def test_death_by_signal_uses_the_shell_exit_code_convention() -> None:
     code = anyio.run(_run, sys.executable, "-c", "import os; os.kill(os.getpid(), 9)")
     assert code == 137
 
 
-def test_a_program_that_is_not_there_is_told_before_anything_begins() -> None:
+def test_missing_executable_is_reported_before_starting() -> None:
     with pytest.raises(ConfigError, match="'kubeadmm' was not found"):
         Foreground(["kubeadmm", "upgrade"])
 
 
-def _until(wanted: str, terminal: int, said: str = "") -> str:
-    while wanted not in said:
-        said += os.read(terminal, 1000).decode()
-    return said
+def _until(expected: str, terminal: int, output: str = "") -> str:
+    while expected not in output:
+        output += os.read(terminal, 1000).decode()
+    return output
 
 
 def test_ctrl_c_in_a_terminal_reaches_the_command_once_and_not_pawl() -> None:
@@ -75,16 +75,16 @@ def test_ctrl_c_in_a_terminal_reaches_the_command_once_and_not_pawl() -> None:
     try:
         _until("child runs", terminal)
         os.write(terminal, b"\x03")
-        said = _until("parent goes on", terminal)
-        assert "child heard 1" in said
-        assert "goes on 7" in _until("\n", terminal, said.partition("parent ")[2])
+        output = _until("parent goes on", terminal)
+        assert "child heard 1" in output
+        assert "goes on 7" in _until("\n", terminal, output.partition("parent ")[2])
     finally:
         os.close(terminal)
         os.waitpid(pid, 0)
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_a_signal_to_pawl_alone_is_passed_on(number: signal.Signals) -> None:
+def test_signal_sent_only_to_pawl_is_forwarded(number: signal.Signals) -> None:
     child = CHILD.replace("signal.SIGINT", f"signal.{number.name}")
     process = subprocess.Popen(
         [sys.executable, "-c", PARENT, sys.executable, "-c", child],
@@ -99,7 +99,7 @@ def test_a_signal_to_pawl_alone_is_passed_on(number: signal.Signals) -> None:
     assert process.wait() == 0
 
 
-def test_a_signal_that_comes_while_it_starts_is_passed_on() -> None:
+def test_signal_during_startup_is_forwarded() -> None:
     async def go() -> int:
         with Foreground([sys.executable, "-c", "import time; time.sleep(3600)"]) as command:
             os.kill(os.getpid(), signal.SIGTERM)

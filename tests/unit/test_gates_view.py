@@ -1,4 +1,4 @@
-"""Whose word the gates take for an answer."""
+"""How pausing and resuming a run affects the state of its metric checks."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ AT = {"at": 1.0, "run": "r", "epoch": 1}
     [(GATES, True), ("packs", False), ("ada@ops", False), ("", True)],
     ids=["the gates' pause", "a pack's", "a person's", "their patience ended the run"],
 )
-def test_who_lifts_a_pause_of_somebody_else_was_not_asked_about_the_gates(
+def test_resuming_an_unrelated_pause_does_not_waive_metric_checks(
     paused_by: str, waived: bool
 ) -> None:
     events = [
@@ -24,15 +24,17 @@ def test_who_lifts_a_pause_of_somebody_else_was_not_asked_about_the_gates(
         *([Paused(why="so", by=paused_by, **AT)] if paused_by else []),
         Resumed(by="ada@ops", **AT),
     ]
-    view = fold(events)
-    assert view.gates is not None
-    assert view.gates.waived is waived
-    assert not view.paused
+    state = fold(events)
+    assert state.gates is not None
+    assert state.gates.waived is waived
+    assert not state.paused
 
 
-def test_what_paused_a_run_is_not_forgotten_while_it_ends() -> None:
-    """The next look had fewer samples and could tell nothing: then no node went back by itself, and
-    a person who went on had accepted nothing."""
+def test_failed_checks_are_remembered_while_the_run_is_paused() -> None:
+    """Regression test: a later inconclusive evaluation erased the failure.
+
+    As a result, no node was rolled back automatically and resuming accepted nothing.
+    """
     events = [
         HealthChecksStarted(blocking=True, **AT),
         HealthChecksEvaluated(verdict="fail", why="5xx", failed=("http-5xx/edge",), **AT),

@@ -1,4 +1,4 @@
-"""What pawl asks git, on repositories as people and forges leave them."""
+"""Git queries against repositories in the states that users and hosting services produce."""
 
 from __future__ import annotations
 
@@ -30,8 +30,9 @@ def write(at: Path, version: str, message: str, name: str = "prod", by: str = "a
     git(at, "commit", "-qm", message, by=by)
 
 
-def test_any_subject_can_be_read(at: Path) -> None:
-    """Each of these ends a line for Python, but not for git; the last is no UTF-8."""
+def test_any_commit_subject_can_be_read(at: Path) -> None:
+    """Python treats these characters as line breaks but git does not. The last subject is not
+    UTF-8."""
     odd = "up\x0b\x0c\x1c\x85\u2028\rnow"
     write(at, "2", odd)
     assert Git(at).head().subject == odd
@@ -44,7 +45,7 @@ def test_any_subject_can_be_read(at: Path) -> None:
 
 
 def test_a_merge_that_drops_a_change_is_newer_than_it(at: Path) -> None:
-    """Of such a merge `git log -- PATH` says nothing, for one side has that very state."""
+    """`git log -- PATH` omits such a merge, because one parent has the same content."""
     git(at, "branch", "old")
     write(at, "2", "new version")
     git(at, "branch", "deployed")
@@ -58,7 +59,7 @@ def test_a_merge_that_drops_a_change_is_newer_than_it(at: Path) -> None:
     assert newer.subject == "without it"
 
 
-def test_only_another_state_of_the_folder_is_newer(at: Path) -> None:
+def test_commit_is_newer_only_if_the_folder_content_differs(at: Path) -> None:
     write(at, "2", "up")
     write(at, "1", "back")
     git(at, "checkout", "-q", "--detach", "main~2")
@@ -69,13 +70,13 @@ def test_only_another_state_of_the_folder_is_newer(at: Path) -> None:
     assert newer.subject == "back"
 
 
-def test_a_folder_is_no_pattern(at: Path) -> None:
+def test_folder_name_is_not_treated_as_a_pattern(at: Path) -> None:
     write(at, "1", "another", name="p*")
     write(at, "2", "prod alone")
     assert Git(at).changes(at / "p*")[0].subject == "another"
 
 
-def test_what_is_not_committed_is_named(at: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_uncommitted_files_are_listed(at: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (at / "prod" / "versions").write_text("2")
     (at / "prod" / "é .lock").write_text("")
     assert Git(at).uncommitted(at / "prod") == ("prod/versions", "prod/é .lock")
@@ -84,7 +85,7 @@ def test_what_is_not_committed_is_named(at: Path, monkeypatch: pytest.MonkeyPatc
     assert Git(at).uncommitted(at / "elsewhere") == ()
 
 
-def test_settings_of_the_user_change_no_answer(at: Path) -> None:
+def test_user_git_settings_do_not_affect_results(at: Path) -> None:
     key = at.parent / "key"
     subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(key)], check=True)
     for setting in ("gpg.format=ssh", f"user.signingkey={key}.pub", "log.showSignature=true"):
@@ -96,16 +97,17 @@ def test_settings_of_the_user_change_no_answer(at: Path) -> None:
     assert Git(at).uncommitted(at / "prod") == ("prod/more.tf",)
 
 
-def test_a_part_of_the_history_does_not_tell_what_has_changed_a_folder(at: Path) -> None:
-    """Its first commit seems to have: what a person has stopped would be taken for a new merge."""
+def test_shallow_clone_is_rejected_for_folder_history(at: Path) -> None:
+    """Its first commit appears to change the folder, so a stopped run would look like a new
+    merge."""
     write(at, "1", "something else", name="dev")
-    part = at.parent / "part"
-    git(at, "clone", "-q", "--depth=1", f"file://{at}", str(part))
-    assert Git(part).head().subject == "something else"
+    shallow = at.parent / "part"
+    git(at, "clone", "-q", "--depth=1", f"file://{at}", str(shallow))
+    assert Git(shallow).head().subject == "something else"
     with pytest.raises(Refused, match="git fetch --unshallow"):
-        Git(part).changes(part / "prod")
+        Git(shallow).changes(shallow / "prod")
 
 
-def test_an_environment_of_another_repository_is_told(at: Path) -> None:
+def test_path_outside_the_repository_is_rejected(at: Path) -> None:
     with pytest.raises(Refused, match="is outside the repository"):
         Git(at).text(at.parent / "other/versions")

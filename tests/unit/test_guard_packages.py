@@ -1,4 +1,4 @@
-"""Packages as guard.sh installs them, by the real dpkg below a root of its own."""
+"""Package installation by guard.sh, using the real dpkg in a temporary root."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ Description: a test
 
 
 class Machine:
-    """A root in which dpkg has nothing installed, and a systemd that says yes."""
+    """A root directory with an empty dpkg database and a systemctl stub that always succeeds."""
 
     def __init__(self, at: Path) -> None:
         self.at = at
@@ -43,13 +43,13 @@ class Machine:
         self.environment = {"PATH": path, "DPKG_ROOT": str(at / "root")}
 
     def dpkg(self, *words: str, stdin: str = "") -> str:
-        done = subprocess.run(
+        result = subprocess.run(
             words, env=self.environment, input=stdin, capture_output=True, text=True, check=True
         )
-        return done.stdout
+        return result.stdout
 
     def package(self, name: str, version: str) -> None:
-        """Lay a package ready, as `artifacts/packages.py` names it."""
+        """Build and stage a package under the file name that pawl uses."""
         tree = self.at / f"{name}-{version}"
         (tree / "DEBIAN").mkdir(parents=True)
         (tree / "DEBIAN/control").write_text(CONTROL.format(name, version))
@@ -57,7 +57,7 @@ class Machine:
         self.dpkg("dpkg-deb", "--build", str(tree), str(self.at / version / f"{name}.deb"))
 
     def install(self, version: str) -> subprocess.CompletedProcess[str]:
-        """As pawl does: the guard's verb with all packages of a release."""
+        """Install all packages of a release through the guard, as pawl does."""
         files = [f.name for f in self.files(version)]
         return self.guard(version, "package", str(self.at / version), *files)
 
@@ -65,14 +65,14 @@ class Machine:
         return sorted((self.at / version).glob("*.deb"))
 
     def guard(self, version: str, *order: str) -> subprocess.CompletedProcess[str]:
-        """Give an order to the guard, with the checksums of a release."""
-        sums = "".join(
+        """Run a guard command with the checksums of a release."""
+        checksums = "".join(
             f"{hashlib.sha256(f.read_bytes()).hexdigest()}  {f.name}\n" for f in self.files(version)
         )
         return subprocess.run(
             ["sh", GUARD, str(self.at / "var/epoch"), "5", "5", "", *order],
             env=self.environment,
-            input=sums,
+            input=checksums,
             capture_output=True,
             text=True,
             check=False,
@@ -97,56 +97,58 @@ def machine(tmp_path: Path) -> Machine:
 
 def test_a_package_that_was_held_is_held_again(machine: Machine) -> None:
     for version in ("1.37.0", "1.36.0"):
-        done = machine.install(version)
-        assert done.returncode == 0, done.stderr
+        result = machine.install(version)
+        assert result.returncode == 0, result.stderr
         assert machine.installed() == f"kubectl {version} install\nkubelet {version} hold\n"
 
 
-def test_it_is_held_again_too_where_the_first_attempt_was_cut_off(machine: Machine) -> None:
+def test_hold_is_restored_after_an_interrupted_attempt(machine: Machine) -> None:
     good = (machine.at / "1.37.0/kubelet.deb").read_bytes()
     (machine.at / "1.37.0/kubelet.deb").write_bytes(good[:-200])
-    done = machine.install("1.37.0")
-    assert (done.returncode, "dpkg could not install" in done.stderr) == (74, True)
+    result = machine.install("1.37.0")
+    assert (result.returncode, "dpkg could not install" in result.stderr) == (74, True)
     machine.dpkg("dpkg", "--set-selections", stdin="kubelet install\n")
     (machine.at / "1.37.0/kubelet.deb").write_bytes(good)
     assert machine.install("1.37.0").returncode == 0
     assert "kubelet 1.37.0 hold\n" in machine.installed()
 
 
-def test_while_another_package_manager_works_it_is_tried_again(machine: Machine) -> None:
+def test_locked_package_manager_is_a_temporary_failure(machine: Machine) -> None:
     with (machine.admin / "lock").open("w") as lock:
         fcntl.lockf(lock, fcntl.LOCK_EX)
-        done = machine.install("1.37.0")
-    assert (done.returncode, done.stderr) == (
+        result = machine.install("1.37.0")
+    assert (result.returncode, result.stderr) == (
         75,
         "another package manager is running on the host\n",
     )
 
 
-def test_a_package_manager_that_ends_in_time_is_waited_for(machine: Machine) -> None:
-    """unattended-upgrades works for minutes, and the kubelet is stopped by then."""
+def test_briefly_locked_package_manager_is_waited_for(machine: Machine) -> None:
+    """unattended-upgrades can run for minutes, and the kubelet is already stopped at this point."""
     with (machine.admin / "lock").open("w") as lock:
         fcntl.lockf(lock, fcntl.LOCK_EX)
-        ends = threading.Timer(0.5, fcntl.lockf, (lock, fcntl.LOCK_UN))
-        ends.start()
-        done = machine.install("1.37.0")
-        ends.join()
-    assert (done.returncode, done.stderr) == (0, "")
+        unlock_timer = threading.Timer(0.5, fcntl.lockf, (lock, fcntl.LOCK_UN))
+        unlock_timer.start()
+        result = machine.install("1.37.0")
+        unlock_timer.join()
+    assert (result.returncode, result.stderr) == (0, "")
     assert "kubelet 1.37.0 hold\n" in machine.installed()
 
 
 @pytest.mark.parametrize("file", ["dpkg/lock", "dpkg/lock-frontend", "rpm/.rpm.lock"])
-def test_who_installs_packages_is_known_before_anything_stops(tmp_path: Path, file: str) -> None:
-    def told() -> list[str]:
-        done = subprocess.run(["sh", "-c", INSTALLING], capture_output=True, text=True, check=True)
-        return done.stdout.splitlines()
+def test_package_lock_holder_is_detected_before_anything_stops(tmp_path: Path, file: str) -> None:
+    def reported() -> list[str]:
+        result = subprocess.run(
+            ["sh", "-c", INSTALLING], capture_output=True, text=True, check=True
+        )
+        return result.stdout.splitlines()
 
     (tmp_path / file).parent.mkdir()
     name = Path("/proc/self/comm").read_text().strip()
     with (tmp_path / file).open("w") as lock:
-        assert name not in told()
+        assert name not in reported()
         fcntl.lockf(lock, fcntl.LOCK_EX)
-        assert name in told()
+        assert name in reported()
 
 
 HOLDS = """
@@ -162,9 +164,7 @@ sys.stdin.read()
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root, for another root directory")
 @pytest.mark.parametrize("contained", [True, False])
-def test_who_installs_packages_in_a_container_is_in_nobodys_way(
-    tmp_path: Path, contained: bool
-) -> None:
+def test_package_manager_in_a_container_is_ignored(tmp_path: Path, contained: bool) -> None:
     (tmp_path / "dpkg").mkdir()
     words = [sys.executable, "-c", HOLDS, str(tmp_path / "dpkg/lock")]
     with subprocess.Popen(
@@ -172,29 +172,31 @@ def test_who_installs_packages_in_a_container_is_in_nobodys_way(
     ) as process:
         assert process.stdout is not None
         process.stdout.readline()
-        told = subprocess.run(["sh", "-c", INSTALLING], capture_output=True, text=True, check=True)
+        reported = subprocess.run(
+            ["sh", "-c", INSTALLING], capture_output=True, text=True, check=True
+        )
         process.communicate()
-    assert ("in-a-container" in told.stdout.splitlines()) is not contained
+    assert ("in-a-container" in reported.stdout.splitlines()) is not contained
 
 
-def test_a_kubelet_whose_installation_was_cut_off_is_not_there_yet(machine: Machine) -> None:
-    """The host went down in the middle of it: its apt would refuse everything from then on."""
+def test_partially_installed_kubelet_is_not_reported_as_installed(machine: Machine) -> None:
+    """The host crashed during the installation, after which apt would reject every operation."""
 
-    def told() -> str:
+    def reported() -> str:
         flags = str(machine.at / "kubeadm-flags.env")
         words = ["/none", "/none", "", "no", "", "", "", "kubelet", "kubelet.service", flags, ""]
-        said = machine.dpkg("sh", "-s", "--", *words, stdin=reader.SCRIPT)
-        return next(line for line in said.splitlines() if line.startswith("kubelet-package"))
+        output = machine.dpkg("sh", "-s", "--", *words, stdin=reader.SCRIPT)
+        return next(line for line in output.splitlines() if line.startswith("kubelet-package"))
 
-    assert told() == "kubelet-package\t1.36.0"
+    assert reported() == "kubelet-package\t1.36.0"
     machine.dpkg("dpkg", "--unpack", str(machine.at / "1.37.0/kubelet.deb"))
-    assert told() == "kubelet-package\t"
+    assert reported() == "kubelet-package\t"
     assert machine.install("1.37.0").returncode == 0
-    assert told() == "kubelet-package\t1.37.0"
+    assert reported() == "kubelet-package\t1.37.0"
 
 
-def test_a_kubelet_that_was_left_stopped_runs_again_from_its_old_package(machine: Machine) -> None:
-    """Whoever stopped it had installed the new one, and died before the start."""
+def test_stopped_kubelet_is_restarted_from_its_old_package(machine: Machine) -> None:
+    """The previous process installed the new package and died before starting the kubelet."""
     unit = ("kubelet", "kubelet.service")
     flags, kept = machine.at / "flags", machine.at / "kept"
     kept.write_text("--old")
@@ -203,8 +205,8 @@ def test_a_kubelet_that_was_left_stopped_runs_again_from_its_old_package(machine
     assert machine.guard("1.36.0", "stop", *unit, *record).returncode == 0
     kept.write_text("--new")
     assert machine.install("1.37.0").returncode == 0
-    done = machine.guard("1.36.0", "revive", *unit)
-    assert (done.returncode, done.stderr) == (0, "")
+    result = machine.guard("1.36.0", "revive", *unit)
+    assert (result.returncode, result.stderr) == (0, "")
     assert machine.installed() == "kubectl 1.36.0 install\nkubelet 1.36.0 hold\n"
     assert (flags.readlink(), kept.read_text()) == (Path(kept.name), "--old")
 

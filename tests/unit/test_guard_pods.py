@@ -1,4 +1,4 @@
-"""Manifests and programs as guard.sh takes them away and puts them back."""
+"""How guard.sh removes and restores static pod manifests and switches binaries."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 GUARD = str(resources.files("pawl.core.adapters.hosts").joinpath("guard.sh"))
-WHOLE = "kind: Pod\n" + "# a flag\n" * 200
+MANIFEST = "kind: Pod\n" + "# a flag\n" * 200
 
 
 class Host:
@@ -20,10 +20,10 @@ class Host:
         self.at = at
         self.manifest = at / "manifests/etcd.yaml"
         self.manifest.parent.mkdir()
-        self.manifest.write_text(WHOLE)
+        self.manifest.write_text(MANIFEST)
 
     def guard(self, *order: str, blocks: str = "unlimited", stdin: str = "") -> int:
-        """Return the exit code of an order; no file may become larger than so many blocks."""
+        """Run a guard command with a file size limit of `blocks` and return its exit code."""
         words = [str(self.at / "var/epoch"), "5", "5", "", *order]
         script = f'ulimit -f {blocks}; exec sh "$@"'
         command = ["sh", "-c", script, "sh", GUARD, *words]
@@ -42,40 +42,42 @@ def host(tmp_path: Path) -> Host:
 
 
 @pytest.mark.parametrize("which", ["pod", "before"])
-def test_a_full_disk_costs_no_manifest(host: Host, which: str) -> None:
-    """A copy that broke off was once taken for the manifest, and the only whole one deleted."""
+def test_full_disk_does_not_lose_the_manifest(host: Host, which: str) -> None:
+    """Regression test: a truncated copy was treated as the manifest, and the original was
+    deleted."""
     assert host.stop(blocks="1") != 0
-    assert host.manifest.read_text() == WHOLE
+    assert host.manifest.read_text() == MANIFEST
     assert host.stop() == 0
     assert not host.manifest.exists()
     assert host.start(which) == 0
-    assert host.manifest.read_text() == WHOLE
+    assert host.manifest.read_text() == MANIFEST
 
 
-def test_a_manifest_that_was_changed_meanwhile_is_kept_as_it_is(host: Host) -> None:
-    """What an earlier order has kept is older than what stands there by now."""
+def test_manifest_changed_after_an_earlier_backup_is_preserved(host: Host) -> None:
+    """The copy saved by an earlier command is older than the current manifest."""
     assert host.guard("keep", "etcd", str(host.manifest)) == 0
-    host.manifest.write_text(WHOLE + "# by kubeadm join\n")
+    host.manifest.write_text(MANIFEST + "# by kubeadm join\n")
     assert host.stop() == 0
     assert host.start("pod") == 0
-    assert host.manifest.read_text() == WHOLE + "# by kubeadm join\n"
+    assert host.manifest.read_text() == MANIFEST + "# by kubeadm join\n"
 
 
-def test_a_manifest_that_a_person_puts_back_is_left_in_place(host: Host) -> None:
-    """As docs/run.md says, where nobody can run pawl; the next pawl has nothing to start there."""
+def test_manually_restored_manifest_is_left_in_place(host: Host) -> None:
+    """This is the documented recovery without pawl. The next pawl process has nothing to
+    restart."""
     assert host.stop() == 0
     kept = host.at / "var/epoch.stopped/etcd"
     host.manifest.write_text((kept / "before.yaml").read_text())
     assert host.guard("claim") == 0
-    assert host.manifest.read_text() == WHOLE
+    assert host.manifest.read_text() == MANIFEST
     assert not kept.exists()
 
 
-def test_a_full_disk_does_not_keep_an_old_program_from_starting(host: Host) -> None:
+def test_full_disk_does_not_prevent_switching_to_the_old_binary(host: Host) -> None:
     old = host.at / "etcd/3.6.8"
     old.mkdir(parents=True)
     (old / "etcd").write_text("a program")
     (old / ".sums.new").symlink_to("/dev/full")
-    sums = f"{hashlib.sha256(b'a program').hexdigest()}  etcd\n"
-    assert host.guard("switch", str(old.parent), old.name, stdin=sums) == 0
+    checksums = f"{hashlib.sha256(b'a program').hexdigest()}  etcd\n"
+    assert host.guard("switch", str(old.parent), old.name, stdin=checksums) == 0
     assert (old.parent / "current").readlink() == Path(old.name)

@@ -1,4 +1,4 @@
-"""HAProxy: what its releases answer at their runtime socket, and what its file says of servers."""
+"""Parsing HAProxy runtime API responses and the server lines of its configuration file."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import pytest
 
 from pawl.core.adapters.balancer import configfile, runtime
 
-ANSWER = """\
+RESPONSE = """\
 1
 # be_id be_name srv_id srv_name srv_addr srv_op_state srv_admin_state srv_uweight srv_iweight \
 srv_time_since_last_change srv_check_status srv_check_result srv_check_health srv_check_state \
@@ -25,9 +25,9 @@ Version: {}
     ("version", "fixed"),
     [("1.8.27-493ce0b", True), ("2.4.22-f8e3218", True), ("2.6.12-1", False), ("3.2.0", False)],
 )
-def test_whether_it_takes_new_servers_while_it_runs(version: str, fixed: bool) -> None:
-    """RHEL 8 and 9 and Ubuntu 22.04 have older ones than 2.6."""
-    (member,) = runtime.parse(ANSWER.format(version), "api", ())
+def test_dynamic_server_support_depends_on_the_version(version: str, fixed: bool) -> None:
+    """RHEL 8, RHEL 9 and Ubuntu 22.04 ship versions older than 2.6."""
+    (member,) = runtime.parse(RESPONSE.format(version), "api", ())
     assert (member.name, member.sessions, member.fixed) == ("cp-1", 2, fixed)
 
 
@@ -57,8 +57,8 @@ backend other
         ("api from http", "check-ssl inter 2s fall 5"),
     ],
 )
-def test_a_new_server_gets_what_its_backend_inherits(header: str, given: str) -> None:
-    """The last `defaults` before it begins with nothing, whether it has a name or not."""
+def test_new_server_gets_the_options_that_its_backend_inherits(header: str, given: str) -> None:
+    """Each `defaults` section starts empty, whether or not it has a name."""
     words = configfile.keywords(INHERITED.format(header=header), "api")
     assert " ".join(words) == f"{given} rise 2 check"
     assert configfile.keywords(INHERITED, "named") == ["check-ssl", "inter", "2s"]

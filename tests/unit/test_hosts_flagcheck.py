@@ -1,4 +1,4 @@
-"""The binaries' own words, as kube 1.36.0/1.37.0 and etcd 3.5.33/3.6.14 printed them."""
+"""Flag validation, with real output of Kubernetes 1.36.0/1.37.0 and etcd 3.5.33/3.6.14."""
 
 from __future__ import annotations
 
@@ -63,16 +63,16 @@ def test_only_the_provoked_error_means_accepted(component: str, output: str) -> 
         ("kube-proxy", f'{E}failed complete: unrecognized feature gate: Foo"', "gate: Foo"),
     ],
 )
-def test_every_other_error_is_a_complaint(component: str, output: str, complaint: str) -> None:
+def test_every_other_error_is_reported(component: str, output: str, complaint: str) -> None:
     found = flagcheck.validation_errors(component, ["--v=2"], 1, output)
     assert len(found) == 1
     assert complaint in found[0]
     assert "-1 must" not in found[0]
 
 
-def test_an_odd_end_is_told_not_passed_over() -> None:
+def test_unexpected_exit_code_is_reported() -> None:
     assert "code 137" in flagcheck.validation_errors("etcd", [], 137, "Killed")[0]
 
 
-def test_etcd_with_a_configuration_file_is_only_asked_to_parse() -> None:
+def test_etcd_with_a_config_file_is_probed_with_version_flag_only() -> None:
     assert flagcheck.probe_of("etcd", ["--config-file=/etc/etcd.yaml"]).stop_flags == ("--version",)

@@ -1,4 +1,4 @@
-"""Hosts of pawl.yaml beside machines that a provider makes."""
+"""Combining the hosts in pawl.yaml with the machines that a provider creates."""
 
 from __future__ import annotations
 
@@ -13,15 +13,15 @@ from pawl.core.ports.machines import Machines
 
 
 class Provider:
-    """Makes the machines of one pool, each under a name of its own."""
+    """A fake provider that manages one pool and names its machines itself."""
 
     async def list(self) -> tuple[Machine, ...]:
         made = {"identity": "i-1", "running": True, "versions": {}}
         return (Machine(name="i-1", address="10.0.0.9", roles=("worker",), pool="web", **made),)
 
 
-def test_a_provider_says_nothing_of_another_pool() -> None:
-    """A plan had steps for such hosts, and its run waited for them: nobody knew them."""
+def test_provider_does_not_hide_hosts_of_other_pools() -> None:
+    """Regression test: the plan had steps for such hosts, but the run could not find them."""
 
     def host(name: str, pool: str) -> HostConfig:
         return HostConfig(name=name, address="10.0.0.1", roles=("worker",), pool=pool)

@@ -1,4 +1,4 @@
-"""Where programs lie on hosts on which `sudo` looks into few directories."""
+"""Finding binaries on hosts where `sudo` uses a restricted PATH."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from pawl.core.planning.rollback.pods import LIST
 
 @pytest.mark.parametrize("script", [CRICTL_PRELUDE, LIST], ids=["run", "restore"])
 @pytest.mark.parametrize("directory", ["/usr/local/bin", "/opt/bin"])
-def test_crictl_is_found_where_kubespray_has_put_it(directory: str, script: str) -> None:
-    """The second is Flatcar's, whose /usr nobody can write."""
+def test_crictl_is_found_in_kubespray_directories(directory: str, script: str) -> None:
+    """Flatcar uses /opt/bin because its /usr is read-only."""
     done = subprocess.run(
         ["/bin/sh", "-c", f'{script}echo "$PATH"'],
         env={"PATH": "/usr/bin:/bin"},

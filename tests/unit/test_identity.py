@@ -1,4 +1,4 @@
-"""Whether a process lives, by the name that it has left."""
+"""Determining from a holder identity whether its process is alive."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ import subprocess
 from pawl.core.engine.identity import holder_identity, is_alive_locally, known_dead
 
 
-def test_who_has_ended_is_dead_though_its_parent_has_not_heard_it() -> None:
-    """As in a container whose first process collects none."""
+def test_zombie_process_is_dead() -> None:
+    """This happens in a container whose init process does not reap children."""
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as child:
         name = holder_identity(child.pid)
         assert is_alive_locally(name)
@@ -19,9 +19,8 @@ def test_who_has_ended_is_dead_though_its_parent_has_not_heard_it() -> None:
         assert known_dead(name)
 
 
-def test_nobody_can_tell_of_another_container_with_the_same_host_name() -> None:
-    """Its pids count in a namespace of their own: here the same number is nobody's, or
-    another's."""
+def test_process_in_another_pid_namespace_has_unknown_liveness() -> None:
+    """The container has the same hostname, but its PID is unused or another process here."""
     host, boot, namespace, pid, started = holder_identity().split("/")
     for theirs in (started, f"{started}0"):
         name = f"{host}/{boot}/{namespace}0/{pid}/{theirs}"

@@ -1,4 +1,4 @@
-"""What hosts have in use, judged against the tables: each risk is found with its file and line."""
+"""Checking host configuration against release data. Each finding has a file and line."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from pawl.core.preflight.host_config.facts import Document, FlagUse, HostUse, Se
 from pawl.core.preflight.plan_evidence import PlanEvidence
 from support.cluster_states import cluster, config
 
-GOAL = Target(kubernetes="1.37.0")
+TARGET = Target(kubernetes="1.37.0")
 B, W = Severity.BLOCKER, Severity.WARNING
 
 
@@ -66,8 +66,8 @@ def proxy(**changes: str) -> HostUse:
 
 def variable(name: str, value: str) -> HostUse:
     made = Variable(component="kube-apiserver", name=name, value=value, path="/etc/x.conf", line=2)
-    whole = flag("--v=2")
-    return replace(whole, variables=(made,))
+    base = flag("--v=2")
+    return replace(base, variables=(made,))
 
 
 def nodes(**changes: object) -> Callable[[], ClusterState]:
@@ -90,7 +90,7 @@ def hosts(**changes: object) -> Callable[[], ClusterState]:
 def found(
     use: HostUse | None,
     make: Callable[[], ClusterState] = cluster,
-    target: Target = GOAL,
+    target: Target = TARGET,
     **more: object,
 ) -> tuple[Finding, ...]:
     state = make()
@@ -102,51 +102,51 @@ def found(
 OLD = "1.23.0"
 
 CASES: list[tuple[str, Severity, HostUse | None, Callable[[], ClusterState], Target, str]] = [
-    ("U001", B, flag("--feature-gates=A=true,SidecarContainers=true"), cluster, GOAL, "1.37"),
-    ("U001", B, flag("--feature-gates=kube:SidecarContainers=true"), cluster, GOAL, "1.37"),
-    ("U001", B, config_of_kubelet(("featureGates.SidecarContainers", "true")), cluster, GOAL,
+    ("U001", B, flag("--feature-gates=A=true,SidecarContainers=true"), cluster, TARGET, "1.37"),
+    ("U001", B, flag("--feature-gates=kube:SidecarContainers=true"), cluster, TARGET, "1.37"),
+    ("U001", B, config_of_kubelet(("featureGates.SidecarContainers", "true")), cluster, TARGET,
      "1.37"),
     ("U001", B, flag("--feature-gates=StreamingProxyRedirects=false"),
      lambda: cluster(kubernetes=OLD), Target(kubernetes="1.24.0"), "1.24"),
-    ("U002", B, kubelet("--feature-gates=HostnameOverride=false"), cluster, GOAL, "1.37"),
-    ("U003", B, kubelet("--containerd=/run/x.sock"), cluster, GOAL, "1.37"),
-    ("U003", B, flag("--concurrent-service-syncs=2", "kube-controller-manager"), cluster, GOAL,
+    ("U002", B, kubelet("--feature-gates=HostnameOverride=false"), cluster, TARGET, "1.37"),
+    ("U003", B, kubelet("--containerd=/run/x.sock"), cluster, TARGET, "1.37"),
+    ("U003", B, flag("--concurrent-service-syncs=2", "kube-controller-manager"), cluster, TARGET,
      "1.37"),
-    ("U003", B, kubelet("--pod_infra_container_image=x"), cluster, GOAL, "1.35"),
-    ("U004", B, flag("--enable-admission-plugins=NodeRestriction,JobValidation"), cluster, GOAL,
+    ("U003", B, kubelet("--pod_infra_container_image=x"), cluster, TARGET, "1.35"),
+    ("U004", B, flag("--enable-admission-plugins=NodeRestriction,JobValidation"), cluster, TARGET,
      "1.37"),
-    ("U004", B, flag("--disable-admission-plugins=PodSecurityPolicy"), cluster, GOAL, "1.25"),
+    ("U004", B, flag("--disable-admission-plugins=PodSecurityPolicy"), cluster, TARGET, "1.25"),
     ("U005", B, document("audit.k8s.io/v1beta1", "Policy", component="kube-apiserver",
-                         role="audit policy", host="cp-1"), cluster, GOAL, "1.24"),
+                         role="audit policy", host="cp-1"), cluster, TARGET, "1.24"),
     ("U005", B, document("kubescheduler.config.k8s.io/v1beta3", "KubeSchedulerConfiguration",
-                         component="kube-scheduler", host="cp-1"), cluster, GOAL, "1.29"),
+                         component="kube-scheduler", host="cp-1"), cluster, TARGET, "1.29"),
     ("U005", B, document("apiserver.config.k8s.io/v1", "AdmissionConfiguration",
                          ("plugins[0].configuration.apiVersion",
                           "apiserver.config.k8s.io/v1alpha1"),
                          ("plugins[0].configuration.kind", "WebhookAdmission"),
                          component="kube-apiserver", role="admission", host="cp-1"),
-     cluster, GOAL, "1.36"),
+     cluster, TARGET, "1.36"),
     ("U005", B, document("v1", "Config",
                          ("exec.apiVersion", "client.authentication.k8s.io/v1alpha1"),
-                         role="exec plugin"), cluster, GOAL, "1.24"),
-    ("U006", B, flag("--runtime-config=api/all=false,storage.k8s.io/v1beta1=true"), cluster, GOAL,
+                         role="exec plugin"), cluster, TARGET, "1.24"),
+    ("U006", B, flag("--runtime-config=api/all=false,storage.k8s.io/v1beta1=true"), cluster, TARGET,
      "1.37"),
-    ("U006", B, flag("--runtime-config=networking.k8s.io/v1beta1/ipaddresses"), cluster, GOAL,
+    ("U006", B, flag("--runtime-config=networking.k8s.io/v1beta1/ipaddresses"), cluster, TARGET,
      "1.37"),
     ("U007", B, variable("KUBE_APISERVER_SERVE_REMOVED_APIS_FOR_ONE_RELEASE", "true"), cluster,
-     GOAL, "1.37"),
-    ("U008", B, None, nodes(runtime="docker://20.10.7", kubelet=OLD), GOAL, "1.24"),
-    ("U008", B, None, nodes(runtime="containerd://1.5.18"), GOAL, "1.26"),
-    ("U008", W, None, nodes(runtime="containerd://1.6.20"), GOAL, "1.36"),
-    ("U008", W, None, nodes(runtime="containerd://1.7.28"), GOAL, "1.36"),
-    ("U008", W, None, nodes(runtime="containerd://2.1.9"), GOAL, "1.36"),
-    ("U009", B, config_of_kubelet(("maxPods", "10")), hosts(cgroup_version=1), GOAL, "1.35"),
-    ("U009", W, config_of_kubelet(("failCgroupV1", "false")), hosts(cgroup_version=1), GOAL,
+     TARGET, "1.37"),
+    ("U008", B, None, nodes(runtime="docker://20.10.7", kubelet=OLD), TARGET, "1.24"),
+    ("U008", B, None, nodes(runtime="containerd://1.5.18"), TARGET, "1.26"),
+    ("U008", W, None, nodes(runtime="containerd://1.6.20"), TARGET, "1.36"),
+    ("U008", W, None, nodes(runtime="containerd://1.7.28"), TARGET, "1.36"),
+    ("U008", W, None, nodes(runtime="containerd://2.1.9"), TARGET, "1.36"),
+    ("U009", B, config_of_kubelet(("maxPods", "10")), hosts(cgroup_version=1), TARGET, "1.35"),
+    ("U009", W, config_of_kubelet(("failCgroupV1", "false")), hosts(cgroup_version=1), TARGET,
      ""),
-    ("U010", W, proxy(mode="nftables"), hosts(kernel="5.10.0-30-amd64"), GOAL, "1.31"),
-    ("U011", B, kubelet("--cloud-provider=gce"), cluster, GOAL, "1.31"),
+    ("U010", W, proxy(mode="nftables"), hosts(kernel="5.10.0-30-amd64"), TARGET, "1.31"),
+    ("U011", B, kubelet("--cloud-provider=gce"), cluster, TARGET, "1.31"),
     ("U012", B, HostUse(host="cp-1", unread=(Unread(source="/etc/x", why="permission denied"),)),
-     cluster, GOAL, ""),
+     cluster, TARGET, ""),
 ]  # fmt: skip
 
 
@@ -155,7 +155,7 @@ CASES: list[tuple[str, Severity, HostUse | None, Callable[[], ClusterState], Tar
     CASES,
     ids=[f"{c[0]}-{i}" for i, c in enumerate(CASES)],
 )
-def test_the_risk_is_found_with_its_minor_and_place(
+def test_risk_is_reported_with_its_minor_and_location(
     code: str,
     severity: Severity,
     use: HostUse | None,
@@ -174,7 +174,7 @@ def test_the_risk_is_found_with_its_minor_and_place(
 
 CLEAN = [
     flag("--feature-gates=AllAlpha=false,AllBeta=true,NoSuchGate=true"),
-    kubelet("--feature-gates=HostnameOverride=true"),  # locked to what it says
+    kubelet("--feature-gates=HostnameOverride=true"),  # set to its locked value
     flag("--feature-gates=MemoryQoS=true"),
     kubelet("--v=2"),
     flag("--runtime-config=api/all=true,storage.k8s.io/v1beta1=false,resource.k8s.io/v1beta2"),
@@ -183,38 +183,38 @@ CLEAN = [
     document("audit.k8s.io/v1", "Policy", component="kube-apiserver", role="audit policy"),
     kubelet("--cloud-provider=external"),
     proxy(mode="iptables"),
-    proxy(udpIdleTimeout="0s"),  # kubeadm wrote it until 1.25, and kube-proxy passes over it
+    proxy(udpIdleTimeout="0s"),  # written by kubeadm until 1.25, ignored by kube-proxy
 ]
 
 
 @pytest.mark.parametrize("use", CLEAN, ids=range(len(CLEAN)))
-def test_what_stays_is_no_finding(use: HostUse) -> None:
+def test_supported_settings_produce_no_finding(use: HostUse) -> None:
     assert found(use, hosts(kernel="5.10.0")) == ()
 
 
 @pytest.mark.parametrize("version", ["2.2.0", "2.3.1", "2.4.0", "3.0.0"])
-def test_a_supported_runtime_is_no_finding(version: str) -> None:
+def test_supported_runtime_produces_no_finding(version: str) -> None:
     assert found(None, nodes(runtime=f"containerd://{version}")) == ()
 
 
-def test_docker_beside_a_kubelet_of_today_is_cri_dockerd() -> None:
+def test_docker_with_a_current_kubelet_implies_cri_dockerd() -> None:
     assert found(None, nodes(runtime="docker://28.5.1")) == ()
 
 
-def test_only_what_the_plan_restarts_is_judged() -> None:
+def test_only_components_that_the_plan_restarts_are_checked() -> None:
     gate = kubelet("--feature-gates=SidecarContainers=true")
-    assert found(gate, target=replace(GOAL, only=("control-plane",))) == ()
+    assert found(gate, target=replace(TARGET, only=("control-plane",))) == ()
     assert found(gate, target=Target(etcd="3.6.14")) == ()
-    assert found(gate, target=replace(GOAL, only=("nodes",), pool="gpu")) == ()
-    assert found(gate, target=replace(GOAL, only=("nodes",), pool="default"))
+    assert found(gate, target=replace(TARGET, only=("nodes",), pool="gpu")) == ()
+    assert found(gate, target=replace(TARGET, only=("nodes",), pool="default"))
 
 
-def test_a_gate_that_goes_at_a_later_minor_is_not_told_yet() -> None:
+def test_gate_removed_after_the_target_is_not_reported() -> None:
     use = flag("--feature-gates=SidecarContainers=true")
     assert found(use, lambda: cluster(kubernetes="1.35.0"), Target(kubernetes="1.36.0")) == ()
 
 
-def test_a_flag_that_the_upgrade_takes_out_is_told_only_where_it_does_not() -> None:
+def test_flag_that_the_upgrade_removes_is_reported_only_in_other_files() -> None:
     (told,) = kubelet("--pod-infra-container-image=pause:3.10").flags
     by_kubeadm = replace(told, path="/var/lib/kubelet/kubeadm-flags.env")
 
@@ -223,19 +223,19 @@ def test_a_flag_that_the_upgrade_takes_out_is_told_only_where_it_does_not() -> N
         return {f.code for f in findings if f.code == "PAWL-U003"}
 
     assert codes(by_kubeadm, "1.35.0") == codes(by_kubeadm, "1.36.0") == set()
-    assert codes(told, "1.35.0") == {"PAWL-U003"}, "nobody takes it out of another file"
+    assert codes(told, "1.35.0") == {"PAWL-U003"}, "the upgrade does not edit other files"
     flags = ("--node-ip=10.0.0.1", "--pod-infra-container-image=pause:3.10")
     assert kubeadm_flags.left(flags, "1.35.2") == flags[:1]
     assert kubeadm_flags.left(flags, "1.34.9") == flags
 
 
-def test_all_hops_are_judged_each_finding_at_its_own() -> None:
+def test_each_finding_names_the_hop_where_it_applies() -> None:
     use = flag("--feature-gates=SidecarContainers=true,StructuredAuthorizationConfiguration=true")
-    told = found(use, lambda: cluster(kubernetes="1.35.0"), GOAL)
-    assert {f.minor for f in told} == {"1.36", "1.37"}
+    findings = found(use, lambda: cluster(kubernetes="1.35.0"), TARGET)
+    assert {f.minor for f in findings} == {"1.36", "1.37"}
 
 
-def test_the_remedy_says_whether_the_default_is_the_same() -> None:
+def test_remedy_states_whether_the_default_matches() -> None:
     (same,) = found(flag("--feature-gates=SidecarContainers=true"))
     assert "already the default" in same.remedy
     (other,) = found(flag("--feature-gates=GangScheduling=true"))
@@ -251,7 +251,7 @@ URGENT = EvaluatedNote(
 )
 
 
-def test_an_urgent_note_waits_for_a_person() -> None:
+def test_urgent_note_blocks_until_acknowledged() -> None:
     (note,) = found(None, notes=(URGENT,))
     assert (note.code, note.severity) == ("PAWL-K001", B)
     assert "pawl changelog" in note.remedy
@@ -268,20 +268,20 @@ def test_note_is_not_reported_when_a_check_reports_the_same_cause() -> None:
     assert found(None, notes=(replace(URGENT, verdict="applies", enforced_by="PAWL-U009"),)) == ()
 
 
-def test_what_could_not_be_found_out_is_told() -> None:
+def test_missing_information_is_reported() -> None:
     (unread,) = found(None, notes_unread=("The notes of 1.37.3 were not read.",))
     assert (unread.code, unread.severity) == ("PAWL-K002", B)
-    (asked,) = found(None, not_asked=(Unread(source="kubelet 1.37.0", why="nowhere"),))
-    assert (asked.code, asked.severity) == ("PAWL-U013", W)
+    (requests,) = found(None, not_asked=(Unread(source="kubelet 1.37.0", why="nowhere"),))
+    assert (requests.code, requests.severity) == ("PAWL-U013", W)
     unknown = [f for f in found(None, target=Target(kubernetes="1.44.0")) if "-K" in f.code]
     assert [f.code for f in unknown] == ["PAWL-K003"]
 
 
-def test_every_code_of_what_is_in_use_is_proven_here() -> None:
+def test_every_in_use_code_has_a_test_case() -> None:
     proven = {f"PAWL-{c}" for c, *_ in CASES} | {"PAWL-U013"}
     assert proven == {c for c in CODES if c.startswith("PAWL-U")}
 
 
-def test_nothing_is_told_where_nobody_looked() -> None:
+def test_no_findings_without_evidence() -> None:
     state = cluster()
-    assert checks.run(Facts(state=state, target=GOAL, config=config(state))) == ()
+    assert checks.run(Facts(state=state, target=TARGET, config=config(state))) == ()

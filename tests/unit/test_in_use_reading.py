@@ -1,4 +1,4 @@
-"""Texts of a host's files to facts: every flag keeps its file and line, and no secret is kept."""
+"""Parsing host files into facts. Each flag keeps its file and line, and secrets are dropped."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ KUBEADM_FLAGS = (
 )
 
 
-def told(flags: tuple[FlagUse, ...]) -> list[tuple[str, str, int]]:
+def locations(flags: tuple[FlagUse, ...]) -> list[tuple[str, str, int]]:
     return [(f.flag, f.path, f.line) for f in flags]
 
 
@@ -37,7 +37,7 @@ def test_a_kubeadm_kubelet_is_read_from_all_its_files() -> None:
     unit.fragment(KUBEADM_DROP_IN, "/d/10-kubeadm.conf")
     unit.environment(KUBEADM_FLAGS, "/var/lib/kubelet/kubeadm-flags.env")
     unit.environment("# none yet\nKUBELET_EXTRA_ARGS=--v 4\n", "/etc/default/kubelet")
-    assert told(unit.flags()) == [
+    assert locations(unit.flags()) == [
         ("--bootstrap-kubeconfig=/etc/b.conf", "/d/10-kubeadm.conf", 3),
         ("--kubeconfig=/etc/k.conf", "/d/10-kubeadm.conf", 3),
         ("--config=/var/lib/kubelet/config.yaml", "/d/10-kubeadm.conf", 4),
@@ -51,7 +51,7 @@ def test_a_kubeadm_kubelet_is_read_from_all_its_files() -> None:
     ]
 
 
-def test_lines_are_those_of_the_file_also_when_a_command_goes_over_several() -> None:
+def test_continued_command_keeps_the_line_number_of_each_flag() -> None:
     unit = Unit("kube-apiserver")
     unit.fragment(
         "[Unit]\nDescription=x\n[Service]\n; old style\nExecStart=/opt/kube-apiserver \\\n"
@@ -61,7 +61,7 @@ def test_lines_are_those_of_the_file_also_when_a_command_goes_over_several() -> 
     assert [(f.flag, f.line) for f in unit.flags()] == [("--a=1", 6), ("--c=x y", 8), ("--v=2", 9)]
 
 
-def test_a_shell_before_the_component_has_no_flags_of_it() -> None:
+def test_wrapper_shell_flags_are_ignored() -> None:
     unit = Unit("kube-proxy")
     unit.fragment(
         "[Service]\nExecStart=/bin/sh -c 'exec /usr/bin/kube-proxy --proxy-mode=ipvs'\n", "/x"
@@ -71,7 +71,7 @@ def test_a_shell_before_the_component_has_no_flags_of_it() -> None:
     assert component_of(["/usr/bin/vim", "/etc/kubelet.txt"]) == ""
 
 
-def test_only_variables_that_tell_and_hold_no_secret_are_kept() -> None:
+def test_only_relevant_non_secret_variables_are_kept() -> None:
     unit = Unit("kube-apiserver")
     unit.environment(
         "AWS_SECRET_ACCESS_KEY=abc\nKUBE_TOKEN=abc\n"
@@ -100,10 +100,13 @@ spec:
 """
 
 
-def test_a_static_pod_tells_the_flags_of_its_component_alone() -> None:
+def test_static_pod_yields_only_the_flags_of_its_component() -> None:
     (node,) = from_yaml(MANIFEST)
     (found,) = components(node, "/m.yaml")
-    assert told(found.flags) == [("--feature-gates=A=true", "/m.yaml", 7), ("--v=2", "/m.yaml", 8)]
+    assert locations(found.flags) == [
+        ("--feature-gates=A=true", "/m.yaml", 7),
+        ("--v=2", "/m.yaml", 8),
+    ]
     assert [(v.name, v.line) for v in found.variables] == [
         ("KUBE_APISERVER_SERVE_REMOVED_APIS_FOR_ONE_RELEASE", 10)
     ]
@@ -121,9 +124,7 @@ def test_a_static_pod_tells_the_flags_of_its_component_alone() -> None:
         ("/conf", "/srv/one.conf"),
     ],
 )
-def test_a_path_in_a_static_pod_is_one_on_the_host_only_where_it_is_mounted(
-    path: str, host: str
-) -> None:
+def test_container_path_maps_to_a_host_path_only_if_mounted(path: str, host: str) -> None:
     mounts = {
         "/etc/kubernetes": "/srv/k8s",
         "/etc/kubernetes/pki": "/srv/pki",
@@ -133,7 +134,7 @@ def test_a_path_in_a_static_pod_is_one_on_the_host_only_where_it_is_mounted(
     assert to_host_path(path, mounts) == host
 
 
-def test_a_configuration_becomes_scalars_with_lines_and_no_secrets() -> None:
+def test_config_file_yields_scalars_with_lines_and_no_secrets() -> None:
     (node,) = from_yaml(
         b"kind: KubeletConfiguration\napiVersion: kubelet.config.k8s.io/v1beta1\n"
         b"featureGates:\n  A: true\nstaticPodURLHeader:\n  Authorization: [abc]\n"
@@ -159,7 +160,7 @@ def test_objects_inside_a_document_are_found() -> None:
     ]
 
 
-def test_a_file_with_secrets_tells_kinds_and_providers() -> None:
+def test_secret_file_yields_only_kinds_and_providers() -> None:
     made = secret_document(
         '1:apiVersion: apiserver.config.k8s.io/v1\n2:"kind":"EncryptionConfiguration"\n'
         "6:secretbox:\n9:identity:\n10:keys:\n",
@@ -198,7 +199,7 @@ def test_files_are_found_by_the_flags_that_name_them() -> None:
 
 
 @pytest.mark.parametrize("value", ["A=true", "B=true"])
-def test_a_running_process_adds_only_what_no_file_explains(value: str) -> None:
+def test_running_process_adds_only_flags_that_no_file_contains(value: str) -> None:
     file = flags_of("kubelet", [(("--feature-gates=A=true", 1), "/f")])
     process = flags_of("kubelet", [((f"--feature-gates={value}", 0), "")])
     found = merged(file, {812: process})

@@ -1,4 +1,4 @@
-"""`pawl init` beside the files of another cluster."""
+"""`pawl init` in a directory that already contains the files of another cluster."""
 
 from __future__ import annotations
 
@@ -16,20 +16,22 @@ PROD = ("prod's CA", "prod's certificate", "prod's key")
 
 
 def test_the_credentials_of_another_cluster_are_not_overwritten(tmp_path: Path) -> None:
-    """`pawl init -o prod.yaml` beside dev's pawl.yaml once gave dev's run the keys of prod."""
-    wanted = certificate_files(tmp_path, ETCD, PROD)
-    assert tuple(wanted.values()) == PROD
+    """Regression test: `pawl init -o prod.yaml` replaced the keys that dev's pawl.yaml used."""
+    expected = certificate_files(tmp_path, ETCD, PROD)
+    assert tuple(expected.values()) == PROD
     key = tmp_path / ETCD["key"]
     key.parent.mkdir()
     key.write_text(PROD[2])
-    assert certificate_files(tmp_path, ETCD, PROD) == wanted, "written anew by the same command"
+    assert certificate_files(tmp_path, ETCD, PROD) == expected, (
+        "rerunning the same command may rewrite them"
+    )
     key.write_text("dev's key")
     with pytest.raises(ConfigError, match=r"etcd-client\.key: already exists.*--force"):
         certificate_files(tmp_path, ETCD, PROD)
-    assert certificate_files(tmp_path, ETCD, PROD, force=True) == wanted
+    assert certificate_files(tmp_path, ETCD, PROD, force=True) == expected
 
 
-def test_a_full_disk_costs_nobody_the_pawl_yaml_that_was_there(tmp_path: Path) -> None:
+def test_full_disk_preserves_the_existing_config(tmp_path: Path) -> None:
     credentials(tmp_path)
     hosts, file = tmp_path / "hosts.csv", tmp_path / "pawl.yaml"
     hosts.write_text("cp-1,198.18.0.5,control-plane+etcd\n")

@@ -1,4 +1,4 @@
-"""Components as facts, whatever their units are called on the hosts."""
+"""Observing installed components, regardless of their systemd unit names."""
 
 from __future__ import annotations
 
@@ -21,8 +21,8 @@ OWN = "ip-10-0-0-11"
 CP = HostConfig(name="cp-1", address="198.18.0.1", roles=("control-plane",))
 
 
-def told(layout: LayoutConfig, active: str = "active", version: str = "1.36.0") -> Host:
-    """A control plane as its host tells it."""
+def parsed_host(layout: LayoutConfig, active: str = "active", version: str = "1.36.0") -> Host:
+    """Return a control plane host parsed from simulated inspection output."""
     lines = [
         line
         for c in CONTROLLERS[:2]
@@ -35,9 +35,9 @@ def told(layout: LayoutConfig, active: str = "active", version: str = "1.36.0") 
 
 
 @pytest.mark.parametrize("unit", ["{component}.service", "k8s-{component}.service"])
-def test_a_plan_is_made_whatever_units_are_called(unit: str) -> None:
+def test_planning_works_with_any_unit_naming(unit: str) -> None:
     layout = LayoutConfig(unit=unit)
-    host = told(layout)
+    host = parsed_host(layout)
     assert (
         host.component("kube-scheduler").logs == f"journalctl -u {layout.unit_of('kube-scheduler')}"
     )
@@ -63,20 +63,20 @@ def test_a_plan_is_made_whatever_units_are_called(unit: str) -> None:
     ],
 )
 def test_states_are_the_same_for_every_runtime(active: str, state: ProcessState) -> None:
-    assert told(LayoutConfig(), active).component("kube-scheduler").state == state
+    assert parsed_host(LayoutConfig(), active).component("kube-scheduler").state == state
 
 
-def test_what_is_not_there_is_no_row_and_has_no_facts() -> None:
-    host = told(LayoutConfig())
+def test_missing_component_has_empty_facts() -> None:
+    host = parsed_host(LayoutConfig())
     assert {i.component for i in host.installed} == set(CONTROLLERS[:2])
     assert host.component("etcd") == Installed(component="etcd")
     assert cluster().installed("nowhere", "etcd") == Installed(component="etcd")
     assert msgspec.json.encode(host.component("etcd")) == b'{"component":"etcd"}'
 
 
-def test_a_component_of_which_nobody_has_heard_is_no_fact() -> None:
-    said = "current\t/opt/pawl/rm -rf\t1.0.0\nsums\tx\t1\ta  b\nstaged\ty\t1"
-    assert parse(CP, said, LayoutConfig(), 1.0, 2.0).installed == ()
+def test_unknown_component_is_ignored() -> None:
+    text = "current\t/opt/pawl/rm -rf\t1.0.0\nsums\tx\t1\ta  b\nstaged\ty\t1"
+    assert parse(CP, text, LayoutConfig(), 1.0, 2.0).installed == ()
 
 
 @pytest.mark.parametrize(
@@ -92,27 +92,27 @@ def test_a_component_of_which_nobody_has_heard_is_no_fact() -> None:
         ("cp-1", "", "", False),
     ],
 )
-def test_who_leads_is_known_however_hosts_and_nodes_are_named(
+def test_leader_is_identified_despite_differing_host_and_node_names(
     name: str, node: str, holder: str, leads: bool
 ) -> None:
-    host = replace(told(LayoutConfig()), name=name)
+    host = replace(parsed_host(LayoutConfig()), name=name)
     nodes = [Node(name=node, host=name)] if node else []
     [_, scheduler] = controllers_of([host], {"kube-scheduler": holder}, nodes)
     assert scheduler.leader is leads
 
 
 @pytest.mark.parametrize(("other", "leads"), [("ip-10-0-0-12", [True, False]), (OWN, [False] * 2)])
-def test_a_host_leads_by_the_name_that_it_alone_calls_itself(other: str, leads: list[bool]) -> None:
-    """Machines that were copied may all be called alike."""
+def test_leader_is_matched_by_hostname_only_if_it_is_unique(other: str, leads: list[bool]) -> None:
+    """Cloned machines can all have the same hostname."""
     hosts = [
         parse(replace(CP, name=name), f"hostname\t{own}\nkubelet\t", LayoutConfig(), 1.0, 2.0)
         for name, own in (("cp-1", OWN), ("cp-2", other))
     ]
-    hosts = [replace(host, installed=told(LayoutConfig()).installed) for host in hosts]
+    hosts = [replace(host, installed=parsed_host(LayoutConfig()).installed) for host in hosts]
     read = controllers_of(hosts, {"kube-scheduler": f"{OWN}_7c"})
     assert [c.leader for c in read if c.component == "kube-scheduler"] == leads
 
 
-def test_a_host_tells_that_it_waits_for_a_reboot() -> None:
+def test_pending_reboot_is_detected() -> None:
     for out, awaits in (("awaits-reboot\tyes\nend", True), ("end", False)):
         assert parse(CP, out, LayoutConfig(), 1.0, 2.0).awaits_reboot is awaits

@@ -1,4 +1,4 @@
-"""The inventory as a whole: add-on tables, hops, findings, and the forms it is written in."""
+"""The inventory end to end: add-on tables, hops, findings and output formats."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ from support.paths import ROOT
 # -- the table -------------------------------------------------------------------------------
 
 
-def test_every_row_has_a_source_a_day_and_a_range_that_makes_sense() -> None:
+def test_every_row_has_a_source_a_date_and_a_valid_range() -> None:
     addons = compat.shipped()
     assert len({a.name for a in addons}) == len(addons)
     for addon in addons:
@@ -77,7 +77,7 @@ TABLE = addon(("1.18", "1.29", "1.33"), ("1.19", "1.31", "1.35"), ("1.20", "1.32
               ("1.21", "1.33", "1.36"))  # fmt: skip
 
 
-def test_one_move_before_the_hop_that_lasts_longest_and_later_hops_see_it() -> None:
+def test_longest_lasting_upgrade_is_advised_once_and_later_hops_use_it() -> None:
     assert hops(TABLE, "1.18.2", "1.33", "1.34", "1.35", "1.36") == [
         ("unsupported", "1.21", "before"),
         ("supported", "", ""),
@@ -86,7 +86,7 @@ def test_one_move_before_the_hop_that_lasts_longest_and_later_hops_see_it() -> N
     assert hops(TABLE, "1.18.2", "1.33", "1.34") == [("unsupported", "1.19", "before")]
 
 
-def test_what_no_release_spans_moves_after_and_what_none_has_is_asked_of_the_vendor() -> None:
+def test_gap_upgrades_after_the_hop_and_missing_support_refers_to_the_vendor() -> None:
     gap = addon(("1", "1.30", "1.34"), ("2", "1.35", "1.37"))
     assert hops(gap, "1.9.0", "1.34", "1.35") == [("unsupported", "2", "after")]
     (last,) = compat.evaluate_hops(TABLE, "1.21.0", ("1.36", "1.37"))
@@ -94,7 +94,7 @@ def test_what_no_release_spans_moves_after_and_what_none_has_is_asked_of_the_ven
     assert "contact the vendor" in last.why
 
 
-def test_the_vendors_word_decides_between_unsupported_untested_and_broken() -> None:
+def test_vendor_statement_determines_the_verdict() -> None:
     def verdict(**more: object) -> str:
         row = compat.Row(
             line="1", oldest="1.20", newest="1.30", source="s", as_of="2026-01-01", **more
@@ -114,7 +114,7 @@ def test_unknown_stays_unknown() -> None:
     assert hops(TABLE, "0.9.0", "1.33", "1.34") == [("unknown", "1.19", "before")]
 
 
-def test_rules_of_versions_that_follow_kubernetes_own() -> None:
+def test_rules_for_add_ons_that_track_the_kubernetes_version() -> None:
     scaler = addon(rule="same-minor")
     assert hops(scaler, "1.35.1", "1.35", "1.36", "1.37") == [
         ("untested", "1.36", "after"),
@@ -129,13 +129,13 @@ def test_rules_of_versions_that_follow_kubernetes_own() -> None:
     assert hops(proxy, "1.37.0", "1.35", "1.36") == [("unsupported", "", "")]
 
 
-def test_a_line_and_everything_after_it() -> None:
+def test_open_ended_line_covers_all_later_releases() -> None:
     what = addon(("0.10+", "1.19", ""), ("0.9", "1.8", "1.21"))
     assert hops(what, "0.20.0", "1.36", "1.37") == [("supported", "", "")]
     assert hops(what, "0.9.0", "1.21", "1.22") == [("unsupported", "0.10", "before")]
 
 
-def test_own_rows_add_to_and_replace_the_shipped_ones() -> None:
+def test_custom_rows_extend_and_override_the_shipped_ones() -> None:
     row = {
         "line": "1.21",
         "oldest": "1.33",
@@ -225,7 +225,7 @@ FACTS = InventoryFacts(
 )  # fmt: skip
 
 
-def taken(to: str = "1.37", facts: InventoryFacts = FACTS, **more: object) -> Inventory:
+def build(to: str = "1.37", facts: InventoryFacts = FACTS, **more: object) -> Inventory:
     return inventory.build_inventory(facts, to=to, knowledge=default_release_data(), **more)  # type: ignore[arg-type]
 
 
@@ -238,20 +238,20 @@ def codes(found: Inventory, subject: str) -> dict[str, Severity]:
     return {f.code: f.severity for f in found.findings if subject in f.subject}
 
 
-def test_who_is_listed_and_why() -> None:
-    found = taken()
+def test_clients_are_listed_with_how_they_were_detected() -> None:
+    found = build()
     assert {c.name: c.seen for c in found.clients} == {
         "cert-manager": ("rbac",),
         "ingress-nginx": ("add-on",),
         "coredns": ("add-on",),
         "helper": ("rbac",),
         "operator": ("rbac", "audit"),
-    }, "the default service account without a binding is no client"
+    }, "a default service account without a binding is not a client"
     assert [c.user for c in found.outside] == ["ci@example.com"]
 
 
-def test_owner_chart_library_and_crds_of_a_client() -> None:
-    found = taken()
+def test_client_has_owner_chart_library_and_crds() -> None:
+    found = build()
     operator = client(found, "operator")
     assert (operator.owner, operator.owner_by) == ("team-web", "its annotation or label")
     assert (operator.chart, operator.version) == ("operator 0.4.0", "1.4.0")
@@ -261,15 +261,15 @@ def test_owner_chart_library_and_crds_of_a_client() -> None:
     assert client(found, "cert-manager").crds == ("issuers.cert-manager.io",)
     assert client(found, "cert-manager").owner == "team-platform"
     assert found.orphans == ("lost.example.org",)
-    owned = taken(ownership=Ownership(rules=decode(
+    owned = build(ownership=Ownership(rules=decode(
         {"rules": [{"owner": "ada", "namespace": "web"}, {"owner": "bob", "name": "h*"}]}, "o"
     ).rules))  # fmt: skip
     assert client(owned, "operator").owner == "team-web"
-    assert client(owned, "helper").owner == "bob", "the last rule that matches"
+    assert client(owned, "helper").owner == "bob", "the last matching rule wins"
 
 
-def test_findings_say_what_breaks_and_what_to_do() -> None:
-    found = taken()
+def test_findings_describe_the_breakage_and_the_remedy() -> None:
+    found = build()
     assert codes(found, "web/operator")["PAWL-A007"] is Severity.BLOCKER
     assert codes(found, "web/operator")["PAWL-A009"] is Severity.INFO
     assert codes(found, "Helm release web/op") == {"PAWL-A005": Severity.WARNING}
@@ -286,9 +286,9 @@ def test_findings_say_what_breaks_and_what_to_do() -> None:
 
 
 def test_a_call_by_a_shared_service_account_is_one_finding() -> None:
-    """Each of the workloads was said to have made it: hundreds, where all are "default"."""
+    """Regression test: each workload got its own finding, hundreds of them for "default"."""
     more = [workload("web", f"x{n}", "example/x:1.0.0", service_account="operator") for n in "abc"]
-    found = taken(facts=msgspec.structs.replace(FACTS, workloads=(*FACTS.workloads, *more)))
+    found = build(facts=msgspec.structs.replace(FACTS, workloads=(*FACTS.workloads, *more)))
     (call,) = [f for f in found.findings if f.code == "PAWL-A007"]
     assert call.subject == "ServiceAccount web/operator"
     assert "used by Deployment web/operator, Deployment web/xa, Deployment web/xb and 1 more" in (
@@ -296,28 +296,30 @@ def test_a_call_by_a_shared_service_account_is_one_finding() -> None:
     )
 
 
-def test_a_waived_finding_is_shown_and_weighs_one_level_less() -> None:
-    found = taken()
+def test_waived_finding_is_shown_and_counts_one_level_lower() -> None:
+    found = build()
     waived = tuple(msgspec.structs.replace(f, waived="waived by ada") for f in found.findings)
-    every = msgspec.structs.replace(found, findings=waived)
-    assert (found.exit_code, every.exit_code) == (2, 1)
-    assert "waived by ada" in render.markdown(every)
+    all_waived = msgspec.structs.replace(found, findings=waived)
+    assert (found.exit_code, all_waived.exit_code) == (2, 1)
+    assert "waived by ada" in render.markdown(all_waived)
 
 
-def test_of_a_plan_are_addons_and_charts_and_the_unknown_is_one_question_a_client() -> None:
+def test_plan_findings_cover_add_ons_and_charts_with_one_unknown_per_client() -> None:
     facts = msgspec.structs.replace(
         FACTS,
         server="1.34.0",
         workloads=(*FACTS.workloads, workload("x", "flannel", "flannel/flannel:v0.27.0")),
     )
-    planned = inventory.plan_findings(taken(facts=facts))
+    planned = inventory.plan_findings(build(facts=facts))
     assert {f.code for f in planned} == {"PAWL-A002", "PAWL-A003", "PAWL-A004", "PAWL-A005",
                                          "PAWL-A006"}  # fmt: skip
     (unknown,) = [f for f in planned if "flannel" in f.subject]
     assert (unknown.minor, unknown.message.split(":")[0]) == ("1.35", "hop 1.34 to 1.37")
 
 
-def test_what_holds_of_several_workloads_is_one_line(capsys: pytest.CaptureFixture[str]) -> None:
+def test_finding_shared_by_several_workloads_is_one_line(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
     same = [
         finding("A002", f"Deployment cert-manager/{name}", "is too old.", "Move it.")
         for name in ("webhook", "cainjector")
@@ -328,8 +330,8 @@ def test_what_holds_of_several_workloads_is_one_line(capsys: pytest.CaptureFixtu
     assert out.count("PAWL-A002") == 1
 
 
-def test_questions_go_to_whoever_can_answer() -> None:
-    found = taken(facts=msgspec.structs.replace(
+def test_questions_are_addressed_to_the_owner() -> None:
+    found = build(facts=msgspec.structs.replace(
         FACTS,
         workloads=(workload("cert", "cert-manager", "cert-manager-controller:v1.9.1"),
                    *FACTS.workloads[2:3]),
@@ -341,27 +343,27 @@ def test_questions_go_to_whoever_can_answer() -> None:
     )
 
 
-def test_a_quiet_cluster_is_clean_and_an_unread_one_never() -> None:
+def test_empty_cluster_is_clean_but_unread_cluster_is_not() -> None:
     quiet = InventoryFacts(server="1.36.0", calls_read=True)
-    assert taken(facts=quiet).exit_code == 0
+    assert build(facts=quiet).exit_code == 0
     unread = msgspec.structs.replace(quiet, unread=(Unread(source="CRDs", why="403"),))
-    assert taken(facts=unread).exit_code == 3
-    assert "no audit log" in taken(facts=InventoryFacts(server="1.36.0")).notes[0]
+    assert build(facts=unread).exit_code == 3
+    assert "no audit log" in build(facts=InventoryFacts(server="1.36.0")).notes[0]
 
 
-def test_targets_that_make_no_sense_are_refused() -> None:
+def test_invalid_targets_are_rejected() -> None:
     with pytest.raises(ConfigError, match="newer than the target"):
-        taken(to="1.30")
+        build(to="1.30")
     with pytest.raises(ConfigError, match="no release data for"):
-        taken(to="1.99")
+        build(to="1.99")
 
 
-# -- the forms -------------------------------------------------------------------------------
+# -- output formats --
 
 
 def test_csv_has_a_line_for_each_client_and_no_formula() -> None:
-    evil = Call(user="system:serviceaccount:web:operator", agent="=HYPERLINK(1)", count=99)
-    found = taken(facts=msgspec.structs.replace(FACTS, calls=(evil,)))
+    malicious = Call(user="system:serviceaccount:web:operator", agent="=HYPERLINK(1)", count=99)
+    found = build(facts=msgspec.structs.replace(FACTS, calls=(malicious,)))
     rows = list(csv.DictReader(io.StringIO(render.as_csv(found))))
     assert [r["name"] for r in rows] == [c.name for c in found.clients]
     (operator,) = [r for r in rows if r["name"] == "operator"]
@@ -369,9 +371,9 @@ def test_csv_has_a_line_for_each_client_and_no_formula() -> None:
     assert operator["client_go"] == "v0.29.1"
 
 
-def test_markdown_and_page_hold_every_part_and_escape_it() -> None:
-    evil = Call(user="a|b", agent="<script>x</script>", count=1)
-    found = taken(facts=msgspec.structs.replace(FACTS, calls=(*FACTS.calls, evil)))
+def test_markdown_and_html_contain_every_section_escaped() -> None:
+    malicious = Call(user="a|b", agent="<script>x</script>", count=1)
+    found = build(facts=msgspec.structs.replace(FACTS, calls=(*FACTS.calls, malicious)))
     text, page = render.markdown(found), render.page(found)
     for title, _, rows in render.sections(found):
         assert f"## {title}\n" in text
@@ -379,11 +381,11 @@ def test_markdown_and_page_hold_every_part_and_escape_it() -> None:
         assert rows
     assert "a\\|b" in text
     assert "<script>x" not in page
-    assert "http" not in page.replace("https://", ""), "nothing is fetched"
+    assert "http" not in page.replace("https://", ""), "the page loads no external resources"
 
 
 def test_the_json_round_trips() -> None:
-    found = taken()
+    found = build()
     assert msgspec.json.decode(msgspec.json.encode(found), type=Inventory) == found
 
 
@@ -391,8 +393,8 @@ def test_every_code_is_documented_and_shown_by_an_example() -> None:
     page = (ROOT / "docs" / "inventory.md").read_text()
     for code in inventory_checks.CODES:
         assert f"### {code}:" in page, code
-    shown = {f.code for f in taken().findings}
-    shown |= {f.code for f in taken(facts=msgspec.structs.replace(FACTS, workloads=(
+    shown = {f.code for f in build().findings}
+    shown |= {f.code for f in build(facts=msgspec.structs.replace(FACTS, workloads=(
         workload("x", "cert-manager", "cert-manager-controller:v1.4.0"),
         workload("x", "flannel", "flannel/flannel:v0.27.0"),
     ), server="1.36.0")).findings}  # fmt: skip

@@ -33,12 +33,12 @@ from support.go_binaries import MODULES, elf, inline, pointer_build_info
         ("busybox:1.36", "busybox", "1.36.0"),
     ],
 )  # fmt: skip
-def test_image_references(reference: str, repository: str, version: str) -> None:
+def test_image_references_are_parsed(reference: str, repository: str, version: str) -> None:
     image = images.parse(reference)
     assert (image.repository, image.version) == (repository, version)
 
 
-def test_a_mirror_keeps_the_end_of_a_repository_and_a_namesake_does_not_match() -> None:
+def test_repository_suffix_matches_mirrors_but_not_similar_names() -> None:
     assert images.parse("mirror.example:5000/k8s/ingress-nginx/controller:v1.1.1").has_suffix(
         "ingress-nginx/controller"
     )
@@ -73,12 +73,12 @@ def test_a_mirror_keeps_the_end_of_a_repository_and_a_namesake_does_not_match() 
         ("<=1.36", "1.36.5", True),
     ],
 )
-def test_constraints_as_helm_reads_them(text: str, version: str, admitted: bool) -> None:
+def test_constraints_follow_helm_semantics(text: str, version: str, admitted: bool) -> None:
     assert Constraint(text).admits(Version.parse(version)) is admitted
 
 
 @pytest.mark.parametrize("text", ["", "soon", ">=", "1.2.3.4", ">=1.25 &&"])
-def test_what_is_no_constraint_is_refused(text: str) -> None:
+def test_invalid_constraint_is_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="constraint"):
         Constraint(text)
 
@@ -88,7 +88,7 @@ VERSIONS = st.builds(Version, st.integers(0, 3), NUMBER, NUMBER)
 
 
 @given(VERSIONS, VERSIONS)
-def test_a_bound_and_its_opposite_share_out_all_versions(bound: Version, version: Version) -> None:
+def test_opposite_bounds_partition_all_versions(bound: Version, version: Version) -> None:
     assert Constraint(f">={bound}").admits(version) != Constraint(f"<{bound}").admits(version)
     assert Constraint(f"<={bound}").admits(version) != Constraint(f">{bound}").admits(version)
     assert Constraint(f"={bound}").admits(version) != Constraint(f"!={bound}").admits(version)
@@ -139,7 +139,7 @@ def test_users_and_groups_name_service_accounts_too() -> None:
     assert access.grants(("db", "app")) == ()
 
 
-def test_what_the_api_server_binds_to_all_says_nothing_of_one() -> None:
+def test_default_bindings_to_all_users_are_ignored() -> None:
     everyone = Subject(kind="Group", name="system:authenticated")
     roles = [Role(namespace="", name="system:discovery", rules=(PODS,))]
     default = bound("", "ClusterRole", "system:discovery", everyone, default=True)
@@ -160,13 +160,13 @@ def test_aggregated_roles_count_also_before_a_controller_has_filled_them() -> No
     assert [g.rule for g in access.grants(("web", "app"))] == [SECRETS]
 
 
-def test_a_binding_to_a_missing_role_gives_nothing_and_is_told() -> None:
+def test_binding_to_a_missing_role_grants_nothing_and_is_reported() -> None:
     access = resolve([], bound("web", "Role", "gone", account("app")))
     assert access.by_account == {}
     assert access.dangling == ("RoleBinding web/b refers to Role gone, which does not exist",)
 
 
-def test_cluster_admin_in_words() -> None:
+def test_cluster_admin_is_summarized() -> None:
     everything = Rule(verbs=("*",), groups=("*",), resources=("*",))
     access = resolve(
         [Role(namespace="", name="cluster-admin", rules=(everything,))],
@@ -185,33 +185,33 @@ def test_an_owner_by_annotation_comes_before_a_label() -> None:
 
 
 def pull(data: bytes) -> tuple[go_build_info.BuildInfo, int]:
-    """Drive the reader over `data`; the answer and how many bytes it took."""
-    reading, taken = go_build_info.read(), 0
-    wanted = next(reading)
+    """Run the reader on `data` and return the result and the number of bytes it read."""
+    reader, taken = go_build_info.read(), 0
+    request = next(reader)
     while True:
-        at, length = wanted
+        at, length = request
         taken += length
         try:
-            wanted = reading.send(data[at : at + length])
+            request = reader.send(data[at : at + length])
         except StopIteration as done:
             return done.value, taken
 
 
 @pytest.mark.parametrize("sections", [True, False])
-def test_build_information_since_go_1_18(sections: bool) -> None:
+def test_build_info_is_read_since_go_1_18(sections: bool) -> None:
     info, taken = pull(elf(inline("go1.25.1", MODULES), sections=sections, pad=1 << 20))
     assert (info.go, info.main, info.main_version) == ("go1.25.1", "example.com/operator", "v1.2.3")
-    assert info.client_go == "v0.34.1", "a replacement counts, not what it replaces"
+    assert info.client_go == "v0.34.1", "the replacement module's version is used"
     assert info.controller_runtime == "v0.22.4"
     assert taken < 80_000
 
 
-def test_build_information_before_go_1_18() -> None:
+def test_build_info_is_read_before_go_1_18() -> None:
     info, _ = pull(elf(pointer_build_info("go1.16.5", MODULES, 0x400000), sections=False))
     assert (info.go, info.client_go) == ("go1.16.5", "v0.34.1")
 
 
-def test_a_long_module_list_is_read_whole() -> None:
+def test_long_module_list_is_read_completely() -> None:
     many = MODULES + "".join(f"dep\texample.com/m{n}\tv1.0.{n}\th1:x=\n" for n in range(400))
     info, _ = pull(elf(inline("go1.26.0", many)))
     assert info.deps["example.com/m399"] == "v1.0.399"
@@ -228,7 +228,7 @@ def test_a_component_of_kubernetes_has_the_client_go_of_its_release() -> None:
     ("version", "minor"),
     [("v0.34.1", "1.34"), ("v12.0.0+incompatible", "1.15"), ("v8.0.0", "1.11"), ("v2.0.0", "")],
 )
-def test_minor_of_a_client_go(version: str, minor: str) -> None:
+def test_client_go_version_maps_to_kubernetes_minor(version: str, minor: str) -> None:
     assert go_build_info.client_go_minor(version) == minor
 
 
@@ -240,10 +240,10 @@ def test_minor_of_a_client_go(version: str, minor: str) -> None:
         b"\x7fELF",
         elf(b"no build information here"),
         elf(inline("go1", ""))[:99],
-        elf(b"\xff Go buildinf:" + bytes(18), sections=False),  # pointers of no bytes
+        elf(b"\xff Go buildinf:" + bytes(18), sections=False),  # zero pointer size
     ],
 )
-def test_what_is_not_go_is_said_to_be_so(data: bytes) -> None:
+def test_non_go_file_is_rejected(data: bytes) -> None:
     with pytest.raises(go_build_info.NotGo):
         pull(data)
 
@@ -275,14 +275,14 @@ OLD = """\
 """
 
 
-def test_what_coredns_gave_up_is_found_by_release() -> None:
-    def said(version: str) -> list[tuple[str, str, str]]:
+def test_removed_coredns_features_are_found_per_release() -> None:
+    def output(version: str) -> list[tuple[str, str, str]]:
         return [(c.use.plugin, c.use.option, c.status) for c in corefile.changes(OLD, version)]
 
-    assert said("1.3.1") == []
-    assert ("kubernetes", "upstream", "deprecated") in said("1.4.0")
-    assert said("1.7.0") == [("kubernetes", "upstream", "removed"), ("proxy", "", "removed")]
-    assert said("1.7.0") == said("99.0.0"), "what was removed stays removed"
+    assert output("1.3.1") == []
+    assert ("kubernetes", "upstream", "deprecated") in output("1.4.0")
+    assert output("1.7.0") == [("kubernetes", "upstream", "removed"), ("proxy", "", "removed")]
+    assert output("1.7.0") == output("99.0.0"), "what was removed stays removed"
     first = corefile.changes(OLD, "1.14.2")[0]
     assert first.describe() == (
         "line 6: option upstream of plugin kubernetes is removed since CoreDNS 1.7.0: CoreDNS does "
@@ -322,7 +322,7 @@ def test_kubeadms_own_corefile_is_clean() -> None:
 
 
 @pytest.mark.parametrize("text", [".:53 {\n errors\n", "}\n"])
-def test_an_unbalanced_corefile_is_no_corefile(text: str) -> None:
+def test_unbalanced_corefile_is_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="brace"):
         corefile.uses(text)
 

@@ -1,4 +1,4 @@
-"""Go programs in files and image archives."""
+"""Reading Go build information from files and image archives."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ from pawl.core.model.errors import ConfigError
 from support.go_binaries import MODULES, elf, inline
 
 
-def test_binaries_in_an_image_archive(tmp_path: Path) -> None:
-    """However many files lie before them."""
+def test_binaries_are_found_in_an_image_archive(tmp_path: Path) -> None:
+    """They are found no matter how many files precede them."""
     layer = io.BytesIO()
     before = ((f"usr/share/{i}", b"x" * 64) for i in range(2500))
     with tarfile.open(fileobj=layer, mode="w:gz") as inner:
@@ -39,7 +39,7 @@ def test_binaries_in_an_image_archive(tmp_path: Path) -> None:
         go_binary.binaries(script)
 
 
-def test_one_program_that_is_not_go_hides_no_other(
+def test_non_go_binary_does_not_hide_other_results(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     good, bad = tmp_path / "good", tmp_path / "bad"
@@ -48,8 +48,8 @@ def test_one_program_that_is_not_go_hides_no_other(
     assert print_build_info((good,), "json") == 0
     capsys.readouterr()
     assert print_build_info((bad, good), "json") == 3
-    told = capsys.readouterr()
-    assert [b["path"] for b in json.loads(told.out)] == [str(good)]
-    assert str(bad) in told.err
+    captured = capsys.readouterr()
+    assert [b["path"] for b in json.loads(captured.out)] == [str(good)]
+    assert str(bad) in captured.err
     with pytest.raises(ConfigError):
         print_build_info((bad,), "json")

@@ -1,4 +1,4 @@
-"""What is read from a release's source is read again when anything changes that makes it."""
+"""Facts extracted from a release's source are cached until one of their inputs changes."""
 
 from __future__ import annotations
 
@@ -7,23 +7,23 @@ from pathlib import Path
 from knowledge.kept import kept
 
 
-def test_an_answer_is_kept_until_a_question_a_program_or_go_is_another(tmp_path: Path) -> None:
-    asked = []
+def test_result_is_cached_until_the_query_binary_or_go_version_changes(tmp_path: Path) -> None:
+    calls = []
 
-    def ask(made_of: object, go: str = "go1.26") -> str:
+    def extract(made_of: object, go: str = "go1.26") -> str:
         def answer() -> str:
-            asked.append((made_of, go))
-            return f"answer {len(asked)}"
+            calls.append((made_of, go))
+            return f"answer {len(calls)}"
 
         return kept(made_of, answer, cache=tmp_path, go=go)
 
     first = ["program", {"k8s.io/api": "api@v0.36.0"}, ["kinds"]]
-    assert [ask(first), ask(first)] == ["answer 1"] * 2
+    assert [extract(first), extract(first)] == ["answer 1"] * 2
     others = (
         ["program, changed", {"k8s.io/api": "api@v0.36.0"}, ["kinds"]],
         ["program", {"k8s.io/api": "api@v0.37.0"}, ["kinds"]],
         ["program", {"k8s.io/api": "api@v0.36.0"}, ["flags"]],
     )
-    assert [ask(other) for other in others] == ["answer 2", "answer 3", "answer 4"]
-    assert ask(first, go="go1.27") == "answer 5"
-    assert ask(first) == "answer 1"
+    assert [extract(other) for other in others] == ["answer 2", "answer 3", "answer 4"]
+    assert extract(first, go="go1.27") == "answer 5"
+    assert extract(first) == "answer 1"

@@ -1,4 +1,4 @@
-"""The shipped tables: complete by count, true to the schemas they were read from, no phantom."""
+"""The shipped release data is complete and matches the schemas that it was extracted from."""
 
 from __future__ import annotations
 
@@ -26,7 +26,8 @@ def extract(minor: str) -> dict[str, Any]:
 
 
 def served(kind: str, minor: str) -> bool:
-    """On by default, told from the extract alone (not by the builder's own code)."""
+    """Return whether a kind is served by default, using the extract rather than the builder's
+    code."""
     facts = extract(minor)
     if kind not in facts["kinds"]:
         return False
@@ -48,7 +49,7 @@ def removed_rows() -> list[queries.Removal]:
     ]
 
 
-def test_every_removal_is_there_and_none_is_too_many() -> None:
+def test_removal_counts_are_exact() -> None:
     rows = removed_rows()
     assert sum(r.default_served for r in rows) == 51
     assert sum(not r.default_served and r.stage == "beta" for r in rows) == 6
@@ -69,7 +70,8 @@ def test_every_removed_kind_is_absent_at_its_minor_and_present_just_before() -> 
 
 
 def test_the_second_set_of_schemas_agrees_on_every_removal_since_1_17() -> None:
-    """kubernetes-validate is built from other files; the 1.16 wave stands in its 1.16 and 1.17."""
+    """kubernetes-validate is built from other files. It still lists the 1.16 removals in 1.16 and
+    1.17."""
     second = json.loads((EXTRACTS / "validate.json").read_bytes())
     for row in removed_rows():
         if minor_sort_key(row.removed) <= (1, 16):
@@ -108,10 +110,11 @@ def test_known_removals(
 
 
 def test_a_replacement_is_itself_served_at_the_target() -> None:
-    """flowcontrol v1beta1 points to v1beta3 in its tag; which is right depends on the target."""
+    """The tag of flowcontrol v1beta1 points to v1beta3, but the right version depends on the
+    target."""
     row = default_release_data().by_api["flowcontrol.apiserver.k8s.io/v1beta1", "FlowSchema"]
-    answers = {t: queries.replacement(row, t) for t in ("1.26", "1.29", "1.37")}
-    assert {t: a.api.split("/")[1] for t, a in answers.items() if a} == {
+    replacements = {t: queries.replacement(row, t) for t in ("1.26", "1.29", "1.37")}
+    assert {t: a.api.split("/")[1] for t, a in replacements.items() if a} == {
         "1.26": "v1beta3",
         "1.29": "v1",
         "1.37": "v1",
@@ -130,29 +133,30 @@ def test_a_replacement_is_itself_served_at_the_target() -> None:
 
 
 def test_removed_gates_are_complete_and_exact() -> None:
-    gone = [
+    removed_items = [
         g
         for g in default_release_data().gates
         if g.removed
         and minor_sort_key("1.20") <= minor_sort_key(g.removed) <= minor_sort_key("1.36")
         and g.components != ("kubeadm",)
     ]
-    assert len(gone) == 209
-    for gate in gone:
+    assert len(removed_items) == 209
+    for gate in removed_items:
         before = f"1.{minor_sort_key(gate.removed)[1] - 1}"
         assert gate.name in extract(before)["gates"]
         left = extract(gate.removed)["gates"].get(gate.name, {}).get("packages", [])
         assert set(left) <= {"controller-manager"}, gate.name
     by = default_release_data().by_gate
-    assert by["IPv6DualStack"].removed == "1.25"  # the controller managers took it until 1.26
+    assert by["IPv6DualStack"].removed == "1.25"  # the controller managers accepted it until 1.26
     assert "kube-scheduler" not in by["ControllerManagerReleaseLeaderElectionLockOnExit"].components
     assert by["AllowServiceLBStatusOnNonLB"].removed == "1.35"
     assert by["ExperimentalHostUserNamespaceDefaulting"].removed
     assert by["UserNamespacesPodSecurityStandards"].removed
 
 
-def test_a_gate_is_named_as_the_flag_takes_it_and_not_as_the_source_calls_it() -> None:
-    """The releases' own list has the constant's name for two of them: reported, not merged."""
+def test_gate_uses_its_flag_name_rather_than_its_constant_name() -> None:
+    """The upstream list uses the constant's name for two gates. This is recorded as a
+    disagreement."""
     assert "CustomCPUCFSQuotaPeriod" in default_release_data().by_gate
     assert "CPUCFSQuotaPeriod" not in default_release_data().by_gate
     assert any(d.subject == "CPUCFSQuotaPeriod" for d in default_release_data().disagreements)
@@ -182,7 +186,7 @@ def test_known_flags(component: str, flag: str, removed: str) -> None:
     assert default_release_data().by_flag[component, flag].removed == removed
 
 
-def test_fields_that_the_notes_know_are_found_with_their_minor() -> None:
+def test_removed_fields_are_found_with_their_minor() -> None:
     found = {(r.minor, r.definition.split(".")[-1], r.field) for r in default_release_data().fields}
     assert {
         ("1.20", "ServiceSpec", "ipFamily"),
@@ -196,15 +200,15 @@ def test_fields_that_the_notes_know_are_found_with_their_minor() -> None:
     } <= found
 
 
-def test_other_tables() -> None:
+def test_remaining_tables_contain_known_facts() -> None:
     tables = default_release_data()
     plugins = {p.plugin: p.removed for p in tables.plugins}
     assert plugins["PodSecurityPolicy"] == "1.25"
     assert plugins["SecurityContextDeny"] == "1.30"
     assert plugins["PersistentVolumeLabel"] == "1.31"
     configurations = {(c.group, c.version, c.kind): c.removed for c in tables.configurations}
-    gone = "kubescheduler.config.k8s.io", "KubeSchedulerConfiguration"
-    assert configurations[gone[0], "v1beta3", gone[1]] == "1.29"
+    removed_items = "kubescheduler.config.k8s.io", "KubeSchedulerConfiguration"
+    assert configurations[removed_items[0], "v1beta3", removed_items[1]] == "1.29"
     assert configurations["audit.k8s.io", "v1beta1", "Policy"] == "1.24"
     # kubeadm 1.36 does not know v1, and 1.37 takes it only with --allow-experimental-api.
     best = queries.best_config_version(tables, "kubeadm.k8s.io", "ClusterConfiguration", "1.37")
@@ -221,7 +225,7 @@ def test_other_tables() -> None:
     assert all(row.source for row in (*tables.apis, *tables.gates, *tables.flags))
 
 
-def test_coverage_says_complete_and_refuses_the_unknown() -> None:
+def test_coverage_reports_completeness_and_rejects_unknown_minors() -> None:
     assert queries.coverage(default_release_data(), "1.28").verdict == "complete, none"
     assert queries.coverage(default_release_data(), "v1.37").removed["APIs off by default"] > 0
     assert queries.coverage(default_release_data(), "1.27").missing
@@ -231,18 +235,18 @@ def test_coverage_says_complete_and_refuses_the_unknown() -> None:
 
 
 def test_gates_are_read_from_the_flags_in_use() -> None:
-    wanted = queries.parse_feature_gates(
+    expected = queries.parse_feature_gates(
         ["--v=2", "--feature-gates=GangScheduling=true,NodeSwap=false"]
     )
-    assert wanted == {"GangScheduling": True, "NodeSwap": False}
+    assert expected == {"GangScheduling": True, "NodeSwap": False}
     assert queries.parse_feature_gates(["--feature-gates=kube:NodeSwap=true"]) == {"NodeSwap": True}
 
 
-def test_flags_in_use_that_go_away() -> None:
-    gone = queries.removed_flags_in_use(
+def test_removed_flags_in_use_are_found() -> None:
+    removed_items = queries.removed_flags_in_use(
         default_release_data(), "kubelet", ["--containerd=/x", "--v=2"], "1.37"
     )
-    assert [f.flag for f in gone] == ["containerd"]
+    assert [f.flag for f in removed_items] == ["containerd"]
     assert not queries.removed_flags_in_use(
         default_release_data(), "kubelet", ["--containerd=/x"], "1.36"
     )
@@ -255,7 +259,7 @@ FIELD = {"minor": "1.37", "change": "removed", "definition": "d", "field": "x", 
          "source": "us"}  # fmt: skip
 
 
-def test_a_user_corrects_adds_and_drops_rows() -> None:
+def test_user_corrections_change_add_and_drop_rows() -> None:
     extra = decode_corrections(
         {
             "apis": [
@@ -300,10 +304,8 @@ def test_a_user_corrects_adds_and_drops_rows() -> None:
         ),
     ],
 )
-def test_a_correction_that_would_do_nothing_or_harm_is_refused(
-    data: dict[str, Any], said: str
-) -> None:
-    """Whichever table a command goes on to ask: lint never looks at gates."""
+def test_ineffective_or_harmful_correction_is_rejected(data: dict[str, Any], said: str) -> None:
+    """Every table is validated, even one that the command never reads, such as gates for lint."""
     with pytest.raises(ConfigError) as refused:
         decode_corrections(data, "own.yaml")
     assert "own.yaml" in str(refused.value)
@@ -311,13 +313,13 @@ def test_a_correction_that_would_do_nothing_or_harm_is_refused(
 
 
 @pytest.mark.parametrize("word", ["1.37.x", "1.37.", "1.37.2.3", "١.٣٧", "1.-37", "1.37-rc.1"])
-def test_what_is_no_minor_is_refused_and_not_taken_for_the_nearest(word: str) -> None:
+def test_invalid_minor_is_rejected_rather_than_rounded(word: str) -> None:
     with pytest.raises(ConfigError, match="is not a Kubernetes minor"):
         queries.require_known_minor(default_release_data(), word)
     assert queries.require_known_minor(default_release_data(), " v1.36.2+k3s1 ") == "1.36"
 
 
-def test_the_minor_before_the_oldest_is_where_everything_is_removed_after() -> None:
+def test_range_may_start_one_minor_before_the_oldest() -> None:
     assert queries.require_known_range(default_release_data(), "v1.15", "1.37.2") == (
         "1.15",
         "1.37",
@@ -327,14 +329,14 @@ def test_the_minor_before_the_oldest_is_where_everything_is_removed_after() -> N
     )
     with pytest.raises(
         ConfigError, match="'' is not a Kubernetes minor"
-    ):  # an unset variable of a CI
+    ):  # for example, an unset CI variable
         queries.require_known_minor(default_release_data(), "")
     for since, to in (("1.14", "1.37"), ("1.15", "1.15"), ("1.37", "1.30"), ("1.30", "1.30")):
         with pytest.raises(ConfigError):
             queries.require_known_range(default_release_data(), since, to)
 
 
-def test_gates_as_a_minor_knows_them(capsys: pytest.CaptureFixture[str]) -> None:
+def test_gates_are_listed_as_of_a_given_minor(capsys: pytest.CaptureFixture[str]) -> None:
     """APIListChunking: beta in 1.15, GA in 1.29, removed in 1.33."""
 
     def line(**options: Any) -> list[str]:
@@ -349,7 +351,7 @@ def test_gates_as_a_minor_knows_them(capsys: pytest.CaptureFixture[str]) -> None
     assert not line(at="1.32", removed=True)
 
 
-def test_a_correction_whose_minor_is_none_is_refused_with_its_place() -> None:
+def test_correction_with_invalid_minor_is_rejected_with_its_path() -> None:
     row = {"group": "x", "version": "v1", "kind": "A", "source": "us"}
     assert decode_corrections({"apis": [{**row, "removed": "1.36"}]}, "own.yaml")
     stages = [{"minor": "1.2.3", "stage": "beta", "default": True}]

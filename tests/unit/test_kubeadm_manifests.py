@@ -1,4 +1,4 @@
-"""Flags that kubeadm's own configuration does not know."""
+"""Detecting manifest flags that are missing from the kubeadm configuration."""
 
 from __future__ import annotations
 
@@ -29,17 +29,17 @@ apiServer:
 
 @pytest.mark.parametrize("text", EXTRA.values(), ids=EXTRA)
 def test_extra_args_are_known(text: str) -> None:
-    kept = parse_config(text)
-    assert kept
-    assert manual_flags("kube-apiserver", ("--audit-log-path=-",), kept) == ()
-    assert manual_flags("kube-apiserver", ("--audit-log-path=/x",), kept) == ("--audit-log-path",)
+    stored = parse_config(text)
+    assert stored
+    assert manual_flags("kube-apiserver", ("--audit-log-path=-",), stored) == ()
+    assert manual_flags("kube-apiserver", ("--audit-log-path=/x",), stored) == ("--audit-log-path",)
 
 
-def test_a_value_that_is_merged_is_kubeadms() -> None:
-    kept = parse_config(EXTRA["v1beta4"])
-    assert kept
+def test_merged_value_is_attributed_to_kubeadm() -> None:
+    stored = parse_config(EXTRA["v1beta4"])
+    assert stored
     merged = ("--enable-admission-plugins=NodeRestriction,X",)
-    assert manual_flags("kube-apiserver", merged, kept) == ()
+    assert manual_flags("kube-apiserver", merged, stored) == ()
     assert manual_flags("kube-apiserver", merged, KubeadmConfig()) == (
         "--enable-admission-plugins",
     )
@@ -55,18 +55,18 @@ def test_a_value_that_is_merged_is_kubeadms() -> None:
         ("etcd", "--listen-metrics-urls=http://0.0.0.0:2381"),
     ],
 )
-def test_a_value_of_kubeadms_that_somebody_changed_is_told(component: str, flag: str) -> None:
+def test_manually_changed_kubeadm_value_is_reported(component: str, flag: str) -> None:
     assert manual_flags(component, (flag,), KubeadmConfig()) == (flag.partition("=")[0],)
 
 
 def test_a_cluster_name_may_have_a_space() -> None:
-    kept = KubeadmConfig(cluster_name="my shop")
-    assert manual_flags("kube-controller-manager", ("--cluster-name=my shop",), kept) == ()
+    stored = KubeadmConfig(cluster_name="my shop")
+    assert manual_flags("kube-controller-manager", ("--cluster-name=my shop",), stored) == ()
 
 
 def test_feature_gates_that_kubeadm_merges_are_known() -> None:
-    kept = KubeadmConfig(extra_args={"kube-apiserver": ("--feature-gates",)})
-    assert manual_flags("kube-apiserver", ("--feature-gates=A=true,B=false",), kept) == ()
+    stored = KubeadmConfig(extra_args={"kube-apiserver": ("--feature-gates",)})
+    assert manual_flags("kube-apiserver", ("--feature-gates=A=true,B=false",), stored) == ()
 
 
 @pytest.mark.parametrize(
@@ -78,26 +78,26 @@ def test_feature_gates_that_kubeadm_merges_are_known() -> None:
     ],
 )
 def test_an_etcd_flag_is_known_by_its_old_name_and_by_its_new_one(flag: str) -> None:
-    """pawl writes the one that a release takes, whatever kubeadm keeps."""
+    """pawl writes the name that the release accepts, regardless of the kubeadm configuration."""
     old = ("--experimental-corrupt-check-time=1h", "--experimental-enable-lease-checkpoint=true")
     for extra in (old, ("--corrupt-check-time=1h", "--feature-gates=LeaseCheckpoint=true")):
         assert manual_flags("etcd", (flag,), KubeadmConfig(extra_args={"etcd": extra})) == ()
 
 
-def told(state: ClusterState, target: Target, kept: KubeadmConfig) -> list[Finding]:
-    """Return what is said of kubeadm's configuration."""
-    evidence = PlanEvidence(kubeadm=kept)
+def drift_findings(state: ClusterState, target: Target, stored: KubeadmConfig) -> list[Finding]:
+    """Return the findings about the kubeadm configuration."""
+    evidence = PlanEvidence(kubeadm=stored)
     facts = Facts(state=state, target=target, config=config(state), evidence=evidence)
     return [f for f in checks.run(facts) if f.code == "PAWL-H017"]
 
 
-def test_what_a_plan_writes_again_is_no_persons_matter() -> None:
+def test_flags_that_the_plan_rewrites_are_not_reported() -> None:
     written = ("--shutdown-delay-duration=5s", "--shutdown-watch-termination-grace-period=2s")
     goal = Target(kubernetes="1.37.0")
     for flags, findings in ((written, 0), (("--shutdown-delay-duration=60s",), 1)):
         mine = ("--secure-port=6443", *flags)
         state = edits.installed(cluster(), "cp-1", "kube-apiserver", pod=True, flags=mine)
-        assert len(told(state, goal, KubeadmConfig())) == findings
+        assert len(drift_findings(state, goal, KubeadmConfig())) == findings
 
 
 @pytest.mark.parametrize(
@@ -108,25 +108,25 @@ def test_what_a_plan_writes_again_is_no_persons_matter() -> None:
         (Target(kubernetes="1.37.0"), "3.6.14", 0),
     ],
 )
-def test_old_flags_that_kubeadm_would_give_a_new_member_are_told(
+def test_outdated_flags_that_kubeadm_would_give_a_new_member_are_reported(
     target: Target, runs: str, findings: int
 ) -> None:
-    """pawl has written the new ones into manifests alone."""
+    """pawl writes the new flag names only to the manifests."""
     state = cluster()
     for host in ("etcd-1", "etcd-2", "etcd-3"):
         state = edits.installed(state, host, "etcd", pod=True, runs=runs, chosen=runs)
     old = {"etcd": ("--experimental-corrupt-check-time=1h",)}
-    found = told(state, target, KubeadmConfig(extra_args=old))
+    found = drift_findings(state, target, KubeadmConfig(extra_args=old))
     assert len(found) == findings
     for each in found:
         assert "use --corrupt-check-time=1h" in each.remedy
 
 
-def test_one_finding_tells_of_all_control_planes() -> None:
+def test_one_finding_covers_all_control_plane_nodes() -> None:
     state = cluster()
     for host in ("cp-1", "cp-2"):
         flags = ("--leader-elect=true", "--v=4")
         state = edits.installed(state, host, "kube-scheduler", pod=True, flags=flags)
     state = edits.installed(state, "cp-2", "kube-apiserver", pod=True, flags=("--profiling=false",))
-    (found,) = told(state, Target(kubernetes="1.37.0"), KubeadmConfig())
+    (found,) = drift_findings(state, Target(kubernetes="1.37.0"), KubeadmConfig())
     assert "kube-scheduler on cp-1, cp-2 --v; kube-apiserver on cp-2 --profiling" in found.message
