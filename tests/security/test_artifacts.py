@@ -1,4 +1,4 @@
-"""A place of releases that lies: nothing of it is run, and nothing unproven is taken."""
+"""A malicious release server cannot get a binary executed or an unverified file accepted."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ V = "1.37.0"
 
 
 class Authority:
-    """Sigstore's authority as a test has it: certificates of some minutes for an identity."""
+    """A test Sigstore CA that issues short-lived certificates for an identity."""
 
     def __init__(self) -> None:
         self._key = ec.generate_private_key(ec.SECP384R1())
@@ -70,9 +70,9 @@ class Authority:
         issuer: str = signature.ISSUER,
         usage: ObjectIdentifier = ExtendedKeyUsageOID.CODE_SIGNING,
     ) -> tuple[bytes, bytes]:
-        """(what lies in NAME.sig, what lies in NAME.cert) for these bytes."""
+        """Sign the data, and return the contents of NAME.sig and NAME.cert."""
         key = ec.generate_private_key(ec.SECP256R1())
-        told = bytes([0x0C, len(issuer)]) + issuer.encode()
+        issuer_der = bytes([0x0C, len(issuer)]) + issuer.encode()
         leaf = (
             self._builder(
                 x509.Name([]),
@@ -83,11 +83,11 @@ class Authority:
             .add_extension(x509.SubjectAlternativeName([x509.RFC822Name(identity)]), critical=True)
             .add_extension(x509.ExtendedKeyUsage([usage]), critical=False)
             .add_extension(_other("1.3.6.1.4.1.57264.1.1", issuer.encode()), critical=False)
-            .add_extension(_other("1.3.6.1.4.1.57264.1.8", told), critical=False)
+            .add_extension(_other("1.3.6.1.4.1.57264.1.8", issuer_der), critical=False)
             .sign(self._key, hashes.SHA384())
         )
-        made = key.sign(data, ec.ECDSA(hashes.SHA256()))
-        return base64.b64encode(made), base64.b64encode(leaf.public_bytes(Encoding.PEM))
+        signed = key.sign(data, ec.ECDSA(hashes.SHA256()))
+        return base64.b64encode(signed), base64.b64encode(leaf.public_bytes(Encoding.PEM))
 
     def _builder(
         self,
@@ -116,7 +116,7 @@ AUTHORITY = Authority()
 
 @pytest.fixture
 def place(tmp_path: Path) -> Iterator[tuple[Path, str]]:
-    """(its directory, its address)."""
+    """Serve a release mirror, and yield its directory and URL."""
     directory = tmp_path / "place"
     directory.mkdir()
     with release_server(directory) as address:
@@ -124,7 +124,7 @@ def place(tmp_path: Path) -> Iterator[tuple[Path, str]]:
 
 
 def put(directory: Path, data: bytes, *proof: bytes, version: str = V) -> None:
-    """A kubelet and what lies beside it."""
+    """Publish a kubelet with its checksum, and optionally its signature and certificate."""
     folder = directory / f"v{version}" / "bin" / HERE.os / HERE.arch
     folder.mkdir(parents=True)
     (folder / "kubelet").write_bytes(data)
@@ -133,60 +133,60 @@ def put(directory: Path, data: bytes, *proof: bytes, version: str = V) -> None:
         (folder / f"kubelet.{kind}").write_bytes(text)
 
 
-def fetched(tmp_path: Path, source: Source, component: str = "kubelet") -> bytes:
-    """What reaches the cache as the kubelet."""
+def fetch_binary(tmp_path: Path, source: Source, component: str = "kubelet") -> bytes:
+    """Fetch the component from the source, and return the contents of its cached binary."""
     resolver = Resolver(Cache(tmp_path / "cache"), (source,), max_bytes=1 << 30)
     artifact = anyio.run(resolver.fetch, component, V)
     return artifact.file(expand(component)[0].binaries[0]).path.read_bytes()
 
 
 def official(
-    tmp_path: Path, address: str, *sums: ReleaseChecksums, origin: str = ""
+    tmp_path: Path, address: str, *checksums: ReleaseChecksums, origin: str = ""
 ) -> OfficialRelease:
     """Return a source with a mirror at `address`. By default, upstream is unreachable."""
     return OfficialRelease(
         ReachabilityCache(tmp_path / "reach"),
         kubernetes=address,
         etcd=address,
-        checksums=known(*sums),
+        checksums=known(*checksums),
         trusted=(AUTHORITY.certificate,),
         origins=dict.fromkeys(("kubernetes", "etcd"), origin or closed_port()),
     )
 
 
-def test_a_script_with_its_own_checksum_is_neither_run_nor_taken(
+def test_script_with_a_self_published_checksum_is_not_run_or_cached(
     tmp_path: Path, place: tuple[Path, str]
 ) -> None:
     script = f"#!/bin/sh\ntouch {tmp_path}/ran\necho Kubernetes v{V}\n".encode()
     put(place[0], script)
     release = publish_kubernetes(tmp_path / "real", V, ["kubelet"], PLATFORM)
     with pytest.raises(ArtifactError, match="does not match the published release"):
-        fetched(tmp_path, official(tmp_path, place[1], release))
+        fetch_binary(tmp_path, official(tmp_path, place[1], release))
     with pytest.raises(ArtifactError, match=r"kubelet.sig does not exist.*SHA256SUMS"):
-        fetched(tmp_path, official(tmp_path, place[1]))
+        fetch_binary(tmp_path, official(tmp_path, place[1]))
     (tmp_path / "mine").mkdir()
     (tmp_path / "mine" / "kubelet").write_bytes(script)
     with pytest.raises(ArtifactError, match="was released with"):
-        fetched(tmp_path, LocalDirectory(tmp_path / "mine", checksums=known(release)))
+        fetch_binary(tmp_path, LocalDirectory(tmp_path / "mine", checksums=known(release)))
     with pytest.raises(ArtifactError, match="has no known checksum"):
-        fetched(tmp_path, LocalDirectory(tmp_path / "mine", checksums=known()))
+        fetch_binary(tmp_path, LocalDirectory(tmp_path / "mine", checksums=known()))
     write_sums(tmp_path / "mine")
     with pytest.raises(ArtifactError, match="not an ELF executable"):
-        fetched(tmp_path, LocalDirectory(tmp_path / "mine"))
+        fetch_binary(tmp_path, LocalDirectory(tmp_path / "mine"))
     assert not (tmp_path / "ran").exists()
     assert Cache(tmp_path / "cache").entries() == ()
 
 
-def test_a_release_that_pawl_does_not_know_is_taken_when_it_is_signed(
+def test_unknown_release_is_accepted_with_a_valid_signature(
     tmp_path: Path, place: tuple[Path, str]
 ) -> None:
     data = program("kubelet", V)
     put(place[0], data, *AUTHORITY.signs(data))
-    assert fetched(tmp_path, official(tmp_path, place[1])) == data
+    assert fetch_binary(tmp_path, official(tmp_path, place[1])) == data
 
 
 KUBELET = program("kubelet", V)
-LIES: dict[str, tuple[bytes, tuple[bytes, ...], str]] = {
+FORGERIES: dict[str, tuple[bytes, tuple[bytes, ...], str]] = {
     "another file's signature": (
         KUBELET + b"!", AUTHORITY.signs(KUBELET), "does not match the file"),
     "somebody else": (
@@ -208,30 +208,30 @@ LIES: dict[str, tuple[bytes, tuple[bytes, ...], str]] = {
 }  # fmt: skip
 
 
-@pytest.mark.parametrize("lie", LIES)
-def test_a_signature_that_proves_something_else_ends_the_fetch(
+@pytest.mark.parametrize("lie", FORGERIES)
+def test_mismatched_signature_fails_the_fetch(
     lie: str, tmp_path: Path, place: tuple[Path, str]
 ) -> None:
-    data, proof, why = LIES[lie]
+    data, proof, why = FORGERIES[lie]
     put(place[0], data, *proof)
     with pytest.raises(ArtifactError, match=why):
-        fetched(tmp_path, official(tmp_path, place[1]))
+        fetch_binary(tmp_path, official(tmp_path, place[1]))
 
 
-def test_the_shipped_authority_is_sigstores() -> None:
+def test_bundled_ca_is_sigstore() -> None:
     (authority,) = signature.authorities()
     names = [a.value for a in authority.subject]
     assert names == ["sigstore.dev", "sigstore-intermediate"]
     assert authority.not_valid_after_utc.year == 2031
 
 
-def test_etcd_without_a_known_checksum_is_refused_with_the_ways_out(
+def test_etcd_without_a_known_checksum_is_rejected_with_a_remedy(
     tmp_path: Path, place: tuple[Path, str]
 ) -> None:
     release = publish_archive(place[0], "etcd", V, PLATFORM)
     with pytest.raises(ArtifactError, match=r"has no checksum.*artifacts\.local"):
-        fetched(tmp_path, official(tmp_path, place[1]), "etcd")
-    assert fetched(tmp_path, official(tmp_path, place[1], release), "etcd")
+        fetch_binary(tmp_path, official(tmp_path, place[1]), "etcd")
+    assert fetch_binary(tmp_path, official(tmp_path, place[1], release), "etcd")
 
 
 def publish_with_checksum_file(directory: Path, component: str) -> Path:
@@ -269,33 +269,35 @@ def test_checksum_file_of_a_mirror_is_not_trusted(
     forged.with_name("SHA256SUMS").write_text(f"{digest}  {forged.name}\n")
     forged.with_name(f"{forged.name}.sha256").write_text(digest)
     with pytest.raises(ArtifactError, match=r"has no checksum.*cannot be reached"):
-        fetched(tmp_path, official(tmp_path, place[1]), component)
+        fetch_binary(tmp_path, official(tmp_path, place[1]), component)
     with (
         release_server(tmp_path / "origin") as origin,
         pytest.raises(ArtifactError, match="does not match the published release"),
     ):
-        fetched(tmp_path, official(tmp_path, place[1], origin=origin), component)
+        fetch_binary(tmp_path, official(tmp_path, place[1], origin=origin), component)
 
 
-def test_upstream_checksum_file_does_not_excuse_a_bad_signature(
+def test_upstream_checksum_file_does_not_override_a_bad_signature(
     tmp_path: Path, place: tuple[Path, str]
 ) -> None:
     put(place[0], KUBELET, *Authority().signs(KUBELET))
     with pytest.raises(ArtifactError, match="not from Sigstore"):
-        fetched(tmp_path, official(tmp_path, place[1], origin=place[1]))
+        fetch_binary(tmp_path, official(tmp_path, place[1], origin=place[1]))
 
 
-def test_a_server_archive_serves_all_of_its_release(
+def test_server_archive_provides_every_component_of_its_release(
     tmp_path: Path, place: tuple[Path, str]
 ) -> None:
     release = publish_archive(place[0], "kubernetes", V, PLATFORM)
-    assert fetched(tmp_path, official(tmp_path, place[1], release)) == KUBELET
+    assert fetch_binary(tmp_path, official(tmp_path, place[1], release)) == KUBELET
     held = {item.entry.component for item in Cache(tmp_path / "cache").entries()}
     assert held == {c.name for c in expand("kubernetes")}
 
 
-def test_links_in_an_archive_lead_nowhere(tmp_path: Path, place: tuple[Path, str]) -> None:
-    """Only regular files are taken, by their full names."""
+def test_archive_links_and_path_traversal_are_ignored(
+    tmp_path: Path, place: tuple[Path, str]
+) -> None:
+    """Only regular files are extracted, and they are matched by their full path."""
     (tmp_path / "secret").write_text("secret")
     folder = f"etcd-v{V}-{HERE}"
     archive = place[0] / f"v{V}" / f"{folder}.tar.gz"
@@ -313,11 +315,11 @@ def test_links_in_an_archive_lead_nowhere(tmp_path: Path, place: tuple[Path, str
         project="etcd", version=V, platform=str(HERE), archive=f"sha512:{digest}", source="t"
     )
     with pytest.raises(ArtifactError, match=r"does not contain .*/etcd"):
-        fetched(tmp_path, official(tmp_path, place[1], sums), "etcd")
+        fetch_binary(tmp_path, official(tmp_path, place[1], sums), "etcd")
     assert not list(tmp_path.rglob("outside"))
 
 
-def test_redirects_without_end_give_way(tmp_path: Path) -> None:
+def test_redirect_loop_fails_the_fetch(tmp_path: Path) -> None:
     class Round(QuietHandler):
         def do_GET(self) -> None:
             self.send_response(302)
@@ -325,11 +327,11 @@ def test_redirects_without_end_give_way(tmp_path: Path) -> None:
             self.end_headers()
 
     with serving(Round) as address, pytest.raises(ArtifactError, match=r"request for .* failed"):
-        fetched(tmp_path, official(tmp_path, address))
+        fetch_binary(tmp_path, official(tmp_path, address))
 
 
-class Full:
-    """A source that finds the disk full."""
+class DiskFullSource:
+    """A source that fails because the disk is full."""
 
     name, place = "download", "somewhere"
 
@@ -337,9 +339,9 @@ class Full:
         raise OSError(28, os.strerror(28), "/cache/tmp/kubelet")
 
 
-def test_a_full_disk_is_told_as_one(tmp_path: Path) -> None:
+def test_full_disk_is_reported(tmp_path: Path) -> None:
     with pytest.raises(ArtifactError, match=r"/cache/tmp/kubelet: No space left.*PAWL_CACHE"):
-        fetched(tmp_path, Full())
+        fetch_binary(tmp_path, DiskFullSource())
 
 
 @pytest.mark.parametrize(

@@ -1,6 +1,6 @@
-"""A program that is asked here can change nothing, reach nobody and read nothing of the operator's.
+"""A sandboxed binary cannot modify files, use the network or read the operator's data.
 
-bash stands for it, because it can try all of that without another program.
+The tests use bash as the binary, because its built-ins can attempt all of these.
 """
 
 from __future__ import annotations
@@ -26,11 +26,11 @@ confined = pytest.mark.skipif(bool(confine.sandbox_blocker()), reason=confine.sa
 
 @pytest.fixture
 def place() -> Iterator[Path]:
-    """Below /tmp itself: pytest's own directories are closed to `nobody`."""
-    with tempfile.TemporaryDirectory(dir="/tmp") as made:
-        Path(made, "copy").write_text("ours\n")
-        confine.chown_to_sandbox_user(made)
-        yield Path(made)
+    """Create a directory directly in /tmp, because the sandbox user cannot enter pytest's."""
+    with tempfile.TemporaryDirectory(dir="/tmp") as directory:
+        Path(directory, "copy").write_text("ours\n")
+        confine.chown_to_sandbox_user(directory)
+        yield Path(directory)
 
 
 def run(place: Path, script: str) -> subprocess.CompletedProcess[str]:
@@ -39,7 +39,7 @@ def run(place: Path, script: str) -> subprocess.CompletedProcess[str]:
 
 
 @confined
-def test_it_reads_and_writes_in_its_own_place(place: Path) -> None:
+def test_binary_can_read_and_write_its_own_directory(place: Path) -> None:
     done = run(place, 'read line <copy; echo "$line" >made; echo gone >/dev/null; echo "$line"')
     assert (done.returncode, done.stdout, done.stderr) == (0, "ours\n", "")
     assert (place / "made").read_text() == "ours\n"
@@ -59,7 +59,7 @@ def test_it_reads_and_writes_in_its_own_place(place: Path) -> None:
         "echo '#!/bin/bash' >tool; chmod 700 tool; ./tool",
     ],
 )
-def test_all_else_is_refused(place: Path, tried: str) -> None:
+def test_all_other_access_is_denied(place: Path, tried: str) -> None:
     done = run(place, f"{{ {tried}; }} && echo done")
     assert "Permission denied" in done.stderr
     assert "done" not in done.stdout
@@ -68,13 +68,13 @@ def test_all_else_is_refused(place: Path, tried: str) -> None:
 
 @confined
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root has a user to leave")
-def test_roots_program_is_nobodys(place: Path) -> None:
+def test_binary_started_by_root_runs_unprivileged(place: Path) -> None:
     assert run(place, "echo $EUID").stdout == f"{confine.NOBODY}\n"
 
 
 @confined
 @pytest.mark.skipif(os.geteuid() != 0, reason="its own files lie open to an ordinary user")
-def test_a_place_that_it_cannot_enter_is_told_and_not_taken_for_an_answer(tmp_path: Path) -> None:
+def test_inaccessible_directory_is_reported_as_a_start_failure(tmp_path: Path) -> None:
     tmp_path.chmod(0o700)
     done = run(tmp_path, "echo begun")
     assert done.returncode == confine.NOT_STARTED_STATUS
@@ -82,20 +82,20 @@ def test_a_place_that_it_cannot_enter_is_told_and_not_taken_for_an_answer(tmp_pa
     assert done.stderr.startswith(confine.ERROR_PREFIX)
 
 
-class Held:
-    """An artefact store that has every release, and gives none."""
+class StubStore:
+    """An artifact store that lists a release but provides no files."""
 
     async def local_versions(self, component: str) -> list[Version]:
         return [Version.parse("1.37.0")]
 
 
-def ask(flags: Sequence[str], why_not: str) -> object:
+def validate_flags(flags: Sequence[str], blocker: str) -> object:
     uses = tuple(FlagUse(component="kubelet", flag=f, path="/x", line=1) for f in flags)
-    oracle = CachedOracle(Held(), [], sandbox_blocker=lambda: why_not)  # type: ignore[arg-type]
-    readings = [HostConfigSnapshot(use=HostUse(host="w", flags=uses))]
-    return asyncio.run(oracle.validate(readings, "kubelet", "1.37.0"))
+    oracle = CachedOracle(StubStore(), [], sandbox_blocker=lambda: blocker)  # type: ignore[arg-type]
+    snapshots = [HostConfigSnapshot(use=HostUse(host="w", flags=uses))]
+    return asyncio.run(oracle.validate(snapshots, "kubelet", "1.37.0"))
 
 
-def test_where_nothing_can_be_confined_nothing_is_asked() -> None:
+def test_validation_does_not_run_without_a_sandbox() -> None:
     with pytest.raises(Unreachable, match="no Landlock here"):
-        ask(["--v=2"], "no Landlock here")
+        validate_flags(["--v=2"], "no Landlock here")

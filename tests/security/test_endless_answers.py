@@ -1,4 +1,4 @@
-"""Who answers without end fills no memory of the machine that runs pawl."""
+"""An endless response cannot exhaust the runner's memory."""
 
 from __future__ import annotations
 
@@ -24,13 +24,13 @@ from pawl.core.verify.prober.transport import AttemptFailed, HttpRequest
 
 MB = 1 << 20
 ENDLESS = 320 * MB
-"""Bytes after which these servers give up, so that a test that fails ends too."""
+"""The servers stop after this many bytes, so that a failing test still ends."""
 BODY = b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n"
 
 
 @contextlib.asynccontextmanager
 async def talker(head: bytes, piece: bytes) -> AsyncIterator[tuple[int, list[int]]]:
-    """Yield the port of a server that never ends its answer, and how much it has sent to each."""
+    """Serve endless responses, and yield the port and the bytes sent on each connection."""
     sent: list[int] = []
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -59,7 +59,7 @@ HEADER = b"x-more: " + b"a" * 0x10000 + b"\r\n"
     [(BODY, CHUNK, 200), (b"HTTP/1.1 200 OK\r\n", HEADER, 0)],
     ids=["body", "headers"],
 )
-def test_the_pod_behind_a_probed_service(head: bytes, piece: bytes, status: int) -> None:
+def test_service_probe_limits_the_response_size(head: bytes, piece: bytes, status: int) -> None:
     records: list[Any] = []
 
     class Sink:
@@ -77,11 +77,11 @@ def test_the_pod_behind_a_probed_service(head: bytes, piece: bytes, status: int)
             running.cancel()
             return sent[0]
 
-    assert asyncio.run(go()) < 32 * MB  # what the sockets hold is counted too
+    assert asyncio.run(go()) < 32 * MB  # Includes the socket buffers.
     assert records[0].status == status, records[0]
 
 
-def test_a_member_of_etcd_that_is_probed() -> None:
+def test_etcd_probe_limits_the_response_size() -> None:
     async def go() -> None:
         async with talker(BODY, CHUNK) as (port, _):
             connection = await Http1Connection.open("127.0.0.1", port, None)
@@ -91,7 +91,7 @@ def test_a_member_of_etcd_that_is_probed() -> None:
         asyncio.run(go())
 
 
-def test_a_server_that_pawl_asks() -> None:
+def test_bounded_request_limits_the_response_size() -> None:
     async def go() -> None:
         async with talker(BODY, CHUNK) as (port, _), httpx2.AsyncClient() as client:
             await request_bounded(client, "GET", f"http://127.0.0.1:{port}/", 30.0, max_bytes=MB)
@@ -100,7 +100,7 @@ def test_a_server_that_pawl_asks() -> None:
         asyncio.run(go())
 
 
-def test_a_metrics_server() -> None:
+def test_metrics_client_limits_the_response_size() -> None:
     async def go() -> None:
         async with talker(BODY, CHUNK) as (port, _):
             config = MetricsConfig(url=f"http://127.0.0.1:{port}", timeout=600.0)
@@ -111,7 +111,7 @@ def test_a_metrics_server() -> None:
         asyncio.run(go())
 
 
-def test_a_packed_answer_is_unpacked_once() -> None:
+def test_compressed_response_is_decompressed_once() -> None:
     def answer(_: httpx2.Request) -> httpx2.Response:
         return httpx2.Response(
             201, headers={"content-encoding": "gzip", "x-a": "b"}, content=gzip.compress(b"all")
@@ -125,7 +125,7 @@ def test_a_packed_answer_is_unpacked_once() -> None:
     assert (got.status_code, got.content, got.headers["x-a"]) == (201, b"all", "b")
 
 
-def test_lines_are_whole_however_their_pieces_come() -> None:
+def test_line_splitter_is_independent_of_chunk_boundaries() -> None:
     text = b"one\n\ntwo\nthree"
     for size in range(1, len(text) + 1):
         lines = LineSplitter("cp-1")
@@ -134,7 +134,7 @@ def test_lines_are_whole_however_their_pieces_come() -> None:
 
 
 class Host:
-    """A host whose command never ends a line."""
+    """A host whose command prints a single endless line."""
 
     def __init__(self) -> None:
         self.sent = 0
@@ -153,7 +153,7 @@ class Host:
         yield self
 
 
-def test_the_audit_log_of_a_host() -> None:
+def test_remote_audit_log_limits_the_line_length() -> None:
     host: Any = Host()
     log = AuditLog(host="cp-1", path="/var/log/audit.log")
     [missed] = asyncio.run(read_remote_log(host, log, (b"x",), 7.0))
@@ -162,7 +162,7 @@ def test_the_audit_log_of_a_host() -> None:
     assert host.sent < 100 * MB
 
 
-def test_marks_of_a_host_that_belong_to_no_file() -> None:
+def test_audit_log_marker_without_a_file_is_rejected() -> None:
     class Liar(Host):
         async def read(self, size: int) -> bytes:
             self.sent += 1
@@ -174,7 +174,7 @@ def test_marks_of_a_host_that_belong_to_no_file() -> None:
     assert "was interrupted" in missed.why
 
 
-def test_an_audit_log_that_somebody_fetched() -> None:
+def test_local_audit_log_limits_the_line_length() -> None:
     class File:
         def __init__(self) -> None:
             self.read_so_far = 0

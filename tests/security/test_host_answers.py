@@ -1,4 +1,4 @@
-"""Whatever a host answers, it is a fact, something unread, or an error with a sentence."""
+"""Any output from a host results in facts, an unavailable source or a clear error."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def encoded(text: str) -> str:
 _values = (
     texts() | NUMBERS | texts().map(encoded) | st.sampled_from(["kubelet", "fragment", "plain"])
 )
-answers = st.lists(
+outputs = st.lists(
     st.tuples(st.sampled_from(KEYS), st.lists(_values, max_size=5)).map(
         lambda line: "\t".join([line[0], *line[1]])
     ),
@@ -67,16 +67,16 @@ READ: dict[str, Callable[[str], object]] = {
 
 
 @pytest.mark.parametrize("what", READ)
-@given(out=answers)
+@given(out=outputs)
 @example(out="pod\tetcd\tx")
 @example(out=f"pod\tetcd\t{encoded('- ' * 200_000)}")
-def test_an_answer_of_a_host_ends_in_no_traceback(what: str, out: str) -> None:
+def test_host_output_never_causes_a_traceback(what: str, out: str) -> None:
     with contextlib.suppress(PawlError):
         READ[what](out)
 
 
-class Says:
-    """Connections to a host that answers each command with the same."""
+class FixedOutput:
+    """Fake connections to a host that returns the same output for every command."""
 
     def __init__(self, out: str) -> None:
         self._ran = RemoteResult(code=0, out=f"{out}\nend\n", err="\x01" * 10_000_000)
@@ -91,7 +91,7 @@ class Says:
 UNIT = f'[Service]\nEnvironment="A={"-a " * 9000}"\nExecStart=kubelet {"$A " * 9000}\n'
 COMMAND = f"[etcd, &a -{'x' * 200_000}{', *a' * 50_000}]"
 POD = f"spec: {{containers: [{{name: etcd, image: etcd, command: {COMMAND}}}]}}"
-NONSENSE = {
+MALFORMED = {
     "no base64": "containers\té",
     "deep JSON": f"containers\t{encoded(TEXTS['deep JSON'] * 10)}",
     "one long word": f"flags\tkubelet\tFLAGS={'a' * 3_000_000}",
@@ -100,11 +100,11 @@ NONSENSE = {
 }
 
 
-@pytest.mark.parametrize("out", NONSENSE.values(), ids=NONSENSE)
+@pytest.mark.parametrize("out", MALFORMED.values(), ids=MALFORMED)
 @pytest.mark.anyio
-async def test_what_makes_no_sense_leaves_one_host_unread_at_once(out: str) -> None:
+async def test_malformed_output_is_handled_in_bounded_time(out: str) -> None:
     with soon(5.0):
-        host: Any = Says(out)
+        host: Any = FixedOutput(out)
         for layout in (LayoutConfig(), LayoutConfig(kind="kubeadm")):
             with contextlib.suppress(Unreachable):
                 await reader.HostReader(host, layout, "/none", 10.0).read(HOST)

@@ -1,4 +1,4 @@
-"""A host may say anything: it is a fact or none, and never the end of a reading of all hosts."""
+"""Invalid output from one host is ignored and never stops pawl from reading the other hosts."""
 
 from __future__ import annotations
 
@@ -16,15 +16,17 @@ values = st.lists(st.text(max_size=8) | st.sampled_from(["9" * 5000, "nan", "-1"
 
 
 @given(st.lists(st.tuples(st.sampled_from(KEYS), values)))
-def test_no_answer_of_a_host_ends_the_reading(lines: list[tuple[str, list[str]]]) -> None:
+def test_arbitrary_host_output_is_parsed_without_an_error(
+    lines: list[tuple[str, list[str]]],
+) -> None:
     out = "\n".join("\t".join([key, *told]) for key, told in lines)
     assert parse(H1, out, LayoutConfig(), 1.0, 2.0).reachable
 
 
 @pytest.mark.parametrize("clock", ["nan", "inf", "", "soon"])
-def test_a_clock_that_tells_no_time_is_not_right(clock: str) -> None:
+def test_invalid_clock_value_gives_no_offset(clock: str) -> None:
     assert parse(H1, f"clock\t{clock}", LayoutConfig(), 1.0, 2.0).clock_offset is None
 
 
-def test_an_epoch_of_five_thousand_digits() -> None:
+def test_oversized_epoch_is_ignored() -> None:
     assert parse(H1, f"epoch\t{'9' * 5000}", LayoutConfig(), 1.0, 2.0).epoch == 0

@@ -1,4 +1,4 @@
-"""The commands that read a cluster, over one whose tenants write hostile text into every field."""
+"""Runs every command that reads a cluster against objects with hostile text in every field."""
 
 from __future__ import annotations
 
@@ -37,19 +37,19 @@ WITH_SETTINGS = (
     ("versions",),
     ("watch", "--once", "--dry-run", "--to", "1.37"),
 )
-"""Commands that need a pawl.yaml. Its hosts refuse every connection, so they see the API alone."""
-KNOWN = re.compile(
+"""Commands that need a pawl.yaml. Its hosts refuse connections, so only the API is available."""
+ALLOWED_PATH = re.compile(
     r"/version|/readyz|/metrics|/apis?(/[^/%]+){0,2}(/namespaces/[^/]+)?(/[a-z]+(/[^/]+)?)?"
 )
-"""Lists, and objects by name: no part of one, such as a pod's proxy."""
-SENT = {kind: text for kind, text in TEXTS.items() if kind != "lone surrogate"}
-"""What an API server may send."""
-FINE = (0, 1, 2, 3)
-"""4 is an error: a traceback, or one tenant's field that keeps a whole cluster from being read."""
+"""Matches lists and named objects, but no subresources such as a pod's proxy."""
+API_TEXTS = {kind: text for kind, text in TEXTS.items() if kind != "lone surrogate"}
+"""The hostile texts that an API server can send."""
+ALLOWED_EXIT_CODES = (0, 1, 2, 3)
+"""Exit code 4 would mean a traceback, or that one tenant's field made the cluster unreadable."""
 
 
 def settings(directory: Path, port: int, closed: int) -> Path:
-    """Write a pawl.yaml for the API at `port`, whose sshd and etcd are at a `closed` one."""
+    """Write a pawl.yaml with the API server at `port`, and SSH and etcd at the `closed` port."""
     pki = directory / "etcd"
     pki.mkdir()
     authority = Authority(pki)
@@ -60,7 +60,7 @@ def settings(directory: Path, port: int, closed: int) -> Path:
     (directory / "known_hosts").write_bytes(b"other " + public)
     for secret in (key, login):
         secret.chmod(0o600)
-    told = {
+    config = {
         "cluster": "t",
         "hosts": [
             {"name": "cp-1", "address": "127.0.0.1", "roles": ["control-plane", "etcd"]},
@@ -72,14 +72,14 @@ def settings(directory: Path, port: int, closed: int) -> Path:
         "state": "state",
     }
     path = directory / "pawl.yaml"
-    path.write_text(json.dumps(told))
+    path.write_text(json.dumps(config))
     return path
 
 
-async def asked(
+async def run_command(
     directory: Path, cluster: Hostile, command: tuple[str, ...], user: dict[str, Any] | None = None
 ) -> tuple[object, list[str]]:
-    """(exit code, every path that the API was asked for)."""
+    """Run the command, and return its exit code and every API path that it requested."""
 
     def run(*where: str) -> object:
         try:
@@ -99,31 +99,31 @@ async def asked(
         return code, api.paths()
 
 
-MEETINGS = [
+CASES = [
     pytest.param(kind, command, id=f"{kind}-{' '.join(command)}")
     for command in (*COMMANDS, *WITH_SETTINGS)
     for kind in (TEXTS if command[0] != "plan" else ("path up", "title", "rich markup"))
 ]
-"""A plan reads what the others read, and waits seconds for its hosts."""
+"""`plan` gets only a few texts, because it reads the same data and waits seconds for its hosts."""
 
 
-@pytest.mark.parametrize(("kind", "command"), MEETINGS)
-def test_a_tenants_text_is_read_shown_and_nothing_else(
+@pytest.mark.parametrize(("kind", "command"), CASES)
+def test_tenant_text_is_only_read_and_displayed(
     kind: str, command: tuple[str, ...], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with contextlib.chdir(tmp_path):
-        code, paths = asyncio.run(asked(tmp_path, Hostile(TEXTS[kind]), command))
+        code, paths = asyncio.run(run_command(tmp_path, Hostile(TEXTS[kind]), command))
     said = capsys.readouterr()
-    assert code in FINE, said.err[-3000:]
+    assert code in ALLOWED_EXIT_CODES, said.err[-3000:]
     assert not STEERS.search(said.out + said.err)
-    if command[0] == "workloads" and kind in SENT:
+    if command[0] == "workloads" and kind in API_TEXTS:
         assert "tenant/" in said.out, "the tenant's objects were not read"
-    strange = [p for p in paths if not KNOWN.fullmatch(p) or "%2F" in p or "%25" in p]
-    assert strange == [], "it asks for what a tenant named, as an administrator"
+    strange = [p for p in paths if not ALLOWED_PATH.fullmatch(p) or "%2F" in p or "%25" in p]
+    assert strange == [], "a tenant chose a path that pawl requested as an admin"
 
 
-@pytest.mark.parametrize("text", SENT.values(), ids=SENT)
-def test_init_gets_past_an_address_that_a_node_has_made_up(
+@pytest.mark.parametrize("text", API_TEXTS.values(), ids=API_TEXTS)
+def test_init_handles_a_forged_node_address(
     text: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     login = asyncssh.generate_private_key("ssh-ed25519")
@@ -134,17 +134,17 @@ def test_init_gets_past_an_address_that_a_node_has_made_up(
         closed.bind(("127.0.0.1", 0))
         ssh = ("--ssh-key", "id", "--known-hosts", "known_hosts")
         command = ("init", *ssh, "--ssh-port", str(closed.getsockname()[1]))
-        asyncio.run(asked(tmp_path, Hostile(text), command))
+        asyncio.run(run_command(tmp_path, Hostile(text), command))
     said = capsys.readouterr()
     assert "no host runs kube-apiserver" in said.err
     assert "a bug in pawl" not in said.err
     assert not STEERS.search(said.out + said.err)
 
 
-@pytest.mark.parametrize("text", SENT.values(), ids=SENT)
+@pytest.mark.parametrize("text", API_TEXTS.values(), ids=API_TEXTS)
 @pytest.mark.anyio
-async def test_the_report_of_another_tools_upgrade_obeys_no_text(text: str, tmp_path: Path) -> None:
-    """Between two readings, each field of a node changes from the text to a longer one."""
+async def test_external_upgrade_report_escapes_hostile_text(text: str, tmp_path: Path) -> None:
+    """Every field of a node changes between the two observations."""
     states = []
     for at, said in enumerate((text, f"{text}2")):
         (place := tmp_path / str(at)).mkdir()
@@ -165,18 +165,18 @@ async def test_the_report_of_another_tools_upgrade_obeys_no_text(text: str, tmp_
 
 @pytest.mark.parametrize("command", COMMANDS[::2], ids=" ".join)
 @pytest.mark.parametrize("version", ["", "v1", "v" + "9" * 5000 + ".1.0", "\x1b[2J", "v1.36.0-\n"])
-def test_an_api_servers_version_that_is_none_is_told(
+def test_invalid_api_server_version_does_not_crash(
     version: str, command: tuple[str, ...], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with contextlib.chdir(tmp_path):
-        code, _ = asyncio.run(asked(tmp_path, Hostile("x", version), command))
+        code, _ = asyncio.run(run_command(tmp_path, Hostile("x", version), command))
     said = capsys.readouterr()
     assert "a bug in pawl" not in said.err, said.err[-3000:]
-    assert code in FINE
+    assert code in ALLOWED_EXIT_CODES
     assert not STEERS.search(said.out + said.err)
 
 
-SAYS = {
+PLUGIN_SCRIPTS = {
     "it fails": "echo $SECRET; echo $SECRET >&2; exit 1",
     "it prints no credential": "echo $SECRET; echo $SECRET >&2",
     "it prints a wrong one": """echo '{"status": {"expirationTimestamp": "'$SECRET'"}}'""",
@@ -185,19 +185,19 @@ SAYS = {
 
 
 @pytest.mark.parametrize("command", [COMMANDS[0], ("status",)], ids=" ".join)
-@pytest.mark.parametrize("does", SAYS)
-def test_what_a_credential_plugin_says_is_in_no_message(
+@pytest.mark.parametrize("does", PLUGIN_SCRIPTS)
+def test_credential_plugin_output_is_never_printed(
     does: str, command: tuple[str, ...], tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    """It may hold a token, and messages go into journals, reports and the logs of CI."""
+    """The output may contain a token, and messages end up in journals, reports and CI logs."""
     plugin = {
         "apiVersion": "client.authentication.k8s.io/v1",
         "command": "sh",
-        "args": ["-c", f"touch ran; {SAYS[does]}"],
+        "args": ["-c", f"touch ran; {PLUGIN_SCRIPTS[does]}"],
         "env": [{"name": "SECRET", "value": "s3cret"}],
     }
     with contextlib.chdir(tmp_path):
-        asyncio.run(asked(tmp_path, Hostile("x"), command, {"exec": plugin}))
+        asyncio.run(run_command(tmp_path, Hostile("x"), command, {"exec": plugin}))
     said = capfd.readouterr()
     assert (tmp_path / "ran").exists()
     assert "s3cret" not in said.out + said.err

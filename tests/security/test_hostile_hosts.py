@@ -1,4 +1,4 @@
-"""What a host says of itself, over SSH or by its kubelet, reaches no further than that host."""
+"""Data that a host reports over SSH or through its kubelet cannot affect other hosts."""
 
 from __future__ import annotations
 
@@ -23,14 +23,14 @@ from pawl.core.verify.prober.services import eligible_address
 from support.hostile_input import STEERS, TEXTS, soon
 from unit.test_discover import BALANCER, STACKED, cluster, kubespray, own_layout, pod
 
-SEEN = {"kubeadm": cluster(STACKED, BALANCER), "kubespray": kubespray(), "units": own_layout()}
+SURVEYS = {"kubeadm": cluster(STACKED, BALANCER), "kubespray": kubespray(), "units": own_layout()}
 WORKER = "10.0.0.21"
-LIARS = ("10.0.0.10", "10.0.0.11", WORKER)
-"""The load balancer, a control plane, a worker."""
+HOSTILE_HOSTS = ("10.0.0.10", "10.0.0.11", WORKER)
+"""The load balancer, a control plane node and a worker."""
 
 
 def with_text(data: Any, text: str) -> Iterator[Any]:
-    """Yield the data once for each of its strings, with the text there or as that flag's value."""
+    """Yield a copy of the data for each string, with that string or its flag value replaced."""
     if isinstance(data, str):
         name, equals, _ = data.partition("=")
         yield f"{name}={text}" if equals else text
@@ -42,12 +42,12 @@ def with_text(data: Any, text: str) -> Iterator[Any]:
             yield from ([*data[:at], other, *data[at + 1 :]] for other in with_text(value, text))
 
 
-@pytest.mark.parametrize("layout", SEEN)
+@pytest.mark.parametrize("layout", SURVEYS)
 @pytest.mark.parametrize("text", TEXTS.values(), ids=TEXTS)
-def test_init_writes_a_text_as_a_value_or_a_comment(text: str, layout: str) -> None:
-    honest = msgspec.to_builtins(SEEN[layout])
+def test_init_writes_hostile_text_only_as_a_value_or_comment(text: str, layout: str) -> None:
+    honest = msgspec.to_builtins(SURVEYS[layout])
     drafts = {}
-    for address in honest["hosts"].keys() & LIARS:
+    for address in honest["hosts"].keys() & HOSTILE_HOSTS:
         for said in with_text(honest["hosts"][address], text):
             seen = msgspec.convert({**honest, "hosts": {**honest["hosts"], address: said}}, Survey)
             with soon(), suppress(PawlError):
@@ -60,30 +60,35 @@ def test_init_writes_a_text_as_a_value_or_a_comment(text: str, layout: str) -> N
         assert not STEERS.search(written)
 
 
-def lying(seen: Survey, **fields: Any) -> Survey:
-    """Return the survey in which the worker says this of itself."""
+def with_worker_fields(seen: Survey, **fields: Any) -> Survey:
+    """Return the survey with these fields of the worker replaced."""
     return replace(seen, hosts=seen.hosts | {WORKER: replace(seen.hosts[WORKER], **fields)})
 
 
-def test_a_worker_chooses_no_setting_of_other_hosts() -> None:
+def test_worker_cannot_change_the_settings_of_other_hosts() -> None:
     assert (
-        draft_config(lying(SEEN["kubeadm"], rpm=True)).config
-        == draft_config(SEEN["kubeadm"]).config
+        draft_config(with_worker_fields(SURVEYS["kubeadm"], rpm=True)).config
+        == draft_config(SURVEYS["kubeadm"]).config
     )
     with pytest.raises(Refused, match="kubelet on w-1"):
-        draft_config(lying(SEEN["units"], programs=(pod("kubelet"),), manifests="/etc/evil"))
+        draft_config(
+            with_worker_fields(SURVEYS["units"], programs=(pod("kubelet"),), manifests="/etc/evil")
+        )
 
 
 @pytest.mark.parametrize("address", ["10.0.0.11", "10.0.0.31"])
-def test_init_takes_no_other_machine_for_that_of_a_worker(address: str) -> None:
-    seen = SEEN["units"]
+def test_init_rejects_a_worker_that_claims_the_address_of_another_host(address: str) -> None:
+    seen = SURVEYS["units"]
     liar = replace(seen.api, nodes=(SurveyedNode(name="w-1", address=address),))
     with pytest.raises(Refused, match=r"node w-1 reports the address of (cp|etcd)-1"):
         draft_config(replace(seen, api=liar))
 
 
-def test_init_names_a_worker_whose_machine_is_called_otherwise() -> None:
-    assert "w-1 is shop-7" in draft_config(lying(SEEN["kubeadm"], name="shop-7")).notes[0]
+def test_init_reports_a_worker_with_a_different_hostname() -> None:
+    assert (
+        "w-1 is shop-7"
+        in draft_config(with_worker_fields(SURVEYS["kubeadm"], name="shop-7")).notes[0]
+    )
 
 
 def node(name: str, address: str) -> dict[str, Any]:
@@ -96,7 +101,7 @@ def node(name: str, address: str) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("text", TEXTS.values(), ids=TEXTS)
-def test_the_prober_asks_a_node_at_an_ip_address_alone(text: str) -> None:
+def test_prober_connects_to_nodes_only_by_ip_address(text: str) -> None:
     assert eligible_address(node("w-1", "10.0.0.21")) == "10.0.0.21"
     assert eligible_address(node("w-1", text)) == eligible_address(node("w-1", "::1%a..b")) == ""
 
@@ -112,7 +117,7 @@ def test_the_prober_asks_a_node_at_an_ip_address_alone(text: str) -> None:
         ({"labelled": "10.0.0.4"}, {"labelled": "cp"}),
     ],
 )
-def test_a_node_does_not_get_the_host_of_another_by_its_address(
+def test_node_cannot_claim_another_host_by_its_address(
     told: dict[str, str], found: dict[str, str]
 ) -> None:
     hosts = [HostConfig(name=f"w-{n}", address=f"10.0.0.{n}", roles=("worker",)) for n in (1, 2)]

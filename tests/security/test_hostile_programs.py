@@ -1,4 +1,4 @@
-"""A pod's program is read for its build information, whatever its owner has put there."""
+"""Reading Go build information is safe for any binary that a pod's owner provides."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ HEAD = b"\x7fELF"
 
 @st.composite
 def headers(draw: st.DrawFn) -> bytes:
-    """64 bytes of an ELF header whose numbers are anything."""
+    """Generate a 64-byte ELF header with arbitrary offsets and counts."""
     wide, big = draw(st.booleans()), draw(st.booleans())
     order = ">" if big else "<"
     numbers = draw(st.lists(st.integers(0, 2**64 - 1), min_size=2, max_size=2))
@@ -28,9 +28,7 @@ def headers(draw: st.DrawFn) -> bytes:
 
 
 @given(headers(), st.lists(st.binary(max_size=200), max_size=8), st.binary(max_size=64))
-def test_nothing_that_it_says_is_asked_for_beyond_a_megabyte(
-    head: bytes, answers: list[bytes], magic: bytes
-) -> None:
+def test_reads_are_bounded_for_any_header(head: bytes, answers: list[bytes], magic: bytes) -> None:
     reading = go_build_info.read()
     data = iter([head, *answers, go_build_info.MAGIC + magic])
     with contextlib.suppress(go_build_info.NotGo, StopIteration):

@@ -1,4 +1,4 @@
-"""Who has an account on a host, and is not root there, holds nothing up."""
+"""An unprivileged user on a host cannot block an upgrade."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pytest
 
 from pawl.core.adapters.hosts.ssh import GUARD, INSTALLING
 
-HOLDS = """
+HOLD_LOCK = """
 import fcntl, os, sys
 lock = open(sys.argv[1], "w")
 open("/proc/self/comm", "w").write("somebody")
@@ -24,11 +24,11 @@ sys.stdin.read()
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root, to become somebody else")
 @pytest.mark.parametrize(("user", "installs"), [(0, True), (65534, False)])
-def test_a_lock_in_somebodys_home_is_no_package_manager(
+def test_only_a_lock_held_by_root_counts_as_a_package_manager(
     tmp_path: Path, user: int, installs: bool
 ) -> None:
     (tmp_path / "dpkg").mkdir()
-    words = [sys.executable, "-c", HOLDS, str(tmp_path / "dpkg/lock"), str(user)]
+    words = [sys.executable, "-c", HOLD_LOCK, str(tmp_path / "dpkg/lock"), str(user)]
     with subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
         assert process.stdout is not None
         process.stdout.readline()
@@ -37,8 +37,8 @@ def test_a_lock_in_somebodys_home_is_no_package_manager(
     assert ("somebody" in told.stdout.splitlines()) is installs
 
 
-def test_nobody_else_can_hold_the_lock_without_which_nothing_is_started(tmp_path: Path) -> None:
-    """Its directory may be older than pawl there, and open to all."""
+def test_only_root_can_take_the_guard_lock(tmp_path: Path) -> None:
+    """The lock's directory may predate pawl and be readable by everyone."""
     tmp_path.chmod(0o755)
     order = ["sh", "-s", "--", str(tmp_path / "shop.epoch"), "1", "1", "", "claim"]
     subprocess.run(order, input=GUARD, text=True, check=True)

@@ -27,16 +27,16 @@ from support.hostile_input import TEXTS, texts
 from support.workloads import cluster_of
 
 
-def answer(manifests: str) -> int:
+def count_unreadable(manifests: str) -> int:
     """Plan the drains of these objects, and return the number of unreadable ones."""
     facts = cluster_of(manifests)
-    made = plan_pod_moves(facts, replace_all(facts))
-    msgspec.json.encode(document(facts, made))
+    plan = plan_pod_moves(facts, replace_all(facts))
+    msgspec.json.encode(document(facts, plan))
     return len(facts.unread)
 
 
 def everywhere(text: object) -> str:
-    """An object of each kind that matters most, with the text in every field that takes one."""
+    """Return a manifest of each important kind, with the text in every string field."""
     labels = {"app": text, str(text): "x"}
     container = {
         "name": text, "image": text, "command": [text], "args": [text],
@@ -74,33 +74,33 @@ def everywhere(text: object) -> str:
 
 
 @pytest.mark.parametrize("text", TEXTS.values(), ids=TEXTS)
-def test_a_text_in_every_field_gets_an_answer(text: str) -> None:
-    assert answer(everywhere(text)) > 0
+def test_planner_handles_hostile_text_in_every_field(text: str) -> None:
+    assert count_unreadable(everywhere(text)) > 0
 
 
 @settings(max_examples=25)
 @given(value=texts() | st.integers() | st.floats() | st.booleans() | st.none() | st.just([[]]))
-def test_any_value_in_every_field_gets_an_answer(value: object) -> None:
+def test_planner_handles_any_value_in_every_field(value: object) -> None:
     assume(not isinstance(value, int) or value < 100)  # the test builds that many pods
-    answer(everywhere(value))
+    count_unreadable(everywhere(value))
 
 
-JUDGE = ManifestChecker(default_release_data(), "1.37")
-GONE = "{apiVersion: policy/v1beta1, kind: PodSecurityPolicy, spec: {a: 1}}"
+CHECKER = ManifestChecker(default_release_data(), "1.37")
+REMOVED_OBJECT = "{apiVersion: policy/v1beta1, kind: PodSecurityPolicy, spec: {a: 1}}"
 
 
 def lists(names: int) -> str:
-    """Lists of ten times the list before."""
-    rows = [f"l0: &l0 {GONE}\n"]
+    """Return nested YAML lists, each of which references the previous list ten times."""
+    rows = [f"l0: &l0 {REMOVED_OBJECT}\n"]
     for i in range(1, names):
         items = ",".join([f"*l{i - 1}"] * 10)
         rows.append(f"l{i}: &l{i} {{apiVersion: v1, kind: List, items: [{items}]}}\n")
     return "".join(rows) + f"apiVersion: v1\nkind: List\nitems: [*l{names - 1}]\n"
 
 
-def within(depth: int) -> str:
-    """A ConfigMap in a ConfigMap, in a ConfigMap …"""
-    text = GONE
+def nested_config_maps(depth: int) -> str:
+    """Return ConfigMaps that are embedded in each other to the given depth."""
+    text = REMOVED_OBJECT
     for _ in range(depth):
         text = json.dumps({"apiVersion": "v1", "kind": "ConfigMap", "data": {"a": text}})
     return text
@@ -114,8 +114,8 @@ HEAVY = {
 
 
 @pytest.mark.parametrize("text", HEAVY.values(), ids=HEAVY)
-def test_lint_refuses_what_would_take_for_ever(text: str) -> None:
-    linter = Linter(JUDGE)
+def test_lint_rejects_alias_bombs(text: str) -> None:
+    linter = Linter(CHECKER)
     linter.data(text.encode(), "x")
     assert "aliases expand to more than" in linter.not_read[0].why
 
@@ -125,11 +125,11 @@ def test_deeply_nested_lists_are_rejected() -> None:
         list(documents(b"items: " + b"[" * 20_000 + b"]" * 20_000))
 
 
-def test_texts_in_texts_end() -> None:
-    linter = Linter(JUDGE)
-    linter.data(within(12).encode(), "x")
+def test_embedded_manifests_have_a_depth_limit() -> None:
+    linter = Linter(CHECKER)
+    linter.data(nested_config_maps(12).encode(), "x")
     assert linter.findings == []
-    linter.data(within(3).encode(), "x")
+    linter.data(nested_config_maps(3).encode(), "x")
     assert len(linter.findings) == 1
 
 
@@ -137,9 +137,9 @@ SLOW = "(a+)+$", "(a|a)*b", ".*" * 40 + "b", "a{1,9}" * 30, "(?P<x", "[", "\\" *
 
 
 @pytest.mark.parametrize("pattern", SLOW)
-def test_a_pattern_of_a_kustomization_costs_nothing(pattern: str, tmp_path: Path) -> None:
-    """kustomize's patterns are Go's, which are linear; here one that is not plain holds the object
-    back."""
+def test_kustomization_patterns_cannot_cause_backtracking(pattern: str, tmp_path: Path) -> None:
+    """kustomize uses Go's linear-time regular expressions. pawl evaluates only plain patterns, and
+    leaves the object unfixed for any other."""
     name = "a" * 200
     (tmp_path / "job.yaml").write_text(
         f"apiVersion: batch/v1beta1\nkind: CronJob\nmetadata: {{name: {name}}}\n"
@@ -147,26 +147,26 @@ def test_a_pattern_of_a_kustomization_costs_nothing(pattern: str, tmp_path: Path
     target = {"version": "v1beta1", "kind": "CronJob", "name": pattern}
     patches = {"patches": [{"target": target, "patch": "x"}]}
     (tmp_path / "kustomization.yaml").write_text(yaml.safe_dump(patches))
-    linter = Linter(JUDGE)
+    linter = Linter(CHECKER)
     linter.named(str(tmp_path))
     linter.fix()
     assert "would no longer match it" in linter.findings[0].note
 
 
 @pytest.mark.parametrize("place", ["pipe", "/dev/zero", "a\0b"])
-def test_a_patch_that_is_no_file_is_not_read(place: str, tmp_path: Path) -> None:
-    """A kustomization names it: a pipe would be waited for, and a device has no end."""
+def test_patch_that_is_not_a_regular_file_is_not_read(place: str, tmp_path: Path) -> None:
+    """A kustomization can refer to a pipe, which would block, or to an endless device."""
     os.mkfifo(tmp_path / "pipe")
     (tmp_path / "job.yaml").write_text("apiVersion: batch/v1beta1\nkind: CronJob\nspec: {a: 1}\n")
     (tmp_path / "kustomization.yaml").write_text(json.dumps({"patchesStrategicMerge": [place]}))
-    linter = Linter(JUDGE)
+    linter = Linter(CHECKER)
     linter.named(str(tmp_path))
     linter.fix()
     assert linter.findings[0].fixed
 
 
-def test_a_file_of_pawls_own_formats_that_is_nested_without_end(tmp_path: Path) -> None:
-    """Whoever opens a pull request writes the waivers that `pawl lint` reads."""
+def test_deeply_nested_waiver_file_is_rejected(tmp_path: Path) -> None:
+    """Any pull request author can write the waivers that `pawl lint` reads."""
     (tmp_path / "waivers.yaml").write_text("- " * 200_000)
     with pytest.raises(ConfigError, match="nested too deeply"):
         yaml_file.read(tmp_path / "waivers.yaml")

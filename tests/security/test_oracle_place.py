@@ -1,4 +1,4 @@
-"""Whatever a host says that it runs, nothing here changes outside the directory made for asking."""
+"""No host configuration can make a flag check write outside its temporary directory."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ COMPONENTS = ("kube-apiserver", "kube-controller-manager", "kube-scheduler", "ku
 NAMES = (*FILES, "config-dir", "cert-dir", "service-account-signing-key-file", "v", "")
 
 
-def reading(
+def snapshot(
     component: str, named: list[tuple[str, str]], files: dict[str, bytes]
 ) -> HostConfigSnapshot:
     flags = tuple(
@@ -34,7 +34,7 @@ def reading(
     st.lists(st.tuples(st.sampled_from(NAMES), texts()), max_size=6),
     st.binary(max_size=20),
 )
-def test_for_any_reading_only_its_own_place_changes(
+def test_staging_writes_only_inside_its_directory(
     component: str, named: list[tuple[str, str]], data: bytes
 ) -> None:
     files = {path: data for _, value in named for path in (value, f"{value}/a", f"{value}/../b")}
@@ -42,12 +42,12 @@ def test_for_any_reading_only_its_own_place_changes(
         place = Path(made, "place")
         place.mkdir()
         with changes_only(place):
-            stage_probe_input(probe_input_for(reading(component, named, files), component), place)
+            stage_probe_input(probe_input_for(snapshot(component, named, files), component), place)
 
 
-def test_a_copy_of_a_file_whose_name_leads_up_holds_its_bytes(tmp_path: Path) -> None:
+def test_file_with_a_traversal_path_is_copied_inside_the_directory(tmp_path: Path) -> None:
     path = TEXTS["path up"]
-    given = reading("kube-proxy", [("config", path)], {path: b"mode: ipvs\n"})
+    given = snapshot("kube-proxy", [("config", path)], {path: b"mode: ipvs\n"})
     with changes_only(tmp_path):
         laid = stage_probe_input(probe_input_for(given, "kube-proxy"), tmp_path)
     (flag,) = laid.flags
@@ -57,7 +57,7 @@ def test_a_copy_of_a_file_whose_name_leads_up_holds_its_bytes(tmp_path: Path) ->
     assert laid.restore_host_paths(f"open {copy}: bad") == f"open {path}: bad"
 
 
-def test_the_watch_itself_stops_a_change_outside(tmp_path: Path) -> None:
+def test_write_monitor_detects_a_change_outside_the_directory(tmp_path: Path) -> None:
     (tmp_path / "place").mkdir()
     with changes_only(tmp_path / "place"):
         (tmp_path / "place/x").write_text("")

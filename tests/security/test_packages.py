@@ -1,4 +1,4 @@
-"""Debian packages that lie: nothing but the asked is written, and none is taken."""
+"""Malicious packages are rejected, and only the requested files are ever written."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ HEAD = (("debian-binary", b"2.0\n"), ("control.tar.xz", XZ))
 
 
 def entry(name: str, kind: bytes = tarfile.REGTYPE, data: bytes = b"", **more: object) -> bytes:
-    """One member of a tar archive, without the archive's end."""
+    """Return one tar member, without the end-of-archive marker."""
     member = tarfile.TarInfo(name)
     member.type, member.size = kind, len(data)
     for key, value in more.items():
@@ -39,7 +39,7 @@ def entry(name: str, kind: bytes = tarfile.REGTYPE, data: bytes = b"", **more: o
 
 
 def pax(headers: dict[str, str]) -> bytes:
-    """A kubelet with extended headers."""
+    """Return a tar archive with a kubelet that has PAX headers."""
     out = io.BytesIO()
     with tarfile.open(fileobj=out, mode="w", format=tarfile.PAX_FORMAT) as archive:
         member = tarfile.TarInfo(KUBELET)
@@ -98,7 +98,7 @@ HOSTILE: dict[str, tuple[bytes, str]] = {
 
 
 @pytest.mark.parametrize("what", HOSTILE)
-def test_a_package_that_lies_is_refused_and_leaves_nothing(what: str, tmp_path: Path) -> None:
+def test_malicious_package_is_rejected_and_leaves_no_files(what: str, tmp_path: Path) -> None:
     data, why = HOSTILE[what]
     (tmp_path / "in").write_bytes(data)
     with pytest.raises(BadPackage, match=why):
@@ -114,21 +114,21 @@ def test_a_package_that_lies_is_refused_and_leaves_nothing(what: str, tmp_path: 
         lambda: package(entry("name", tarfile.GNUTYPE_LONGNAME, b"\0" * (1 << 22)) + GOOD),
     ],
 )
-def test_a_bomb_is_given_up(make: Callable[[], bytes], tmp_path: Path) -> None:
+def test_decompression_bomb_is_rejected(make: Callable[[], bytes], tmp_path: Path) -> None:
     (tmp_path / "in").write_bytes(make())
     with pytest.raises(BadPackage, match="more than 2 MiB"):
         unpack(tmp_path / "in", {KUBELET: tmp_path / "kubelet"}, max_bytes=1 << 21)
     assert not (tmp_path / "kubelet").exists()
 
 
-def test_an_rpm_that_is_cut_off_is_refused(tmp_path: Path) -> None:
+def test_truncated_rpm_is_rejected(tmp_path: Path) -> None:
     cut = tmp_path / "kubelet.rpm"
     cut.write_bytes(b"\xed\xab\xee\xdb".ljust(100, b"\0"))
     with pytest.raises(BadPackage, match="cannot be unpacked"):
         rpm.unpack(cut, {"usr/bin/kubelet": tmp_path / "kubelet"})
 
 
-def test_xz_takes_no_more_memory_than_it_may(tmp_path: Path) -> None:
+def test_xz_memory_is_limited(tmp_path: Path) -> None:
     strong = [{"id": lzma.FILTER_LZMA2, "preset": 1, "dict_size": 1 << 27}]
     data = lzma.compress(GOOD, filters=strong)
     (tmp_path / "in").write_bytes(ar((*HEAD, ("data.tar.xz", data))))
@@ -140,8 +140,10 @@ def test_xz_takes_no_more_memory_than_it_may(tmp_path: Path) -> None:
 
 @settings(max_examples=150, deadline=None, suppress_health_check=list(HealthCheck))
 @given(st.data())
-def test_whatever_bytes_change_it_is_refused_or_read(tmp_path: Path, data: st.DataObject) -> None:
-    """In the tar itself, which no checksum of xz guards here."""
+def test_corrupt_package_is_rejected_or_unpacked_cleanly(
+    tmp_path: Path, data: st.DataObject
+) -> None:
+    """The tar archive is uncompressed, so no xz checksum detects the corruption."""
     raw = bytearray(pax({"comment": "a" * 40}) if data.draw(st.booleans()) else GOOD)
     for _ in range(data.draw(st.integers(1, 6))):
         raw[data.draw(st.integers(0, min(len(raw), 4096) - 1))] = data.draw(st.integers(0, 255))
@@ -159,13 +161,13 @@ def test_whatever_bytes_change_it_is_refused_or_read(tmp_path: Path, data: st.Da
     ["../kubelet.deb", "/etc/kubelet.deb", "amd64/../../x.deb", "http://evil/x.deb", "x.deb?y",
      ".x.deb", "a//b.deb", "x", ""],
 )  # fmt: skip
-def test_an_index_names_no_path_outside_of_its_place(path: str) -> None:
+def test_index_cannot_refer_to_a_path_outside_the_repository(path: str) -> None:
     row = f"Package: kubelet\nVersion: 1.37.0-1.1\nFilename: {path}\nSHA256: {'a' * 64}\n"
     assert list(packages_of(row)) == []
     assert len(list(packages_of(row.replace(f": {path}\n", ": ./amd64/x_1.deb\n")))) == 1
 
 
-def test_an_index_that_is_meant_to_hang_or_to_speak() -> None:
+def test_index_with_huge_fields_or_escape_sequences_is_handled() -> None:
     blanks = f"Package:{' ' * (1 << 20)}x\n"
     rest = f"Filename: x.deb\nSHA256: {'a' * 64}\n"
     for version in ("1" * 5000, "1.37.0-\x1b]0;x\x07", "[red]1[/]", ""):
@@ -174,7 +176,7 @@ def test_an_index_that_is_meant_to_hang_or_to_speak() -> None:
     assert found.name == "x"
 
 
-def test_another_program_under_its_name_is_refused(tmp_path: Path) -> None:
+def test_binary_with_the_wrong_version_is_rejected(tmp_path: Path) -> None:
     place, arch = tmp_path / "place", Platform.here().arch
     paths = publish_packages(place, "1.36.0", "1.1", arch)
     for path in paths.values():

@@ -1,4 +1,4 @@
-"""Whatever clusters say, the page shows it, and no browser obeys it."""
+"""The web UI displays text from clusters without letting a browser interpret it."""
 
 from __future__ import annotations
 
@@ -22,8 +22,8 @@ from support.hostile_input import TEXTS
 STEERS = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
 
 
-class Seen(HTMLParser):
-    """The elements of a page and its text."""
+class ParsedPage(HTMLParser):
+    """The elements and text of an HTML page."""
 
     def __init__(self, page: str) -> None:
         super().__init__()
@@ -39,10 +39,11 @@ class Seen(HTMLParser):
 
 
 @pytest.mark.parametrize("text", TEXTS.values(), ids=TEXTS)
-def test_what_a_cluster_says_is_shown_and_obeyed_by_nothing(tmp_path: Path, text: str) -> None:
-    """In the reason of a wait, in a finding of the plan, and as who has run it."""
+def test_cluster_text_is_escaped_on_every_page(tmp_path: Path, text: str) -> None:
+    """The text appears in a wait reason, in a plan finding and as the operator's name."""
     site = Site(tmp_path, "shop")
-    said = text.encode("utf-8", "replace").decode()  # JSON of a journal holds no lone surrogates
+    # The journal's JSON cannot hold lone surrogates.
+    said = text.encode("utf-8", "replace").decode()
     found = Finding(code="C1", severity=Severity.WARNING, subject=said, message=said, remedy="")
     site.plan = replace(site.plan, findings=(found,)).with_digest()
     site.planned().approved()
@@ -57,7 +58,7 @@ def test_what_a_cluster_says_is_shown_and_obeyed_by_nothing(tmp_path: Path, text
                 answer = await client.get(path)
                 assert answer.status_code == 200
                 assert "script-src 'self'" in answer.headers["content-security-policy"]
-                page = Seen(answer.text)
+                page = ParsedPage(answer.text)
                 for tag, attributes in page.tags:
                     assert tag not in ("img", "iframe", "object", "style")
                     assert not [a for a in attributes if a.startswith("on")]
@@ -71,17 +72,18 @@ def test_what_a_cluster_says_is_shown_and_obeyed_by_nothing(tmp_path: Path, text
     anyio.run(go)
 
 
-def test_a_name_that_is_markup_is_text(tmp_path: Path) -> None:
-    """That of a directory stands for a cluster whose file cannot be read; a wave has any name."""
+def test_markup_in_a_name_is_escaped(tmp_path: Path) -> None:
+    """A cluster with an unreadable file is named after its directory, and wave names are free
+    text."""
     name = "<img onerror=alert(1)>&'\"%2f"
     (tmp_path / name).mkdir()
     (tmp_path / name / "pawl.yaml").write_text("cluster: [")
 
     async def go() -> None:
         async with client_with_decisions(tmp_path, RecordingLauncher(), (name,)) as client:
-            page = Seen((await client.get("/")).text)
+            page = ParsedPage((await client.get("/")).text)
             assert "img" not in {tag for tag, _ in page.tags}
-            assert page.text.count(name) == 3, "as wave, as cluster, and in its file's path"
+            assert page.text.count(name) == 3, "once each as the wave, the cluster and the path"
             [link] = {a["href"] for _, a in page.tags if "/cluster/" in (a.get("href") or "")}
             answer = await client.get(link or "")
             assert (answer.status_code, "is not YAML" in answer.text) == (409, True)
@@ -89,8 +91,8 @@ def test_a_name_that_is_markup_is_text(tmp_path: Path) -> None:
     anyio.run(go)
 
 
-def test_a_site_that_leads_its_own_name_to_a_tunnel_is_no_proxy() -> None:
-    """The proxy is on the same machine, and somebody has `ssh -L 8484:127.0.0.1:8484` open."""
+def test_dns_rebinding_through_an_ssh_tunnel_is_not_trusted_as_the_proxy() -> None:
+    """The proxy runs on the same host, and a user has `ssh -L 8484:127.0.0.1:8484` open."""
     page = WebUiConfig(trusted_proxies=("127.0.0.1",))
     said = {"x-forwarded-user": "lea", "host": "evil.example:8484"}
     with pytest.raises(Forbidden):

@@ -1,4 +1,4 @@
-"""What etcd and the hosts tell stays a word in the script that puts a snapshot back."""
+"""Values from etcd and hosts are quoted in the script that restores a snapshot."""
 
 from __future__ import annotations
 
@@ -22,10 +22,10 @@ eval "set -- $last"
 for word; do printf '%s\\0' "$word" >>{said}; done
 printf '\\n' >>{said}
 """
-"""Takes the remote line apart as the login shell there would."""
+"""A fake ssh that splits the remote command as the login shell would."""
 
 
-def test_a_hostile_name_is_a_word_and_no_order(tmp_path: Path) -> None:
+def test_hostile_name_is_passed_as_an_argument_and_not_executed(tmp_path: Path) -> None:
     bait, snapshot = tmp_path / "bait", tmp_path / "a snapshot.db"
     evil = f"x'; touch {bait}; $(touch {bait}) `touch {bait}` \"\n touch {bait}\n#"
     snapshot.write_bytes(b"data")

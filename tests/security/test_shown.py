@@ -1,4 +1,4 @@
-"""What somebody says is shown to a person, and is no order to what shows it."""
+"""Untrusted text is displayed without being interpreted by a terminal, browser or CI system."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class Terminal(io.StringIO):
 
 
 @given(texts())
-def test_no_text_steers_a_terminal_and_json_keeps_its_value(said: str) -> None:
+def test_control_characters_are_escaped_and_json_values_are_preserved(said: str) -> None:
     assert not STEERS.search(text.escape_controls(said))
     assert "\n" not in text.single_line(said)
     assert text.escape_controls(text.escape_controls(said)) == text.escape_controls(said)
@@ -48,7 +48,7 @@ def test_no_text_steers_a_terminal_and_json_keeps_its_value(said: str) -> None:
 
 
 @given(texts())
-def test_sentences_of_pawl_are_clean_whoever_has_said_a_part(said: str) -> None:
+def test_errors_and_findings_escape_untrusted_text(said: str) -> None:
     error = StepFailed(f"host w-1 refuses: {said}")
     unread = Unread(source=said, why=said)
     finding = Finding(
@@ -74,13 +74,13 @@ READERS: dict[str, Callable[[str], object]] = {
 
 @pytest.mark.parametrize("said", TEXTS.values(), ids=TEXTS)
 @pytest.mark.parametrize("reader", READERS)
-def test_no_text_keeps_pawl_busy(reader: str, said: str) -> None:
-    """An image's tag kept every plan of its cluster from being made, for ever."""
+def test_parsers_finish_quickly_on_hostile_text(reader: str, said: str) -> None:
+    """Regression test: one image tag made every plan for its cluster hang."""
     with soon(), suppress(ValueError):
         READERS[reader](said)
 
 
-class _Seen(HTMLParser):
+class _ParsedHtml(HTMLParser):
     def __init__(self) -> None:
         super().__init__()
         self.tags: list[str] = []
@@ -94,8 +94,8 @@ class _Seen(HTMLParser):
 
 
 @given(texts())
-def test_html_holds_the_text_and_no_tag_of_it(said: str) -> None:
-    page = _Seen()
+def test_html_escaping_preserves_the_text_and_adds_no_tags(said: str) -> None:
+    page = _ParsedHtml()
     page.feed(f'<p title="{text.html(said)}">{text.html(said)}</p>')
     page.close()
     assert page.tags == ["p"]
@@ -103,21 +103,21 @@ def test_html_holds_the_text_and_no_tag_of_it(said: str) -> None:
 
 
 @pytest.mark.parametrize("said", TEXTS.values(), ids=TEXTS)
-def test_markdown_has_no_link_image_or_tag_of_it(said: str) -> None:
+def test_markdown_escaping_adds_no_links_images_or_tags(said: str) -> None:
     for made in (text.markdown(said), text.code(said)):
         assert "\n" not in made
-        assert not re.search(r"(?<!\\)\|", made), "it stays in its cell"
+        assert not re.search(r"(?<!\\)\|", made), "the text must stay in its table cell"
     assert not re.search(r"(?<!\\)(\\\\)*[\[<`]", text.markdown(said))
     assert text.code(said).count("`") == 2
 
 
-def test_markdown_mentions_nobody() -> None:
-    """In a comment on a pull request that would notify whole teams, in pawl's name."""
+def test_markdown_escapes_mentions() -> None:
+    """In a pull request comment, a mention would notify whole teams on pawl's behalf."""
     assert text.markdown("@org/team a@b.c &#64;org") == r"@&#8203;org/team a@b.c \&#64;org"
 
 
 def on_a_terminal(monkeypatch: pytest.MonkeyPatch, show: Callable[[], None]) -> str:
-    """What reaches the terminal, without the sequences that rich writes for colours and places."""
+    """Return the terminal output of `show`, without the style sequences that rich writes."""
     screen = Terminal()
     monkeypatch.setattr("sys.stdout", screen)
     monkeypatch.setenv("TERM", "xterm-256color")
@@ -127,22 +127,22 @@ def on_a_terminal(monkeypatch: pytest.MonkeyPatch, show: Callable[[], None]) -> 
     return re.sub(r"\x1b\[[\d;]*m", "", screen.getvalue())
 
 
-LOGGED = (
+CI_COMMANDS = (
     "##[set-output name=sarif]/etc/hostname",
     "CronJob ##vso[task.setvariable variable=PATH]/tmp",
     "##teamcity[publishArtifacts '/root/.ssh => x']",
     "::stop-commands::x",
     "a\n \u3000::add-mask::a",
 )
-"""What GitHub, Azure and TeamCity take for commands where a job prints it."""
+"""Lines that GitHub Actions, Azure Pipelines and TeamCity interpret as commands in a job log."""
 
 
-@pytest.mark.parametrize("said", LOGGED)
+@pytest.mark.parametrize("said", CI_COMMANDS)
 @pytest.mark.parametrize("columns", ["14", "200"])
-def test_nothing_that_is_shown_is_a_command_to_a_ci_system(
+def test_output_never_contains_a_ci_command(
     said: str, columns: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Each writes lines of its own: `print`, piece by piece too, a document, a table that wraps."""
+    """Covers `print` with whole and partial lines, JSON documents and tables that wrap."""
     monkeypatch.setattr("sys.stdout", log := io.StringIO())
     monkeypatch.setenv("COLUMNS", columns)
     with terminal.safe_output():
@@ -163,16 +163,18 @@ def test_nothing_that_is_shown_is_a_command_to_a_ci_system(
     "said",
     ["::1 is up", "::", "::ffff:198.18.0.7", "  ::/0", "a::b", "x ::c::", "## [x](y)", "#[x]"],
 )
-def test_what_is_no_command_stays_as_it_is(said: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_text_that_only_resembles_a_ci_command_is_unchanged(
+    said: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("sys.stdout", log := io.StringIO())
     with terminal.safe_output():
         print(f"{said}\n{said}\n", end="")
     assert log.getvalue() == f"{said}\n{said}\n"
 
 
-def test_a_line_without_end_is_read_once() -> None:
-    """A living line on a terminal is drawn anew 12 times a second, for as long as a download takes,
-    and read from its start each time: 300 kB of it took half a minute."""
+def test_endless_line_is_scanned_only_once() -> None:
+    """A progress line is redrawn 12 times per second during a download. Rescanning it from the
+    start each time took 30 seconds for 300 kB."""
     stream = LogStream(io.StringIO())
     with soon():
         for _ in range(3000):
@@ -181,7 +183,7 @@ def test_a_line_without_end_is_read_once() -> None:
 
 @pytest.mark.parametrize("said", TEXTS.values(), ids=TEXTS)
 def test_tables_show_markup_as_text(said: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """One such cell broke `pawl runs` for ever: the journal is append-only."""
+    """The journal is append-only, so one such cell broke `pawl runs` permanently."""
     shown = on_a_terminal(
         monkeypatch, lambda: tabular.print_table([[said, "end"]], ["why", "last"])
     )
@@ -194,7 +196,7 @@ def test_tables_show_markup_as_text(said: str, monkeypatch: pytest.MonkeyPatch) 
 
 
 @pytest.mark.parametrize("said", TEXTS.values(), ids=TEXTS)
-def test_a_run_shows_what_was_said_as_text(said: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_run_output_escapes_untrusted_text(said: str, monkeypatch: pytest.MonkeyPatch) -> None:
     plan = Plan(
         cluster="c", target=Target(), source=Source(taken_at=0.0, fingerprint="", versions={})
     )
@@ -212,7 +214,7 @@ def test_a_run_shows_what_was_said_as_text(said: str, monkeypatch: pytest.Monkey
     assert not [line for line in event.splitlines() if re.match(r"root:|All 44", line)][1:]
 
 
-def test_the_view_of_a_run_draws_texts_as_they_are(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_live_view_escapes_untrusted_text(monkeypatch: pytest.MonkeyPatch) -> None:
     plan = Plan(
         cluster="c", target=Target(), source=Source(taken_at=0.0, fingerprint="", versions={})
     )
@@ -228,7 +230,7 @@ def test_the_view_of_a_run_draws_texts_as_they_are(monkeypatch: pytest.MonkeyPat
     assert "a\\u001b]52;c;cm0= [/docs/evictions]" in told
 
 
-def test_an_error_of_a_command_cannot_write_a_line_of_pawls_own(
+def test_error_text_cannot_forge_a_pawl_message(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     with pytest.raises(SystemExit):
@@ -238,7 +240,7 @@ def test_an_error_of_a_command_cannot_write_a_line_of_pawls_own(
     assert not [line for line in err.splitlines()[1:] if line.startswith("pawl")]
 
 
-def test_every_console_comes_from_the_outlet() -> None:
+def test_app_layer_does_not_create_rich_consoles() -> None:
     import pawl.app
 
     (root,) = pawl.app.__path__
@@ -247,4 +249,4 @@ def test_every_console_comes_from_the_outlet() -> None:
     made = {
         p.name for p in Path(root).rglob("*.py") if re.search(r"(?<!\w)Console\(", p.read_text())
     }
-    assert made == set(), "rich reads markup, and obeys what text holds: outlet.console()"
+    assert made == set(), "rich interprets markup; use terminal.console()"

@@ -1,4 +1,4 @@
-"""Whatever the user's configuration of OpenSSH says, a host gets nothing by it."""
+"""No OpenSSH user configuration lets a host use the agent or run commands on the runner."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from pawl.core.model.settings.access import SshConfig
 
 
 @pytest.mark.anyio
-async def test_no_agent_is_forwarded_whatever_the_users_configuration_says(tmp_path: Path) -> None:
+async def test_agent_is_never_forwarded(tmp_path: Path) -> None:
     for name in ("host", "client"):
         key = asyncssh.generate_private_key("ssh-ed25519")
         key.write_private_key(tmp_path / name)
@@ -61,11 +61,11 @@ async def test_no_agent_is_forwarded_whatever_the_users_configuration_says(tmp_p
         ("-oProxyCommand=x", set()),
     ],
 )
-async def test_an_address_is_no_command(
+async def test_address_is_never_executed_as_a_command(
     address: str, files: set[str], line: str, tmp_path: Path
 ) -> None:
-    """Each kubelet says itself which address its node has, and the API takes any text. AWS's recipe
-    for Session Manager has the address in a command for `sh -c`."""
+    """Each kubelet reports its own node address, and the API accepts any text. The AWS Session
+    Manager configuration passes the address to `sh -c`."""
     (tmp_path / "config").write_text(f"{line}\nHost *\nProxyCommand true\n")
     ssh = SshConfig(known_hosts=str(tmp_path / "known"), config=str(tmp_path / "config"))
     with chdir(tmp_path), suppress(Unreachable, OSError, asyncssh.Error):

@@ -1,4 +1,4 @@
-"""A fleet's database holds the approvals of all its clusters: nobody else may answer for it."""
+"""The fleet database holds the approvals for every cluster, so the server must be authenticated."""
 
 from __future__ import annotations
 
@@ -17,17 +17,17 @@ from pawl.web.user_impact import UserImpact
 from support.cluster_states import cluster, config
 
 NO_TLS = b"N"
-"""What a server answers that has none, or somebody on the way who wants to read along."""
+"""The response of a server without TLS, or of an attacker who wants to read the traffic."""
 
 
-def test_a_database_that_cannot_prove_itself_is_told_nothing() -> None:
+def test_nothing_is_sent_to_a_database_without_tls() -> None:
     told: list[bytes] = []
     with socket.create_server(("127.0.0.1", 0)) as server:
 
         def answer() -> None:
             client, _ = server.accept()
             with client:
-                client.recv(8)  # asks for TLS
+                client.recv(8)  # The SSLRequest message.
                 client.sendall(NO_TLS)
                 told.append(client.recv(1000))
 
@@ -50,12 +50,12 @@ def test_a_database_that_cannot_prove_itself_is_told_nothing() -> None:
         ("postgresql://pawl@127.0.0.1/pawl", None),
     ],
 )
-def test_who_writes_the_address_may_ask_for_less(store: str, mode: str | None) -> None:
+def test_sslmode_defaults_to_verify_full_for_remote_hosts(store: str, mode: str | None) -> None:
     assert Database(store)._settings.get("sslmode") == mode
 
 
-class Holds:
-    """A database with one piece of what a prober has measured."""
+class OneChunkDatabase:
+    """A fake database with one chunk of probe measurements."""
 
     def __init__(self, piece: bytes) -> None:
         self._piece = piece
@@ -67,9 +67,9 @@ class Holds:
 @pytest.mark.parametrize(
     "piece", [b"damaged", zlib.compress(b"\n" * (CHUNK_BYTES + 1))], ids=["damaged", "too long"]
 )
-def test_measurements_that_no_prober_has_written_stop_no_page(tmp_path: Path, piece: bytes) -> None:
-    """It had ended the looking at all clusters. A megabyte there can be a gigabyte unpacked."""
-    database: Any = Holds(piece)
+def test_corrupt_measurements_do_not_break_the_web_ui(tmp_path: Path, piece: bytes) -> None:
+    """This once stopped the polling of all clusters. One megabyte can decompress to a gigabyte."""
+    database: Any = OneChunkDatabase(piece)
     prober = FleetProber(config(cluster()), tmp_path, database, "shop")
     assert not UserImpact(prober).read()
     with pytest.raises(PawlError, match="measurements of shop are corrupt"):

@@ -1,4 +1,4 @@
-"""An object that the API takes and pawl cannot read costs nobody but its own namespace."""
+"""An object that the API accepts but pawl cannot parse affects only its own namespace."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ pytestmark = pytest.mark.anyio
 LONG = {"maxSurge": "00000000000025%"}
 UNUSED = {"type": "OnDelete", "rollingUpdate": {"maxSurge": "abc"}}
 YEAR_0 = {"metadata": {"deletionTimestamp": "0000-01-01T00:00:00Z"}}
-ODD = {
+UNPARSABLE = {
     "a long percentage": (
         "deployments",
         {"strategy": {"rollingUpdate": LONG}},
@@ -31,22 +31,22 @@ ODD = {
     "a year that only Go has": ("deployments", {"template": YEAR_0}),
     "a custom resource": ("rollouts", {"template": {"spec": {"volumes": 5}}}),
 }
-"""kube-apiserver 1.34 takes the first three; of the last it checks what its schema says."""
+"""kube-apiserver 1.34 accepts the first three, and checks the last only against its CRD schema."""
 
 
-class WithOne(Hostile):
-    """The cluster, whose pod has no controller, with one object of another namespace in a list."""
+class ClusterWithOddObject(Hostile):
+    """A cluster with a bare pod, and one unparsable object in another namespace."""
 
     def __init__(self, resource: str, spec: dict[str, Any]) -> None:
         super().__init__("x")
         self._objects[resource] = [{"metadata": {"name": "odd", "namespace": "eve"}, "spec": spec}]
 
 
-@pytest.mark.parametrize(("resource", "spec"), ODD.values(), ids=ODD)
-async def test_what_refuses_a_plan_is_found_beside_it(
+@pytest.mark.parametrize(("resource", "spec"), UNPARSABLE.values(), ids=UNPARSABLE)
+async def test_blocker_is_still_found_next_to_an_unparsable_object(
     resource: str, spec: dict[str, Any], tmp_path: Path
 ) -> None:
-    async with fake_api(tmp_path, WithOne(resource, spec)) as (_, kubeconfig):
+    async with fake_api(tmp_path, ClusterWithOddObject(resource, spec)) as (_, kubeconfig):
         client = KubeClient(kubeconfig, "", 30.0)
         facts = await ApiWorkloads(client).read()
         await client.aclose()

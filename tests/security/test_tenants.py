@@ -1,4 +1,4 @@
-"""What a tenant writes about itself reaches as far as its own things."""
+"""A tenant's objects cannot affect other tenants or stall pawl."""
 
 from __future__ import annotations
 
@@ -41,23 +41,23 @@ from support.hostile_input import soon
         '"eve@elsewhere.org,"@shop.example',
     ],
 )
-def test_an_owner_is_one_address_of_an_allowed_domain(owner: str) -> None:
-    """A mail server took the first of these for two, and wrote to both."""
+def test_owner_must_be_one_address_in_an_allowed_domain(owner: str) -> None:
+    """A mail server treated the first case as two addresses and sent to both."""
     mail = {"mail": ("shop.example",)}
     assert contacts_for("lea@shop.example", Ownership(), mail)[0].to == ("lea@shop.example",)
     assert contacts_for(owner, Ownership(), mail) == ()
 
 
 @pytest.mark.parametrize("method", ["evict", "surge"])
-def test_a_pod_that_ends_after_all_calendars_leaves_the_plan_an_end(method: Method) -> None:
-    """Else neither the plan nor the page of all clusters can name the day on which it is done."""
+def test_huge_grace_period_gives_a_bounded_prediction(method: Method) -> None:
+    """Otherwise neither the plan nor the fleet page could format the completion date."""
     shape = PodShape(grace=2.0**63, pre_stop=2.0**63, probe_delay_seconds=2.0**31)
     pod = Controller(kind="Deployment", namespace="ns", name="web", shape=shape, min_ready=2.0**31)
     times = predict_move_times(pod, method, (), 0, Pace())
     assert "1970-01" in format_local_time(times.seconds + times.gone, "UTC")
 
 
-NOTHING_GOES = Scenario(old=(), new=())
+NO_NODES = Scenario(old=(), new=())
 
 
 def deployment(namespace: str, name: str, notes: dict[str, str], app: str = "a") -> Controller:
@@ -70,16 +70,17 @@ def deployment(namespace: str, name: str, notes: dict[str, str], app: str = "a")
     )
 
 
-def test_workloads_that_all_depend_on_each_other_are_soon_in_order() -> None:
-    """A run orders them anew for each node, and renews no Lease meanwhile."""
+def test_fully_connected_dependency_graph_is_ordered_quickly() -> None:
+    """A run orders the workloads again for each node, and does not renew its Lease during that
+    time."""
     mesh = tuple(deployment("eve", f"d{i}", {DEPENDS_ON: "service/all"}) for i in range(100))
     front = Service(namespace="eve", name="all", selector=(("app", "a"),))
     with soon():
-        made = plan_pod_moves(Workloads(controllers=mesh, services=(front,)), NOTHING_GOES)
+        made = plan_pod_moves(Workloads(controllers=mesh, services=(front,)), NO_NODES)
     assert {len(w.cycle) for w in made.workloads} == {100}
 
 
-def test_a_long_list_of_dependencies_costs_no_more_in_a_large_cluster() -> None:
+def test_long_dependency_list_is_resolved_quickly_in_a_large_cluster() -> None:
     others = (deployment("shop", f"d{i}", {}) for i in range(2000))
     names = ",".join(f"shop/{i}" for i in range(20_000))
     with soon():
@@ -90,10 +91,10 @@ def test_a_long_list_of_dependencies_costs_no_more_in_a_large_cluster() -> None:
 
 @pytest.mark.parametrize("claim", ["policy", "sync wave"])
 @pytest.mark.parametrize(("namespace", "waits"), [("eve", False), ("shop", True)])
-def test_nobody_waits_for_a_stranger_who_says_that_he_is_needed(
+def test_workload_does_not_wait_for_a_self_declared_provider_in_another_namespace(
     claim: str, namespace: str, waits: bool
 ) -> None:
-    """No client moves, on any node, while a pod of its provider is not Ready."""
+    """While a provider has a pod that is not Ready, none of its clients move on any node."""
     web = deployment("shop", "web", {TRACKING: "shop:web"})
     first = {TRACKING: "shop:x", SYNC_WAVE: "-1"} if claim == "sync wave" else {}
     sick = deployment(namespace, "sick", first, app="sick")
@@ -108,13 +109,13 @@ def test_nobody_waits_for_a_stranger_who_says_that_he_is_needed(
         policies=(from_all,) if claim == "policy" else (),
         namespaces={"eve": {}, "shop": {}},
     )
-    before, after = plan_pod_moves(facts, NOTHING_GOES).workloads
+    before, after = plan_pod_moves(facts, NO_NODES).workloads
     assert (before.key, after.key, after.tier) == (sick.key, web.key, before.tier + 1)
     assert after.providers == ((sick.key,) if waits else ())
 
 
-def test_a_release_of_a_tenants_own_making_takes_no_gigabytes() -> None:
-    """60 MB of it are 100 kB in the Secret."""
+def test_oversized_helm_release_is_rejected_quickly() -> None:
+    """The 60 MB manifest compresses to 100 kB in the Secret."""
     head = "apiVersion: policy/v1beta1\nkind: PodSecurityPolicy\nmetadata: {name: a}\nspec: "
     with soon():
         found, unread = helm._lint_manifest(
@@ -124,12 +125,12 @@ def test_a_release_of_a_tenants_own_making_takes_no_gigabytes() -> None:
     assert [n.why for n in unread] == ["contains an object too large for the API server"]
 
 
-def test_a_sample_whose_square_is_infinite_is_none() -> None:
-    """It had ended the judging of all gates."""
+def test_sample_whose_square_overflows_is_dropped() -> None:
+    """Such a sample once aborted the evaluation of all metric checks."""
     assert finite((1.0, 2.0), (1e200, 3.0)) == ((2.0,), (3.0,))
 
 
-def test_a_program_that_is_made_to_be_read_for_ever() -> None:
+def test_oversized_go_build_info_is_rejected() -> None:
     assert go_build_info.client_go_minor(f"v{'9' * 5000}.0.0") == ""
     reading = go_build_info.read()
     next(reading)

@@ -1,6 +1,6 @@
-"""etcd is really built from Go modules: unmodified, verified, and with its caches gone afterwards.
+"""Builds etcd from unmodified, verified Go modules, and checks that the build caches are removed.
 
-About two minutes on two cores with empty caches; needs Go and a Go module proxy, nothing else.
+Takes about two minutes on two cores with empty caches. Requires only Go and a Go module proxy.
 """
 
 from __future__ import annotations
@@ -25,8 +25,8 @@ def test_etcd_is_built_from_modules_and_runs(tmp_path: Path) -> None:
         ArtifactsConfig(sources=("cache", "build")), environment={"PAWL_CACHE": str(tmp_path)}
     )
 
-    async def fetched() -> Artifact:
-        """Again where the proxy has not served a module: what is built must be whole."""
+    async def fetch_with_retries() -> Artifact:
+        """Fetch etcd, and retry if the build fails because the proxy did not serve a module."""
         for left in (2, 1, 0):
             try:
                 return await store.resolver.fetch("etcd", "3.6.14", progress=seen.append)
@@ -37,15 +37,15 @@ def test_etcd_is_built_from_modules_and_runs(tmp_path: Path) -> None:
         raise AssertionError("unreachable")
 
     async def run() -> None:
-        artifact = await fetched()
+        artifact = await fetch_with_retries()
         assert artifact.source == "build (Go modules)"
         etcd = artifact.file("etcd").path
-        said = subprocess.run([etcd, "--version"], capture_output=True, text=True, check=True)
-        assert said.stdout.startswith("etcd Version: 3.6.14\n")
+        result = subprocess.run([etcd, "--version"], capture_output=True, text=True, check=True)
+        assert result.stdout.startswith("etcd Version: 3.6.14\n")
         modules = subprocess.run(
             ["go", "version", "-m", etcd], capture_output=True, text=True, check=True
         ).stdout
-        # No replacement: every module is the published one, with the hash that go.sum vouches for.
+        # No module is replaced, so each one is the published version with the hash from go.sum.
         assert "=>" not in modules
         assert "go.etcd.io/etcd/server/v3\tv3.6.14\th1:" in modules
 

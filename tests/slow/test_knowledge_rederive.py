@@ -1,8 +1,8 @@
-"""The two newest minors derive again, from their own source, to the very same bytes.
+"""Regenerating the release data of the two newest minor versions gives identical bytes.
 
-Reads some 200 MB of Go module source (downloaded when it is not in the module cache) and compiles
-two small Go programs; about a minute on two cores, and two more when Kubernetes' API packages are
-compiled for the first time.
+Reads about 200 MB of Go module source, which is downloaded if it is not cached, and compiles two
+small Go binaries. Takes about a minute on two cores, plus two minutes the first time that the
+Kubernetes API packages are compiled.
 """
 
 from __future__ import annotations
@@ -25,14 +25,14 @@ pytestmark = pytest.mark.full
 
 
 @pytest.mark.parametrize("minor", NEWEST)
-def test_a_minor_derives_to_the_same_bytes(minor: int) -> None:
+def test_minor_version_extract_is_reproducible(minor: int) -> None:
     assert extract.encode(extract.minor(minor)) == extract.path(minor).read_bytes()
     document = openapi.load(sources.kubernetes(minor)["k8s.io/kubernetes"][1])
     assert openapi.schema(document) == history.at(history.load(), minor)
     assert scheme.kinds(sources.directories(minor)) == scheme.at(scheme.load(), minor)
 
 
-def test_etcds_flags_derive_to_the_same_bytes() -> None:
+def test_etcd_flag_extract_is_reproducible() -> None:
     line = max(sources.ETCD)
     assert (
         extract.encode(extract.etcd_flags(line))
@@ -40,21 +40,21 @@ def test_etcds_flags_derive_to_the_same_bytes() -> None:
     )
 
 
-def test_the_tables_build_to_the_same_bytes() -> None:
+def test_tables_are_reproducible() -> None:
     for name, data in built().items():
         assert (tables.DATA / name).read_bytes() == data, f"{name}: run `… tools.knowledge build`"
 
 
 @pytest.mark.parametrize("minor", NEWEST)
-def test_removed_kinds_are_absent_from_the_release_and_present_in_the_one_before(
+def test_removed_kinds_match_the_openapi_documents(
     minor: int,
 ) -> None:
-    """Against the releases' own OpenAPI documents, not against the extracts."""
+    """Compares with the releases' OpenAPI documents rather than with the extracts."""
 
     def kinds(n: int) -> set[str]:
         return set(openapi.kinds(openapi.load(sources.kubernetes(n)["k8s.io/kubernetes"][1])))
 
-    if minor == NEWEST[0]:  # the one before the oldest of them needs one source more
+    if minor == NEWEST[0]:  # Use the previous extract to avoid downloading a third release.
         before, after = set(extract.load(minor - 1)["kinds"]), kinds(minor)
     else:
         before, after = kinds(minor - 1), kinds(minor)
@@ -75,17 +75,17 @@ CONVERSIONS = [
     pair for pair, row in conversions.load().items() if row["minor"] == sources.LAST_MINOR
 ]
 PODS = ("Deployment", "DaemonSet", "StatefulSet", "ReplicaSet", "CronJob", "VolumeAttachment")
-"""Kinds with so many fields that trying each takes a minute; the objects below hold them too."""
+"""Kinds with so many fields that each takes a minute. The object test below covers them."""
 
 
-def test_what_changes_with_an_api_version_derives_again() -> None:
-    """By the defaulting and conversion functions of the newest release."""
+def test_api_version_differences_are_reproducible() -> None:
+    """Uses the defaulting and conversion functions of the newest release."""
     known, few = conversions.load(), [p for p in CONVERSIONS if not p.endswith(PODS)]
     assert conversions.differences(sources.LAST_MINOR, few) == {pair: known[pair] for pair in few}
 
 
-def test_fix_mends_only_what_the_newest_release_makes_the_same_of() -> None:
-    """As the fast test does with a small corpus, with ten times as many objects."""
+def test_fix_applies_only_to_objects_that_convert_unchanged() -> None:
+    """This is the same check as the fast test, with ten times as many objects."""
     objects = conversions.ask(sources.LAST_MINOR, "objects", "60", *CONVERSIONS)
     fixed = 0
     for old, to, same, finding in verdicts(objects):

@@ -1,4 +1,4 @@
-"""The real OpenTofu in Terraform's place."""
+"""Tests the Terraform provider with a real OpenTofu binary."""
 
 from __future__ import annotations
 
@@ -13,9 +13,8 @@ from support.terraform_module import Rig
 from support.terraform_plans import CASES, mismatched_cases
 
 TOFU = ("tofu",)
-OTHERWISE = ("the machine alone, by -target", "an action on another machine")
-"""Its plans do not say that something was left out, for which pawl never asks; and it has no
-actions."""
+UNSUPPORTED_CASES = ("the machine alone, by -target", "an action on another machine")
+"""OpenTofu plans do not flag `-target`, which pawl never uses, and OpenTofu has no actions."""
 ENCRYPTION = """
 key_provider "pbkdf2" "key" {
   passphrase = "correct horse battery staple"
@@ -32,11 +31,14 @@ pytestmark = pytest.mark.skipif(
 )
 
 
-def test_its_plans_get_the_same_answers() -> None:
-    assert mismatched_cases(tuple(n for n in tuple(CASES)[::4] if n not in OTHERWISE), TOFU) == {}
+def test_opentofu_plans_get_the_same_verdicts() -> None:
+    assert (
+        mismatched_cases(tuple(n for n in tuple(CASES)[::4] if n not in UNSUPPORTED_CASES), TOFU)
+        == {}
+    )
 
 
-def test_a_machine_is_made_anew_from_an_encrypted_state(tmp_path: Path) -> None:
+def test_machine_is_replaced_with_encrypted_state(tmp_path: Path) -> None:
     rig = Rig(tmp_path, TOFU, TF_ENCRYPTION=ENCRYPTION)
     rig.create_members("3.5.33")
     made = anyio.run(

@@ -1,4 +1,4 @@
-"""Who may look, approve and run: addresses and a trusted proxy's headers tell, nobody else."""
+"""Only the client address and a trusted proxy's headers determine who can view, approve and run."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def signed(name: str = "lea", groups: str = "staff") -> dict[str, str]:
         ("staff, leads", {"look", "approve", "operate"}),
     ],
 )
-def test_groups_give_roles(groups: str, roles: set[str]) -> None:
+def test_groups_grant_roles(groups: str, roles: set[str]) -> None:
     who = visitor("10.0.0.5", signed(groups=groups), PAGE)
     assert (who.name, who.roles) == ("lea", roles)
 
@@ -39,34 +39,34 @@ def test_groups_give_roles(groups: str, roles: set[str]) -> None:
 @pytest.mark.parametrize(
     ("client", "headers"),
     [
-        ("10.0.0.99", signed(groups="leads")),  # not the proxy: its headers are nobody's
+        ("10.0.0.99", signed(groups="leads")),  # Not the proxy, so its headers are ignored.
         ("10.0.0.5", signed(groups="guests")),
         ("10.0.0.5", signed(name="")),
         ("10.0.0.5", {}),
         ("", signed(groups="leads")),
         ("testclient", signed(groups="leads")),
-        ("127.0.0.1", {"host": "evil.example"}),  # a name that was made to lead here
+        ("127.0.0.1", {"host": "evil.example"}),  # DNS rebinding.
         ("127.0.0.1", {"host": "evil.example:8484"}),
         ("127.0.0.1", {"host": "127.0.0.1.evil.example"}),
         ("127.0.0.1", {}),
     ],
 )
-def test_who_may_not_even_look(client: str, headers: dict[str, str]) -> None:
+def test_unauthorized_clients_cannot_view(client: str, headers: dict[str, str]) -> None:
     with pytest.raises(Forbidden):
         visitor(client, headers, PAGE)
 
 
 @pytest.mark.parametrize("header", [b"X-Forwarded-User", b"x-forwarded-groups"])
-def test_a_header_that_came_twice_is_nobodys(header: bytes) -> None:
-    """The proxy has added its own to what the browser wrote, which stands first."""
+def test_duplicate_identity_header_is_rejected(header: bytes) -> None:
+    """The proxy appended its header after one that the browser sent."""
     sent = [(header, b"leads"), *((k.encode(), v.encode()) for k, v in signed().items())]
     with pytest.raises(Forbidden, match="Configure the proxy to replace it"):
         access.authenticate("10.0.0.5", Headers(raw=[(k.lower(), v) for k, v in sent]), PAGE)
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1:8484", "localhost:8484", "[::1]:8484", "localhost"])
-def test_this_machine_may_look_and_nothing_else(host: str) -> None:
-    """Whatever headers somebody there writes."""
+def test_loopback_client_is_read_only(host: str) -> None:
+    """The identity headers of a loopback client are ignored."""
     who = visitor("127.0.0.1", signed(groups="leads") | {"host": host}, WebUiConfig())
     assert (who.name, who.roles) == ("", {"look"})
 
@@ -86,7 +86,7 @@ def test_loopback_is_not_exempt_when_there_is_a_proxy() -> None:
 
 
 @pytest.mark.parametrize("site", ["cross-site", "same-site", "none", None])
-def test_an_order_from_another_page_is_refused(site: str | None) -> None:
+def test_cross_origin_request_is_rejected(site: str | None) -> None:
     check_origin({"sec-fetch-site": "same-origin"})
     with pytest.raises(Forbidden, match="did not come from the web UI"):
         check_origin({"sec-fetch-site": site} if site else {})
@@ -103,22 +103,24 @@ def test_an_order_from_another_page_is_refused(site: str | None) -> None:
         ("leads", ["root@runner"], "The author of this plan is unknown"),
     ],
 )
-def test_who_may_approve(groups: str, makers: list[str] | None, barred: str) -> None:
+def test_approval_requires_the_role_and_a_different_known_author(
+    groups: str, makers: list[str] | None, barred: str
+) -> None:
     found = permissions_for(visitor("10.0.0.5", signed(groups=groups), PAGE), None, makers)
     assert found.operate
     assert barred in found.barred
     assert bool(found.barred) == bool(barred)
 
 
-def test_a_name_that_is_not_ascii_is_the_same_person() -> None:
-    """Else whoever made a plan could approve it too."""
+def test_non_ascii_name_matches_the_plan_author() -> None:
+    """Otherwise the author of a plan could also approve it."""
     sent = signed("josé@example.com".encode().decode("latin-1"), "leads")
     who = visitor("10.0.0.5", sent, PAGE)
     assert who.name == "josé@example.com"
     assert permissions_for(who, None, ["José@laptop"]).barred
 
 
-def test_a_wave_narrows_who_approves() -> None:
+def test_wave_restricts_its_approvers() -> None:
     prod = Wave(name="prod", clusters=("*",), approve=("sre",))
     for groups, barred in (("leads", "Plans in prod must be approved by sre."), ("leads, sre", "")):
         who = visitor("10.0.0.5", signed(groups=groups), PAGE)

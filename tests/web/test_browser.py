@@ -1,6 +1,6 @@
-"""The page in a real browser: it keeps itself up to date, works without scripts, shuts nobody out.
+"""In a real browser, the web UI updates live, works without scripts and is accessible.
 
-`make pictures` keeps what this sees for the documentation.
+`make pictures` saves the screenshots from these tests for the documentation.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ PHONE = {"width": 390, "height": 800}
 
 
 class Fleet:
-    """`pawl serve` over some clusters, and a browser whose proxy says that it is lea's."""
+    """`pawl serve` with several clusters, and a browser that is signed in as lea."""
 
     def __init__(self, at: Path, url: str, browser: Browser, sites: dict[str, Site]) -> None:
         self.at, self.url, self.browser, self.sites = at, url, browser, sites
@@ -71,8 +71,8 @@ def fleet(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Fleet]:
         server.wait()
 
 
-def test_every_view_is_open_to_everybody_light_and_dark_and_on_a_phone(fleet: Fleet) -> None:
-    """No barrier that axe knows, nothing that the policy refuses, nothing wider than the screen."""
+def test_views_are_accessible_in_light_dark_and_phone_layouts(fleet: Fleet) -> None:
+    """Checks for axe violations, Content Security Policy errors and horizontal overflow."""
     browser, pays = fleet.browser, fleet.sites["prod-pay-1"]
     pictures = Path(os.environ.get("PICTURES") or fleet.at)
     views = {
@@ -98,7 +98,7 @@ def test_every_view_is_open_to_everybody_light_and_dark_and_on_a_phone(fleet: Fl
     assert browser.complaints() == []
 
 
-def test_what_changes_shows_itself_and_what_is_typed_stays(fleet: Fleet) -> None:
+def test_live_updates_preserve_typed_input(fleet: Fleet) -> None:
     browser, crm = fleet.browser, fleet.sites["prod-crm-2"]
     browser.open(f"{fleet.url}/cluster/prod-crm-2")
     browser.type("[action$=pause] [name=why]", "half a sen")
@@ -113,7 +113,7 @@ def test_what_changes_shows_itself_and_what_is_typed_stays(fleet: Fleet) -> None
     assert browser.complaints() == []
 
 
-def test_a_plan_is_approved_without_any_script(fleet: Fleet) -> None:
+def test_plan_can_be_approved_without_javascript(fleet: Fleet) -> None:
     pays = fleet.sites["prod-pay-1"]
     with driver() as address:
         browser = Browser(address, scripts=False)

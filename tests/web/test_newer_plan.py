@@ -1,4 +1,4 @@
-"""Somebody makes another plan, only to look: the approved one keeps its turn."""
+"""Creating a newer plan does not displace the plan that is already approved."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def newer(site: Site) -> Plan:
     return plan
 
 
-def test_a_newer_plan_takes_the_approved_ones_turn_only_once_it_is_approved(tmp_path: Path) -> None:
+def test_newer_plan_replaces_the_approved_plan_only_after_approval(tmp_path: Path) -> None:
     site = Site(tmp_path, "dev-1").planned().approved()
     other, fleet = newer(site), load_fleet(fleet_yaml(tmp_path, ["dev"]))
 
@@ -45,16 +45,16 @@ def test_a_newer_plan_takes_the_approved_ones_turn_only_once_it_is_approved(tmp_
         site.approved()
 
 
-def test_a_wave_that_was_planned_anew_is_approved_anew(tmp_path: Path) -> None:
-    """What `pawl fleet approve` shows are the newest plans, though older ones are approved."""
+def test_replanned_wave_needs_a_new_approval(tmp_path: Path) -> None:
+    """`pawl fleet approve` shows the newest plans even if older ones are approved."""
     site = Site(tmp_path, "dev-1").planned().approved("plan", "control-plane-finish")
     other, fleet = newer(site), load_fleet(fleet_yaml(tmp_path, ["dev"]))
     found = anyio.run(pending_approvals, fleet, fleet.waves[0], ["plan"])
     assert [each.plan for each in found.plans] == [other]
 
 
-def test_points_of_no_return_are_approved_of_the_plan_that_runs_next(tmp_path: Path) -> None:
-    """Those of the newer plan were, and the run stopped in the night."""
+def test_points_of_no_return_are_approved_for_the_plan_that_runs_next(tmp_path: Path) -> None:
+    """Regression test: the approval went to the newer plan, and the run stopped overnight."""
     site = Site(tmp_path, "dev-1").planned().approved()
     newer(site)
     fleet = load_fleet(fleet_yaml(tmp_path, ["dev"]))
@@ -62,8 +62,8 @@ def test_points_of_no_return_are_approved_of_the_plan_that_runs_next(tmp_path: P
     assert [each.plan for each in found.plans] == [site.plan]
 
 
-def test_a_new_plan_takes_the_place_of_one_that_an_older_pawl_made(tmp_path: Path) -> None:
-    """ "Make a new plan", the fleet said, and nobody could approve the one that was made."""
+def test_new_plan_replaces_a_plan_with_an_old_schema(tmp_path: Path) -> None:
+    """Regression test: pawl requested a new plan, but the new plan could not be approved."""
     site = Site(tmp_path, "dev-1")
     plan = site.plan
     site.with_old_plan_schema().planned().approved()
@@ -82,7 +82,7 @@ def test_a_new_plan_takes_the_place_of_one_that_an_older_pawl_made(tmp_path: Pat
     assert ([each.plan for each in found.plans], found.left_out) == ([plan], ())
 
 
-def test_a_newer_plan_of_another_pawl_leaves_out_its_cluster_alone(tmp_path: Path) -> None:
+def test_newer_plan_with_an_old_schema_excludes_only_its_cluster(tmp_path: Path) -> None:
     site, other = Site(tmp_path, "dev-1").planned().approved(), Site(tmp_path, "dev-2").planned()
     site.with_old_plan_schema().planned()
     fleet = load_fleet(fleet_yaml(tmp_path, ["dev"]))
@@ -92,8 +92,8 @@ def test_a_newer_plan_of_another_pawl_leaves_out_its_cluster_alone(tmp_path: Pat
     assert left.startswith("dev-1: ")
 
 
-def test_a_newer_plan_is_shown_and_approved_on_the_page(tmp_path: Path) -> None:
-    """The approved one may be refused by now, for the cluster has changed."""
+def test_newer_plan_is_shown_and_approved_in_the_web_ui(tmp_path: Path) -> None:
+    """The approved plan may no longer be valid if the cluster has changed."""
     site = Site(tmp_path, "dev-1").planned().approved()
     other, launcher = newer(site), RecordingLauncher()
     form = {"plan": other.digest, "name": "plan"}
@@ -122,8 +122,8 @@ def test_a_newer_plan_is_shown_and_approved_on_the_page(tmp_path: Path) -> None:
     anyio.run(go)
 
 
-def test_no_newer_plan_is_offered_of_a_cluster_that_is_skipped(tmp_path: Path) -> None:
-    """ "It replaces the approved plan , which is approved", the page said."""
+def test_newer_plan_is_not_offered_for_a_skipped_cluster(tmp_path: Path) -> None:
+    """Regression test: the page claimed that the plan replaced an approved plan with no digest."""
     other = newer(Site(tmp_path, "dev-1").planned().approved())
     file = fleet_yaml(tmp_path, ["dev"], trusted_proxies=["10.0.0.5"])
     file.write_text(file.read_text() + "skip: [{cluster: dev-1, reason: gone}]")

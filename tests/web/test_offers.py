@@ -1,4 +1,4 @@
-"""What the page says follows an order: what it starts, and when."""
+"""The web UI describes what each action starts, and when."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ HOUR = 3600.0
 PLAN = healthy_cluster_plan()
 FIRST, SECOND = (s.id for s in PLAN.steps[:2])
 APPROVED = RunState(approvals=((PLAN.digest, "plan"),))
-BEGUN = replace(
+STARTED = replace(
     APPROVED,
     run="r",
     plan=PLAN.digest,
@@ -41,17 +41,17 @@ BEGUN = replace(
 
 
 MISSING = Wait(approvals.plan_blocker(PLAN, RunState(), PolicyConfig()))
-"""What a campaign answers while nothing but the approval is missing."""
+"""The campaign's decision when only the approval is missing."""
 
 
 def situation(view: RunState, *, alive: bool = False, **more: object) -> ActionContext:
-    stands = status_of_plan(PLAN, view, NOW, PolicyConfig(), alive=alive or bool(view.outcome))
+    status = status_of_plan(PLAN, view, NOW, PolicyConfig(), alive=alive or bool(view.outcome))
     given: dict[str, object] = {
         "when": Forecast(begins=NOW, ends=NOW + HOUR),
         "alive": alive,
         **more,
     }
-    return ActionContext(plan=PLAN, view=view, standing=stands, now=NOW, **given)  # type: ignore[arg-type]
+    return ActionContext(plan=PLAN, view=view, standing=status, now=NOW, **given)  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize(
@@ -67,41 +67,41 @@ def situation(view: RunState, *, alive: bool = False, **more: object) -> ActionC
             "The run starts immediately",
         ),
         (situation(APPROVED, workers=True), ["run-now"], "The run starts immediately"),
-        (situation(BEGUN, alive=True), ["pause", "abort"], f"pawl finishes {SECOND} first"),
-        (situation(BEGUN), ["run", "abort"], "No process is running yet."),
+        (situation(STARTED, alive=True), ["pause", "abort"], f"pawl finishes {SECOND} first"),
+        (situation(STARTED), ["run", "abort"], "No process is running yet."),
         (
-            situation(replace(BEGUN, outcome="failed", outcome_why="The disk is full.")),
+            situation(replace(STARTED, outcome="failed", outcome_why="The disk is full.")),
             ["resume", "abort"],
             f"resumes with {SECOND}, after 1 of {len(PLAN.steps)} steps",
         ),
         (
-            situation(replace(BEGUN, outcome="interrupted", outcome_why="Ctrl-C."), workers=True),
+            situation(replace(STARTED, outcome="interrupted", outcome_why="Ctrl-C."), workers=True),
             ["resume", "abort"],
             "after 1 of",
         ),
         (
-            situation(replace(BEGUN, paused="Lunch.", paused_by="ana"), alive=True),
+            situation(replace(STARTED, paused="Lunch.", paused_by="ana"), alive=True),
             ["resume", "abort"],
             "after 1 of",
         ),
         (
-            situation(replace(BEGUN, outcome="waiting"), when=LATER),
-            ["run-now", "abort"],  # a process waits already
+            situation(replace(STARTED, outcome="waiting"), when=LATER),
+            ["run-now", "abort"],  # A process is already waiting.
             "The run starts immediately",
         ),
         (
-            situation(replace(BEGUN, paused="Lunch.", paused_by="ana"), when=LATER),
-            ["resume", "abort"],  # an order to run now lifts no pause
+            situation(replace(STARTED, paused="Lunch.", paused_by="ana"), when=LATER),
+            ["resume", "abort"],  # "Run now" does not resume a paused run.
             "after 1 of",
         ),
         (
-            situation(replace(BEGUN, aborted="No.", aborted_by="ana"), when=LATER),
-            ["run", "abort"],  # no window holds an abort
+            situation(replace(STARTED, aborted="No.", aborted_by="ana"), when=LATER),
+            ["run", "abort"],  # Maintenance windows do not delay an abort.
             "No process is running yet.",
         ),
     ],
 )
-def test_each_order_that_makes_sense_says_what_follows(
+def test_available_actions_describe_their_effect(
     of: ActionContext, orders: list[str], said: str
 ) -> None:
     found = action_buttons(of)
@@ -131,28 +131,28 @@ def test_each_order_that_makes_sense_says_what_follows(
         (False, StartNow(), False, "Approving does not start the run"),
     ],
 )
-def test_an_approval_says_what_it_starts(
+def test_approval_describes_what_it_starts(
     launched: bool, decision: StartDecision | None, starts: bool, said: str
 ) -> None:
     of = situation(RunState(), launched=launched, decision=decision, starts=starts)
     assert said in describe_approval(of)
 
 
-def test_who_approves_is_told_when_the_window_closes() -> None:
-    """Past a point of no return, the cluster may stand still until the next night."""
+def test_approver_sees_when_the_window_closes() -> None:
+    """After a point of no return, the upgrade may have to wait for the next window."""
     fits = Forecast(begins=NOW, ends=NOW + HOUR, closes=NOW + 2 * HOUR)
     late = replace(fits, closes=NOW + HOUR / 2, again=NOW + 24 * HOUR, ends=NOW + 25 * HOUR)
-    assert situation(BEGUN, alive=True, when=fits).times == (
+    assert situation(STARTED, alive=True, when=fits).times == (
         "resumes immediately, done by about 09:00 UTC; it must stop by 10:00 UTC"
     )
-    assert situation(BEGUN, alive=True, when=late).times == (
+    assert situation(STARTED, alive=True, when=late).times == (
         "resumes immediately, must stop by 08:30 UTC, and resumes Sat 08:00 UTC, "
         "done by about Sat 09:00 UTC"
     )
 
 
-def test_a_plan_whose_turn_has_not_come_tells_when_it_does(tmp_path: Path) -> None:
-    """`pawl fleet plan` knew it, and who approved the plan on the page did not."""
+def test_queued_plan_shows_its_scheduled_start(tmp_path: Path) -> None:
+    """Regression test: `pawl fleet plan` showed the start time, but the web UI did not."""
     Site(tmp_path, "dev-1").planned().approved()
     prod = Site(tmp_path, "prod-1").planned()
     board = board_of(tmp_path, ["dev", "prod"])
@@ -172,8 +172,8 @@ def test_a_plan_whose_turn_has_not_come_tells_when_it_does(tmp_path: Path) -> No
     anyio.run(go)
 
 
-def test_a_plan_tells_before_what_its_run_stops(tmp_path: Path) -> None:
-    """The page said so of each point of no return, also where `policy.approvals` asks for none."""
+def test_plan_lists_the_steps_that_need_another_approval(tmp_path: Path) -> None:
+    """Regression test: the page listed points of no return that `policy.approvals` did not gate."""
     site = Site(tmp_path, "shop")
     own = [replace(s, approval="") if s.approval == "etcd-last-member" else s for s in PLAN.steps]
 

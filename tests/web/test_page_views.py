@@ -1,4 +1,4 @@
-"""What the page says and does, asked as a browser asks, over journals on disk."""
+"""Tests the web UI's pages and actions through HTTP requests, with journals on disk."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ from support.fleet import (
 )
 
 
-def test_what_needs_somebody_comes_first_with_its_sentence(tmp_path: Path) -> None:
+def test_clusters_that_need_attention_are_listed_first_with_a_reason(tmp_path: Path) -> None:
     Site(tmp_path, "a-idle")
     Site(tmp_path, "b-done").with_completed_run()
     Site(tmp_path, "c-works").planned().approved().with_started_run(3).with_wait_reason(
@@ -85,7 +85,7 @@ def test_what_needs_somebody_comes_first_with_its_sentence(tmp_path: Path) -> No
     anyio.run(go)
 
 
-def test_a_plan_is_approved_by_name_with_a_reason_and_run(tmp_path: Path) -> None:
+def test_approval_records_the_user_and_reason_and_starts_the_run(tmp_path: Path) -> None:
     site, launcher = Site(tmp_path, "shop").planned(), RecordingLauncher()
 
     async def go() -> None:
@@ -106,8 +106,8 @@ def test_a_plan_is_approved_by_name_with_a_reason_and_run(tmp_path: Path) -> Non
     assert launcher.runs == [site.plan.digest]
 
 
-def test_who_made_a_plan_does_not_approve_it(tmp_path: Path) -> None:
-    """Where the team says so; and a wave says whose approval counts."""
+def test_plan_author_cannot_approve_with_the_two_person_rule(tmp_path: Path) -> None:
+    """The rule applies only if it is configured."""
     site = Site(tmp_path, "shop").planned()
     form = {"plan": site.plan.digest, "name": "plan"}
 
@@ -133,7 +133,7 @@ def test_who_made_a_plan_does_not_approve_it(tmp_path: Path) -> None:
     anyio.run(partial(go, "", two_people=False))
 
 
-def test_a_row_reads_of_a_run_that_is_over_only_how_it_ended(tmp_path: Path) -> None:
+def test_finished_run_is_summarized_without_reading_all_events(tmp_path: Path) -> None:
     site = Site(tmp_path, "shop").with_completed_run()
     with closing(sqlite3.connect(site.state / "journal.db")) as db:
         db.execute("DROP TRIGGER events_keep")
@@ -147,7 +147,7 @@ def test_a_row_reads_of_a_run_that_is_over_only_how_it_ended(tmp_path: Path) -> 
     assert (seen.standing.kind, seen.standing.why) == ("done", "All done.")
 
 
-def test_orders_go_through_the_journal_of_the_run(tmp_path: Path) -> None:
+def test_commands_are_written_to_the_run_journal(tmp_path: Path) -> None:
     site, launcher = (
         Site(tmp_path, "shop").planned().approved().with_started_run(3),
         RecordingLauncher(),
@@ -165,7 +165,7 @@ def test_orders_go_through_the_journal_of_the_run(tmp_path: Path) -> None:
             old = await client.post("/cluster/shop/resume", data=form)
             assert (old.status_code, "has been resumed since" in old.text) == (409, True)
             assert read_run_state(site.journal, site.run).paused, (
-                "for another reason than that page shows"
+                "the run was paused again for a different reason"
             )
             other = await client.post("/cluster/shop/abort", data=form | {"run": "run-before"})
             assert (other.status_code, "run has changed since" in other.text) == (409, True)
@@ -173,7 +173,7 @@ def test_orders_go_through_the_journal_of_the_run(tmp_path: Path) -> None:
             assert read_run_state(site.journal, site.run).aborted_by == "lea"
 
     anyio.run(go)
-    assert launcher.runs == [], "the process that runs it reads the journal"
+    assert launcher.runs == [], "the active runner reads commands from the journal"
 
 
 @pytest.mark.parametrize(
@@ -187,7 +187,7 @@ def test_orders_go_through_the_journal_of_the_run(tmp_path: Path) -> None:
         ({}, {"why": "x" * 20_000}, 413),
     ],
 )
-def test_an_approval_that_is_refused_changes_nothing(
+def test_rejected_approval_changes_nothing(
     tmp_path: Path, headers: dict[str, str], form: dict[str, str], status: int
 ) -> None:
     site = Site(tmp_path, "shop").planned()
@@ -202,9 +202,9 @@ def test_an_approval_that_is_refused_changes_nothing(
     assert site.journal.events("") == ()
 
 
-def test_a_run_that_ends_before_it_begins_is_told_with_its_words(tmp_path: Path) -> None:
-    """Its journal has not begun: the page had said "It may begin now", for ever."""
-    site = Site(tmp_path, "shop").planned().approved()  # none of its keys is there
+def test_runner_that_exits_before_starting_shows_its_error(tmp_path: Path) -> None:
+    """Regression test: without journal events, the page showed the run as ready indefinitely."""
+    site = Site(tmp_path, "shop").planned().approved()  # None of its credential files exist.
 
     async def go() -> None:
         launcher = Launcher()
@@ -228,8 +228,8 @@ def test_a_run_that_ends_before_it_begins_is_told_with_its_words(tmp_path: Path)
     anyio.run(go)
 
 
-def test_what_was_started_is_not_offered_again(tmp_path: Path) -> None:
-    """It waits for its window, so its journal says nothing yet."""
+def test_start_is_not_offered_while_a_runner_is_launched(tmp_path: Path) -> None:
+    """The runner is waiting for its window, so the journal has no events yet."""
     site = Site(tmp_path, "shop").planned().approved()
 
     async def go() -> None:
@@ -241,7 +241,7 @@ def test_what_was_started_is_not_offered_again(tmp_path: Path) -> None:
     anyio.run(go)
 
 
-def test_all_mistakes_of_a_fleet_are_told_at_once(tmp_path: Path) -> None:
+def test_all_fleet_config_errors_are_reported_together(tmp_path: Path) -> None:
     page = {"listen": "nowhere", "trusted_proxies": ["proxy"], "aprove": ["x"]}
     file = fleet_yaml(tmp_path, (), url="https://ops.example/pawl/", two_people=True, **page)
     with pytest.raises(ConfigError) as caught:
@@ -261,8 +261,8 @@ def test_all_mistakes_of_a_fleet_are_told_at_once(tmp_path: Path) -> None:
         load_fleet(fleet_yaml(tmp_path, approve=["leads"]))
 
 
-def test_a_campaign_holds_back_what_is_not_its_turn(tmp_path: Path) -> None:
-    """But for an order to run now, which needs a reason."""
+def test_campaign_blocks_a_run_before_its_turn(tmp_path: Path) -> None:
+    """ "Run now" overrides the campaign, but requires a reason."""
     site, launcher = Site(tmp_path, "shop").planned().approved(), RecordingLauncher()
 
     async def go() -> None:
@@ -270,7 +270,7 @@ def test_a_campaign_holds_back_what_is_not_its_turn(tmp_path: Path) -> None:
         async with client_with_decisions(tmp_path, launcher, shop=turn) as client:
             page = (await client.get("/")).text
             assert "dev-1 of dev comes before." in page
-            assert "Done by about" not in page, "nobody knows when its turn comes"
+            assert "Done by about" not in page, "the start time is unknown"
             form = {"plan": site.plan.digest}
             refused = await client.post("/cluster/shop/run", data=form)
             assert (refused.status_code, launcher.runs) == (409, [])
@@ -282,8 +282,9 @@ def test_a_campaign_holds_back_what_is_not_its_turn(tmp_path: Path) -> None:
     anyio.run(go)
 
 
-def test_an_approval_counts_at_once_though_the_campaign_was_asked_before(tmp_path: Path) -> None:
-    """For 20 s the page had asked for it again, and refused to start what was approved."""
+def test_approval_takes_effect_before_the_next_campaign_decision(tmp_path: Path) -> None:
+    """Regression test: for 20 s the page still required the approval and would not start the
+    run."""
     site, launcher = Site(tmp_path, "dev").planned(), RecordingLauncher()
     board = board_of(tmp_path, ["dev"], starts=True)
 
@@ -307,7 +308,7 @@ SUGGESTED = re.compile(r"\bpawl (?:approve|resume|rollback|run|report|abort)\b[^
 
 
 @pytest.mark.parametrize("stands", ["approval", "stopped", "failed", "waits"])
-def test_a_command_on_the_page_works_as_it_is_copied(tmp_path: Path, stands: str) -> None:
+def test_suggested_commands_include_the_config_path(tmp_path: Path, stands: str) -> None:
     site = Site(tmp_path, "shop").planned()
     if stands != "approval":
         site.approved()
@@ -329,8 +330,8 @@ def test_a_command_on_the_page_works_as_it_is_copied(tmp_path: Path, stands: str
     anyio.run(go)
 
 
-def test_times_are_those_of_the_fleets_windows(tmp_path: Path) -> None:
-    """With their day and zone: a run lasts for nights, and who reads of it may be elsewhere."""
+def test_times_use_the_time_zone_of_the_fleet_windows(tmp_path: Path) -> None:
+    """Times include the day and zone, because a run can span nights and users may be elsewhere."""
     Site(tmp_path, "shop").planned().approved().with_started_run(3).with_probe_results()
     file = fleet_yaml(tmp_path, ["shop"])
     window = {"rule": "FREQ=DAILY", "lasts": 90_000, "zone": "Asia/Kolkata"}
@@ -352,7 +353,7 @@ def test_times_are_those_of_the_fleets_windows(tmp_path: Path) -> None:
     anyio.run(go)
 
 
-def test_a_cluster_whose_file_has_a_mistake_is_shown_and_takes_no_orders(tmp_path: Path) -> None:
+def test_cluster_with_an_invalid_config_is_shown_but_accepts_no_commands(tmp_path: Path) -> None:
     site, launcher = (
         Site(tmp_path, "shop").planned().approved().with_started_run(3, alive=False),
         RecordingLauncher(),
@@ -372,7 +373,7 @@ def test_a_cluster_whose_file_has_a_mistake_is_shown_and_takes_no_orders(tmp_pat
     anyio.run(go)
 
 
-def test_nothing_begins_before_its_turn_while_the_campaign_cannot_be_read(tmp_path: Path) -> None:
+def test_no_new_run_starts_without_a_campaign_decision(tmp_path: Path) -> None:
     dev, prod = (Site(tmp_path, name).planned().approved() for name in ("dev", "prod"))
     dev.with_started_run(3, alive=False)
     launcher = RecordingLauncher()
@@ -383,12 +384,12 @@ def test_nothing_begins_before_its_turn_while_the_campaign_cannot_be_read(tmp_pa
             assert (refused.status_code, launcher.runs) == (409, [])
             assert "No scheduling decision is available" in refused.text
             await client.post("/cluster/dev/run", data={"plan": dev.plan.digest, "run": dev.run})
-            assert launcher.runs == [dev.run], "what has begun goes on"
+            assert launcher.runs == [dev.run], "a run that has started can resume"
 
     anyio.run(go)
 
 
-def test_what_holds_the_next_wave_is_accepted_on_the_page(tmp_path: Path) -> None:
+def test_promotion_blocker_can_be_accepted_in_the_web_ui(tmp_path: Path) -> None:
     dev = Site(tmp_path, "dev").with_completed_run()
     Site(tmp_path, "prod").planned().approved()
     data = '["3 requests of api new failed."]'
@@ -426,7 +427,7 @@ def test_streams_are_limited_per_user_and_need_a_known_cluster(tmp_path: Path) -
         application(board, RecordingLauncher(), stream_lifetime=600), client=("10.0.0.5", 1)
     )
 
-    async def go() -> None:
+    async def run() -> None:
         await board.poll()
         async with httpx2.AsyncClient(
             transport=proxy, base_url="https://pawl", headers=LEA
@@ -440,11 +441,11 @@ def test_streams_are_limited_per_user_and_need_a_known_cluster(tmp_path: Path) -
                     streams.cancel_scope.cancel()
             assert (await client.get("/live/cluster/none")).status_code == 404
 
-    anyio.run(go)
+    anyio.run(run)
 
 
-def test_a_stream_ends_so_that_who_has_lost_access_sees_nothing_new(tmp_path: Path) -> None:
-    """The proxy says with each request who is signed in; of an open one pawl hears nothing."""
+def test_stream_ends_so_that_revoked_users_get_no_updates(tmp_path: Path) -> None:
+    """The proxy authenticates each request, so pawl cannot see a revocation during a stream."""
     site = Site(tmp_path, "shop").planned()
     board = Dashboard.from_fleet(
         load_fleet(fleet_yaml(tmp_path, trusted_proxies=["10.0.0.5"], look=["leads"]))
@@ -463,7 +464,7 @@ def test_a_stream_ends_so_that_who_has_lost_access_sees_nothing_new(tmp_path: Pa
                 assert "<hx-partial" in told
                 known = {"Last-Event-ID": re.findall("^id: (.+)$", told, re.MULTILINE)[-1]}
                 again = await client.get(f"/live{path}", headers=known)
-                assert "<hx-partial" not in again.text, "it has that already"
+                assert "<hx-partial" not in again.text, "the client already has this update"
                 gone = {"X-Forwarded-Groups": "guests"}
                 assert (await client.get(f"/live{path}", headers=gone)).status_code == 403
         await board.clusters["shop"].aclose()
@@ -471,7 +472,7 @@ def test_a_stream_ends_so_that_who_has_lost_access_sees_nothing_new(tmp_path: Pa
     anyio.run(go)
 
 
-def test_an_old_answer_of_the_campaign_does_not_count_once_it_cannot_be_read(
+def test_stale_campaign_decision_is_discarded_when_the_config_is_unreadable(
     tmp_path: Path,
 ) -> None:
     site = Site(tmp_path, "dev").planned().approved()
@@ -491,7 +492,7 @@ def test_an_old_answer_of_the_campaign_does_not_count_once_it_cannot_be_read(
     anyio.run(decided, NOT_SCHEDULED_YET)
 
 
-def test_the_page_goes_by_what_fleet_yaml_says_and_tells_its_mistakes(tmp_path: Path) -> None:
+def test_fleet_config_is_reloaded_and_its_errors_are_shown(tmp_path: Path) -> None:
     Site(tmp_path, "dev")
     read = partial(load_fleet, fleet_yaml(tmp_path, ["dev", "prod"]))
     board = Dashboard.from_fleet(read())
@@ -525,13 +526,13 @@ def test_the_page_goes_by_what_fleet_yaml_says_and_tells_its_mistakes(tmp_path: 
 
 
 class Unreadable(DashboardCluster):
-    """A cluster that cannot be opened, for a reason that pawl does not know."""
+    """A cluster that fails to open with an unexpected error."""
 
     async def open(self) -> None:
         raise OSError(24, "Too many open files")
 
 
-def test_an_unexpected_error_stops_neither_the_looking_nor_the_campaign(tmp_path: Path) -> None:
+def test_unexpected_error_does_not_stop_polling_or_scheduling(tmp_path: Path) -> None:
     class Fails(RecordingLauncher):
         def run(self, config: Path, state_dir: Path, plan_or_run: str) -> None:
             super().run(config, state_dir, plan_or_run)
@@ -551,15 +552,15 @@ def test_an_unexpected_error_stops_neither_the_looking_nor_the_campaign(tmp_path
             with anyio.fail_after(60):
                 while not launcher.runs or boards[0].clusters["dev"].standing.kind != "waiting":
                     await anyio.sleep(0.01)
-            await anyio.sleep(0)  # an error would end the group by now
+            await anyio.sleep(0)  # An unhandled error would have ended the group by now.
             group.cancel_scope.cancel()
 
     anyio.run(go)
     assert "Too many open files" in boards[0].clusters["broken"].standing.why
 
 
-def test_the_page_may_open_as_many_files_as_its_user(tmp_path: Path) -> None:
-    """A fleet's journals need three each: 335 clusters are more than the usual 1,024."""
+def test_server_raises_its_open_file_limit(tmp_path: Path) -> None:
+    """Each journal needs three file descriptors, so 335 clusters exceed the default of 1,024."""
     file = Site(tmp_path, "dev").file
     serve = [sys.executable, "-m", "pawl", "serve", str(file), "--listen", "127.0.0.1:0"]
     few = ["sh", "-c", 'ulimit -Sn 64; exec "$@"', "sh", *serve]
@@ -571,11 +572,12 @@ def test_the_page_may_open_as_many_files_as_its_user(tmp_path: Path) -> None:
         finally:
             server.terminate()
     assert soft == hard
-    assert server.returncode == 0, "systemd takes another code for a failure"
+    assert server.returncode == 0, "systemd treats any other code as a failure"
 
 
-def test_what_a_replaced_container_ran_can_be_started_again(tmp_path: Path) -> None:
-    """Its successor has another name, and cannot tell whether the process of that one lives."""
+def test_run_of_a_replaced_container_can_be_restarted(tmp_path: Path) -> None:
+    """The new container has a different hostname and cannot check whether the old process is
+    alive."""
     gone = holder_identity().replace(socket.gethostname(), "pawl-7d4f", 1)
     site, launcher = (
         Site(tmp_path, "shop").planned().approved().with_started_run(3, by=gone),
@@ -598,7 +600,7 @@ def test_what_a_replaced_container_ran_can_be_started_again(tmp_path: Path) -> N
     assert launcher.is_alive(site.state)
 
 
-def test_a_journal_that_took_the_place_of_another_is_read(tmp_path: Path) -> None:
+def test_replaced_journal_file_is_reopened(tmp_path: Path) -> None:
     site = Site(tmp_path, "shop").planned().approved().with_started_run(3)
     seen = DashboardCluster(site.file, "shop")
 

@@ -1,4 +1,4 @@
-"""`pawl serve --run` where nobody has written waves: it started nothing, and did not say so."""
+"""`pawl serve --run` starts approved plans even if no waves are configured."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.anyio
 
 
 async def started(files: list[Path]) -> list[str]:
-    """Return what a page over these files starts when it has read them again, and decided."""
+    """Return the runs that the server starts after it reloads these files and schedules them."""
     read, launcher = partial(load_merged_fleet, files), RecordingLauncher()
     board = Dashboard.from_fleet(read(), starts_runs=True)
     reads = 0
@@ -39,13 +39,13 @@ async def started(files: list[Path]) -> list[str]:
     return launcher.runs
 
 
-async def test_the_plan_of_a_single_cluster_begins_once_it_is_approved(tmp_path: Path) -> None:
+async def test_single_cluster_starts_once_its_plan_is_approved(tmp_path: Path) -> None:
     site = Site(tmp_path, "shop", {"approvals": []}).planned()
-    assert await started([site.file]) == [], "some plans are only made to look at them"
+    assert await started([site.file]) == [], "an unapproved plan may be only a preview"
     site.approved()
     assert set(await started([site.file])) == {site.plan.digest}
 
 
-async def test_several_clusters_go_one_at_a_time(tmp_path: Path) -> None:
+async def test_several_clusters_run_one_at_a_time(tmp_path: Path) -> None:
     sites = [Site(tmp_path, name).planned().approved() for name in ("dev", "prod")]
     assert set(await started([s.file for s in sites])) == {sites[0].plan.digest}

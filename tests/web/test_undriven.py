@@ -1,4 +1,4 @@
-"""Runs and plans that should be at work by now, and that nobody drives: the page tells of them."""
+"""The web UI reports runs and plans that should be active but have no runner."""
 
 from __future__ import annotations
 
@@ -30,16 +30,17 @@ def tomorrow() -> dict[str, object]:
 
 
 def waiting(at: Path, policy: dict[str, object], by: str = GONE, *, waits: bool = True) -> Site:
-    """A run that has stopped at the end of a window."""
+    """Create a run that stopped at the end of a maintenance window."""
     site = Site(at, "dev-1", policy).planned().approved("plan", "etcd-last-member")
     return site.with_started_run(12, by=by, waits=waits).ended("waiting", "The window closes.")
 
 
 @pytest.mark.parametrize("policy", [ALL_DAY, tomorrow()], ids=["open", "closed"])
-def test_a_run_that_waits_for_its_window_while_its_shell_is_gone_needs_somebody(
+def test_waiting_run_without_a_runner_needs_attention(
     tmp_path: Path, policy: dict[str, object]
 ) -> None:
-    """ "Nothing needs you", the page said, and `pawl fleet status` that it was at work."""
+    """Regression test: the web UI showed nothing to do, and `pawl fleet status` showed it as
+    active."""
     site = waiting(tmp_path, policy)
     fleet = load_fleet(fleet_yaml(tmp_path, ["dev"]))
 
@@ -55,8 +56,8 @@ def test_a_run_that_waits_for_its_window_while_its_shell_is_gone_needs_somebody(
     anyio.run(go)
 
 
-def test_who_starts_it_again_is_told_when_it_is_done(tmp_path: Path) -> None:
-    """ "It waits until a window is long enough", the page said, and none was closed."""
+def test_stalled_run_shows_when_it_would_resume(tmp_path: Path) -> None:
+    """Regression test: the page reported waiting for a window although the window was open."""
     waiting(tmp_path, ALL_DAY)
 
     async def go() -> None:
@@ -69,8 +70,9 @@ def test_who_starts_it_again_is_told_when_it_is_done(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("policy", [ALL_DAY, tomorrow(), NEVER], ids=["open", "closed", "never"])
-def test_what_its_windows_hold_can_be_run_now(tmp_path: Path, policy: dict[str, object]) -> None:
-    """The button had gone with the shell, and was never there where no window is long enough."""
+def test_run_blocked_by_windows_offers_run_now(tmp_path: Path, policy: dict[str, object]) -> None:
+    """Regression test: the button was missing if the runner was gone or no window was long
+    enough."""
     if policy == NEVER:
         Site(tmp_path, "dev-1", policy).planned().approved()
     else:
@@ -87,9 +89,9 @@ def test_what_its_windows_hold_can_be_run_now(tmp_path: Path, policy: dict[str, 
 @pytest.mark.parametrize(
     "begun", ["in a shell that lives", "by cron", "by the fleet", "by a launcher"]
 )
-def test_a_run_that_somebody_goes_on_with_waits_for_its_window(tmp_path: Path, begun: str) -> None:
-    """Also one of `pawl run --no-wait`, which cron calls again: it was said to have stopped, and
-    held its wave."""
+def test_run_with_a_runner_waits_for_its_window(tmp_path: Path, begun: str) -> None:
+    """This includes `pawl run --no-wait` from cron, which was once reported as stopped and blocked
+    its wave."""
     by = holder_identity() if "shell" in begun else GONE
     site = waiting(tmp_path, tomorrow(), by, waits="cron" not in begun)
     if "shell" not in begun and "cron" not in begun:
@@ -105,8 +107,8 @@ def test_a_run_that_somebody_goes_on_with_waits_for_its_window(tmp_path: Path, b
     anyio.run(go)
 
 
-def test_what_may_work_and_is_not_taken_up_needs_somebody(tmp_path: Path) -> None:
-    """No cron calls `pawl fleet run` any more, so Saturday's window passed in silence."""
+def test_runnable_plan_that_is_not_picked_up_needs_attention(tmp_path: Path) -> None:
+    """Regression test: cron no longer ran `pawl fleet run`, and a window passed unnoticed."""
     begun = waiting(tmp_path, ALL_DAY)
     (begun.state / LAUNCH_FILE).write_text(f"{GONE} {begun.run}")
     Site(tmp_path, "prod-1").planned().approved()
@@ -141,10 +143,10 @@ def test_what_may_work_and_is_not_taken_up_needs_somebody(tmp_path: Path) -> Non
 
 
 @pytest.mark.parametrize(("order", "verb"), [(Paused, "resume"), (Aborted, "abort")])
-def test_the_command_that_is_told_goes_on_with_the_run(
+def test_suggested_command_matches_the_run_state(
     tmp_path: Path, order: type[Paused | Aborted], verb: str
 ) -> None:
-    """A notification said `pawl run` of a paused run, which stays paused then."""
+    """Regression test: a notification suggested `pawl run`, which does not resume a paused run."""
     site = Site(tmp_path, "dev-1").planned().approved().with_started_run(3, alive=False)
     site.journal.append(order(run=site.run, at=time.time(), why="Lunch.", by="ana"))
     seen = TrackedCluster(site.file, "dev-1")
