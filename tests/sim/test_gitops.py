@@ -1,4 +1,4 @@
-"""The way of a version through pull requests: real git, simulated clusters."""
+"""Tests of GitOps upgrades through pull requests, with real Git and simulated clusters."""
 
 from __future__ import annotations
 
@@ -31,8 +31,8 @@ def repo(tmp_path: Path) -> Repo:
     return Repo(tmp_path)
 
 
-async def landed(repo: Repo) -> tuple[SimSession, Git, RunResult]:
-    """Return dev's session, the repository and the run that a merge of etcd 3.6.14 has begun."""
+async def merge_and_apply(repo: Repo) -> tuple[SimSession, Git, RunResult]:
+    """Merge etcd 3.6.14 for dev, apply it, and return the session, repository and run result."""
     session, git = repo.session("dev", SimCluster()), Git(repo.at)
     repo.commit("dev: etcd 3.6.14", dev=NEW)
     result = await apply_merged(session, git, repo.at / "dev")
@@ -41,7 +41,7 @@ async def landed(repo: Repo) -> tuple[SimSession, Git, RunResult]:
 
 
 @virtual
-async def test_a_pull_request_tells_its_plan(repo: Repo) -> None:
+async def test_pull_request_comment_shows_the_plan(repo: Repo) -> None:
     session = repo.session("dev", SimCluster())
     assert "merging does not start an upgrade" in render_comment(await propose(session, "dev"))
     git, folder = Git(repo.at), repo.at / "dev"
@@ -58,7 +58,7 @@ async def test_a_pull_request_tells_its_plan(repo: Repo) -> None:
     assert "etcd 3.5.33 -\\> 3.6.14" in said
     assert "swap/etcd-1` |" in said
     assert "Merging also approves these points of no return:\n\n- " in said
-    assert session.journal.plans() == (), "nobody is asked to approve what was not merged"
+    assert session.journal.plans() == (), "an unmerged plan must not await approval"
     repo.write(dev={"etcd": "3.9.1"})
     refused = await propose(session, "dev")
     assert refused.plan is None
@@ -66,7 +66,7 @@ async def test_a_pull_request_tells_its_plan(repo: Repo) -> None:
 
 
 @virtual
-async def test_only_what_is_merged_runs(repo: Repo) -> None:
+async def test_only_merged_changes_are_applied(repo: Repo) -> None:
     session, git = repo.session("dev", SimCluster()), Git(repo.at)
     repo.write(dev=NEW)
     with pytest.raises(Refused, match="applies only merged changes"):
@@ -89,7 +89,7 @@ async def test_only_what_is_merged_runs(repo: Repo) -> None:
 
 
 @virtual
-async def test_dev_rolls_prod_follows_and_a_revert_says_what_it_can(repo: Repo) -> None:
+async def test_upgrade_in_dev_can_be_promoted_to_prod_and_reverted(repo: Repo) -> None:
     dev, git = SimCluster(), Git(repo.at)
     session = repo.session("dev", dev)
     with pytest.raises(Refused, match="dev has no runs"):
@@ -126,8 +126,8 @@ async def test_dev_rolls_prod_follows_and_a_revert_says_what_it_can(repo: Repo) 
     assert {m.version for m in dev.state().members} == {"3.5.33"}
 
 
-class Felt:
-    """A prober that saw one slow request, and lost as many writes as it is told."""
+class SlowRequestProber:
+    """A prober that reports one slow request and the given number of lost writes."""
 
     def __init__(self, lost: int = 0) -> None:
         self.lost = lost
@@ -143,9 +143,9 @@ class Felt:
 
 
 @virtual
-async def test_a_missed_target_is_promoted_when_a_person_accepts_it_by_name(repo: Repo) -> None:
-    session, git, _ = await landed(repo)
-    session.prober = Felt()  # type: ignore[assignment]
+async def test_missed_target_is_promoted_only_when_accepted_by_name(repo: Repo) -> None:
+    session, git, _ = await merge_and_apply(repo)
+    session.prober = SlowRequestProber()  # type: ignore[assignment]
     slow = "API through the load balancer, new connections: latency"
     to = repo.config("prod")
     with pytest.raises(
@@ -157,14 +157,14 @@ async def test_a_missed_target_is_promoted_when_a_person_accepts_it_by_name(repo
     offered = promote(session, git, "dev", to, "prod", {slow: "dev has *old* disks"})
     said = repo.git("log", "-1", "--format=%b", offered.branch)
     assert "Accepted by the author of this commit: dev has \\*old\\* disks" in said
-    session.prober = Felt(lost=1)  # type: ignore[assignment]
+    session.prober = SlowRequestProber(lost=1)  # type: ignore[assignment]
     with pytest.raises(Refused, match=r"1 of 1 acknowledged etcd writes lost.*cannot be accepted"):
         promote(session, git, "dev", to, "prod", {slow: "", WRITES_LOST: "it was not needed"})
 
 
 @virtual
-async def test_a_check_that_failed_after_the_run_holds_a_promotion(repo: Repo) -> None:
-    session, git, result = await landed(repo)
+async def test_failed_post_upgrade_check_blocks_promotion(repo: Repo) -> None:
+    session, git, result = await merge_and_apply(repo)
     why = "smoke: ./smoke.sh ended with 1"
     record_outcomes(
         session, result.run, [Outcome(check="smoke", phase="after", verdict="fail", why=why)]
@@ -178,8 +178,8 @@ async def test_a_check_that_failed_after_the_run_holds_a_promotion(repo: Repo) -
 
 
 @virtual
-async def test_checks_whose_process_was_killed_have_not_passed(repo: Repo) -> None:
-    session, git, result = await landed(repo)
+async def test_interrupted_check_blocks_promotion(repo: Repo) -> None:
+    session, git, result = await merge_and_apply(repo)
 
     class Killed:
         pack = Pack(pack="shop", checks=(Check(name="smoke", when=("after",), run=("x",)),))
@@ -195,14 +195,14 @@ async def test_checks_whose_process_was_killed_have_not_passed(repo: Repo) -> No
 
 
 @virtual
-async def test_what_speaks_against_a_version_holds_it_after_another_run_too(repo: Repo) -> None:
-    """Writes were lost under the new etcd; the Kubernetes that was merged next lost none."""
-    session, git, _ = await landed(repo)
+async def test_failure_in_an_earlier_run_still_blocks_promotion(repo: Repo) -> None:
+    """The etcd upgrade lost writes. The Kubernetes upgrade that followed lost none."""
+    session, git, _ = await merge_and_apply(repo)
     rolled = session.clock.now()
     repo.commit("dev: 1.37", dev=NEW | {"kubernetes": "1.37.0"})
     assert await apply_merged(session, git, repo.at / "dev")
 
-    class FeltThen(Felt):
+    class FeltThen(SlowRequestProber):
         def records(self, start: float, end: float) -> list[evidence.AnyRecord]:
             return super().records(start, end) if end <= rolled else []
 
@@ -218,11 +218,13 @@ async def test_what_speaks_against_a_version_holds_it_after_another_run_too(repo
     session.prober = None
     repo.commit("dev: 1.37.1", dev=NEW | {"kubernetes": "1.37.1"})
     assert await apply_merged(session, git, repo.at / "dev")
-    assert promote(session, git, "dev", repo.config("prod"), "prod", {}).commit, "etcd is there"
+    assert promote(session, git, "dev", repo.config("prod"), "prod", {}).commit, (
+        "the etcd version was already promoted"
+    )
 
 
 @virtual
-async def test_what_git_reverts_and_kubernetes_does_not_is_said(repo: Repo) -> None:
+async def test_revert_reports_versions_that_cannot_be_downgraded(repo: Repo) -> None:
     repo.commit("first", dev={"kubernetes": "1.36.0"})
     repo.commit("a slip", dev={"kubernetes": "1.37"})
     repo.commit("dev: 1.37", dev={"kubernetes": "1.37.0"})
@@ -233,8 +235,8 @@ async def test_what_git_reverts_and_kubernetes_does_not_is_said(repo: Repo) -> N
     assert "kubernetes" in back.kept
 
 
-class Declared:
-    """A Terraform whose plan is one of the corpus."""
+class FakeTerraform:
+    """A fake Terraform that returns a plan from tests/cases/terraform."""
 
     def __init__(self, case: str, directory: Path) -> None:
         self.directory = directory
@@ -262,9 +264,9 @@ class Declared:
 
 
 @virtual
-async def test_a_merge_that_would_touch_machines_by_itself_is_refused(repo: Repo) -> None:
+async def test_merge_is_rejected_if_terraform_would_replace_machines_directly(repo: Repo) -> None:
     session, git = repo.session("dev", SimCluster()), Git(repo.at)
-    terraform = Declared("two members", repo.at / "dev")
+    terraform = FakeTerraform("two members", repo.at / "dev")
     found = await propose(session, "dev", terraform)
     assert len(found.policy_violations) >= 2
     assert "**Do not merge.** pawl would refuse to apply this Terraform plan" in render_comment(
@@ -276,10 +278,10 @@ async def test_a_merge_that_would_touch_machines_by_itself_is_refused(repo: Repo
 
 
 @virtual
-async def test_the_state_of_another_cluster_is_left_alone(repo: Repo) -> None:
-    """Its members have the same names: they would be made anew, beside a run that goes on too."""
+async def test_terraform_state_of_another_cluster_is_rejected(repo: Repo) -> None:
+    """The other cluster's members have the same names, so pawl would otherwise replace them."""
     session, git = repo.session("dev", SimCluster()), Git(repo.at)
-    terraform = Declared("nothing", repo.at / "dev")
+    terraform = FakeTerraform("nothing", repo.at / "dev")
     assert (await propose(session, "dev", terraform)).policy_violations == ()
     terraform.plans(file_of("nothing").read_text())
     assert len((await propose(session, "dev", terraform)).policy_violations) == 3
@@ -288,17 +290,17 @@ async def test_the_state_of_another_cluster_is_left_alone(repo: Repo) -> None:
 
 
 @virtual
-async def test_a_module_outside_of_the_folder_is_merged_too_or_refused(repo: Repo) -> None:
+async def test_unmerged_module_outside_the_environment_directory_is_rejected(repo: Repo) -> None:
     session, git = repo.session("dev", SimCluster()), Git(repo.at)
     module = repo.at / "modules" / "etcd"
-    terraform = Declared("two members", repo.at / "dev")
+    terraform = FakeTerraform("two members", repo.at / "dev")
     module.mkdir(parents=True)
     (module / "main.tf").write_text("# not merged")
     terraform.outside = (module,)
     with pytest.raises(Refused, match=r"etcd differs from commit .* in modules/"):
         await apply_merged(session, git, repo.at / "dev", terraform)
     assert "uncommitted changes" in describe_checkout(git, repo.at / "dev", module)
-    root = Declared("two members", module)
+    root = FakeTerraform("two members", module)
     with pytest.raises(Refused, match=r"etcd differs from commit .* in modules/"):
         await apply_merged(session, git, repo.at / "dev", root)
 
@@ -314,7 +316,7 @@ async def test_a_module_outside_of_the_folder_is_merged_too_or_refused(repo: Rep
     ],
 )
 @virtual
-async def test_what_the_file_lacks_is_said(repo: Repo, written: str, says: str) -> None:
+async def test_invalid_versions_file_is_reported(repo: Repo, written: str, says: str) -> None:
     repo.file("dev").write_text(written)
     with pytest.raises(ConfigError, match=says):
         await propose(repo.session("dev", SimCluster()), "dev")

@@ -1,5 +1,7 @@
-"""Jobs of a CI that are killed, meet each other, or come after a person's order: real git, and
-simulated clusters."""
+"""Tests of CI jobs that are killed, overlap, or follow an operator command.
+
+The tests use real Git and simulated clusters.
+"""
 
 from __future__ import annotations
 
@@ -29,15 +31,15 @@ from support.sim.gitops import NEW, OLD, Repo, beside_dev
 from support.sim.harness import Crash, virtual
 
 
-class Beside:
-    """A Terraform that has something to change beside the machines, and dies at `at`."""
+class FakeTerraform:
+    """A fake Terraform with pending changes to resources other than machines. Crashes at `at`."""
 
     def __init__(self, case: str = "something new beside it", at: str = "") -> None:
         self.at, self.did = at, list[str]()
         self.directory = Path()
         self.outside: tuple[Path, ...] = ()
         plan = json.loads(beside_dev(case))
-        if case == "something new beside it":  # and not the machine that this case makes anew
+        if case == "something new beside it":  # omit this case's machine replacement
             plan["resource_changes"] = [
                 r for r in plan["resource_changes"] if r["change"]["actions"] == ["create"]
             ]
@@ -67,7 +69,7 @@ class Beside:
 
 
 class Jobs:
-    """Jobs for `dev`, each in a pawl of its own."""
+    """Runs CI jobs for the `dev` environment, each in a new pawl session."""
 
     def __init__(self, at: Path) -> None:
         self.repo, self.cluster = Repo(at), SimCluster()
@@ -76,8 +78,8 @@ class Jobs:
     def session(self) -> SimSession:
         return self.repo.session("dev", self.cluster)
 
-    async def land(self, terraform: Beside | None = None, *, again: bool = False) -> str:
-        """How the job ended; "" where it had nothing to do."""
+    async def land(self, terraform: FakeTerraform | None = None, *, again: bool = False) -> str:
+        """Run a job and return its outcome, or "" if there was nothing to apply."""
         git, folder = Git(self.repo.at), self.repo.at / "dev"
         if terraform is not None:
             terraform.directory = folder
@@ -89,7 +91,7 @@ class Jobs:
 
     @contextmanager
     def killed(self) -> Iterator[None]:
-        """The job in this block dies, and its lock with its process."""
+        """Expect the job in this block to crash, then release its lock as process exit would."""
         with pytest.raises(Crash):
             yield
         self.cluster.lock.release()
@@ -106,19 +108,19 @@ class Jobs:
 
 
 @virtual
-async def test_a_job_that_is_killed_anywhere_is_started_again_and_repeats_no_step(
+async def test_killed_job_can_be_restarted_without_repeating_a_step(
     tmp_path: Path,
 ) -> None:
     jobs = Jobs(tmp_path)
     for verb in ("prepare", "plan", "apply"):
         with jobs.killed():
-            await jobs.land(Beside(at=verb))
+            await jobs.land(FakeTerraform(at=verb))
     for member in ("etcd-2", "etcd-3"):
         for when in ("before", "after"):
             jobs.dies(when, "replace", member)
             with jobs.killed():
-                await jobs.land(Beside())
-    assert await jobs.land(Beside()) == "done"
+                await jobs.land(FakeTerraform())
+    assert await jobs.land(FakeTerraform()) == "done"
     assert jobs.versions == {"3.6.14"}
     (run,) = jobs.cluster.journal.runs()
     done = Counter(e.step for e in jobs.cluster.journal.events(run) if isinstance(e, StepDone))
@@ -127,26 +129,28 @@ async def test_a_job_that_is_killed_anywhere_is_started_again_and_repeats_no_ste
 
 
 @virtual
-async def test_what_is_merged_beside_the_machines_does_not_stop_a_run_that_goes_on(
+async def test_unrelated_terraform_change_does_not_block_a_resumed_run(
     tmp_path: Path,
 ) -> None:
-    """Each machine's own plan would have held it too, and be refused."""
+    """If left unapplied, the change would appear in each machine's plan and be rejected."""
     jobs = Jobs(tmp_path)
     jobs.dies("after", "replace", "etcd-2")
     with jobs.killed():
         await jobs.land()
-    half, more = Beside("two members"), Beside()
+    half, more = FakeTerraform("two members"), FakeTerraform()
     jobs.dies("after", "replace", "etcd-3")
     with jobs.killed():
         await jobs.land(half)
-    assert half.did == ["prepare", "plan", "discard"], "a machine that is half made is the run's"
+    assert half.did == ["prepare", "plan", "discard"], "only the run may replace machines"
     assert await jobs.land(more) == "done"
     assert more.did == ["prepare", "plan", "apply"]
 
 
 @virtual
-async def test_a_second_job_leaves_terraform_alone_while_the_first_rolls(tmp_path: Path) -> None:
-    jobs, terraform = Jobs(tmp_path), Beside()
+async def test_second_job_does_not_run_terraform_while_the_first_holds_the_lock(
+    tmp_path: Path,
+) -> None:
+    jobs, terraform = Jobs(tmp_path), FakeTerraform()
     jobs.cluster.lock.acquire()
     with pytest.raises(Locked):
         await jobs.land(terraform)
@@ -154,7 +158,7 @@ async def test_a_second_job_leaves_terraform_alone_while_the_first_rolls(tmp_pat
 
 
 @virtual
-async def test_a_revert_that_comes_while_its_merge_rolls_is_told_what_takes_it_back(
+async def test_revert_during_an_unfinished_run_refers_to_rollback(
     tmp_path: Path,
 ) -> None:
     jobs = Jobs(tmp_path)
@@ -174,7 +178,7 @@ async def test_a_revert_that_comes_while_its_merge_rolls_is_told_what_takes_it_b
     assert jobs.versions == {"3.5.33"}
 
 
-async def given_up(jobs: Jobs) -> None:
+async def crash_and_abort(jobs: Jobs) -> None:
     jobs.dies("after", "replace", "etcd-2")
     with jobs.killed():
         await jobs.land()
@@ -182,9 +186,11 @@ async def given_up(jobs: Jobs) -> None:
 
 
 @virtual
-async def test_what_a_person_has_ended_is_not_begun_again_by_another_merge(tmp_path: Path) -> None:
+async def test_aborted_run_is_not_restarted_by_a_merge_for_another_environment(
+    tmp_path: Path,
+) -> None:
     jobs = Jobs(tmp_path)
-    await given_up(jobs)
+    await crash_and_abort(jobs)
     jobs.repo.commit("prod: etcd 3.6.14", prod=NEW)  # starts the jobs of all environments
     with pytest.raises(Refused, match=r"ana aborted run .*: Wrong week\. \(merge"):
         await jobs.land()
@@ -193,10 +199,12 @@ async def test_what_a_person_has_ended_is_not_begun_again_by_another_merge(tmp_p
 
 
 @virtual
-async def test_nor_by_a_merge_that_changes_no_version_there(tmp_path: Path) -> None:
-    """That of a robot, say, which keeps Terraform's lock file current at night."""
+async def test_aborted_run_is_not_restarted_by_a_merge_without_a_version_change(
+    tmp_path: Path,
+) -> None:
+    """For example, a bot may update Terraform's lock file every night."""
     jobs = Jobs(tmp_path)
-    await given_up(jobs)
+    await crash_and_abort(jobs)
     (jobs.repo.at / "dev" / ".terraform.lock.hcl").write_text("# newer\n")
     jobs.repo.commit("dev: providers")
     with pytest.raises(Refused, match=r"ana aborted run .*: Wrong week\. \(merge"):
@@ -204,9 +212,9 @@ async def test_nor_by_a_merge_that_changes_no_version_there(tmp_path: Path) -> N
 
 
 @virtual
-async def test_nor_after_that_person_has_run_something_else(tmp_path: Path) -> None:
+async def test_aborted_run_is_not_restarted_after_an_unrelated_manual_run(tmp_path: Path) -> None:
     jobs = Jobs(tmp_path)
-    await given_up(jobs)
+    await crash_and_abort(jobs)
     session = jobs.session()
     made = await plan_for_versions(session, {"kubernetes": "1.37.0"})
     operator_commands.approve(
@@ -218,10 +226,10 @@ async def test_nor_after_that_person_has_run_something_else(tmp_path: Path) -> N
 
 
 @virtual
-async def test_what_a_person_has_upgraded_further_is_not_taken_back_by_the_next_job(
+async def test_manual_upgrade_is_not_downgraded_by_the_next_job(
     tmp_path: Path,
 ) -> None:
-    """Its merge is old, and etcd would go down a minor because some other file was merged."""
+    """Otherwise, merging an unrelated file would downgrade etcd to the last merged version."""
     repo, cluster = Repo(tmp_path), SimCluster()
     session, git = repo.session("dev", cluster), Git(repo.at)
     assert await apply_merged(session, git, repo.at / "dev") is None
@@ -244,9 +252,9 @@ async def test_what_a_person_has_upgraded_further_is_not_taken_back_by_the_next_
 
 
 @virtual
-async def test_a_new_merge_is_a_new_order(tmp_path: Path) -> None:
+async def test_new_merge_restarts_an_aborted_upgrade(tmp_path: Path) -> None:
     jobs = Jobs(tmp_path)
-    await given_up(jobs)
+    await crash_and_abort(jobs)
     jobs.repo.commit("Revert", dev=OLD)
     await jobs.land()
     jobs.repo.commit("dev: etcd 3.6.14", dev=NEW)
@@ -255,7 +263,7 @@ async def test_a_new_merge_is_a_new_order(tmp_path: Path) -> None:
 
 
 @virtual
-async def test_a_way_back_that_was_cut_off_is_finished_and_not_undone(tmp_path: Path) -> None:
+async def test_interrupted_rollback_is_completed_by_the_next_job(tmp_path: Path) -> None:
     jobs = Jobs(tmp_path)
     jobs.dies("after", "replace", "etcd-2")
     with jobs.killed():
@@ -272,7 +280,7 @@ async def test_a_way_back_that_was_cut_off_is_finished_and_not_undone(tmp_path: 
 
 
 @virtual
-async def test_the_comment_on_a_large_cluster_is_short_enough_for_a_forge(tmp_path: Path) -> None:
+async def test_comment_for_a_large_cluster_fits_the_size_limit(tmp_path: Path) -> None:
     repo, cluster = Repo(tmp_path), SimCluster(workers=150)
     session = repo.session("dev", cluster)
     repo.write(dev={"kubernetes": "1.37.0"})

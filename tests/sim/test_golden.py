@@ -1,6 +1,6 @@
-"""What users read, word for word: plans, the lines of runs, reports and refusals.
+"""Compares plans, run output, reports and errors with the golden files in tests/golden.
 
-After a change that is meant: `make golden`, and read the difference before it is committed.
+After an intended change, run `make golden` and review the diff before you commit it.
 """
 
 from __future__ import annotations
@@ -11,10 +11,10 @@ from support.sim.scenarios import GOLDEN, STORIES, run_story
 
 
 @pytest.mark.parametrize("name", STORIES)
-def test_what_users_read_is_what_was_reviewed(name: str) -> None:
+def test_output_matches_the_golden_files(name: str) -> None:
     kept = {p.name: p.read_text() for p in (GOLDEN / name).glob("*")}
-    assert run_story(name) == kept, f"write it anew with: make golden, and review {GOLDEN / name}"
+    assert run_story(name) == kept, f"run `make golden` and review {GOLDEN / name}"
 
 
-def test_every_kept_story_is_still_told() -> None:
+def test_every_golden_directory_has_a_scenario() -> None:
     assert {p.name for p in GOLDEN.iterdir() if p.is_dir()} == set(STORIES)

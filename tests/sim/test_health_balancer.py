@@ -1,4 +1,4 @@
-"""Behind a load balancer that only asks /readyz: an API server leaves it by its own shutdown."""
+"""Tests with a load balancer that only polls /readyz and cannot be drained by pawl."""
 
 from __future__ import annotations
 
@@ -17,18 +17,18 @@ from support.sim.harness import UP, drive, planned, virtual
 
 SERVERS = [f"cp-{n}" for n in (1, 2, 3)]
 CONTROL_PLANE = replace(UP, etcd="", only=("control-plane",))
-OWN = "--etcd-servers=https://127.0.0.1:2379"
+ETCD_SERVERS_FLAG = "--etcd-servers=https://127.0.0.1:2379"
 
 
-def behind(
+def health_checked_cluster(
     notices: float,
     *more: str,
     grace: float | None = None,
     control_planes: int = 3,
     kubernetes: str = "1.36.0",
 ) -> SimCluster:
-    """Return kubeadm's cluster, with more flags for its API servers, behind a balancer that needs
-    `notices` seconds."""
+    """Return a kubeadm cluster whose load balancer detects failures after `detection_time`
+    seconds."""
     cluster = SimCluster(
         kubeadm=True,
         elections=None,
@@ -50,11 +50,11 @@ def behind(
 
 @pytest.mark.parametrize("target", [CONTROL_PLANE, UP], ids=["control plane", "all"])
 def test_only_the_first_stop_of_each_server_refuses_connections(target: Target) -> None:
-    """Its manifest gets the flags while it is away for that."""
+    """The shutdown flags are added to the manifest during the first stop."""
 
     @virtual
     async def go() -> None:
-        cluster = behind(40.0)
+        cluster = health_checked_cluster(40.0)
         plan = planned(cluster, target)
         ended = await drive(cluster, plan)
         assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
@@ -64,7 +64,7 @@ def test_only_the_first_stop_of_each_server_refuses_connections(target: Target) 
         for name in SERVERS:
             host = cluster.world.hosts[name]
             assert host.flags["kube-apiserver"] == (
-                OWN,
+                ETCD_SERVERS_FLAG,
                 "--shutdown-delay-duration=40s",
                 "--shutdown-watch-termination-grace-period=2s",
             )
@@ -74,8 +74,8 @@ def test_only_the_first_stop_of_each_server_refuses_connections(target: Target) 
 
 
 @virtual
-async def test_nobody_is_refused_where_the_delay_suffices() -> None:
-    cluster = behind(20.0, "--shutdown-delay-duration=20s")
+async def test_no_connection_is_refused_if_the_shutdown_delay_is_long_enough() -> None:
+    cluster = health_checked_cluster(20.0, "--shutdown-delay-duration=20s")
     ended = await drive(cluster, planned(cluster, UP))
     assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
     assert cluster.world.health_check_balancer.refused == []
@@ -83,9 +83,9 @@ async def test_nobody_is_refused_where_the_delay_suffices() -> None:
 
 
 @virtual
-async def test_what_a_person_has_set_stays() -> None:
-    """It is told instead, and refuses as long as it is so."""
-    cluster = behind(40.0, "--shutdown-delay-duration=35s", grace=30.0)
+async def test_shutdown_settings_of_the_operator_are_preserved() -> None:
+    """The plan only warns about the short delay, so connections are still refused."""
+    cluster = health_checked_cluster(40.0, "--shutdown-delay-duration=35s", grace=30.0)
     plan = planned(cluster, CONTROL_PLANE)
     ended = await drive(cluster, plan)
     assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
@@ -96,9 +96,9 @@ async def test_what_a_person_has_set_stays() -> None:
 
 
 @virtual
-async def test_a_server_that_goes_back_has_no_flag_that_its_old_binary_refuses() -> None:
+async def test_rolled_back_server_gets_no_flag_that_its_old_binary_rejects() -> None:
     for kubernetes, target, written in (("1.26.0", "1.27.0", 1), ("1.36.0", "1.37.0", 2)):
-        cluster = behind(40.0, kubernetes=kubernetes)
+        cluster = health_checked_cluster(40.0, kubernetes=kubernetes)
         cluster.world.never_ready.add(("kube-apiserver@cp-1", target))
         ended = await drive(cluster, planned(cluster, replace(CONTROL_PLANE, kubernetes=target)))
         assert "runs there again, healthy" in ended.why
@@ -108,8 +108,8 @@ async def test_a_server_that_goes_back_has_no_flag_that_its_old_binary_refuses()
 
 
 @virtual
-async def test_a_plan_tells_who_is_refused_and_what_is_written() -> None:
-    cluster = behind(40.0)
+async def test_plan_shows_the_user_impact_and_the_added_settings() -> None:
+    cluster = health_checked_cluster(40.0)
     text = render.text(planned(cluster, CONTROL_PLANE))
     assert "the server is drained first" not in text
     first, second, _ = (line for line in text.splitlines() if "disruption" in line)
@@ -132,12 +132,14 @@ async def test_a_plan_tells_who_is_refused_and_what_is_written() -> None:
         ),
     ],
 )
-def test_so_it_does_where_a_server_restarts_with_its_etcd_member(
+def test_plan_shows_the_user_impact_of_a_restart_with_the_etcd_member(
     delay: tuple[str, ...], told: str
 ) -> None:
     @virtual
     async def go() -> None:
-        plan = planned(behind(20.0, *delay), replace(UP, kubernetes="", only=("etcd",)))
+        plan = planned(
+            health_checked_cluster(20.0, *delay), replace(UP, kubernetes="", only=("etcd",))
+        )
         swaps = [s.disruption for s in plan.steps if "/swap/" in s.id]
         assert len(swaps) == 3
         assert all(f"the API server on the same host restarts: {told}" in swap for swap in swaps)
@@ -146,7 +148,7 @@ def test_so_it_does_where_a_server_restarts_with_its_etcd_member(
 
 
 @virtual
-async def test_a_load_balancer_hides_no_restart_of_the_only_server() -> None:
+async def test_plan_shows_downtime_for_a_single_api_server_despite_a_load_balancer() -> None:
     cluster = SimCluster(kubeadm=True, elections=None, control_planes=1, etcd=1)
     assert cluster.config.load_balancer
     assert cluster.config.load_balancer.is_managed
@@ -157,18 +159,18 @@ async def test_a_load_balancer_hides_no_restart_of_the_only_server() -> None:
 
 
 @virtual
-async def test_a_plan_takes_longer_by_the_delay_of_the_servers_that_it_stops() -> None:
-    plan = planned(behind(40.0), CONTROL_PLANE)
+async def test_predicted_duration_includes_the_shutdown_delay() -> None:
+    plan = planned(health_checked_cluster(40.0), CONTROL_PLANE)
     swap, finish = (
         next(s.seconds for s in plan.steps if f"/{part}/cp-1" in s.id)
         for part in ("swap", "finish")
     )
-    assert finish - swap == 35.0, "the first stop has no delay, and 5 s are in what was measured"
+    assert finish - swap == 35.0, "the first stop has no delay; the base time includes 5 s"
 
 
 @virtual
-async def test_two_servers_are_never_both_unknown_to_the_balancer() -> None:
-    cluster = behind(15.0, control_planes=2)
+async def test_second_server_stops_only_after_the_detection_time() -> None:
+    cluster = health_checked_cluster(15.0, control_planes=2)
     ended = await drive(cluster, planned(cluster, CONTROL_PLANE))
     assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
     stops = [c.at for c in cluster.world.changes if c.identity[0] == "stop" and "api" in c.target]
@@ -176,9 +178,9 @@ async def test_two_servers_are_never_both_unknown_to_the_balancer() -> None:
 
 
 @virtual
-async def test_an_address_before_such_balancers_leaves_a_machine_before_its_pods_restart() -> None:
-    """keepalived and HAProxy on each control plane, as kubeadm's recipe has them."""
-    cluster = behind(10.0, "--shutdown-delay-duration=10s")
+async def test_virtual_ip_moves_away_from_a_machine_before_its_pods_restart() -> None:
+    """keepalived and HAProxy run on each control plane node, as the kubeadm HA guide describes."""
+    cluster = health_checked_cluster(10.0, "--shutdown-delay-duration=10s")
     cluster.world.has_balancer = True
     balancer = replace(cluster.config.load_balancer, address="198.18.2.100")
     cluster.config = replace(cluster.config, load_balancer=balancer)
@@ -192,12 +194,12 @@ async def test_an_address_before_such_balancers_leaves_a_machine_before_its_pods
     assert len(back) > 3
     for enabled in back[:-1]:
         drained = next(c.at for c in changes if c.verb == "drain" and c.at > enabled)
-        assert drained - enabled > 9.0, "the balancers have to notice first that it is ready"
+        assert drained - enabled > 9.0, "the load balancers need time to detect readiness"
 
 
 @virtual
-async def test_a_plan_names_other_static_pods_that_restart_with_the_kubelet() -> None:
-    cluster = behind(10.0, "--shutdown-delay-duration=10s")
+async def test_plan_names_other_static_pods_that_restart_with_the_kubelet() -> None:
+    cluster = health_checked_cluster(10.0, "--shutdown-delay-duration=10s")
     state = cluster.state()
     own = {"etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"}
     for name in SERVERS:

@@ -1,4 +1,4 @@
-"""Controllers change hands: nobody waits for the Lease of a process that has ended."""
+"""Tests that pawl releases the leader election Lease of each controller that it stops."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ NAMES = ("kube-controller-manager", "kube-scheduler")
 CONTROL_PLANE = Target(kubernetes="1.37.0", only=("control-plane",))
 
 
-def without_a_leader(cluster: SimCluster) -> list[float]:
-    """Seconds from each last stop of its kind until the step of it was done."""
+def leaderless_seconds(cluster: SimCluster) -> list[float]:
+    """Return, for each controller, the seconds from its last stop until that step completed."""
     done = [e for e in cluster.journal.events(RUN) if isinstance(e, StepDone)]
     found = []
     for name in NAMES:
@@ -27,17 +27,19 @@ def without_a_leader(cluster: SimCluster) -> list[float]:
 
 
 @virtual
-async def test_the_lease_of_a_controller_that_ended_is_freed() -> None:
+async def test_lease_of_a_stopped_controller_is_released() -> None:
     cluster = SimCluster()
     ended = await drive(cluster, planned(cluster, CONTROL_PLANE))
     assert ended.outcome == "done", ended.why
     freed = [c.target for c in cluster.world.changes if c.verb == "free-lease"]
-    assert freed == [f"{name} of cp-1" for name in NAMES], "only its leader, which comes last"
-    assert max(without_a_leader(cluster)) < LEASE_SECONDS / 2
+    assert freed == [f"{name} of cp-1" for name in NAMES], (
+        "only the leader's Lease should be released"
+    )
+    assert max(leaderless_seconds(cluster)) < LEASE_SECONDS / 2
 
 
 @virtual
-async def test_a_host_may_call_itself_otherwise_than_its_node() -> None:
+async def test_lease_is_released_when_the_hostname_differs_from_the_node_name() -> None:
     cluster = SimCluster()
     for number, name in enumerate(("cp-1", "cp-2", "cp-3"), 11):
         cluster.world.hosts[name].hostname = f"ip-10-0-0-{number}"
@@ -48,16 +50,16 @@ async def test_a_host_may_call_itself_otherwise_than_its_node() -> None:
 
 
 @virtual
-async def test_a_lease_that_may_not_be_written_runs_out() -> None:
+async def test_run_waits_for_an_unwritable_lease_to_expire() -> None:
     cluster = SimCluster()
     cluster.world.leases.writable = False
     ended = await drive(cluster, planned(cluster, CONTROL_PLANE))
     assert ended.outcome == "done", ended.why
-    assert min(without_a_leader(cluster)) >= LEASE_SECONDS - 1
+    assert min(leaderless_seconds(cluster)) >= LEASE_SECONDS - 1
 
 
 @pytest.mark.parametrize("way", ["in-place", "replace"])
-def test_whoever_leads_at_the_end_is_alive(way: str) -> None:
+def test_final_lease_holder_is_running(way: str) -> None:
     @virtual
     async def go() -> None:
         cluster = SimCluster()

@@ -126,7 +126,7 @@ async def test_killed_process_and_pause_are_incidents() -> None:
 
 
 @virtual
-async def test_etcd_member_that_goes_down_by_itself_is_an_incident() -> None:
+async def test_unplanned_etcd_member_outage_is_an_incident() -> None:
     cluster = simulated()
     plan = planned(cluster, ETCD)
     await drive(cluster, plan)

@@ -1,4 +1,4 @@
-"""Clusters made by kubeadm: static pods, and control planes that are nodes too."""
+"""Tests of kubeadm clusters, whose control plane runs as static pods on its own nodes."""
 
 from __future__ import annotations
 
@@ -33,11 +33,13 @@ from support.sim.outcomes import running
 
 
 @virtual
-async def test_a_kubeadm_cluster_is_upgraded_with_its_static_pods_guarded() -> None:
+async def test_kubeadm_cluster_is_upgraded_with_safe_static_pod_restarts() -> None:
     cluster = SimCluster(kubeadm=True)
     plan = planned(cluster, UP)
     kubelets = [s.action for s in plan.steps if isinstance(s.action, UpgradeNode)]
-    assert [a.node for a in kubelets][:3] == ["cp-3", "cp-1", "cp-2"], "who leads etcd comes last"
+    assert [a.node for a in kubelets][:3] == ["cp-3", "cp-1", "cp-2"], (
+        "the etcd leader should be last"
+    )
     assert [a.kubeadm for a in kubelets] == ["apply", *["node"] * 5]
     assert kubelets[0].restarts[:2] == ("etcd", "kube-apiserver")
     assert kubelets[-1].restarts == ()
@@ -48,7 +50,7 @@ async def test_a_kubeadm_cluster_is_upgraded_with_its_static_pods_guarded() -> N
 
 
 @virtual
-async def test_five_control_planes_lose_one_member_at_a_time() -> None:
+async def test_five_control_plane_nodes_stop_one_member_at_a_time() -> None:
     cluster = SimCluster(kubeadm=True, etcd=5, control_planes=5)
     ended = await drive(cluster, planned(cluster, UP))
     assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
@@ -56,8 +58,8 @@ async def test_five_control_planes_lose_one_member_at_a_time() -> None:
 
 
 @virtual
-async def test_workers_that_are_replaced_take_pods_until_their_own_pool_has_a_new_one() -> None:
-    """Those of control planes, and of the pool before, need them."""
+async def test_old_workers_stay_schedulable_until_their_pool_has_a_replacement() -> None:
+    """Pods from the control plane nodes and from earlier pools need somewhere to run."""
     cluster, watch = SimCluster(kubeadm=True, elections=None), EffectRecorder()
     cluster.world.hosts["worker-3"].pool = "second"
     plan = planned(cluster, Target(kubernetes="1.37.0", node_strategy="replace"))
@@ -72,9 +74,11 @@ async def test_workers_that_are_replaced_take_pods_until_their_own_pool_has_a_ne
 
 @virtual
 @pytest.mark.parametrize(("after", "outcome"), [(7.0, "done"), (300.0, "failed")])
-async def test_a_controller_ends_with_the_api_server_beside_it(after: float, outcome: str) -> None:
-    """One that leads loses its Lease, and the kubelet may start it anew when the soak has begun:
-    seen in the lab 7 s into it."""
+async def test_controller_restart_is_tolerated_only_soon_after_its_api_server_restarts(
+    after: float, outcome: str
+) -> None:
+    """The leader loses its Lease, and the kubelet may restart it after the soak has started. A real
+    cluster showed such a restart 7 s into the soak."""
     policy = PolicyConfig(approvals=(), soak=SoakConfig(control_plane=600.0))
     cluster = SimCluster(kubeadm=True, elections=None, policy=policy)
     plan = planned(cluster, Target(kubernetes="1.37.0", only=("control-plane",)))
@@ -97,7 +101,7 @@ async def test_a_controller_ends_with_the_api_server_beside_it(after: float, out
 
 
 @virtual
-async def test_add_ons_are_done_when_their_new_pods_run_everywhere() -> None:
+async def test_add_on_step_completes_when_all_new_pods_are_available() -> None:
     cluster = SimCluster(kubeadm=True, elections=None)
     ended = await drive(cluster, planned(cluster, replace(UP, etcd="")))
     assert ended.outcome == "done", ended.why
@@ -109,8 +113,8 @@ async def test_add_ons_are_done_when_their_new_pods_run_everywhere() -> None:
 
 
 @virtual
-async def test_kubeadm_installs_no_add_on_that_was_not_there() -> None:
-    """Cilium does the work of kube-proxy, and kubespray brings a CoreDNS of its own."""
+async def test_kubeadm_does_not_install_add_ons_that_were_absent() -> None:
+    """Cilium can replace kube-proxy, and kubespray manages CoreDNS itself."""
     cluster = SimCluster(kubeadm=True, elections=None)
     del cluster.world.add_ons[KUBE_PROXY]
     cluster.world.add_ons["kube-system/Deployment/coredns"].kept_by_others = True
@@ -121,8 +125,8 @@ async def test_kubeadm_installs_no_add_on_that_was_not_there() -> None:
 
 
 @virtual
-async def test_one_plan_passes_several_minors() -> None:
-    """kubeadm, which runs for the last one alone, would refuse a cluster of two minors before."""
+async def test_one_plan_upgrades_several_minors() -> None:
+    """kubeadm runs only for the last minor and would normally reject a skew of two minors."""
     cluster = SimCluster(kubeadm=True, elections=None, kubernetes="1.35.0")
     plan = planned(cluster, replace(UP, etcd=""), releases={"1.36": "1.36.0"})
     ended = await drive(cluster, plan)
@@ -131,8 +135,8 @@ async def test_one_plan_passes_several_minors() -> None:
 
 
 @virtual
-async def test_workers_may_follow_another_night() -> None:
-    """By the two plans that docs/plan.md shows."""
+async def test_workers_can_be_upgraded_in_a_later_run() -> None:
+    """Use the two plans shown in docs/plan.md."""
     cluster = SimCluster(kubeadm=True, elections=None)
     first = Target(kubernetes="1.37.0", only=("control-plane", "nodes"), pool=CONTROL_PLANE_POOL)
     for run, goal in (("run-1", first), ("run-2", Target(kubernetes="1.37.0"))):
@@ -146,8 +150,8 @@ async def test_workers_may_follow_another_night() -> None:
 
 
 @pytest.mark.parametrize("node", ["cp-3", "worker-1"])
-def test_a_node_that_kubeadm_refuses_takes_pods_again(node: str) -> None:
-    """Nothing of it was changed, and a person may need hours to find out why."""
+def test_node_is_uncordoned_when_kubeadm_upgrade_fails(node: str) -> None:
+    """The node is unchanged, and an operator may need hours to find the cause."""
 
     @virtual
     async def go() -> None:
@@ -168,7 +172,7 @@ def test_a_node_that_kubeadm_refuses_takes_pods_again(node: str) -> None:
 
 
 @virtual
-async def test_a_kube_proxy_that_does_not_come_up_stops_the_run_before_the_workers() -> None:
+async def test_unhealthy_kube_proxy_fails_the_run_before_the_workers() -> None:
     cluster = SimCluster(kubeadm=True, elections=None)
     cluster.world.add_ons[KUBE_PROXY].broken.add("1.37.0")
     ended = await drive(cluster, planned(cluster, replace(UP, etcd="")))
@@ -179,7 +183,7 @@ async def test_a_kube_proxy_that_does_not_come_up_stops_the_run_before_the_worke
 
 
 @virtual
-async def test_certificates_are_renewed_before_a_restart_that_the_plan_has_anyway() -> None:
+async def test_certificates_are_renewed_before_a_planned_restart() -> None:
     cluster = SimCluster(kubeadm=True)
     day, start = 86_400.0, cluster.world.now
     for host in cluster.world.hosts.values():
@@ -204,8 +208,7 @@ async def test_certificates_are_renewed_before_a_restart_that_the_plan_has_anywa
 
 
 @virtual
-async def test_certificates_are_left_alone_where_a_setting_says_so() -> None:
-    """Then one that is near its end refuses the plan, as on any other cluster."""
+async def test_expiring_certificate_blocks_the_plan_if_renewal_is_disabled() -> None:
     cluster = SimCluster(kubeadm=True, elections=None)
     near = {"/etc/kubernetes/pki/apiserver.crt": cluster.world.now + 86_400.0}
     cluster.world.hosts["cp-1"].certificates = near
@@ -223,8 +226,8 @@ async def test_certificates_are_left_alone_where_a_setting_says_so() -> None:
         ("pki/apiserver-etcd-client.crt", "etcd runs elsewhere"),
     ],
 )
-def test_a_certificate_that_kubeadm_cannot_renew_refuses_the_plan(file: str, left: str) -> None:
-    """kubeadm passes over such a one, and calls that a success."""
+def test_certificate_that_kubeadm_cannot_renew_blocks_the_plan(file: str, left: str) -> None:
+    """kubeadm skips such certificates and still reports success."""
 
     @virtual
     async def go() -> None:
@@ -243,8 +246,7 @@ def test_a_certificate_that_kubeadm_cannot_renew_refuses_the_plan(file: str, lef
 
 
 @virtual
-async def test_a_plan_tells_how_often_static_pods_restart() -> None:
-    """Told beforehand, and so it comes."""
+async def test_plan_counts_the_restarts_of_each_static_pod() -> None:
     cluster = SimCluster(kubeadm=True)
     plan = planned(cluster, UP)
     ended = await drive(cluster, plan)
@@ -258,8 +260,8 @@ async def test_a_plan_tells_how_often_static_pods_restart() -> None:
 
 
 @virtual
-async def test_kubelets_that_ask_through_the_balancer_wait_for_every_api_server() -> None:
-    """Else one would be newer than an API server that it may reach."""
+async def test_kubelets_that_use_the_load_balancer_are_upgraded_after_all_api_servers() -> None:
+    """Otherwise, a kubelet could be newer than an API server that it connects to."""
     cluster = SimCluster(kubeadm=True, elections=None)
     for host in cluster.world.hosts.values():
         host.asks = {**host.asks, "kubelet": cluster.config.api.endpoint}
@@ -274,8 +276,8 @@ async def test_kubelets_that_ask_through_the_balancer_wait_for_every_api_server(
 
 @pytest.mark.parametrize("comes_up", [True, False])
 @virtual
-async def test_an_api_server_ends_before_its_new_kubelet_ends_etcd(comes_up: bool) -> None:
-    """Else the writes on its kept connections fail."""
+async def test_api_server_stops_before_the_new_kubelet_restarts_etcd(comes_up: bool) -> None:
+    """Otherwise, writes on the API server's open connections would fail."""
     cluster, watch = SimCluster(kubeadm=True, elections=None), EffectRecorder()
     plan = planned(cluster, replace(UP, etcd="", two_step=False))
     step = next(s for s in plan.steps if isinstance(s.action, UpgradeNode))
@@ -294,7 +296,7 @@ async def test_an_api_server_ends_before_its_new_kubelet_ends_etcd(comes_up: boo
 
 
 @virtual
-async def test_a_control_plane_whose_kubelet_does_not_come_up_goes_back_as_a_whole() -> None:
+async def test_whole_control_plane_node_is_rolled_back_when_its_kubelet_fails() -> None:
     cluster = SimCluster(kubeadm=True, elections=None)
     target = replace(UP, etcd="")
     before = cluster.state()
@@ -311,9 +313,9 @@ async def test_a_control_plane_whose_kubelet_does_not_come_up_goes_back_as_a_who
 
 
 @virtual
-async def test_a_balancer_that_only_asks_is_given_time_to_notice() -> None:
-    """Nobody can drain a cloud's balancer: an API server that is back serves for `detection_time`
-    seconds before the next one stops."""
+async def test_health_check_load_balancer_gets_time_to_detect_a_restarted_server() -> None:
+    """pawl cannot drain this kind of load balancer, so each restarted API server must serve for
+    `detection_time` seconds before the next one stops."""
     cluster = SimCluster(kubeadm=True, elections=None)
     cluster.world.has_balancer = False
     cluster.config = replace(
@@ -330,8 +332,8 @@ async def test_a_balancer_that_only_asks_is_given_time_to_notice() -> None:
 
 
 @pytest.mark.parametrize("target", [UP, replace(UP, etcd="")], ids=["etcd", "kubelet"])
-def test_a_run_that_is_stopped_leaves_no_static_pod_down(target: Target) -> None:
-    """One pod has ended for the step, and the next one cannot follow at once."""
+def test_interrupted_run_leaves_no_static_pod_stopped(target: Target) -> None:
+    """The signal arrives after the step has stopped one pod and while it waits to stop the next."""
 
     @virtual
     async def go() -> None:
@@ -360,8 +362,8 @@ def test_a_run_that_is_stopped_leaves_no_static_pod_down(target: Target) -> None
 
 
 @virtual
-async def test_the_only_api_server_that_is_late_takes_no_etcd_member_back() -> None:
-    """The older etcd refuses the data by then."""
+async def test_slow_start_of_the_only_api_server_does_not_roll_back_etcd() -> None:
+    """By then, the older etcd would reject the upgraded data."""
     cluster = SimCluster(kubeadm=True, elections=None, etcd=1, control_planes=1, workers=1)
     plan = planned(cluster, UP)
 
@@ -374,7 +376,7 @@ async def test_the_only_api_server_that_is_late_takes_no_etcd_member_back() -> N
 
 
 @virtual
-async def test_a_kubelet_is_revived_before_the_static_pods_that_it_starts() -> None:
+async def test_stopped_kubelet_is_restarted_before_its_static_pods() -> None:
     cluster = SimCluster(kubeadm=True, elections=None)
     other = planned(cluster, replace(UP, kubernetes=""))
     plan = planned(cluster, replace(UP, etcd=""))
@@ -387,8 +389,8 @@ async def test_a_kubelet_is_revived_before_the_static_pods_that_it_starts() -> N
 
 
 @pytest.mark.parametrize("servers", [1, 2])
-def test_an_upgrade_that_somebody_left_half_done_is_finished(servers: int) -> None:
-    """`kubeadm upgrade` on the first control planes, and a worker's kubelet before its time."""
+def test_partial_manual_upgrade_is_completed(servers: int) -> None:
+    """An operator ran `kubeadm upgrade` on some control plane nodes and upgraded a worker early."""
 
     @virtual
     async def go() -> None:
@@ -413,8 +415,8 @@ def test_an_upgrade_that_somebody_left_half_done_is_finished(servers: int) -> No
 
 
 @virtual
-async def test_a_patch_of_etcd_costs_no_restart_and_no_leader_of_its_own() -> None:
-    """Each member gets it with its new kubelet; the leader's comes last, and the lead stays."""
+async def test_etcd_patch_upgrade_needs_no_extra_restart_or_election() -> None:
+    """Each member is patched when its kubelet restarts. The leader is last, so it changes once."""
     cluster = SimCluster(kubeadm=True, etcd_version="3.6.8", elections=None)
     cluster.world.etcd.lead("cp-2")
     cluster.world.etcd.leader_changes = 0
@@ -429,7 +431,7 @@ async def test_a_patch_of_etcd_costs_no_restart_and_no_leader_of_its_own() -> No
 
 
 @virtual
-async def test_a_patch_of_etcd_that_does_not_start_goes_back_with_its_machine() -> None:
+async def test_failed_etcd_patch_is_rolled_back_with_its_node() -> None:
     cluster = SimCluster(kubeadm=True, etcd_version="3.6.8", elections=None)
     cluster.world.crashing.add(("etcd", "3.6.14"))
     ended = await drive(cluster, planned(cluster, UP))
@@ -439,8 +441,8 @@ async def test_a_patch_of_etcd_that_does_not_start_goes_back_with_its_machine() 
 
 
 @pytest.mark.parametrize("node", ["cp-1", "worker-1"])
-def test_a_kubelet_goes_on_while_others_install_packages(node: str) -> None:
-    """unattended-upgrades does so for minutes, and a pawl that had stopped the kubelet waited."""
+def test_kubelet_keeps_running_while_another_process_installs_packages(node: str) -> None:
+    """unattended-upgrades can run for minutes, and pawl must not wait with the kubelet stopped."""
 
     @virtual
     async def go() -> None:
@@ -466,8 +468,8 @@ def test_a_kubelet_goes_on_while_others_install_packages(node: str) -> None:
 
 
 @virtual
-async def test_a_control_plane_that_must_stay_takes_pods_again() -> None:
-    """Another one is lost once it is drained, and not back in time; nothing of it was stopped."""
+async def test_control_plane_node_is_uncordoned_when_quorum_prevents_its_restart() -> None:
+    """Another control plane node fails after the drain and does not return in time."""
     cluster = SimCluster(kubeadm=True, elections=None)
 
     def lost(world: World) -> None:
@@ -486,7 +488,7 @@ async def test_a_control_plane_that_must_stay_takes_pods_again() -> None:
 
 
 @virtual
-async def test_a_control_plane_that_cannot_leave_the_balancer_takes_pods_again() -> None:
+async def test_control_plane_node_is_uncordoned_when_the_load_balancer_drain_fails() -> None:
     cluster = SimCluster(kubeadm=True, elections=None)
     balancer = (session := cluster.session()).balancer
     assert balancer is not None
@@ -506,8 +508,8 @@ async def test_a_control_plane_that_cannot_leave_the_balancer_takes_pods_again()
 
 
 @virtual
-async def test_a_node_whose_packages_are_lost_takes_pods_again() -> None:
-    """Somebody has cleaned up there while it was drained, and nobody has them any more."""
+async def test_node_is_uncordoned_when_its_staged_packages_are_lost() -> None:
+    """The staged packages are deleted during the drain and cannot be downloaded again."""
     cluster = SimCluster(kubeadm=True, elections=None)
     world = cluster.world
 
@@ -524,7 +526,7 @@ async def test_a_node_whose_packages_are_lost_takes_pods_again() -> None:
 
 
 @virtual
-async def test_a_run_that_is_paused_while_others_install_packages_leaves_no_node_closed() -> None:
+async def test_run_paused_while_waiting_for_the_package_manager_uncordons_the_node() -> None:
     cluster = SimCluster(kubeadm=True, elections=None)
 
     def others(world: World) -> None:
@@ -539,8 +541,8 @@ async def test_a_run_that_is_paused_while_others_install_packages_leaves_no_node
 
 
 @virtual
-async def test_what_a_way_back_needs_is_on_the_host_before_its_node_is_cordoned() -> None:
-    """A package leaves nothing of the release that ran before."""
+async def test_rollback_packages_are_staged_before_the_node_is_cordoned() -> None:
+    """Installing a package removes the files of the previous release."""
     cluster = SimCluster(kubeadm=True, elections=None)
     plan = planned(cluster, replace(UP, etcd=""))
     nodes = [name for name, host in cluster.world.hosts.items() if "kubelet" in host.staged]
@@ -557,8 +559,8 @@ async def test_what_a_way_back_needs_is_on_the_host_before_its_node_is_cordoned(
 
 
 @virtual
-async def test_an_order_that_came_late_is_given_again_and_nothing_else() -> None:
-    """The step does not begin anew, with some of its pods down."""
+async def test_only_the_command_is_retried_when_its_safety_check_expires() -> None:
+    """The step must not restart from the beginning while some of its pods are down."""
     cluster = SimCluster(kubeadm=True, elections=None)
     world = cluster.world
 
@@ -579,7 +581,7 @@ async def test_an_order_that_came_late_is_given_again_and_nothing_else() -> None
 
 
 @virtual
-async def test_pods_are_counted_over_all_attempts_at_a_node() -> None:
+async def test_moved_pods_are_counted_across_all_attempts_of_a_step() -> None:
     cluster = SimCluster(kubeadm=True, elections=None)
     plan = planned(cluster, replace(UP, etcd=""))
     with pytest.raises(Crash):
@@ -591,7 +593,7 @@ async def test_pods_are_counted_over_all_attempts_at_a_node() -> None:
 
 
 @virtual
-async def test_binaries_are_laid_on_workers_while_add_ons_roll() -> None:
+async def test_binaries_are_staged_on_workers_during_the_add_on_rollout() -> None:
     cluster = SimCluster(kubeadm=True, elections=None)
     ended = await drive(cluster, planned(cluster, replace(UP, etcd="")))
     assert ended.outcome == "done", ended.why
@@ -602,8 +604,8 @@ async def test_binaries_are_laid_on_workers_while_add_ons_roll() -> None:
 
 
 @virtual
-async def test_an_etcd_that_is_a_unit_beside_static_pods_has_steps_of_its_own() -> None:
-    """As kubespray makes it: no kubelet restarts it."""
+async def test_etcd_run_by_systemd_alongside_static_pods_gets_separate_steps() -> None:
+    """kubespray runs etcd this way, so the kubelet does not restart it."""
     cluster = SimCluster(kubeadm=True, etcd_version="3.6.8", elections=None)
     for host in cluster.world.hosts.values():
         host.pods = tuple(name for name in host.pods if name != "etcd")

@@ -1,4 +1,4 @@
-"""What one worker says, by its kubelet or over SSH, does no harm to other machines."""
+"""Tests that false data from one worker, by kubelet or SSH, cannot harm other machines."""
 
 from __future__ import annotations
 
@@ -20,16 +20,16 @@ from pawl.simulator.ports import SimObserver
 from support.sim.harness import UP, drive, planned, virtual
 
 
-class Drained(SimHosts):
-    """The worker says that pawl has drained cp-2."""
+class FalseDrainHosts(SimHosts):
+    """Makes worker-1 falsely report that pawl drained cp-2."""
 
     async def claim(self, host: str, epoch: int) -> tuple[OutOfServiceRecord, ...]:
         lie = OutOfServiceRecord(what="drained", name="cp-2", epoch=0)
         return (lie,) if host == "worker-1" else await super().claim(host, epoch)
 
 
-class Outbids(SimHosts):
-    """The worker answers each claim with a newer epoch, once it lies."""
+class FalseEpochHosts(SimHosts):
+    """Makes worker-1 reject each claim with a newer epoch once enabled."""
 
     lies = False
 
@@ -39,7 +39,7 @@ class Outbids(SimHosts):
         return await super().claim(host, epoch)
 
 
-class Mistaken(SimObserver):
+class FailingObserver(SimObserver):
     broken = False
 
     async def observe(self, known: ClusterState | None = None) -> ClusterState:
@@ -49,22 +49,22 @@ class Mistaken(SimObserver):
 
 
 @virtual
-async def test_it_has_no_api_server_put_back_that_a_person_took_out() -> None:
+async def test_worker_cannot_reenable_an_api_server_that_an_operator_disabled() -> None:
     cluster = SimCluster()
     made, session = planned(cluster), cluster.session("me")
     cluster.world.balancer["cp-2"].admin = "maint"
-    session.hosts = Drained(session.process)
+    session.hosts = FalseDrainHosts(session.process)
     ended = await drive(cluster, made, session=session)
     assert (ended.outcome, cluster.world.balancer["cp-2"].admin) == ("failed", "maint")
 
 
 @pytest.mark.parametrize("outbid", [False, True])
 @virtual
-async def test_a_reading_that_ends_the_run_leaves_no_member_stopped(outbid: bool) -> None:
+async def test_observer_error_leaves_no_member_stopped(outbid: bool) -> None:
     cluster = SimCluster(elections=None)
     made, session = planned(cluster), cluster.session("me")
-    session.hosts = hosts = Outbids(session.process)
-    session.observer = observer = Mistaken(session.process)
+    session.hosts = hosts = FalseEpochHosts(session.process)
+    session.observer = observer = FailingObserver(session.process)
 
     class WhileStopped(NoHook):
         async def after(self, effect: Effect) -> None:
@@ -80,7 +80,7 @@ async def test_a_reading_that_ends_the_run_leaves_no_member_stopped(outbid: bool
 @pytest.mark.parametrize("reported", ["0.1.0", "2.0.0", None])
 @pytest.mark.parametrize("chosen", ["1.36.0", "0.1.0", "2.0.0", "none"])
 @virtual
-async def test_any_version_of_its_kubelet_gets_a_plan_or_a_reason(
+async def test_any_reported_kubelet_version_yields_a_plan_or_a_refusal(
     reported: str | None, chosen: str
 ) -> None:
     cluster = SimCluster()

@@ -1,4 +1,4 @@
-"""How a node is drained: providers first, no pod before its successor, nothing left marked."""
+"""Tests of node drains: dependency order, surge before eviction, and cleanup of pod labels."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ from support.sim.harness import RUN, Crash, drive, plan_with_drain_forecast, pla
 
 
 @virtual
-async def test_a_workload_that_is_never_whole_moves_without_a_waiver() -> None:
-    """As one whose standby is never Ready: it had refused each plan."""
+async def test_workload_that_is_never_fully_ready_moves_without_a_waiver() -> None:
+    """Regression test: a workload whose standby pod is never Ready used to block every plan."""
     cluster = with_chain()
     back = [p for p in cluster.world.pods.pods.values() if p.name.startswith("back-")]
     max(back, key=lambda p: p.node).ready_at = math.inf
@@ -34,7 +34,7 @@ async def test_a_workload_that_is_never_whole_moves_without_a_waiver() -> None:
 
 
 @virtual
-async def test_a_budget_of_all_is_met_by_a_surge_and_nothing_dips() -> None:
+async def test_pdb_that_allows_no_disruption_is_satisfied_by_surging() -> None:
     cluster = with_chain()
     plan = planned(cluster, nodes_only(cluster))
 
@@ -64,29 +64,29 @@ async def test_providers_leave_a_node_before_their_consumers() -> None:
         elif change.verb in ("evict", "release"):
             order.append(cluster.world.pods.names[change.target].rpartition("-")[0])
     assert len(rounds) == 3
-    for own in rounds:
-        firsts = [n for n in ("store", "back", "front") if n in own]
-        assert sorted(firsts, key=own.index) == firsts
+    for moved in rounds:
+        firsts = [n for n in ("store", "back", "front") if n in moved]
+        assert sorted(firsts, key=moved.index) == firsts
         for before, after in itertools.pairwise(firsts):
-            last = len(own) - 1 - own[::-1].index(before)
-            assert last < own.index(after), own
+            last = len(moved) - 1 - moved[::-1].index(before)
+            assert last < moved.index(after), moved
 
 
 @virtual
-async def test_what_takes_long_to_end_keeps_nobody_waiting_once_its_successor_is_ready() -> None:
+async def test_slow_terminating_pod_does_not_block_other_moves() -> None:
     cluster = with_chain()
     pods = cluster.world.pods
     slow = next(p for p in pods.pods.values() if p.node == "worker-1" and "store" in p.name)
     pods.frozen.add(slow.name)
     ended = await drive(cluster, planned(cluster, nodes_only(cluster)))
-    assert ended.outcome == "paused", "it never ends, so the node never is empty"
+    assert ended.outcome == "paused", "the pod never terminates, so the drain cannot finish"
     assert slow.name in ended.why
     left = [p.name for p in pods.pods.values() if p.node == "worker-1"]
     assert left == [slow.name]
 
 
 @virtual
-async def test_an_only_pod_goes_when_its_successor_is_known_everywhere() -> None:
+async def test_single_replica_is_evicted_only_after_the_handover_delay() -> None:
     cluster = with_chain()
     pods = cluster.world.pods
     pods.deployments.append(Deployment(namespace="shop", name="solo", replicas=1))
@@ -107,7 +107,7 @@ async def test_an_only_pod_goes_when_its_successor_is_known_everywhere() -> None
 
 
 @virtual
-async def test_without_all_facts_nobody_is_released() -> None:
+async def test_no_pod_is_released_when_workload_data_is_incomplete() -> None:
     cluster = with_chain()
     for deployment in cluster.world.pods.deployments:
         deployment.minimum = None
@@ -119,7 +119,7 @@ async def test_without_all_facts_nobody_is_released() -> None:
 
 @pytest.mark.parametrize(("namespace", "released"), [("eve", True), ("shop", False)])
 @virtual
-async def test_one_object_that_was_not_read_costs_only_its_namespace_the_surge(
+async def test_unreadable_object_disables_surging_only_in_its_namespace(
     namespace: str, released: bool
 ) -> None:
     cluster = with_chain()
@@ -130,13 +130,13 @@ async def test_one_object_that_was_not_read_costs_only_its_namespace_the_surge(
     assert any(c.verb == "release" for c in cluster.world.changes) == released
 
 
-def told(cluster: SimCluster) -> list[str]:
+def wait_reasons(cluster: SimCluster) -> list[str]:
     return [e.why for e in cluster.journal.entries if isinstance(e, Waiting)]
 
 
 @virtual
-async def test_a_run_goes_by_the_pace_of_its_plan() -> None:
-    """Whatever pawl.yaml says by then."""
+async def test_run_uses_the_pace_of_its_plan() -> None:
+    """Later changes to the pace in pawl.yaml have no effect."""
     for pace, cap, settles in ((Pace(), 2, True), (Pace(settle=0.0, min_starts=4), 4, False)):
         cluster = with_chain()
         cluster.config = replace(cluster.config, policy=replace(QUICK, pace=pace))
@@ -145,12 +145,12 @@ async def test_a_run_goes_by_the_pace_of_its_plan() -> None:
         ended = await drive(cluster, plan)
         assert ended.outcome == "done", ended.why
         assert {e.cap for e in drain_times(cluster.journal.entries)} == {cap}
-        assert any("to stay Ready for 10 s" in w for w in told(cluster)) is settles
-        assert not any("99 s" in w for w in told(cluster))
+        assert any("to stay Ready for 10 s" in w for w in wait_reasons(cluster)) is settles
+        assert not any("99 s" in w for w in wait_reasons(cluster))
 
 
 @virtual
-async def test_the_pace_is_part_of_the_digest() -> None:
+async def test_pace_is_part_of_the_plan_digest() -> None:
     cluster = with_chain()
     plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
     other = replace(plan, pace=Pace(settle=0.0))
@@ -158,7 +158,7 @@ async def test_the_pace_is_part_of_the_digest() -> None:
     assert digest_of(other) != plan.digest == digest_of(plan)
 
 
-class CutAfterRelease:
+class CrashAfterRelease:
     async def before(self, effect: Effect) -> None:
         return
 
@@ -168,11 +168,11 @@ class CutAfterRelease:
 
 
 @virtual
-async def test_an_abort_gives_a_released_pod_back() -> None:
+async def test_abort_returns_a_released_pod_to_its_controller() -> None:
     cluster = with_chain()
     plan = planned(cluster, nodes_only(cluster))
     with pytest.raises(Crash):
-        await drive(cluster, plan, hook=CutAfterRelease())
+        await drive(cluster, plan, hook=CrashAfterRelease())
     (loose,) = [p for p in cluster.world.pods.pods.values() if p.released]
     cluster.journal.append(Aborted(at=0.0, run=RUN, why="changed our minds.", by="test"))
     ended = await drive(cluster, plan, holder="aborting")
@@ -186,7 +186,7 @@ async def test_an_abort_gives_a_released_pod_back() -> None:
 
 
 @virtual
-async def test_a_successor_that_finds_no_place_is_named_and_the_pod_is_given_back() -> None:
+async def test_unschedulable_replacement_is_reported_and_the_old_pod_is_restored() -> None:
     cluster = with_chain()
     plan = planned(cluster, nodes_only(cluster))
 
@@ -201,9 +201,9 @@ async def test_a_successor_that_finds_no_place_is_named_and_the_pod_is_given_bac
     assert not [n for n in cluster.state().nodes if n.unschedulable]
 
 
-def test_nodes_that_were_not_read_are_neither_closed_nor_gone() -> None:
-    """Seen in the lab: the only API server restarts, and no node in the facts looked like all
-    nodes closed, so that none was."""
+def test_unreadable_nodes_count_as_neither_tainted_nor_removed() -> None:
+    """Regression test: while the only API server restarted, the empty node list made the taint step
+    look complete, so no node was tainted."""
     unread = (Unread(source="nodes", why="no answer"),)
     state = ClusterState(cluster="c", taken_at=0.0, unread=unread)
     for action in (
@@ -223,7 +223,7 @@ def test_nodes_that_were_not_read_are_neither_closed_nor_gone() -> None:
         (6.0, 30.0, 9),
     ],
 )
-def test_no_pod_goes_to_a_new_node_before_its_kube_proxy_answers(
+def test_no_pod_moves_to_a_new_node_before_its_kube_proxy_responds(
     late: float, most: float, port: int
 ) -> None:
     known: dict[str, float] = {}
@@ -252,13 +252,13 @@ def test_no_pod_goes_to_a_new_node_before_its_kube_proxy_answers(
         assert set(added) == set(known)
         for host, done in added.items():
             assert done.at - known[host] >= min(late, most)
-            told = f"opened no port {port} within {most:.0f} s"
-            assert (told in done.note) is (late > most)
+            wait_reasons = f"opened no port {port} within {most:.0f} s"
+            assert (wait_reasons in done.note) is (late > most)
 
     go()
 
 
-def test_a_kube_proxy_is_not_asked_where_nobody_wants_to_know() -> None:
+def test_kube_proxy_is_not_checked_when_the_timeout_is_zero() -> None:
     def listening(world: World, host: str) -> set[int]:
         raise AssertionError(f"{host} was asked")
 
@@ -276,8 +276,8 @@ def test_a_kube_proxy_is_not_asked_where_nobody_wants_to_know() -> None:
 
 
 @virtual
-async def test_what_has_no_other_node_keeps_nobody_waiting_whose_node_comes_back() -> None:
-    """The only worker is emptied tier by tier, though what has left is Ready nowhere."""
+async def test_drain_of_the_only_worker_does_not_wait_for_unschedulable_pods() -> None:
+    """The only worker is drained tier by tier, although the evicted pods cannot become Ready."""
     cluster = with_chain()
     pods = cluster.world.pods
     for name in ("worker-2", "worker-3"):

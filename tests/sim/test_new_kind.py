@@ -1,6 +1,6 @@
-"""What docs/extending.md promises to whoever adds a kind of step: a struct, an executor, a planner.
+"""Tests that a new step kind needs only a struct, an executor and a planner (docs/extending.md).
 
-A kind that is made here, with nothing but these, goes through a whole run.
+The tests define such a kind and execute it in a full run.
 """
 
 from __future__ import annotations
@@ -25,12 +25,12 @@ from pawl.simulator.cluster import SimCluster
 from support.sim.harness import approve, drive, planned, virtual
 
 SOURCE = Path(pawl.__file__).parent
-ITS_OWN = ("core/model/actions/", "core/steps/", "core/planning/")
-"""Where a kind is described, performed and planned."""
+STEP_PACKAGES = ("core/model/actions/", "core/steps/", "core/planning/")
+"""The packages that define, execute and plan step kinds."""
 
 
 class Announce(Action, frozen=True, kw_only=True, tag="announce"):
-    """Tells somebody that the upgrade begins."""
+    """Announces the start of the upgrade."""
 
     SECONDS = 2.0
     whom: str
@@ -51,13 +51,13 @@ def performed() -> Iterator[None]:
 def with_announcement(plan: Plan) -> Plan:
     first = Step(id="announce", phase="preflight", action=Announce(whom="the users"), seconds=2.0)  # type: ignore[arg-type]
     steps = (first, *(replace(s, after=s.after or (first.id,)) for s in plan.steps))
-    made = replace(plan, steps=steps)
-    return replace(made, digest=digest_of(made))
+    extended = replace(plan, steps=steps)
+    return replace(extended, digest=digest_of(extended))
 
 
 @pytest.mark.usefixtures("performed")
 @virtual
-async def test_a_struct_and_an_executor_are_all_that_a_run_needs() -> None:
+async def test_new_step_kind_needs_only_a_struct_and_an_executor() -> None:
     cluster = SimCluster(kubernetes="1.37.0", etcd=1, control_planes=1, workers=1)
     plan = with_announcement(planned(cluster, Target(kubernetes="1.37.0")))
     approve(cluster, plan)
@@ -69,27 +69,27 @@ async def test_a_struct_and_an_executor_are_all_that_a_run_needs() -> None:
     assert dict(measured_durations(plan, events))["announce"] == pytest.approx(1.0, abs=0.1)
 
 
-def named_elsewhere() -> dict[str, set[str]]:
-    """Return the kinds that each module names, beside those in which a kind is at home."""
+def kinds_by_other_module() -> dict[str, set[str]]:
+    """Return the step kinds that each module outside the step packages refers to."""
     kinds = {k.__name__ for k in KINDS.values()}
     found = {}
     for file in SOURCE.rglob("*.py"):
         module = file.relative_to(SOURCE).as_posix()
-        if not module.startswith(ITS_OWN):
+        if not module.startswith(STEP_PACKAGES):
             tree = ast.parse(file.read_text())
             if used := {n.id for n in ast.walk(tree) if isinstance(n, ast.Name)} & kinds:
                 found[module] = used
     return found
 
 
-def test_no_other_module_has_a_list_of_kinds() -> None:
-    """Some ask for a kind that matters to them; none must be told of each new one."""
-    longest = max(named_elsewhere().items(), key=lambda m: len(m[1]))
+def test_no_other_module_lists_all_step_kinds() -> None:
+    """A module may check for specific kinds, but none may need a change for each new kind."""
+    longest = max(kinds_by_other_module().items(), key=lambda m: len(m[1]))
     assert len(longest[1]) <= len(KINDS) / 2, longest
 
 
-def test_most_kinds_need_no_place_but_their_own() -> None:
-    places = Counter(kind for kinds in named_elsewhere().values() for kind in kinds)
+def test_most_step_kinds_are_used_only_in_the_step_packages() -> None:
+    places = Counter(kind for kinds in kinds_by_other_module().values() for kind in kinds)
     counts = sorted(places[k.__name__] for k in KINDS.values())
     assert counts[len(counts) // 2] <= 1, places
     assert counts[-1] <= 6, places.most_common(3)

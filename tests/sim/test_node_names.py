@@ -1,4 +1,4 @@
-"""Nodes that are called otherwise than their machines, as where a cloud names them."""
+"""Tests of nodes whose names differ from their hosts' names, as is common on cloud providers."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from pawl.simulator.world import World
 from support.sim.harness import UP, drive, planned, virtual
 
 
-def named_by_cloud(**how: object) -> SimCluster:
+def named_by_cloud(**options: object) -> SimCluster:
     """Return a cluster whose node on worker-1 is ip-worker-1."""
-    cluster = SimCluster(**how)  # type: ignore[arg-type]
+    cluster = SimCluster(**options)  # type: ignore[arg-type]
     nodes = cluster.world.nodes
     for name in list(nodes):
         node = nodes.pop(name)
@@ -23,8 +23,8 @@ def named_by_cloud(**how: object) -> SimCluster:
     return cluster
 
 
-def silent(world: World) -> None:
-    """Make it so that its kubelet has not reported for longer than the API waits."""
+def expire_heartbeat(world: World) -> None:
+    """Make the last heartbeat of cp-1's kubelet older than the node monitor grace period."""
     world.nodes["ip-cp-1"].last_report = world.now - 1000.0
 
 
@@ -32,11 +32,11 @@ def silent(world: World) -> None:
     ("kubeadm", "strategy"), [(True, "in-place"), (False, "in-place"), (False, "replace")]
 )
 @virtual
-async def test_a_cluster_is_upgraded_whatever_its_nodes_are_called(
+async def test_cluster_is_upgraded_when_node_and_host_names_differ(
     kubeadm: bool, strategy: str
 ) -> None:
     cluster = named_by_cloud(kubeadm=kubeadm)
-    cluster.world.on("after", "stop", "cp-1/kubelet", silent)
+    cluster.world.on("after", "stop", "cp-1/kubelet", expire_heartbeat)
     plan = planned(cluster, replace(UP, node_strategy=strategy))
     ended = await drive(cluster, plan)
     assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why

@@ -1,4 +1,4 @@
-"""A noisy machine: what lasts for a moment neither ends a run, nor is taken for an answer."""
+"""Tests that transient faults neither fail a run nor lead pawl to wrong conclusions."""
 
 from __future__ import annotations
 
@@ -17,26 +17,26 @@ from support.sim.clusters import CONTROL_PLANE, ETCD, QUICK, nodes_only, quick, 
 from support.sim.faults import Begins
 from support.sim.harness import approve, drive, planned, resume, versions, virtual
 
-MOMENT = 5.0
-EVERYWHERE = ("cp-1", "cp-2", "cp-3")
+FAULT_SECONDS = 5.0
+API_SERVERS = ("cp-1", "cp-2", "cp-3")
 MEMBERS = ("etcd-1", "etcd-2", "etcd-3")
 
 
-async def lands(
+async def assert_completes_despite(
     cluster: SimCluster, target: Target, step: str, noise: Callable[[World], None]
 ) -> None:
-    """The run ends as if nothing had been, though there is noise as that step begins."""
+    """Inject a fault when the given step starts, and assert that the run still completes."""
     narrator = Begins(step, lambda: noise(cluster.world))
     ended = await drive(cluster, planned(cluster, target), narrator=narrator)
     assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
-    assert narrator._step == "", "there was no such step"
+    assert narrator._step == "", "the step never started"
 
 
-# -- what could not be read is not gone ----------------------------------------------------------
+# -- unreadable objects are not treated as deleted ---------------------------------------------
 
 
 @virtual
-async def test_a_machine_is_not_removed_because_its_node_could_not_be_read() -> None:
+async def test_machine_is_not_removed_early_when_its_node_is_unreadable() -> None:
     cluster = quick()
     world = cluster.world
     held: list[list[str]] = []
@@ -50,18 +50,22 @@ async def test_a_machine_is_not_removed_because_its_node_could_not_be_read() -> 
 
     world.changed = changed  # type: ignore[method-assign]
     target = replaced(cluster)
-    await lands(cluster, target, "/retire/worker-1", lambda w: w.briefly(MOMENT, w.silent, "nodes"))
-    assert held == [[], []], "emptied, deleted, then removed"
+    await assert_completes_despite(
+        cluster, target, "/retire/worker-1", lambda w: w.briefly(FAULT_SECONDS, w.silent, "nodes")
+    )
+    assert held == [[], []], "the node must be drained before deletion and removal"
 
 
 @virtual
-async def test_a_node_that_could_not_be_read_is_not_gone() -> None:
+async def test_unreadable_node_is_not_treated_as_deleted() -> None:
     cluster = quick()
     target = nodes_only(cluster)
-    await lands(cluster, target, "/swap/worker-2", lambda w: w.briefly(MOMENT, w.silent, "nodes"))
+    await assert_completes_despite(
+        cluster, target, "/swap/worker-2", lambda w: w.briefly(FAULT_SECONDS, w.silent, "nodes")
+    )
 
 
-def test_nothing_is_done_because_nothing_could_be_read() -> None:
+def test_action_completion_is_unknown_when_its_source_is_unreadable() -> None:
     @virtual
     async def go() -> None:
         cluster = quick()
@@ -84,43 +88,45 @@ def test_nothing_is_done_because_nothing_could_be_read() -> None:
 
 
 @virtual
-async def test_a_downgrade_is_not_cancelled_because_the_members_could_not_be_read() -> None:
+async def test_downgrade_is_canceled_despite_a_briefly_unreadable_member_list() -> None:
     cluster = SimCluster(policy=QUICK, etcd_version="3.6.14")
     cluster.world.etcd.enable_downgrade(cluster.world.etcd.cluster.__class__(3, 5))
     target = Target(etcd="3.6.14", only=("etcd",))
-    await lands(
+    await assert_completes_despite(
         cluster,
         target,
         "cancel-downgrade",
-        lambda w: w.briefly(MOMENT, w.silent, "etcd member list"),
+        lambda w: w.briefly(FAULT_SECONDS, w.silent, "etcd member list"),
     )
     assert cluster.world.etcd.downgrade is None
 
 
 @virtual
-async def test_facts_that_are_missing_for_a_moment_cost_no_pod_its_surge() -> None:
+async def test_briefly_missing_workload_data_does_not_disable_surging() -> None:
     cluster = with_chain()
     pods = cluster.world.pods
-    lowest = {"front": 6, "back": 3}  # both may surge, and never have a pod less
+    lowest = {"front": 6, "back": 3}  # both can surge, so neither may lose a replica
 
     def noise(world: World) -> None:
         pods.unread = (Unread(source="Service", why="etcdserver: leader changed"),)
         world.later(3.0, lambda: setattr(pods, "unread", ()))
 
-    await lands(cluster, nodes_only(cluster), "/swap/worker-1", noise)
+    await assert_completes_despite(cluster, nodes_only(cluster), "/swap/worker-1", noise)
     assert {name: pods.lowest[name] for name in lowest} == lowest
 
 
-# -- what is unwell for a moment -----------------------------------------------------------------
+# -- transient health problems -----------------------------------------------------------------
 
 
 @virtual
-async def test_an_election_at_the_start_forbids_no_run() -> None:
-    await lands(quick(), ETCD, "preflight", lambda w: w.briefly(MOMENT, w.etcd.stalled, *MEMBERS))
+async def test_election_during_preflight_does_not_block_the_run() -> None:
+    await assert_completes_despite(
+        quick(), ETCD, "preflight", lambda w: w.briefly(FAULT_SECONDS, w.etcd.stalled, *MEMBERS)
+    )
 
 
 @virtual
-async def test_what_forbids_a_run_and_stays_ends_it_untouched() -> None:
+async def test_persistent_preflight_failure_ends_the_run_without_changes() -> None:
     cluster = quick()
     plan = planned(cluster, CONTROL_PLANE)
 
@@ -136,22 +142,24 @@ async def test_what_forbids_a_run_and_stays_ends_it_untouched() -> None:
 SOAKING = PolicyConfig(approvals=(), soak=SoakConfig(etcd=120.0, control_plane=120.0, node=20.0))
 
 
-def at_the_soak(cluster: SimCluster, seconds: float, noise: Callable[[World], None]) -> RunListener:
+def inject_during_soak(
+    cluster: SimCluster, seconds: float, noise: Callable[[World], None]
+) -> RunListener:
     world = cluster.world
     return Begins("/soak", lambda: world.later(seconds, lambda: noise(world)))
 
 
 @pytest.mark.parametrize("after", [20.0, 119.0], ids=["in the middle", "at its end"])
-def test_a_disk_that_stalls_in_a_soak_is_no_regression(after: float) -> None:
+def test_brief_disk_stall_during_a_soak_is_not_a_regression(after: float) -> None:
     @virtual
     async def go() -> None:
         cluster = SimCluster(policy=SOAKING)
 
         def noise(world: World) -> None:
-            world.briefly(MOMENT, world.etcd.stalled, *MEMBERS)
-            world.briefly(MOMENT, world.unready, *EVERYWHERE)
+            world.briefly(FAULT_SECONDS, world.etcd.stalled, *MEMBERS)
+            world.briefly(FAULT_SECONDS, world.unready, *API_SERVERS)
 
-        narrator = at_the_soak(cluster, after, noise)
+        narrator = inject_during_soak(cluster, after, noise)
         ended = await drive(cluster, planned(cluster, ETCD), narrator=narrator)
         assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
 
@@ -168,25 +176,25 @@ def test_a_disk_that_stalls_in_a_soak_is_no_regression(after: float) -> None:
     ids=["member", "API server", "not read"],
 )
 @pytest.mark.parametrize("after", [20.0, 119.0], ids=["in the middle", "at its end"])
-def test_what_stays_worse_in_a_soak_is_a_regression(
+def test_persistent_fault_during_a_soak_is_a_regression(
     noise: Callable[[World], None], why: str, after: float
 ) -> None:
     @virtual
     async def go() -> None:
         cluster = SimCluster(policy=SOAKING)
-        narrator = at_the_soak(cluster, after, noise)
+        narrator = inject_during_soak(cluster, after, noise)
         ended = await drive(cluster, planned(cluster, ETCD), narrator=narrator)
         assert ended.outcome == "failed"
         assert why in ended.why
         assert "A rollback is available: etcd members are rolled back to 3.5.33" in ended.why
-        assert versions(cluster)["etcd"] == {"3.5.33", "3.6.14"}, "before the last member"
+        assert versions(cluster)["etcd"] == {"3.5.33", "3.6.14"}, "the last member was upgraded"
 
     go()
 
 
 @pytest.mark.parametrize("name", ["worker-2", "cp-2", "etcd-2"])
 @pytest.mark.parametrize("step", ["preflight", "/soak", "landed"])
-def test_a_host_that_somebody_reboots_meanwhile_ends_no_run(step: str, name: str) -> None:
+def test_host_reboot_during_a_run_does_not_fail_it(step: str, name: str) -> None:
     @virtual
     async def go() -> None:
         cluster = SimCluster(policy=SOAKING)
@@ -198,23 +206,26 @@ def test_a_host_that_somebody_reboots_meanwhile_ends_no_run(step: str, name: str
 
 
 @virtual
-async def test_one_that_does_not_come_back_in_a_soak_does() -> None:
+async def test_host_that_stays_down_during_a_soak_fails_the_run() -> None:
     cluster = SimCluster(policy=SOAKING)
-    narrator = at_the_soak(cluster, 20.0, lambda w: w.power_off("worker-2"))
+    narrator = inject_during_soak(cluster, 20.0, lambda w: w.power_off("worker-2"))
     ended = await drive(cluster, planned(cluster, ETCD), narrator=narrator)
     assert ended.outcome == "failed"
     assert "node worker-2 is no longer Ready" in ended.why
 
 
 @virtual
-async def test_what_is_unwell_for_a_moment_at_the_end_has_landed() -> None:
-    await lands(
-        quick(), CONTROL_PLANE, "landed", lambda w: w.briefly(MOMENT, w.unready, *EVERYWHERE)
+async def test_transient_fault_does_not_fail_the_final_verification() -> None:
+    await assert_completes_despite(
+        quick(),
+        CONTROL_PLANE,
+        "landed",
+        lambda w: w.briefly(FAULT_SECONDS, w.unready, *API_SERVERS),
     )
 
 
 @virtual
-async def test_what_has_not_landed_is_told() -> None:
+async def test_final_verification_reports_incomplete_steps() -> None:
     cluster = quick()
     plan = planned(cluster, CONTROL_PLANE)
 
@@ -231,15 +242,15 @@ async def test_what_has_not_landed_is_told() -> None:
 
 
 @pytest.mark.parametrize("tenths", range(26, 38))
-def test_an_api_server_that_hesitates_before_the_balancer_enters_it(tenths: int) -> None:
-    """It is ready 2.5 s after its start, and asked three times; then its etcd has no answer."""
+def test_run_tolerates_an_api_server_that_flaps_before_it_is_reenabled(tenths: int) -> None:
+    """The server is ready 2.5 s after it starts and is polled three times. Then its etcd stalls."""
 
     @virtual
     async def go() -> None:
         cluster = quick()
 
         def noise(world: World) -> None:
-            world.later(tenths / 10, lambda: world.briefly(MOMENT, world.unready, "cp-1"))
+            world.later(tenths / 10, lambda: world.briefly(FAULT_SECONDS, world.unready, "cp-1"))
 
         cluster.world.on("after", "start", "cp-1/kube-apiserver", noise)
         ended = await drive(cluster, planned(cluster, CONTROL_PLANE))
@@ -249,35 +260,35 @@ def test_an_api_server_that_hesitates_before_the_balancer_enters_it(tenths: int)
 
 
 @virtual
-async def test_a_leader_without_a_follower_that_is_near_enough_waits_for_one() -> None:
-    cluster = SimCluster(policy=QUICK, elections=None)  # it leads until pawl moves the leadership
+async def test_leader_transfer_waits_for_a_follower_to_catch_up() -> None:
+    cluster = SimCluster(policy=QUICK, elections=None)  # only pawl changes the leader
 
     def noise(world: World) -> None:
         behind = dict.fromkeys(MEMBERS[1:], 10**9)
         world.etcd.lagging.update(behind)
-        world.later(MOMENT, lambda: [world.etcd.lagging.pop(h) for h in behind] and None)
+        world.later(FAULT_SECONDS, lambda: [world.etcd.lagging.pop(h) for h in behind] and None)
 
-    await lands(cluster, ETCD, "move-leader", noise)
+    await assert_completes_despite(cluster, ETCD, "move-leader", noise)
 
 
 @virtual
-async def test_no_leader_for_a_moment_is_no_end() -> None:
+async def test_leader_transfer_tolerates_a_briefly_unknown_leader() -> None:
     cluster = SimCluster(policy=QUICK, elections=None)
-    await lands(
+    await assert_completes_despite(
         cluster, ETCD, "move-leader", lambda w: w.briefly(2.0, w.silent, "etcd member list")
     )
 
 
 @virtual
-async def test_an_approval_that_was_long_in_coming_leaves_the_patience_whole() -> None:
-    """What was waited for was a person; then a host does not answer for a moment."""
+async def test_waiting_for_approval_does_not_consume_the_recovery_timeout() -> None:
+    """A transient fault follows immediately after a long wait for an approval."""
     cluster = SimCluster(policy=PolicyConfig(soak=QUICK.soak))
     world, plan = cluster.world, planned(cluster, ETCD)
     approve(cluster, plan)
 
     def approved() -> None:
         approve(cluster, plan, "etcd-last-member")
-        world.briefly(MOMENT, world.silent, "nodes")
+        world.briefly(FAULT_SECONDS, world.silent, "nodes")
 
     gate = Begins("etcd/3.6.14/swap/etcd-3", lambda: world.later(3600.0, approved))
     ended = await drive(cluster, plan, narrator=gate)
@@ -285,8 +296,8 @@ async def test_an_approval_that_was_long_in_coming_leaves_the_patience_whole() -
 
 
 @virtual
-async def test_no_member_stops_within_two_seconds_of_another_that_was_not_healthy() -> None:
-    """The last one is stopped after a member was away for a moment, while its own step began."""
+async def test_no_member_stops_within_two_seconds_of_another_members_recovery() -> None:
+    """Another member stalls briefly just as the last member's step starts."""
     cluster = quick()
     world = cluster.world
     stopped: list[float] = []
@@ -301,8 +312,8 @@ async def test_no_member_stops_within_two_seconds_of_another_that_was_not_health
     well_again: list[float] = []
 
     def noise(w: World) -> None:
-        w.briefly(MOMENT, w.etcd.stalled, "etcd-3")
-        well_again.append(w.now + MOMENT)
+        w.briefly(FAULT_SECONDS, w.etcd.stalled, "etcd-3")
+        well_again.append(w.now + FAULT_SECONDS)
 
-    await lands(cluster, ETCD, "/swap/etcd-1", noise)
+    await assert_completes_despite(cluster, ETCD, "/swap/etcd-1", noise)
     assert stopped[0] - well_again[0] >= 2.0

@@ -34,8 +34,8 @@ def test_old_cluster_is_upgraded(source: str, target: str, kubeadm_runs: list[st
     async def go() -> None:
         cluster = old_cluster(source)
         plan = planned(cluster, Target(kubernetes=target), releases=RELEASES)
-        swaps = [s.action for s in plan.steps if isinstance(s.action, UpgradeNode)]
-        assert [swap.target for swap in swaps if swap.kubeadm == "apply"] == kubeadm_runs
+        node_upgrades = [s.action for s in plan.steps if isinstance(s.action, UpgradeNode)]
+        assert [swap.target for swap in node_upgrades if swap.kubeadm == "apply"] == kubeadm_runs
         ended = await drive(cluster, plan)
         assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
         assert versions(cluster)["kubelet"] == versions(cluster)["kube-apiserver"] == {target}

@@ -1,4 +1,4 @@
-"""The order of a plan holds whatever happens: elections, crashes, resumes, binaries that vanish."""
+"""Tests that steps run in plan order despite elections, crashes, resumes and deleted binaries."""
 
 from __future__ import annotations
 
@@ -33,13 +33,13 @@ from support.sim.faults import Begins, goes_on
 from support.sim.harness import RUN, Crash, drive, planned, resume, virtual
 
 EXAMPLES = int(os.environ.get("PAWL_EXAMPLES", "15"))
-"""As in tests/property: few, and PAWL_EXAMPLES=500 for a thorough search."""
+"""Kept low, as in tests/property. Set PAWL_EXAMPLES=500 for a thorough search."""
 RELEASES = {"1.37": "1.37.2", "3.6": "3.6.14"}
-PATIENT = TimeoutConfig(etcd_converge=3600.0, member_caught_up=3600.0, machine_ready=3600.0)
+LONG_TIMEOUTS = TimeoutConfig(etcd_converge=3600.0, member_caught_up=3600.0, machine_ready=3600.0)
 
 
 class Crashes:
-    """SIGKILL around some effects, counted over all processes of a run."""
+    """Simulates SIGKILL at the given hook calls, counted across all processes of a run."""
 
     def __init__(self, at: set[int]) -> None:
         self._at, self._seen = at, 0
@@ -56,8 +56,8 @@ class Crashes:
             raise Crash
 
 
-def switches(plan: Plan) -> dict[str, str]:
-    """What the world sees of a step ("etcd-2/etcd to 3.6.14") -> its id."""
+def step_ids_by_switch(plan: Plan) -> dict[str, str]:
+    """Map each binary switch, such as "etcd-2/etcd to 3.6.14", to the ID of its step."""
     found = {}
     for step in plan.steps:
         match step.action:
@@ -74,9 +74,9 @@ def switches(plan: Plan) -> dict[str, str]:
     return found
 
 
-def too_early(plan: Plan, cluster: SimCluster) -> list[str]:
-    """Binaries that were switched before one that the plan's edges put before them."""
-    names, before = switches(plan), dict[str, set[str]]()
+def order_violations(plan: Plan, cluster: SimCluster) -> list[str]:
+    """Describe each binary switch that happened before one that it depends on."""
+    names, before = step_ids_by_switch(plan), dict[str, set[str]]()
     for step in plan.steps:
         before[step.id] = {*step.after}.union(*(before[a] for a in step.after))
     done = [c.target for c in cluster.world.changes if c.verb == "switch" and c.target in names]
@@ -116,9 +116,9 @@ def targets(draw: st.DrawFn) -> Target:
     phases=[
         Phase.explicit,
         Phase.generate,
-    ],  # a run is told by its arguments; to shrink it takes minutes
+    ],  # shrinking takes minutes, and the arguments already identify the run
 )
-def test_effects_come_in_the_order_of_the_plan(
+def test_effects_follow_the_order_of_the_plan(
     members: int, target: Target, elections: int, crashes: set[int], vanishes: bool
 ) -> None:
     @virtual
@@ -134,34 +134,34 @@ def test_effects_come_in_the_order_of_the_plan(
                 ended = await drive(cluster, plan, hook=hook, holder=f"process-{process}")
             except Crash:
                 if vanishes:
-                    tidied_up(cluster, chance)
+                    clean_random_hosts(cluster, chance)
                 continue
             if ended.outcome == "done":
                 break
             resume(cluster)
         assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
-        assert too_early(plan, cluster) == []
+        assert order_violations(plan, cluster) == []
 
     go()
 
 
-def tidy(host: SimHost) -> None:
+def delete_unused_binaries(host: SimHost) -> None:
     for component, version in host.current.items():
         host.staged[component] = {version: host.staged[component][version]}
 
 
-def tidied_up(cluster: SimCluster, chance: random.Random) -> None:
-    """Somebody removes on some hosts what is not in use."""
+def clean_random_hosts(cluster: SimCluster, chance: random.Random) -> None:
+    """Delete the unused staged binaries on a random subset of the hosts."""
     for host in cluster.world.hosts.values():
         if chance.random() < 0.5:
-            tidy(host)
+            delete_unused_binaries(host)
 
 
-# -- each of the accidents, where it hurts most ----------------------------------------------------
+# -- each fault at its most harmful point -------------------------------------------------------
 
 
 class CrashAt:
-    """SIGKILL right after one effect."""
+    """Simulates SIGKILL immediately after the given effect."""
 
     def __init__(self, name: str, target: str) -> None:
         self._at = (name, target)
@@ -179,13 +179,13 @@ def steps_done(cluster: SimCluster) -> dict[str, str]:
 
 
 @virtual
-async def test_an_election_before_the_first_swap_lets_no_gate_begin_early() -> None:
+async def test_election_before_the_first_upgrade_does_not_start_the_soak_early() -> None:
     cluster = SimCluster(policy=QUICK, elections=None)
     plan = planned(cluster, ETCD)
     cluster.world.on("after", "snapshot", "etcd-2", lambda w: w.etcd.lead("etcd-3"))
     ended = await drive(cluster, plan)
     assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
-    assert too_early(plan, cluster) == []
+    assert order_violations(plan, cluster) == []
     guarded = ", while etcd 3.6.14 runs on etcd-2, etcd-3 and not yet on etcd-1"
     for gate in ("soak", "point-of-no-return"):
         assert guarded in steps_done(cluster)[f"etcd/3.6.14/{gate}"]
@@ -193,8 +193,8 @@ async def test_an_election_before_the_first_swap_lets_no_gate_begin_early() -> N
 
 @pytest.mark.parametrize("anew", [False, True], ids=["resumed", "a new plan"])
 @pytest.mark.parametrize("effect", ["stop", "restore-proof"])
-def test_binaries_that_vanished_are_laid_ready_again(effect: str, anew: bool) -> None:
-    """Also while the member that needs them is stopped."""
+def test_deleted_binaries_are_staged_again(effect: str, anew: bool) -> None:
+    """This also applies while the member that needs the binaries is stopped."""
 
     @virtual
     async def go() -> None:
@@ -204,19 +204,19 @@ def test_binaries_that_vanished_are_laid_ready_again(effect: str, anew: bool) ->
         with pytest.raises(Crash):
             await drive(cluster, plan, hook=CrashAt(effect, target))
         for host in cluster.world.hosts.values():
-            tidy(host)
+            delete_unused_binaries(host)
         if anew:
             plan = planned(cluster, ETCD)
         ended = await drive(cluster, plan, holder="again", run="run-2" if anew else RUN)
         assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
         stops = [c for c in cluster.world.changes if c.identity == ("stop", "etcd-2/etcd")]
-        assert len(stops) == 1 or anew, "it was found stopped; another run starts it first"
+        assert len(stops) == 1 or anew, "a resumed run must not stop the member again"
 
     go()
 
 
 @virtual
-async def test_the_old_binary_is_laid_ready_again_for_the_way_back() -> None:
+async def test_deleted_old_binary_is_staged_again_for_the_rollback() -> None:
     cluster = SimCluster(policy=QUICK)
     world = cluster.world
     world.crashing.add(("etcd", "3.6.14"))
@@ -226,7 +226,7 @@ async def test_the_old_binary_is_laid_ready_again_for_the_way_back() -> None:
 
 
 @virtual
-async def test_a_disk_that_has_filled_since_the_preflight_keeps_a_member_from_its_stop() -> None:
+async def test_member_is_not_stopped_if_its_disk_filled_up_after_preflight() -> None:
     cluster = SimCluster(policy=QUICK)
     world = cluster.world
 
@@ -243,8 +243,8 @@ async def test_a_disk_that_has_filled_since_the_preflight_keeps_a_member_from_it
 
 
 @pytest.mark.parametrize("gate", ["soak", "point-of-no-return"])
-def test_a_gate_fails_when_what_it_guards_is_no_longer_so(gate: str) -> None:
-    """A member that an earlier plan has upgraded, so that no step of this one looks at it."""
+def test_soak_and_point_of_no_return_fail_if_a_member_was_downgraded(gate: str) -> None:
+    """An earlier plan upgraded the member, so no step of this plan checks it."""
 
     @virtual
     async def go() -> None:
@@ -266,13 +266,13 @@ def test_a_gate_fails_when_what_it_guards_is_no_longer_so(gate: str) -> None:
         assert ended.outcome == "failed"
         assert "etcd on etcd-2 runs 3.5.33, not 3.6.14." in ended.why
         assert "etcd 3.6.14 runs on etcd-2, etcd-3 and not yet on etcd-1" in ended.why
-        assert world.hosts["etcd-1"].current["etcd"] == "3.5.33", "the last member is held back"
+        assert world.hosts["etcd-1"].current["etcd"] == "3.5.33", "the last member was upgraded"
 
     go()
 
 
 @virtual
-async def test_converging_is_not_waited_for_while_a_member_is_old() -> None:
+async def test_convergence_fails_immediately_if_a_member_runs_the_old_version() -> None:
     cluster = SimCluster(policy=QUICK)
     world = cluster.world
 
@@ -284,11 +284,13 @@ async def test_converging_is_not_waited_for_while_a_member_is_old() -> None:
     assert "etcd member etcd-2 runs 3.5.33, so the cluster version cannot become 3.6" in ended.why
 
 
-# -- waits that end when they are asked to ---------------------------------------------------------
+# -- interrupting long waits --------------------------------------------------------------------
 
 
-async def stopped_after(cluster: SimCluster, step: str, fault: Callable[[World], None]) -> float:
-    """Break something as this step begins, press Ctrl-C 20 s later: the seconds until the end."""
+async def seconds_to_interrupt(
+    cluster: SimCluster, step: str, fault: Callable[[World], None]
+) -> float:
+    """Inject a fault at a step, send SIGINT 20 s later, and return the seconds until exit."""
     stop, world = StopRequest(), cluster.world
     pressed: list[float] = []
 
@@ -314,17 +316,19 @@ async def stopped_after(cluster: SimCluster, step: str, fault: Callable[[World],
     ],
     ids=["converge", "caught up", "a machine without power"],
 )
-def test_a_long_wait_ends_at_once(step: str, fault: Callable[[World], None]) -> None:
+def test_signal_interrupts_a_long_wait_immediately(
+    step: str, fault: Callable[[World], None]
+) -> None:
     @virtual
     async def go() -> None:
-        cluster = SimCluster(policy=replace(QUICK, recovery_timeout=3600.0, timeouts=PATIENT))
-        assert await stopped_after(cluster, step, fault) < 10.0
+        cluster = SimCluster(policy=replace(QUICK, recovery_timeout=3600.0, timeouts=LONG_TIMEOUTS))
+        assert await seconds_to_interrupt(cluster, step, fault) < 10.0
 
     go()
 
 
 @virtual
-async def test_an_upload_is_broken_off_and_made_again() -> None:
+async def test_interrupted_upload_is_repeated_on_resume() -> None:
     cluster, stop = SimCluster(policy=QUICK), StopRequest()
     plan, session = planned(cluster, ETCD), cluster.session()
 
@@ -341,7 +345,7 @@ async def test_an_upload_is_broken_off_and_made_again() -> None:
 
 
 @virtual
-async def test_a_machine_without_power_is_waited_for_as_long_as_the_policy_says() -> None:
+async def test_powered_off_machine_is_awaited_for_the_recovery_timeout() -> None:
     cluster = SimCluster(policy=QUICK)
     world = cluster.world
 

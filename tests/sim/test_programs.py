@@ -1,4 +1,4 @@
-"""What runs on a host is what was approved, whoever has been there before, meanwhile or since."""
+"""Tests that hosts run exactly the approved binaries, even if their files were tampered with."""
 
 from __future__ import annotations
 
@@ -25,23 +25,23 @@ from support.sim.harness import drive, planned, virtual
 
 ETCD = Target(etcd="3.6.14", only=("etcd",))
 QUICK = PolicyConfig(approvals=(), soak=SoakConfig(etcd=1.0, control_plane=1.0, node=1.0))
-OTHER = {"etcd": "f" * 64}
-RIGHT = release_checksums("etcd", "3.6.14")
+OTHER_CHECKSUMS = {"etcd": "f" * 64}
+RELEASE_CHECKSUMS = release_checksums("etcd", "3.6.14")
 
 
-def programs(world: World) -> set[str]:
+def running_checksums(world: World) -> set[str]:
     return {world.hosts[name].units["etcd"].checksum for name in ("etcd-1", "etcd-2", "etcd-3")}
 
 
 @pytest.mark.parametrize("when", ["before the plan", "after the plan", "stopped"])
-def test_another_program_in_the_versions_directory_is_replaced(when: str) -> None:
+def test_tampered_binary_in_the_versions_directory_is_replaced(when: str) -> None:
     @virtual
     async def go() -> None:
         cluster = SimCluster(policy=QUICK)
         world = cluster.world
 
         def change(world: World) -> None:
-            world.hosts["etcd-3"].staged["etcd"]["3.6.14"] = OTHER
+            world.hosts["etcd-3"].staged["etcd"]["3.6.14"] = OTHER_CHECKSUMS
 
         if when == "before the plan":
             change(world)
@@ -52,16 +52,16 @@ def test_another_program_in_the_versions_directory_is_replaced(when: str) -> Non
             world.on("after", "stop", "etcd-3/etcd", change)
         ended = await drive(cluster, plan)
         assert (ended.outcome, world.violations) == ("done", []), ended.why
-        assert programs(world) == {RIGHT["etcd"]}
+        assert running_checksums(world) == {RELEASE_CHECKSUMS["etcd"]}
 
     go()
 
 
 @pytest.mark.parametrize("verb", ["stage", "stop"])
-def test_an_image_that_is_not_there_any_more_is_staged_again_before_its_pod_needs_it(
+def test_deleted_image_is_staged_again_before_its_pod_starts(
     verb: str,
 ) -> None:
-    """Its programs lie there still, as they were compared; a start takes them from the image."""
+    """The extracted binaries still match their checksums, but the pod starts from the image."""
 
     @virtual
     async def go() -> None:
@@ -79,11 +79,11 @@ def test_an_image_that_is_not_there_any_more_is_staged_again_before_its_pod_need
 
 
 @virtual
-async def test_a_program_that_runs_and_is_another_stops_the_run() -> None:
+async def test_running_binary_with_a_wrong_checksum_fails_the_run() -> None:
     cluster = SimCluster(policy=QUICK)
 
     def change(world: World) -> None:
-        world.hosts["etcd-2"].units["etcd"].checksum = OTHER["etcd"]
+        world.hosts["etcd-2"].units["etcd"].checksum = OTHER_CHECKSUMS["etcd"]
 
     for _ in range(5):
         cluster.world.on("after", "start", "etcd-2/etcd", change)
@@ -93,11 +93,11 @@ async def test_a_program_that_runs_and_is_another_stops_the_run() -> None:
 
 
 @virtual
-async def test_a_program_that_changes_later_is_found_at_the_end() -> None:
+async def test_binary_that_changes_later_is_detected_by_the_final_verification() -> None:
     cluster = SimCluster(policy=QUICK)
 
     def change(world: World) -> None:
-        world.hosts["etcd-2"].units["etcd"].checksum = OTHER["etcd"]
+        world.hosts["etcd-2"].units["etcd"].checksum = OTHER_CHECKSUMS["etcd"]
 
     cluster.world.on("after", "start", "etcd-1/etcd", change)
     ended = await drive(cluster, planned(cluster, ETCD))
@@ -105,8 +105,8 @@ async def test_a_program_that_changes_later_is_found_at_the_end() -> None:
     assert "etcd on etcd-2 runs a binary that differs" in ended.why
 
 
-async def live(cluster: SimCluster, target: Target) -> Plan:
-    """As `pawl plan` makes it: the sums come from the ports."""
+async def plan_from_live_checksums(cluster: SimCluster, target: Target) -> Plan:
+    """Create a plan as `pawl plan` does, with checksums collected through the ports."""
     session, state = cluster.session(), cluster.state()
     first = make_plan(state, target, cluster.config)
     state, binaries = await collect_checksums(first, state, session.artifacts, session.runtime)
@@ -114,27 +114,27 @@ async def live(cluster: SimCluster, target: Target) -> Plan:
 
 
 @virtual
-async def test_a_plan_holds_what_it_installs_and_what_lies_on_each_host() -> None:
+async def test_plan_records_the_checksums_of_new_and_installed_binaries() -> None:
     cluster = SimCluster(policy=QUICK)
     own = {"etcd": "a" * 64}
     host = cluster.world.hosts["etcd-2"]
     host.staged["etcd"]["3.5.33"], host.units["etcd"].checksum = own, own["etcd"]
-    plan = await live(cluster, ETCD)
+    plan = await plan_from_live_checksums(cluster, ETCD)
     assert [(b.version, b.hosts) for b in plan.binaries] == [
         ("3.6.14", ()),
         ("3.5.33", ("etcd-2",)),
         ("3.5.33", ("etcd-1", "etcd-3")),
     ]
     old = HostComponent(host="etcd-2", component="etcd", version="3.5.33")
-    assert approved_checksums(plan.binaries, old) == own, "a build of one's own is its way back"
+    assert approved_checksums(plan.binaries, old) == own, "rollback must use the custom build"
     cluster.world.crashing.add(("etcd", "3.6.14"))
     ended = await drive(cluster, plan)
     assert "etcd 3.5.33 runs there again, healthy, on the same data" in ended.why
     assert host.units["etcd"].checksum == own["etcd"]
 
 
-class Images(SimRuntime):
-    """As those of etcd until 3.6.5, which lack a program."""
+class ImageRuntime(SimRuntime):
+    """Delivers etcd as an image. Images up to etcd 3.6.5 do not contain etcdutl."""
 
     def delivery(self, component: str) -> Delivery:
         return "image" if component == "etcd" else super().delivery(component)
@@ -142,7 +142,9 @@ class Images(SimRuntime):
     async def stage(
         self, host: str, component: str, version: str, files: Sequence[StagedFile], epoch: int
     ) -> None:
-        assert all(f.path for f in files if f.name == "etcdutl"), "nothing to bring there"
+        assert all(f.path for f in files if f.name == "etcdutl"), (
+            "etcdutl has no local file to upload"
+        )
         await super().stage(host, component, version, files, epoch)
 
 
@@ -155,20 +157,20 @@ async def test_etcd_3_5_image_with_etcdctl_needs_no_etcdutl_download() -> None:
         cluster.world.hosts[member.host].staged["etcd"]["3.5.3"] = image
     session, state = cluster.session(), cluster.state()
     plan = make_plan(state, Target(kubernetes="1.37.0"), cluster.config)
-    session.runtime = Images(session.process, session.hosts, packages=True)
+    session.runtime = ImageRuntime(session.process, session.hosts, packages=True)
     _, binaries = await collect_checksums(plan, state, session.artifacts, session.runtime)
     assert [b.files for b in binaries if b.component == "etcd"] == [image]
 
 
 @virtual
-async def test_a_tool_that_images_of_etcd_lack_is_that_of_their_release() -> None:
-    """Each snapshot is proven with it, also by a worker whose machine has no copy yet."""
+async def test_etcdutl_missing_from_the_image_is_taken_from_the_same_release() -> None:
+    """etcdutl verifies each snapshot, even when the runner has no cached copy yet."""
     cluster = SimCluster(policy=QUICK, kubeadm=True)
     whole = release_checksums("etcd", "3.5.33") | {"etcdutl": "b" * 64}
     cluster.world.releases["etcd", "3.5.33", ""] = whole
     session, state = cluster.session(), cluster.state()
     plan = make_plan(state, Target(kubernetes="1.37.0"), cluster.config)
-    session.runtime = Images(session.process, session.hosts, packages=True)
+    session.runtime = ImageRuntime(session.process, session.hosts, packages=True)
     _, binaries = await collect_checksums(plan, state, session.artifacts, session.runtime)
     assert [b.files for b in binaries if b.component == "etcd"] == [whole]
     plan = make_plan(state, Target(kubernetes="1.37.0"), cluster.config, binaries=binaries)
@@ -177,35 +179,35 @@ async def test_a_tool_that_images_of_etcd_lack_is_that_of_their_release() -> Non
     assert cluster.world.hosts["cp-1"].staged["etcd"]["3.5.33"] == whole
 
 
-def with_arm(one: str) -> SimCluster:
-    """Return a cluster in which one host has another processor than all others."""
+def with_arm(arm_host: str) -> SimCluster:
+    """Return a cluster in which the given host is arm64 and all others are amd64."""
     cluster = SimCluster(policy=QUICK)
     for name, host in cluster.world.hosts.items():
-        host.processor = "arm64" if name == one else "amd64"
+        host.processor = "arm64" if name == arm_host else "amd64"
     return cluster
 
 
-def test_hosts_with_different_processors_get_programs_of_their_own() -> None:
-    """In the run, and in its rehearsal."""
+def test_hosts_get_binaries_for_their_cpu_architecture() -> None:
+    """This applies to both the run and the dry run."""
     found: list[tuple[Plan, ClusterState, Config]] = []
 
     @virtual
     async def go() -> None:
         cluster = with_arm("etcd-2")
         world = cluster.world
-        world.releases["etcd", "3.6.14", "arm64"] = OTHER
-        plan = await live(cluster, ETCD)
+        world.releases["etcd", "3.6.14", "arm64"] = OTHER_CHECKSUMS
+        plan = await plan_from_live_checksums(cluster, ETCD)
         found.append((plan, cluster.state(), cluster.config))
         ended = await drive(cluster, plan)
         assert (ended.outcome, world.violations) == ("done", []), ended.why
         runs = {name: world.hosts[name].units["etcd"].checksum for name in ("etcd-1", "etcd-2")}
-        assert runs == {"etcd-1": RIGHT["etcd"], "etcd-2": OTHER["etcd"]}
+        assert runs == {"etcd-1": RELEASE_CHECKSUMS["etcd"], "etcd-2": OTHER_CHECKSUMS["etcd"]}
 
     go()
     plan, state, config = found[0]
     assert [(b.hosts, b.files) for b in plan.binaries if b.released] == [
-        (("etcd-1", "etcd-3"), RIGHT),
-        (("etcd-2",), OTHER),
+        (("etcd-1", "etcd-3"), RELEASE_CHECKSUMS),
+        (("etcd-2",), OTHER_CHECKSUMS),
     ]
     told = [line.partition(":")[0] for line in render.installs(plan)]
     assert told == ["etcd 3.6.14 for amd64", "etcd 3.6.14 for arm64"]
@@ -215,12 +217,12 @@ def test_hosts_with_different_processors_get_programs_of_their_own() -> None:
 
 
 @virtual
-async def test_a_new_machine_has_the_processor_of_the_one_that_it_replaces() -> None:
+async def test_new_machine_keeps_the_architecture_of_the_one_it_replaces() -> None:
     cluster = with_arm("worker-2")
     world = cluster.world
     world.releases["kubelet", "1.37.0", "arm64"] = {"kubelet": "a" * 64}
     target = Target(kubernetes="1.37.0", node_strategy="replace")
-    plan = await live(cluster, target)
+    plan = await plan_from_live_checksums(cluster, target)
     ended = await drive(cluster, plan)
     assert (ended.outcome, world.violations) == ("done", []), ended.why
     assert world.hosts["worker-2-v1370"].units["kubelet"].checksum == "a" * 64
@@ -228,11 +230,11 @@ async def test_a_new_machine_has_the_processor_of_the_one_that_it_replaces() -> 
     with pytest.raises(
         ArtifactError, match=r"\(amd64, arm64\), and the architecture of cp-1 is unknown"
     ):
-        await live(cluster, Target(kubernetes="1.38.0"))
+        await plan_from_live_checksums(cluster, Target(kubernetes="1.38.0"))
 
 
 @virtual
-async def test_a_plan_from_a_saved_state_cannot_be_run() -> None:
+async def test_plan_from_a_saved_state_cannot_be_run() -> None:
     cluster = SimCluster(policy=QUICK)
     ended = await drive(cluster, make_plan(cluster.state(), ETCD, cluster.config))
     assert ended.outcome == "failed"
@@ -241,10 +243,10 @@ async def test_a_plan_from_a_saved_state_cannot_be_run() -> None:
 
 
 @virtual
-async def test_no_plan_is_made_while_a_static_pod_has_no_container_to_read() -> None:
-    """A controller-manager ends when its only API server was away, and starts again later."""
+async def test_planning_fails_while_a_static_pod_has_no_container() -> None:
+    """The controller manager exits when its only API server is down and restarts later."""
 
-    class BetweenTwo(Images):
+    class BetweenTwo(ImageRuntime):
         async def checksums(self, host: str, component: str, version: str) -> dict[str, str]:
             gone = component == "kube-controller-manager"
             return {} if gone else await super().checksums(host, component, version)

@@ -1,4 +1,4 @@
-"""The example of docs/python.md, run as it stands there, against the simulator."""
+"""Runs the example in docs/python.md, unmodified, against the simulator."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import pawl
 from support.paths import ROOT
 
 PAGE = (ROOT / "docs" / "python.md").read_text()
-ASKED = """
+LAZY_IMPORT_SCRIPT = """
 import sys
 import pawl
 held = set(sys.modules)
@@ -22,7 +22,7 @@ print(any(name.startswith("pawl.") for name in held), callable(status))
 """
 
 
-def test_the_example_of_the_page_runs(capsys: pytest.CaptureFixture[str]) -> None:
+def test_documented_example_runs(capsys: pytest.CaptureFixture[str]) -> None:
     example, simulated = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
     place = {"__name__": "example"}
     exec(compile(example + simulated, "docs/python.md", "exec"), place)
@@ -30,8 +30,8 @@ def test_the_example_of_the_page_runs(capsys: pytest.CaptureFixture[str]) -> Non
     assert (first, last) == ("['1.36.0']", "done")
 
 
-def test_every_name_is_documented_and_none_is_a_room() -> None:
-    """A package of the same name would take the function's place as soon as it is imported."""
+def test_public_names_are_documented_and_differ_from_submodule_names() -> None:
+    """Importing a submodule with the same name would shadow the function."""
     for name in pawl.__all__:
         assert name == "__version__" or f"{name}" in PAGE
         assert getattr(pawl, name)
@@ -39,6 +39,8 @@ def test_every_name_is_documented_and_none_is_a_room() -> None:
     assert rooms.isdisjoint(pawl.__all__)
 
 
-def test_nothing_is_loaded_before_it_is_asked_for() -> None:
-    end = subprocess.run([sys.executable, "-c", ASKED], capture_output=True, text=True, check=True)
+def test_submodules_are_imported_lazily() -> None:
+    end = subprocess.run(
+        [sys.executable, "-c", LAZY_IMPORT_SCRIPT], capture_output=True, text=True, check=True
+    )
     assert end.stdout == "False True\n"
