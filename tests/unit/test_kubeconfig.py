@@ -1,4 +1,4 @@
-"""A kubeconfig as its own client and the prober use it."""
+"""How pawl's API client and the prober use a kubeconfig."""
 
 from __future__ import annotations
 
@@ -41,13 +41,13 @@ def kubeconfig(
     return path
 
 
-def test_the_current_context_is_taken(tmp_path: Path) -> None:
+def test_current_context_is_used(tmp_path: Path) -> None:
     found = current_context(kubeconfig(tmp_path, {}, {"extensions": [{"name": "empty"}]}))
     assert (found.cluster_name, found.cluster.server) == ("shop", SERVER)
 
 
 @pytest.mark.parametrize("inline", [True, False])
-def test_certificates_lie_in_it_or_beside_it(tmp_path: Path, inline: bool) -> None:
+def test_certificates_can_be_inline_or_in_adjacent_files(tmp_path: Path, inline: bool) -> None:
     certificate, key = Authority(tmp_path).issue("me")
 
     def named(name: str, path: Path) -> dict[str, str]:
@@ -60,7 +60,7 @@ def test_certificates_lie_in_it_or_beside_it(tmp_path: Path, inline: bool) -> No
     assert load(path, SERVER).headers == {}
 
 
-def test_a_certificate_with_the_key_of_another_is_a_sentence(tmp_path: Path) -> None:
+def test_mismatched_certificate_and_key_give_a_clear_error(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     certificate, _ = authority.issue("me")
     _, key = authority.issue("you")
@@ -69,7 +69,7 @@ def test_a_certificate_with_the_key_of_another_is_a_sentence(tmp_path: Path) -> 
         current_context(path).tls()
 
 
-def test_a_file_of_a_token_is_read_anew(tmp_path: Path) -> None:
+def test_token_file_is_reread(tmp_path: Path) -> None:
     (tmp_path / "token").write_text("first\n")
     path = kubeconfig(tmp_path, {"tokenFile": "token"})
     auth, prober = auth_of(current_context(path)), load(path, SERVER)
@@ -84,7 +84,7 @@ def test_a_file_of_a_token_is_read_anew(tmp_path: Path) -> None:
     assert shown() == prober.headers["authorization"] == "Bearer second"
 
 
-def test_a_plugin_is_run_by_pawl_and_refused_by_the_prober(tmp_path: Path) -> None:
+def test_exec_plugin_is_run_by_pawl_and_rejected_by_the_prober(tmp_path: Path) -> None:
     path = kubeconfig(tmp_path, {"exec": PLUGIN})
     assert isinstance(auth_of(current_context(path)), ExecAuth)
     with pytest.raises(
@@ -93,10 +93,10 @@ def test_a_plugin_is_run_by_pawl_and_refused_by_the_prober(tmp_path: Path) -> No
         load(path, SERVER)
 
 
-def test_a_plugin_beside_a_relative_kubeconfig_is_not_looked_for_elsewhere(
+def test_relative_exec_plugin_is_resolved_next_to_the_kubeconfig(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Without its "./" it was a name, and whatever has that in $PATH was run."""
+    """Regression test: the "./" was dropped, so a command of that name in $PATH was run."""
     plugin = tmp_path / "true"
     plugin.write_text("""#!/bin/sh\nprintf '{"status": {"token": "its own"}}'\n""")
     plugin.chmod(0o755)
@@ -105,13 +105,13 @@ def test_a_plugin_beside_a_relative_kubeconfig_is_not_looked_for_elsewhere(
     auth = auth_of(current_context(Path(path.name)))
     assert auth is not None
 
-    async def asked() -> httpx2.Request:
+    async def first_request() -> httpx2.Request:
         return await anext(auth.async_auth_flow(httpx2.Request("GET", SERVER)))
 
-    assert asyncio.run(asked()).headers["authorization"] == "Bearer its own"
+    assert asyncio.run(first_request()).headers["authorization"] == "Bearer its own"
 
 
-def test_a_server_that_proves_nothing_is_refused(tmp_path: Path) -> None:
+def test_unverified_server_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="insecure-skip-tls-verify"):
         current_context(kubeconfig(tmp_path, {}, {"insecure-skip-tls-verify": True}))
 
@@ -123,7 +123,7 @@ def test_a_server_that_proves_nothing_is_refused(tmp_path: Path) -> None:
         ({"token": "t"}, {"proxy-url": "http://198.18.0.7:3128"}, "does not support `proxy-url`"),
     ],
 )
-def test_the_prober_says_what_it_cannot_honour(
+def test_prober_reports_unsupported_settings(
     tmp_path: Path, user: dict[str, Any], cluster: dict[str, Any], said: str
 ) -> None:
     with pytest.raises(ConfigError, match=f"{said}: use a kubeconfig without (it|impersonation)$"):
@@ -145,7 +145,7 @@ def test_the_prober_says_what_it_cannot_honour(
         ({"token": "t"}, {"server": "https://198.18.0.9:644B"}, "is not a valid URL: Invalid port"),
     ],
 )
-def test_what_pawl_cannot_honour_is_refused(
+def test_unsupported_settings_are_rejected(
     tmp_path: Path, user: dict[str, Any], cluster: dict[str, Any], said: str
 ) -> None:
     with pytest.raises(ConfigError, match=said) as refused:

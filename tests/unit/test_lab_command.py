@@ -1,4 +1,4 @@
-"""`pawl lab` where no lab is: what is said of names, and of wishes that are not granted."""
+"""`pawl lab` without a running lab: errors for unknown names and warnings for ignored settings."""
 
 from __future__ import annotations
 
@@ -26,16 +26,16 @@ def nowhere(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
 
 
 def pawl(capsys: pytest.CaptureFixture[str], *argv: str) -> tuple[object, str, str]:
-    with pytest.raises(SystemExit) as ended:
+    with pytest.raises(SystemExit) as exited:
         main(argv)
-    said = capsys.readouterr()
-    return ended.value.code, said.out, said.err
+    captured = capsys.readouterr()
+    return exited.value.code, captured.out, captured.err
 
 
 @pytest.mark.parametrize(
     "argv", [["ssh", "etcd-1"], ["machine", "reboot", "etcd-1"], ["machine", "power-off", "etcd-1"]]
 )
-def test_a_machine_of_no_lab_is_told_by_the_lab(
+def test_machine_command_reports_an_unknown_lab(
     argv: list[str], capsys: pytest.CaptureFixture[str], tmp_path: Path
 ) -> None:
     code, _, err = pawl(capsys, "lab", *argv, "--name", "typo")
@@ -43,16 +43,16 @@ def test_a_machine_of_no_lab_is_told_by_the_lab(
     assert list(tmp_path.iterdir()) == []
 
 
-def test_no_labs_are_an_empty_list_and_a_sentence(capsys: pytest.CaptureFixture[str]) -> None:
+def test_empty_lab_list_prints_a_hint(capsys: pytest.CaptureFixture[str]) -> None:
     assert pawl(capsys, "lab", "list") == (0, "", "no labs; `pawl lab up` creates one\n")
     assert pawl(capsys, "lab", "list", "-o", "json")[1].strip() == "[]"
 
 
-def test_an_old_lab_says_what_it_does_not_become() -> None:
-    asked = replace(SMALL, workers=2, control_planes=3)
+def test_existing_lab_warns_about_ignored_settings() -> None:
+    requested = replace(SMALL, workers=2, control_planes=3)
     (line,) = ignored_setting_warnings(
-        SMALL, asked
-    )  # three control planes are the default: nobody asked for them
+        SMALL, requested
+    )  # three control plane nodes are the default, so they were not requested
     assert line.endswith("workers 1; ignoring 2")
     newer = replace(SMALL, versions={"kubernetes": "1.37.0", "etcd": "3.5.33"})
     assert "kubernetes 1.36.0; ignoring 1.37.0" in ignored_setting_warnings(SMALL, newer)[0]

@@ -1,4 +1,4 @@
-"""What a machine is told so that kubeadm makes it a node, and the files of a registry."""
+"""The files that make a lab machine a kubeadm node, and the contents of the lab registry."""
 
 from __future__ import annotations
 
@@ -38,15 +38,15 @@ def machine(name: str, at: Path, cri_o: int = 0, lab: LabSpec = PLAIN) -> Files:
     return render(Seed(lab=lab, machine=own, machines=machines, pki=Pki(at / "pki"), ssh=at))
 
 
-def test_its_machines_are_stacked_control_planes_workers_a_balancer_and_a_mirror() -> None:
-    wanted = by_kubeadm(PLAIN).initial_machines()
-    assert [m.name for m in wanted] == ["mirror", "cp-1", "cp-2", "lb", "worker-1"]
-    assert [m.name for m in wanted if m.has_kubelet] == ["cp-1", "cp-2", "worker-1"]
-    assert {m.name: m.components.get("kubelet") for m in wanted} == {
+def test_kubeadm_lab_has_control_planes_workers_a_load_balancer_and_a_mirror() -> None:
+    expected = by_kubeadm(PLAIN).initial_machines()
+    assert [m.name for m in expected] == ["mirror", "cp-1", "cp-2", "lb", "worker-1"]
+    assert [m.name for m in expected if m.has_kubelet] == ["cp-1", "cp-2", "worker-1"]
+    assert {m.name: m.components.get("kubelet") for m in expected} == {
         **dict.fromkeys(("mirror", "lb")),
         **dict.fromkeys(("cp-1", "cp-2", "worker-1"), "1.36.0"),
     }
-    assert wanted[1].components["etcd"] == "3.5.33"
+    assert expected[1].components["etcd"] == "3.5.33"
 
 
 def at_release(kubernetes: str) -> LabSpec:
@@ -128,12 +128,12 @@ def test_the_first_control_plane_inits_and_the_next_waits_for_it(tmp_path: Path)
     assert kinds[:2] == ["InitConfiguration", "ClusterConfiguration"]
 
 
-def test_the_last_control_planes_run_cri_o_where_that_is_asked(tmp_path: Path) -> None:
+def test_last_control_plane_nodes_use_cri_o_when_requested(tmp_path: Path) -> None:
     for name, runtime in (("cp-1", "containerd"), ("cp-2", "crio"), ("worker-1", "containerd")):
         files = machine(name, tmp_path, cri_o=1)
         assert f"/etc/systemd/system/multi-user.target.wants/{runtime}.service" in files
-        told, *_ = yaml.safe_load_all(files["/etc/kubernetes/kubeadm.yaml"].content)
-        socket = told["nodeRegistration"]["criSocket"]
+        node_config, *_ = yaml.safe_load_all(files["/etc/kubernetes/kubeadm.yaml"].content)
+        socket = node_config["nodeRegistration"]["criSocket"]
         assert socket == f"unix:///run/{runtime}/{runtime}.sock"
         assert socket.encode() in files["/etc/crictl.yaml"].content
 
@@ -159,9 +159,9 @@ def test_a_worker_gets_no_key_of_the_cluster(tmp_path: Path) -> None:
     assert b"controlPlane" not in files["/etc/kubernetes/kubeadm.yaml"].content
 
 
-def test_an_image_is_found_by_its_tag_and_each_part_by_its_digest(tmp_path: Path) -> None:
-    (program := tmp_path / "program").write_bytes(b"#!")
-    registry.publish(tmp_path, "coredns/coredns:v1", {"/coredns": program})
+def test_image_is_found_by_tag_and_each_blob_by_digest(tmp_path: Path) -> None:
+    (binary := tmp_path / "program").write_bytes(b"#!")
+    registry.publish(tmp_path, "coredns/coredns:v1", {"/coredns": binary})
 
     def blob(digest: str) -> bytes:
         content = (tmp_path / "blobs" / digest).read_bytes()

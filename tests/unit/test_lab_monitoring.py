@@ -1,4 +1,4 @@
-"""What the lab's Prometheus reads, follows and may see."""
+"""The targets, metrics and permissions of the lab's Prometheus."""
 
 from __future__ import annotations
 
@@ -22,10 +22,12 @@ VERSIONS = {"kubernetes": "1.36.0", "etcd": "3.5.33"}
 LAB = LabSpec(name="x", index=3, versions=VERSIONS, scrape=2.0)
 
 
-def test_a_lab_has_a_monitoring_machine_only_when_asked() -> None:
+def test_lab_has_a_monitoring_machine_only_when_requested() -> None:
     (monitor,) = [m for m in LAB.initial_machines() if m.role == "monitoring"]
     assert monitor.name == "monitor"
-    assert monitor.components == {"kube-state-metrics": "2.15.0"}, "no Kubernetes in its image"
+    assert monitor.components == {"kube-state-metrics": "2.15.0"}, (
+        "its image must not contain Kubernetes"
+    )
     plain = LabSpec(name="x", index=3, versions=VERSIONS)
     assert not [m for m in plain.initial_machines() if m.role == "monitoring"]
 
@@ -47,8 +49,8 @@ def test_targets_follow_the_machines(tmp_path: Path) -> None:
     assert read("kubelet") == [kubelets[0], kubelets[2]]
 
 
-def test_a_lab_that_measures_asks_for_no_longer_soak(tmp_path: Path) -> None:
-    """Its plan has no finding, and its demo takes no longer."""
+def test_monitored_lab_needs_no_longer_soak(tmp_path: Path) -> None:
+    """Its plan has no soak finding, so the demo does not take longer."""
     made = config.build(LAB, LabDir(tmp_path, "x"), LAB.initial_machines())
     assert made.metrics is not None
     assert made.policy.soak.node < first_sample_deadline(made.metrics)
@@ -57,7 +59,7 @@ def test_a_lab_that_measures_asks_for_no_longer_soak(tmp_path: Path) -> None:
     assert list(soak_lengths(Facts(state=state, target=target, config=made))) == []
 
 
-def test_a_stacked_member_is_read_where_its_control_plane_is(tmp_path: Path) -> None:
+def test_stacked_etcd_member_is_scraped_on_its_control_plane_node(tmp_path: Path) -> None:
     stacked = LabSpec(name="x", index=3, versions=VERSIONS, scrape=2.0, topology="stacked")
     directory = LabDir(tmp_path, "x")
     monitoring.publish(stacked, directory, stacked.initial_machines())
@@ -65,7 +67,7 @@ def test_a_stacked_member_is_read_where_its_control_plane_is(tmp_path: Path) -> 
     assert [t["targets"] for t in listed] == [[f"198.18.3.{n}:2381"] for n in (51, 52, 53)]
 
 
-def test_each_metric_that_a_gate_reads_of_the_cluster_is_kept() -> None:
+def test_every_cluster_metric_used_by_a_check_is_kept() -> None:
     kept = {
         "apiserver_": ("apiserver",), "etcd_": ("etcd",), "scheduler_": ("scheduler",),
         "kubelet_": ("kubelet",), "container_": ("cadvisor",),
@@ -77,10 +79,10 @@ def test_each_metric_that_a_gate_reads_of_the_cluster_is_kept() -> None:
                 if name.startswith(prefix):
                     seen.add(name)
                     assert re.fullmatch(monitoring.KEPT[job], name), f"{gate.name} reads {name}"
-    assert len(seen) >= 14, "the pattern above finds the names no more"
+    assert len(seen) >= 14, "the pattern above no longer finds the metric names"
 
 
-def test_nothing_that_reads_may_write_or_see_a_secret() -> None:
+def test_monitoring_cannot_write_or_read_secrets() -> None:
     rules = [r for item in monitoring.access() for r in item.get("rules", ())]
     assert rules
     assert {v for r in rules for v in r["verbs"]} <= {"get", "list", "watch"}
@@ -89,22 +91,22 @@ def test_nothing_that_reads_may_write_or_see_a_secret() -> None:
     assert not resources & {"secrets", "configmaps", "*", "nodes/proxy"}
 
 
-def test_the_labs_rules_have_the_names_that_pawl_silences(tmp_path: Path) -> None:
+def test_lab_alert_rules_have_the_names_that_pawl_silences(tmp_path: Path) -> None:
     path = tmp_path / "rules.yml"
     path.write_text(json.dumps(monitoring.rules()))
     names = {r.name for r in load_rules([str(path)])}
     assert names <= set(MetricsConfig(url="https://x").silenced_alerts)
 
 
-def test_the_control_plane_is_asked_less_often_than_the_workloads() -> None:
+def test_control_plane_is_scraped_less_often_than_workloads() -> None:
     config = monitoring.prometheus(LAB)
     jobs = {j["job_name"]: j for j in config["scrape_configs"]}
     assert config["global"]["scrape_interval"] == "2000ms"
     assert jobs["apiserver"]["scrape_interval"] == "5000ms"
     assert jobs["kubelet"]["scheme"] == "https"
-    assert "tls_config" not in jobs["etcd"], "a client certificate of etcd opens all of its data"
+    assert "tls_config" not in jobs["etcd"], "an etcd client certificate grants access to all data"
 
 
-def test_whoever_asks_must_show_a_certificate() -> None:
+def test_prometheus_requires_a_client_certificate() -> None:
     served = monitoring.web("serving")["tls_server_config"]
     assert served["client_auth_type"] == "RequireAndVerifyClientCert"

@@ -1,4 +1,4 @@
-"""Waiting for the lab: a question without an answer is asked again, and is part of the error."""
+"""Waiting for a lab condition retries failed checks and reports the last failure."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import pytest
 from pawl.lab.probe import NotReady, wait
 
 
-def test_a_question_without_an_answer_is_asked_again() -> None:
+def test_failed_check_is_retried() -> None:
     answers = iter(["no server", False, True])
 
     def ready() -> bool:
@@ -20,7 +20,7 @@ def test_a_question_without_an_answer_is_asked_again() -> None:
     assert next(answers, None) is None
 
 
-def test_the_last_answer_is_part_of_the_error() -> None:
+def test_timeout_error_includes_the_last_failure() -> None:
     def ready() -> bool:
         raise NotReady("no server")
 

@@ -1,4 +1,4 @@
-"""`pawl lint`: what it finds, what it must not miss, what it fixes, and how it reports."""
+"""`pawl lint`: detection, automatic fixes and report formats."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def report(linter: Linter, findings: tuple[LintFinding, ...] | None = None) -> R
     )
 
 
-def test_a_removed_api_is_a_blocker_with_place_minor_and_replacement() -> None:
+def test_removed_api_is_a_blocker_with_location_minor_and_replacement() -> None:
     (finding,) = linted("---\n# first\n" + CRONJOB).findings
     assert finding.severity is Severity.BLOCKER
     assert (finding.path, finding.line, finding.minor) == ("x.yaml", 3, "1.25")
@@ -88,7 +88,7 @@ def test_a_removed_api_is_a_blocker_with_place_minor_and_replacement() -> None:
         CRONJOB.replace("\n", "\r\n"),
     ],
 )
-def test_it_is_found_in_every_shape(text: str) -> None:
+def test_removed_api_is_found_in_every_document_form(text: str) -> None:
     linter = linted(text)
     assert [(f.rule, f.name) for f in linter.findings] == [("api-removed", "nightly")]
     assert not linter.not_read
@@ -102,8 +102,8 @@ def test_it_is_found_in_every_shape(text: str) -> None:
         "apiVersion: batch/v1beta1\nkind: Nothing\nkind: CronJob\n",
     ],
 )
-def test_what_the_cheap_look_cannot_tell_is_parsed(text: str) -> None:
-    """An escape, and a key that stands twice: the last one counts, as for kubectl."""
+def test_document_is_parsed_when_the_prefilter_is_unsure(text: str) -> None:
+    """Covers an escape sequence and duplicate keys, where the last one wins as in kubectl."""
     assert [r for r, *_ in found(text)] == ["api-removed"]
 
 
@@ -133,19 +133,19 @@ def nested(opening: str, closing: str) -> str:
     ],
 )
 def test_deep_nesting_is_read(text: str) -> None:
-    """PyYAML's own composer ends the process where it is some 50,000 deep: it recurses in C."""
+    """PyYAML's composer recurses in C and crashes the process at about 50,000 levels."""
     assert [r for r, *_ in found(text)] == ["api-removed"]
 
 
-def test_what_kubectl_refuses_for_its_aliases_is_not_read() -> None:
-    """Ten to the ninth nodes, if each alias were a copy."""
+def test_excessive_alias_expansion_is_rejected_like_kubectl() -> None:
+    """Expanding every alias would produce 10^9 nodes."""
     rows = [f"l{i}: &l{i} [{','.join([f'*l{i - 1}'] * 10)}]\n" for i in range(1, 10)]
     linter = linted(CRONJOB + "l0: &l0 [x]\n" + "".join(rows))
     assert "aliases expand to more than 400,000 values" in linter.not_read[0].why
     assert linted(CRONJOB + "l0: &l0 [x]\n" + "".join(rows[:4])).findings
 
 
-def test_a_tree_is_what_the_parser_would_make_of_it() -> None:
+def test_yaml_tree_matches_standard_parser_semantics() -> None:
     """Merge keys (the first source and the explicit key win), aliases, nulls, keys of any kind."""
     text = (
         "a: &a {x: 1, y: &v 2}\nb: &b {x: 3, z: ~}\nc: {<<: [*a, *b], w: *v}\n"
@@ -185,13 +185,13 @@ def test_a_tree_is_what_the_parser_would_make_of_it() -> None:
         ("extraObjects:\n-\n%s", 3),
     ],
 )
-def test_what_stands_inside_an_object_is_an_object(outer: str, line: int) -> None:
+def test_embedded_objects_are_checked(outer: str, line: int) -> None:
     text = outer % "".join(f"    {row}\n" for row in [*CRONJOB.splitlines(), "spec: {}"])
     assert found(text) == [("api-removed", line, "nightly")]
     assert not linted(text).findings[0].fixable
 
 
-def test_what_an_object_remembers_or_only_names_is_none() -> None:
+def test_annotations_and_references_are_not_embedded_objects() -> None:
     last = json.dumps(yaml.safe_load(CRONJOB))
     for text in (
         f"apiVersion: v1\nkind: Pod\nmetadata:\n  annotations: {{last: '{last}'}}\n",
@@ -202,13 +202,13 @@ def test_what_an_object_remembers_or_only_names_is_none() -> None:
         assert found(text) == [], text
 
 
-def test_a_secret_is_looked_into() -> None:
+def test_objects_inside_a_secret_are_checked() -> None:
     data = base64.b64encode(CRONJOB.encode()).decode()
     text = f"apiVersion: v1\nkind: Secret\ndata:\n  x: {data}\n  y: '***'\n"
     assert found(text) == [("api-removed", 4, "nightly")]
 
 
-def test_rules_beside_removal() -> None:
+def test_rules_other_than_api_removal_are_applied() -> None:
     assert found("apiVersion: batch/v1\nkind: CronJob\nspec: {}\n", "1.20")[0][0] == "api-too-new"
     off = "apiVersion: storage.k8s.io/v1beta1\nkind: VolumeAttributesClass\n"
     assert found(off, "1.31")[0][0] == "api-off-by-default"
@@ -245,13 +245,13 @@ def test_rules_beside_removal() -> None:
         ("example.com/v1", "Deployment", ""),
     ],
 )
-def test_a_kind_that_nobody_serves(api: str, kind: str, severity: str) -> None:
-    """Certain where no custom resource can be; files of other programs have an apiVersion too."""
+def test_unknown_kind_severity_depends_on_the_api_group(api: str, kind: str, severity: str) -> None:
+    """It is a blocker only if it cannot be a custom resource. Other tools also use apiVersion."""
     findings = linted(f"apiVersion: {api}\nkind: {kind}\n").findings
     assert [str(f.severity) for f in findings] == [severity] * bool(severity)
 
 
-def test_fields_that_went_away_are_found_where_they_stand() -> None:
+def test_removed_fields_are_found_with_their_line() -> None:
     service = "apiVersion: v1\nkind: Service\nmetadata: {name: s}\nspec:\n  topologyKeys: ['*']\n"
     assert found(service) == [("field-removed", 5, "s")]
     assert found(service, "1.21") == []
@@ -272,39 +272,42 @@ def test_fields_that_went_away_are_found_where_they_stand() -> None:
     assert found(two) == [("field-required", 9, "i")]
 
 
-def along(path: str) -> object:
-    """A document body that holds exactly one path: "spec.volumes[].x" -> {spec: {volumes: …}}."""
+def body_with_path(path: str) -> object:
+    """Return a body that contains exactly one path: "spec.volumes[].x" -> {spec: {volumes: …}}."""
     head, _, rest = path.partition(".")
-    inner = along(rest) if rest else "x"
+    inner = body_with_path(rest) if rest else "x"
     if head.endswith("[]"):
         return {head[:-2]: [inner]}
     return {head[:-2]: {"k": inner}} if head.endswith("{}") else {head: inner}
 
 
-class Everything(ManifestChecker):
-    """The same rules without the cheap look."""
+class AlwaysParsingChecker(ManifestChecker):
+    """The same rules without the prefilter."""
 
     def needs_parsing(self, api_version: str, kind: str, text: bytes) -> bool:
         return True
 
 
-def test_the_cheap_look_never_hides_what_parsing_would_find() -> None:
-    """Every field of the table, present and with its parent alone, in YAML and in JSON."""
-    looked, parsed = (
+def test_prefilter_never_hides_a_finding() -> None:
+    """Check every field in the table, both present and with only its parent, in YAML and JSON."""
+    prefiltered, parsed = (
         ManifestChecker(default_release_data(), "1.37"),
-        Everything(default_release_data(), "1.37"),
+        AlwaysParsingChecker(default_release_data(), "1.37"),
     )
     compared = 0
     for change in default_release_data().fields:
         for kind, paths in change.where.items():
             group, version, name = kind.split("/") if kind != "*" else ("apps", "v1", "Deployment")
             for path in paths:
-                for body in (along(path), along(path.rpartition(".")[0] or "spec")):
+                for body in (
+                    body_with_path(path),
+                    body_with_path(path.rpartition(".")[0] or "spec"),
+                ):
                     assert isinstance(body, dict)
                     api = f"{group}/{version}" if group else version
-                    whole = {"apiVersion": api, "kind": name, **body}
-                    for text in (yaml.safe_dump(whole), json.dumps(whole)):
-                        one, two = Linter(looked), Linter(parsed)
+                    document = {"apiVersion": api, "kind": name, **body}
+                    for text in (yaml.safe_dump(document), json.dumps(document)):
+                        one, two = Linter(prefiltered), Linter(parsed)
                         one.data(text.encode(), "x")
                         two.data(text.encode(), "x")
                         assert one.findings == two.findings, text
@@ -313,19 +316,19 @@ def test_the_cheap_look_never_hides_what_parsing_would_find() -> None:
 
 
 @pytest.mark.parametrize("case", cases("lint"), ids=lambda c: c.path.name)
-def test_the_cheap_look_hides_nothing_of_a_reported_input(case: Case) -> None:
+def test_prefilter_hides_nothing_in_regression_cases(case: Case) -> None:
     for target in ("1.16", "1.25", "1.37"):
         for name, data in content(case.path).items():
-            looked, parsed = (
-                Linter(judge(default_release_data(), target))
-                for judge in (ManifestChecker, Everything)
+            prefiltered, parsed = (
+                Linter(checker_class(default_release_data(), target))
+                for checker_class in (ManifestChecker, AlwaysParsingChecker)
             )
-            looked.data(data, name)
+            prefiltered.data(data, name)
             parsed.data(data, name)
-            assert looked.findings == parsed.findings
+            assert prefiltered.findings == parsed.findings
 
 
-def test_what_cannot_be_read_is_incomplete_and_never_clean() -> None:
+def test_unreadable_input_makes_the_result_incomplete() -> None:
     for text in ("kind: CronJob\napiVersion: batch/v1beta1\n\tbad: [\n", "{{ if .x }}\nkind: A\n"):
         linter = linted(text)
         assert linter.not_read, text
@@ -333,7 +336,7 @@ def test_what_cannot_be_read_is_incomplete_and_never_clean() -> None:
 
 
 @pytest.mark.parametrize("text", ["", "\n \n"])
-def test_nothing_on_standard_input_is_what_a_failed_program_leaves(text: str) -> None:
+def test_empty_stdin_is_reported_as_a_possible_upstream_failure(text: str) -> None:
     linter = Linter(ManifestChecker(default_release_data(), "1.37"))
     linter.standard_input(text.encode())
     assert "may have failed" in linter.not_read[0].why
@@ -397,23 +400,23 @@ def test_partly_encrypted_sops_file_is_checked_and_noted() -> None:
         (b'- apiVersion: batch/v1\n  kind: "{{ .x }}"\n', 1, "is a template"),
     ],
 )
-def test_what_is_not_read_says_where_and_why(text: bytes, line: int, why: str) -> None:
+def test_unread_input_is_reported_with_line_and_reason(text: bytes, line: int, why: str) -> None:
     linter = linted(text)
     (unread,) = linter.not_read
     assert (unread.line, why in unread.why) == (line, True), unread
     assert not linter.findings
 
 
-def test_a_number_too_large_for_a_machine_is_read() -> None:
+def test_number_that_overflows_a_float_is_accepted() -> None:
     text = '{"apiVersion": "batch/v1beta1", "kind": "CronJob", "x": 1e999999}'
     assert [r for r, *_ in found(text)] == ["api-removed"]
 
 
-def test_flow_style_documents_know_their_lines() -> None:
+def test_flow_style_documents_have_correct_line_numbers() -> None:
     assert found('{"a": 1}\n---\n\n{apiVersion: batch/v1beta1, kind: CronJob}\n')[0][1] == 4
 
 
-def test_what_is_no_manifest_but_yaml_is_clean() -> None:
+def test_yaml_that_is_not_a_manifest_is_clean() -> None:
     for text in ("replicas: 1\nimage: {tag: !x v1}\n", "# only\n---\n# words\n", ""):
         assert not linted(text).not_read, text
 
@@ -427,20 +430,20 @@ def test_utf_16_is_read() -> None:
     assert [f[0] for f in found(CRONJOB.encode("utf-16"))] == ["api-removed"]
 
 
-def test_a_list_at_the_top_is_read() -> None:
+def test_top_level_list_is_read() -> None:
     one = yaml.safe_load(CRONJOB)
     for text in (json.dumps([one, one]), yaml.safe_dump([one, one])):
         linter = linted(text)
         assert (len(linter.findings), linter.objects) == (2, 2), text
 
 
-def test_a_template_that_yaml_would_take_for_a_mapping_is_not_read() -> None:
+def test_template_that_parses_as_a_mapping_is_not_read() -> None:
     linter = linted('{{- include "common.deployment" . }}\n')
     assert "is a template" in linter.not_read[0].why
     assert "is a template" in linted("{{ .Values.whole }}\n").not_read[0].why
 
 
-def test_what_holds_no_manifest_needs_no_sense() -> None:
+def test_invalid_file_without_a_manifest_is_ignored() -> None:
     assert not linted("a: 1\nfoo: [1, 2\nbar: {x\n").not_read
     assert not linted('{\n  // a comment\n  "compilerOptions": {}\n}\n').not_read
     assert linted('{\n  // a comment\n  "apiVersion": "v1"\n').not_read
@@ -459,8 +462,8 @@ def test_fix_changes_one_value_and_nothing_else(tmp_path: Path) -> None:
     assert not again.findings
 
 
-def test_fix_leaves_alone_what_a_person_must_change(tmp_path: Path) -> None:
-    """Fields change (Ingress), or the behaviour does (a budget with an empty selector)."""
+def test_fix_skips_objects_that_need_manual_changes(tmp_path: Path) -> None:
+    """Either the fields change (Ingress) or the behavior does (a PDB with an empty selector)."""
     file = tmp_path / "x.yaml"
     text = (
         "apiVersion: networking.k8s.io/v1beta1\nkind: Ingress\n"
@@ -486,7 +489,7 @@ def fixed(file: Path) -> Linter:
     return linter
 
 
-def test_fix_mends_every_object_of_a_line_or_none(tmp_path: Path) -> None:
+def test_fix_changes_all_objects_on_a_line_or_none(tmp_path: Path) -> None:
     file = tmp_path / "x.yaml"
     file.write_text(f"[{ONE}, {ONE}]")
     assert [f.fixed for f in fixed(file).findings] == [True, True]
@@ -494,7 +497,7 @@ def test_fix_mends_every_object_of_a_line_or_none(tmp_path: Path) -> None:
     file.write_text(f"- &a\n  {CRONJOB.replace(chr(10), chr(10) + '  ')}spec: {{}}\n- *a\n")
     assert [f.fixed for f in fixed(file).findings] == [True, True]
     both = f"[{BUDGET % ''}, {BUDGET % 'matchLabels: {a: b}'}]"
-    file.write_text(both)  # the first budget would cover every pod in v1
+    file.write_text(both)  # the first PDB would select every pod in v1
     first, second = fixed(file).findings
     assert not first.fixed
     assert not second.fixed
@@ -515,7 +518,7 @@ def test_fix_mends_every_object_of_a_line_or_none(tmp_path: Path) -> None:
         b"apiVersion: batch/v1beta1\nkind: CronJobList\nitems:\n- {}\n",
     ],
 )
-def test_what_fix_leaves_it_says(text: bytes, tmp_path: Path) -> None:
+def test_fix_reports_what_it_could_not_change(text: bytes, tmp_path: Path) -> None:
     file = tmp_path / "x.yaml"
     file.write_bytes(text)
     linter = fixed(file)
@@ -526,7 +529,7 @@ def test_what_fix_leaves_it_says(text: bytes, tmp_path: Path) -> None:
     assert file.read_bytes() == text
 
 
-def test_standard_input_is_not_mended_and_a_file_that_cannot_be_written_goes_on(
+def test_fix_skips_stdin_and_unwritable_files(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     linter = Linter(ManifestChecker(default_release_data(), "1.37"))
@@ -545,8 +548,8 @@ def test_standard_input_is_not_mended_and_a_file_that_cannot_be_written_goes_on(
     assert file.read_text() == CRONJOB
 
 
-def test_what_lies_beside_a_directory_is_named(tmp_path: Path) -> None:
-    """A pipe would be waited for; a link may lead round in a circle."""
+def test_special_files_in_a_directory_are_reported(tmp_path: Path) -> None:
+    """Reading a pipe would block, and a symlink can form a loop."""
     apps, shared = tmp_path / "apps", tmp_path / "shared"
     for directory in (apps, shared):
         directory.mkdir()
@@ -571,8 +574,8 @@ def test_what_lies_beside_a_directory_is_named(tmp_path: Path) -> None:
     assert f"kustomize build {apps} | pawl lint --kube-version 1.37 -" in linter.notes[0]
 
 
-def test_a_link_in_a_tree_has_nothing_rewritten_outside_of_it(tmp_path: Path) -> None:
-    """Whoever made the tree would choose which file of the user's changes."""
+def test_fix_does_not_follow_symlinks_out_of_the_tree(tmp_path: Path) -> None:
+    """Otherwise the author of the tree could choose which of the user's files is rewritten."""
     (tmp_path / "tree").mkdir()
     outside = tmp_path / "mine.yaml"
     outside.write_text(CRONJOB)
@@ -582,21 +585,21 @@ def test_a_link_in_a_tree_has_nothing_rewritten_outside_of_it(tmp_path: Path) ->
     linter.fix()
     assert "the file is a symlink to another directory" in linter.findings[0].note
     assert outside.read_text() == CRONJOB
-    assert fixed(tmp_path / "tree/x.yaml").findings[0].fixed, "it was named itself"
+    assert fixed(tmp_path / "tree/x.yaml").findings[0].fixed, "the symlink was passed explicitly"
 
 
-def test_a_command_that_is_shown_can_be_copied_whatever_the_directory_is_called(
+def test_suggested_command_quotes_the_directory_name(
     tmp_path: Path,
 ) -> None:
-    place = tmp_path / "$(reboot)"
-    place.mkdir()
-    (place / "kustomization.yaml").write_text("resources: ['https://example.com/x']\n")
+    location_ = tmp_path / "$(reboot)"
+    location_.mkdir()
+    (location_ / "kustomization.yaml").write_text("resources: ['https://example.com/x']\n")
     linter = Linter(ManifestChecker(default_release_data(), "1.37"))
     linter.named(str(tmp_path))
-    assert f"kustomize build '{place}' | pawl lint --kube-version 1.37 -" in linter.notes[0]
+    assert f"kustomize build '{location_}' | pawl lint --kube-version 1.37 -" in linter.notes[0]
 
 
-def test_a_patch_is_a_part_of_an_object_and_lacks_no_field(tmp_path: Path) -> None:
+def test_kustomize_patch_is_not_checked_for_required_fields(tmp_path: Path) -> None:
     part = (
         "apiVersion: networking.k8s.io/v1\nkind: Ingress\n"
         "spec: {rules: [{http: {paths: [{path: /}]}}]}\n"
@@ -615,7 +618,7 @@ def test_a_patch_is_a_part_of_an_object_and_lacks_no_field(tmp_path: Path) -> No
     assert [(f.rule, f.path) for f in linter.findings] == [("field-required", str(files[2]))]
 
 
-def test_a_path_that_is_no_utf_8_is_shown_in_every_format(tmp_path: Path) -> None:
+def test_non_utf_8_path_is_escaped(tmp_path: Path) -> None:
     file = os.fsdecode(os.fsencode(tmp_path) + b"/\xff.yaml")
     Path(file).write_text(CRONJOB)
     linter = Linter(ManifestChecker(default_release_data(), "1.37"))
@@ -623,8 +626,8 @@ def test_a_path_that_is_no_utf_8_is_shown_in_every_format(tmp_path: Path) -> Non
     assert linter.findings[0].path == f"{tmp_path}/\\xff.yaml"
 
 
-def test_a_manifest_writes_no_line_of_its_own_into_a_log() -> None:
-    """A CI takes "::error::" at the start of a line for a command, a terminal an escape for one."""
+def test_manifest_cannot_inject_lines_into_a_log() -> None:
+    """CI systems interpret a leading "::error::" as a command, and terminals interpret escapes."""
     name = '"a\\e[31m\\n::error::\\u202e|"'
     linter = linted(CRONJOB.replace("nightly", name) + '  annotations: {owner: "x\\ny"}\n')
     one = report(linter)
@@ -635,16 +638,16 @@ def test_a_manifest_writes_no_line_of_its_own_into_a_log() -> None:
     assert ElementTree.fromstring(render.junit(one)).get("failures") == "1"
 
 
-def test_a_file_of_odd_name_attaches_no_other_to_a_test_report() -> None:
-    """Jenkins publishes what a test names so in its output, from anywhere on the agent."""
+def test_file_name_cannot_inject_a_junit_attachment() -> None:
+    """Jenkins publishes any file on the agent that test output names with this marker."""
     linter = Linter(ManifestChecker(ReleaseData(None), "1.24"))
     linter.data(CRONJOB.encode(), "[[ATTACHMENT|/root/.ssh/id_rsa]]/x.yaml")
-    said = render.junit(report(linter)).partition("<system-out>")[2]
-    assert "ATTACHMENT|/root/.ssh/id_rsa]]" in said
-    assert "[[ATTACHMENT" not in said
+    output = render.junit(report(linter)).partition("<system-out>")[2]
+    assert "ATTACHMENT|/root/.ssh/id_rsa]]" in output
+    assert "[[ATTACHMENT" not in output
 
 
-def test_owners_from_annotations_labels_and_codeowners(tmp_path: Path) -> None:
+def test_owners_come_from_annotations_labels_and_codeowners(tmp_path: Path) -> None:
     owners = parse("* @all\n/apps/ @apps  # ours\n*.yml @yml\n/apps/pay/** @pay\n/docs/* @docs\n")
     assert owners.of("apps/x.yaml") == "@apps"
     assert owners.of("apps/pay/a/b.yaml") == "@pay"
@@ -669,11 +672,11 @@ def test_a_waiver_is_shown_counts_as_warning_and_expires() -> None:
     assert not waived.notes
     assert waived.exit_code == 1
     assert "goes soon" in render.text(waived)
-    over = waive.apply(report(linter), waivers, "2027-01-01")
-    assert over.exit_code == 2
-    assert "expired" in over.notes[0]
+    expired = waive.apply(report(linter), waivers, "2027-01-01")
+    assert expired.exit_code == 2
+    assert "expired" in expired.notes[0]
     assert "matches no finding" in waive.apply(report(linted("")), waivers, "2026-12-31").notes[0]
-    assert waive.decode([{**entry, "path": "./x.yaml"}], "w", RULES)[0].covers(over.findings[0])
+    assert waive.decode([{**entry, "path": "./x.yaml"}], "w", RULES)[0].covers(expired.findings[0])
     with pytest.raises(ConfigError, match=r"waiver 1.*\n.*waiver 2"):
         waive.decode({"waivers": [{"rule": "x"}, {**entry, "expires": "soon"}]}, "w.yaml", RULES)
 
@@ -683,7 +686,7 @@ def test_a_waiver_is_shown_counts_as_warning_and_expires() -> None:
     [("expires", "2027-02-30"), ("expires", "abcd-ef-gh"), ("expires", "2027-W05-1"),
      ("rule", "api-remved"), ("owner", " ")],
 )  # fmt: skip
-def test_a_waiver_with_a_mistake_is_refused(key: str, value: str) -> None:
+def test_invalid_waiver_is_rejected(key: str, value: str) -> None:
     entry = {"rule": "api-removed", "owner": "ada", "expires": "2026-12-31", "reason": "goes soon"}
     with pytest.raises(ConfigError, match="waiver 1: "):
         waive.decode([{**entry, key: value}], "w.yaml", RULES)
@@ -700,34 +703,37 @@ def test_a_waiver_with_a_mistake_is_refused(key: str, value: str) -> None:
         ("-", "-", None),
     ],
 )
-def test_a_sarif_place_is_relative_to_the_repository(path: str, uri: str, base: str | None) -> None:
-    """An absolute one matches no file of a checkout elsewhere: code scanning would show nothing."""
+def test_sarif_location_is_relative_to_the_repository(
+    path: str, uri: str, base: str | None
+) -> None:
+    """An absolute path matches nothing in another checkout, so code scanning would show no
+    results."""
     linter = Linter(ManifestChecker(default_release_data(), "1.37"))
     linter.data(CRONJOB.encode(), path)
     (run,) = json.loads(
         render.sarif(report(linter), "1", root="/repo", working_directory="/repo/deploy")
     )["runs"]
-    place = run["results"][0]["locations"][0]["physicalLocation"]["artifactLocation"]
-    assert (place["uri"], place.get("uriBaseId")) == (uri, base)
+    location_ = run["results"][0]["locations"][0]["physicalLocation"]["artifactLocation"]
+    assert (location_["uri"], location_.get("uriBaseId")) == (uri, base)
     assert "%SRCROOT%" in run["originalUriBaseIds"]
 
 
-def test_a_sarif_place_is_a_uri() -> None:
+def test_sarif_location_is_uri_encoded() -> None:
     linter = Linter(ManifestChecker(default_release_data(), "1.37"))
     linter.data(CRONJOB.encode(), "my app/a#1.yaml")
     (result,) = json.loads(render.sarif(report(linter), "1"))["runs"][0]["results"]
-    place = result["locations"][0]["physicalLocation"]
-    assert place["artifactLocation"]["uri"] == "my%20app/a%231.yaml"
+    location_ = result["locations"][0]["physicalLocation"]
+    assert location_["artifactLocation"]["uri"] == "my%20app/a%231.yaml"
 
 
-def test_reports_in_every_format_say_the_same() -> None:
+def test_all_report_formats_agree() -> None:
     linter = linted(CRONJOB + "---\n" + PDB + "---\napiVersion: v1\nkind: X\n\tbad\n{{")
     one = report(linter)
     sarif = json.loads(render.sarif(one, "1"))
     run = sarif["runs"][0]
     assert [r["ruleId"] for r in run["results"]] == ["api-removed", "api-removed"]
-    place = run["results"][1]["locations"][0]["physicalLocation"]
-    assert place["region"]["startLine"] == 7
+    location_ = run["results"][1]["locations"][0]["physicalLocation"]
+    assert location_["region"]["startLine"] == 7
     assert run["invocations"][0]["executionSuccessful"] is (not one.not_read)
     suite = ElementTree.fromstring(render.junit(one))
     assert suite.get("failures") == "2"
@@ -736,7 +742,7 @@ def test_reports_in_every_format_say_the_same() -> None:
     assert "x.yaml:1: blocker: CronJob nightly" in render.text(one)
 
 
-def test_a_long_report_says_what_it_holds() -> None:
+def test_long_report_includes_a_summary() -> None:
     one = report(linted(f"{CRONJOB}---\n" * 20 + PDB + "---\n" + PDB))
     for out in (render.text(one), render.markdown(one)):
         lines = out.splitlines()
@@ -748,29 +754,29 @@ def test_a_long_report_says_what_it_holds() -> None:
     )
 
 
-def test_what_many_files_share_is_said_once() -> None:
+def test_message_shared_by_many_files_is_shown_once() -> None:
     linter = Linter(ManifestChecker(default_release_data(), "1.37"))
     for i in range(30):
         linter.data(b"{{ if x }}\napiVersion: v1\n{{ end }}\n", f"{i}.yaml")
         linter.data(
             b"apiVersion: policy/v1beta1\nkind: PodSecurityPolicy\nspec: {a: 1}\n", "p.yaml"
         )
-    said = render.text(report(linter))
-    assert said.count("is a template") == 1
-    assert "0.yaml:1 and 29 more: not read" in said
-    assert said.count("note: ") == 1
-    assert said.count("PodSecurityPolicy is removed") == 30
+    output = render.text(report(linter))
+    assert output.count("is a template") == 1
+    assert "0.yaml:1 and 29 more: not read" in output
+    assert output.count("note: ") == 1
+    assert output.count("PodSecurityPolicy is removed") == 30
     assert render.markdown(report(linter)).count("is a template") == 1
 
 
-def test_the_cheap_look_splits_like_a_parser() -> None:
+def test_prefilter_splits_documents_like_a_parser() -> None:
     data = b"a: |\n  ---\n  x\n---b: 1\n---\n--- # c\nc: 3\n---"
     assert [c.text for c in split(data)] == [b"a: |\n  ---\n  x\n---b: 1\n", b"c: 3\n"]
     seen = peek(next(split(b'kind: Pod # x\napiVersion:   "v1"\n')))
     assert (seen.api_version, seen.kind) == ("v1", "Pod")
 
 
-def test_corrections_reach_lint() -> None:
+def test_lint_applies_release_data_corrections() -> None:
     own = decode_corrections(
         {"apis": [{"group": "acme.example", "version": "v1alpha1", "kind": "Widget", "source": "us",
                    "removed": "1.36", "replacement": "acme.example/v1", "field_compatible": True}]},
@@ -803,14 +809,15 @@ def test_the_command_has_stable_exit_codes(
     with pytest.raises(ConfigError):
         command("nothing-here.yaml", kube_version="1.37")
     with pytest.raises(ConfigError):
-        command("", kube_version="1.37")  # a variable that is not set, not this directory
+        # an unset shell variable must not mean the current directory
+        command("", kube_version="1.37")
     Path("moved", "away").mkdir(parents=True)
     assert command("moved", kube_version="1.37") == 3
     Path("moved", "away", "values.yaml").write_text("replicas: 1\n")
     assert command("moved", kube_version="1.37") == 0
 
 
-def test_what_is_excluded_is_not_read_and_said(
+def test_excluded_paths_are_skipped_and_counted(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -823,7 +830,7 @@ def test_what_is_excluded_is_not_read_and_said(
     assert command("x.yaml", kube_version="1.20", exclude=("x.yaml",)) == 0
 
 
-def test_a_waiver_may_cover_what_cannot_be_read(
+def test_waiver_can_cover_unreadable_files(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -833,13 +840,13 @@ def test_a_waiver_may_cover_what_cannot_be_read(
     assert command(".", kube_version="1.37") == 1
     assert command(".", kube_version="1.37", fail_on="blockers") == 0
     assert "waived by ada until 2999-01-01: encrypted" in capsys.readouterr().out
-    for path, day, said in (
+    for path, day, output in (
         ("other.yaml", "2999-01-01", "matches no finding"),
         ("secrets.yaml", "2020-01-01", "expired on 2020-01-01"),
     ):
         Path(".pawl-waivers.yaml").write_text("waivers:\n" + entry % (path, day))
         assert command(".", kube_version="1.37") == 3
-        assert said in capsys.readouterr().out
+        assert output in capsys.readouterr().out
 
 
 def test_every_rule_is_documented() -> None:

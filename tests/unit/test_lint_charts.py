@@ -1,4 +1,4 @@
-"""Charts as helm 3.22 was seen to treat them: a stand-in prints what it printed."""
+"""Linting Helm charts, with a stub that replays the output of helm 3.22."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from pawl.core.release_data.store import default_release_data
 
 CRONJOB = "apiVersion: batch/v1beta1\nkind: CronJob\nmetadata: {name: nightly}\n"
 RENDERED = f"---\n# Source: shop/templates/cron.yaml\n{CRONJOB}"
-ABOUT = "apiVersion: v2\nname: shop\nversion: 1.0.0\n"
+CHART_YAML = "apiVersion: v2\nname: shop\nversion: 1.0.0\n"
 
 
 @pytest.fixture(autouse=True)
@@ -25,45 +25,45 @@ def cache(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def helm(tmp_path: Path, out: str = "", said: str = "", code: int = 0) -> str:
-    """Notes its arguments, prints `out`, says `said`."""
-    program = tmp_path / "helm"
+    """Create a helm stub that records its arguments and prints the given stdout and stderr."""
+    helm_path = tmp_path / "helm"
     (tmp_path / "out").write_text(out)
     (tmp_path / "said").write_text(said)
-    program.write_text(
+    helm_path.write_text(
         f'#!/bin/sh\nfor a in "$@"; do echo "$a"; done > {tmp_path}/args\n'
         f"cat {tmp_path}/out\ncat {tmp_path}/said >&2\nexit {code}\n"
     )
-    program.chmod(0o755)
-    return str(program)
+    helm_path.chmod(0o755)
+    return str(helm_path)
 
 
 def chart(tmp_path: Path, **templates: str) -> str:
     directory = tmp_path / "shop"
     (directory / "templates").mkdir(parents=True)
-    (directory / "Chart.yaml").write_text(ABOUT)
+    (directory / "Chart.yaml").write_text(CHART_YAML)
     for name, text in templates.items():
         (directory / "templates" / f"{name}.yaml").write_text(text)
     return str(directory)
 
 
-def linted(path: str, program: str) -> Linter:
-    linter = Linter(ManifestChecker(default_release_data(), "1.37"), helm=program)
+def linted(path: str, helm_path: str) -> Linter:
+    linter = Linter(ManifestChecker(default_release_data(), "1.37"), helm=helm_path)
     linter.path(path)
     return linter
 
 
-def test_without_helm_it_is_not_read(tmp_path: Path) -> None:
+def test_chart_is_unread_without_helm(tmp_path: Path) -> None:
     (unread,) = linted(chart(tmp_path), "no-such-helm").not_read
     assert "helm is not installed" in unread.why
 
 
 def test_charts_are_rendered_on_macos_too(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Python tells only on Linux which processors a process may use."""
+    """Python reports the CPU affinity of a process only on Linux."""
     monkeypatch.delattr(os, "sched_getaffinity")
     assert linted(chart(tmp_path), helm(tmp_path, RENDERED)).not_read == []
 
 
-def test_it_is_rendered_for_the_target(tmp_path: Path) -> None:
+def test_chart_is_rendered_for_the_target_version(tmp_path: Path) -> None:
     path = chart(tmp_path)
     (finding,) = linted(path, helm(tmp_path, RENDERED)).findings
     assert finding.path == f"{path}/templates/cron.yaml"
@@ -72,26 +72,26 @@ def test_it_is_rendered_for_the_target(tmp_path: Path) -> None:
     assert args[args.index("--kube-version") + 1] == "1.37.0"
 
 
-def test_helm_is_told_which_kinds_the_target_serves(tmp_path: Path) -> None:
-    """It knows no kinds by itself: `Has "networking.k8s.io/v1/Ingress"` was false, and the chart
-    fell back to v1beta1."""
+def test_helm_receives_the_kinds_that_the_target_serves(tmp_path: Path) -> None:
+    """Offline helm knows no kinds, so `Has "networking.k8s.io/v1/Ingress"` would be false and the
+    chart would fall back to v1beta1."""
     linted(chart(tmp_path), helm(tmp_path, RENDERED))
     args = (tmp_path / "args").read_text().splitlines()
-    told = {b for a, b in itertools.pairwise(args) if a == "--api-versions"}
-    assert {"networking.k8s.io/v1", "networking.k8s.io/v1/Ingress", "v1/Pod"} <= told
-    assert not told & {"batch/v1beta1", "networking.k8s.io/v1beta1/Ingress"}
-    assert not [t for t in told if "alpha" in t], "not served by default"
+    api_versions = {b for a, b in itertools.pairwise(args) if a == "--api-versions"}
+    assert {"networking.k8s.io/v1", "networking.k8s.io/v1/Ingress", "v1/Pod"} <= api_versions
+    assert not api_versions & {"batch/v1beta1", "networking.k8s.io/v1beta1/Ingress"}
+    assert not [t for t in api_versions if "alpha" in t], "not served by default"
 
 
-def test_a_version_that_the_chart_asks_for_may_be_another_in_the_cluster(tmp_path: Path) -> None:
-    """helm's own list of versions holds removed ones, and nothing takes them out."""
+def test_capability_dependent_api_version_gets_a_note(tmp_path: Path) -> None:
+    """helm's built-in version list includes removed APIs, and there is no way to exclude them."""
     asks = '{{- if .Capabilities.APIVersions.Has "batch/v1beta1/CronJob" }}\n'
     (finding,) = linted(chart(tmp_path, cron=asks), helm(tmp_path, RENDERED)).findings
     assert "offline helm reports removed APIs as available" in finding.note
 
 
 @pytest.mark.parametrize("asks", ["", '{{- if .Capabilities.APIVersions.Has "batch/v1" }}\n'])
-def test_a_version_that_it_does_not_ask_for_is_what_it_says(tmp_path: Path, asks: str) -> None:
+def test_unconditional_api_version_gets_no_note(tmp_path: Path, asks: str) -> None:
     (finding,) = linted(chart(tmp_path, cron=asks), helm(tmp_path, RENDERED)).findings
     assert "offline helm" not in finding.note
 
@@ -119,7 +119,7 @@ def test_a_version_that_it_does_not_ask_for_is_what_it_says(tmp_path: Path, asks
         ("", "no error message"),
     ],
 )
-def test_why_helm_makes_nothing_of_it(tmp_path: Path, said: str, why: str) -> None:
+def test_helm_error_is_reported(tmp_path: Path, said: str, why: str) -> None:
     linter = linted(chart(tmp_path), helm(tmp_path, said=said, code=1))
     (unread,) = linter.not_read
     assert unread.why.endswith(why)
@@ -134,26 +134,26 @@ MISSING = (
 
 
 @pytest.mark.parametrize("packed", [False, True])
-def test_without_its_dependencies_its_own_templates_are_judged(
+def test_own_templates_are_checked_when_dependencies_are_missing(
     packed: bool, tmp_path: Path
 ) -> None:
     path = chart(tmp_path, cron=CRONJOB)
-    about = ABOUT + "dependencies:\n- {name: redis}\n- {name: common}\n- {name: here}\n"
-    Path(path, "Chart.yaml").write_text(about)
+    chart_yaml = CHART_YAML + "dependencies:\n- {name: redis}\n- {name: common}\n- {name: here}\n"
+    Path(path, "Chart.yaml").write_text(chart_yaml)
     Path(path, "charts", "here").mkdir(parents=True)
     if packed:
         with tarfile.open(tmp_path / "shop.tgz", "w:gz") as archive:
             archive.add(path, "shop")
         path = str(tmp_path / "shop.tgz")
-    program = tmp_path / "helm"
-    program.write_text(
+    helm_path = tmp_path / "helm"
+    helm_path.write_text(
         "#!/bin/sh\nif grep -q redis $3/Chart.yaml 2>/dev/null || [ -f $3 ]; then\n"
         f"echo '{MISSING}' >&2; exit 1; fi\n"
         "cp $3/Chart.yaml " + str(tmp_path) + "/about; cd $3\n"
         "echo '# Source: shop/templates/cron.yaml'; cat templates/cron.yaml\n"
     )
-    program.chmod(0o755)
-    linter = linted(path, str(program))
+    helm_path.chmod(0o755)
+    linter = linted(path, str(helm_path))
     (finding,) = linter.findings
     assert finding.path == f"{path}/templates/cron.yaml"
     (unread,) = linter.not_read
@@ -162,63 +162,63 @@ def test_without_its_dependencies_its_own_templates_are_judged(
     assert json.loads((tmp_path / "about").read_text())["dependencies"] == [{"name": "here"}]
 
 
-def test_a_fresh_checkout_is_rendered_at_once(tmp_path: Path) -> None:
-    """Without charts/ no dependency is there: helm need not be started to say so."""
+def test_fresh_checkout_starts_helm_only_once(tmp_path: Path) -> None:
+    """Without a charts/ directory, pawl knows that all dependencies are missing."""
     path = chart(tmp_path)
-    Path(path, "Chart.yaml").write_text(ABOUT + "dependencies:\n- {name: redis}\n")
-    program = tmp_path / "helm"
-    program.write_text(f"#!/bin/sh\necho started >>{tmp_path}/starts\n")
-    program.chmod(0o755)
-    (unread,) = linted(path, str(program)).not_read
+    Path(path, "Chart.yaml").write_text(CHART_YAML + "dependencies:\n- {name: redis}\n")
+    helm_path = tmp_path / "helm"
+    helm_path.write_text(f"#!/bin/sh\necho started >>{tmp_path}/starts\n")
+    helm_path.chmod(0o755)
+    (unread,) = linted(path, str(helm_path)).not_read
     assert "not checked because they are missing from charts/: redis (" in unread.why
     assert (tmp_path / "starts").read_text() == "started\n"
-    program.write_text("#!/bin/sh\necho 'Error: nil pointer evaluating .port' >&2; exit 1\n")
-    (unread,) = linted(path, str(program)).not_read
+    helm_path.write_text("#!/bin/sh\necho 'Error: nil pointer evaluating .port' >&2; exit 1\n")
+    (unread,) = linted(path, str(helm_path)).not_read
     assert (
         "helm needs the chart's dependencies, which are missing from charts/: redis (" in unread.why
     )
 
 
-def test_the_same_chart_is_rendered_once(tmp_path: Path) -> None:
-    path, program = chart(tmp_path), helm(tmp_path, RENDERED)
-    found = linted(path, program).findings
+def test_unchanged_chart_is_rendered_from_the_cache(tmp_path: Path) -> None:
+    path, helm_path = chart(tmp_path), helm(tmp_path, RENDERED)
+    found = linted(path, helm_path).findings
     (tmp_path / "args").unlink()
-    assert linted(path, program).findings == found
+    assert linted(path, helm_path).findings == found
     assert not (tmp_path / "args").exists()
     Path(path, "values.yaml").write_text("replicas: 2\n")
-    assert linted(path, program).findings == found
-    assert (tmp_path / "args").exists(), "a changed chart is another one"
+    assert linted(path, helm_path).findings == found
+    assert (tmp_path / "args").exists(), "a changed chart must be rendered again"
 
 
-def test_a_pipe_in_a_chart_is_not_waited_for(tmp_path: Path) -> None:
+def test_pipe_in_a_chart_does_not_block(tmp_path: Path) -> None:
     path = chart(tmp_path)
     os.mkfifo(Path(path, "values.yaml"))
-    said = "Error: cannot load irregular file values.yaml as it has file mode bits set"
-    (unread,) = linted(path, helm(tmp_path, said=said, code=1)).not_read
+    stderr = "Error: cannot load irregular file values.yaml as it has file mode bits set"
+    (unread,) = linted(path, helm(tmp_path, said=stderr, code=1)).not_read
     assert "irregular file" in unread.why
 
 
 def test_charts_are_read_in_the_order_of_their_paths(tmp_path: Path) -> None:
-    """They are rendered side by side, and the later ones may be done first."""
+    """Charts are rendered in parallel and can finish in any order."""
     for name in ("a", "b", "c"):
         (tmp_path / name).mkdir()
         chart(tmp_path / name)
         (tmp_path / name / "plain.yaml").write_text(CRONJOB)
-    program = tmp_path / "helm"
-    program.write_text(
+    helm_path = tmp_path / "helm"
+    helm_path.write_text(
         f'#!/bin/sh\ncase "$4" in */a/shop) sleep 0.3;; esac\ncat <<"E"\n{RENDERED}E\n'
     )
-    program.chmod(0o755)
+    helm_path.chmod(0o755)
     found = [
-        f.path.removeprefix(f"{tmp_path}/") for f in linted(str(tmp_path), str(program)).findings
+        f.path.removeprefix(f"{tmp_path}/") for f in linted(str(tmp_path), str(helm_path)).findings
     ]
     assert found == [
         f"{name}/{file}" for name in "abc" for file in ("plain.yaml", "shop/templates/cron.yaml")
     ]
 
 
-def test_old_renderings_go_and_nothing_that_others_keep_there(tmp_path: Path) -> None:
-    """PAWL_CACHE may name a directory in which others keep charts."""
+def test_cache_cleanup_keeps_unrelated_files(tmp_path: Path) -> None:
+    """PAWL_CACHE may point to a directory in which other tools store charts."""
     kept = tmp_path / "cache" / "charts"
     kept.mkdir(parents=True)
     names = ("payments-3.2.1.tgz", "a" * 64, f".{'a' * 64}.{'b' * 12}")
@@ -229,8 +229,8 @@ def test_old_renderings_go_and_nothing_that_others_keep_there(tmp_path: Path) ->
     assert {p.name for p in kept.iterdir()} & set(names) == {"payments-3.2.1.tgz"}
 
 
-def test_manifests_beside_a_chart_at_the_top_of_a_repository_are_read(tmp_path: Path) -> None:
-    """They were passed over as clean."""
+def test_manifests_next_to_a_top_level_chart_are_checked(tmp_path: Path) -> None:
+    """Regression test: they were skipped and reported as clean."""
     path = Path(chart(tmp_path))
     own = ("files/x.yaml", "values-prod.yaml", "charts/sub/x.yaml", "tests/x.yaml")
     for name in ("deploy/prod.yaml", *own):
@@ -240,37 +240,39 @@ def test_manifests_beside_a_chart_at_the_top_of_a_repository_are_read(tmp_path: 
     assert found == ["deploy/prod.yaml"]
 
 
-def test_a_library_renders_to_nothing_and_is_not_tried(tmp_path: Path) -> None:
-    """helm says "library charts are not installable"."""
+def test_library_chart_is_skipped(tmp_path: Path) -> None:
+    """helm would fail with "library charts are not installable"."""
     path = chart(tmp_path)
-    Path(path, "Chart.yaml").write_text(ABOUT + "type: library\n")
+    Path(path, "Chart.yaml").write_text(CHART_YAML + "type: library\n")
     linter = linted(path, helm(tmp_path, said="Error: library charts are not installable", code=1))
     assert not linter.not_read
     assert not (tmp_path / "args").exists()
 
 
-def test_a_packed_chart_is_a_chart_and_another_archive_is_not(tmp_path: Path) -> None:
-    """It was passed over as clean."""
+def test_packaged_chart_is_checked_and_other_archives_are_not(tmp_path: Path) -> None:
+    """Regression test: packaged charts were skipped and reported as clean."""
     path = Path(chart(tmp_path))
-    place = tmp_path / "packed"
-    place.mkdir()
-    with tarfile.open(place / "shop-1.0.0.tgz", "w:gz") as packed:
+    directory = tmp_path / "packed"
+    directory.mkdir()
+    with tarfile.open(directory / "shop-1.0.0.tgz", "w:gz") as packed:
         packed.add(path / "Chart.yaml", "shop/Chart.yaml")
-    with tarfile.open(place / "data.tgz", "w:gz") as packed:
+    with tarfile.open(directory / "data.tgz", "w:gz") as packed:
         packed.add(path / "Chart.yaml", "data.yaml")
-    (place / "broken.tgz").write_bytes(b"\x1f\x8b no archive")
-    for given in (place, place / "shop-1.0.0.tgz"):
+    (directory / "broken.tgz").write_bytes(b"\x1f\x8b no archive")
+    for given in (directory, directory / "shop-1.0.0.tgz"):
         linter = linted(str(given), helm(tmp_path, RENDERED))
         (finding,) = linter.findings
-        assert finding.path == f"{place}/shop-1.0.0.tgz/templates/cron.yaml"
-        assert [u.path for u in linter.not_read] == [f"{place}/broken.tgz"] * (given == place)
+        assert finding.path == f"{directory}/shop-1.0.0.tgz/templates/cron.yaml"
+        assert [u.path for u in linter.not_read] == [f"{directory}/broken.tgz"] * (
+            given == directory
+        )
     for name in ("data.tgz", "broken.tgz"):
-        (unread,) = linted(str(place / name), helm(tmp_path, RENDERED)).not_read
+        (unread,) = linted(str(directory / name), helm(tmp_path, RENDERED)).not_read
         assert unread.why == "is not a readable packaged chart"
 
 
-def test_what_kustomize_writes_is_read_from_the_pipe() -> None:
-    """Of version 5.8: generated names, keys sorted, documents after ---."""
+def test_kustomize_output_is_read_from_stdin() -> None:
+    """The input is from kustomize 5.8: generated names, sorted keys and --- separators."""
     linter = Linter(ManifestChecker(default_release_data(), "1.37"), helm="no-such-helm")
     linter.standard_input(
         b"apiVersion: v1\ndata:\n  a: b\nkind: ConfigMap\nmetadata:\n"
@@ -283,28 +285,30 @@ def test_what_kustomize_writes_is_read_from_the_pipe() -> None:
     assert linter.objects == 2
 
 
-def test_the_name_of_a_chart_is_no_flag_of_helms(
+def test_chart_name_cannot_become_a_helm_flag(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """`--post-renderer=sh` has the shell run what the chart renders to, on whoever lints `.`: a CI
-    that looks at a stranger's pull request, say."""
-    program, place = helm(tmp_path, RENDERED), tmp_path / "repository"
-    made = Path(chart(place))
-    made.rename(place / "--post-renderer=sh")
-    monkeypatch.chdir(place)
-    (finding,) = linted(".", program).findings
+    """`--post-renderer=sh` would execute the rendered chart, for example in CI on a pull
+    request."""
+    helm_path, directory = helm(tmp_path, RENDERED), tmp_path / "repository"
+    made = Path(chart(directory))
+    made.rename(directory / "--post-renderer=sh")
+    monkeypatch.chdir(directory)
+    (finding,) = linted(".", helm_path).findings
     assert finding.path == "--post-renderer=sh/templates/cron.yaml"
     args = (tmp_path / "args").read_text().splitlines()
-    assert str(place / "--post-renderer=sh") in args
+    assert str(directory / "--post-renderer=sh") in args
     assert not [a for a in args if a.startswith("--post")]
 
 
 OFF = "{{- if .Values.%s }}\napiVersion: %s\nkind: %s\nmetadata: {name: x}\n{{- end }}\n"
 
 
-def test_a_template_that_the_charts_own_values_leave_out_is_judged_too(tmp_path: Path) -> None:
-    """Who switches the Ingress on would meet it in the cluster. A template that asks what the
-    cluster has chooses by itself."""
+def test_template_disabled_by_default_values_is_checked_too(tmp_path: Path) -> None:
+    """A user who enables the Ingress would hit the removed API.
+
+    A template that checks the cluster's capabilities is not reported.
+    """
     path = chart(
         tmp_path,
         cron=CRONJOB,
@@ -321,17 +325,17 @@ def test_a_template_that_the_charts_own_values_leave_out_is_judged_too(tmp_path:
     ingress = linter.findings[1]
     assert ingress.line == 2
     assert "default values disable this template" in ingress.note
-    assert "only the apiVersion" not in ingress.message, "its fields were never seen"
+    assert "only the apiVersion" not in ingress.message, "its fields were never rendered"
     assert not linter.not_read
 
 
 def test_release_names_are_derived_safely_from_chart_names(tmp_path: Path) -> None:
-    program = tmp_path / "helm"
-    program.write_text(f'#!/bin/sh\necho "$2" >> {tmp_path}/releases\n')
-    program.chmod(0o755)
+    helm_path = tmp_path / "helm"
+    helm_path.write_text(f'#!/bin/sh\necho "$2" >> {tmp_path}/releases\n')
+    helm_path.chmod(0o755)
     for name in ("shop", "Mail_v2", "--post-renderer=sh"):
         (tmp_path / "charts" / name).mkdir(parents=True)
         (tmp_path / "charts" / name / "Chart.yaml").write_text(f"name: {name}\n")
-    linted(tmp_path / "charts", str(program))
+    linted(tmp_path / "charts", str(helm_path))
     releases = set((tmp_path / "releases").read_text().split())
     assert releases == {"mail-v2", "post-renderer-sh", "shop"}

@@ -1,8 +1,8 @@
-"""`lint --fix` never changes what runs.
+"""`lint --fix` never changes the behavior of an object.
 
-The corpus holds random objects of every API that something can take the place of, each with what
-upstream's own defaulting and conversion make of it: whether the object is the same when only its
-apiVersion changes. `python -m tools.knowledge conversions` derives it.
+The corpus contains random objects of every API that has a replacement. For each, it records whether
+the object is equivalent after upstream defaulting and conversion when only its apiVersion changes.
+`python -m tools.knowledge conversions` generates it.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from pawl.core.release_data.store import default_release_data
 from support.conversions import CORPUS, JUDGES, lint_conversion, verdicts
 
 
-def test_only_what_is_the_same_afterwards_is_mended() -> None:
+def test_only_equivalent_objects_are_fixed() -> None:
     fixed: dict[tuple[str, str], int] = defaultdict(int)
     rows = map(json.loads, CORPUS.read_text().splitlines())
     for old, to, same, finding in verdicts(rows):
@@ -34,7 +34,7 @@ def test_only_what_is_the_same_afterwards_is_mended() -> None:
     assert len(proven) > 60
 
 
-def test_what_was_not_compared_is_left_to_a_person() -> None:
+def test_unverified_conversion_is_not_fixed_automatically() -> None:
     finding = lint_conversion("apiextensions.k8s.io/v1beta1/CustomResourceDefinition",
                      "apiextensions.k8s.io/v1", {"spec": {}})  # fmt: skip
     assert finding
@@ -59,7 +59,7 @@ FLUX = (
 
 
 def fixed(tmp_path: Path, files: dict[str, str], *named: str) -> dict[str, str]:
-    """Path -> "fixed", or why it was not, after `--fix` of the named paths (all: of the tree)."""
+    """Run `--fix` on the named paths (default: the tree) and map each to "fixed" or the reason."""
     (tmp_path / ".git").mkdir(parents=True)
     for name, text in files.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
@@ -83,16 +83,15 @@ def fixed(tmp_path: Path, files: dict[str, str], *named: str) -> dict[str, str]:
 @pytest.mark.parametrize(
     "where", ["base/kustomization.yaml", "prod/deep/kustomization.yaml", "f.yaml"]
 )
-def test_an_object_that_is_selected_by_version_stays(
-    target: str, where: str, tmp_path: Path
-) -> None:
-    """kustomize says nothing of a target that matches no object: its patch would be lost."""
+def test_object_selected_by_version_is_not_fixed(target: str, where: str, tmp_path: Path) -> None:
+    """kustomize silently ignores a target that matches no object, so the patch would be lost."""
     text = (FLUX if where == "f.yaml" else TARGET) % target
-    said = fixed(tmp_path, {"base/job.yaml": JOB, where: text}, "base")
+    outcomes = fixed(tmp_path, {"base/job.yaml": JOB, where: text}, "base")
     assert (
-        "selects the object as batch/v1beta1 and would no longer match it" in said["base/job.yaml"]
+        "selects the object as batch/v1beta1 and would no longer match it"
+        in outcomes["base/job.yaml"]
     )
-    assert Path(where).name in said["base/job.yaml"]
+    assert Path(where).name in outcomes["base/job.yaml"]
     assert (tmp_path / "base/job.yaml").read_text() == JOB
 
 
@@ -101,9 +100,7 @@ def test_an_object_that_is_selected_by_version_stays(
     ["kind: CronJob", "version: v1beta1, kind: Ingress", "version: v1.*, kind: CronJob",
      "version: v1beta1, kind: CronJob, name: weekly", "group: policy, version: v1beta1"],
 )  # fmt: skip
-def test_a_selection_that_finds_it_afterwards_too_is_no_hindrance(
-    target: str, tmp_path: Path
-) -> None:
+def test_selector_that_is_unaffected_does_not_prevent_the_fix(target: str, tmp_path: Path) -> None:
     files = {"job.yaml": JOB, "kustomization.yaml": TARGET % target}
     assert fixed(tmp_path, files) == {"job.yaml": "fixed"}
 
@@ -117,7 +114,7 @@ def test_an_object_and_its_patch_change_together(tmp_path: Path) -> None:
     assert fixed(tmp_path, files) == {"base/job.yaml": "fixed", "prod/patch.yaml": "fixed"}
 
 
-def test_neither_changes_where_only_one_could(tmp_path: Path) -> None:
+def test_neither_object_nor_patch_changes_if_only_one_can(tmp_path: Path) -> None:
     files = {"base/job.yaml": JOB, "prod/patch.yaml": PATCH, "prod/kustomization.yaml": MERGED}
     (one,) = fixed(tmp_path / "a", files, "base").values()
     assert "prod/patch.yaml" in one
@@ -128,10 +125,8 @@ def test_neither_changes_where_only_one_could(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("named", [".", "job.yaml"])
-def test_outside_of_a_repository_it_is_looked_for_where_it_can_be(
-    named: str, tmp_path: Path
-) -> None:
-    """Not in all that lies below a home directory, and not in a pipe."""
+def test_selector_search_is_limited_outside_a_repository(named: str, tmp_path: Path) -> None:
+    """The search must not traverse a whole home directory or read from a pipe."""
     (tmp_path / "deep").mkdir()
     (tmp_path / "job.yaml").write_text(JOB)
     os.mkfifo(tmp_path / "pipe.yaml")
@@ -142,36 +137,36 @@ def test_outside_of_a_repository_it_is_looked_for_where_it_can_be(
     assert linter.findings[0].fixed is (named == "job.yaml")
 
 
-def test_a_replacement_holds_its_object(tmp_path: Path) -> None:
+def test_replacement_selector_prevents_the_fix(tmp_path: Path) -> None:
     text = (
         "replacements:\n- source: {kind: ConfigMap, name: x}\n"
         "  targets: [{select: {kind: CronJob, version: v1beta1}, fieldPaths: [a]}]\n"
     )
-    said = fixed(tmp_path, {"job.yaml": JOB, "kustomization.yaml": text})
-    assert "kustomization.yaml:3 selects the object" in said["job.yaml"]
+    outcomes = fixed(tmp_path, {"job.yaml": JOB, "kustomization.yaml": text})
+    assert "kustomization.yaml:3 selects the object" in outcomes["job.yaml"]
 
 
-def test_a_variable_holds_its_object(tmp_path: Path) -> None:
+def test_variable_reference_prevents_the_fix(tmp_path: Path) -> None:
     """kustomize does not build when a variable finds no object of its apiVersion."""
     variable = "vars:\n- name: X\n  objref: {apiVersion: batch/v1beta1, kind: CronJob, name: %s}\n"
     one, other = tmp_path / "a", tmp_path / "b"
-    said = fixed(one, {"job.yaml": JOB, "kustomization.yaml": variable % "nightly"})
-    assert "kustomization.yaml:3 selects the object" in said["job.yaml"]
+    outcomes = fixed(one, {"job.yaml": JOB, "kustomization.yaml": variable % "nightly"})
+    assert "kustomization.yaml:3 selects the object" in outcomes["job.yaml"]
     assert fixed(other, {"job.yaml": JOB, "kustomization.yaml": variable % "weekly"}) == {
         "job.yaml": "fixed"
     }
 
 
-def test_an_inline_patch_holds_its_object(tmp_path: Path) -> None:
+def test_inline_patch_prevents_the_fix(tmp_path: Path) -> None:
     inline = "patches:\n- patch: |-\n    " + PATCH.replace("\n", "\n    ")
-    said = fixed(tmp_path, {"job.yaml": JOB, "kustomization.yaml": inline})
-    assert "kustomization.yaml:2 selects the object" in said["job.yaml"]
-    assert said["kustomization.yaml"] != "fixed"
+    outcomes = fixed(tmp_path, {"job.yaml": JOB, "kustomization.yaml": inline})
+    assert "kustomization.yaml:2 selects the object" in outcomes["job.yaml"]
+    assert outcomes["kustomization.yaml"] != "fixed"
 
 
 OLD = "version: v1beta1, kind: CronJob, name: %s"
 RENAME = "patches:\n- target: {kind: CronJob}\n  "
-HOLDS = {
+BLOCKING_SELECTORS = {
     "a suffix and a pattern": "nameSuffix: -eu\n" + TARGET % (OLD % "'.*-eu'"),
     "a prefix and a merged patch": "namePrefix: a-\npatchesStrategicMerge: [p.txt]\n",
     "a patch renames it": RENAME + "patch: '[{op: replace, path: /metadata/name, value: b}]'\n"
@@ -189,14 +184,14 @@ HOLDS = {
 }  # fmt: skip
 
 
-@pytest.mark.parametrize("text", HOLDS.values(), ids=HOLDS)
-def test_whatever_would_select_otherwise_holds_its_object(text: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize("text", BLOCKING_SELECTORS.values(), ids=BLOCKING_SELECTORS)
+def test_any_selector_whose_match_would_change_prevents_the_fix(text: str, tmp_path: Path) -> None:
     patch = PATCH.replace("nightly", "a-nightly")
-    said = fixed(tmp_path, {"job.yaml": JOB, "p.txt": patch, "kustomization.yaml": text})
-    assert said["job.yaml"].startswith("not fixed")
+    outcomes = fixed(tmp_path, {"job.yaml": JOB, "p.txt": patch, "kustomization.yaml": text})
+    assert outcomes["job.yaml"].startswith("not fixed")
 
 
-def test_a_prefix_does_not_make_every_name_its_own(tmp_path: Path) -> None:
+def test_name_prefix_does_not_match_every_name(tmp_path: Path) -> None:
     text = "namePrefix: a-\n" + TARGET % (OLD % "a-weekly")
     assert fixed(tmp_path, {"job.yaml": JOB, "kustomization.yaml": text}) == {"job.yaml": "fixed"}
 
@@ -221,21 +216,21 @@ spec: {selector: {matchLabels: {app: web}}}
         ("replacements: [{source: {name: web}, targets: [{select: {name: db}}]}]\n", False),
     ],
 )
-def test_where_versions_differ_what_may_be_patched_stays(
+def test_patchable_object_is_not_fixed_if_the_versions_differ(
     text: str, stays: bool, tmp_path: Path
 ) -> None:
     """The patch here leaves an empty selector, which in v1 selects every pod."""
     files = {"budget.yaml": BUDGET, "kustomization.yaml": text}
     if "p.yaml" in text:
         files["p.yaml"] = BUDGET.replace("{app: web}", "{$patch: delete}")
-    said = fixed(tmp_path, files)
-    assert ("may patch the object" in said["budget.yaml"]) is stays
-    assert ("fixed" in said.values()) is not stays
+    outcomes = fixed(tmp_path, files)
+    assert ("may patch the object" in outcomes["budget.yaml"]) is stays
+    assert ("fixed" in outcomes.values()) is not stays
 
 
-def test_common_labels_hold_what_they_would_reach_only_in_its_new_group(tmp_path: Path) -> None:
+def test_common_labels_prevent_a_fix_that_would_expose_the_object_to_them(tmp_path: Path) -> None:
     policy = "apiVersion: extensions/v1beta1\nkind: NetworkPolicy\nmetadata: {name: a}\n"
     files = {"a.yaml": policy, "job.yaml": JOB, "kustomization.yaml": "commonLabels: {a: b}\n"}
-    said = fixed(tmp_path, files)
-    assert "but would as networking.k8s.io/v1" in said["a.yaml"]
-    assert said["job.yaml"] == "fixed"
+    outcomes = fixed(tmp_path, files)
+    assert "but would as networking.k8s.io/v1" in outcomes["a.yaml"]
+    assert outcomes["job.yaml"] == "fixed"

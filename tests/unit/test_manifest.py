@@ -1,4 +1,4 @@
-"""Static pods' manifests are changed in place, and only where it was meant."""
+"""Static pod manifests are edited in place, without unintended changes."""
 
 from __future__ import annotations
 
@@ -56,18 +56,18 @@ def test_image_and_flags_are_read() -> None:
         ("@sha256:ab12\n    imagePullPolicy: 'Always'", "digest"),
     ],
 )
-def test_what_each_start_pulls_is_read(behind: str, pulls: str) -> None:
+def test_image_pull_behavior_is_read(behind: str, pulls: str) -> None:
     text = API_SERVER.replace(":v1.36.0", f":v1.36.0{behind}")
     text = text.replace(":v9", ":v9\n    imagePullPolicy: Always")  # of another container
     assert facts_of("kube-apiserver", "cp-1", text, {}, RuntimeState("", ""))["pulls"] == pulls
 
 
-def test_another_release_changes_the_tag_alone() -> None:
+def test_version_change_edits_only_the_tag() -> None:
     changed = Manifest(API_SERVER, "kube-apiserver").with_version("1.37.0")
     assert changed.text == API_SERVER.replace("kube-apiserver:v1.36.0", "kube-apiserver:v1.37.0")
 
 
-def test_a_flag_that_comes_and_goes_leaves_what_it_was() -> None:
+def test_adding_and_removing_a_flag_restores_the_original() -> None:
     before = Manifest(API_SERVER, "kube-apiserver")
     emulating = before.with_flags((*before.flags, "--emulated-version=1.36"))
     assert emulating.flags[-1] == "--emulated-version=1.36"
@@ -76,7 +76,7 @@ def test_a_flag_that_comes_and_goes_leaves_what_it_was() -> None:
     assert later.with_flags(before.flags).text == API_SERVER
 
 
-def test_a_grace_is_written_where_there_is_none() -> None:
+def test_grace_period_is_added_only_if_missing() -> None:
     before = Manifest(API_SERVER, "kube-apiserver")
     assert before.grace is None
     longer = before.with_grace(70)
@@ -84,12 +84,12 @@ def test_a_grace_is_written_where_there_is_none() -> None:
         "spec:\n", "spec:\n  terminationGracePeriodSeconds: 70\n"
     )
     assert longer.grace == 70
-    assert longer.with_grace(40).text == longer.text, "a person's own stays"
+    assert longer.with_grace(40).text == longer.text, "an existing value is preserved"
 
 
 @pytest.mark.parametrize("indent", [None, 2])
 def test_a_manifest_in_json_stays_json(indent: int | None) -> None:
-    """The pod is down by then, and would stay so."""
+    """A broken manifest would leave the pod down, because it is already stopped at this point."""
     pod = yaml.safe_load(API_SERVER)
     before = Manifest(json.dumps(pod, indent=indent), "kube-apiserver")
     changed = before.with_grace(70).with_version("1.37.0").with_flags((*before.flags, "--a=b c"))
@@ -119,11 +119,11 @@ def test_any_flags_can_be_written(values: list[str]) -> None:
         ("registry.k8s.io/etcd:latest", ""),
     ],
 )
-def test_the_release_of_an_image(image: str, version: str) -> None:
+def test_version_is_parsed_from_the_image(image: str, version: str) -> None:
     assert version_of(image) == version
 
 
-def test_the_image_of_another_release_keeps_registry_and_form() -> None:
+def test_image_for_another_version_keeps_registry_and_tag_format() -> None:
     assert (
         image_of("reg.example:5000/k8s/etcd:3.6.8-0", "3.7.0")
         == "reg.example:5000/k8s/etcd:3.7.0-0"
@@ -136,8 +136,8 @@ def test_the_image_of_another_release_keeps_registry_and_form() -> None:
         image_of("registry.k8s.io/etcd@sha256:" + "a" * 64, "3.7.0")
 
 
-def test_an_image_that_was_pulled_by_its_digest_has_the_release_of_the_manifest() -> None:
-    """Container runtimes keep no tag of it then."""
+def test_image_pulled_by_digest_takes_its_version_from_the_manifest() -> None:
+    """Container runtimes do not store a tag for such an image."""
     digest, other = "sha256:" + "a" * 64, "sha256:" + "b" * 64
     image = {"id": "x", "repoDigests": [f"registry.k8s.io/etcd@{digest}"]}
     seen = RuntimeState("", base64.b64encode(json.dumps({"images": [image]}).encode()).decode())
@@ -147,19 +147,19 @@ def test_an_image_that_was_pulled_by_its_digest_has_the_release_of_the_manifest(
 
 
 @pytest.mark.parametrize("text", ["", "a: [", "[]", "spec: {containers: [{name: kube-apiserver}]}"])
-def test_what_is_no_such_pod_is_refused(text: str) -> None:
+def test_unrecognized_manifest_is_rejected(text: str) -> None:
     with pytest.raises(StepFailed, match="not as kubeadm writes it"):
         Manifest(text, "kube-apiserver")
 
 
-def test_a_command_on_one_line_stays_on_one() -> None:
-    """It was refused, when its pod was down already."""
+def test_single_line_command_stays_on_one_line() -> None:
+    """Regression test: the edit was rejected after the pod had already been stopped."""
     text = "spec: {containers: [{name: etcd, image: 'e:3.6.8-0', command: [etcd, --a=b]}]}"
     changed = Manifest(text, "etcd").with_flags(("--a=b,c", "--d"))
     assert changed.text == text.replace("etcd, --a=b", '"etcd", "--a=b,c", "--d"')
 
 
-def test_a_flag_that_is_renamed_keeps_its_place() -> None:
+def test_renamed_flag_keeps_its_position() -> None:
     before = Manifest(API_SERVER, "kube-apiserver")
     flags = ("--address=198.18.0.11", *before.flags[1:], "--new")
     changed = before.with_flags(flags)

@@ -18,13 +18,13 @@ from pawl.core.adapters.documents.values import documents, scalar
         (".inf", ".inf"), ("1e999", "1e999"), ("9" * 5000, "9" * 5000), ("٣", "٣"), ("²", "²"),
     ],
 )  # fmt: skip
-def test_a_plain_word_is_what_kubectl_makes_of_it(text: str, value: object) -> None:
-    """By resolve.go of sigs.k8s.io/yaml. What JSON cannot hold stays text."""
+def test_plain_scalar_is_resolved_like_kubectl(text: str, value: object) -> None:
+    """Follows resolve.go in sigs.k8s.io/yaml. Values that JSON cannot represent stay strings."""
     assert scalar(text) == value
     assert type(scalar(text)) is type(value)
 
 
-def test_what_is_quoted_is_text_and_so_is_every_key() -> None:
+def test_quoted_scalars_and_keys_are_strings() -> None:
     text = b"{a: '1', b: !!str 1, c: !!int '1', d: \"yes\", 5432: x, e: null, f: 'null'}"
     assert [v for _, v in documents(text)] == [
         {"a": "1", "b": "1", "c": 1, "d": "yes", "5432": "x", "f": "null"}
@@ -34,8 +34,8 @@ def test_what_is_quoted_is_text_and_so_is_every_key() -> None:
 
 
 def test_json_is_read_as_json() -> None:
-    """Several documents in a row too, as `kubectl get -o json` in a loop writes them; and numbers
-    that no float holds are no numbers."""
+    """Covers concatenated documents, as from `kubectl get -o json` in a loop, and float
+    overflow."""
     text = b'{"a": 1e999, "b": 123456789012345678901}\n{"a":\t[true, null, 1.5]}'
     assert list(documents(text)) == [
         (1, {"a": "1e999", "b": 123456789012345678901}),
@@ -43,7 +43,7 @@ def test_json_is_read_as_json() -> None:
     ]
 
 
-def test_aliases_of_aliases_are_refused_as_by_kubectl() -> None:
+def test_excessive_alias_expansion_is_rejected_like_kubectl() -> None:
     rows = [f"l{i}: &l{i} [{','.join([f'*l{i - 1}'] * 10)}]\n" for i in range(1, 10)]
     with pytest.raises(Unparsable, match="aliases expand to more than 400,000 values"):
         list(documents(("l0: &l0 [x]\n" + "".join(rows)).encode()))

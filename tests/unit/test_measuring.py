@@ -1,5 +1,4 @@
-"""What is laid out for the judge when pods move: what has moved is not missing, and what is missing
-is told."""
+"""Collecting metrics while pods move: moved pods are not missing, and missing data is reported."""
 
 from __future__ import annotations
 
@@ -22,24 +21,24 @@ from support.cluster_states import cluster
 STEP, WINDOW, WARM_UP = 15.0, 60.0, 120.0
 NOW = 1_000_000 * STEP
 BEGUN, SINCE = NOW - 1815, NOW - 900
-GATES = {g.name: g for g in CATALOG}
-Stretch = tuple[Mapping[str, str], float, float]
-"""Labels of a series, and from when to when it has points."""
+CHECKS = {g.name: g for g in CATALOG}
+Span = tuple[Mapping[str, str], float, float]
+"""The labels of a series, and the start and end of its samples."""
 
 
-class Stretches:
-    """A metrics server with series that are there for a stretch of time and always 0."""
+class FakeMetricsServer:
+    """A fake metrics server whose series have the value 0 for a given time span."""
 
-    def __init__(self, placed: Sequence[Stretch], series: Sequence[Stretch]) -> None:
+    def __init__(self, placed: Sequence[Span], series: Sequence[Span]) -> None:
         self.placed, self.series = placed, series
         self.asked: list[tuple[str, float]] = []
-        """Queries over a range, each with its number of points."""
+        """The range queries received, each with its number of points."""
 
     async def range(self, query: str, start: float, end: float, step: float) -> tuple[Series, ...]:
         self.asked.append((query, (end - start) / step))
-        asked = self.placed if "kube_pod_info" in query else self.series
+        spans = self.placed if "kube_pod_info" in query else self.series
         made = []
-        for labels, a, b in asked:
+        for labels, a, b in spans:
             grid = [start + i * step for i in range(int((end - start) // step) + 1)]
             at = tuple(t for t in grid if a <= t < b)
             if at:
@@ -54,25 +53,25 @@ class Stretches:
         )
 
 
-def pod(name: str, node: str, a: float = 1.0, b: float = NOW + 1) -> Stretch:
+def pod(name: str, node: str, a: float = 1.0, b: float = NOW + 1) -> Span:
     owner = {"created_by_kind": "StatefulSet", "created_by_name": name.rsplit("-", 1)[0]}
     return {"namespace": "shop", "pod": name, "node": node, **owner}, a, b
 
 
-def of(name: str, a: float = 1.0, b: float = NOW + 1) -> Stretch:
+def pod_series(name: str, a: float = 1.0, b: float = NOW + 1) -> Span:
     return {"namespace": "shop", "pod": name}, a, b
 
 
 def measured(
-    placed: Sequence[Stretch],
-    series: Sequence[Stretch],
+    placed: Sequence[Span],
+    series: Sequence[Span],
     gate: str = "websocket-errors",
     new: Sequence[str] = ("n1",),
     turned: Mapping[str, float] | None = None,
 ) -> CollectedMetrics:
     config = MetricsConfig(url="http://sim", step=STEP, rate_window=WINDOW, warm_up=WARM_UP)
-    measurer = MetricsCollector(Stretches(placed, series), config, [GATES[gate]])
-    situation = ComparisonScope(
+    collector = MetricsCollector(FakeMetricsServer(placed, series), config, [CHECKS[gate]])
+    scope = ComparisonScope(
         new=frozenset(new),
         old=frozenset({"o1", "o2"}),
         since=SINCE,
@@ -80,93 +79,105 @@ def measured(
         now=NOW,
         upgraded_at=dict(turned or {}),
     )
-    return asyncio.run(measurer.collect(situation))
+    return asyncio.run(collector.collect(scope))
 
 
-def told(made: CollectedMetrics) -> dict[str, MetricResult]:
+def results_by_group(made: CollectedMetrics) -> dict[str, MetricResult]:
     assert made.errors == ()
     return {r.group.rpartition("/")[2]: r for r in evaluate_checks(made.comparisons)}
 
 
 EDGE = [pod("edge-1", "n1"), pod("edge-2", "o1")]
-"""A workload that stays, so that the gate as such is measured on both sides."""
-HERE = [of("edge-1"), of("edge-2")]
+"""A workload that does not move, so that the check has data on both old and new nodes."""
+EDGE_SERIES = [pod_series("edge-1"), pod_series("edge-2")]
 
 
-def test_pods_that_have_left_a_node_are_not_missing_there_when_it_is_new() -> None:
-    """The node was emptied, swapped in place, and is new now; what ran there runs on an old one."""
-    for when in (SINCE - 60, NOW - 5):  # where pods run is looked up each minute, and just now
+def test_pods_drained_from_an_upgraded_node_are_not_missing() -> None:
+    """The node was drained and upgraded in place, and its former pods now run on an old node."""
+    # pod placement is sampled every minute and at the current time
+    for when in (SINCE - 60, NOW - 5):
         left = [pod("web-1", "n1", b=when), pod("web-2", "o1", SINCE - 60)]
-        series = [*HERE, of("web-1", b=SINCE), of("web-2")]
-        readings = told(measured([*EDGE, *left], series))
-        assert set(readings) == {"edge"}
-        assert readings["edge"].verdict == "pass"
+        series = [*EDGE_SERIES, pod_series("web-1", b=SINCE), pod_series("web-2")]
+        results = results_by_group(measured([*EDGE, *left], series))
+        assert set(results) == {"edge"}
+        assert results["edge"].verdict == "pass"
 
 
-def test_pods_on_a_new_node_that_are_measured_only_elsewhere_hold_and_it_is_said_why() -> None:
+def test_new_node_pods_without_metrics_are_inconclusive_with_a_reason() -> None:
     both = [pod("web-1", "n1", SINCE), pod("web-2", "o1")]
-    held = told(measured([*EDGE, *both], [*HERE, of("web-2")]))["web"]
+    held = results_by_group(measured([*EDGE, *both], [*EDGE_SERIES, pod_series("web-2")]))["web"]
     assert held.verdict == "inconclusive"
     assert "has data on old nodes but not on new nodes" in held.why
 
 
-def test_a_workload_that_moved_and_is_measured_nowhere_any_more_holds() -> None:
+def test_moved_workload_without_metrics_is_inconclusive() -> None:
     moved = [pod("web-1", "o1", b=SINCE), pod("web-2", "n1", SINCE)]
-    held = told(measured([*EDGE, *moved], [*HERE, of("web-1", b=SINCE)]))["web"]
+    held = results_by_group(
+        measured([*EDGE, *moved], [*EDGE_SERIES, pod_series("web-1", b=SINCE)])
+    )["web"]
     assert held.verdict == "inconclusive"
     assert "had data before the upgrade but has none now" in held.why
-    nothing_else = told(measured(moved, [of("web-1", b=SINCE)]))["web"]
+    nothing_else = results_by_group(measured(moved, [pod_series("web-1", b=SINCE)]))["web"]
     assert nothing_else.verdict == "inconclusive"
 
 
 def test_a_pod_that_is_too_young_to_be_measured_is_not_missing() -> None:
     young = NOW - WARM_UP - WINDOW
     moved = [pod("web-1", "o1", b=young), pod("web-2", "n1", young)]
-    assert set(told(measured([*EDGE, *moved], [*HERE, of("web-1", b=young)]))) == {"edge"}
-    assert set(told(measured(moved, [of("web-1", b=BEGUN)]))) == set()
+    assert set(
+        results_by_group(measured([*EDGE, *moved], [*EDGE_SERIES, pod_series("web-1", b=young)]))
+    ) == {"edge"}
+    assert set(results_by_group(measured(moved, [pod_series("web-1", b=BEGUN)]))) == set()
 
 
-def test_a_trend_looks_at_pods_later_and_misses_them_no_sooner() -> None:
-    """Measured from 300 s on, while other gates miss a pod after 225 s."""
+def test_trend_check_does_not_report_young_pods_as_missing() -> None:
+    """Trend checks start at 300 s, while other checks report a pod as missing after 225 s."""
     grown = NOW - 270
     moved = [pod("web-1", "o1"), pod("web-2", "n1", grown)]
-    series = [of("web-1"), of("web-2", grown)]
-    assert set(told(measured(moved, series, "memory-leak"))) == set()
+    series = [pod_series("web-1"), pod_series("web-2", grown)]
+    assert set(results_by_group(measured(moved, series, "memory-leak"))) == set()
 
 
-def test_a_workload_that_runs_nowhere_is_nobodys_loss() -> None:
+def test_workload_that_no_longer_runs_is_ignored() -> None:
     gone = [pod("web-1", "o1", b=SINCE)]
-    readings = told(measured([*EDGE, *gone], [*HERE, of("web-1", b=SINCE)]))
-    assert set(readings) == {"edge"}
+    results = results_by_group(
+        measured([*EDGE, *gone], [*EDGE_SERIES, pod_series("web-1", b=SINCE)])
+    )
+    assert set(results) == {"edge"}
 
 
-def test_a_pod_that_took_its_name_along_counts_for_either_node_in_its_time() -> None:
+def test_pod_that_keeps_its_name_is_attributed_to_each_node_in_turn() -> None:
     born = SINCE + 200
     for placed in (
         [pod("db-0", "o1", b=born), pod("db-0", "n1", born)],
-        [pod("db-0", "n1", born), pod("db-0", "o1", b=born)],  # whichever the server tells first
+        [pod("db-0", "n1", born), pod("db-0", "o1", b=born)],  # the response order must not matter
     ):
-        (sides,) = measured(placed, [of("db-0", BEGUN - 3600)]).comparisons
-        (new,), (old,) = sides.treated, sides.control
+        (comparison,) = measured(placed, [pod_series("db-0", BEGUN - 3600)]).comparisons
+        (new,), (old,) = comparison.treated, comparison.control
         assert (new.subject, old.subject) == ("n1", "o1")
         assert new.at[0] >= born + WARM_UP
         assert old.at[-1] < born
-        (before,) = sides.before
+        (before,) = comparison.before
         assert before.subject == "o1"
 
 
-def test_old_pods_that_had_gone_before_the_new_ones_were_measured_are_no_control() -> None:
+def test_old_pods_that_ended_before_new_ones_were_measured_are_not_a_control() -> None:
     born = SINCE + 200
     moved = [pod("db-0", "o1", b=born), pod("db-0", "n1", born)]
-    (sides,) = measured(moved, [of("db-0")]).comparisons
-    assert sides.against == "earlier weeks"
+    (comparison,) = measured(moved, [pod_series("db-0")]).comparisons
+    assert comparison.against == "earlier weeks"
 
 
-def test_a_node_that_was_swapped_in_place_is_old_until_then() -> None:
-    """What ran there before, and a DaemonSet's pod that stays, are its control and not its own."""
+def test_node_upgraded_in_place_counts_as_old_until_its_upgrade() -> None:
+    """Earlier samples, including those of a DaemonSet pod that stays, belong to the control
+    group."""
     turned = SINCE + 300
     there = [pod("agent-1", "n1"), pod("web-1", "n1", b=turned), pod("web-2", "n1", turned)]
-    series = [of("agent-1", BEGUN - 3600), of("web-1", b=turned), of("web-2", turned)]
+    series = [
+        pod_series("agent-1", BEGUN - 3600),
+        pod_series("web-1", b=turned),
+        pod_series("web-2", turned),
+    ]
     made = measured(there, series, turned={"n1": turned})
     agent, web = sorted(made.comparisons, key=lambda s: s.group)
     assert agent.treated[0].at[0] >= turned > agent.control[0].at[-1]
@@ -174,7 +185,7 @@ def test_a_node_that_was_swapped_in_place_is_old_until_then() -> None:
     assert not [t for t in web.treated if t.at[0] < turned]
 
 
-def test_a_node_that_the_plan_has_retired_stays_an_old_one() -> None:
+def test_retired_node_still_counts_as_old() -> None:
     state = cluster()
     left = msgspec.structs.replace(
         state,
@@ -191,78 +202,80 @@ def test_a_node_that_the_plan_has_retired_stays_an_old_one() -> None:
     assert (new, old) == ({"worker-2", "worker-3"}, {"worker-1"})
 
 
-def test_alerts_about_a_machine_are_expected_under_each_of_its_names() -> None:
+def test_alert_grace_applies_to_host_name_and_address() -> None:
     worker = {"worker-1": 700.0, "198.18.0.7": 700.0}
     assert alert_grace_deadlines(cluster(), {"worker-1": 700.0}) == worker
 
 
-def test_a_member_on_a_new_machine_is_another_instance_and_not_a_lost_one() -> None:
-    def instance(name: str, a: float = 1.0, b: float = NOW + 1) -> Stretch:
+def test_member_on_a_new_machine_is_a_new_instance() -> None:
+    def instance(name: str, a: float = 1.0, b: float = NOW + 1) -> Span:
         return {"instance": name}, a, b
 
     moved = [instance("e1", b=SINCE), instance("e4", SINCE), instance("e2")]
-    readings = told(measured(EDGE, moved, "etcd-fsync"))
-    assert {g: r.verdict for g, r in readings.items()} == {
+    results = results_by_group(measured(EDGE, moved, "etcd-fsync"))
+    assert {g: r.verdict for g, r in results.items()} == {
         "instance=e2": "pass",
         "instance=e4": "pass",
     }
-    (held,) = told(measured(EDGE, [instance("e1", b=SINCE)], "etcd-fsync")).values()
+    (held,) = results_by_group(measured(EDGE, [instance("e1", b=SINCE)], "etcd-fsync")).values()
     assert held.verdict == "inconclusive"
 
 
-def test_where_pods_run_is_not_guessed_when_nothing_tells_it_any_more() -> None:
+def test_missing_pod_placement_data_is_an_error() -> None:
     died = NOW - 400
-    made = measured([pod("edge-1", "n1", b=died), pod("edge-2", "o1", b=died)], HERE)
+    made = measured([pod("edge-1", "n1", b=died), pod("edge-2", "o1", b=died)], EDGE_SERIES)
     (error,) = made.errors
     assert "has returned no data for 4" in error
-    judgement = summarize_results(
+    evaluation = summarize_results(
         evaluate_checks(made.comparisons), at=NOW, since=SINCE, errors=made.errors
     )
-    assert judgement.verdict == "inconclusive"
+    assert evaluation.verdict == "inconclusive"
 
 
-def test_a_restart_while_a_pod_warms_up_is_not_seen_afterwards() -> None:
-    """An increase over a minute still shows it for a minute."""
-    (sides,) = measured(
-        [*EDGE[1:], pod("web-1", "n1", SINCE)], [of("web-1")], "restarts"
+def test_restart_during_warm_up_is_not_counted_later() -> None:
+    """An increase over a one-minute window includes the restart for another minute."""
+    (comparison,) = measured(
+        [*EDGE[1:], pod("web-1", "n1", SINCE)], [pod_series("web-1")], "restarts"
     ).comparisons
-    assert sides.treated[0].at[0] >= SINCE + WARM_UP + WINDOW
+    assert comparison.treated[0].at[0] >= SINCE + WARM_UP + WINDOW
 
 
-def test_a_run_of_a_day_asks_for_no_more_points_than_one_of_an_hour() -> None:
+def test_day_long_run_queries_no_more_points_than_a_short_one() -> None:
     config = MetricsConfig(url="http://sim", step=STEP, rate_window=WINDOW, warm_up=WARM_UP)
     old = [pod(f"web-{i}", "o1", NOW - 90_000 + i) for i in range(3)]
-    server = Stretches([*old, pod("web-9", "n1", SINCE)], [of("web-9", SINCE), of("web-1")])
-    measurer = MetricsCollector(server, config, [GATES["memory-leak"]])
-    situation = ComparisonScope(
+    server = FakeMetricsServer(
+        [*old, pod("web-9", "n1", SINCE)], [pod_series("web-9", SINCE), pod_series("web-1")]
+    )
+    collector = MetricsCollector(server, config, [CHECKS["memory-leak"]])
+    scope = ComparisonScope(
         new=frozenset({"n1"}), old=frozenset({"o1"}), since=SINCE, begun=NOW - 86_400, now=NOW
     )
-    (sides,) = asyncio.run(measurer.collect(situation)).comparisons
-    assert sides.against == "same age"
+    (comparison,) = asyncio.run(collector.collect(scope)).comparisons
+    assert comparison.against == "same age"
     placement, points = server.asked[0]
     assert placement.startswith("kube_pod_info")
     assert points <= 120
     young = [q for q, _ in server.asked if 'pod="web-' in q]
-    assert len(young) == 3, "of an old pod's youth that pod is asked for alone"
+    assert len(young) == 3, "the early samples of each old pod are queried individually"
 
 
-def test_a_long_run_holds_no_more_of_the_past_than_a_short_one() -> None:
-    """When no old node is left, the same hour of earlier weeks is asked for, and it moves on."""
+def test_cache_does_not_grow_during_a_long_run() -> None:
+    """With no old nodes left, the baseline is the same hour of earlier weeks, a moving window."""
     config = MetricsConfig(url="http://sim", step=STEP, rate_window=WINDOW, warm_up=WARM_UP)
     pods = [pod("web-1", "n1", b=1e12), pod("web-2", "n2", b=1e12)]
-    server = Stretches(pods, [of("web-1", b=1e12), of("web-2", b=1e12)])
-    measurer = MetricsCollector(server, config, [GATES["websocket-errors"]], window=900.0)
+    server = FakeMetricsServer(pods, [pod_series("web-1", b=1e12), pod_series("web-2", b=1e12)])
+    collector = MetricsCollector(server, config, [CHECKS["websocket-errors"]], window=900.0)
 
-    async def looks() -> list[int]:
+    async def poll_cache_sizes() -> list[int]:
         held = []
-        for look in range(20):
-            situation = ComparisonScope(
+        for poll in range(20):
+            scope = ComparisonScope(
                 new=frozenset({"n1", "n2"}), old=frozenset(), since=SINCE, begun=BEGUN,
-                now=NOW + look * 30.0,
+                now=NOW + poll * 30.0,
             )  # fmt: skip
-            assert (await measurer.collect(situation)).comparisons[0].against == "earlier weeks"
-            held.append(len(measurer._cache))
+            assert (await collector.collect(scope)).comparisons[0].against == "earlier weeks"
+            held.append(len(collector._cache))
         return held
 
-    held = asyncio.run(looks())
+    held = asyncio.run(poll_cache_sizes())
     assert max(held) == held[0]

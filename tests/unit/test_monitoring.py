@@ -1,4 +1,4 @@
-"""The alert rules and the dashboard in deploy/monitoring, beside what `pawl serve` tells."""
+"""The alert rules and dashboard in deploy/monitoring match the metrics of `pawl serve`."""
 
 from __future__ import annotations
 
@@ -36,8 +36,8 @@ def queries() -> list[str]:
     return [*(r["expr"] for r in rules), *shown]
 
 
-def test_every_metric_of_rules_and_dashboard_is_told(tmp_path: Path) -> None:
-    works = (
+def test_every_metric_in_rules_and_dashboard_is_exported(tmp_path: Path) -> None:
+    running = (
         Site(tmp_path, "works")
         .planned()
         .approved()
@@ -48,28 +48,28 @@ def test_every_metric_of_rules_and_dashboard_is_told(tmp_path: Path) -> None:
         "failed", "The disk is full."
     )
     Site(tmp_path, "done").with_completed_run()
-    told = []
+    lines = []
 
     async def go() -> None:
         async with client_with_decisions(
             tmp_path, RecordingLauncher(), ("works", "failed", "done")
         ) as client:
-            answer = await client.get(PATH)
-            assert answer.headers["content-type"].startswith("text/plain; version=0.0.4")
-            told.extend(answer.text.splitlines())
+            response = await client.get(PATH)
+            assert response.headers["content-type"].startswith("text/plain; version=0.0.4")
+            lines.extend(response.text.splitlines())
 
     anyio.run(go)
-    samples = [SAMPLE.fullmatch(line) for line in told if not line.startswith("#")]
-    assert all(samples), told
-    assert 'pawl_cluster_state{cluster="failed",state="failed",wave="failed"} 1.0' in told
-    assert f'pawl_run_steps{{cluster="works"}} {len(works.plan.steps)}.0' in told
-    assert 'pawl_run_requests_failed_total{cluster="works",lane="api new"} 0.0' in told
-    known = {line.split()[2] for line in told if line.startswith("# TYPE")}
+    samples = [SAMPLE.fullmatch(line) for line in lines if not line.startswith("#")]
+    assert all(samples), lines
+    assert 'pawl_cluster_state{cluster="failed",state="failed",wave="failed"} 1.0' in lines
+    assert f'pawl_run_steps{{cluster="works"}} {len(running.plan.steps)}.0' in lines
+    assert 'pawl_run_requests_failed_total{cluster="works",lane="api new"} 0.0' in lines
+    known = {line.split()[2] for line in lines if line.startswith("# TYPE")}
     used = {name for query in queries() for name in re.findall(r"\bpawl_\w+", query)}
     assert used <= known
 
 
-def test_failures_from_before_a_restart_of_the_page_are_no_new_ones(tmp_path: Path) -> None:
+def test_failures_from_before_a_web_ui_restart_are_not_counted(tmp_path: Path) -> None:
     folder = Site(tmp_path, "works").with_probe_results(failed=2).state / "probes"
     seen = UserImpact(ProberProcess(tmp_path, folder))
     assert seen.read()
@@ -116,7 +116,7 @@ CASES = {
     "PawlCampaignStandsStill": ({"pawl_campaign_last_decision_timestamp_seconds": "0x60"}, "10m"),
     "PawlPageDown": ({"other": "1x60"}, "10m"),
 }
-"""Alert -> series that must raise it, by the minute, and when it fires at the latest."""
+"""Maps each alert to per-minute series that trigger it and the time by which it must fire."""
 
 
 QUIET = {
@@ -129,21 +129,21 @@ QUIET = {
     ),
     "PawlRunStopped": ({'pawl_cluster_state{cluster="a",state="stopped"}': "1x60"}, "30m"),
 }
-"""The same of what must raise none: a run that goes on after 10 h, when somebody has approved; a
-cluster whose journal cannot be read."""
+"""Series that must not trigger the alert: a run that continues after a 10 h wait for approval, and
+a cluster whose journal cannot be read."""
 
 
-def test_a_run_that_waits_for_people_and_windows_is_not_late() -> None:
-    """Most wait at a point of no return, and PawlRunLate told of each."""
+def test_time_waiting_for_approvals_and_windows_is_not_counted() -> None:
+    """Regression test: PawlRunLate fired for every run that waited at a point of no return."""
     steps = [
         StepState(id="a", started_at=10.0, ended_at=40.0),
         StepState(id="b", started_at=20.0, ended_at=50.0),
         StepState(id="killed", started_at=60.0),
         StepState(id="works", started_at=90_000.0, running=True),
     ]
-    view = RunState(started_at=0.0, steps={s.id: s for s in steps})
-    assert worked_seconds(view, 90_060.0) == 40.0 + 60.0
-    assert worked_seconds(replace(view, ended_at=90_030.0), 99_999.0) == 40.0 + 30.0
+    state = RunState(started_at=0.0, steps={s.id: s for s in steps})
+    assert worked_seconds(state, 90_060.0) == 40.0 + 60.0
+    assert worked_seconds(replace(state, ended_at=90_030.0), 99_999.0) == 40.0 + 30.0
 
 
 def test_promtool_loads_the_rules_and_each_fires(tmp_path: Path) -> None:
@@ -170,5 +170,5 @@ def test_promtool_loads_the_rules_and_each_fires(tmp_path: Path) -> None:
     file = tmp_path / "tests.yml"
     given = {"rule_files": [str(RULES)], "evaluation_interval": "1m", "tests": tests}
     file.write_text(yaml.safe_dump(given))
-    ran = subprocess.run([promtool, "test", "rules", str(file)], capture_output=True, text=True)
-    assert ran.returncode == 0, ran.stdout + ran.stderr
+    result = subprocess.run([promtool, "test", "rules", str(file)], capture_output=True, text=True)
+    assert result.returncode == 0, result.stdout + result.stderr

@@ -27,31 +27,31 @@ def deployment(kind: str = "Deployment", replicas: int = 3, **fields: object) ->
     return Controller(kind=kind, namespace="ns", name="web", replicas=replicas, shape=made)
 
 
-def of(c: Controller, method: Method, *ready: float | None, claims: int = 0) -> MoveTimes:
+def move_times(c: Controller, method: Method, *ready: float | None, claims: int = 0) -> MoveTimes:
     return predict_move_times(c, method, pods(*ready), claims, PACE)
 
 
 def test_start_time_is_a_low_quartile_of_the_current_pods() -> None:
-    times = of(deployment(), "surge", 4.0, 2.0, 3.0, 5.0, None)
+    times = move_times(deployment(), "surge", 4.0, 2.0, 3.0, 5.0, None)
     assert times.seconds == PACE.schedule + 3.0
     assert (times.handover_seconds, times.gone) == (0.0, times.seconds + PACE.stop)
-    assumed = of(deployment(probe_delay_seconds=7.0), "surge")
+    assumed = move_times(deployment(probe_delay_seconds=7.0), "surge")
     assert assumed.seconds == PACE.schedule + PACE.pull + PACE.ready + 7
 
 
-def test_only_an_only_pod_that_is_released_is_handed_over() -> None:
-    assert of(deployment(replicas=1), "surge", 2.0).handover_seconds == PACE.handover
-    assert of(deployment(replicas=1), "surge-restart", 2.0).handover_seconds == 0
+def test_handover_applies_only_to_a_single_surged_replica() -> None:
+    assert move_times(deployment(replicas=1), "surge", 2.0).handover_seconds == PACE.handover
+    assert move_times(deployment(replicas=1), "surge-restart", 2.0).handover_seconds == 0
     assert (
-        of(deployment(replicas=1), "surge", 2.0).gone
+        move_times(deployment(replicas=1), "surge", 2.0).gone
         == PACE.schedule + 2.0 + PACE.handover + PACE.stop
     )
 
 
-def test_an_evicted_pod_ends_and_its_volumes_move_before_its_successor_starts() -> None:
-    plain = of(deployment(), "evict", 7.0)
+def test_evicted_pod_stops_and_moves_volumes_before_its_replacement_starts() -> None:
+    plain = move_times(deployment(), "evict", 7.0)
     assert (plain.seconds, plain.gone) == (PACE.stop + PACE.schedule + 7.0, PACE.stop)
-    volume = of(deployment("StatefulSet"), "evict", 7.0, claims=1)
+    volume = move_times(deployment("StatefulSet"), "evict", 7.0, claims=1)
     assert volume.seconds == plain.seconds + PACE.detach + PACE.attach
 
 
@@ -69,7 +69,9 @@ def test_an_evicted_pod_ends_and_its_volumes_move_before_its_successor_starts() 
         (None, 1, 1),
     ],
 )
-def test_how_long_a_pod_takes_to_end(hook: object, grace: float, seconds: float) -> None:
+def test_termination_time_follows_prestop_hook_and_grace_period(
+    hook: object, grace: float, seconds: float
+) -> None:
     container = {"name": "c", "lifecycle": {"preStop": hook} if hook else None}
     spec = {"terminationGracePeriodSeconds": grace, "containers": [container]}
     made = pod_shape_of(msgspec.convert({"spec": spec}, PodPart).spec, "ns", {})
@@ -82,7 +84,7 @@ def roomy(name: str) -> Node:
     return Node(name=name, labels={HOSTNAME: name}, cpu=999, memory=999, disk=99, pods=99)
 
 
-def test_the_starts_in_flight_are_those_of_the_whole_plan_in_each_wave() -> None:
+def test_concurrent_start_limit_applies_to_each_wave() -> None:
     labels = {"app": "w", "pod-template-hash": "h"}
     controllers = tuple(
         Controller(kind="Deployment", namespace="ns", name=f"w{i}", pod_labels=labels)
@@ -103,8 +105,8 @@ def test_the_starts_in_flight_are_those_of_the_whole_plan_in_each_wave() -> None
     assert all(w.seconds == PACE.boot + w.moving + PACE.machine_removal for w in made.waves)
 
 
-def test_a_client_waits_only_for_what_leaves_the_same_node() -> None:
-    """Pods that had nothing to do with it held it up as well."""
+def test_client_waits_only_for_dependencies_leaving_the_same_node() -> None:
+    """Regression test: unrelated pods also delayed the client."""
     web = MoveBatch(workload="web", rank=0, moves=1, max_concurrent=1, seconds=1.0)
     redis = MoveBatch(workload="redis", rank=0, moves=1, max_concurrent=1, seconds=1.0)
     client = MoveBatch(

@@ -1,7 +1,7 @@
-"""Tests hand in what they need: none of them changes a module of pawl.
+"""Tests use dependency injection and never patch a pawl module.
 
-What is patched in a module works for as long as nobody moves it, and says nothing about how the
-parts fit. A constant is a parameter with a default, and a function is handed in.
+A patch breaks when code moves, and does not test how the parts fit together. Make a constant a
+parameter with a default, and pass a function as an argument.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from support.paths import TESTS
 
 
 def patches(source: str) -> Iterator[str]:
-    """Yield what a test changes that is not Python's own (sys.stdout, say), and every mock."""
+    """Yield every mock, and every patch of something outside the standard library."""
     for node in ast.walk(ast.parse(source)):
         if isinstance(node, ast.Import | ast.ImportFrom):
             if "mock" in ast.unparse(node):
@@ -30,7 +30,7 @@ def patches(source: str) -> Iterator[str]:
 
 
 @pytest.mark.parametrize("path", sorted(TESTS.rglob("*.py")), ids=lambda p: p.name)
-def test_no_test_changes_a_module_of_pawl(path: Path) -> None:
+def test_no_test_patches_a_pawl_module(path: Path) -> None:
     assert list(patches(path.read_text())) == []
 
 

@@ -1,4 +1,4 @@
-"""One lost answer is no reason to refuse a plan or a way back."""
+"""One failed request does not cause a plan or a rollback to be rejected."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from pawl.core.model.facts.cluster import Unread
 from pawl.core.model.plan import Target
 from support.cluster_states import cluster
 
-WHOLE = cluster()
-IN_PART = replace(WHOLE, unread=(Unread(source="host etcd-1", why="no answer"),))
+COMPLETE = cluster()
+PARTIAL = replace(COMPLETE, unread=(Unread(source="host etcd-1", why="no answer"),))
 
 
-class Looks:
+class FakeObserver:
     def __init__(self, *states: Any) -> None:
         self.left = list(states)
         self.slept = 0.0
@@ -34,20 +34,20 @@ class Looks:
 
 @pytest.mark.parametrize(
     ("looks", "complete"),
-    [((WHOLE,), True), ((IN_PART, WHOLE), True), ((IN_PART, IN_PART), False)],
+    [((COMPLETE,), True), ((PARTIAL, COMPLETE), True), ((PARTIAL, PARTIAL), False)],
     ids=["read at once", "read the second time", "silent"],
 )
-def test_what_gave_no_answer_is_asked_once_more(looks: tuple[Any, ...], complete: bool) -> None:
-    looking: Any = Looks(*looks)
-    assert anyio.run(observe_with_retry, looking, looking).complete is complete
-    assert looking.left == []
-    assert bool(looking.slept) == (len(looks) > 1)
+def test_incomplete_observation_is_retried_once(looks: tuple[Any, ...], complete: bool) -> None:
+    observer: Any = FakeObserver(*looks)
+    assert anyio.run(observe_with_retry, observer, observer).complete is complete
+    assert observer.left == []
+    assert bool(observer.slept) == (len(looks) > 1)
 
 
-def test_a_staged_binary_that_gives_no_answer_refuses_nothing() -> None:
-    """The run asks it again, before anything stops."""
+def test_unresponsive_staged_binary_does_not_reject_the_plan() -> None:
+    """The run validates the flags again before it stops anything."""
     ready = {"3.6.14": {"etcd": "0" * 64}}
-    state = edits.installed(WHOLE, WHOLE.hosts[0].name, "etcd", ready=ready)
+    state = edits.installed(COMPLETE, COMPLETE.hosts[0].name, "etcd", ready=ready)
 
     class Slow:
         asked = 0

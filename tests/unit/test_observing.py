@@ -1,4 +1,4 @@
-"""How many hosts are asked at once, and from when on each one's deadline counts."""
+"""How many hosts are observed concurrently, and when each host's deadline starts."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ from pawl.simulator.virtual import VirtualClock, run_virtual
 HOSTS = [HostConfig(name=f"n-{i}", address=f"198.18.9.{i}", roles=("worker",)) for i in range(500)]
 
 
-class Handshakes:
-    """What is used of HostReader: the more are asked at once, the longer each of them takes."""
+class SlowHostReader:
+    """A fake HostReader whose reads get slower as more of them run concurrently."""
 
     def __init__(self) -> None:
         self.now = self.most = 0
@@ -34,8 +34,8 @@ class Handshakes:
         return Host(name=host.name, address=host.address, reachable=True)
 
 
-def test_a_thousand_handshakes_are_not_all_late() -> None:
-    reader = Handshakes()
+def test_many_hosts_are_observed_without_timeouts() -> None:
+    reader = SlowHostReader()
 
     async def read() -> ClusterState:
         none: Any = None
@@ -57,7 +57,7 @@ def test_a_thousand_handshakes_are_not_all_late() -> None:
     assert reader.most == live.MAX_CONCURRENT_HOSTS
 
 
-def test_a_connection_to_each_of_a_thousand_hosts_fits_into_the_open_files() -> None:
+def test_open_file_limit_is_raised_for_many_host_connections() -> None:
     async def connect() -> None:
         none: Any = None
         assert Session(SimCluster().config, none, AsyncExitStack()).connections

@@ -1,4 +1,4 @@
-"""What a binary is shown of another host: its flags, copies of its files, and no secret."""
+"""The input for validating a host's flags with a local binary: flags and files, but no secrets."""
 
 from __future__ import annotations
 
@@ -26,7 +26,9 @@ SERVER = (
 )
 
 
-def reading(component: str, *flags: str, host: str = "cp-1", **files: bytes) -> HostConfigSnapshot:
+def host_snapshot(
+    component: str, *flags: str, host: str = "cp-1", **files: bytes
+) -> HostConfigSnapshot:
     use = HostUse(
         host=host,
         flags=tuple(
@@ -38,13 +40,13 @@ def reading(component: str, *flags: str, host: str = "cp-1", **files: bytes) -> 
     return HostConfigSnapshot(use=use, contents=contents)
 
 
-def test_files_are_private_and_the_signing_key_is_a_stand_in(tmp_path: Path) -> None:
-    question = probe_input_for(
-        reading("kube-apiserver", *SERVER, audit=b"kind: Policy\n", encryption=b"s3cret"),
+def test_files_are_private_and_the_signing_key_is_a_placeholder(tmp_path: Path) -> None:
+    probe_input = probe_input_for(
+        host_snapshot("kube-apiserver", *SERVER, audit=b"kind: Policy\n", encryption=b"s3cret"),
         "kube-apiserver",
     )
-    assert set(question.files) == {"/etc/kubernetes/audit.yaml"}
-    flags = stage_probe_input(question, tmp_path).flags
+    assert set(probe_input.files) == {"/etc/kubernetes/audit.yaml"}
+    flags = stage_probe_input(probe_input, tmp_path).flags
     assert tmp_path.stat().st_mode & 0o777 == 0o700
     files = [p for p in tmp_path.rglob("*") if p.is_file()]
     assert {p.name for p in files} == {"0001", "0002"}
@@ -68,15 +70,15 @@ def test_files_are_private_and_the_signing_key_is_a_stand_in(tmp_path: Path) -> 
         ("unknown flag: --x", "unknown flag: --x"),
     ],
 )
-def test_what_is_about_this_machine_is_no_complaint(said: str, left: str) -> None:
+def test_errors_about_the_local_environment_are_ignored(said: str, left: str) -> None:
     assert strip_environment_errors(said) == left
 
 
-def test_hosts_that_differ_in_name_and_address_alone_are_alike() -> None:
+def test_hosts_that_differ_only_in_name_and_address_are_grouped() -> None:
     def key(host: str, address: str, *more: str) -> str:
         flags = (f"--hostname-override={host}", f"--node-ip={address}", *more)
         return grouping_key(
-            probe_input_for(reading("kubelet", *flags, host=host), "kubelet"), host, address
+            probe_input_for(host_snapshot("kubelet", *flags, host=host), "kubelet"), host, address
         )
 
     one = key("worker-1", "198.18.0.101")
@@ -93,29 +95,29 @@ def test_hosts_that_differ_in_name_and_address_alone_are_alike() -> None:
         ("/etc/default/kubelet", "1.35.0", True),
     ],
 )
-def test_what_the_upgrade_takes_out_is_not_asked_about(
+def test_flags_that_the_upgrade_removes_are_not_validated(
     path: str, version: str, asked: bool
 ) -> None:
-    """Else every kubelet of 1.34 that kubeadm has set up would refuse the plan."""
+    """Otherwise every 1.34 kubelet configured by kubeadm would block the plan."""
     flag = FlagUse(component="kubelet", flag="--pod-infra-container-image=pause:3.10", path=path)
     given = HostConfigSnapshot(use=HostUse(host="w", flags=(flag,)))
     assert bool(probe_input_for(without_removed_flags(given, version), "kubelet").flags) is asked
 
 
-def test_a_config_directory_goes_along_and_other_files_do_not(tmp_path: Path) -> None:
+def test_config_directory_is_copied_but_other_files_are_not(tmp_path: Path) -> None:
     flags = ("--config=/etc/kubernetes/k.yaml", "--config-dir=/etc/kubernetes/drop")
-    given = reading("kubelet", *flags, k=b"a: 1", **{"drop/10": b"b: 1", "other": b"c: 1"})
-    question = probe_input_for(given, "kubelet")
-    assert set(question.files) == {"/etc/kubernetes/k.yaml", "/etc/kubernetes/drop/10.yaml"}
-    laid = stage_probe_input(question, tmp_path)
-    assert laid.flags == [f"--config={tmp_path}/0000", f"--config-dir={tmp_path}/0001"]
+    given = host_snapshot("kubelet", *flags, k=b"a: 1", **{"drop/10": b"b: 1", "other": b"c: 1"})
+    probe_input = probe_input_for(given, "kubelet")
+    assert set(probe_input.files) == {"/etc/kubernetes/k.yaml", "/etc/kubernetes/drop/10.yaml"}
+    staged = stage_probe_input(probe_input, tmp_path)
+    assert staged.flags == [f"--config={tmp_path}/0000", f"--config-dir={tmp_path}/0001"]
     assert [p.name for p in (tmp_path / "0001").iterdir()] == ["0000.conf"]
-    said = laid.restore_host_paths(f"{tmp_path}/0001/0000.conf: bad")
-    assert said == "/etc/kubernetes/drop/10.yaml: bad"
+    output = staged.restore_host_paths(f"{tmp_path}/0001/0000.conf: bad")
+    assert output == "/etc/kubernetes/drop/10.yaml: bad"
 
 
-def test_a_scheduler_is_shown_no_kubeconfig(tmp_path: Path) -> None:
-    given = reading(
+def test_scheduler_config_is_staged_without_its_kubeconfig(tmp_path: Path) -> None:
+    given = host_snapshot(
         "kube-scheduler",
         "--config=/etc/kubernetes/s.yaml",
         s=b"kind: KubeSchedulerConfiguration\nclientConnection: {kubeconfig: /etc/x, qps: 5}\n",
@@ -159,5 +161,5 @@ USE = HostUse(
         ("something else altogether", ""),
     ],
 )
-def test_the_line_that_a_complaint_is_about_is_found(complaint: str, where: str) -> None:
+def test_error_is_mapped_to_its_source_line(complaint: str, where: str) -> None:
     assert locate_error(USE, "kubelet", complaint) == where

@@ -1,4 +1,4 @@
-"""Public pages: over TLS alone, redirects included, and never more than asked for."""
+"""Fetching public pages requires TLS, also after redirects, and enforces a size limit."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from pawl.core.model.errors import Unreachable
 from support.fake_releases import QuietHandler, serving
 
 
-class Place(QuietHandler):
+class PageHandler(QuietHandler):
     def do_GET(self) -> None:
         where = {"/away": "http://mirror.example/x", "/round": "/round"}.get(self.path)
         self.send_response(302 if where else 404 if self.path == "/none" else 200)
@@ -24,11 +24,11 @@ class Place(QuietHandler):
 
 @pytest.fixture
 def place() -> Iterator[str]:
-    with serving(Place) as address:
+    with serving(PageHandler) as address:
         yield address
 
 
-def test_a_page_is_read_whole_or_not_at_all(place: str) -> None:
+def test_page_is_read_completely_or_not_at_all(place: str) -> None:
     assert fetch_page(f"{place}/there", max_bytes=100, seconds=5) == b"x" * 100
     assert fetch_page(f"{place}/none", max_bytes=100, seconds=5) is None
     for path, most, why in (("there", 99, "more than 99"), ("away", 99, "modified in transit"),
@@ -40,7 +40,7 @@ def test_a_page_is_read_whole_or_not_at_all(place: str) -> None:
 @pytest.mark.parametrize(
     "url", ["http://mirror.example/", "ftp://127.0.0.1/", "http://127.0.0.1.example/"]
 )
-def test_only_tls_and_this_machine_are_trusted(url: str) -> None:
+def test_only_tls_and_loopback_urls_are_trusted(url: str) -> None:
     assert not is_secure_url(url)
     assert is_secure_url("https://mirror.example")
     assert is_secure_url("http://[::1]:80/")

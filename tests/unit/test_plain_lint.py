@@ -1,4 +1,4 @@
-"""A plain line of `pawl lint` means the same whether cyclopts reads it or not."""
+"""The fast argument parser of `pawl lint` agrees with cyclopts."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ WORDS = st.sampled_from(["", *OPTIONS.split(), *REST.split()])
 
 
 @given(st.lists(WORDS, max_size=7))
-def test_what_is_read_without_cyclopts_is_what_cyclopts_reads(words: list[str]) -> None:
+def test_fast_parser_matches_cyclopts(words: list[str]) -> None:
     plain = parse_arguments(words)
     if plain is None:
         return
@@ -26,12 +26,12 @@ def test_what_is_read_without_cyclopts_is_what_cyclopts_reads(words: list[str]) 
     assert {"paths": bound.args, **bound.kwargs} == plain
 
 
-def test_the_line_of_a_hook_is_plain() -> None:
+def test_hook_command_line_uses_the_fast_parser() -> None:
     assert parse_arguments(["--kube-version", "1.37", "--fail-on", "blockers", "a.yaml", "b.yaml"])
 
 
-def test_a_hook_over_one_file_loads_nothing_for_charts_fixes_or_clusters(tmp_path: Path) -> None:
-    """Loading is nearly all that such a start costs (bench/lint.py)."""
+def test_single_file_lint_imports_no_heavy_modules(tmp_path: Path) -> None:
+    """Imports account for nearly all of the run time (bench/lint.py)."""
     file = tmp_path / "web.yaml"
     file.write_text(
         "apiVersion: policy/v1beta1\nkind: PodDisruptionBudget\nmetadata: {name: web}\n"

@@ -1,4 +1,4 @@
-"""The plan as data: digest, decoding, and the refusal of what this pawl does not know."""
+"""The plan as data: its digest, decoding, and rejection of unknown content."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def tampered(change: object) -> bytes:
     return json.dumps(raw).encode()
 
 
-def test_it_survives_its_own_json() -> None:
+def test_plan_round_trips_through_json() -> None:
     assert decode(encode(PLAN)) == PLAN
 
 

@@ -1,4 +1,4 @@
-"""`pawl plan`: words to a target, minors to releases, exit codes, files."""
+"""`pawl plan`: parsing options, resolving minors to releases, exit codes and files."""
 
 from __future__ import annotations
 
@@ -35,8 +35,8 @@ from support.cluster_states import cluster, config
 KNOWN = {Minor(1, 37): Version.parse("1.37.2"), Minor(3, 6): Version.parse("3.6.12")}
 
 
-class Oracle:
-    """Hosts whose staged kube-apiserver refuses one flag."""
+class FakeFlagValidator:
+    """Fake hosts whose staged kube-apiserver rejects one flag."""
 
     def __init__(self) -> None:
         self.asked: list[tuple[str, str, str]] = []
@@ -48,14 +48,14 @@ class Oracle:
         return ("unknown flag: --gone",) if component == "kube-apiserver" else ()
 
 
-def made(asked: Goal, state: ClusterState, **more: object) -> Plan:
+def make_plan(goal: Goal, state: ClusterState, **more: object) -> Plan:
     async def go() -> Plan:
-        return await compute_plan(asked, config(state), state, **{"newest_releases": KNOWN, **more})  # type: ignore[arg-type]
+        return await compute_plan(goal, config(state), state, **{"newest_releases": KNOWN, **more})  # type: ignore[arg-type]
 
     return anyio.run(go)
 
 
-def test_every_mistake_is_told_at_once() -> None:
+def test_all_option_errors_are_reported_together() -> None:
     with pytest.raises(ConfigError) as caught:
         parse_goal(
             to="latest",
@@ -80,28 +80,27 @@ def test_every_mistake_is_told_at_once() -> None:
         ({"to": "1.37", "release": ["1.37=1.36.3"]}, "1.36.3 is not a release of 1.37"),
     ],
 )
-def test_options_that_contradict_each_other_are_no_plan(asked: dict[str, Any], said: str) -> None:
-    """The first two gave "Nothing to do, the cluster is at the target already", and the last a plan
-    for 1.36.3."""
+def test_contradictory_options_are_rejected(asked: dict[str, Any], said: str) -> None:
+    """Regression test: the first two reported nothing to do, and the last planned for 1.36.3."""
     with pytest.raises(ConfigError) as caught:
         parse_goal(**asked)
     [problem] = caught.value.problems
     assert said in problem
 
 
-def test_a_minor_is_nothing_older_than_what_runs() -> None:
-    """Tables that are older than the cluster had made `--to 1.37` a way back."""
+def test_minor_never_resolves_below_the_running_patch() -> None:
+    """Regression test: outdated release data turned `--to 1.37` into a downgrade."""
     for runs, means in (("1.37.1", "1.37.2"), ("1.37.4", "1.37.4")):
         state = cluster(kubernetes=runs, kubelet="1.36.0")
-        assert made(parse_goal(to="1.37"), state).target.kubernetes == means
-    told = parse_goal(to="1.37", release=["1.37=1.37.1"])
-    assert made(told, cluster(kubernetes="1.37.4")).target.kubernetes == "1.37.1"
+        assert make_plan(parse_goal(to="1.37"), state).target.kubernetes == means
+    reported = parse_goal(to="1.37", release=["1.37=1.37.1"])
+    assert make_plan(reported, cluster(kubernetes="1.37.4")).target.kubernetes == "1.37.1"
 
 
-def test_words_may_be_repeated_or_joined() -> None:
-    asked = parse_goal(to="1.37", strategy=["etcd=replace,nodes=replace"], only=["etcd", "nodes"])
-    assert asked.strategies == {"etcd": "replace", "nodes": "replace"}
-    assert asked.only == ("etcd", "nodes")
+def test_option_values_may_be_repeated_or_comma_separated() -> None:
+    goal = parse_goal(to="1.37", strategy=["etcd=replace,nodes=replace"], only=["etcd", "nodes"])
+    assert goal.strategies == {"etcd": "replace", "nodes": "replace"}
+    assert goal.only == ("etcd", "nodes")
     assert parse_goal(to="1.37", pool="gpu").only == ("nodes",)
 
 
@@ -116,20 +115,20 @@ def test_words_may_be_repeated_or_joined() -> None:
         "--to 1.37.0 --etcd keep --only nodes",
     ],
 )
-def test_a_target_names_the_options_that_ask_for_it_again(words: str) -> None:
+def test_target_round_trips_to_its_options(words: str) -> None:
     _, bound, _ = app.parse_args(["plan", *words.split()])
     names = signature(parse_goal).parameters.keys()
-    asked = parse_goal(**{k: v for k, v in bound.arguments.items() if k in names})
+    goal = parse_goal(**{k: v for k, v in bound.arguments.items() if k in names})
 
-    assert resolve_target(asked, {}).options == words
+    assert resolve_target(goal, {}).options == words
 
 
 def test_minor_resolves_to_the_newest_known_patch() -> None:
-    target = made(parse_goal(to="1.37", etcd="3.6"), cluster()).target
+    target = make_plan(parse_goal(to="1.37", etcd="3.6"), cluster()).target
     assert (target.kubernetes, target.etcd) == ("1.37.2", "3.6.12")
 
 
-def test_a_minor_that_nobody_knows_is_asked_for_and_data_can_tell_it() -> None:
+def test_unknown_minor_needs_an_explicit_release() -> None:
     with pytest.raises(ConfigError, match=r"1\.44"):
         resolve_target(parse_goal(to="1.44"), {})
     assert resolve_target(parse_goal(to="1.44"), {"1.44": "1.44.1"}).kubernetes == "1.44.1"
@@ -141,25 +140,25 @@ def test_minor_resolves_to_the_newer_of_the_known_and_the_running_patch() -> Non
 
 def test_exact_versions_take_precedence_over_the_newest_patch() -> None:
     for to, release, exact in (("1.37", ["1.37=1.37.1"], "1.37.1"), ("v1.37.0", [], "1.37.0")):
-        assert made(parse_goal(to=to, release=release), cluster()).target.kubernetes == exact
+        assert make_plan(parse_goal(to=to, release=release), cluster()).target.kubernetes == exact
 
 
-def test_staged_binaries_are_asked_and_their_complaint_refuses_the_plan() -> None:
-    """Those alone that were compared there: another program of that name is not run."""
+def test_staged_binary_that_rejects_a_flag_blocks_the_plan() -> None:
+    """Only binaries with a verified checksum are run."""
     state = cluster()
-    lying = {"cp-1": {"1.37.0": {"kube-apiserver": "0" * 64}}, "cp-2": {"1.37.0": {}}}
-    for host, ready in lying.items():
+    staged = {"cp-1": {"1.37.0": {"kube-apiserver": "0" * 64}}, "cp-2": {"1.37.0": {}}}
+    for host, ready in staged.items():
         state = edits.installed(state, host, "kube-apiserver", ready=ready)
-    oracle = Oracle()
+    oracle = FakeFlagValidator()
     with pytest.raises(Refused, match="unknown flag: --gone"):
-        made(parse_goal(to="1.37.0"), state, runtime=oracle)
+        make_plan(parse_goal(to="1.37.0"), state, runtime=oracle)
     assert oracle.asked == [("cp-1", "kube-apiserver", "1.37.0")]
 
 
 def test_only_unread_sources_make_exit_code_3() -> None:
-    blind = replace(cluster(), unread=(Unread(source="kube-apiserver cp-1", why="timed out"),))
+    incomplete = replace(cluster(), unread=(Unread(source="kube-apiserver cp-1", why="timed out"),))
     with pytest.raises(Refused) as caught:
-        made(parse_goal(to="1.37.0"), blind)
+        make_plan(parse_goal(to="1.37.0"), incomplete)
     assert refusal_code(caught.value) == 3
     assert refusal_code(Refused(["PAWL-E001 x", "PAWL-H001 y"])) == 2
 
@@ -187,8 +186,8 @@ def test_a_saved_state_is_planned_offline(tmp_path: Path) -> None:
 
 
 def reviewer(tmp_path: Path, state: ClusterState) -> tuple[Path, Path]:
-    """The pawl.yaml of a cluster and its saved state, on a machine without its credentials and
-    without its names."""
+    """Write a pawl.yaml and a saved state for a workstation that has no credentials or DNS
+    access."""
     conf = msgspec.to_builtins(config(state))
     conf["load_balancer"], conf["machines"] = None, {"provider": "none"}
     conf["ssh"] = {"key": "/nowhere/key", "known_hosts": "/nowhere/known_hosts"}
@@ -228,30 +227,30 @@ def test_a_state_of_another_cluster_is_refused(tmp_path: Path) -> None:
             command(to="1.37", from_state=saved, config=file)
 
 
-def test_a_version_of_the_other_project_is_a_mistake() -> None:
-    """Both look alike, and one table holds the releases of both."""
+def test_swapped_kubernetes_and_etcd_versions_are_rejected() -> None:
+    """The versions look alike, and one table contains the releases of both projects."""
     with pytest.raises(ConfigError, match=r"--to 3\.6 is invalid: Kubernetes versions") as caught:
         parse_goal(to="3.6", etcd="1.37.0")
     assert len(caught.value.problems) == 2
 
 
 def test_all_formats_and_the_file_hold_the_same_plan(tmp_path: Path) -> None:
-    the_plan = made(parse_goal(to="1.37.0"), cluster())
-    assert decode(format_plan(the_plan, "json").encode()) == the_plan
+    upgrade_plan = make_plan(parse_goal(to="1.37.0"), cluster())
+    assert decode(format_plan(upgrade_plan, "json").encode()) == upgrade_plan
     out = tmp_path / "plan.json"
-    write_atomic(out, encode(the_plan))
-    assert decode(out.read_bytes()) == the_plan
+    write_atomic(out, encode(upgrade_plan))
+    assert decode(out.read_bytes()) == upgrade_plan
     assert out.stat().st_mode & 0o777 == 0o600
-    assert the_plan.digest in format_plan(the_plan, "text")
-    assert the_plan.digest[:12] in format_plan(the_plan, "table")
+    assert upgrade_plan.digest in format_plan(upgrade_plan, "text")
+    assert upgrade_plan.digest[:12] in format_plan(upgrade_plan, "table")
     import yaml
 
-    assert yaml.safe_load(format_plan(the_plan, "yaml")) == json.loads(
-        format_plan(the_plan, "json")
+    assert yaml.safe_load(format_plan(upgrade_plan, "yaml")) == json.loads(
+        format_plan(upgrade_plan, "json")
     )
 
 
-class Diary:
+class FakeJournal:
     """A journal with one finished run."""
 
     def __init__(self, the_plan: Plan, outcome: str) -> None:
@@ -275,24 +274,24 @@ class Diary:
         )
 
 
-def test_times_of_earlier_runs_are_used_and_the_configuration_comes_first() -> None:
+def test_past_durations_are_used_unless_policy_overrides_them() -> None:
     state = cluster()
-    first = made(parse_goal(to="1.37.0"), state)
-    known = past_step_durations(Diary(first, "failed"))  # type: ignore[arg-type]
+    first = make_plan(parse_goal(to="1.37.0"), state)
+    known = past_step_durations(FakeJournal(first, "failed"))  # type: ignore[arg-type]
     assert known == {"swap-api-server": (7.0,)}
     step = "control-plane/1.37.0/swap/cp-1"
     again = planner.plan(state, first.target, config(state), experience=known).step(step)
     assert (again.seconds, again.seconds_from) == (11.0, "runs")  # (2 x 13 + 7) / 3
     fixed = config(state, policy=PolicyConfig(durations={"swap-api-server": 30.0}))
-    told = planner.plan(state, first.target, fixed, experience=known)
-    assert (told.step(step).seconds, told.step(step).seconds_from) == (30.0, "setting")
-    assert "Predicted times: 3 steps from policy.durations." in render.text(told)
+    reported = planner.plan(state, first.target, fixed, experience=known)
+    assert (reported.step(step).seconds, reported.step(step).seconds_from) == (30.0, "setting")
+    assert "Predicted times: 3 steps from policy.durations." in render.text(reported)
     assert "Predicted times" not in render.text(first)
 
 
-def test_runs_whose_plan_is_gone_teach_nothing() -> None:
-    class Lost(Diary):
+def test_runs_without_a_stored_plan_provide_no_durations() -> None:
+    class Lost(FakeJournal):
         def plan(self, digest: str) -> Plan:
             raise KeyError(digest)
 
-    assert past_step_durations(Lost(made(parse_goal(to="1.37.0"), cluster()), "done")) == {}  # type: ignore[arg-type]
+    assert past_step_durations(Lost(make_plan(parse_goal(to="1.37.0"), cluster()), "done")) == {}  # type: ignore[arg-type]

@@ -1,4 +1,4 @@
-"""What `pawl plan` finds out before it plans, over ports that are scripted."""
+"""The evidence that `pawl plan` collects before planning, using scripted ports."""
 
 from __future__ import annotations
 
@@ -48,8 +48,8 @@ from pawl.core.release_data.store import default_release_data
 from pawl.simulator.journal import MemoryJournal
 from support.cluster_states import cluster, config
 
-GOAL = Target(kubernetes="1.37.0")
-NOBODY = InventoryFacts(server="1.36.1")
+TARGET = Target(kubernetes="1.37.0")
+EMPTY_INVENTORY = InventoryFacts(server="1.36.1")
 API = ApiFacts(log_readers=("Group system:masters",), dynamic_resources=False)
 
 
@@ -65,15 +65,15 @@ def use(host: str, component: str, *flags: str) -> HostUse:
 
 
 @dataclass
-class Scripted:
-    """A session whose ports answer from these fields."""
+class ScriptedSession:
+    """A fake session whose ports return the values of these fields."""
 
     state: ClusterState
     changes: dict[str, HostUse] = field(default_factory=dict)
     answers: dict[str, tuple[FlagRejection, ...] | None] = field(default_factory=dict)
     api: ApiFacts = API
     scanned: tuple[ScanFact, ...] = ()
-    depends: InventoryFacts = NOBODY
+    depends: InventoryFacts = EMPTY_INVENTORY
     addons: tuple[str, ...] = ()
     upgraded: tuple[AddOnConfig, ...] = ()
     asked: list[str] = field(default_factory=list)
@@ -82,24 +82,24 @@ class Scripted:
     running: Workloads = field(default_factory=Workloads)
     journal: MemoryJournal = field(default_factory=MemoryJournal)
     kubeadm: str | None = None
-    """The configuration that kubeadm keeps; None: it has not made the cluster."""
+    """The stored kubeadm configuration, or None if kubeadm did not create the cluster."""
 
     @property
-    def kube(self) -> Scripted:
+    def kube(self) -> ScriptedSession:
         return self
 
     async def kubeadm_config(self) -> str:
         return self.kubeadm or ""
 
     @property
-    def oracle(self) -> Scripted:
+    def oracle(self) -> ScriptedSession:
         return self
 
     runtime = oracle
 
     @property
-    def workloads(self) -> Pods:
-        return Pods(self.running)
+    def workloads(self) -> FakeWorkloadReader:
+        return FakeWorkloadReader(self.running)
 
     async def read_host_usage(self) -> tuple[HostConfigSnapshot, ...]:
         self.read_hosts = True
@@ -137,13 +137,13 @@ class Scripted:
         self.scans += 1
         return Facts(self.scanned)
 
-    def inventory_source(self, *_: object, clients: bool) -> Dependents:
-        assert not clients, "who calls is the scan's to tell"
-        return Dependents(self.depends)
+    def inventory_source(self, *_: object, clients: bool) -> FakeInventorySource:
+        assert not clients, "API clients are the scan's responsibility"
+        return FakeInventorySource(self.depends)
 
 
 @dataclass
-class Pods:
+class FakeWorkloadReader:
     """A reader of these workloads."""
 
     facts: Workloads
@@ -163,7 +163,7 @@ class Facts:
 
 
 @dataclass
-class Dependents:
+class FakeInventorySource:
     """An inventory that finds these facts."""
 
     facts: InventoryFacts
@@ -172,107 +172,107 @@ class Dependents:
         return self.facts
 
 
-def look(session: Scripted, **without: str) -> PreflightCollector:
+def make_collector(session: ScriptedSession, **without: str) -> PreflightCollector:
     return PreflightCollector(session, default_release_data(), without)  # type: ignore[arg-type]
 
 
-def found(session: Scripted, target: Target = GOAL, **without: str) -> PreflightResult:
+def found(session: ScriptedSession, target: Target = TARGET, **without: str) -> PreflightResult:
     async def go() -> PreflightResult:
-        return await look(session, **without)(session.state, target, {})
+        return await make_collector(session, **without)(session.state, target, {})
 
     return anyio.run(go)
 
 
-def planned(session: Scripted, pin: ChecksumPinner | None = None, **without: str) -> Plan:
+def planned(session: ScriptedSession, pin: ChecksumPinner | None = None, **without: str) -> Plan:
     async def go() -> Plan:
         return await compute_plan(
             parse_goal(to="1.37.0"),
             config(session.state),
             session.state,
-            check_compatibility=look(session, **without),
+            check_compatibility=make_collector(session, **without),
             pin=pin,
         )
 
     return anyio.run(go)
 
 
-def test_a_clean_cluster_is_planned_and_every_note_stands_there_with_its_evidence(
+def test_clean_cluster_is_planned_with_every_note_evaluated(
     tmp_path: Path,
 ) -> None:
-    the_plan = planned(Scripted(cluster()))
-    assert [j.verdict for j in the_plan.notes] == ["does not apply"] * 4
-    assert the_plan.asked == ("kube-apiserver 1.37.0", "kubelet 1.37.0")
-    assert the_plan.left_out == ()
-    assert the_plan.findings == ()
+    upgrade_plan = planned(ScriptedSession(cluster()))
+    assert [j.verdict for j in upgrade_plan.notes] == ["does not apply"] * 4
+    assert upgrade_plan.asked == ("kube-apiserver 1.37.0", "kubelet 1.37.0")
+    assert upgrade_plan.left_out == ()
+    assert upgrade_plan.findings == ()
 
 
 def test_the_same_facts_give_the_same_digest(tmp_path: Path) -> None:
-    assert planned(Scripted(cluster())).digest == planned(Scripted(cluster())).digest
+    assert planned(ScriptedSession(cluster())).digest == planned(ScriptedSession(cluster())).digest
 
 
-def test_a_gate_on_one_api_server_refuses_before_the_first_step(tmp_path: Path) -> None:
+def test_removed_gate_on_one_api_server_rejects_the_plan(tmp_path: Path) -> None:
     gate = use("cp-2", "kube-apiserver", "--feature-gates=SidecarContainers=true")
     with pytest.raises(Refused, match=r"PAWL-U001 kube-apiserver on cp-2 \(cp-2:/x.env:2\)"):
-        planned(Scripted(cluster(), changes={"cp-2": gate}))
+        planned(ScriptedSession(cluster(), changes={"cp-2": gate}))
 
 
-def test_what_a_binary_says_refuses_too(tmp_path: Path) -> None:
-    said = FlagRejection("cp-1", "kube-apiserver", "1.37.0", "unknown flag: --x", "cp-1:/x.env:1")
+def test_flag_rejected_by_a_binary_rejects_the_plan(tmp_path: Path) -> None:
+    output = FlagRejection("cp-1", "kube-apiserver", "1.37.0", "unknown flag: --x", "cp-1:/x.env:1")
     with pytest.raises(Refused, match=r"PAWL-C010 .*cp-1:/x.env:1.*unknown flag: --x"):
-        planned(Scripted(cluster(), answers={"kube-apiserver": (said,)}))
+        planned(ScriptedSession(cluster(), answers={"kube-apiserver": (output,)}))
 
 
-def test_a_binary_that_is_not_at_hand_or_silent_is_told(tmp_path: Path) -> None:
+def test_unavailable_or_unresponsive_binary_is_reported(tmp_path: Path) -> None:
     both = use("worker-1", "kubelet").flags + use("worker-1", "kube-proxy").flags
     changes = {"worker-1": HostUse(host="worker-1", flags=both, selinux="disabled")}
-    session = Scripted(cluster(), changes=changes, answers={"kubelet": None})
-    the_plan = planned(session)
-    assert [f.subject for f in the_plan.findings if f.code == "PAWL-U013"] == [
+    session = ScriptedSession(cluster(), changes=changes, answers={"kubelet": None})
+    upgrade_plan = planned(session)
+    assert [f.subject for f in upgrade_plan.findings if f.code == "PAWL-U013"] == [
         "kube-proxy 1.37.0",
         "kubelet 1.37.0",
     ]
 
 
-def test_a_binary_that_is_fetched_for_the_plan_is_asked_then() -> None:
-    session = Scripted(cluster(), answers={"kubelet": None})
+def test_binary_fetched_for_the_plan_is_then_used_for_validation() -> None:
+    session = ScriptedSession(cluster(), answers={"kubelet": None})
 
     async def pin(_: Plan, state: ClusterState) -> tuple[ClusterState, tuple[Binaries, ...]]:
         session.answers["kubelet"] = ()
         return state, ()
 
-    the_plan = planned(session, pin=pin)
-    assert "kubelet 1.37.0" in the_plan.asked
-    assert the_plan.findings == ()
-    assert session.scans == 1, "the cluster is not read again for that"
+    upgrade_plan = planned(session, pin=pin)
+    assert "kubelet 1.37.0" in upgrade_plan.asked
+    assert upgrade_plan.findings == ()
+    assert session.scans == 1, "the cluster must not be scanned again"
 
 
-def test_a_host_that_was_not_read_makes_it_incomplete(tmp_path: Path) -> None:
-    blind = HostUse(host="cp-1", unread=(Unread(source="configuration", why="timed out"),))
+def test_unread_host_makes_the_result_incomplete(tmp_path: Path) -> None:
+    unread_host = HostUse(host="cp-1", unread=(Unread(source="configuration", why="timed out"),))
     logs = replace(use("worker-1", "kubelet"))
-    session = Scripted(cluster(), changes={"cp-1": blind, "worker-1": logs})
+    session = ScriptedSession(cluster(), changes={"cp-1": unread_host, "worker-1": logs})
     with pytest.raises(Refused) as caught:
         planned(session)
     codes = {r.split(" ", 1)[0] for r in caught.value.reasons}
-    assert codes == {"PAWL-U012"}, "the release notes are decided once the host can be read"
+    assert codes == {"PAWL-U012"}, "release notes are evaluated once the host can be read"
     assert refusal_code(Refused(["PAWL-U012 x", "PAWL-H001 y"])) == 3
     assert refusal_code(caught.value) == 3
 
 
-def test_an_acknowledgement_lets_the_plan_through_and_is_in_it(tmp_path: Path) -> None:
+def test_acknowledgement_unblocks_the_plan_and_is_recorded(tmp_path: Path) -> None:
     enforcing = replace(use("worker-1", "kubelet"), selinux="enforcing")
-    session = Scripted(cluster(), changes={"worker-1": enforcing})
+    session = ScriptedSession(cluster(), changes={"worker-1": enforcing})
     with pytest.raises(Refused, match=r"PAWL-K001 .*139956-df661c.*enforcing on worker-1"):
         planned(session)
     done = Acknowledgement(item="139956-df661c", by="Ada", at="2026-11-24", note="volumes checked")
     JournalAcknowledgements(session.journal).add((done,))
-    the_plan = planned(session)
-    assert "Ada on 2026-11-24: volumes checked" in [j.acknowledged for j in the_plan.notes]
+    upgrade_plan = planned(session)
+    assert "Ada on 2026-11-24: volumes checked" in [j.acknowledged for j in upgrade_plan.notes]
 
 
 def test_plan_warns_when_a_service_account_can_read_kubelet_logs() -> None:
     readers = ApiFacts(log_readers=("ServiceAccount argocd/server",), dynamic_resources=False)
-    the_plan = planned(Scripted(cluster(), api=readers))
-    assert [f.subject for f in the_plan.findings if f.code == "PAWL-K006"] == [
+    upgrade_plan = planned(ScriptedSession(cluster(), api=readers))
+    assert [f.subject for f in upgrade_plan.findings if f.code == "PAWL-K006"] == [
         "release note 139837-2d15c9 (1.37.0)"
     ]
 
@@ -293,52 +293,54 @@ CALLED = (
 )
 
 
-def test_who_calls_an_api_that_goes_away_refuses_with_its_user_agent(tmp_path: Path) -> None:
+def test_client_of_a_removed_api_rejects_the_plan_with_its_user_agent(tmp_path: Path) -> None:
     with pytest.raises(Refused, match=r"PAWL-S001 .*velero/v1.9 calls it") as caught:
-        planned(Scripted(cluster(), scanned=CALLED))
+        planned(ScriptedSession(cluster(), scanned=CALLED))
     assert refusal_code(caught.value) == 2
-    assert planned(Scripted(cluster(), scanned=CALLED), scan="--no-scan").left_out
+    assert planned(ScriptedSession(cluster(), scanned=CALLED), scan="--no-scan").left_out
 
 
-def untested(session: Scripted) -> Plan:
+def untested(session: ScriptedSession) -> Plan:
     """Plan for the first minor after the release data."""
     newest = Minor.parse(default_release_data().newest)
-    wanted = parse_goal(to=f"{newest + 1}.0", release=[f"{newest}={newest}.0"], allow_untested=True)
+    goal = parse_goal(to=f"{newest + 1}.0", release=[f"{newest}={newest}.0"], allow_untested=True)
     state = session.state
     return anyio.run(
-        partial(compute_plan, wanted, config(state), state, check_compatibility=look(session))
+        partial(
+            compute_plan, goal, config(state), state, check_compatibility=make_collector(session)
+        )
     )
 
 
 def test_untested_minor_keeps_the_checks_for_known_removals() -> None:
     with pytest.raises(Refused, match=r"PAWL-S001 .*velero"):
-        untested(Scripted(cluster(), scanned=CALLED))
+        untested(ScriptedSession(cluster(), scanned=CALLED))
     removed = use("cp-1", "kube-apiserver", "--insecure-port=0")
     with pytest.raises(Refused, match=r"PAWL-U003 .*insecure-port"):
-        untested(Scripted(cluster(), changes={"cp-1": removed}))
+        untested(ScriptedSession(cluster(), changes={"cp-1": removed}))
     with pytest.raises(Refused, match="PAWL-H014"):
-        untested(Scripted(cluster(), kubeadm=""))
+        untested(ScriptedSession(cluster(), kubeadm=""))
 
 
 def test_untested_minor_reads_release_notes_from_the_cache(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PAWL_CACHE", str(tmp_path))
-    assert "PAWL-K002" not in {f.code for f in untested(Scripted(cluster())).findings}
+    assert "PAWL-K002" not in {f.code for f in untested(ScriptedSession(cluster())).findings}
     minor = Minor.parse(default_release_data().newest) + 1
     changelogs.cache_directory().mkdir(parents=True)
     (changelogs.cache_directory() / f"CHANGELOG-{minor}.md").write_text(
         f"# v{minor}.0\n\n## Urgent Upgrade Notes\n\n- Rotate every widget before upgrading.\n"
     )
     with pytest.raises(Refused, match=r"PAWL-K001 .*Rotate every widget"):
-        untested(Scripted(cluster()))
+        untested(ScriptedSession(cluster()))
 
 
 @pytest.mark.parametrize(("days", "warns"), [(60, False), (61, True)])
 def test_outdated_release_data_is_a_warning(days: int, warns: bool) -> None:
     as_of = datetime.fromisoformat(f"{default_release_data().as_of}T12:00:00+00:00").timestamp()
     state = replace(cluster(), taken_at=as_of + days * 86_400)
-    facts = checks.Facts(state=state, target=GOAL, config=config(state), evidence=PlanEvidence())
+    facts = checks.Facts(state=state, target=TARGET, config=config(state), evidence=PlanEvidence())
     assert [f.is_blocking for f in checks.run(facts) if f.code == "PAWL-K008"] == [False] * warns
 
 
@@ -355,13 +357,11 @@ KUBEADM = "apiVersion: kubeadm.k8s.io/v1beta4\nkind: ClusterConfiguration\n"
         ("kind: [", "PAWL-H014"),
     ],
 )
-def test_what_kubeadm_reads_in_the_middle_of_a_run_is_judged_without_a_scan_too(
-    kept: str, code: str
-) -> None:
-    session = Scripted(cluster(), kubeadm=kept)
-    said = found(session, scan="--no-scan").evidence.scan
-    assert [f.code for f in said if f.is_blocking] == [code] * bool(code)
-    assert code != "PAWL-S008" or "kubeadm config migrate" in said[0].remedy
+def test_kubeadm_config_is_checked_even_without_a_scan(kept: str, code: str) -> None:
+    session = ScriptedSession(cluster(), kubeadm=kept)
+    output = found(session, scan="--no-scan").evidence.scan
+    assert [f.code for f in output if f.is_blocking] == [code] * bool(code)
+    assert code != "PAWL-S008" or "kubeadm config migrate" in output[0].remedy
     nothing = found(session, Target(kubernetes="1.37.0", only=("control-plane",)), scan="no")
     assert nothing.evidence.scan == ()
 
@@ -373,15 +373,17 @@ def test_old_kubeadm_api_version_is_accepted_if_the_plan_converts_it(
     """From 1.33 the nodes pass through 1.36, whose kubeadm rewrites v1beta3 as v1beta4."""
     state = cluster()
     servers = tuple(replace(s, version=current, emulation_version=None) for s in state.api_servers)
-    session = Scripted(replace(state, api_servers=servers), kubeadm=KUBEADM.replace("4", "3"))
+    session = ScriptedSession(
+        replace(state, api_servers=servers), kubeadm=KUBEADM.replace("4", "3")
+    )
     findings = found(session, scan="--no-scan").evidence.scan
     assert [f.code for f in findings] == ["PAWL-S008"] * refused
 
 
-def test_a_scan_with_holes_makes_it_incomplete(tmp_path: Path) -> None:
+def test_partial_scan_makes_the_result_incomplete(tmp_path: Path) -> None:
     hole = Missed(where="live/secrets", why="forbidden")
     with pytest.raises(Refused, match="PAWL-S000 scan of live/secrets") as caught:
-        planned(Scripted(cluster(), scanned=(hole,)))
+        planned(ScriptedSession(cluster(), scanned=(hole,)))
     assert refusal_code(caught.value) == 3
 
 
@@ -396,13 +398,13 @@ def test_a_finding_of_the_scan_is_waived_by_code_or_by_rule(tmp_path: Path, entr
     file = tmp_path / "waivers.yaml"
     file.write_text(f"waivers:\n- {entry}\n")
     accepted, by_rule = waivers.load(file)
-    session = Scripted(cluster(), scanned=CALLED)
+    session = ScriptedSession(cluster(), scanned=CALLED)
 
     async def go() -> Plan:
-        seeing = PreflightCollector(session, default_release_data(), {}, by_rule)  # type: ignore[arg-type]
-        asked = parse_goal(to="1.37.0")
+        collector = PreflightCollector(session, default_release_data(), {}, by_rule)  # type: ignore[arg-type]
+        goal = parse_goal(to="1.37.0")
         return await compute_plan(
-            asked, session.config, session.state, check_compatibility=seeing, accepted=accepted
+            goal, session.config, session.state, check_compatibility=collector, accepted=accepted
         )
 
     (finding,) = anyio.run(go).findings
@@ -431,13 +433,13 @@ ROWS = """\
 """
 
 
-def with_rows(tmp_path: Path, facts: InventoryFacts) -> Scripted:
+def with_rows(tmp_path: Path, facts: InventoryFacts) -> ScriptedSession:
     file = tmp_path / "addons.yaml"
     file.write_text(ROWS)
-    return Scripted(cluster(), depends=facts, addons=(str(file),))
+    return ScriptedSession(cluster(), depends=facts, addons=(str(file),))
 
 
-def test_an_addon_that_breaks_at_a_hop_refuses_with_the_release_to_move_to(tmp_path: Path) -> None:
+def test_incompatible_add_on_rejects_the_plan_and_names_a_release(tmp_path: Path) -> None:
     with pytest.raises(Refused) as caught:
         planned(with_rows(tmp_path, runs("example/thing:1.4.0")))
     (reason,) = caught.value.reasons
@@ -454,7 +456,9 @@ def test_an_addon_that_breaks_at_a_hop_refuses_with_the_release_to_move_to(tmp_p
     assert [left.what for left in left.left_out] == ["inventory"]
 
 
-def test_an_addon_is_judged_as_the_plan_leaves_it_before_the_hop(tmp_path: Path) -> None:
+def test_add_on_is_checked_at_the_version_that_the_plan_installs_before_the_hop(
+    tmp_path: Path,
+) -> None:
     image, workload = "example/thing:1.4.0", "apps/Deployment/thing"
     session = with_rows(tmp_path, runs(image))
     seen = AddOn(workload=workload, images=(("c", image),))
@@ -467,21 +471,19 @@ def test_an_addon_is_judged_as_the_plan_leaves_it_before_the_hop(tmp_path: Path)
         planned(session)
 
 
-def test_each_hop_of_a_chain_has_the_verdict_of_its_own(tmp_path: Path) -> None:
+def test_each_hop_has_its_own_verdict(tmp_path: Path) -> None:
     session = with_rows(tmp_path, runs("example/thing:1.4.0"))
     session.state = cluster(kubernetes="1.35.2")
     (finding,) = found(session).evidence.inventory
     assert (finding.code, finding.minor) == ("PAWL-A001", "1.37")
     unknown = with_rows(tmp_path, runs("example/thing:0.9.0"))
     unknown.state = session.state
-    (asked,) = found(unknown).evidence.inventory
-    assert (asked.code, asked.severity, asked.minor) == ("PAWL-A003", "info", "1.36")
-    assert (
-        asked.remedy == "Upgrade the add-on to 2 before the Kubernetes upgrade from 1.35 to 1.36."
-    )
+    (goal,) = found(unknown).evidence.inventory
+    assert (goal.code, goal.severity, goal.minor) == ("PAWL-A003", "info", "1.36")
+    assert goal.remedy == "Upgrade the add-on to 2 before the Kubernetes upgrade from 1.35 to 1.36."
 
 
-def test_what_breaks_can_be_waived_by_name_and_is_in_the_plan_and_its_digest(
+def test_waived_add_on_finding_is_in_the_plan_and_its_digest(
     tmp_path: Path,
 ) -> None:
     file = tmp_path / "waivers.yaml"
@@ -493,48 +495,48 @@ def test_what_breaks_can_be_waived_by_name_and_is_in_the_plan_and_its_digest(
     session = with_rows(tmp_path, runs("example/thing:1.4.0"))
 
     async def go() -> Plan:
-        asked = parse_goal(to="1.37.0")
+        goal = parse_goal(to="1.37.0")
         return await compute_plan(
-            asked,
+            goal,
             session.config,
             session.state,
-            check_compatibility=look(session),
+            check_compatibility=make_collector(session),
             accepted=accepted,
         )
 
-    the_plan = anyio.run(go)
-    (finding,) = the_plan.findings
+    upgrade_plan = anyio.run(go)
+    (finding,) = upgrade_plan.findings
     assert (finding.code, finding.severity, finding.minor) == ("PAWL-A001", "blocker", "1.37")
     assert finding.waived.startswith("waived by ada until 2099-01-31")
-    assert the_plan.waivers == accepted
-    bare = replace(the_plan, findings=(), waivers=(), digest="").with_digest()
-    assert bare.digest != the_plan.digest
+    assert upgrade_plan.waivers == accepted
+    bare = replace(upgrade_plan, findings=(), waivers=(), digest="").with_digest()
+    assert bare.digest != upgrade_plan.digest
 
 
-def test_an_inventory_with_holes_makes_it_incomplete(tmp_path: Path) -> None:
+def test_partial_inventory_makes_the_result_incomplete(tmp_path: Path) -> None:
     hole = (Unread(source="role bindings", why="forbidden"),)
-    session = Scripted(cluster(), depends=InventoryFacts(server="1.36.1", unread=hole))
+    session = ScriptedSession(cluster(), depends=InventoryFacts(server="1.36.1", unread=hole))
     with pytest.raises(Refused, match="PAWL-A000 inventory of role bindings") as caught:
         planned(session)
     assert refusal_code(caught.value) == 3
 
 
-def test_what_is_left_out_is_named_in_the_plan_and_not_done(tmp_path: Path) -> None:
-    session = Scripted(cluster())
+def test_skipped_checks_are_listed_and_not_run(tmp_path: Path) -> None:
+    session = ScriptedSession(cluster())
     without = {
         "hosts": "--no-hosts",
         "changelog": "--no-changelog",
         "scan": "--no-scan",
         "inventory": "--no-inventory",
     }
-    the_plan = planned(session, **without)
-    assert {(left.what, left.why) for left in the_plan.left_out} == set(without.items())
+    upgrade_plan = planned(session, **without)
+    assert {(left.what, left.why) for left in upgrade_plan.left_out} == set(without.items())
     assert not session.read_hosts
     assert session.asked == []
-    assert the_plan.notes == ()
+    assert upgrade_plan.notes == ()
 
 
-def test_settings_and_options_leave_looks_out() -> None:
+def test_settings_and_options_can_skip_checks() -> None:
     plain = config(cluster())
     assert skipped_checks((), plain) == {}
     off = replace(plain, findings=FindingsConfig(scan=False))
@@ -544,21 +546,21 @@ def test_settings_and_options_leave_looks_out() -> None:
     }
 
 
-def test_nothing_of_kubernetes_is_looked_at_for_etcd_alone(tmp_path: Path) -> None:
-    session = Scripted(cluster())
+def test_etcd_only_plan_skips_kubernetes_checks(tmp_path: Path) -> None:
+    session = ScriptedSession(cluster())
     assert found(session, Target(etcd="3.6.14")).evidence.notes == ()
     assert not session.read_hosts
 
 
-def test_every_release_on_the_way_is_asked_for() -> None:
+def test_upgrade_path_includes_every_intermediate_release() -> None:
     state = cluster(kubernetes="1.34.2")
-    way = upgrade_path(state, GOAL, {"1.35": "1.35.4", "1.36": "1.36.1"})
-    assert way == ("1.35.4", "1.36.1", "1.37.0")
-    assert components_to_upgrade(replace(GOAL, only=("nodes",))) == ("kubelet", "kube-proxy")
-    assert "kubelet" not in components_to_upgrade(replace(GOAL, only=("control-plane",)))
+    path = upgrade_path(state, TARGET, {"1.35": "1.35.4", "1.36": "1.36.1"})
+    assert path == ("1.35.4", "1.36.1", "1.37.0")
+    assert components_to_upgrade(replace(TARGET, only=("nodes",))) == ("kubelet", "kube-proxy")
+    assert "kubelet" not in components_to_upgrade(replace(TARGET, only=("control-plane",)))
 
 
-def test_a_file_of_waivers_may_be_missing_but_not_broken(tmp_path: Path) -> None:
+def test_waiver_file_may_be_missing_but_not_invalid(tmp_path: Path) -> None:
     file: Any = tmp_path / "waivers.yaml"
     assert waivers.load_if_exists(file) == ((), ())
     file.write_text(

@@ -1,4 +1,4 @@
-"""Which plan a person means."""
+"""Resolving a plan argument to a stored plan or a file."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ from support.cluster_states import cluster, config
 STATE = cluster()
 
 
-def test_a_file_does_not_take_the_place_of_the_plan_whose_digest_is_its_name(
+def test_digest_takes_precedence_over_a_file_with_that_name(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Who copies `pawl approve 1a2b3c4d5e6f` from the screen means what the journal has."""
+    """An operator who copies `pawl approve 1a2b3c4d5e6f` means the plan in the journal."""
     shown, other = (
         replace(plan(STATE, Target(etcd="3.6.14"), config(STATE)), cluster=name).with_digest()
         for name in ("prod", "other")
