@@ -51,7 +51,7 @@ async def look(url: str, heard: dict[str, float]) -> None:
     """Stream the web UI's updates like a browser, and record when each test event first appears."""
     async with httpx2.AsyncClient(timeout=None) as client:
         while True:  # each stream ends after a while
-            async with client.stream("GET", f"{url}/live/?seen=x") as stream:
+            async with client.stream("GET", f"{url}/live/?digest=x") as stream:
                 async for line in stream.aiter_lines():
                     for word in re.findall(r"event-\d+", line):
                         heard.setdefault(word, time.monotonic())

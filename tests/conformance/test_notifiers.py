@@ -204,7 +204,7 @@ async def test_run_notification_is_sent_once_by_the_runner_or_the_web_ui(
     async def told_by_the_page() -> None:
         seen = TrackedCluster(site.file, "shop")
         await seen.poll(time.time())
-        await notify_status(seen.session, seen.summary, seen.standing, "https://fleet.example")
+        await notify_status(seen.session, seen.summary, seen.status, "https://fleet.example")
         await seen.aclose()
 
     site.planned()

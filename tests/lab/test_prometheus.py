@@ -152,7 +152,7 @@ def test_the_page_is_scraped_and_the_shipped_rules_ask_for_what_it_tells(live: s
         lambda: ask(live, lambda m: m.query(rules["PawlRunStopped"], time.time()))
     )
     assert (stopped.labels["cluster"], stopped.labels["state"]) == ("shop", "failed")
-    assert ask(live, lambda m: m.query(rules["PawlPageDown"], time.time())) == ()
+    assert ask(live, lambda m: m.query(rules["PawlServerDown"], time.time())) == ()
 
 
 def test_the_shipped_rules_are_loaded_and_one_tells_of_the_failed_run(live: str) -> None:

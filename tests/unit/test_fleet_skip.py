@@ -147,7 +147,7 @@ def test_unreadable_skipped_cluster_blocks_nothing(
     assert f"skipped dev-old: fleet.yaml skips it: {SKIP_REASON}" in capsys.readouterr().err
     board = Dashboard.from_fleet(fleet)
     anyio.run(board.poll)
-    assert board.clusters["dev-old"].standing.kind == "idle"
+    assert board.clusters["dev-old"].status.kind == "idle"
 
 
 def test_skipping_an_unknown_cluster_is_an_error(tmp_path: Path) -> None:

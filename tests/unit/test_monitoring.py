@@ -63,7 +63,7 @@ def test_every_metric_in_rules_and_dashboard_is_exported(tmp_path: Path) -> None
     assert all(samples), lines
     assert 'pawl_cluster_state{cluster="failed",state="failed",wave="failed"} 1.0' in lines
     assert f'pawl_run_steps{{cluster="works"}} {len(running.plan.steps)}.0' in lines
-    assert 'pawl_run_requests_failed_total{cluster="works",lane="api new"} 0.0' in lines
+    assert 'pawl_run_requests_failed_total{cluster="works",probe="api new"} 0.0' in lines
     known = {line.split()[2] for line in lines if line.startswith("# TYPE")}
     used = {name for query in queries() for name in re.findall(r"\bpawl_\w+", query)}
     assert used <= known
@@ -73,7 +73,7 @@ def test_failures_from_before_a_web_ui_restart_are_not_counted(tmp_path: Path) -
     folder = Site(tmp_path, "works").with_probe_results(failed=2).state / "probes"
     seen = UserImpact(ProberProcess(tmp_path, folder))
     assert seen.read()
-    new = Request(at=time.time(), lane="api new", op="GET", ms=9.0, status=0, error="refused")
+    new = Request(at=time.time(), probe="api new", op="GET", ms=9.0, status=0, error="refused")
     for name in ("probe-20270101T000000Z.ndjson", "probe-20270102T000000Z.ndjson"):
         with (folder / name).open("ab") as file:
             file.write(msgspec.json.encode(new) + b"\n")
@@ -109,12 +109,12 @@ CASES = {
         },
         "2h",
     ),
-    "PawlRequestsFail": (
-        {'pawl_run_requests_failed_total{cluster="a",lane="api"}': "0 0 0 3 3 3"},
+    "PawlProbeRequestsFailing": (
+        {'pawl_run_requests_failed_total{cluster="a",probe="api"}': "0 0 0 3 3 3"},
         "4m",
     ),
-    "PawlCampaignStandsStill": ({"pawl_campaign_last_decision_timestamp_seconds": "0x60"}, "10m"),
-    "PawlPageDown": ({"other": "1x60"}, "10m"),
+    "PawlSchedulerStalled": ({"pawl_scheduler_last_run_timestamp_seconds": "0x60"}, "10m"),
+    "PawlServerDown": ({"other": "1x60"}, "10m"),
 }
 """Maps each alert to per-minute series that trigger it and the time by which it must fire."""
 

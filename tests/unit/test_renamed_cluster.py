@@ -31,7 +31,7 @@ def test_a_renamed_cluster_whose_run_has_failed_still_holds_its_wave(tmp_path: P
 
     async def go() -> None:
         async with open_tracked_clusters(fleet) as clusters:
-            stands = clusters[0].standing
+            stands = clusters[0].status
             assert (clusters[0].name, stands.kind) == ("dev-1", "stopped")
             assert (
                 "named dev-1, and its run run-dev-1 is unfinished; change the name back to dev-1"

@@ -108,8 +108,8 @@ def test_approval_requires_the_role_and_a_different_known_author(
 ) -> None:
     found = permissions_for(visitor("10.0.0.5", signed(groups=groups), PAGE), None, makers)
     assert found.operate
-    assert barred in found.barred
-    assert bool(found.barred) == bool(barred)
+    assert barred in (found.approval_blocker or "")
+    assert bool(found.approval_blocker) == bool(barred)
 
 
 def test_non_ascii_name_matches_the_plan_author() -> None:
@@ -117,14 +117,14 @@ def test_non_ascii_name_matches_the_plan_author() -> None:
     sent = signed("josé@example.com".encode().decode("latin-1"), "leads")
     who = visitor("10.0.0.5", sent, PAGE)
     assert who.name == "josé@example.com"
-    assert permissions_for(who, None, ["José@laptop"]).barred
+    assert permissions_for(who, None, ["José@laptop"]).approval_blocker
 
 
 def test_wave_restricts_its_approvers() -> None:
     prod = Wave(name="prod", clusters=("*",), approve=("sre",))
     for groups, barred in (("leads", "Plans in prod must be approved by sre."), ("leads, sre", "")):
         who = visitor("10.0.0.5", signed(groups=groups), PAGE)
-        assert permissions_for(who, prod, None).barred == barred
+        assert permissions_for(who, prod, None).approval_blocker == (barred or None)
     assert permissions_for(
         visitor("10.0.0.5", signed(groups="sre, staff"), PAGE), prod, None
-    ).barred
+    ).approval_blocker

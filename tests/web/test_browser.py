@@ -86,7 +86,7 @@ def test_views_are_accessible_in_light_dark_and_phone_layouts(fleet: Fleet) -> N
             browser.open(fleet.url + path)
             assert browser.barriers() == [], f"{name}, dark: {dark}"
         if name == "run":
-            browser.until("service web", "#curve")
+            browser.until("service web", "#latency-chart")
         browser.picture(pictures / f"serve-{name}.png")
         browser.looks(**PHONE)
         browser.open(fleet.url + path)
@@ -101,10 +101,10 @@ def test_views_are_accessible_in_light_dark_and_phone_layouts(fleet: Fleet) -> N
 def test_live_updates_preserve_typed_input(fleet: Fleet) -> None:
     browser, crm = fleet.browser, fleet.sites["prod-crm-2"]
     browser.open(f"{fleet.url}/cluster/prod-crm-2")
-    browser.type("[action$=pause] [name=why]", "half a sen")
+    browser.type("[action$=pause] [name=reason]", "half a sen")
     crm.with_wait_reason("node worker-18 is next.")
-    browser.until("node worker-18 is next.", "#now")
-    assert browser.run("return document.querySelector('[action$=pause] [name=why]').value") == (
+    browser.until("node worker-18 is next.", "#status")
+    assert browser.run("return document.querySelector('[action$=pause] [name=reason]').value") == (
         "half a sen"
     )
     browser.open(fleet.url)
@@ -121,8 +121,8 @@ def test_plan_can_be_approved_without_javascript(fleet: Fleet) -> None:
             browser.headers(**{"X-Forwarded-User": "lea", "X-Forwarded-Groups": "leads"})
             browser.open(fleet.url)
             browser.click(".needs .button")
-            browser.type("#answer [name=why]", "CHG-4711")
-            browser.click("#answer button")
+            browser.type("#approval [name=reason]", "CHG-4711")
+            browser.click("#approval button")
             browser.until("Ready to start")
         finally:
             browser.close()

@@ -36,7 +36,7 @@ def test_newer_plan_replaces_the_approved_plan_only_after_approval(tmp_path: Pat
         async with open_tracked_clusters(fleet) as clusters:
             answers = decide(fleet.waves, await rollout_members(fleet, clusters), time.time())
             assert isinstance(answers["dev-1"], StartNow)
-            return clusters[0].standing.plan
+            return clusters[0].status.plan
 
     for plan in (site.plan, other):
         assert anyio.run(begins) == plan.digest
@@ -73,7 +73,7 @@ def test_new_plan_replaces_a_plan_with_an_old_schema(tmp_path: Path) -> None:
 
     async def stands() -> None:
         async with open_tracked_clusters(fleet) as clusters:
-            assert clusters[0].standing.kind == "approval"
+            assert clusters[0].status.kind == "approval"
             [member] = await rollout_members(fleet, clusters)
             assert (member.failed, member.begun) == ("", None)
 

@@ -47,11 +47,11 @@ MISSING = Wait(approvals.plan_blocker(PLAN, RunState(), PolicyConfig()))
 def situation(view: RunState, *, alive: bool = False, **more: object) -> ActionContext:
     status = status_of_plan(PLAN, view, NOW, PolicyConfig(), alive=alive or bool(view.outcome))
     given: dict[str, object] = {
-        "when": Forecast(begins=NOW, ends=NOW + HOUR),
+        "forecast": Forecast(begins=NOW, ends=NOW + HOUR),
         "alive": alive,
         **more,
     }
-    return ActionContext(plan=PLAN, view=view, standing=status, now=NOW, **given)  # type: ignore[arg-type]
+    return ActionContext(plan=PLAN, view=view, status=status, now=NOW, **given)  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize(
@@ -59,14 +59,14 @@ def situation(view: RunState, *, alive: bool = False, **more: object) -> ActionC
     [
         (situation(RunState()), [], ""),
         (situation(APPROVED), ["run"], "The run starts immediately, done by about 09:00 UTC."),
-        (situation(APPROVED, when=LATER), ["run", "run-now"], "starts Sat 08:00 UTC, done by"),
+        (situation(APPROVED, forecast=LATER), ["run", "run-now"], "starts Sat 08:00 UTC, done by"),
         (situation(APPROVED, launched=True), [], ""),
         (
             situation(APPROVED, decision=Wait("dev comes before.")),
             ["run-now"],
             "The run starts immediately",
         ),
-        (situation(APPROVED, workers=True), ["run-now"], "The run starts immediately"),
+        (situation(APPROVED, has_workers=True), ["run-now"], "The run starts immediately"),
         (situation(STARTED, alive=True), ["pause", "abort"], f"pawl finishes {SECOND} first"),
         (situation(STARTED), ["run", "abort"], "No process is running yet."),
         (
@@ -75,7 +75,9 @@ def situation(view: RunState, *, alive: bool = False, **more: object) -> ActionC
             f"resumes with {SECOND}, after 1 of {len(PLAN.steps)} steps",
         ),
         (
-            situation(replace(STARTED, outcome="interrupted", outcome_why="Ctrl-C."), workers=True),
+            situation(
+                replace(STARTED, outcome="interrupted", outcome_why="Ctrl-C."), has_workers=True
+            ),
             ["resume", "abort"],
             "after 1 of",
         ),
@@ -85,17 +87,17 @@ def situation(view: RunState, *, alive: bool = False, **more: object) -> ActionC
             "after 1 of",
         ),
         (
-            situation(replace(STARTED, outcome="waiting"), when=LATER),
+            situation(replace(STARTED, outcome="waiting"), forecast=LATER),
             ["run-now", "abort"],  # A process is already waiting.
             "The run starts immediately",
         ),
         (
-            situation(replace(STARTED, paused="Lunch.", paused_by="ana"), when=LATER),
+            situation(replace(STARTED, paused="Lunch.", paused_by="ana"), forecast=LATER),
             ["resume", "abort"],  # "Run now" does not resume a paused run.
             "after 1 of",
         ),
         (
-            situation(replace(STARTED, aborted="No.", aborted_by="ana"), when=LATER),
+            situation(replace(STARTED, aborted="No.", aborted_by="ana"), forecast=LATER),
             ["run", "abort"],  # Maintenance windows do not delay an abort.
             "No process is running yet.",
         ),
@@ -105,8 +107,8 @@ def test_available_actions_describe_their_effect(
     of: ActionContext, orders: list[str], said: str
 ) -> None:
     found = action_buttons(of)
-    assert [o.order for o in found] == orders
-    assert said in (found[0].follows if found else "")
+    assert [o.action for o in found] == orders
+    assert said in (found[0].description if found else "")
 
 
 @pytest.mark.parametrize(
@@ -134,7 +136,7 @@ def test_available_actions_describe_their_effect(
 def test_approval_describes_what_it_starts(
     launched: bool, decision: StartDecision | None, starts: bool, said: str
 ) -> None:
-    of = situation(RunState(), launched=launched, decision=decision, starts=starts)
+    of = situation(RunState(), launched=launched, decision=decision, starts_runs=starts)
     assert said in describe_approval(of)
 
 
@@ -142,10 +144,10 @@ def test_approver_sees_when_the_window_closes() -> None:
     """After a point of no return, the upgrade may have to wait for the next window."""
     fits = Forecast(begins=NOW, ends=NOW + HOUR, closes=NOW + 2 * HOUR)
     late = replace(fits, closes=NOW + HOUR / 2, again=NOW + 24 * HOUR, ends=NOW + 25 * HOUR)
-    assert situation(STARTED, alive=True, when=fits).times == (
+    assert situation(STARTED, alive=True, forecast=fits).timing == (
         "resumes immediately, done by about 09:00 UTC; it must stop by 10:00 UTC"
     )
-    assert situation(STARTED, alive=True, when=late).times == (
+    assert situation(STARTED, alive=True, forecast=late).timing == (
         "resumes immediately, must stop by 08:30 UTC, and resumes Sat 08:00 UTC, "
         "done by about Sat 09:00 UTC"
     )

@@ -79,7 +79,7 @@ def test_clusters_that_need_attention_are_listed_first_with_a_reason(tmp_path: P
                 "The run begins on" if far else "",
             ):
                 assert words in page
-            only = (await client.get("/?only=needs&named=FAIL")).text
+            only = (await client.get("/?only=attention&name=FAIL")).text
             assert re.findall(r'<a href="/cluster/([^"]+)">', only) == ["e-failed"]
 
     anyio.run(go)
@@ -94,7 +94,7 @@ def test_approval_records_the_user_and_reason_and_starts_the_run(tmp_path: Path)
             page = (await client.get(f"/cluster/shop/plan/{digest}")).text
             assert "etcd-last-member" in page
             assert "clients of this endpoint reconnect" in page
-            form = {"plan": digest, "name": "plan", "why": "CHG-4711", "run": "yes"}
+            form = {"plan": digest, "name": "plan", "reason": "CHG-4711", "run": "yes"}
             answer = await client.post("/cluster/shop/approve", data=form)
             assert (answer.status_code, answer.headers["location"]) == (303, "/cluster/shop")
             assert "Ready to start" in (await client.get("/")).text
@@ -144,7 +144,7 @@ def test_finished_run_is_summarized_without_reading_all_events(tmp_path: Path) -
         db.commit()
     seen = DashboardCluster(site.file, "shop")
     anyio.run(seen.poll, time.time())
-    assert (seen.standing.kind, seen.standing.why) == ("done", "All done.")
+    assert (seen.status.kind, seen.status.why) == ("done", "All done.")
 
 
 def test_commands_are_written_to_the_run_journal(tmp_path: Path) -> None:
@@ -155,7 +155,7 @@ def test_commands_are_written_to_the_run_journal(tmp_path: Path) -> None:
 
     async def go() -> None:
         async with client_with_decisions(tmp_path, launcher) as client:
-            form = {"plan": site.plan.digest, "run": site.run, "resumes": "0", "why": "incident"}
+            form = {"plan": site.plan.digest, "run": site.run, "resumes": "0", "reason": "incident"}
             assert (await client.post("/cluster/shop/pause", data=form)).status_code == 303
             view = read_run_state(site.journal, site.run)
             assert (view.paused, view.paused_by) == ("incident.", "lea")
@@ -184,7 +184,7 @@ def test_commands_are_written_to_the_run_journal(tmp_path: Path) -> None:
         ({}, {"plan": "0" * 64}, 409),
         ({}, {"plan": "/etc/passwd"}, 409),
         ({}, {"name": "no-such-point"}, 409),
-        ({}, {"why": "x" * 20_000}, 413),
+        ({}, {"reason": "x" * 20_000}, 413),
     ],
 )
 def test_rejected_approval_changes_nothing(
@@ -209,13 +209,13 @@ def test_runner_that_exits_before_starting_shows_its_error(tmp_path: Path) -> No
     async def go() -> None:
         launcher = Launcher()
         async with client_with_decisions(tmp_path, launcher) as client:
-            assert (await client.get("/?only=needs")).text.count("/cluster/shop") == 0
+            assert (await client.get("/?only=attention")).text.count("/cluster/shop") == 0
             await client.post("/cluster/shop/run", data={"plan": site.plan.digest})
             while launcher.is_alive(site.state):
                 await anyio.sleep(0.05)
             assert 0 < backoff_until(site.state, site.plan.digest) - time.time() <= 60
         async with client_with_decisions(tmp_path, launcher) as client:
-            row = (await client.get("/?only=needs")).text
+            row = (await client.get("/?only=attention")).text
             assert "exited before the run started" in row
             assert "api.kubeconfig: no file at" in row
             assert ">Start<" in (await client.get("/cluster/shop")).text
@@ -275,7 +275,7 @@ def test_campaign_blocks_a_run_before_its_turn(tmp_path: Path) -> None:
             refused = await client.post("/cluster/shop/run", data=form)
             assert (refused.status_code, launcher.runs) == (409, [])
             assert (await client.post("/cluster/shop/run-now", data=form)).status_code == 409
-            form["why"] = "CVE-2027-1"
+            form["reason"] = "CVE-2027-1"
             assert (await client.post("/cluster/shop/run-now", data=form)).status_code == 303
             assert launcher.runs == [site.plan.digest]
 
@@ -347,7 +347,7 @@ def test_times_use_the_time_zone_of_the_fleet_windows(tmp_path: Path) -> None:
             assert "newest first (Asia/Kolkata)" in page
             began = datetime.fromtimestamp(time.time() - 1200.0, ZoneInfo("Asia/Kolkata"))
             assert f"<time>{began:%a %H:}" in page
-            assert (await client.get("/cluster/shop/curve")).json()["zone"] == "Asia/Kolkata"
+            assert (await client.get("/cluster/shop/latency")).json()["zone"] == "Asia/Kolkata"
         await board.clusters["shop"].aclose()
 
     anyio.run(go)
@@ -399,7 +399,7 @@ def test_promotion_blocker_can_be_accepted_in_the_web_ui(tmp_path: Path) -> None
     async def go() -> None:
         async with client_with_running_board(board) as client:
             with anyio.fail_after(60):
-                while board.clusters["dev"].standing.kind != "approval":
+                while board.clusters["dev"].status.kind != "approval":
                     await anyio.sleep(0.01)
             assert "dev of dev blocks promotion: 3 requests" in (await client.get("/")).text
             place = f"/cluster/dev/plan/{dev.plan.digest}"
@@ -407,13 +407,17 @@ def test_promotion_blocker_can_be_accepted_in_the_web_ui(tmp_path: Path) -> None
             guest = {"X-Forwarded-Groups": "guests"}
             accepts = f"pawl approve --config {dev.file} run-dev --why"
             assert accepts in (await client.get(place, headers=guest)).text
-            form = {"plan": dev.plan.digest, "name": dev.run, "why": "The balancer was made anew."}
+            form = {
+                "plan": dev.plan.digest,
+                "name": dev.run,
+                "reason": "The balancer was made anew.",
+            }
             answers = [
                 await client.post("/cluster/dev/approve", data=data, headers=headers)
-                for data, headers in ((form, guest), ({**form, "why": " "}, {}), (form, {}))
+                for data, headers in ((form, guest), ({**form, "reason": " "}, {}), (form, {}))
             ]
             assert [a.status_code for a in answers] == [403, 409, 303]
-            assert board.clusters["dev"].standing.kind == "done"
+            assert board.clusters["dev"].status.kind == "done"
 
     anyio.run(go)
     given = [e for e in dev.journal.events("") if isinstance(e, Approved) and e.name == dev.run]
@@ -506,7 +510,7 @@ def test_fleet_config_is_reloaded_and_its_errors_are_shown(tmp_path: Path) -> No
         async with anyio.create_task_group() as group:
             group.start_soon(board.poll_forever)
             group.start_soon(board.reload_forever, read, 0.01)
-            await until(lambda: board.clusters["dev"].standing.kind == "idle")
+            await until(lambda: board.clusters["dev"].status.kind == "idle")
             seen = board.clusters["dev"]
             Site(tmp_path, "prod")
             await until(lambda: "prod" in board.clusters)
@@ -518,7 +522,7 @@ def test_fleet_config_is_reloaded_and_its_errors_are_shown(tmp_path: Path) -> No
             shutil.rmtree(tmp_path / "prod")
             fleet_yaml(tmp_path, ["prod"], look=["staff"], trusted_proxies=["10.0.0.5"])
             await until(lambda: "prod" not in board.clusters)
-            assert (board.config_error, board.fleet.page.look) == ("", ("staff",))
+            assert (board.config_error, board.fleet.page.look) == (None, ("staff",))
             assert (board.clusters["dev"], board.waves["dev"]) == (seen, None)
             group.cancel_scope.cancel()
 
@@ -550,13 +554,13 @@ def test_unexpected_error_does_not_stop_polling_or_scheduling(tmp_path: Path) ->
                 group.start_soon(board.poll_forever)
                 group.start_soon(board.schedule_forever, launcher)
             with anyio.fail_after(60):
-                while not launcher.runs or boards[0].clusters["dev"].standing.kind != "waiting":
+                while not launcher.runs or boards[0].clusters["dev"].status.kind != "waiting":
                     await anyio.sleep(0.01)
             await anyio.sleep(0)  # An unhandled error would have ended the group by now.
             group.cancel_scope.cancel()
 
     anyio.run(go)
-    assert "Too many open files" in boards[0].clusters["broken"].standing.why
+    assert "Too many open files" in boards[0].clusters["broken"].status.why
 
 
 def test_server_raises_its_open_file_limit(tmp_path: Path) -> None:
@@ -606,7 +610,7 @@ def test_replaced_journal_file_is_reopened(tmp_path: Path) -> None:
 
     async def go() -> None:
         await seen.poll(0.0)
-        assert (seen.standing.kind, seen.standing.run) == ("running", site.run)
+        assert (seen.status.kind, seen.status.run) == ("running", site.run)
         site.journal.close()
         for file in site.state.glob("journal.db*"):
             file.rename(file.with_name(f"old-{file.name}"))
@@ -614,7 +618,7 @@ def test_replaced_journal_file_is_reopened(tmp_path: Path) -> None:
         assert not (site.state / "journal.db").exists()
         SqliteJournal(site.state / "journal.db").save_plan(site.plan)
         await seen.poll(2.0)
-        assert (seen.standing.kind, seen.standing.run) == ("approval", "")
+        assert (seen.status.kind, seen.status.run) == ("approval", "")
         await seen.aclose()
 
     anyio.run(go)

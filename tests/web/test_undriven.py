@@ -46,7 +46,7 @@ def test_waiting_run_without_a_runner_needs_attention(
 
     async def go() -> None:
         async with open_tracked_clusters(fleet) as clusters:
-            stands = clusters[0].standing
+            stands = clusters[0].status
             assert stands.kind == "stopped"
             assert f"pawl run --config {site.file} {site.run}" in stands.why
             assert alert_for(stands, clusters[0].view)
@@ -101,7 +101,7 @@ def test_run_with_a_runner_waits_for_its_window(tmp_path: Path, begun: str) -> N
 
     async def go() -> None:
         await seen.poll(time.time())
-        assert seen.standing.kind == "waiting"
+        assert seen.status.kind == "waiting"
         await seen.aclose()
 
     anyio.run(go)
@@ -119,20 +119,20 @@ def test_runnable_plan_that_is_not_picked_up_needs_attention(tmp_path: Path) -> 
         for seen in board.clusters.values():
             seen.invalidate_status()
             await seen.poll(at)
-        return [seen.standing.kind for seen in board.clusters.values()]
+        return [seen.status.kind for seen in board.clusters.values()]
 
     async def go() -> None:
         dev, prod = board.clusters.values()
         assert await kinds(now) == ["waiting", "waiting"]
         assert await kinds(now + START_TIMEOUT) == ["stopped", "waiting"], "it is not prod's turn"
-        assert "no process has picked it up" in dev.standing.why
+        assert "no process has picked it up" in dev.status.why
         prod.set_may_start(allowed=True)
         assert await kinds(now + START_TIMEOUT) == ["stopped", "waiting"]
         assert await kinds(now + 2 * START_TIMEOUT) == ["stopped", "stopped"]
-        assert "no process has picked it up" in prod.standing.why
-        told = alert_for(prod.standing, prod.view)
+        assert "no process has picked it up" in prod.status.why
+        told = alert_for(prod.status, prod.view)
         assert told
-        assert told.command == f"pawl run {prod.standing.plan[:12]}"
+        assert told.command == f"pawl run {prod.status.plan[:12]}"
         (begun.state / LAUNCH_FILE).write_text(f"{holder_identity()} {begun.run}")
         prod.set_may_start(allowed=False)
         assert await kinds(now + 2 * START_TIMEOUT) == ["waiting", "waiting"]
@@ -153,10 +153,10 @@ def test_suggested_command_matches_the_run_state(
 
     async def go() -> None:
         await seen.poll(time.time())
-        told = alert_for(seen.standing, seen.view)
+        told = alert_for(seen.status, seen.view)
         assert told
         assert told.command == f"pawl {verb} {site.run}"
-        assert f"pawl {verb} --config {site.file} {site.run}" in seen.standing.why
+        assert f"pawl {verb} --config {site.file} {site.run}" in seen.status.why
         await seen.aclose()
 
     anyio.run(go)

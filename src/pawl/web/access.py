@@ -81,11 +81,11 @@ def _decode_header(header: str) -> str:
 
 
 class Permissions(msgspec.Struct, frozen=True, kw_only=True):
-    """A user's permissions on one cluster. `barred` is the reason why the user cannot approve the
-    cluster's plan, or "" if approval is allowed."""
+    """A user's permissions on one cluster. `approval_blocker` is the reason why the user cannot
+    approve the cluster's plan, or None if approval is allowed."""
 
     operate: bool = False
-    barred: str = "You are not signed in."
+    approval_blocker: str | None = "You are not signed in."
 
 
 def permissions_for(
@@ -98,23 +98,24 @@ def permissions_for(
         wave: The cluster's wave, which can restrict approval to certain groups.
         authors: The authors of the plan, who cannot approve it. None allows self-approval.
     """
-    barred, author_names = "", None if authors is None else set(map(_normalize_user, authors))
+    approval_blocker = None
+    author_names = None if authors is None else set(map(_normalize_user, authors))
     if not user.has_role(APPROVE):
-        barred = (
+        approval_blocker = (
             f"{user.name} does not have permission to approve plans."
             if user.name
             else "Sign in to approve this plan."
         )
     elif wave is not None and wave.approve and not user.groups & set(wave.approve):
-        barred = f"Plans in {wave.name} must be approved by {', '.join(wave.approve)}."
+        approval_blocker = f"Plans in {wave.name} must be approved by {', '.join(wave.approve)}."
     elif author_names is not None and (not author_names or SHARED_ACCOUNT in author_names):
-        barred = (
+        approval_blocker = (
             "The author of this plan is unknown, and authors cannot approve their own plans. "
             "Create the plan again with `pawl plan --by NAME` to record its author."
         )
     elif author_names is not None and _normalize_user(user.name) in author_names:
-        barred = f"{user.name} created this plan, so another user must approve it."
-    return Permissions(operate=user.has_role(OPERATE), barred=barred)
+        approval_blocker = f"{user.name} created this plan, so another user must approve it."
+    return Permissions(operate=user.has_role(OPERATE), approval_blocker=approval_blocker)
 
 
 def _normalize_user(name: str) -> str:

@@ -24,7 +24,7 @@ def perform_action(
     cluster: DashboardCluster,
     form: Mapping[str, str],
     by: str,
-    rights: Permissions,
+    permissions: Permissions,
     launcher: Launcher,
     decision: StartDecision | None = None,
 ) -> None:
@@ -38,7 +38,7 @@ def perform_action(
         cluster: The cluster.
         form: The submitted form fields.
         by: The name of the user.
-        rights: The user's permissions on the cluster.
+        permissions: The user's permissions on the cluster.
         launcher: Starts the run if necessary.
         decision: The scheduler's decision for the cluster.
 
@@ -46,12 +46,12 @@ def perform_action(
         Forbidden: The user lacks permission for the action.
         PawlError: The form refers to an outdated plan or run. Nothing is changed.
     """
-    if action == "approve" and rights.barred:
-        raise Forbidden(rights.barred)
-    if action != "approve" and not rights.operate:
+    if action == "approve" and permissions.approval_blocker:
+        raise Forbidden(permissions.approval_blocker)
+    if action != "approve" and not permissions.operate:
         raise Forbidden(f"{by or 'An anonymous user'} does not have permission to operate runs.")
-    session, why = cluster.session, form.get("why", "").strip()
-    current = cluster.standing
+    session, why = cluster.session, form.get("reason", "").strip()
+    current = cluster.status
     newer = cluster.newer_plan if action == "approve" else ""
     digest = newer if form.get("plan") == newer else current.plan
     expected = {"plan": digest, "run": current.run}
@@ -62,10 +62,10 @@ def perform_action(
             )
     if (
         action == "approve"
-        and (doubt := cluster.acceptable_blocker())
-        and form.get("name") == doubt.run
+        and (blocker := cluster.acceptable_blocker())
+        and form.get("name") == blocker.run
     ):
-        operator_commands.accept(session, doubt, by=by, why=why)
+        operator_commands.accept(session, blocker, by=by, why=why)
         return
     run, plan = current.run, session.journal.plan(digest)
     if action in ("pause", "resume", "abort") and not run:
@@ -73,7 +73,7 @@ def perform_action(
     match action:
         case "approve":
             operator_commands.approve(session, plan, form.get("name", "plan"), by=by, why=why)
-            if form.get("run") and rights.operate and not isinstance(decision, Wait):
+            if form.get("run") and permissions.operate and not isinstance(decision, Wait):
                 _launch(cluster, plan, launcher)
         case "run" if isinstance(decision, Wait) and not run:
             raise PawlError(f'{decision.why} To start earlier, use "Run now" and give a reason.')
@@ -98,5 +98,5 @@ def _launch(cluster: DashboardCluster, plan: Plan, launcher: Launcher) -> None:
     """Launch the run unless a live process or the fleet workers will pick up the action from the
     journal."""
     if not cluster.alive and not cluster.session.config.store:
-        launcher.run(cluster.path, cluster.session.state_dir, cluster.standing.run or plan.digest)
+        launcher.run(cluster.path, cluster.session.state_dir, cluster.status.run or plan.digest)
         cluster.invalidate_status()

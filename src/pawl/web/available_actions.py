@@ -19,11 +19,11 @@ IMMEDIATE_SECONDS = 60.0
 """A run that starts within this many seconds is described as starting immediately."""
 
 
-def scheduler_delay_reason(decision: StartDecision | None, standing: ClusterStatus) -> str:
-    """Return the reason why the scheduler is delaying a cluster that has not started, or "". A
+def scheduler_delay_reason(decision: StartDecision | None, status: ClusterStatus) -> str | None:
+    """Return the reason why the scheduler is delaying a cluster that has not started, or None. A
     missing approval does not count as a delay."""
-    is_delayed = isinstance(decision, Wait) and not standing.run and decision.why != standing.why
-    return decision.why if is_delayed and decision else ""
+    is_delayed = isinstance(decision, Wait) and not status.run and decision.why != status.why
+    return decision.why if is_delayed and decision else None
 
 
 class ActionContext(msgspec.Struct, frozen=True, kw_only=True):
@@ -32,46 +32,47 @@ class ActionContext(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         plan: The current plan.
         view: The state of the plan's run.
-        when: The predicted start and end of the run, or None if unknown.
+        forecast: The predicted start and end of the run, or None if unknown.
         alive: Whether a process is executing the run.
         launched: Whether a process is waiting to start the run.
         decision: The scheduler's decision for the cluster.
-        starts: Whether this server or a fleet worker starts the runs that the scheduler allows.
-        workers: Whether the fleet has workers, which resume started runs automatically.
+        starts_runs: Whether this server or a fleet worker starts the runs that the scheduler
+            allows.
+        has_workers: Whether the fleet has workers, which resume started runs automatically.
     """
 
     plan: Plan
     view: RunState
-    standing: ClusterStatus
+    status: ClusterStatus
     now: float
     zone: str = "UTC"
-    when: Forecast | None = None
+    forecast: Forecast | None = None
     alive: bool = False
     launched: bool = False
     decision: StartDecision | None = None
-    starts: bool = False
-    workers: bool = False
+    starts_runs: bool = False
+    has_workers: bool = False
 
     @property
-    def times(self) -> str:
-        """Describe when the run starts and ends, or return "" if that is unknown.
+    def timing(self) -> str | None:
+        """Describe when the run starts and ends, or return None if that is unknown.
 
         Example: "starts immediately, done by about 22:00 CET; it must stop by 23:00 CET".
         """
-        when = self.when
-        if when is None or scheduler_delay_reason(self.decision, self.standing):
-            return ""
+        forecast = self.forecast
+        if forecast is None or scheduler_delay_reason(self.decision, self.status):
+            return None
         begins, ends, closes, resumes = (
             format_time_short(moment, self.now, self.zone) if moment and moment < FOREVER else ""
-            for moment in (when.begins, when.ends, when.closes, when.again)
+            for moment in (forecast.begins, forecast.ends, forecast.closes, forecast.again)
         )
-        begins = "immediately" if when.begins < self.now + IMMEDIATE_SECONDS else begins
+        begins = "immediately" if forecast.begins < self.now + IMMEDIATE_SECONDS else begins
         start_text = f"{'resumes' if self.view.run else 'starts'} {begins}"
         if resumes:
             return (
                 f"{start_text}, must stop by {closes}, and resumes {resumes}, done by about {ends}"
             )
-        stops = f"; it must stop by {closes}" if when.closes < when.ends + DAY else ""
+        stops = f"; it must stop by {closes}" if forecast.closes < forecast.ends + DAY else ""
         return f"{start_text}, done by about {ends}{stops}"
 
 
@@ -79,23 +80,23 @@ class ActionButton(msgspec.Struct, frozen=True, kw_only=True):
     """A button for an operator action in the web UI.
 
     Attributes:
-        order: The name of the action in the URL.
+        action: The name of the action in the URL.
         label: The text on the button.
-        follows: A description of what the action does.
-        reason: The label of the input field for a reason, or "" if there is no such field.
-        needed: Whether the operator must enter a reason.
+        description: A description of what the action does.
+        reason_label: The label of the input field for a reason, or "" if there is no such field.
+        reason_required: Whether the operator must enter a reason.
     """
 
-    order: str
+    action: str
     label: str
-    follows: str
-    reason: str = ""
-    needed: bool = False
+    description: str
+    reason_label: str = ""
+    reason_required: bool = False
 
 
 def action_buttons(context: ActionContext) -> tuple[ActionButton, ...]:
     """Return the operator actions that are currently available, most likely action first."""
-    if context.standing.kind in ("done", "idle"):
+    if context.status.kind in ("done", "idle"):
         return ()
     buttons = (
         [_pause_button(context)]
@@ -109,18 +110,18 @@ def describe_approval(context: ActionContext) -> str:
     """Describe whether and when the run will start after the plan is approved."""
     if context.alive or context.launched:
         return f"A pawl process is waiting for this approval. {describe_start(context)}"
-    if why := scheduler_delay_reason(context.decision, context.standing):
-        begins = "it starts automatically" if context.starts else "`pawl fleet run` starts it"
+    if why := scheduler_delay_reason(context.decision, context.status):
+        begins = "it starts automatically" if context.starts_runs else "`pawl fleet run` starts it"
         return f"The run will not start yet. {why} After that, {begins}."
-    if context.decision is not None and context.starts:
+    if context.decision is not None and context.starts_runs:
         return f"The upgrade starts automatically. {describe_start(context)}"
     return "Approving does not start the run. You must start it afterward."
 
 
 def describe_start(context: ActionContext) -> str:
     """Describe when a run that is launched now will start and finish."""
-    if context.times:
-        return f"The run {context.times}."
+    if context.timing:
+        return f"The run {context.timing}."
     return "The run waits for a maintenance window that is long enough."
 
 
@@ -128,17 +129,17 @@ def _pause_button(context: ActionContext) -> ActionButton:
     running_steps = ", ".join(context.view.running)
     prefix = f"pawl finishes {running_steps} first. After that, no" if running_steps else "No"
     return ActionButton(
-        order="pause",
+        action="pause",
         label="Pause at the next safe point",
-        follows=f"{prefix} step starts until you resume the run. Pausing has no user impact.",
-        reason="Reason",
+        description=f"{prefix} step starts until you resume the run. Pausing has no user impact.",
+        reason_label="Reason",
     )
 
 
 def _start_buttons(context: ActionContext) -> list[ActionButton]:
     """Return the actions that start or resume a run that no process is executing."""
     buttons = []
-    outcomes = ("failed", "interrupted") if context.workers else ("failed",)
+    outcomes = ("failed", "interrupted") if context.has_workers else ("failed",)
     stopped = bool(context.view.paused) or context.view.outcome in outcomes
     if context.launched and not context.view.run:
         pass  # A process is already waiting for the maintenance window or an approval.
@@ -147,40 +148,42 @@ def _start_buttons(context: ActionContext) -> list[ActionButton]:
         next_step = next((p.id for p in context.plan.steps if not context.view.step(p.id).done), "")
         buttons.append(
             ActionButton(
-                order="resume",
+                action="resume",
                 label="Resume",
-                follows=f"Fix the cause first. The run resumes with {next_step}, after {done} of "
-                f"{len(context.plan.steps)} steps, and retries failed steps.",
+                description=f"Fix the cause first. The run resumes with {next_step}, after {done} "
+                f"of {len(context.plan.steps)} steps, and retries failed steps.",
             )
         )
-    elif context.workers or (context.view.run and context.standing.kind == "waiting"):
+    elif context.has_workers or (context.view.run and context.status.kind == "waiting"):
         pass  # A worker, a waiting process or a cron job starts or resumes the run.
-    elif "plan" not in context.standing.asks and not (
+    elif "plan" not in context.status.pending_approvals and not (
         isinstance(context.decision, Wait) and not context.view.run
     ):
         buttons.append(
             ActionButton(
-                order="run",
+                action="run",
                 label="Start",
-                follows=f"No process is running yet. {describe_start(context)}",
+                description=f"No process is running yet. {describe_start(context)}",
             )
         )
-    waits_for_scheduler = context.standing.kind == "waiting" and (
-        context.workers or isinstance(context.decision, Wait)
+    waits_for_scheduler = context.status.kind == "waiting" and (
+        context.has_workers or isinstance(context.decision, Wait)
     )
-    outside_window = context.when is None or context.when.begins > context.now + IMMEDIATE_SECONDS
-    can_start = context.standing.kind in ("waiting", "stopped") and not (
+    outside_window = (
+        context.forecast is None or context.forecast.begins > context.now + IMMEDIATE_SECONDS
+    )
+    can_start = context.status.kind in ("waiting", "stopped") and not (
         stopped or context.view.aborted
     )
     if waits_for_scheduler or (can_start and outside_window):
         buttons.append(
             ActionButton(
-                order="run-now",
+                action="run-now",
                 label="Run now",
-                follows="The run starts immediately and ignores maintenance windows, freezes and "
-                "waves until it ends.",
-                reason="Reason for overriding the schedule",
-                needed=True,
+                description="The run starts immediately and ignores maintenance windows, freezes "
+                "and waves until it ends.",
+                reason_label="Reason for overriding the schedule",
+                reason_required=True,
             )
         )
     return buttons
@@ -188,10 +191,10 @@ def _start_buttons(context: ActionContext) -> list[ActionButton]:
 
 def _abort_button(context: ActionContext) -> ActionButton:
     return ActionButton(
-        order="abort",
+        action="abort",
         label="Abort and revert temporary changes",
-        follows="This ends the run permanently, uncordons nodes and returns API servers to the "
+        description="This ends the run permanently, uncordons nodes and returns API servers to the "
         "load balancer. Upgraded components are not rolled back.",
-        reason="Reason for aborting",
-        needed=True,
+        reason_label="Reason for aborting",
+        reason_required=True,
     )

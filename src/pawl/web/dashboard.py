@@ -70,8 +70,8 @@ class Dashboard:
         updated: An event that is set, and then replaced, whenever displayed data changes.
         decisions: The scheduler's decisions, if fleet.yaml defines `waves`.
         starts_runs: Whether this server starts the runs that the scheduler allows.
-        config_error: The current error in fleet.yaml, or "". The last valid configuration stays in
-            use.
+        config_error: The current error in fleet.yaml, or None. The last valid configuration stays
+            in use.
     """
 
     def __init__(
@@ -81,7 +81,8 @@ class Dashboard:
         *,
         starts_runs: bool = False,
     ) -> None:
-        self.starts_runs, self.config_error = starts_runs, ""
+        self.starts_runs = starts_runs
+        self.config_error: str | None = None
         self.last_scheduled_at = time.time()
         """Unix time of the last scheduler pass, or of the server's start."""
         self._status_changed, self._changed_clusters = anyio.Event(), set[str]()
@@ -127,7 +128,7 @@ class Dashboard:
                 fleet = _with_waves(await to_thread.run_sync(read), starts_runs=self.starts_runs)
                 if fleet != self.fleet or any(c.renamed for c in self.clusters.values()):
                     await self._apply_fleet(fleet, await to_thread.run_sync(clusters_of, fleet))
-                problem = ""
+                problem = None
             except Exception as error:  # A reload error must not stop the web UI.
                 problem = str(error) if isinstance(error, PawlError) else repr(error)
             if problem != self.config_error:
@@ -182,18 +183,18 @@ class Dashboard:
         If the scheduler has not evaluated the cluster yet, the decision is to wait.
         """
         default = (
-            NOT_SCHEDULED_YET if self.fleet.waves and not self.clusters[name].standing.run else None
+            NOT_SCHEDULED_YET if self.fleet.waves and not self.clusters[name].status.run else None
         )
         return self.decisions.get(name, default)
 
-    def scheduler_blocker(self, name: str) -> str:
-        """Return the reason why the scheduler is delaying a cluster, or "" if it is not."""
-        return scheduler_delay_reason(self.decision(name), self.clusters[name].standing)
+    def scheduler_blocker(self, name: str) -> str | None:
+        """Return the reason why the scheduler is delaying a cluster, or None if it is not."""
+        return scheduler_delay_reason(self.decision(name), self.clusters[name].status)
 
-    def why(self, name: str) -> str:
+    def status_message(self, name: str) -> str:
         """Return a cluster's status message, preferring the scheduler's reason if the cluster is
         waiting."""
-        cluster_status = self.clusters[name].standing
+        cluster_status = self.clusters[name].status
         return (
             cluster_status.kind == "waiting" and self.scheduler_blocker(name)
         ) or cluster_status.why
@@ -283,20 +284,20 @@ class Dashboard:
                 now = time.time()
                 settled = now - cluster.since >= NOTIFY_DELAY and not cluster.alive
                 if (
-                    cluster.standing.kind not in NOTIFIED_KINDS
+                    cluster.status.kind not in NOTIFIED_KINDS
                     or not settled
-                    or cluster.standing == LOADING
+                    or cluster.status == LOADING
                 ):
                     continue
                 if (
-                    cluster.standing.kind == "done"
+                    cluster.status.kind == "done"
                     and now - (cluster.view.ended_at or 0.0) > MAX_NOTIFY_AGE
                 ):
                     continue
                 try:
                     if not launcher.is_alive(cluster.session.state_dir):
                         url = self.fleet.page.url
-                        await notify_status(cluster.session, cluster.summary, cluster.standing, url)
+                        await notify_status(cluster.session, cluster.summary, cluster.status, url)
                 except Exception as error:  # A notification error must not stop the web UI.
                     print(f"pawl: {cluster.name}: notification failed: {error}", file=sys.stderr)
 
@@ -311,32 +312,32 @@ class Dashboard:
                 with anyio.CancelScope(shield=True):
                     await cluster.aclose()
 
-    def rows(self, only: str = "", named: str = "", wave: str = "") -> list[DashboardCluster]:
+    def rows(self, only: str = "", name: str = "", wave: str = "") -> list[DashboardCluster]:
         """Return the clusters that match the filters, with those that need attention first.
 
         Args:
-            only: "needs" for clusters that need operator action, or "" for all.
-            named: A case-insensitive substring of the cluster name.
+            only: "attention" for clusters that need operator action, or "" for all.
+            name: A case-insensitive substring of the cluster name.
             wave: The name of a wave, or "" for all.
         """
         matching = [
             c
             for c in self.clusters.values()
-            if (only != "needs" or c.standing.kind in NEEDS_OPERATOR)
-            and named.lower() in c.name.lower()
+            if (only != "attention" or c.status.kind in NEEDS_OPERATOR)
+            and name.lower() in c.name.lower()
             and wave in ("", _name(self.waves[c.name]))
         ]
-        return sorted(matching, key=lambda c: (KINDS.index(c.standing.kind), c.name))
+        return sorted(matching, key=lambda c: (KINDS.index(c.status.kind), c.name))
 
     def progress(self) -> list[tuple[str, Counter[Kind]]]:
         """Return the name of each wave in order, with the number of its clusters in each status."""
         counts = {w.name: Counter[Kind]() for w in self.fleet.waves}
         for cluster in self.clusters.values():
             if (wave := self.waves[cluster.name]) is not None:
-                counts[wave.name][cluster.standing.kind] += 1
+                counts[wave.name][cluster.status.kind] += 1
         return list(counts.items())
 
-    def landed(self, reference: Plan) -> list[tuple[Plan, RunState]]:
+    def comparable_runs(self, reference: Plan) -> list[tuple[Plan, RunState]]:
         """Return the plan and state of recently completed runs that had the same target as the
         given plan."""
         done = [c for c in self.clusters.values() if c.view.outcome == "done"]

@@ -30,7 +30,7 @@ class DashboardCluster(TrackedCluster):
         self.version = 0
         self.last_viewed_at = 0.0
         """Unix time when a user last requested this cluster's page."""
-        self.noticed = UserImpact()
+        self.user_impact = UserImpact()
         self._log: RunLog | None = None
         self._full_run_state = RunState()
         self._forecast: Forecast | None = None
@@ -39,7 +39,7 @@ class DashboardCluster(TrackedCluster):
     async def open(self) -> None:
         self._log = None
         await super().open()
-        self.noticed = UserImpact(self.session.prober)
+        self.user_impact = UserImpact(self.session.prober)
 
     async def poll(self, now: float) -> bool:
         """Read new journal entries and prober output, and return whether the cluster's row in the
@@ -49,20 +49,20 @@ class DashboardCluster(TrackedCluster):
         self.version += changed
         if (
             self.alive or now - self.last_viewed_at < RECENTLY_VIEWED_SECONDS
-        ) and self.noticed.read():
+        ) and self.user_impact.read():
             self.version += 1
         return changed
 
     def authors(self, plan: str = "") -> frozenset[str]:
         """Return the recorded authors of a plan, by default of the cluster's current plan."""
-        return frozenset(self.summary.authors.get(plan or self.standing.plan, ()))
+        return frozenset(self.summary.authors.get(plan or self.status.plan, ()))
 
     def forecast(self, now: float) -> Forecast | None:
         """Return the predicted start or resume time and the end time of the cluster's run, or
         None."""
         if not self._forecast_is_current:
             self._forecast, self._forecast_is_current = None, True
-            pending = self.pending_plan(now) if self.standing.kind in FORECASTABLE_KINDS else None
+            pending = self.pending_plan(now) if self.status.kind in FORECASTABLE_KINDS else None
             if pending is not None:
                 self._forecast = forecast(*pending, now, self.policy)
         return self._forecast

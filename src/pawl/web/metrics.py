@@ -19,21 +19,21 @@ MAX_LANES = 50
 """Maximum number of probe lanes that are exported per cluster, to limit label cardinality."""
 
 
-def exposition(board: Dashboard) -> str:
+def exposition(dashboard: Dashboard) -> str:
     """Render the `/metrics` response of `pawl serve` in the Prometheus text format."""
-    return render_metrics(_families(board))
+    return render_metrics(_families(dashboard))
 
 
-def _families(board: Dashboard) -> Iterator[Metric]:
-    clusters = list(board.clusters.values())
+def _families(dashboard: Dashboard) -> Iterator[Metric]:
+    clusters = list(dashboard.clusters.values())
     build = GaugeMetricFamily("pawl_build_info", "Version of pawl.", labels=["version"])
     build.add_metric([pawl.__version__], 1)
     yield build
-    if any(board.waves.values()):
+    if any(dashboard.waves.values()):
         yield GaugeMetricFamily(
-            "pawl_campaign_last_decision_timestamp_seconds",
+            "pawl_scheduler_last_run_timestamp_seconds",
             "Time of the last pass of the fleet scheduler.",
-            board.last_scheduled_at,
+            dashboard.last_scheduled_at,
         )
 
     states = GaugeMetricFamily(
@@ -42,12 +42,12 @@ def _families(board: Dashboard) -> Iterator[Metric]:
         labels=["cluster", "wave", "state"],
     )
     for c in clusters:
-        wave = board.waves[c.name]
-        states.add_metric([c.name, wave.name if wave else "", c.standing.kind], 1)
+        wave = dashboard.waves[c.name]
+        states.add_metric([c.name, wave.name if wave else "", c.status.kind], 1)
     yield states
     yield from _run_families(clusters, time.time())
 
-    labels = ["cluster", "lane"]
+    labels = ["cluster", "probe"]
     sent = CounterMetricFamily(
         "pawl_run_requests_total", "Number of probe requests sent.", labels=labels
     )
@@ -55,7 +55,7 @@ def _families(board: Dashboard) -> Iterator[Metric]:
         "pawl_run_requests_failed_total", "Number of probe requests that failed.", labels=labels
     )
     for c in clusters:
-        for lane, totals in sorted(c.noticed.counters.items())[:MAX_LANES] if c.alive else ():
+        for lane, totals in sorted(c.user_impact.counters.items())[:MAX_LANES] if c.alive else ():
             sent.add_metric([c.name, lane], totals.requests)
             failed.add_metric([c.name, lane], totals.failed)
     yield sent
@@ -64,7 +64,7 @@ def _families(board: Dashboard) -> Iterator[Metric]:
 
 def _run_families(clusters: list[DashboardCluster], now: float) -> Iterator[Metric]:
     """Yield the metrics of unfinished runs. Prometheus retains the history of finished runs."""
-    started = [c for c in clusters if c.standing.steps and c.standing.run]
+    started = [c for c in clusters if c.status.steps and c.status.run]
     runs = [(c.name, *pending) for c in started if (pending := c.pending_plan(now))]
     for name, text, value in (
         ("pawl_run_steps", "Number of steps in the plan.", lambda plan, _: len(plan.steps)),

@@ -76,16 +76,16 @@ class ClusterFilter(msgspec.Struct, frozen=True, kw_only=True):
     """The filter and pagination settings of the fleet overview.
 
     Attributes:
-        only: "needs" to show only clusters that need operator action.
+        only: "attention" to show only clusters that need operator action.
         wave: The name of the wave to show, or "" for all.
-        named: A substring of the cluster name.
-        first: The index of the first cluster to show.
+        name: A substring of the cluster name.
+        offset: The index of the first cluster to show.
     """
 
     only: str = ""
     wave: str = ""
-    named: str = ""
-    first: int = 0
+    name: str = ""
+    offset: int = 0
 
 
 @pass_context
@@ -94,7 +94,7 @@ def _finalize_value(context: Context, value: object) -> object:
     --config, to each pawl command in it."""
     if not isinstance(value, str) or isinstance(value, Markup):
         return value
-    return escape_controls(with_user_options(value, context.get("given", {})))
+    return escape_controls(with_user_options(value, context.get("options", {})))
 
 
 _TEMPLATES = Environment(
@@ -107,7 +107,7 @@ _TEMPLATES = Environment(
 )
 _TEMPLATES.filters["duration"] = format_duration
 _TEMPLATES.filters["path"] = lambda text: quote(text, safe="")
-_TEMPLATES.globals.update(words=STATUS_LABELS, needs_you=NEEDS_OPERATOR)
+_TEMPLATES.globals.update(status_labels=STATUS_LABELS, needs_operator=NEEDS_OPERATOR)
 
 
 def render(template: str, /, **values: object) -> str:
@@ -115,16 +115,21 @@ def render(template: str, /, **values: object) -> str:
     return _TEMPLATES.get_template(template).render(values)
 
 
-def fleet_page(board: Dashboard, choice: ClusterFilter) -> Page:
+def fleet_page(dashboard: Dashboard, filters: ClusterFilter) -> Page:
     """Render the fleet overview, listing the clusters that need attention first."""
-    rows = board.rows(choice.only, choice.named, choice.wave)
-    counts = Counter(c.standing.kind for c in board.clusters.values())
+    rows = dashboard.rows(filters.only, filters.name, filters.wave)
+    counts = Counter(c.status.kind for c in dashboard.clusters.values())
     needs = sum(counts[k] for k in NEEDS_OPERATOR)
     title = f"{counted(needs, 'cluster', 'need')} attention" if needs else "No action needed"
     now = time.time()
-    visible = rows[choice.first : choice.first + PAGE_SIZE]
+    visible = rows[filters.offset : filters.offset + PAGE_SIZE]
     lines = [
-        _row(c.name, c.standing, board.why(c.name), _completion_estimate(board, c, now))
+        _row(
+            c.name,
+            c.status,
+            dashboard.status_message(c.name),
+            _completion_estimate(dashboard, c, now),
+        )
         for c in visible
     ]
     return Page(
@@ -135,29 +140,29 @@ def fleet_page(board: Dashboard, choice: ClusterFilter) -> Page:
                 "totals.html",
                 title=title,
                 totals=[(STATUS_LABELS[k], counts[k]) for k in KINDS if counts[k]],
-                waves=board.progress(),
-                choice=choice,
-                mistake=board.config_error,
+                waves=dashboard.progress(),
+                filters=filters,
+                config_error=dashboard.config_error,
             ),
             **{f"row-{n}": lines[n] if n < len(lines) else "" for n in range(PAGE_SIZE)},
-            "more": render(
+            "pagination": render(
                 "pagination.html",
-                choice=choice,
-                found=len(rows),
+                filters=filters,
+                matches=len(rows),
                 size=PAGE_SIZE,
-                rest=max(0, len(rows) - choice.first - PAGE_SIZE),
+                remaining=max(0, len(rows) - filters.offset - PAGE_SIZE),
             ),
         },
     )
 
 
 @lru_cache(maxsize=4096)
-def _row(name: str, standing: ClusterStatus, why: str, when: str) -> str:
-    return render("row.html", name=name, s=standing, why=why, when=when)
+def _row(name: str, status: ClusterStatus, message: str, estimate: str) -> str:
+    return render("row.html", name=name, status=status, message=message, estimate=estimate)
 
 
 def action_context(
-    board: Dashboard, tracked: DashboardCluster, *, launched: bool
+    dashboard: Dashboard, tracked: DashboardCluster, *, launched: bool
 ) -> ActionContext | None:
     """Return the state that determines a cluster's available actions, or None if it has no pending
     plan."""
@@ -169,20 +174,20 @@ def action_context(
     return ActionContext(
         plan=plan,
         view=view,
-        standing=tracked.standing,
+        status=tracked.status,
         now=now,
         zone=tracked.zone,
-        when=tracked.forecast(now),
+        forecast=tracked.forecast(now),
         alive=tracked.alive,
         launched=launched,
-        decision=board.decision(tracked.name),
-        starts=board.starts_runs or workers,
-        workers=workers,
+        decision=dashboard.decision(tracked.name),
+        starts_runs=dashboard.starts_runs or workers,
+        has_workers=workers,
     )
 
 
 def cluster_page(
-    board: Dashboard, tracked: DashboardCluster, rights: Permissions, *, launched: bool
+    dashboard: Dashboard, tracked: DashboardCluster, permissions: Permissions, *, launched: bool
 ) -> Page:
     """Render a cluster's page: the current and upcoming steps, the user impact and the rollback
     path."""
@@ -191,69 +196,78 @@ def cluster_page(
     steps: tuple[Step, ...] = plan.steps if plan else ()
     done = [s for s in steps if view.step(s.id).done]
     running = [s for s in steps if view.step(s.id).running]
-    context, lanes = action_context(board, tracked, launched=launched), tracked.noticed.lanes
-    update, is_finished = alert_for(tracked.standing, view), not tracked.standing.steps
+    context, lanes = (
+        action_context(dashboard, tracked, launched=launched),
+        tracked.user_impact.lanes,
+    )
+    update, is_finished = alert_for(tracked.status, view), not tracked.status.steps
     planned = context.plan if context else plan
     values = {
-        "given": {"--config": str(tracked.path)},
+        "options": {"--config": str(tracked.path)},
         "name": tracked.name,
-        "standing": tracked.standing,
+        "status": tracked.status,
         "resumes": view.resumes,
-        "why": board.why(tracked.name),
-        "when": _completion_estimate(board, tracked, time.time()),
-        "goal": describe_target(planned) if planned else "",
+        "message": dashboard.status_message(tracked.name),
+        "estimate": _completion_estimate(dashboard, tracked, time.time()),
+        "target": describe_target(planned) if planned else "",
         "running": running,
-        "coming": [s for s in steps if s not in done and s not in running][:UPCOMING_STEPS],
-        "back": done[-1].exit if done and not is_finished else None,
-        "over": is_finished,
-        "newer": tracked.newer_plan if context else "",
+        "upcoming": [s for s in steps if s not in done and s not in running][:UPCOMING_STEPS],
+        "rollback": done[-1].exit if done and not is_finished else None,
+        "is_finished": is_finished,
+        "newer_plan": tracked.newer_plan if context else "",
         "lanes": sorted(lanes.items()),
         "sent": sum(lane.requests for lane in lanes.values()),
         "failed": sum(lane.failed for lane in lanes.values()),
         "slowest": max((lane.worst_ms for lane in lanes.values()), default=0.0),
-        "offers": action_buttons(context) if context and rights.operate else (),
+        "buttons": action_buttons(context) if context and permissions.operate else (),
         "launched": launched,
         "alive": tracked.alive,
         "command": update.command if update else "",
     }
     return Page(
-        title=f"{tracked.name}: {STATUS_LABELS[tracked.standing.kind][1]} - pawl",
+        title=f"{tracked.name}: {STATUS_LABELS[tracked.status.kind][1]} - pawl",
         template="cluster.html",
         parts={
-            "now": render("status.html", **values),
-            "orders": render("actions.html", **values),
+            "status": render("status.html", **values),
+            "actions": render("actions.html", **values),
             "steps": render("steps.html", **values),
-            "noticed": render("user_impact.html", **values),
-            "lines": render(
-                "run_log.html", lines=tracked.log_lines(), zone=tracked.zone, given=values["given"]
+            "user-impact": render("user_impact.html", **values),
+            "run-log": render(
+                "run_log.html",
+                lines=tracked.log_lines(),
+                zone=tracked.zone,
+                given=values["options"],
             ),
         },
     )
 
 
 def plan_page(
-    board: Dashboard,
+    dashboard: Dashboard,
     tracked: DashboardCluster,
     shown_plan: Plan,
-    rights: Permissions,
+    permissions: Permissions,
     *,
     launched: bool,
 ) -> Page:
     """Render a plan for approval, with its timing, user impact and points of no return."""
-    context = action_context(board, tracked, launched=launched)
+    context = action_context(dashboard, tracked, launched=launched)
     if context is not None and context.plan.digest != shown_plan.digest:
         context = None
     impacts = Counter(s.disruption for s in shown_plan.steps if s.disruption not in ("", "none"))
-    comparison, doubt = compare(shown_plan, board.landed(shown_plan)), tracked.acceptable_blocker()
-    times = context.times if context else ""
-    if context and not times:  # The scheduler is delaying the run.
+    comparison, blocker = (
+        compare(shown_plan, dashboard.comparable_runs(shown_plan)),
+        tracked.acceptable_blocker(),
+    )
+    timing = context.timing if context else None
+    if context and not timing:  # The scheduler is delaying the run.
         scheduled = replace(
-            context, when=board.scheduled_forecast(tracked.name), decision=None
-        ).times
-        times = scheduled and f"{scheduled}, if the preceding upgrades finish as predicted"
+            context, forecast=dashboard.scheduled_forecast(tracked.name), decision=None
+        ).timing
+        timing = scheduled and f"{scheduled}, if the preceding upgrades finish as predicted"
     approval_effect = describe_approval(context) if context else ""
     if replaces := shown_plan.digest == tracked.newer_plan:
-        approved = tracked.standing.plan[:8]
+        approved = tracked.status.plan[:8]
         approval_effect = f"Once approved, this plan replaces the approved plan {approved}."
     startable = context and not (launched or context.alive or isinstance(context.decision, Wait))
     irreversible = [
@@ -262,32 +276,38 @@ def plan_page(
         if isinstance(s.action, PointOfNoReturn)
     ]
     values = {
-        "given": {"--config": str(tracked.path)},
+        "options": {"--config": str(tracked.path)},
         "name": tracked.name,
         "plan": shown_plan,
-        "goal": describe_target(shown_plan),
+        "target": describe_target(shown_plan),
         "seconds": wall_seconds(shown_plan.steps),
-        "times": times,
-        "current": replaces or shown_plan.digest == tracked.standing.plan,
-        "asks": ("plan",) if replaces else tracked.standing.asks if context else (),
-        "doubt": doubt if doubt and doubt.plan == shown_plan.digest and not context else None,
+        "timing": timing,
+        "current": replaces or shown_plan.digest == tracked.status.plan,
+        "pending_approvals": ("plan",)
+        if replaces
+        else tracked.status.pending_approvals
+        if context
+        else (),
+        "blocker": blocker
+        if blocker and blocker.plan == shown_plan.digest and not context
+        else None,
         "disruptions": sorted(impacts.items(), key=lambda d: d[0].startswith("none")),
-        "final": irreversible,
-        "stops": approvals.approval_names(shown_plan)[1:],
-        "loses": {action.approval: action.loses for _, action in irreversible},
+        "irreversible": irreversible,
+        "later_approvals": approvals.approval_names(shown_plan)[1:],
+        "consequences": {action.approval: action.loses for _, action in irreversible},
         "findings": _merge_findings(shown_plan.findings),
-        "likeness": comparison,
-        "new": _merge_findings(comparison.findings),
-        "rights": rights,
-        "follows": approval_effect,
-        "starts": describe_start(context) if context and startable else "",
+        "comparison": comparison,
+        "new_findings": _merge_findings(comparison.findings),
+        "permissions": permissions,
+        "approval_effect": approval_effect,
+        "start_description": describe_start(context) if context and startable else "",
     }
     return Page(
         title=f"Plan {shown_plan.digest[:8]} for {tracked.name} - pawl",
         template="plan.html",
         parts={
             "plan": render("plan_details.html", **values),
-            "answer": render("approval.html", **values),
+            "approval": render("approval.html", **values),
         },
     )
 
@@ -300,10 +320,14 @@ def _merge_findings(findings: Sequence[Finding]) -> list[tuple[str, str]]:
     )
 
 
-def _completion_estimate(board: Dashboard, tracked: DashboardCluster, now: float) -> str:
+def _completion_estimate(dashboard: Dashboard, tracked: DashboardCluster, now: float) -> str:
     """Return a sentence with the predicted end of a cluster's run, or "" if it is unknown."""
-    stopped = tracked.standing.kind == "stopped"
-    if stopped or board.scheduler_blocker(tracked.name) or (times := tracked.forecast(now)) is None:
+    stopped = tracked.status.kind == "stopped"
+    if (
+        stopped
+        or dashboard.scheduler_blocker(tracked.name)
+        or (timing := tracked.forecast(now)) is None
+    ):
         return ""
-    condition = "If approved now, done by" if tracked.standing.kind == "approval" else "Done by"
-    return f"{condition} about {format_time_short(times.ends, now, tracked.zone)}."
+    condition = "If approved now, done by" if tracked.status.kind == "approval" else "Done by"
+    return f"{condition} about {format_time_short(timing.ends, now, tracked.zone)}."

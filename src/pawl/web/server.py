@@ -69,8 +69,8 @@ class SecurityMiddleware:
     """ASGI middleware that adds security headers to every response and rejects unauthorized
     users."""
 
-    def __init__(self, app: ASGIApp, board: Dashboard) -> None:
-        self._app, self._board = app, board
+    def __init__(self, app: ASGIApp, dashboard: Dashboard) -> None:
+        self._app, self._dashboard = app, dashboard
         self._streams: Counter[str] = Counter()
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -83,7 +83,7 @@ class SecurityMiddleware:
                 message["headers"] = [*message["headers"], *SECURITY_HEADERS.items()]
             await send(message)
 
-        request, page = Request(scope), self._board.fleet.page
+        request, page = Request(scope), self._dashboard.fleet.page
         client = request.client.host if request.client else ""
         try:
             if scope["path"] == metrics.PATH and may_scrape(client, request.headers, page):
@@ -93,7 +93,7 @@ class SecurityMiddleware:
         except Forbidden as error:
             await _error_response(str(error), 403)(scope, receive, with_headers)
             return
-        scope["state"] = {**scope.get("state", {}), "who": user}
+        scope["state"] = {**scope.get("state", {}), "user": user}
         if not scope["path"].startswith("/live/"):
             await self._app(scope, receive, with_headers)
         elif self._streams[user.name] >= MAX_STREAMS_PER_USER:
@@ -110,45 +110,47 @@ class SecurityMiddleware:
 class PageCache:
     """Renders the page for a URL, and caches it for all users until its data changes."""
 
-    def __init__(self, board: Dashboard, launcher: Launcher) -> None:
-        self._board, self._launcher = board, launcher
+    def __init__(self, dashboard: Dashboard, launcher: Launcher) -> None:
+        self._dashboard, self._launcher = dashboard, launcher
         self._pages: dict[object, tuple[object, Page]] = {}
 
     def get_page(self, user: WebUser, path: Mapping[str, str], query: Mapping[str, str]) -> Page:
         """Return the page for a request. Raises HTTPException 404 for an unknown cluster or
         plan."""
-        board = self._board
+        dashboard = self._dashboard
         if "name" not in path:
-            choice = _parse_filter(query)
-            return self._cached(choice, board.version, lambda: pages.fleet_page(board, choice))
+            filters = _parse_filter(query)
+            return self._cached(
+                filters, dashboard.version, lambda: pages.fleet_page(dashboard, filters)
+            )
         tracked = self.cluster(path["name"])
         digest = path.get("digest", "")
-        allowed = self.rights(user, tracked, digest)
+        allowed = self.permissions(user, tracked, digest)
         tracked.last_viewed_at = time.time()
         launched = self._launcher.is_alive(tracked.session.state_dir)
 
         def render_page() -> Page:
             if not digest:
-                return pages.cluster_page(board, tracked, allowed, launched=launched)
+                return pages.cluster_page(dashboard, tracked, allowed, launched=launched)
             try:
-                made = tracked.session.journal.plan(digest)
+                plan = tracked.session.journal.plan(digest)
             except KeyError:
                 raise HTTPException(404, f"Plan {digest} was not found.") from None
-            return pages.plan_page(board, tracked, made, allowed, launched=launched)
+            return pages.plan_page(dashboard, tracked, plan, allowed, launched=launched)
 
-        version = tracked.version, board.decision(tracked.name), launched
+        version = tracked.version, dashboard.decision(tracked.name), launched
         return self._cached((tracked.name, digest, allowed), version, render_page)
 
     def cluster(self, name: str) -> DashboardCluster:
         """Return the cluster with this name. Raises HTTPException 404 if there is none."""
-        if name not in self._board.clusters:
+        if name not in self._dashboard.clusters:
             raise HTTPException(404, f"Cluster {name} was not found.")
-        return self._board.clusters[name]
+        return self._dashboard.clusters[name]
 
-    def rights(self, user: WebUser, tracked: DashboardCluster, plan: str = "") -> Permissions:
+    def permissions(self, user: WebUser, tracked: DashboardCluster, plan: str = "") -> Permissions:
         """Return a user's current permissions on a cluster and on one of its plans."""
-        authors = tracked.authors(plan) if self._board.fleet.page.two_people else None
-        return permissions_for(user, self._board.waves[tracked.name], authors)
+        authors = tracked.authors(plan) if self._dashboard.fleet.page.two_people else None
+        return permissions_for(user, self._dashboard.waves[tracked.name], authors)
 
     def _cached(self, key: object, version: object, make: Callable[[], Page]) -> Page:
         cached_version, page = self._pages.get(key, (None, None))
@@ -161,7 +163,7 @@ class PageCache:
 
 
 def application(
-    board: Dashboard,
+    dashboard: Dashboard,
     launcher: Launcher,
     read: Callable[[], Fleet] | None = None,
     stream_lifetime: float = STREAM_LIFETIME,
@@ -169,41 +171,45 @@ def application(
     """Create the ASGI application of the web UI.
 
     Args:
-        board: The fleet status to display.
+        dashboard: The fleet status to display.
         launcher: Starts runs.
         read: Returns the current contents of fleet.yaml, or None to disable reloading.
         stream_lifetime: Seconds after which an event stream is closed.
     """
-    views = PageCache(board, launcher)
+    cache = PageCache(dashboard, launcher)
 
     async def full_page(request: Request) -> Response:
-        shown = views.get_page(_current_user(request), request.path_params, request.query_params)
-        live = f"/live{quote(request.url.path)}?{request.url.query}&seen={_digest(shown)}"
+        shown = cache.get_page(_current_user(request), request.path_params, request.query_params)
+        live = f"/live{quote(request.url.path)}?{request.url.query}&digest={_digest(shown)}"
         return HTMLResponse(
             pages.render(
                 shown.template,
                 page=shown,
                 live=live,
-                who=_current_user(request),
+                user=_current_user(request),
                 name=request.path_params.get("name", ""),
-                choice=_parse_filter(request.query_params),
+                filters=_parse_filter(request.query_params),
             )
         )
 
     async def live(request: Request) -> Response:
         """Stream each page fragment to the browser whenever it changes."""
-        client_digest = request.headers.get("last-event-id") or request.query_params.get("seen")
+        client_digest = request.headers.get("last-event-id") or request.query_params.get("digest")
         # Raises 404 for an unknown cluster or plan, which is too late once the stream has started.
-        views.get_page(_current_user(request), request.path_params, request.query_params)
+        cache.get_page(_current_user(request), request.path_params, request.query_params)
 
         async def changes() -> AsyncIterator[str]:
             before: dict[str, str] | None = None
-            page = board.fleet.page  # Close the stream if the access settings change.
+            page = dashboard.fleet.page  # Close the stream if the access settings change.
             deadline = time.monotonic() + stream_lifetime
             yield "event: live\ndata:\n\n"  # Tells stale.js that the stream is connected.
-            while not board.closing and board.fleet.page == page and time.monotonic() < deadline:
-                update = board.updated
-                rendered = views.get_page(
+            while (
+                not dashboard.closing
+                and dashboard.fleet.page == page
+                and time.monotonic() < deadline
+            ):
+                update = dashboard.updated
+                rendered = cache.get_page(
                     _current_user(request), request.path_params, request.query_params
                 )
                 if before is None:  # Resend everything if the page changed after it was loaded.
@@ -216,23 +222,23 @@ def application(
                 ) as timeout:
                     await update.wait()
                 if timeout.cancelled_caught:
-                    yield ": here\n\n"
+                    yield ": keepalive\n\n"
 
         return StreamingResponse(
             changes(), media_type="text/event-stream", headers={"X-Accel-Buffering": "no"}
         )
 
     async def chart_data(request: Request) -> Response:
-        seen = views.cluster(request.path_params["name"])
-        return JSONResponse({"zone": seen.zone, **seen.noticed.chart_data()})
+        tracked = cache.cluster(request.path_params["name"])
+        return JSONResponse({"zone": tracked.zone, **tracked.user_impact.chart_data()})
 
     async def serve_metrics(_: Request) -> Response:
-        return Response(metrics.exposition(board), media_type=CONTENT_TYPE_PLAIN_0_0_4)
+        return Response(metrics.exposition(dashboard), media_type=CONTENT_TYPE_PLAIN_0_0_4)
 
     async def submit_action(request: Request) -> Response:
-        name, what = request.path_params["name"], request.path_params["order"]
-        seen, who = views.cluster(name), _current_user(request)
-        if what not in actions.ACTIONS:
+        name, action = request.path_params["name"], request.path_params["action"]
+        tracked, user = cache.cluster(name), _current_user(request)
+        if action not in actions.ACTIONS:
             raise HTTPException(404, "Unknown action.")
         check_origin(request.headers)
         body = b""
@@ -241,27 +247,31 @@ def application(
             if len(body) > MAX_FORM_BYTES:
                 raise HTTPException(413, "The form is too long.")
         form = dict(parse_qsl(body.decode("utf-8", "replace")))
-        allowed = views.rights(who, seen, form.get("plan", ""))
-        actions.perform_action(what, seen, form, who.name, allowed, launcher, board.decision(name))
-        await board.poll()
+        allowed = cache.permissions(user, tracked, form.get("plan", ""))
+        actions.perform_action(
+            action, tracked, form, user.name, allowed, launcher, dashboard.decision(name)
+        )
+        await dashboard.poll()
         return RedirectResponse(f"/cluster/{quote(name)}", 303)
 
     async def handle_error(request: Request, error: Exception) -> Response:
         """Return an error page with the HTTP status that matches the exception."""
         if isinstance(error, HTTPException):
             return _error_response(error.detail, error.status_code)
-        seen = board.clusters.get(request.path_params.get("name", ""))
-        why = seen.with_config_option(str(error)) if seen else str(error)
-        return _error_response(why, 403 if isinstance(error, Forbidden) else 409)
+        tracked = dashboard.clusters.get(request.path_params.get("name", ""))
+        message = tracked.with_config_option(str(error)) if tracked else str(error)
+        return _error_response(message, 403 if isinstance(error, Forbidden) else 409)
 
     @asynccontextmanager
     async def background_tasks(_: Starlette) -> AsyncIterator[None]:
         async with anyio.create_task_group() as group:
-            group.start_soon(board.poll_forever)
-            group.start_soon(board.schedule_forever, launcher if board.starts_runs else None)
-            group.start_soon(board.notify_forever, launcher)
+            group.start_soon(dashboard.poll_forever)
+            group.start_soon(
+                dashboard.schedule_forever, launcher if dashboard.starts_runs else None
+            )
+            group.start_soon(dashboard.notify_forever, launcher)
             if read is not None:
-                group.start_soon(board.reload_forever, read)
+                group.start_soon(dashboard.reload_forever, read)
             yield
             group.cancel_scope.cancel()
 
@@ -273,24 +283,24 @@ def application(
             Route("/live/", live),
             Route("/live/cluster/{name}", live),
             Route("/live/cluster/{name}/plan/{digest}", live),
-            Route("/cluster/{name}/curve", chart_data),
-            Route("/cluster/{name}/{order}", submit_action, methods=["POST"]),
+            Route("/cluster/{name}/latency", chart_data),
+            Route("/cluster/{name}/{action}", submit_action, methods=["POST"]),
             Route(metrics.PATH, serve_metrics),
             Mount("/static", StaticFiles(directory=Path(__file__).parent / "static")),
         ],
-        middleware=[Middleware(SecurityMiddleware, board=board)],
+        middleware=[Middleware(SecurityMiddleware, dashboard=dashboard)],
         exception_handlers=dict.fromkeys((HTTPException, Forbidden, PawlError), handle_error),
         lifespan=background_tasks,
     )
 
 
 def _parse_filter(query: Mapping[str, str]) -> ClusterFilter:
-    first = query.get("first", "0")
+    offset = query.get("offset", "0")
     return ClusterFilter(
         only=query.get("only", ""),
         wave=query.get("wave", ""),
-        named=query.get("named", ""),
-        first=int(first) if first.isascii() and first.isdigit() and len(first) < 7 else 0,
+        name=query.get("name", ""),
+        offset=int(offset) if offset.isascii() and offset.isdigit() and len(offset) < 7 else 0,
     )
 
 
@@ -301,7 +311,7 @@ def _digest(page: Page) -> str:
 
 
 def _current_user(request: Request) -> WebUser:
-    user: WebUser = request.state.who
+    user: WebUser = request.state.user
     return user
 
 
@@ -318,4 +328,4 @@ def _server_sent_event(parts: dict[str, str], page: str) -> str:
 
 
 def _error_response(message: str, status: int) -> Response:
-    return HTMLResponse(pages.render("error.html", why=message), status)
+    return HTMLResponse(pages.render("error.html", message=message), status)

@@ -119,7 +119,7 @@ def _exclusion_reason(
     if member.skipped and member.begun is None:
         return member.skipped
     if cluster.unread:
-        return cluster.standing.why
+        return cluster.status.why
     if pending is None:
         return "" if member.done else member.missing
     if pending[0].is_rollback and not pending[1].run:

@@ -277,7 +277,7 @@ def _build_member(
         elif view.run:
             plan = journal_summary.plan(view.plan)
         elif cluster.unread and not cluster.config_error:  # The database is unavailable.
-            raise JournalLost(cluster.standing.why)
+            raise JournalLost(cluster.status.why)
         else:
             return replace(member, missing="No plan exists yet: pawl plan --to VERSION."), None
     except JournalLost:

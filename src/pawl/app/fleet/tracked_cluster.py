@@ -69,7 +69,7 @@ class TrackedCluster:
         self.config_error = ""
         self.renamed = False
         """Whether the pawl.yaml file now names a different cluster."""
-        self.standing = LOADING
+        self.status = LOADING
         self.alive = False
         self.since = 0.0
         """Unix time when the cluster entered its current status or was first polled."""
@@ -91,7 +91,7 @@ class TrackedCluster:
         """The session that provides access to the cluster's journal. Raises PawlError if the
         cluster could not be loaded."""
         if self._session is None:
-            raise PawlError(self.standing.why)
+            raise PawlError(self.status.why)
         return self._session
 
     @property
@@ -120,7 +120,7 @@ class TrackedCluster:
         """The summary of the cluster's journal. Raises PawlError if the journal could not be
         opened."""
         if self._summary is None:
-            raise PawlError(self.standing.why)
+            raise PawlError(self.status.why)
         return self._summary
 
     @property
@@ -131,7 +131,7 @@ class TrackedCluster:
         Raises:
             PawlError: The journal could not be opened.
         """
-        return self.summary.newer_plan if self.standing.plan else ""
+        return self.summary.newer_plan if self.status.plan else ""
 
     @property
     def view(self) -> RunState:
@@ -230,7 +230,7 @@ class TrackedCluster:
 
     async def poll(self, now: float) -> bool:
         """Read new journal entries, and return whether the cluster's status was reevaluated."""
-        before, due = self.standing, now
+        before, due = self.status, now
         if now < self._last_config_check:  # The system clock was set back.
             self._last_config_check = self._next_evaluation = 0.0
         try:
@@ -259,13 +259,13 @@ class TrackedCluster:
         self._evaluated, self._next_evaluation = False, due
         stopped = ClusterStatus(kind="stopped", why=reason)
         self._set_status(stopped if self.alive else self._skipped_status() or stopped, now)
-        return self.standing != before
+        return self.status != before
 
     def _set_status(self, new_status: ClusterStatus, now: float) -> None:
         """Update the cluster's status, and record the time if its kind has changed."""
-        if new_status.kind != self.standing.kind:
+        if new_status.kind != self.status.kind:
             self.since = now
-        self.standing = replace(new_status, why=self.with_config_option(new_status.why))
+        self.status = replace(new_status, why=self.with_config_option(new_status.why))
 
     async def _read_revision(self, now: float) -> int:
         """Return the journal's revision number, reopening the cluster if its pawl.yaml has changed

@@ -27,15 +27,15 @@ NEEDS_OPERATOR = KINDS[:4]
 class ClusterStatus(msgspec.Struct, frozen=True, kw_only=True):
     """The upgrade status of one cluster.
 
-    `asks` lists the pending approvals. `done` and `steps` count the completed and the total steps,
-    and are 0 for a run that has ended.
+    `pending_approvals` lists the pending approvals. `done` and `steps` count the completed and the
+    total steps, and are 0 for a run that has ended.
     """
 
     kind: Kind
     why: str
     plan: str = ""
     run: str = ""
-    asks: tuple[str, ...] = ()
+    pending_approvals: tuple[str, ...] = ()
     done: int = 0
     steps: int = 0
 
@@ -57,7 +57,7 @@ def status_of_plan(
         why=why,
         plan=plan.digest,
         run=view.run,
-        asks=tuple(pending),
+        pending_approvals=tuple(pending),
         done=sum(view.step(s.id).done for s in plan.steps),
         steps=len(plan.steps),
     )
@@ -77,7 +77,7 @@ def accept_command(run: str) -> str:
 def status_awaiting_acceptance(plan: str, run: str, why: str) -> ClusterStatus:
     """Return the status of a cluster whose completed run blocks other clusters because of `why`."""
     why = f"The upgrade is complete, but blocks other clusters: {why}"
-    return ClusterStatus(kind="approval", why=why, plan=plan, run=run, asks=(run,))
+    return ClusterStatus(kind="approval", why=why, plan=plan, run=run, pending_approvals=(run,))
 
 
 def orphaned_run_message(view: RunState, *, alive: bool) -> str:

@@ -48,7 +48,7 @@ def alert_for(status: ClusterStatus, view: RunState) -> RunAlert | None:
     """Return the event to announce for a cluster's status, or None if it needs no attention."""
     plan, run = status.plan[:12], status.run
     if status.kind == "approval":
-        name = status.asks[0]
+        name = status.pending_approvals[0]
         if name == run:
             what = "is upgraded, but blocks other clusters"
             return RunAlert(key=f"{run} holds", what=what, command=accept_command(run))

@@ -29,12 +29,12 @@ class PlanComparison(msgspec.Struct, frozen=True, kw_only=True):
     """The result of comparing a plan with completed runs.
 
     Attributes:
-        ran: The completed runs that had the same target.
+        runs: The completed runs that had the same target.
         findings: The findings whose code occurred in none of those runs.
         steps: The step kinds that occurred in none of those runs, with their counts.
     """
 
-    ran: tuple[CompletedRun, ...] = ()
+    runs: tuple[CompletedRun, ...] = ()
     findings: tuple[Finding, ...] = ()
     steps: tuple[str, ...] = ()
 
@@ -52,7 +52,7 @@ def compare(plan: Plan, others: Sequence[tuple[Plan, RunState]]) -> PlanComparis
     kinds = {s.action.kind for other, _ in comparable for s in other.steps}
     new = Counter(s.action.kind for s in plan.steps if s.action.kind not in kinds)
     return PlanComparison(
-        ran=tuple(
+        runs=tuple(
             CompletedRun(
                 cluster=other.cluster,
                 predicted=wall_seconds(other.steps),

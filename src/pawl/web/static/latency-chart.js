@@ -1,6 +1,6 @@
 // Draws the maximum latency of each probe lane, and refreshes the chart while the page is visible.
 (() => {
-  const container = document.getElementById("curve");
+  const container = document.getElementById("latency-chart");
   const refreshMs = 5000;
   let chart;
 

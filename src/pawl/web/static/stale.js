@@ -1,7 +1,7 @@
 // Shows a warning when the page no longer receives live updates.
 (() => {
   const timeoutMs = 8000;
-  const notice = document.getElementById("old");
+  const notice = document.getElementById("stale");
   let timer;
 
   function wait() {
