@@ -1,4 +1,4 @@
-"""Two things at once: a person's word and a run, two drains, a reading and the end of a step."""
+"""Tests of races: operator commands during a run, parallel drains, and stale observations."""
 
 from __future__ import annotations
 
@@ -28,17 +28,17 @@ from support.sim.clusters import QUICK, nodes_only
 from support.sim.faults import aborts
 from support.sim.harness import RUN, drive, pause, planned, resume, versions, virtual
 
-TWO = replace(QUICK, limits=LimitConfig(max_unavailable=2))
+TWO_AT_A_TIME = replace(QUICK, limits=LimitConfig(max_unavailable=2))
 
 
-def five(policy: PolicyConfig = TWO) -> tuple[SimCluster, Plan]:
-    """Five workers of which two are worked on at once."""
+def five_workers(policy: PolicyConfig = TWO_AT_A_TIME) -> tuple[SimCluster, Plan]:
+    """Return a cluster with five workers and a plan that upgrades two of them at a time."""
     cluster = SimCluster(policy=policy, workers=5)
     return cluster, planned(cluster, nodes_only(cluster))
 
 
-def slowly(cluster: SimCluster, node: str, seconds: float = 2.0) -> SimSession:
-    """An operator whose drain of that node is behind the other one's."""
+def session_with_slow_drain(cluster: SimCluster, node: str, seconds: float = 2.0) -> SimSession:
+    """Return a session in which the drain of the given node lags behind the other drain."""
     session = cluster.session()
     pods_on = session.kube.pods_on
 
@@ -50,32 +50,32 @@ def slowly(cluster: SimCluster, node: str, seconds: float = 2.0) -> SimSession:
     return session
 
 
-def begun(cluster: SimCluster, step: str) -> int:
+def start_count(cluster: SimCluster, step: str) -> int:
     return sum(isinstance(e, StepStarted) and step in e.step for e in cluster.journal.entries)
 
 
-# -- a person's word ---------------------------------------------------------------------------
+# -- operator commands -------------------------------------------------------------------------
 
 
 @virtual
-async def test_a_pause_that_is_lifted_before_the_run_has_come_to_it() -> None:
-    """One node has left at a safe point by then, and the other is in the middle of its swap."""
-    cluster, plan = five()
+async def test_run_continues_when_a_pause_is_lifted_before_it_takes_full_effect() -> None:
+    """One node has already stopped at a safe point, while the other is still being upgraded."""
+    cluster, plan = five_workers()
 
     def changes_his_mind(world: World) -> None:
         pause(cluster)
         world.later(1.0, lambda: resume(cluster))
 
     cluster.world.on("after", "stop", "worker-4/kubelet", changes_his_mind)
-    ended = await drive(cluster, plan, session=slowly(cluster, "worker-5"))
+    ended = await drive(cluster, plan, session=session_with_slow_drain(cluster, "worker-5"))
     assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
-    assert begun(cluster, "swap/worker-5") == 2, "it had left, and was begun again"
+    assert start_count(cluster, "swap/worker-5") == 2, "the paused step was not restarted"
     assert versions(cluster)["kubelet"] == {"1.37.0"}
 
 
 @virtual
-async def test_an_abort_that_cannot_read_the_nodes_is_not_over() -> None:
-    cluster, plan = five()
+async def test_abort_fails_while_the_nodes_are_unreadable_and_can_be_retried() -> None:
+    cluster, plan = five_workers()
     world = cluster.world
 
     def aborted(_: World) -> None:
@@ -94,8 +94,8 @@ async def test_an_abort_that_cannot_read_the_nodes_is_not_over() -> None:
 
 
 @virtual
-async def test_an_abort_that_cannot_read_for_a_moment_looks_again() -> None:
-    cluster, plan = five()
+async def test_abort_retries_when_the_nodes_are_briefly_unreadable() -> None:
+    cluster, plan = five_workers()
     world = cluster.world
 
     def aborted(_: World) -> None:
@@ -111,9 +111,9 @@ async def test_an_abort_that_cannot_read_for_a_moment_looks_again() -> None:
 
 
 @virtual
-async def test_an_abort_gives_back_what_it_can_though_a_step_cannot_be_finished() -> None:
-    """A machine is lost between the stop of its kubelet and its start; other nodes are cordoned."""
-    cluster, plan = five()
+async def test_abort_reverts_other_changes_when_a_step_cannot_be_completed() -> None:
+    """A machine fails while its kubelet is stopped, and another node is cordoned."""
+    cluster, plan = five_workers()
     world = cluster.world
 
     def lost(_: World) -> None:
@@ -134,16 +134,16 @@ async def test_an_abort_gives_back_what_it_can_though_a_step_cannot_be_finished(
     assert not world.nodes["worker-2"].unschedulable
 
 
-# -- a reading, and what happens meanwhile -------------------------------------------------------
+# -- stale observations ------------------------------------------------------------------------
 
 
 @virtual
-async def test_what_was_read_before_a_step_ended_begins_nothing() -> None:
-    """A full reading of a thousand machines takes seconds, and a step ends in the middle of it."""
+async def test_observation_from_before_a_step_completed_does_not_restart_it() -> None:
+    """A full poll of a thousand machines takes seconds, so a step can complete during the poll."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(state_cache, "FULL_INTERVAL_SECONDS", 0.0)
         patch.setattr(ports, "OBSERVE", 4.0)
-        cluster, plan = five()
+        cluster, plan = five_workers()
         cluster.world.slow_reads = True
         ended = await drive(cluster, plan)
     assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
@@ -158,14 +158,14 @@ async def test_what_was_read_before_a_step_ended_begins_nothing() -> None:
 
 @pytest.mark.parametrize(("replicas", "least"), [(5, 4), (10, 8)])
 @pytest.mark.parametrize("surges", [True, False])
-def test_two_drains_together_keep_what_each_of_them_keeps(
+def test_parallel_drains_share_the_limits_of_a_workload(
     replicas: int, least: int, surges: bool
 ) -> None:
-    """No budget speaks for these pods: how many go at once is pawl's own word."""
+    """No PDB covers these pods, so only pawl limits how many move at once."""
 
     @virtual
     async def go() -> None:
-        cluster, _ = five()
+        cluster, _ = five_workers()
         pods = cluster.world.pods
         store = Deployment(namespace="shop", name="store", replicas=replicas, surges=surges)
         pods.deployments[:] = [store]
@@ -181,7 +181,7 @@ def test_two_drains_together_keep_what_each_of_them_keeps(
         assert [m.node for m in moved if m.peak > m.cap] == []
         assert pods.lowest["store"] >= (replicas if surges else least)
         assert max(m.seconds for m in moved) < watch_cache.RECHECK, (
-            "it is told when a place is free"
+            "a waiting drain should be notified when a slot is free"
         )
 
     go()
@@ -192,7 +192,7 @@ def pod(name: str) -> Pod:
 
 
 @virtual
-async def test_an_eviction_that_fails_leaves_no_answer_of_another_unheard() -> None:
+async def test_failed_eviction_does_not_cancel_concurrent_evictions() -> None:
     done: list[str] = []
 
     class Kube:
@@ -213,13 +213,13 @@ async def test_an_eviction_that_fails_leaves_no_answer_of_another_unheard() -> N
     assert done == ["shop/a", "shop/b"]
 
 
-# -- what ends one step, and what ends all -------------------------------------------------------
+# -- isolation between steps -------------------------------------------------------------------
 
 
 @virtual
-async def test_a_mistake_in_one_step_breaks_off_no_other() -> None:
-    cluster, plan = five()
-    session = slowly(cluster, "worker-5")
+async def test_bug_in_one_step_does_not_interrupt_another() -> None:
+    cluster, plan = five_workers()
+    session = session_with_slow_drain(cluster, "worker-5")
     pods_on = session.kube.pods_on
 
     async def mistaken(node: str) -> tuple[Pod, ...]:
@@ -232,6 +232,6 @@ async def test_a_mistake_in_one_step_breaks_off_no_other() -> None:
     assert ended.outcome == "failed"
     assert "swap/worker-5: this is a bug in pawl: KeyError('items')" in ended.why
     done = [e.step for e in cluster.journal.entries if isinstance(e, StepDone)]
-    assert "nodes/1.37.0/swap/worker-4" in done, "its kubelet was not left stopped"
+    assert "nodes/1.37.0/swap/worker-4" in done, "the kubelet of worker-4 was left stopped"
     told = [e.data for e in cluster.journal.entries if isinstance(e, Evidence)]
     assert any("in mistaken" in t for t in told)

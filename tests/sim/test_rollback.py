@@ -1,6 +1,7 @@
-"""The way back from where a run was killed: a plan of its own, as far as one is open.
+"""Tests of rollback plans for runs that were killed during a step.
 
-After every whole step: `test_ways_back.py`."""
+test_ways_back.py covers rollbacks after each completed step.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +31,7 @@ OLD = {
 
 
 @virtual
-async def test_etcd_goes_back_from_the_mixed_state() -> None:
+async def test_etcd_is_rolled_back_from_mixed_versions() -> None:
     cluster = SimCluster(policy=QUICK)
     target = Target(etcd="3.6.14", only=("etcd",))
     plan = await killed(cluster, target, "etcd/3.6.14/swap/etcd-3", "stop")
@@ -42,7 +43,7 @@ async def test_etcd_goes_back_from_the_mixed_state() -> None:
     ("step", "effect"),
     [("etcd/3.5.33/enable-downgrade", "enable-downgrade"), ("etcd/3.5.33/swap/etcd-2", "start")],
 )
-def test_a_begun_downgrade_is_cancelled(step: str, effect: str) -> None:
+def test_rollback_cancels_a_started_etcd_downgrade(step: str, effect: str) -> None:
     @virtual
     async def go() -> None:
         cluster = SimCluster(policy=QUICK, etcd_version="3.6.14")
@@ -57,7 +58,7 @@ def test_a_begun_downgrade_is_cancelled(step: str, effect: str) -> None:
 
 
 @virtual
-async def test_a_plan_that_only_cancels_a_downgrade_installs_nothing_and_runs() -> None:
+async def test_plan_that_only_cancels_a_downgrade_needs_no_binaries() -> None:
     cluster = SimCluster(policy=QUICK, etcd_version="3.6.14")
     down = Target(etcd="3.5.33", only=("etcd",))
     await killed(cluster, down, "etcd/3.5.33/enable-downgrade", "enable-downgrade")
@@ -70,7 +71,7 @@ async def test_a_plan_that_only_cancels_a_downgrade_installs_nothing_and_runs() 
 
 
 @virtual
-async def test_api_servers_go_back_until_the_finish() -> None:
+async def test_api_servers_can_be_rolled_back_before_finalization() -> None:
     cluster = SimCluster(policy=QUICK)
     target = Target(kubernetes="1.37.0", only=("control-plane",))
     plan = await killed(cluster, target, "control-plane/1.37.0/swap/cp-3", "start")
@@ -95,8 +96,8 @@ async def test_api_servers_go_back_until_the_finish() -> None:
         ("add-ons/1.37.0/kube-proxy/worker-2", "stop"),
     ],
 )
-def test_the_nearest_way_leads_back_from_the_middle_of_a_step(step: str, effect: str) -> None:
-    """As `pawl rollback` takes it, which reads a cluster of which something is down."""
+def test_nearest_rollback_works_after_a_crash_within_a_step(step: str, effect: str) -> None:
+    """Roll back as `pawl rollback` does, from a cluster in which a component is still down."""
 
     @virtual
     async def go() -> None:
@@ -113,8 +114,8 @@ def test_the_nearest_way_leads_back_from_the_middle_of_a_step(step: str, effect:
 
 
 @virtual
-async def test_what_is_down_comes_back_before_the_way_back_takes_another_machine() -> None:
-    """It waited for ten minutes for a controller that a later step of its own was to start."""
+async def test_rollback_restarts_a_stopped_component_before_changing_another_machine() -> None:
+    """Regression test: the rollback waited for a controller that only a later step started."""
     cluster, target = SimCluster(policy=QUICK, elections=None), Target(kubernetes="1.36.4")
     plan = planned(cluster, target)
     *_, last = (s.id for s in plan.steps if s.action.kind == "swap-controller")
@@ -123,7 +124,7 @@ async def test_what_is_down_comes_back_before_the_way_back_takes_another_machine
 
 
 @pytest.mark.parametrize("goes", ["back", "on by a new plan"])
-def test_a_machine_that_a_killed_run_has_left_down_is_the_one_reason_against_a_plan(
+def test_machine_left_down_by_a_killed_run_is_the_only_reported_blocker(
     goes: str,
 ) -> None:
     @virtual
@@ -143,7 +144,7 @@ def test_a_machine_that_a_killed_run_has_left_down_is_the_one_reason_against_a_p
 
 
 @virtual
-async def test_where_nothing_was_changed_there_is_no_way_back_to_take() -> None:
+async def test_rollback_is_rejected_if_nothing_changed() -> None:
     cluster = SimCluster(policy=QUICK)
     target = Target(etcd="3.6.14", only=("etcd",))
     plan = await killed(cluster, target, "etcd/3.6.14/stage", "stage")
@@ -154,7 +155,7 @@ async def test_where_nothing_was_changed_there_is_no_way_back_to_take() -> None:
 @pytest.mark.parametrize(
     "effect", ["add-machine", "stop", "remove-from-balancer", "remove-machine"]
 )
-def test_a_control_plane_machine_that_is_half_replaced_goes_back(effect: str) -> None:
+def test_partially_replaced_control_plane_machine_is_rolled_back(effect: str) -> None:
     @virtual
     async def go() -> None:
         cluster = SimCluster(policy=QUICK)
@@ -170,7 +171,7 @@ def test_a_control_plane_machine_that_is_half_replaced_goes_back(effect: str) ->
 
 
 @pytest.mark.parametrize("effect", ["add-machine", "cordon", "delete-node", "remove-machine"])
-def test_a_node_that_is_half_replaced_goes_back(effect: str) -> None:
+def test_partially_replaced_node_is_rolled_back(effect: str) -> None:
     @virtual
     async def go() -> None:
         cluster = SimCluster(policy=QUICK)
@@ -196,8 +197,8 @@ def test_a_node_that_is_half_replaced_goes_back(effect: str) -> None:
 
 
 @virtual
-async def test_machines_that_went_back_go_forward_again() -> None:
-    """They bear the name that their successors would get: none is made anew, and none removed."""
+async def test_rolled_back_machines_are_upgraded_again_without_replacement() -> None:
+    """The machines already have their replacements' names, so none is created or removed."""
     cluster = SimCluster(policy=QUICK)
     target = Target(kubernetes="1.37.0", only=("control-plane",), control_plane_strategy="replace")
     plan = await killed(cluster, target, "control-plane/1.37.0/finish/cp-3", "drain-balancer")
@@ -213,7 +214,7 @@ async def test_machines_that_went_back_go_forward_again() -> None:
 
 
 @virtual
-async def test_after_the_finish_the_old_binary_is_refused_with_the_reason() -> None:
+async def test_binary_rollback_is_rejected_after_finalization() -> None:
     cluster = SimCluster(policy=QUICK)
     target = Target(kubernetes="1.37.0", only=("control-plane",))
     plan = planned(cluster, target)
@@ -223,8 +224,8 @@ async def test_after_the_finish_the_old_binary_is_refused_with_the_reason() -> N
 
 
 @pytest.mark.parametrize("effect", ["set-flags", "start"])
-def test_a_finish_that_was_cut_off_counts_as_passed(effect: str) -> None:
-    """Nobody knows whether the server has stored something as the new minor meanwhile."""
+def test_interrupted_finalization_counts_as_past_the_point_of_no_return(effect: str) -> None:
+    """The API server may already have stored objects in the format of the new minor."""
 
     @virtual
     async def go() -> None:
@@ -238,7 +239,7 @@ def test_a_finish_that_was_cut_off_counts_as_passed(effect: str) -> None:
 
 
 @virtual
-async def test_a_swap_that_was_begun_and_changed_nothing_needs_no_way_back() -> None:
+async def test_upgrade_step_that_changed_nothing_needs_no_rollback() -> None:
     cluster = SimCluster(policy=QUICK)
     api = planned(cluster, Target(kubernetes="1.37.0", only=("control-plane",)))
     assert (await drive(cluster, api, run="run-0")).outcome == "done"
@@ -251,8 +252,8 @@ async def test_a_swap_that_was_begun_and_changed_nothing_needs_no_way_back() -> 
 
 
 @virtual
-async def test_the_nearest_way_back_comes_first_and_the_others_lead_further() -> None:
-    """etcd is done, API servers emulate: they go back alone, or with etcd's online downgrade."""
+async def test_rollback_paths_are_ordered_from_nearest_to_farthest() -> None:
+    """After the etcd upgrade, emulating API servers roll back alone or with an etcd downgrade."""
     cluster = SimCluster(policy=QUICK)
     plan = await killed(cluster, UP, "control-plane/1.37.0/swap/cp-2", "start")
     near, far = available_rollbacks(plan, read_run_state(cluster.journal, RUN), cluster.state())
@@ -264,7 +265,7 @@ async def test_the_nearest_way_back_comes_first_and_the_others_lead_further() ->
 
 
 @virtual
-async def test_nodes_go_back_and_what_came_before_stays() -> None:
+async def test_node_rollback_keeps_the_control_plane_upgraded() -> None:
     cluster = SimCluster(policy=QUICK)
     plan = await killed(cluster, UP, "nodes/1.37.0/swap/worker-2", "start")
     last_of_the_control_plane = next(
@@ -277,8 +278,8 @@ async def test_nodes_go_back_and_what_came_before_stays() -> None:
 
 
 @virtual
-async def test_kubelets_of_control_planes_go_back_as_they_came() -> None:
-    """Who has the address last, and the plan says that the API server restarts too."""
+async def test_control_plane_kubelets_are_rolled_back_in_a_safe_order() -> None:
+    """The holder of the virtual IP is last, and the plan shows that its API server restarts."""
     cluster = SimCluster(kubeadm=True, elections=None, policy=QUICK)
     plan = planned(cluster, Target(kubernetes="1.37.0"))
     assert (await drive(cluster, plan)).outcome == "done"

@@ -11,7 +11,7 @@ from support.sim.clusters import nodes_only, running
 from support.sim.harness import drive, plan_with_drain_forecast, virtual
 
 
-async def roll(cluster: SimCluster, strategy: str) -> None:
+async def upgrade_nodes(cluster: SimCluster, strategy: str) -> None:
     target = replace(nodes_only(cluster), node_strategy=strategy)
     plan = plan_with_drain_forecast(cluster, target)
     ended = await drive(cluster, plan)
@@ -19,9 +19,8 @@ async def roll(cluster: SimCluster, strategy: str) -> None:
 
 
 @virtual
-async def test_a_provider_settles_however_many_tiers_are_between() -> None:
-    """`last` stands two tiers behind `first`, and nothing of the tier between that is on the node
-    is its provider."""
+async def test_dependency_settles_even_with_tiers_in_between() -> None:
+    """`last` is two tiers after `first`, and has no dependency on the node in the tier between."""
     cluster = running(
         Deployment(namespace="shop", name="zero", replicas=1),
         Deployment(namespace="shop", name="first", replicas=1),
@@ -34,7 +33,7 @@ async def test_a_provider_settles_however_many_tiers_are_between() -> None:
     here = ("first", "other", "last")
     for pod in pods.pods.values():
         pod.node = "worker-1" if pod.name.startswith(here) else "worker-2"
-    await roll(cluster, "replace")
+    await upgrade_nodes(cluster, "replace")
     released = {
         pods.names[c.target].rpartition("-")[0]: c.at
         for c in reversed(cluster.world.changes)
@@ -45,7 +44,7 @@ async def test_a_provider_settles_however_many_tiers_are_between() -> None:
 
 
 @virtual
-async def test_a_provider_settles_while_others_of_its_tier_still_leave() -> None:
+async def test_dependency_settles_while_others_in_its_tier_are_still_moving() -> None:
     cluster = running(
         Deployment(namespace="shop", name="data", replicas=1, starts=1.0),
         Deployment(namespace="shop", name="slow", replicas=1, starts=8.0),
@@ -55,7 +54,7 @@ async def test_a_provider_settles_while_others_of_its_tier_still_leave() -> None
     pods = cluster.world.pods
     for pod in pods.pods.values():
         pod.node = "worker-1"
-    await roll(cluster, "replace")
+    await upgrade_nodes(cluster, "replace")
     released = {
         pods.names[c.target].rpartition("-")[0]: c.at
         for c in reversed(cluster.world.changes)

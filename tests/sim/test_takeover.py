@@ -1,6 +1,6 @@
-"""A second operator, and what it may take from the first: by clocks, the Lease, and epochs.
+"""Tests of takeover by a second runner: clock skew, the Lease, and fencing epochs.
 
-In each case nothing that an operator has stopped stays down, and no second machine goes with it.
+In every case, stopped components are restarted and no second machine goes down.
 """
 
 from __future__ import annotations
@@ -34,9 +34,11 @@ from support.sim.outcomes import running
 
 @pytest.mark.parametrize("offset", [15.0, 3600.0, -3600.0])
 @pytest.mark.parametrize("allowed", [True, False])
-def test_a_wrong_clock_takes_the_cluster_from_nobody(offset: float, allowed: bool) -> None:
-    """The first operator has stopped a member, and lives. The other one's clock is off, which the
-    policy may even allow."""
+def test_runner_with_a_skewed_clock_cannot_take_over_from_a_live_runner(
+    offset: float, allowed: bool
+) -> None:
+    """The first runner has stopped a member and is still alive. The second runner's clock is
+    skewed, which the policy may allow."""
 
     @virtual
     async def go() -> None:
@@ -65,7 +67,7 @@ def test_a_wrong_clock_takes_the_cluster_from_nobody(offset: float, allowed: boo
 
 
 @virtual
-async def test_a_wrong_clock_forbids_no_way_back() -> None:
+async def test_skewed_clock_does_not_block_a_rollback_or_an_abort() -> None:
     cluster = quick()
     plan = planned(cluster, ETCD)
     with pytest.raises(Crash):
@@ -82,7 +84,7 @@ async def test_a_wrong_clock_forbids_no_way_back() -> None:
 
 
 @pytest.mark.parametrize("offset", [3600.0, -3600.0])
-def test_a_dead_operator_with_a_wrong_clock_locks_nobody_out(offset: float) -> None:
+def test_crashed_runner_with_a_skewed_clock_does_not_block_a_takeover(offset: float) -> None:
     @virtual
     async def go() -> None:
         limits = LimitConfig(clock_offset=1e9)
@@ -93,7 +95,9 @@ def test_a_dead_operator_with_a_wrong_clock_locks_nobody_out(offset: float) -> N
         with pytest.raises(Crash):
             await drive(cluster, plan, session=session, hook=Dies("stop", "etcd-2/etcd"))
         died = cluster.world.now
-        assert (await elsewhere(cluster, plan)).startswith("done"), "it took over"
+        assert (await elsewhere(cluster, plan)).startswith("done"), (
+            "the second runner did not take over"
+        )
         back = [c.at for c in cluster.world.changes if c.identity == ("start", "etcd-2/etcd")]
         assert LEASE_SECONDS <= back[0] - died < 2 * LEASE_SECONDS
         assert cluster.world.violations == []
@@ -101,7 +105,7 @@ def test_a_dead_operator_with_a_wrong_clock_locks_nobody_out(offset: float) -> N
     go()
 
 
-# -- what was left stopped -------------------------------------------------------------------------
+# -- components left stopped -------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -115,10 +119,10 @@ def test_a_dead_operator_with_a_wrong_clock_locks_nobody_out(offset: float) -> N
         (CONTROL_PLANE, "cp-1/kube-apiserver", "set-flags"),
     ],
 )
-def test_who_takes_over_and_is_refused_leaves_nothing_stopped(
+def test_takeover_restarts_stopped_components_even_if_preflight_fails(
     target: object, unit: str, verb: str
 ) -> None:
-    """The first operator dies in the middle of a swap; the other's preflight refuses its run."""
+    """The first runner crashes during an upgrade step, and the second one fails its preflight."""
 
     @virtual
     async def go() -> None:
@@ -139,29 +143,29 @@ def test_who_takes_over_and_is_refused_leaves_nothing_stopped(
         assert "0.0 GB free" in told, told
         await asyncio.sleep(10.0)
         assert running(cluster)
-        assert versions(cluster) == before, "as it was: no exit is closed by it"
+        assert versions(cluster) == before, "recovery must keep the old versions"
         assert cluster.world.violations == []
 
     go()
 
 
-TAKES = ("stop", "switch", "set-flags", "start", "drain-balancer", "enable-balancer")
-"""Effects between which something is out of service."""
+SERVICE_EFFECTS = ("stop", "switch", "set-flags", "start", "drain-balancer", "enable-balancer")
+"""The effects that take a component out of service or return it to service."""
 
 
 def kind(effect: Effect) -> tuple[str, ...]:
-    """ "stop etcd-2/etcd" -> (stop, etcd, etcd)."""
+    """Return the effect name, host role and component: "stop etcd-2/etcd" -> (stop, etcd, etcd)."""
     host, _, what = effect.target.partition("/")
     return (effect.name, host.partition("-")[0], what.partition(" ")[0])
 
 
 @virtual
-async def test_wherever_an_operator_dies_the_next_leaves_nothing_stopped() -> None:
-    """Right after the first effect of each kind on each kind of machine, of a whole run."""
+async def test_takeover_restarts_stopped_components_after_a_crash_at_any_effect() -> None:
+    """Crash a full run after the first effect of each kind on each host role."""
     smooth, watch = quick(), EffectRecorder()
     assert (await drive(smooth, planned(smooth), hook=watch)).outcome == "done"
-    first = {kind(e): e for e in reversed(watch.effects) if e.name in TAKES}
-    assert {name for name, *_ in first} == set(TAKES)
+    first = {kind(e): e for e in reversed(watch.effects) if e.name in SERVICE_EFFECTS}
+    assert {name for name, *_ in first} == set(SERVICE_EFFECTS)
     for effect in first.values():
         cluster = quick()
         plan = planned(cluster)
@@ -177,7 +181,7 @@ async def test_wherever_an_operator_dies_the_next_leaves_nothing_stopped() -> No
 
 
 @virtual
-async def test_what_cannot_be_started_again_is_told_and_keeps_nothing_waiting() -> None:
+async def test_component_that_cannot_be_restarted_is_reported_and_fails_the_run() -> None:
     cluster = quick()
     other = planned(cluster, CONTROL_PLANE)
     with pytest.raises(Crash):
@@ -192,8 +196,8 @@ async def test_what_cannot_be_started_again_is_told_and_keeps_nothing_waiting() 
 
 
 @virtual
-async def test_what_was_left_stopped_holds_up_no_other_plan() -> None:
-    """Made before that, and of something else: it would wait for the member for ever."""
+async def test_stopped_member_does_not_block_a_different_plan() -> None:
+    """The other plan predates the crash and skips etcd, so it would wait indefinitely."""
     cluster = quick()
     other = planned(cluster, CONTROL_PLANE)
     with pytest.raises(Crash):
@@ -203,8 +207,8 @@ async def test_what_was_left_stopped_holds_up_no_other_plan() -> None:
 
 
 @virtual
-async def test_a_run_that_is_paused_leaves_nothing_stopped() -> None:
-    """The process was killed in the middle of a swap, and a person has paused the run since."""
+async def test_paused_run_restarts_stopped_components() -> None:
+    """The process was killed during an upgrade step, and an operator then paused the run."""
     cluster = quick()
     plan = planned(cluster, ETCD)
     with pytest.raises(Crash):
@@ -219,10 +223,10 @@ async def test_a_run_that_is_paused_leaves_nothing_stopped() -> None:
 
 @pytest.mark.parametrize("kind", ["haproxy", "health"])
 @pytest.mark.parametrize("target", [ETCD, CONTROL_PLANE], ids=["etcd", "control-plane"])
-def test_a_run_that_fails_between_stop_and_start_leaves_nothing_stopped(
+def test_run_that_fails_between_stop_and_start_restarts_the_component(
     target: Target, kind: Literal["haproxy", "health"]
 ) -> None:
-    """The new binary is there no more, and only after the stop does that show."""
+    """The new binary is missing, which pawl detects only after the stop."""
 
     @virtual
     async def go() -> None:
@@ -252,7 +256,7 @@ def test_a_run_that_fails_between_stop_and_start_leaves_nothing_stopped(
 
 
 @virtual
-async def test_a_lease_that_somebody_deletes_stops_nobody() -> None:
+async def test_deleted_lease_does_not_stop_the_run() -> None:
     cluster = quick()
 
     def deleted(world: World) -> None:
@@ -264,8 +268,8 @@ async def test_a_lease_that_somebody_deletes_stops_nobody() -> None:
 
 
 @virtual
-async def test_who_takes_a_deleted_lease_finishes_what_the_other_left() -> None:
-    """It comes before the living one has written the Lease anew."""
+async def test_runner_that_acquires_a_deleted_lease_completes_the_run() -> None:
+    """The second runner arrives before the first one has recreated the Lease."""
     cluster = quick()
     plan = planned(cluster, ETCD)
     first, told = cluster.session("first"), list[str]()
@@ -289,8 +293,8 @@ async def test_who_takes_a_deleted_lease_finishes_what_the_other_left() -> None:
 
 
 @virtual
-async def test_an_operator_whose_api_is_away_for_a_moment_keeps_the_cluster() -> None:
-    """The only API server is swapped by the first one when the second begins, and cannot ask."""
+async def test_runner_keeps_the_cluster_while_the_api_is_briefly_down() -> None:
+    """The second runner starts while the first one restarts the only API server."""
     cluster = SimCluster(policy=QUICK, control_planes=1, workers=1)
     plan = planned(cluster, CONTROL_PLANE)
     told: list[str] = []
@@ -315,8 +319,8 @@ async def test_an_operator_whose_api_is_away_for_a_moment_keeps_the_cluster() ->
 
 
 @pytest.mark.parametrize("epoch", [3_000_000_000, 2_147_483_000, 500_000])
-def test_one_host_cannot_hold_up_the_others(epoch: int) -> None:
-    """Whoever may write on a worker has set its epoch."""
+def test_forged_epoch_on_one_host_does_not_block_the_others(epoch: int) -> None:
+    """An attacker with write access to a worker has changed its epoch."""
 
     @virtual
     async def go() -> None:
@@ -340,8 +344,8 @@ def test_one_host_cannot_hold_up_the_others(epoch: int) -> None:
 
 
 @pytest.mark.parametrize("rises", [1, 70_000])
-def test_an_epoch_that_a_host_makes_up_fences_nobody(rises: int) -> None:
-    """In the middle of a run: the Lease tells that no other operator has the cluster."""
+def test_epoch_raised_by_a_host_does_not_fence_the_runner(rises: int) -> None:
+    """The epoch rises during the run, but the Lease shows that no other runner took over."""
 
     @virtual
     async def go() -> None:
@@ -358,7 +362,7 @@ def test_an_epoch_that_a_host_makes_up_fences_nobody(rises: int) -> None:
 
 
 @virtual
-async def test_an_impossible_epoch_forbids_no_abort() -> None:
+async def test_invalid_epoch_does_not_block_an_abort() -> None:
     cluster = quick()
     plan = planned(cluster, ETCD)
     with pytest.raises(Crash):
@@ -371,8 +375,8 @@ async def test_an_impossible_epoch_forbids_no_abort() -> None:
 
 
 @virtual
-async def test_two_clusters_behind_one_balancer_host() -> None:
-    """Both are upgraded at once, and each has had other operators before."""
+async def test_two_clusters_can_share_a_load_balancer_host() -> None:
+    """Both clusters are upgraded at the same time, and each has a different epoch."""
     shop, bank = quick(), quick()
     for name, cluster, epoch in (("shop", shop, 3), ("bank", bank, 9000)):
         cluster.world.epoch_file = LayoutConfig().for_cluster(name).epoch
@@ -384,12 +388,12 @@ async def test_two_clusters_behind_one_balancer_host() -> None:
     assert [e.outcome for e in ended] == ["done", "done"], ended
 
 
-# -- orders that come late -------------------------------------------------------------------------
+# -- delayed commands --------------------------------------------------------------------------
 
 
 @virtual
-async def test_a_member_is_not_stopped_on_an_old_look() -> None:
-    """The order waits for the host's lock, and another member dies meanwhile."""
+async def test_member_is_not_stopped_based_on_a_stale_observation() -> None:
+    """Another member fails while the stop command waits for the host lock."""
     cluster = quick()
     world = cluster.world
     plan = planned(cluster, ETCD)
@@ -411,8 +415,8 @@ async def test_a_member_is_not_stopped_on_an_old_look() -> None:
 
 
 @pytest.mark.parametrize("when", ["before the last look", "after it"])
-def test_no_api_server_leaves_the_balancer_on_an_old_look(when: str) -> None:
-    """Another one dies while the order to drain waits for its turn."""
+def test_api_server_is_not_drained_based_on_a_stale_observation(when: str) -> None:
+    """Another API server fails while the drain command waits for the host lock."""
 
     @virtual
     async def go() -> None:
@@ -440,6 +444,6 @@ def test_no_api_server_leaves_the_balancer_on_an_old_look(when: str) -> None:
             world.on("before", "drain", host, count)
         ended = await drive(cluster, plan, hook=Slow())
         assert (ended.outcome, world.violations) == ("done", []), ended.why
-        assert min(serving) == 3, "all served when one of them left"
+        assert min(serving) == 3, "a server was drained while another was down"
 
     go()

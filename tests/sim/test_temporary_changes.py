@@ -1,7 +1,7 @@
-"""What blocks for ever is resolved in the plan: surge, one replica more, a sick pod's leave to go.
+"""Tests of temporary changes that unblock a drain: surging, scaling up and AlwaysAllow.
 
-Each way ends with every pod moved, no dip that was not announced, and nothing left loosened,
-whatever instant the process dies at.
+Each method must move every pod, cause no unannounced loss of availability, and be reverted, even if
+the process crashes at any point.
 """
 
 from __future__ import annotations
@@ -36,8 +36,8 @@ from support.sim.harness import (
 WEB = "shop/Deployment/web"
 
 
-def with_one(**fields: object) -> SimCluster:
-    """One Deployment of three pods, its budget asks for all of them."""
+def with_strict_pdb(**fields: object) -> SimCluster:
+    """Return a cluster with one Deployment of three pods and a PDB that requires all three."""
     cluster = quick()
     pods = cluster.world.pods
     web = {"namespace": "shop", "name": "web", "replicas": 3, "minimum": 3, **fields}
@@ -50,8 +50,8 @@ def with_one(**fields: object) -> SimCluster:
     return cluster
 
 
-def clean(cluster: SimCluster) -> None:
-    """Nothing is loosened, released, chosen, closed; every pod is there."""
+def assert_reverted(cluster: SimCluster) -> None:
+    """Assert that no temporary change, label or cordon remains and that all pods are serving."""
     pods = cluster.world.pods
     for d in pods.deployments:
         assert (d.temporary_changes, d.always_allow) == ({}, False)
@@ -64,7 +64,7 @@ def done(cluster: SimCluster, verb: str) -> int:
     return sum(c.verb == verb for c in cluster.world.changes)
 
 
-WAYS: dict[str, tuple[dict[str, object], str]] = {
+METHODS: dict[str, tuple[dict[str, object], str]] = {
     "surge": ({}, "release"),
     "scale": ({"stiff": True}, "scale"),
     "restart": ({"by_hash": True, "replicas": 3}, "restart"),
@@ -73,16 +73,16 @@ WAYS: dict[str, tuple[dict[str, object], str]] = {
 
 
 def on_one_node(cluster: SimCluster) -> None:
-    """All pods on one node: only then a restart moves just those that must move."""
+    """Put all pods on one node, so that a rolling restart moves only pods that must move."""
     for pod in cluster.world.pods.pods.values():
         pod.node = "worker-1"
 
 
-@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.parametrize("way", METHODS)
 @virtual
-async def test_what_blocks_for_ever_moves_without_a_dip(way: str) -> None:
-    fields, verb = WAYS[way]
-    cluster = with_one(**fields)
+async def test_blocked_workload_moves_without_losing_availability(way: str) -> None:
+    fields, verb = METHODS[way]
+    cluster = with_strict_pdb(**fields)
     if way == "restart":
         on_one_node(cluster)
     plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
@@ -91,13 +91,13 @@ async def test_what_blocks_for_ever_moves_without_a_dip(way: str) -> None:
     assert done(cluster, verb) > 0
     assert cluster.world.violations == []
     assert cluster.world.pods.lowest["web"] == 3
-    clean(cluster)
+    assert_reverted(cluster)
 
 
 @virtual
-async def test_one_replica_more_starts_no_pod_twice() -> None:
-    """The pod that goes is the old one, not the one that has just started."""
-    cluster = with_one(stiff=True)
+async def test_scaling_up_starts_no_pod_twice() -> None:
+    """Scaling back down removes the old pod, not the new one."""
+    cluster = with_strict_pdb(stiff=True)
     before = set(cluster.world.pods.names)
     plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
     assert plan.temporary_changes == (PlannedChange(what="scale", workload=WEB),)
@@ -108,38 +108,38 @@ async def test_one_replica_more_starts_no_pod_twice() -> None:
 
 
 @virtual
-async def test_an_autoscaler_at_its_end_is_a_persons_matter() -> None:
-    cluster = with_one(stiff=True, max_replicas=3)
+async def test_autoscaler_at_max_replicas_blocks_the_plan() -> None:
+    cluster = with_strict_pdb(stiff=True, max_replicas=3)
     with pytest.raises(Refused) as refused:
         plan_with_drain_forecast(cluster, nodes_only(cluster))
     (reason,) = [r for r in refused.value.reasons if r.startswith("PAWL-W001")]
     assert "requires 3 of 3 pods" in reason
     for way in ("Set maxUnavailable: 1", "run more replicas", "delete it"):
         assert way in reason
-    cluster = with_one(stiff=True, max_replicas=4)
+    cluster = with_strict_pdb(stiff=True, max_replicas=4)
     assert (
         await drive(cluster, plan_with_drain_forecast(cluster, nodes_only(cluster)))
     ).outcome == "done"
-    clean(cluster)
+    assert_reverted(cluster)
 
 
 def sick() -> SimCluster:
-    """No pod is Ready, so the budget lets none go."""
-    cluster = with_one(minimum=1, surges=False)
+    """Return a cluster in which no pod is Ready, so that the PDB allows no eviction."""
+    cluster = with_strict_pdb(minimum=1, surges=False)
     for pod in cluster.world.pods.pods.values():
         pod.ready_at = float("inf")
     return cluster
 
 
 @virtual
-async def test_only_sick_pods_are_let_go_and_the_budget_is_as_before() -> None:
+async def test_unhealthy_pods_are_evicted_and_the_pdb_is_restored() -> None:
     cluster = sick()
     plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
     assert plan.temporary_changes == (PlannedChange(what="always-allow", workload=WEB),)
     ended = await drive(cluster, plan)
     assert ended.outcome == "done", ended.why
     assert done(cluster, "allow-unhealthy") == done(cluster, "give-back-always-allow") > 0
-    clean(cluster)
+    assert_reverted(cluster)
 
 
 @pytest.mark.parametrize(
@@ -163,9 +163,9 @@ async def test_unhealthy_pods_block_a_drain_before_the_eviction_policy_exists(
 
 
 @virtual
-async def test_what_the_plan_does_not_name_is_not_loosened() -> None:
-    """Tightened after the preflight: the run pauses, says what it waits for, touches nothing."""
-    cluster = with_one(minimum=1)
+async def test_temporary_change_is_not_made_unless_it_was_planned() -> None:
+    """The PDB is tightened after preflight. The run pauses, reports why, and changes nothing."""
+    cluster = with_strict_pdb(minimum=1)
     plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
     assert plan.temporary_changes == ()
 
@@ -178,14 +178,14 @@ async def test_what_the_plan_does_not_name_is_not_loosened() -> None:
     assert ended.outcome == "paused"
     assert "needs 3 healthy pods and has 3 currently" in ended.why
     assert done(cluster, "scale") == 0
-    clean(cluster)
+    assert_reverted(cluster)
 
 
 @pytest.mark.parametrize("way", ["scale", "sick"])
 @virtual
-async def test_what_is_loosened_when_an_answer_is_lost_is_given_back_all_the_same(way: str) -> None:
-    """The drain begins again, and counts anew what it needs."""
-    cluster = sick() if way == "sick" else with_one(**WAYS[way][0])
+async def test_temporary_change_is_reverted_after_an_api_error(way: str) -> None:
+    """The drain restarts and recomputes the changes that it needs."""
+    cluster = sick() if way == "sick" else with_strict_pdb(**METHODS[way][0])
     plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
     session = cluster.session()
     pods_on, lost = session.kube.pods_on, []
@@ -202,11 +202,11 @@ async def test_what_is_loosened_when_an_answer_is_lost_is_given_back_all_the_sam
     ended = await drive(cluster, plan, session=session)
     assert ended.outcome == "done", ended.why
     assert len(lost) == 2
-    clean(cluster)
+    assert_reverted(cluster)
 
 
-def forgets(what: str, cluster: SimCluster) -> None:
-    """Somebody writes the object's labels anew, and keeps its specification."""
+def remove_marker(what: str, cluster: SimCluster) -> None:
+    """Remove pawl's marker from the Deployment without changing its spec."""
     cluster.world.pods.deployments[0].temporary_changes.pop(what, None)
 
 
@@ -219,14 +219,14 @@ def forgets(what: str, cluster: SimCluster) -> None:
     ],
 )
 @virtual
-async def test_a_mark_that_vanished_is_no_zero_but_a_persons_matter(
+async def test_missing_marker_fails_the_run_with_manual_instructions(
     way: str, what: str, verb: str, fix: str
 ) -> None:
-    cluster = sick() if way == "sick" else with_one(**WAYS[way][0])
+    cluster = sick() if way == "sick" else with_strict_pdb(**METHODS[way][0])
     if way == "restart":
         on_one_node(cluster)
     plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
-    cluster.world.on("after", verb, "web", lambda world: forgets(what, cluster))
+    cluster.world.on("after", verb, "web", lambda world: remove_marker(what, cluster))
     ended = await drive(cluster, plan)
     assert ended.outcome == "failed"
     assert "cannot revert its temporary change to shop/" in ended.why
@@ -237,11 +237,14 @@ async def test_a_mark_that_vanished_is_no_zero_but_a_persons_matter(
 
 
 @virtual
-async def test_a_mark_that_vanishes_later_does_not_add_replica_after_replica() -> None:
-    cluster = with_one(**WAYS["scale"][0])
+async def test_marker_removed_later_does_not_cause_repeated_scaling() -> None:
+    cluster = with_strict_pdb(**METHODS["scale"][0])
     plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
     cluster.world.on(
-        "after", "scale", "web", lambda world: world.later(1.0, lambda: forgets("scale", cluster))
+        "after",
+        "scale",
+        "web",
+        lambda world: world.later(1.0, lambda: remove_marker("scale", cluster)),
     )
     ended = await drive(cluster, plan)
     assert ended.outcome == "failed"
@@ -252,23 +255,25 @@ async def test_a_mark_that_vanishes_later_does_not_add_replica_after_replica() -
 
 
 @virtual
-async def test_what_cannot_be_given_back_pauses_the_run() -> None:
-    """The sick pods have gone, and nobody knows what the budget said before."""
+async def test_change_that_cannot_be_reverted_pauses_the_run() -> None:
+    """The unhealthy pods are evicted, but the record of the original policy is lost."""
     cluster = sick()
     plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
     for pod in cluster.world.pods.pods.values():
         what = f"{pod.namespace}/{pod.name}"
-        cluster.world.on("after", "evict", what, lambda world: forgets("always-allow", cluster))
+        cluster.world.on(
+            "after", "evict", what, lambda world: remove_marker("always-allow", cluster)
+        )
     ended = await drive(cluster, plan)
     assert ended.outcome == "paused"
     assert "restore its unhealthyPodEvictionPolicy" in ended.why
 
 
 @pytest.mark.parametrize("way", ["scale", "restart", "two budgets"])
-def test_a_crash_around_every_effect_leaves_nothing_loosened(way: str) -> None:
+def test_crash_around_every_effect_leaves_no_temporary_change(way: str) -> None:
     @virtual
     async def go() -> None:
-        cluster = with_one(**WAYS[way][0])
+        cluster = with_strict_pdb(**METHODS[way][0])
         if way == "restart":
             on_one_node(cluster)
         plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
@@ -288,14 +293,14 @@ def test_a_crash_around_every_effect_leaves_nothing_loosened(way: str) -> None:
         if way == "restart":
             assert done(cluster, "restart") == 1
             assert len(set(cluster.world.pods.names) - before) == 3 + done(cluster, "scale")
-        clean(cluster)
+        assert_reverted(cluster)
 
     go()
 
 
 @pytest.mark.parametrize("how", ["in-place", "replace"])
-def test_a_crash_around_every_effect_leaves_no_budget_open(how: str) -> None:
-    """Sick pods leave by AlwaysAllow; where nodes are replaced, each starts once elsewhere."""
+def test_crash_around_every_effect_leaves_no_pdb_relaxed(how: str) -> None:
+    """AlwaysAllow evicts the unhealthy pods. With node replacement, each one restarts once."""
 
     @virtual
     async def go() -> None:
@@ -321,12 +326,12 @@ def test_a_crash_around_every_effect_leaves_no_budget_open(how: str) -> None:
             assert len(set(cluster.world.pods.names) - before) == len(evicted) == 3
         opened = done(cluster, "allow-unhealthy")
         assert opened == done(cluster, "give-back-always-allow") > 0
-        clean(cluster)
+        assert_reverted(cluster)
 
     go()
 
 
-class CutAfter:
+class CrashAfter:
     def __init__(self, name: str) -> None:
         self.name = name
 
@@ -340,14 +345,14 @@ class CutAfter:
 
 @pytest.mark.parametrize(("way", "effect"), [("scale", "scale"), ("scale", "choose")])
 @virtual
-async def test_an_abort_gives_back_what_was_loosened(way: str, effect: str) -> None:
-    cluster = with_one(**WAYS[way][0])
+async def test_abort_reverts_temporary_changes(way: str, effect: str) -> None:
+    cluster = with_strict_pdb(**METHODS[way][0])
     plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
     with pytest.raises(Crash):
-        await drive(cluster, plan, hook=CutAfter(effect))
+        await drive(cluster, plan, hook=CrashAfter(effect))
     assert cluster.world.pods.deployments[0].temporary_changes
     cluster.journal.append(Aborted(at=0.0, run=RUN, why="changed our minds.", by="test"))
     ended = await drive(cluster, plan, holder="aborting")
     assert ended.outcome == "aborted"
     assert "was reverted" in ended.why
-    clean(cluster)
+    assert_reverted(cluster)

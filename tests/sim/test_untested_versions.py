@@ -62,12 +62,12 @@ async def test_unknown_minor_is_refused_with_one_finding(goal: Goal) -> None:
 async def test_untested_minors_are_planned_and_run_by_another_worker() -> None:
     cluster = newest_cluster()
     goal = Goal(kubernetes=f"{KUBERNETES + 1}.0", etcd=f"{ETCD + 1}.0", allow_untested=True)
-    made = await plan(cluster.session(), goal)
-    untested = [f.subject for f in made.findings if f.code == "PAWL-K007"]
+    upgrade_plan = await plan(cluster.session(), goal)
+    untested = [f.subject for f in upgrade_plan.findings if f.code == "PAWL-K007"]
     assert untested == [f"Kubernetes {KUBERNETES + 1}", f"etcd {ETCD + 1}"]
-    assert "untested" in render.summary(made)[0]
-    assert "(verified by the simulator)" in render.text(made)
-    await run_elsewhere(cluster, made)
+    assert "untested" in render.summary(upgrade_plan)[0]
+    assert "(verified by the simulator)" in render.text(upgrade_plan)
+    await run_elsewhere(cluster, upgrade_plan)
     after = await cluster.session().observer.observe()
     assert {node.kubelet for node in after.nodes} == {goal.kubernetes}
     assert {member.version for member in after.members} == {goal.etcd}
@@ -76,10 +76,10 @@ async def test_untested_minors_are_planned_and_run_by_another_worker() -> None:
 @virtual
 async def test_other_release_data_matters_only_if_the_plans_differ() -> None:
     cluster = newest_cluster()
-    made = await plan(cluster.session(), Goal(etcd=f"{ETCD}.3", only=("etcd",)))
-    assert made.data_version == bundle.version()
-    other = replace(made, data_version=made.data_version + 1)
-    rows = tuple(replace(b, files=dict.fromkeys(b.files, "0" * 64)) for b in made.binaries)
+    upgrade_plan = await plan(cluster.session(), Goal(etcd=f"{ETCD}.3", only=("etcd",)))
+    assert upgrade_plan.data_version == bundle.version()
+    other = replace(upgrade_plan, data_version=upgrade_plan.data_version + 1)
+    rows = tuple(replace(b, files=dict.fromkeys(b.files, "0" * 64)) for b in upgrade_plan.binaries)
     with pytest.raises(Refused, match=r"(?s)PAWL-P006.*PAWL-K010"):
         await run_elsewhere(cluster, replace(other, binaries=rows).with_digest())
     assert cluster.world.changes == []

@@ -1,4 +1,4 @@
-"""The use cases as a page or a program calls them, over a simulated cluster."""
+"""Tests of the use cases as the web UI and Python callers invoke them, on a simulated cluster."""
 
 from __future__ import annotations
 
@@ -27,8 +27,8 @@ from support.sim.prober import Prober
 ETCD = Goal(etcd="3.6.14", only=("etcd",))
 
 
-class Heard(Progress):
-    """Writes down what it is told."""
+class ProgressRecorder(Progress):
+    """Records the progress callbacks that it receives."""
 
     def __init__(self) -> None:
         self.steps: list[str] = []
@@ -49,8 +49,8 @@ class Heard(Progress):
         self.said.append(line)
 
 
-class PausesAtTheFirstStop:
-    """Somebody pauses the run when the first member is about to be stopped."""
+class PauseAtFirstStop:
+    """Pauses the run just before the first member is stopped."""
 
     def __init__(self, session: SimSession) -> None:
         self._session = session
@@ -65,16 +65,16 @@ class PausesAtTheFirstStop:
         return
 
 
-async def _paused(session: SimSession, probe: bool = True) -> RunResult:
+async def run_until_paused(session: SimSession, probe: bool = True) -> RunResult:
     made = await plan(session, ETCD)
     approve(session, made, by="ana")
-    return await run(session, made, hook=PausesAtTheFirstStop(session), probe=probe)
+    return await run(session, made, hook=PauseAtFirstStop(session), probe=probe)
 
 
 @virtual
-async def test_a_paused_run_goes_on_and_tells_how() -> None:
-    session, heard = SimCluster().session(), Heard()
-    stopped = await _paused(session)
+async def test_paused_run_resumes_and_reports_its_progress() -> None:
+    session, heard = SimCluster().session(), ProgressRecorder()
+    stopped = await run_until_paused(session)
     assert stopped.ended
     assert stopped.ended.outcome == "paused"
     assert stopped.ended.why.startswith("Paused by ana: lunch.")
@@ -87,10 +87,10 @@ async def test_a_paused_run_goes_on_and_tells_how() -> None:
 
 
 @virtual
-async def test_an_abort_ends_the_prober_that_the_run_has_left_on() -> None:
+async def test_abort_stops_the_prober_of_a_paused_run() -> None:
     session, prober = SimCluster().session(), Prober()
     session.prober = prober  # type: ignore[assignment]
-    await _paused(session)
+    await run_until_paused(session)
     assert prober.orders == ["start"]
     ended = (await abort(session, by="ana")).ended
     assert ended
@@ -98,14 +98,14 @@ async def test_an_abort_ends_the_prober_that_the_run_has_left_on() -> None:
 
 
 @virtual
-async def test_the_cluster_is_measured_as_it_is_before_a_run_but_not_before_it_goes_on() -> None:
+async def test_baseline_is_measured_before_a_new_run_but_not_before_a_resume() -> None:
     session = SimCluster().session()
     session.prober = Prober()  # type: ignore[assignment]
     began = session.clock.now()
-    await _paused(session)
+    await run_until_paused(session)
     first, *_ = (e for e in session.journal.events(session.journal.runs()[0]))
     assert 10.0 <= first.at - began < 15.0
-    session.prober = Prober()  # type: ignore[assignment]  # that of another machine
+    session.prober = Prober()  # type: ignore[assignment]  # as on another machine
     began = session.clock.now()
     await resume(session, by="ana")
     events = [e for e in session.journal.events(session.journal.runs()[0]) if e.at >= began]
@@ -113,18 +113,22 @@ async def test_the_cluster_is_measured_as_it_is_before_a_run_but_not_before_it_g
 
 
 @virtual
-async def test_who_stops_before_the_run_has_begun_leaves_no_prober() -> None:
+async def test_prober_is_stopped_when_the_run_is_canceled_before_it_starts() -> None:
     session, prober = SimCluster().session(), Prober()
     session.prober = prober  # type: ignore[assignment]
     with anyio.move_on_after(5.0):
-        await _paused(session)
+        await run_until_paused(session)
     assert prober.orders == ["start", "stop"]
     assert session.journal.runs() == ()
 
 
 @virtual
-async def test_nothing_is_measured_nor_held_until_the_plan_is_approved() -> None:
-    session, prober, heard = SimCluster(policy=PolicyConfig()).session(), Prober(), Heard()
+async def test_no_prober_or_lock_is_used_until_the_plan_is_approved() -> None:
+    session, prober, heard = (
+        SimCluster(policy=PolicyConfig()).session(),
+        Prober(),
+        ProgressRecorder(),
+    )
     session.prober = prober  # type: ignore[assignment]
     made = await plan(session, ETCD)
     refused = await run(session, made, wait=False, progress=heard)
@@ -134,7 +138,7 @@ async def test_nothing_is_measured_nor_held_until_the_plan_is_approved() -> None
         group.start_soon(run, session, made)
         await anyio.sleep(3600.0)
         assert (prober.orders, session.journal.runs()) == ([], ())
-        session.lock.acquire()  # whoever waits for a person keeps nobody out
+        session.lock.acquire()  # waiting for an approval must not hold the lock
         session.lock.release()
         approve(session, made, "plan", "etcd-last-member", by="ana")
     assert prober.orders == ["start", "stop"]
@@ -142,10 +146,10 @@ async def test_nothing_is_measured_nor_held_until_the_plan_is_approved() -> None
 
 
 @virtual
-async def test_a_wait_for_an_approval_outlasts_the_journals_outage(
+async def test_wait_for_approval_survives_a_journal_outage(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    session, heard = SimCluster(policy=PolicyConfig()).session(), Heard()
+    session, heard = SimCluster(policy=PolicyConfig()).session(), ProgressRecorder()
     made = await plan(session, ETCD)
 
     def away(run: str) -> tuple[AnyEvent, ...]:
@@ -167,10 +171,10 @@ async def test_a_wait_for_an_approval_outlasts_the_journals_outage(
 
 
 @virtual
-async def test_a_way_back_that_does_not_begin_leaves_no_traffic() -> None:
+async def test_rollback_that_fails_to_start_stops_the_prober() -> None:
     session, prober = SimCluster().session(), Prober()
     session.prober = prober  # type: ignore[assignment]
-    stopped = await _paused(session)
+    stopped = await run_until_paused(session)
     found = await find_rollback(session)
     assert found.taken.plan
 
@@ -185,29 +189,29 @@ async def test_a_way_back_that_does_not_begin_leaves_no_traffic() -> None:
 
 
 @virtual
-async def test_nothing_is_measured_for_a_run_that_cannot_begin() -> None:
+async def test_no_prober_starts_for_a_locked_cluster() -> None:
     session, prober = SimCluster().session(), Prober()
     session.prober = prober  # type: ignore[assignment]
     session.lock.acquire()
     with pytest.raises(Locked):
-        await _paused(session)
+        await run_until_paused(session)
     assert prober.orders == []
 
 
 @virtual
-async def test_who_does_not_want_to_measure_starts_no_prober() -> None:
+async def test_no_prober_starts_when_probing_is_disabled() -> None:
     session, prober = SimCluster().session(), Prober()
     session.prober = prober  # type: ignore[assignment]
-    await _paused(session, probe=False)
+    await run_until_paused(session, probe=False)
     assert (await resume(session, by="ana", probe=False)).done
     assert prober.orders == []
 
 
 @virtual
-async def test_the_nearest_way_back_is_found_and_taken() -> None:
+async def test_nearest_rollback_is_found_and_executed() -> None:
     cluster = SimCluster()
     session = cluster.session()
-    forward = await _paused(session)
+    forward = await run_until_paused(session)
     found = await find_rollback(session)
     assert found.run == forward.run
     assert found.taken.plan
@@ -217,8 +221,8 @@ async def test_the_nearest_way_back_is_found_and_taken() -> None:
 
 
 @virtual
-async def test_a_plan_for_a_hundred_nodes_can_still_be_read() -> None:
-    """What is the same for many nodes is said once; a table names every step."""
+async def test_plan_for_a_hundred_nodes_stays_short() -> None:
+    """The text format collapses repeated steps, while the table lists every step."""
     made = await plan(SimCluster(workers=100).session(), Goal(kubernetes="1.37.0"))
     read = render.text(made).splitlines()
     assert len(made.steps) > 400

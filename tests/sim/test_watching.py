@@ -1,4 +1,4 @@
-"""Waits watch: what happens is met within an event, and a broken invariant pauses at once."""
+"""Tests that drains react to watch events promptly and pause when an invariant is violated."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ from support.sim.clusters import QUICK, nodes_only, quick, replaced, with_chain
 from support.sim.harness import RUN, drive, plan_with_drain_forecast, planned, resume, virtual
 
 
-def first_release(cluster: SimCluster, then: Callable[[World], None]) -> None:
-    """Right after the first pod was released."""
+def after_first_release(cluster: SimCluster, then: Callable[[World], None]) -> None:
+    """Call `then` immediately after the first pod is released from its controller."""
     settle = cluster.world.changed
 
     def changed(verb: str, target: str) -> None:
@@ -43,7 +43,7 @@ def paused_at(cluster: SimCluster) -> float:
 
 
 @virtual
-async def test_a_workload_that_loses_a_pod_beside_its_surge_pauses_the_run() -> None:
+async def test_workload_that_loses_another_pod_during_a_surge_pauses_the_run() -> None:
     cluster = with_chain()
     at: list[float] = []
 
@@ -57,7 +57,7 @@ async def test_a_workload_that_loses_a_pod_beside_its_surge_pauses_the_run() -> 
         other.ready_at = world.now + 500.0
         at.append(world.now)
 
-    first_release(cluster, lose)
+    after_first_release(cluster, lose)
     ended = await drive(cluster, planned(cluster, nodes_only(cluster)))
     assert ended.outcome == "paused"
     assert "are Ready during its surge: a pod that pawl was not moving" in ended.why
@@ -66,20 +66,20 @@ async def test_a_workload_that_loses_a_pod_beside_its_surge_pauses_the_run() -> 
 
 
 @virtual
-async def test_fewer_that_are_wanted_are_no_loss() -> None:
-    """An autoscaler scales down in the middle of a surge."""
+async def test_scale_down_during_a_surge_does_not_pause_the_run() -> None:
+    """An autoscaler reduces the replica count during a surge."""
     cluster = with_chain()
 
     def fewer(world: World) -> None:
         world.pods.deployments[1].replicas -= 1
 
-    first_release(cluster, fewer)
+    after_first_release(cluster, fewer)
     ended = await drive(cluster, planned(cluster, nodes_only(cluster)))
     assert ended.outcome == "done", ended.why
 
 
 @virtual
-async def test_a_pod_that_lands_on_a_closed_node_pauses_the_run() -> None:
+async def test_pod_scheduled_on_a_cordoned_node_pauses_the_run() -> None:
     cluster = with_chain()
     at: list[float] = []
 
@@ -94,7 +94,7 @@ async def test_a_pod_that_lands_on_a_closed_node_pauses_the_run() -> None:
 
         world.later(3.0, bind)
 
-    first_release(cluster, lands)
+    after_first_release(cluster, lands)
     ended = await drive(cluster, planned(cluster, nodes_only(cluster)))
     assert ended.outcome == "paused"
     assert "Pod shop/stray was scheduled on cordoned node worker-" in ended.why
@@ -103,8 +103,8 @@ async def test_a_pod_that_lands_on_a_closed_node_pauses_the_run() -> None:
 
 
 @pytest.mark.parametrize("strategy", ["in-place", "replace"])
-def test_a_pod_that_tolerates_a_cordon_may_come_back_to_its_node(strategy: str) -> None:
-    """As those of Calico's and Cilium's operators do: an emptied node has the most room."""
+def test_pod_that_tolerates_the_cordon_may_return_to_its_node(strategy: str) -> None:
+    """The Calico and Cilium operators tolerate cordons, and a drained node has the most room."""
 
     @virtual
     async def go() -> None:
@@ -118,7 +118,7 @@ def test_a_pod_that_tolerates_a_cordon_may_come_back_to_its_node(strategy: str) 
         ended = await drive(cluster, planned(cluster, target))
         assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
         moved = [c.target for c in cluster.world.changes if c.verb == "evict"]
-        assert len(moved) == len(set(moved)), "none is sent away again and again"
+        assert len(moved) == len(set(moved)), "a pod was evicted more than once"
 
     go()
 
@@ -140,8 +140,8 @@ async def test_drain_evicts_a_pod_with_node_name_in_its_template_once(surges: bo
 
 
 @virtual
-async def test_a_pod_that_lands_on_a_node_which_has_just_opened_is_no_breach() -> None:
-    """The pod's event may come before the node's."""
+async def test_pod_scheduled_on_a_just_uncordoned_node_is_not_a_violation() -> None:
+    """The pod's watch event can arrive before the node's."""
     cluster = with_chain()
 
     def lands(world: World) -> None:
@@ -155,15 +155,15 @@ async def test_a_pod_that_lands_on_a_node_which_has_just_opened_is_no_breach() -
 
         world.later(3.0, bind)
 
-    first_release(cluster, lands)
+    after_first_release(cluster, lands)
     ended = await drive(cluster, planned(cluster, nodes_only(cluster)))
     assert "was scheduled on cordoned" not in ended.why
 
 
 @pytest.mark.parametrize("back", [True, False])
 @virtual
-async def test_while_a_node_is_lost_beside_the_move_no_pod_moves(back: bool) -> None:
-    """Somebody reboots it, or it is gone and the run pauses."""
+async def test_no_pod_moves_while_another_node_is_not_ready(back: bool) -> None:
+    """The node either recovers, as after a reboot, or stays down and pauses the run."""
     cluster = with_chain()
     at: list[float] = []
 
@@ -176,7 +176,7 @@ async def test_while_a_node_is_lost_beside_the_move_no_pod_moves(back: bool) -> 
         if back:
             world.later(40.0, lambda: setattr(unit, "ready_at", was))
 
-    first_release(cluster, lost)
+    after_first_release(cluster, lost)
     ended = await drive(cluster, planned(cluster, nodes_only(cluster)))
     moved = [c.at - at[0] for c in cluster.world.changes if c.verb in ("release", "evict")]
     assert not [after for after in moved if 1.0 < after < 40.0]
@@ -190,8 +190,8 @@ async def test_while_a_node_is_lost_beside_the_move_no_pod_moves(back: bool) -> 
 
 
 @virtual
-async def test_who_resumes_while_a_node_is_lost_lets_pods_move_again() -> None:
-    """Before the process that has paused has come to its safe point: it goes on by itself."""
+async def test_resume_while_a_node_is_not_ready_lets_pods_move_again() -> None:
+    """The resume arrives before the pausing process reaches a safe point, so it continues."""
     cluster = with_chain()
     patience = cluster.config.policy.recovery_timeout
     at: list[float] = []
@@ -205,15 +205,15 @@ async def test_who_resumes_while_a_node_is_lost_lets_pods_move_again() -> None:
         world.later(patience + 1.0, lambda: cluster.journal.append(resumed))
         world.later(patience + 200.0, lambda: setattr(unit, "ready_at", was))
 
-    first_release(cluster, lost)
+    after_first_release(cluster, lost)
     await drive(cluster, planned(cluster, nodes_only(cluster)))
     moved = [c.at - at[0] for c in cluster.world.changes if c.verb in ("release", "evict")]
     assert [after for after in moved if 0.0 < after < 100.0]
 
 
 @virtual
-async def test_a_node_that_is_worked_on_may_be_away() -> None:
-    """Its kubelet restarts, and takes longer than the API waits for it."""
+async def test_node_being_upgraded_may_become_not_ready() -> None:
+    """The kubelet restart takes longer than the node monitor grace period."""
     cluster = with_chain()
     cluster.world.on(
         "after",
@@ -227,9 +227,8 @@ async def test_a_node_that_is_worked_on_may_be_away() -> None:
 
 @pytest.mark.parametrize(("ready", "read"), [(True, True), (False, True), (True, False)])
 @virtual
-async def test_a_job_is_left_to_complete_however_long_it_takes(ready: bool, read: bool) -> None:
-    """As a backup of the night does, which the plan says it waits for. Its pod is not Ready any
-    more once one of its containers is done."""
+async def test_drain_waits_for_a_running_job_without_a_timeout(ready: bool, read: bool) -> None:
+    """An example is a nightly backup. Its pod stops being Ready when one container exits."""
     cluster = with_chain()
     world, lasts = cluster.world, 1200.0
     world.pods.unread = () if read else (Unread(source="ConfigMap", why="too large"),)
@@ -246,15 +245,15 @@ async def test_a_job_is_left_to_complete_however_long_it_takes(ready: bool, read
     ended = await drive(cluster, planned(cluster, nodes_only(cluster)))
     assert ended.outcome == "done", ended.why
     assert ended.at > done
-    assert beside == ["backup-1"], "it keeps no other pod there"
+    assert beside == ["backup-1"], "the Job should not delay other pods"
     assert ("evict", "shop/backup-1") not in [(c.verb, c.target) for c in world.changes]
 
 
 @virtual
-async def test_a_job_whose_pod_does_not_run_is_not_waited_for_without_end() -> None:
-    """Its image may be gone from the registry: it never completes."""
+async def test_job_whose_pod_never_starts_pauses_the_run() -> None:
+    """If its image is missing from the registry, the Job never completes."""
     cluster = with_chain()
-    paced(cluster, Pace())
+    set_pace(cluster, Pace())
     cluster.world.pods.pods["backup"] = SimPod(
         namespace="shop", name="backup-1", uid="backup", node="worker-2", owner="Job/backup",
         ready_at=math.inf,
@@ -266,8 +265,8 @@ async def test_a_job_whose_pod_does_not_run_is_not_waited_for_without_end() -> N
 
 @pytest.mark.parametrize("seconds", [60.0, 20.0])
 @virtual
-async def test_a_successor_without_a_place_for_so_long_pauses_the_run(seconds: float) -> None:
-    """The scheduler finds no node, though there is room enough in all."""
+async def test_replacement_pod_that_stays_unschedulable_pauses_the_run(seconds: float) -> None:
+    """The scheduler finds no node, although the total capacity is sufficient."""
     cluster = with_chain()
     at: list[float] = []
 
@@ -275,8 +274,8 @@ async def test_a_successor_without_a_place_for_so_long_pauses_the_run(seconds: f
         world.pods.full = True
         at.append(world.now)
 
-    first_release(cluster, full)
-    paced(cluster, Pace(unschedulable_timeout=seconds), eviction=600.0)
+    after_first_release(cluster, full)
+    set_pace(cluster, Pace(unschedulable_timeout=seconds), eviction=600.0)
     ended = await drive(cluster, planned(cluster, replaced(cluster)))
     assert ended.outcome == "paused"
     assert "is Pending: 0/4 nodes are available" in ended.why
@@ -284,14 +283,14 @@ async def test_a_successor_without_a_place_for_so_long_pauses_the_run(seconds: f
     assert seconds <= paused_at(cluster) - at[0] < seconds + 30.0
 
 
-def paced(cluster: SimCluster, pace: Pace, eviction: float = 60.0) -> None:
+def set_pace(cluster: SimCluster, pace: Pace, eviction: float = 60.0) -> None:
     policy = replace(QUICK, pace=pace, timeouts=TimeoutConfig(eviction=eviction))
     cluster.config = replace(cluster.config, policy=policy)
 
 
 @pytest.mark.parametrize("seconds", [60.0, 25.0])
 @virtual
-async def test_the_last_successors_have_their_own_time(seconds: float) -> None:
+async def test_last_replacement_pods_have_their_own_timeout(seconds: float) -> None:
     cluster = with_chain()
     pods = cluster.world.pods
     pods.deployments[:] = [
@@ -300,16 +299,16 @@ async def test_the_last_successors_have_their_own_time(seconds: float) -> None:
     for pod in [p for p in pods.pods.values() if not p.name.startswith("store")]:
         del pods.pods[pod.uid]
     pods.deployments[0].name = "store"
-    paced(cluster, Pace(last_ready_timeout=seconds), eviction=10.0)
+    set_pace(cluster, Pace(last_ready_timeout=seconds), eviction=10.0)
     ended = await drive(cluster, planned(cluster, nodes_only(cluster)))
     assert ended.outcome == "paused"
     assert f"replacement pods are not Ready after {seconds:.0f} s" in ended.why
 
 
 @virtual
-async def test_how_soon_a_pod_that_was_refused_is_asked_again_is_a_setting() -> None:
+async def test_eviction_retry_delay_is_configurable() -> None:
     cluster = with_chain()
-    paced(cluster, Pace(retry_delay=7.0, max_retry_delay=7.0))
+    set_pace(cluster, Pace(retry_delay=7.0, max_retry_delay=7.0))
     refused = next(n for n in cluster.world.pods.names.values() if n.startswith("store"))
     cluster.world.pods.webhook_denials[refused] = 3
     ended = await drive(cluster, planned(cluster, nodes_only(cluster)))
@@ -325,11 +324,9 @@ async def test_how_soon_a_pod_that_was_refused_is_asked_again_is_a_setting() -> 
 
 @pytest.mark.parametrize(("busy", "slower"), [(0.8, False), (0.5, True)])
 @virtual
-async def test_a_provider_with_little_left_gets_clients_more_slowly(
-    busy: float, slower: bool
-) -> None:
+async def test_clients_of_a_busy_dependency_move_more_slowly(busy: float, slower: bool) -> None:
     cluster = with_chain()
-    paced(cluster, Pace(busy_cpu_share=busy))
+    set_pace(cluster, Pace(busy_cpu_share=busy))
     cluster.world.pods.loads = {f"back-{number}": 0.7 for number in range(99)}
     ended = await drive(cluster, plan_with_drain_forecast(cluster, nodes_only(cluster)))
     assert ended.outcome == "done", ended.why
@@ -338,7 +335,7 @@ async def test_a_provider_with_little_left_gets_clients_more_slowly(
 
 
 def hog(cluster: SimCluster, cpu: int) -> None:
-    """Somebody else's pods, on every node that is open."""
+    """Add an unrelated pod with this CPU request to every schedulable node."""
     pods = cluster.world.pods
     where = [n.name for n in pods.nodes.values() if pods.is_schedulable(n)]
     hogs = Deployment(namespace="else", name="hog", replicas=len(where))
@@ -351,18 +348,18 @@ def hog(cluster: SimCluster, cpu: int) -> None:
         )  # fmt: skip
 
 
-def fills(cluster: SimCluster, cpu: int, at: list[float], world: World) -> None:
+def consume_capacity(cluster: SimCluster, cpu: int, at: list[float], world: World) -> None:
     hog(cluster, cpu)
     at.append(world.now)
 
 
 @virtual
-async def test_room_that_somebody_takes_pauses_the_run_within_an_event() -> None:
+async def test_loss_of_capacity_pauses_the_run_immediately() -> None:
     for cpu, outcome in ((64_000, "paused"), (60_000, "done")):
         cluster = with_chain()
         at: list[float] = []
 
-        first_release(cluster, partial(fills, cluster, cpu, at))
+        after_first_release(cluster, partial(consume_capacity, cluster, cpu, at))
         ended = await drive(cluster, planned(cluster, replaced(cluster)))
         assert ended.outcome == outcome, ended.why
         if outcome == "paused":
@@ -372,7 +369,7 @@ async def test_room_that_somebody_takes_pauses_the_run_within_an_event() -> None
 
 
 @virtual
-async def test_a_cordon_that_is_taken_off_is_put_back_once_and_then_asked_about() -> None:
+async def test_removed_cordon_is_restored_once_and_then_pauses_the_run() -> None:
     cluster = with_chain()
 
     def opened(world: World) -> None:
@@ -385,7 +382,7 @@ async def test_a_cordon_that_is_taken_off_is_put_back_once_and_then_asked_about(
             world.later(seconds, open_it)
 
     opened_at = [0.2]
-    first_release(cluster, opened)
+    after_first_release(cluster, opened)
     ended = await drive(cluster, planned(cluster, nodes_only(cluster)))
     assert ended.outcome == "done", ended.why
     cordons = [c.target for c in cluster.world.changes if c.verb == "cordon"]
@@ -393,15 +390,15 @@ async def test_a_cordon_that_is_taken_off_is_put_back_once_and_then_asked_about(
 
     cluster = with_chain()
     opened_at = [0.2, 0.8]
-    first_release(cluster, opened)
+    after_first_release(cluster, opened)
     ended = await drive(cluster, planned(cluster, nodes_only(cluster)))
     assert ended.outcome == "paused"
     assert "pawl's cordon was removed from node worker-1 again" in ended.why
 
 
 @virtual
-async def test_a_budget_that_opens_is_asked_at_once() -> None:
-    """The retry would come after seconds; the budget's own change brings it forward."""
+async def test_eviction_is_retried_as_soon_as_the_pdb_allows_it() -> None:
+    """The PDB's watch event triggers the retry before the retry delay has passed."""
     cluster = with_chain()
     store = cluster.world.pods.deployments[2]
     opened: list[float] = []
@@ -423,7 +420,7 @@ async def test_a_budget_that_opens_is_asked_at_once() -> None:
 
 
 @virtual
-async def test_no_more_starts_than_the_plan_allows_and_fewer_when_the_api_is_busy() -> None:
+async def test_concurrent_pod_starts_respect_the_plan_and_api_throttling() -> None:
     cluster = with_chain()
     cluster.world.pods.busy = 3
     most = 0
@@ -441,13 +438,13 @@ async def test_no_more_starts_than_the_plan_allows_and_fewer_when_the_api_is_bus
     assert 1 <= most <= 2
 
 
-def stubborn(cluster: SimCluster, node: str) -> None:
-    """A pod of the node never ends once it was evicted."""
+def block_drain(cluster: SimCluster, node: str) -> None:
+    """Make one pod on the node hang in Terminating after its eviction."""
     pod = next(p for p in cluster.world.pods.pods.values() if p.node == node)
     cluster.world.pods.frozen.add(pod.name)
 
 
-def limited(nodes: int) -> SimCluster:
+def with_quarantine_limit(nodes: int) -> SimCluster:
     cluster = quick()
     policy = replace(QUICK, limits=LimitConfig(max_quarantined=nodes))
     cluster.config = replace(cluster.config, policy=policy)
@@ -456,9 +453,9 @@ def limited(nodes: int) -> SimCluster:
 
 @pytest.mark.parametrize("way", ["in-place", "replace"])
 @virtual
-async def test_a_stubborn_node_stays_behind_and_the_rest_goes_on(way: str) -> None:
-    cluster = limited(1)
-    stubborn(cluster, "worker-2")
+async def test_undrainable_node_is_quarantined_and_the_run_continues(way: str) -> None:
+    cluster = with_quarantine_limit(1)
+    block_drain(cluster, "worker-2")
     target = replace(nodes_only(cluster), node_strategy=way)
     ended = await drive(cluster, plan_with_drain_forecast(cluster, target))
     assert ended.outcome == "done", ended.why
@@ -477,9 +474,9 @@ async def test_a_stubborn_node_stays_behind_and_the_rest_goes_on(way: str) -> No
 
 
 @virtual
-async def test_without_leave_for_it_a_stubborn_node_pauses_the_run() -> None:
-    cluster = limited(0)
-    stubborn(cluster, "worker-2")
+async def test_undrainable_node_pauses_the_run_if_quarantine_is_disabled() -> None:
+    cluster = with_quarantine_limit(0)
+    block_drain(cluster, "worker-2")
     plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
     ended = await drive(cluster, plan)
     assert ended.outcome == "paused"
@@ -494,17 +491,17 @@ async def test_without_leave_for_it_a_stubborn_node_pauses_the_run() -> None:
 
 
 @virtual
-async def test_a_second_stubborn_node_is_one_too_many() -> None:
-    cluster = limited(1)
-    stubborn(cluster, "worker-1")
-    stubborn(cluster, "worker-2")
+async def test_exceeding_the_quarantine_limit_pauses_the_run() -> None:
+    cluster = with_quarantine_limit(1)
+    block_drain(cluster, "worker-1")
+    block_drain(cluster, "worker-2")
     ended = await drive(cluster, plan_with_drain_forecast(cluster, nodes_only(cluster)))
     assert ended.outcome == "paused"
     assert "timed out after" in ended.why
 
 
 @virtual
-async def test_a_machine_waits_for_its_volumes_to_be_let_go() -> None:
+async def test_machine_is_removed_only_after_its_volumes_detach() -> None:
     cluster = quick()
     target = replace(nodes_only(cluster), node_strategy="replace")
     cluster.world.nodes["worker-1"].volumes = 2
@@ -528,7 +525,7 @@ async def test_a_machine_waits_for_its_volumes_to_be_let_go() -> None:
 
 @pytest.mark.parametrize("seconds", [300.0, 40.0])
 @virtual
-async def test_a_machine_whose_volumes_are_not_let_go_is_kept(seconds: float) -> None:
+async def test_machine_is_kept_if_its_volumes_do_not_detach(seconds: float) -> None:
     cluster = quick()
     policy = replace(QUICK, timeouts=replace(QUICK.timeouts, volume_detach=seconds))
     cluster.config = replace(cluster.config, policy=policy)

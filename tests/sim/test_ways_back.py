@@ -1,4 +1,4 @@
-"""Every way back that a plan names is taken, after every step of it, and leads where it says."""
+"""Tests every rollback path after every step of a plan and checks the resulting versions."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def stacked() -> SimCluster:
 
 
 def of(**shape: Any) -> Callable[[], SimCluster]:
-    """Without elections by themselves: in one, no way back can be told for a moment."""
+    """Return a cluster factory. Elections are off, because they briefly hide rollback paths."""
     return lambda: SimCluster(policy=QUICK, elections=None, **shape)
 
 
@@ -55,7 +55,7 @@ def with_own_add_ons() -> SimCluster:
     return with_add_ons(cluster, CILIUM, INGRESS)
 
 
-GOLDEN: dict[str, tuple[Callable[[], SimCluster], Target]] = {
+SCENARIOS: dict[str, tuple[Callable[[], SimCluster], Target]] = {
     "in place": (of(), UP),
     "replace": (of(), REPLACE),
     "stacked": (stacked, UP),
@@ -90,16 +90,16 @@ GOLDEN: dict[str, tuple[Callable[[], SimCluster], Target]] = {
 }
 
 
-async def as_pawl_plans(cluster: SimCluster, target: Target) -> Plan:
-    """The plan with the sums that `pawl plan` finds, and no others."""
+async def plan_from_live_checksums(cluster: SimCluster, target: Target) -> Plan:
+    """Return a plan with exactly the checksums that `pawl plan` would collect."""
     session, state, conf = cluster.session(), cluster.state(), cluster.config
     plan = make_plan(state, target, conf, releases=RELEASES)
     state, rows = await collect_checksums(plan, state, session.artifacts, session.runtime)
     return make_plan(state, target, conf, releases=RELEASES, binaries=rows)
 
 
-class OneStep(RunListener):
-    """Ask the run to stop once a step has ended."""
+class StopAfterStep(RunListener):
+    """Requests a stop as soon as a step completes."""
 
     def __init__(self, stop: StopRequest) -> None:
         self._stop = stop
@@ -110,12 +110,11 @@ class OneStep(RunListener):
 
 
 async def step_by_step(cluster: SimCluster, plan: Plan) -> AsyncIterator[list[str]]:
-    """Run the plan, and stop whenever a step has ended. Yield the steps that are done by then with
-    all before them, and were not before."""
+    """Run the plan, stopping after each step, and yield the newly completed prefix of steps."""
     passed = 0
     for _ in range(2 * len(plan.steps)):
         stop = StopRequest()
-        ended = await drive(cluster, plan, stop=stop, narrator=OneStep(stop))
+        ended = await drive(cluster, plan, stop=stop, narrator=StopAfterStep(stop))
         assert ended.outcome in ("done", "interrupted"), ended.why
         await cluster.session().clock.sleep(10.0)
         view = read_run_state(cluster.journal, RUN)
@@ -130,26 +129,26 @@ async def step_by_step(cluster: SimCluster, plan: Plan) -> AsyncIterator[list[st
 
 
 def with_servers_of(then: Runs, nearer: Runs) -> Runs:
-    """Return what ran then, but the API servers, which run as the way before leaves them."""
+    """Return the versions in `then`, with the API server versions taken from `nearer`."""
     return {r for r in then if r[0] != "kube-apiserver"} | {
         r for r in nearer if r[0] == "kube-apiserver"
     }
 
 
 def before_part(plan: Plan, step: str) -> str:
-    """Return the last step before the part to which this step belongs."""
+    """Return the ID of the last step before the group that contains the given step."""
     part = step.rpartition("/")[0]
     ids = ["", *(s.id for s in plan.steps)]
     return ids[next(i for i, name in enumerate(ids) if name.startswith(f"{part}/")) - 1]
 
 
-@pytest.mark.parametrize("name", GOLDEN)
-def test_every_way_back_leads_where_it_says_after_every_step(name: str) -> None:
+@pytest.mark.parametrize("name", SCENARIOS)
+def test_every_rollback_path_restores_the_expected_versions_after_every_step(name: str) -> None:
     @virtual
     async def go() -> None:
-        make, target = GOLDEN[name]
+        make, target = SCENARIOS[name]
         cluster = make()
-        plan = await as_pawl_plans(cluster, target)
+        plan = await plan_from_live_checksums(cluster, target)
         stood = {"": runs(cluster.state())}
         taken: dict[bytes, Runs] = {}
         async for steps in step_by_step(cluster, plan):
@@ -159,7 +158,7 @@ def test_every_way_back_leads_where_it_says_after_every_step(name: str) -> None:
             assert plan.step(steps[-1]).exit == nearest, steps
             nearer = stood[steps[-1]]
             for way in found.paths:
-                # After a step that has changed nothing it is the same way from the same place.
+                # Skip repeated rollbacks after steps that changed nothing.
                 key = msgspec.json.encode((way, sorted(stood[steps[-1]])))
                 if key not in taken:
                     taken[key] = await led_to(cluster.copy(), found, way)
@@ -174,13 +173,13 @@ def test_every_way_back_leads_where_it_says_after_every_step(name: str) -> None:
 
 
 @virtual
-async def test_kubelets_of_control_planes_follow_in_a_plan_of_their_own_and_go_back() -> None:
-    """Each stops the API server beside it, of which the plan changes nothing."""
+async def test_control_plane_kubelets_upgraded_by_a_separate_plan_can_be_rolled_back() -> None:
+    """Each kubelet restart also stops its API server, which this plan does not upgrade."""
     cluster = of(kubeadm=True)()
     alone = Target(kubernetes="1.37.0", only=("control-plane",))
-    first = await drive(cluster, await as_pawl_plans(cluster, alone), run="run-0")
+    first = await drive(cluster, await plan_from_live_checksums(cluster, alone), run="run-0")
     before = runs(cluster.state())
-    plan = await as_pawl_plans(cluster, Target(kubernetes="1.37.0"))
+    plan = await plan_from_live_checksums(cluster, Target(kubernetes="1.37.0"))
     assert plan.step("nodes/1.37.0/swap/cp-2")
     ended = await drive(cluster, plan)
     assert (first.outcome, ended.outcome) == ("done", "done"), ended.why

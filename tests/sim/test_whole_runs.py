@@ -1,4 +1,4 @@
-"""Whole upgrades against the simulated cluster, with its invariants watched at every instant."""
+"""Tests of full upgrades on a simulated cluster that checks its invariants continuously."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from support.sim.outcomes import NEW
 
 
 @virtual
-async def test_everything_in_place() -> None:
+async def test_all_components_are_upgraded_in_place() -> None:
     cluster = SimCluster()
     ids = {m.host: m.member_id for m in cluster.state().members}
     ended = await drive(cluster, planned(cluster))
@@ -32,7 +32,7 @@ async def test_everything_in_place() -> None:
 
 
 @virtual
-async def test_the_leadership_of_etcd_moves_once() -> None:
+async def test_etcd_leadership_moves_only_once() -> None:
     cluster = SimCluster(elections=None)
     ended = await drive(cluster, planned(cluster, Target(etcd="3.6.14", only=("etcd",))))
     assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
@@ -40,8 +40,8 @@ async def test_the_leadership_of_etcd_moves_once() -> None:
 
 
 @pytest.mark.parametrize("screen", ["lines", "json"])
-def test_a_run_that_nobody_listens_to_any_more_goes_on(screen: str) -> None:
-    """`pawl run | head`: the pipe is closed in the middle of a step."""
+def test_run_continues_when_its_output_pipe_is_closed(screen: str) -> None:
+    """As with `pawl run | head`, the reader closes the pipe during the run."""
     read, write = os.pipe()
     os.close(read)
     with os.fdopen(write, "w") as out:
@@ -59,7 +59,7 @@ def test_a_run_that_nobody_listens_to_any_more_goes_on(screen: str) -> None:
 
 
 @pytest.mark.parametrize("part", ["etcd", "control-plane", "nodes", "all"])
-def test_replacing_machines(part: str) -> None:
+def test_upgrade_by_machine_replacement_completes(part: str) -> None:
     @virtual
     async def go() -> None:
         cluster = SimCluster()
@@ -78,7 +78,7 @@ def test_replacing_machines(part: str) -> None:
 
 
 @virtual
-async def test_etcd_alone_and_down_again() -> None:
+async def test_etcd_can_be_upgraded_and_downgraded_alone() -> None:
     cluster = SimCluster()
     up = planned(cluster, Target(etcd="3.6.14", only=("etcd",)))
     assert (await drive(cluster, up)).outcome == "done"
@@ -90,7 +90,7 @@ async def test_etcd_alone_and_down_again() -> None:
 
 
 @pytest.mark.parametrize("size", [1, 5])
-def test_other_sizes(size: int) -> None:
+def test_clusters_with_one_or_five_members_are_upgraded(size: int) -> None:
     @virtual
     async def go() -> None:
         cluster = SimCluster(etcd=size, control_planes=size, workers=2)
@@ -102,7 +102,7 @@ def test_other_sizes(size: int) -> None:
 
 
 @virtual
-async def test_a_waiver_that_is_over_when_the_run_begins_forbids_it() -> None:
+async def test_waiver_that_expired_before_the_run_blocks_it() -> None:
     cluster = SimCluster()
     the_plan = planned(cluster)
     waiver = Waiver(

@@ -1,4 +1,4 @@
-"""A run keeps to the windows of its cluster: when it begins, where it stops, how it goes on."""
+"""Tests that runs start, stop and resume according to the cluster's maintenance windows."""
 
 from __future__ import annotations
 
@@ -25,19 +25,19 @@ from support.sim.scenarios import KillBefore
 from support.sim.windows import ETCD, QUICK, approved
 
 HOUR = 3600.0
-NIGHTS = replace(QUICK, window=(Window(rule="FREQ=DAILY;BYHOUR=10", lasts=8 * HOUR),))
-"""The simulator's world begins at 08:00, on 15 January 2027."""
+DAILY_WINDOW = replace(QUICK, window=(Window(rule="FREQ=DAILY;BYHOUR=10", lasts=8 * HOUR),))
+"""The simulated clock starts at 08:00 on January 15, 2027."""
 
 
-def quarters(minutes: int) -> tuple[Window, ...]:
-    """A window of so many minutes at each full hour from 08:00 on."""
+def hourly_windows(minutes: int) -> tuple[Window, ...]:
+    """Return a window of the given length at the start of every hour from 08:00."""
     hours = ",".join(map(str, range(8, 24)))
     return (Window(rule=f"FREQ=DAILY;BYHOUR={hours}", lasts=minutes * 60.0),)
 
 
 @virtual
-async def test_outside_of_its_windows_nothing_begins() -> None:
-    session = SimCluster(policy=NIGHTS).session()
+async def test_run_does_not_start_outside_a_window() -> None:
+    session = SimCluster(policy=DAILY_WINDOW).session()
     digest = await approved(session)
     result = await run(session, digest)
     assert result.ended
@@ -48,8 +48,8 @@ async def test_outside_of_its_windows_nothing_begins() -> None:
 
 
 @virtual
-async def test_an_order_to_run_now_goes_over_windows_and_is_on_record() -> None:
-    session = SimCluster(policy=NIGHTS).session()
+async def test_run_now_overrides_the_windows_and_is_recorded() -> None:
+    session = SimCluster(policy=DAILY_WINDOW).session()
     made = await plan(session, ETCD)
     approve(session, made, by="ana")
     run_now(session, made, why="CVE-2027-1", by="lea")
@@ -57,13 +57,13 @@ async def test_an_order_to_run_now_goes_over_windows_and_is_on_record() -> None:
     assert "lea: CVE-2027-1" in [a.by for a in report_on(session).approvals]
     again = await run(session, made)
     assert again.ended
-    assert again.ended.outcome == "waiting", "the order was about the run that is over"
+    assert again.ended.outcome == "waiting", "the override applies to one run only"
     run_now(session, made, why="CVE-2027-2", by="lea")
     assert (await run(session, made)).done
 
 
-class Slow(EffectRecorder):
-    """Each binary takes two minutes more to stop than anybody has predicted."""
+class SlowStops(EffectRecorder):
+    """Delays every stop by two minutes, so that the run takes longer than predicted."""
 
     def __init__(self, session: SimSession) -> None:
         super().__init__()
@@ -75,11 +75,11 @@ class Slow(EffectRecorder):
 
 
 @virtual
-async def test_a_run_that_takes_longer_stops_between_two_steps_and_goes_on() -> None:
-    policy = replace(QUICK, window=quarters(3))
+async def test_slow_run_stops_between_steps_and_resumes_in_the_next_window() -> None:
+    policy = replace(QUICK, window=hourly_windows(3))
     session = SimCluster(policy=policy, elections=None).session()
     digest = await approved(session)
-    results = [await run(session, digest, hook=Slow(session))]
+    results = [await run(session, digest, hook=SlowStops(session))]
     while not results[-1].done:
         ended, until = results[-1].ended, results[-1].until
         assert ended
@@ -87,7 +87,7 @@ async def test_a_run_that_takes_longer_stops_between_two_steps_and_goes_on() -> 
         assert ended.outcome == "waiting", ended
         assert all(m.healthy for m in (await session.observer.observe()).members)
         await session.clock.sleep(until - session.clock.now())
-        results.append(await run(session, digest, hook=Slow(session)))
+        results.append(await run(session, digest, hook=SlowStops(session)))
     assert len(results) > 1
     made = session.journal.plan(digest)
     for event in session.journal.events(session.journal.runs()[0]):
@@ -96,35 +96,35 @@ async def test_a_run_that_takes_longer_stops_between_two_steps_and_goes_on() -> 
 
 
 @virtual
-async def test_the_journal_tells_whether_a_process_waits_for_the_next_window() -> None:
-    session = SimCluster(policy=replace(QUICK, window=quarters(3)), elections=None).session()
+async def test_journal_records_whether_a_process_waits_for_the_next_window() -> None:
+    session = SimCluster(policy=replace(QUICK, window=hourly_windows(3)), elections=None).session()
     digest = await approved(session)
     for wait in (False, True):
-        result = await run(session, digest, hook=Slow(session), wait=wait)
+        result = await run(session, digest, hook=SlowStops(session), wait=wait)
         assert result.until
         assert read_run_state(session.journal, result.run).waits == wait
         await session.clock.sleep(result.until - session.clock.now())
 
 
 @virtual
-async def test_a_freeze_that_begins_meanwhile_ends_the_run_at_a_safe_point() -> None:
+async def test_freeze_that_starts_during_a_run_stops_it_at_a_safe_point() -> None:
     cluster = SimCluster(policy=QUICK, elections=None)
     digest = await approved(cluster.session())
     freeze = Freeze(begin="2027-01-15 08:03", until="2027-01-16", reason="incident")
     cluster.config = replace(cluster.config, policy=replace(QUICK, freeze=(freeze,)))
     session, prober = cluster.session(), Prober()
     session.prober = prober  # type: ignore[assignment]
-    result = await run(session, digest, hook=Slow(session))
+    result = await run(session, digest, hook=SlowStops(session))
     assert session.journal.runs() != ()
     assert result.ended
     assert "incident" in result.ended.why
-    assert prober.orders == ["start", "stop"], "there is nothing to measure until it goes on"
+    assert prober.orders == ["start", "stop"], "the prober must stop during the wait"
     assert result.until == EPOCH + 40 * HOUR
 
 
 @virtual
-async def test_what_was_left_half_done_is_finished_outside_of_the_windows() -> None:
-    cluster = SimCluster(policy=replace(QUICK, window=quarters(40)), elections=None)
+async def test_interrupted_step_is_completed_outside_a_window() -> None:
+    cluster = SimCluster(policy=replace(QUICK, window=hourly_windows(40)), elections=None)
     made = planned(cluster, Target(etcd="3.6.14", only=("etcd",)))
     session = cluster.session()
     with pytest.raises(Crash):
@@ -141,12 +141,12 @@ async def test_what_was_left_half_done_is_finished_outside_of_the_windows() -> N
 
 
 async def stopped_by_its_window(session: SimSession) -> str:
-    """Return a run that has begun, and waits for its next window with a step cut off."""
+    """Record a run with an interrupted step that waits for a window, and return its digest."""
     digest = await approved(session)
-    made = session.journal.plan(digest)
+    upgrade_plan = session.journal.plan(digest)
     stamp = {"at": session.clock.now(), "run": RUN}
     session.journal.append(RunStarted(plan=digest, operator="o", **stamp))
-    session.journal.append(StepStarted(step=made.steps[0].id, attempt=1, **stamp))
+    session.journal.append(StepStarted(step=upgrade_plan.steps[0].id, attempt=1, **stamp))
     session.journal.append(
         RunEnded(outcome="waiting", why="No maintenance window is open.", **stamp)
     )
@@ -154,8 +154,8 @@ async def stopped_by_its_window(session: SimSession) -> str:
 
 
 @virtual
-async def test_a_run_that_waits_for_its_window_is_left_in_peace() -> None:
-    session = SimCluster(policy=NIGHTS).session()
+async def test_polling_a_waiting_run_adds_no_journal_events() -> None:
+    session = SimCluster(policy=DAILY_WINDOW).session()
     await stopped_by_its_window(session)
     before = session.journal.events(RUN)
     for _ in range(3):
@@ -164,19 +164,19 @@ async def test_a_run_that_waits_for_its_window_is_left_in_peace() -> None:
 
 
 @virtual
-async def test_who_goes_on_with_a_run_at_its_next_window_is_known_meanwhile() -> None:
-    """The page said that no pawl runs it, and which command does; after that it said so again."""
-    session = SimCluster(policy=NIGHTS).session()
+async def test_runner_that_waits_for_the_next_window_is_reported_as_live() -> None:
+    """Regression test: the web UI reported no runner even while a process was waiting."""
+    session = SimCluster(policy=DAILY_WINDOW).session()
     await stopped_by_its_window(session)
-    for wait in (False, True):  # cron, and somebody's shell
+    for wait in (False, True):  # from cron, then from an interactive shell
         await run(session, RUN, wait=wait)
         assert has_live_runner(session.lock, RUN) == wait
 
 
 @virtual
-async def test_a_run_that_is_resumed_outside_of_its_window_waits_for_it() -> None:
-    """It was told to be at work, and what lay still was excused by it."""
-    session = SimCluster(policy=NIGHTS).session()
+async def test_run_resumed_outside_a_window_waits_for_the_next_one() -> None:
+    """Regression test: the run was reported as active although it made no progress."""
+    session = SimCluster(policy=DAILY_WINDOW).session()
     made = session.journal.plan(await stopped_by_its_window(session))
     failed = {"at": session.clock.now(), "run": RUN, "why": "The disk is full."}
     session.journal.append(StepFailed(step=made.steps[0].id, **failed))
@@ -187,12 +187,12 @@ async def test_a_run_that_is_resumed_outside_of_its_window_waits_for_it() -> Non
 
 
 @virtual
-async def test_a_run_that_is_aborted_while_it_waits_begins_nothing_anew() -> None:
-    session = SimCluster(policy=NIGHTS).session()
+async def test_run_aborted_while_waiting_does_not_start_again() -> None:
+    session = SimCluster(policy=DAILY_WINDOW).session()
     digest = await stopped_by_its_window(session)
     assert run_reference(session.journal, RUN, digest) == RUN
     assert run_reference(session.journal, "run-2", digest) == digest, (
-        "one that has not begun has no name"
+        "a run that has not started is identified by its digest"
     )
     assert (await abort(session, RUN, by="ana")).aborted
     await session.clock.sleep(2 * HOUR)
