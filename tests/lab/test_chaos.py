@@ -1,4 +1,4 @@
-"""The shipped experiments on a real lab: they happen, can be measured, and are taken back."""
+"""The built-in chaos experiments take effect in a real lab, are measurable, and are reverted."""
 
 from __future__ import annotations
 
@@ -17,28 +17,27 @@ from pawl.lab.cluster import Lab
 from pawl.lab.probe import Prober, wait
 
 
-def during(lab: Lab, look: Callable[[], object], **check: object) -> tuple[object, str]:
-    """What `look` sees while the experiment lasts, and what the experiment says of itself."""
+def during(lab: Lab, observe: Callable[[], object], **check: object) -> tuple[object, str]:
+    """Run an experiment, and return the result of `look` and the experiment's description."""
 
-    async def go() -> tuple[object, str]:
-        async with Chaos(lab)(Check(name="x", **check)) as said:  # type: ignore[arg-type]
-            return await asyncio.to_thread(look), said
+    async def run() -> tuple[object, str]:
+        async with Chaos(lab)(Check(name="x", **check)) as description:  # type: ignore[arg-type]
+            return await asyncio.to_thread(observe), description
 
-    return asyncio.run(go())
+    return asyncio.run(run())
 
 
-def connects(lab: Lab, machine: str, timeout: float = 5.0) -> float | None:
-    """Milliseconds until its SSH port takes a connection, the best of three; None if it never
-    does."""
+def connect_milliseconds(lab: Lab, machine: str, timeout: float = 5.0) -> float | None:
+    """Return the fastest of three SSH connection times in milliseconds, or None if all fail."""
     best: float | None = None
     for _ in range(3):
-        began = time.monotonic()
+        start = time.monotonic()
         try:
             socket.create_connection((lab.machine(machine).address(), 22), timeout).close()
         except OSError:
             continue
-        took = (time.monotonic() - began) * 1000
-        best = took if best is None else min(best, took)
+        elapsed = (time.monotonic() - start) * 1000
+        best = elapsed if best is None else min(best, elapsed)
     return best
 
 
@@ -54,31 +53,37 @@ def api(lab: Lab, method: str, path: str) -> dict[str, object]:
         prober.close()
 
 
-def test_delay_on_one_machine_and_none_afterwards(small_lab: Lab) -> None:
+def test_network_delay_is_applied_and_reverted(small_lab: Lab) -> None:
     name = worker(small_lab)
     slow, said = during(
-        small_lab, lambda: connects(small_lab, name), chaos="network-delay", machine=name,
+        small_lab,
+        lambda: connect_milliseconds(small_lab, name),
+        chaos="network-delay",
+        machine=name,
         milliseconds=80.0,
-    )  # fmt: skip
+    )
     assert isinstance(slow, float)
     assert slow > 75
     assert said == f"80 ms of delay to {name}"
-    back = connects(small_lab, name)
+    back = connect_milliseconds(small_lab, name)
     assert back is not None
     assert back < 60
 
 
-def test_all_packets_lost_and_none_afterwards(small_lab: Lab) -> None:
+def test_packet_loss_is_applied_and_reverted(small_lab: Lab) -> None:
     name = worker(small_lab)
     got, _ = during(
-        small_lab, lambda: connects(small_lab, name, 1.0), chaos="network-loss", machine=name,
+        small_lab,
+        lambda: connect_milliseconds(small_lab, name, 1.0),
+        chaos="network-loss",
+        machine=name,
         percent=100.0,
-    )  # fmt: skip
+    )
     assert got is None
-    assert connects(small_lab, name) is not None
+    assert connect_milliseconds(small_lab, name) is not None
 
 
-def test_the_api_is_slow_for_a_while(small_lab: Lab) -> None:
+def test_api_latency_is_applied_and_reverted(small_lab: Lab) -> None:
     def took() -> float:
         began = time.monotonic()
         api(small_lab, "GET", "/api/v1/nodes")
@@ -92,7 +97,7 @@ def test_the_api_is_slow_for_a_while(small_lab: Lab) -> None:
 
 
 def ready_redis(lab: Lab) -> set[str]:
-    """Return the ids of redis's containers that are ready."""
+    """Return the IDs of the ready Redis containers."""
     path = f"/api/v1/namespaces/{workloads.NAMESPACE}/pods?labelSelector=app%3Dredis"
     return {
         container["containerID"]
@@ -103,7 +108,7 @@ def ready_redis(lab: Lab) -> set[str]:
     }
 
 
-def test_a_machine_without_power_comes_back(small_lab: Lab) -> None:
+def test_powered_off_node_is_restarted(small_lab: Lab) -> None:
     name = worker(small_lab)
     wait("redis", lambda: bool(ready_redis(small_lab)), 60)
     before = ready_redis(small_lab)
@@ -112,12 +117,12 @@ def test_a_machine_without_power_comes_back(small_lab: Lab) -> None:
     )
     assert running is False
     assert small_lab.machine(name).running()
-    # Until its kubelet is back, the API tells of its pods what they were before.
+    # Until the kubelet is back, the API server reports the old pod status.
     wait("redis anew", lambda: bool(ready_redis(small_lab) - before), 300)
-    small_lab.up()  # returns when all of it serves again
+    small_lab.up()  # Returns when every machine is serving again.
 
 
-def test_a_pod_is_killed_and_replaced(small_lab: Lab) -> None:
+def test_killed_pod_is_replaced(small_lab: Lab) -> None:
     wait("redis", lambda: bool(ready_redis(small_lab)), 60)
     before = ready_redis(small_lab)
     _, said = during(small_lab, lambda: None, chaos="redis-restart", namespace=workloads.NAMESPACE)
@@ -125,7 +130,7 @@ def test_a_pod_is_killed_and_replaced(small_lab: Lab) -> None:
     wait("another redis", lambda: len(ready_redis(small_lab) - before) == 1, 120)
 
 
-def test_what_does_not_exist_is_refused(small_lab: Lab) -> None:
+def test_missing_target_is_rejected(small_lab: Lab) -> None:
     with pytest.raises(Refused, match="no machine nowhere"):
         during(small_lab, lambda: None, chaos="network-delay", machine="nowhere")
     with pytest.raises(PawlError, match="no ready pod matches"):

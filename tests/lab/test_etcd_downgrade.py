@@ -1,4 +1,4 @@
-"""etcd 3.6 → 3.5 online, by a plan like any other, and its exit while a member is still new."""
+"""An online etcd downgrade from 3.6 to 3.5, and its rollback while a member still runs 3.6."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from support.lab.pawl_process import PawlRun
 MINOR_OLD, MINOR_NEW = str(Minor.parse(OLD)), str(Minor.parse(NEW))
 
 
-def test_a_begun_downgrade_is_cancelled_by_pawl_rollback(etcd_cluster: Cluster) -> None:
+def test_rollback_cancels_a_downgrade_in_progress(etcd_cluster: Cluster) -> None:
     cluster = etcd_cluster
     cluster.etcd_all(NEW)
     before = cluster.member_ids()
@@ -20,7 +20,7 @@ def test_a_begun_downgrade_is_cancelled_by_pawl_rollback(etcd_cluster: Cluster) 
     host = upgrade_order(pawl)[0]
     run = PawlRun(pawl, hold=[f"after start {host}/"])
     run.until_held()
-    run.process.send_signal(signal.SIGINT)  # it ends with this member
+    run.process.send_signal(signal.SIGINT)  # The run stops after this member.
     run.go()
     assert run.finish() == 130, run.diagnostics()
     mixed = cluster.members()
@@ -42,7 +42,7 @@ def test_a_begun_downgrade_is_cancelled_by_pawl_rollback(etcd_cluster: Cluster) 
     assert cluster.etcdctl(host, "get", "written-in-between", "--print-value-only") == "yes"
 
 
-def test_a_plan_that_goes_up_cancels_a_begun_downgrade_first(etcd_cluster: Cluster) -> None:
+def test_upgrade_plan_first_cancels_a_downgrade_in_progress(etcd_cluster: Cluster) -> None:
     cluster = etcd_cluster
     cluster.etcd_all(NEW)
     pawl = cluster.operator()
@@ -59,7 +59,7 @@ def test_a_plan_that_goes_up_cancels_a_begun_downgrade_first(etcd_cluster: Clust
     assert {m["storage_version"] for m in after.values()} == {f"{MINOR_NEW}.0"}
 
 
-def test_etcd_goes_down_a_minor_online(etcd_cluster: Cluster) -> None:
+def test_etcd_is_downgraded_by_one_minor_version_online(etcd_cluster: Cluster) -> None:
     cluster = etcd_cluster
     cluster.etcd_all(NEW)
     before = cluster.member_ids()

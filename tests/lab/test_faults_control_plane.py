@@ -1,7 +1,7 @@
-"""Faults of API servers, balancer and nodes, and the two ways of the control plane, on one lab.
+"""API server, load balancer and node faults, and both control plane strategies, in one lab.
 
-Order matters only for the time it takes: each test leaves a whole cluster, and starts from what it
-finds. The rollback of the two-step upgrade stands before the replacement, which is final.
+Each test starts from the current state and leaves a healthy cluster. The rollback of the two-step
+upgrade comes before the replacement, which is irreversible.
 """
 
 from __future__ import annotations
@@ -34,9 +34,11 @@ def cluster(lab_maker: Callable[..., Lab], tmp_path_factory: pytest.TempPathFact
 
 @pytest.fixture(scope="module")
 def api(cluster: Cluster) -> Iterator[Callable[..., Any]]:
-    """One API request, through the balancer or at a machine's own address. It is asked again until
-    it is answered: while a server makes itself ready for a kind that is new to it, or has no answer
-    from etcd. All that is written here may be written twice."""
+    """Yield a function that sends an API request to the load balancer or to one host.
+
+    Requests are retried while an API server initializes a new kind or cannot reach etcd, so all
+    writes in these tests must be idempotent.
+    """
     lab = cluster.lab
     prober = Prober(lab.spec, lab.pki)
 
@@ -47,11 +49,11 @@ def api(cluster: Cluster) -> Iterator[Callable[..., Any]]:
             path += "?fieldManager=pawl-lab&force=true"
         found: list[Any] = []
 
-        def answered() -> bool:
+        def responded() -> bool:
             found.append(prober.request(lab.machine(at).address(), method, path, body))
             return True
 
-        wait(f"an answer to {method} {path} at {at}", answered, RECOVERY_TIMEOUT_SECONDS)
+        wait(f"an answer to {method} {path} at {at}", responded, RECOVERY_TIMEOUT_SECONDS)
         return found[0]
 
     yield request
@@ -71,15 +73,15 @@ def versions(cluster: Cluster) -> dict[str, set[str]]:
 BEFORE = {"api": {OLD}, "acts as": {OLD_MINOR}, "controllers": {OLD}, "balancer": {"ready"}}
 
 
-def within(**seconds: int) -> dict[str, Any]:
-    """A policy whose deadline passes in this test. The way back has as long."""
+def timeout_policy(**seconds: int) -> dict[str, Any]:
+    """Return a policy with short timeouts. They also apply to the rollback."""
     return {"timeouts": seconds}
 
 
-def test_an_api_server_that_is_never_ready_goes_back(cluster: Cluster) -> None:
+def test_api_server_that_never_becomes_ready_is_rolled_back(cluster: Cluster) -> None:
     parts = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
     pawl = cluster.counterfeited(
-        BROKEN, *parts, when_run="exec sleep infinity", policy=within(apiserver_ready=50)
+        BROKEN, *parts, when_run="exec sleep infinity", policy=timeout_policy(apiserver_ready=50)
     )
     pawl.plan("--to", BROKEN, "--only", "control-plane")
     may_fail("/swap/cp-1")
@@ -92,7 +94,7 @@ def test_an_api_server_that_is_never_ready_goes_back(cluster: Cluster) -> None:
     assert cluster.since("cp-2", "kube-apiserver") == other
 
 
-def test_a_balancer_that_cannot_be_reached_stops_before_the_stop(cluster: Cluster) -> None:
+def test_unreachable_load_balancer_fails_the_run_before_any_stop(cluster: Cluster) -> None:
     pawl = cluster.operator(policy=SHORT_RECOVERY_POLICY)
     pawl.plan("--to", NEW, "--only", "control-plane")
     before = {h: cluster.since(h, "kube-apiserver") for h in ("cp-1", "cp-2")}
@@ -110,8 +112,8 @@ def test_a_balancer_that_cannot_be_reached_stops_before_the_stop(cluster: Cluste
     eventually("both are balanced", lambda: versions(cluster) == BEFORE)
 
 
-def everything(api: Callable[..., Any], at: str) -> dict[str, dict[str, Any]]:
-    """Every object of every resource that this API server lists: what it can read."""
+def list_all_objects(api: Callable[..., Any], at: str) -> dict[str, dict[str, Any]]:
+    """Return every object that this API server can list, except for volatile kinds."""
     found: dict[str, dict[str, Any]] = {}
     roots = ["/api/v1"]
     roots += [
@@ -130,9 +132,9 @@ def everything(api: Callable[..., Any], at: str) -> dict[str, dict[str, Any]]:
 
 
 def written(api: Callable[..., Any]) -> dict[str, dict[str, Any]]:
-    """Objects of several kinds, a new kind among them; by path."""
+    """Create objects of several kinds, including a new CRD, and return them by path."""
     group, plural = "faults.pawl.dev", "marks"
-    made = {
+    objects = {
         "/api/v1/namespaces/pawl-lab/configmaps/meanwhile": {
             "apiVersion": "v1",
             "kind": "ConfigMap",
@@ -169,7 +171,7 @@ def written(api: Callable[..., Any]) -> dict[str, dict[str, Any]]:
             },
         },
     }
-    for path, body in made.items():
+    for path, body in objects.items():
         api("PATCH", path, body)
     own = f"/apis/{group}/v1/{plural}/first"
     mark = {
@@ -179,10 +181,10 @@ def written(api: Callable[..., Any]) -> dict[str, dict[str, Any]]:
         "spec": {"x": 1},
     }
     api("PATCH", own, mark)
-    return {**made, own: mark}
+    return {**objects, own: mark}
 
 
-def test_the_two_step_control_plane_goes_back_with_all_that_was_written(
+def test_two_step_control_plane_rollback_keeps_all_writes(
     cluster: Cluster, api: Callable[..., Any]
 ) -> None:
     pawl = cluster.operator()
@@ -192,7 +194,7 @@ def test_the_two_step_control_plane_goes_back_with_all_that_was_written(
     assert "needs the approval control-plane-finish" in run.why()
     assert versions(cluster) == {**BEFORE, "api": {NEW}}
     made = written(api)
-    there = everything(api, "cp-1")
+    there = list_all_objects(api, "cp-1")
     assert len(there) > 100
 
     said = pawl("rollback", "--yes", "--no-probe")
@@ -203,7 +205,7 @@ def test_the_two_step_control_plane_goes_back_with_all_that_was_written(
             read = api("GET", path, at=host)
             kept = {k: v for k, v in body.items() if k in ("data", "spec") and "group" not in v}
             assert {k: read[k] for k in kept} == kept, path
-        assert set(there) <= set(everything(api, host))
+        assert set(there) <= set(list_all_objects(api, host))
     api("PATCH", "/api/v1/namespaces/pawl-lab/configmaps/meanwhile", {
         "apiVersion": "v1", "kind": "ConfigMap",
         "metadata": {"name": "meanwhile", "namespace": "pawl-lab"},
@@ -212,23 +214,27 @@ def test_the_two_step_control_plane_goes_back_with_all_that_was_written(
 
 
 def spread_out(api: Callable[..., Any]) -> dict[str, Any]:
-    """Pods of web on both workers. In a new lab they all may be on the one that was Ready first;
-    the scheduler only prefers that they are apart, so they are made again until they are."""
+    """Recreate the web pods until they run on both workers, and return the Deployment.
+
+    In a new lab they may all be on the first Ready node, because spreading is only a preference.
+    """
     web = workloads._deployment("web", 3, {})
     for turn in count():
         web["spec"]["template"]["metadata"]["annotations"] = {"made": str(turn)}
         api("PATCH", workloads.api_path(web), web)
-        places: set[str] = set()
+        nodes_used: set[str] = set()
 
-        def moved(turn: int = turn, places: set[str] = places) -> bool:
+        def moved(turn: int = turn, nodes_used: set[str] = nodes_used) -> bool:
             pods = api("GET", WEB)["items"]
-            notes = [p["metadata"].get("annotations", {}) for p in pods]
-            made = [p for p, n in zip(pods, notes, strict=True) if n.get("made") == str(turn)]
-            places.update(p["spec"].get("nodeName", "") for p in made)
-            return len(pods) == len(made) == 3 and all(ready(p) for p in made)
+            annotations = [p["metadata"].get("annotations", {}) for p in pods]
+            objects = [
+                p for p, n in zip(pods, annotations, strict=True) if n.get("made") == str(turn)
+            ]
+            nodes_used.update(p["spec"].get("nodeName", "") for p in objects)
+            return len(pods) == len(objects) == 3 and all(ready(p) for p in objects)
 
         eventually("web runs anew", moved)
-        if len(places - {""}) == 2:
+        if len(nodes_used - {""}) == 2:
             return web
         assert turn < 5, "web never runs on both workers"
     raise AssertionError("unreachable")
@@ -239,16 +245,16 @@ def ready(pod: dict[str, Any]) -> bool:
     return any(c["type"] == "Ready" and c["status"] == "True" for c in conditions)
 
 
-def test_a_budget_that_never_allows_gives_the_cordon_back(
+def test_drain_blocked_by_a_pdb_times_out_and_uncordons_the_node(
     cluster: Cluster, api: Callable[..., Any]
 ) -> None:
-    """Tightened after the preflight; before that, the plan itself is refused. The workload allows
-    no surge: one that does is moved without asking the budget for anything."""
+    """The PDB is tightened after preflight, which would otherwise reject the plan. The Deployment
+    allows no surge, because a surge move does not need the PDB to allow a disruption."""
     web = spread_out(api)
     stiff = {"rollingUpdate": {"maxSurge": 0, "maxUnavailable": 1}, "type": "RollingUpdate"}
     api("PATCH", workloads.api_path(web), {**web, "spec": {**web["spec"], "strategy": stiff}})
     pawl = cluster.counterfeited(
-        UNUSED, "kubelet", "kube-proxy", when_run="exit 1", policy=within(eviction=40)
+        UNUSED, "kubelet", "kube-proxy", when_run="exit 1", policy=timeout_policy(eviction=40)
     )
     pawl.plan("--to", UNUSED, "--only", "nodes")
     budget = workloads._pdb("web")
@@ -276,11 +282,11 @@ def test_a_budget_that_never_allows_gives_the_cordon_back(
         api("PATCH", workloads.api_path(web), web)
 
 
-def test_a_node_that_is_never_ready_goes_back(cluster: Cluster) -> None:
+def test_node_that_never_becomes_ready_is_rolled_back(cluster: Cluster) -> None:
     pawl = cluster.counterfeited(
         *(BROKEN + "1", "kubelet", "kube-proxy"),
         when_run="exec sleep infinity",
-        policy=within(node_ready=60),
+        policy=timeout_policy(node_ready=60),
     )
     pawl.plan("--to", BROKEN + "1", "--only", "nodes")
     hosts = [s["action"]["node"] for s in pawl.steps if "/swap/" in s["id"]]
@@ -296,7 +302,7 @@ def test_a_node_that_is_never_ready_goes_back(cluster: Cluster) -> None:
     assert cluster.since(hosts[1], "kubelet") == other
 
 
-def test_a_control_plane_is_replaced_machine_by_machine(
+def test_control_plane_is_replaced_one_machine_at_a_time(
     cluster: Cluster, api: Callable[..., Any]
 ) -> None:
     before = {m.name: m.identity for m in cluster.lab.dir.machines()}
@@ -304,7 +310,7 @@ def test_a_control_plane_is_replaced_machine_by_machine(
     pawl.plan("--to", NEW, "--only", "control-plane", "--strategy", "control-plane=replace")
     run = PawlRun(pawl, hold=["after add-machine"])
     made = run.until_held()["target"]
-    assert int(cluster.ssh(made, "cat /var/lib/pawl/*.epoch")) > 0, "born with its operator's epoch"
+    assert int(cluster.ssh(made, "cat /var/lib/pawl/*.epoch")) > 0, "starts with the runner's epoch"
     run.go()
     assert run.finish() == 0, run.diagnostics()
     assert versions(cluster) == {
@@ -320,9 +326,11 @@ def test_a_control_plane_is_replaced_machine_by_machine(
     assert api("GET", "/version")["gitVersion"] == f"v{NEW}"
 
 
-def test_nodes_that_are_being_replaced_go_back(cluster: Cluster) -> None:
-    """Killed when one old node is gone from the cluster and its machine is not. It stands last,
-    for the control plane must be new; nothing before it needs old nodes."""
+def test_node_replacement_is_rolled_back_after_a_crash(cluster: Cluster) -> None:
+    """pawl is killed after it deletes an old Node object but before it removes the machine.
+
+    This test comes last because it needs the upgraded control plane.
+    """
     if versions(cluster)["api"] != {NEW}:
         first = cluster.operator()
         first.plan("--to", NEW, "--only", "control-plane")
@@ -338,7 +346,7 @@ def test_nodes_that_are_being_replaced_go_back(cluster: Cluster) -> None:
     assert "done: " in said, said
     nodes = {n["name"]: n for n in cluster.complete_status()["nodes"]}
     assert len(nodes) == len(workers)
-    assert set(workers) - set(nodes) == {gone}, "the others are the old ones"
+    assert set(workers) - set(nodes) == {gone}, "the other nodes are the original ones"
     assert {n["kubelet"] for n in nodes.values()} == {OLD}
     assert not any(n["unschedulable"] or n["taints"] for n in nodes.values())
     machines = {m.name for m in cluster.lab.dir.machines()}

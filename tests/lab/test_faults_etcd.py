@@ -1,7 +1,7 @@
-"""Faults of etcd members and their machines while they are rolled. On real machines.
+"""Faults of etcd members and their hosts during a rolling upgrade on real machines.
 
-Each test works on the next member that still runs the old release, leaves every member healthy,
-and the next one goes on from there; a test that needs more old members takes a new lab.
+Each test upgrades the next member that runs the old release and leaves all members healthy. A test
+that needs more old members resets the cluster.
 """
 
 from __future__ import annotations
@@ -24,12 +24,12 @@ from support.lab.fault_injection import (
 from support.lab.journal_checks import may_fail
 from support.lab.pawl_process import PawlRun, held
 
-WAY_THERE = ("--only", "etcd", "--etcd", NEW)
+ETCD_UPGRADE = ("--only", "etcd", "--etcd", NEW)
 
 
-def test_the_leader_changes_between_check_and_stop(etcd_cluster: Cluster) -> None:
-    """Once while pawl can still see it: it moves leadership away. And once in the very last
-    instant, after its last look: etcd hands over on SIGTERM; nothing acknowledged is lost."""
+def test_leader_changes_between_the_check_and_the_stop(etcd_cluster: Cluster) -> None:
+    """The first change is early enough for pawl to transfer leadership. The second comes after its
+    last check, so etcd transfers leadership on SIGTERM. No acknowledged write is lost."""
     cluster = etcd_cluster
     pawl = cluster.operator_with_plan(2)
     host = upgrade_order(pawl)[0]
@@ -40,7 +40,7 @@ def test_the_leader_changes_between_check_and_stop(etcd_cluster: Cluster) -> Non
         run.go()
         run.until_held()
         moved = run.done("move-leader")
-        assert moved, "a leader is not stopped"
+        assert moved, "leadership must move before the stop"
         assert all(m.startswith(f"{host} to ") for m in moved), moved
         assert cluster.has_left(host, term)
         term = cluster.lead(host)
@@ -53,7 +53,7 @@ def test_the_leader_changes_between_check_and_stop(etcd_cluster: Cluster) -> Non
     assert cluster.etcd_versions()[host] == NEW
 
 
-def test_a_second_member_dies_while_one_is_stopped(etcd_cluster: Cluster) -> None:
+def test_second_member_fails_while_one_is_stopped(etcd_cluster: Cluster) -> None:
     cluster = etcd_cluster
     pawl = cluster.operator_with_plan(2, policy=SHORT_RECOVERY_POLICY)
     host, dead, *_ = upgrade_order(pawl)
@@ -67,18 +67,21 @@ def test_a_second_member_dies_while_one_is_stopped(etcd_cluster: Cluster) -> Non
         assert dead in run.why(), run.why()
         assert "then run `pawl resume`." in run.why()
         versions = cluster.etcd_versions(down={dead})
-        assert versions[host] == NEW, "the one that was stopped was finished, which saves quorum"
+        assert versions[host] == NEW, "finishing the stopped member restores quorum"
         assert cluster.etcdctl(host, "put", "quorum", "kept") == "OK"
-        assert run.done("stop") == stopped(run, host), "nobody else was touched"
+        assert run.done("stop") == stopped(run, host), "no other member was stopped"
     finally:
         cluster.lab.power_on(dead)
     cluster.members()
 
 
-def held_before_its_move(cluster: Cluster) -> tuple[PawlRun, str, str]:
-    """A run that stands still right before it moves the leadership away from its last member:
-    (the run, that member, where it goes). A disk that stalls may move it before pawl does, and then
-    there is nothing to hold: the members are brought back, and it is tried again."""
+def hold_before_leader_transfer(cluster: Cluster) -> tuple[PawlRun, str, str]:
+    """Hold a run just before it transfers leadership away from its last member.
+
+    A disk stall can trigger an election first. In that case, reset the members and try again.
+
+    Return the run, the member and the transferee.
+    """
     for _ in range(3):
         old = cluster.old_members(1)
         cluster.lead(old[-1])
@@ -90,18 +93,18 @@ def held_before_its_move(cluster: Cluster) -> tuple[PawlRun, str, str]:
         last = upgrade_order(pawl)[-1]
         cluster.lead(last)
         run.go()
-        met = run.find_event(held)
-        if met is not None and met["target"].startswith(f"{last} to "):
-            return run, last, str(met["target"]).rpartition(" ")[2]
-        if met is not None:
+        event = run.find_event(held)
+        if event is not None and event["target"].startswith(f"{last} to "):
+            return run, last, str(event["target"]).rpartition(" ")[2]
+        if event is not None:
             run.go()
         assert run.finish() == 0, run.diagnostics()
     raise AssertionError("three times the leadership moved by itself")
 
 
-def test_the_transferee_dies_during_the_move_of_the_leader(etcd_cluster: Cluster) -> None:
+def test_transferee_fails_during_the_leader_transfer(etcd_cluster: Cluster) -> None:
     cluster = etcd_cluster
-    run, leader, dead = held_before_its_move(cluster)
+    run, leader, dead = hold_before_leader_transfer(cluster)
     _, term = cluster.leadership()
     cluster.lab.power_off(dead)
     run.go()
@@ -112,7 +115,7 @@ def test_the_transferee_dies_during_the_move_of_the_leader(etcd_cluster: Cluster
         assert first == f"{leader} to {dead}"
         assert dead not in [m.rpartition(" ")[2] for m in others]
         versions = cluster.etcd_versions(down={dead})
-        assert versions[leader] == OLD, "the last member is held back: still a way back"
+        assert versions[leader] == OLD, "the last member waits, so rollback is still possible"
         assert cluster.has_left(leader, term)
     finally:
         cluster.lab.power_on(dead)
@@ -120,8 +123,8 @@ def test_the_transferee_dies_during_the_move_of_the_leader(etcd_cluster: Cluster
     assert set(cluster.etcd_versions().values()) == {NEW}
 
 
-def test_the_connection_drops_after_the_command_ran(etcd_cluster: Cluster) -> None:
-    """sshd is killed on the host right after it has carried out the stop."""
+def test_ssh_connection_drops_after_the_command_ran(etcd_cluster: Cluster) -> None:
+    """sshd is killed on the host right after it runs the stop command."""
     cluster = etcd_cluster
     pawl = cluster.operator_with_plan(1)
     host = upgrade_order(pawl)[0]
@@ -139,12 +142,12 @@ def test_the_connection_drops_after_the_command_ran(etcd_cluster: Cluster) -> No
     assert any(f"the SSH connection to {host} was lost" in why for why in lost), lost
     intended = [e for e in run.seen if e["event"] == "effect-intended" and e["effect"] == "stop"]
     mine = [e for e in intended if e["target"].startswith(f"{host}/")]
-    assert len(mine) == 1, "the stop had happened, and was found"
+    assert len(mine) == 1, "pawl detected that the stop had succeeded"
     assert cluster.etcd_versions()[host] == NEW
 
 
-def test_the_host_reboots_during_the_swap(etcd_cluster: Cluster) -> None:
-    """After the new binary was put in place, before it was started."""
+def test_host_reboots_during_the_upgrade(etcd_cluster: Cluster) -> None:
+    """The reboot happens after the new binary is installed and before it is started."""
     cluster = etcd_cluster
     pawl = cluster.operator_with_plan(1)
     host = upgrade_order(pawl)[0]
@@ -176,10 +179,10 @@ def test_the_host_reboots_during_the_swap(etcd_cluster: Cluster) -> None:
     ],
     ids=["crash-loops", "never-healthy"],
 )
-def test_the_new_binary_goes_back_to_the_old_one_when_it(
+def test_unhealthy_new_binary_is_rolled_back(
     etcd_cluster: Cluster, release: str, when_run: str, seconds: int, sentence: str
 ) -> None:
-    """The artefact is a program that answers with the right version and takes all flags."""
+    """The artifact is a fake binary that reports the right version and accepts all flags."""
     cluster = etcd_cluster
     deadline = {"timeouts": {"member_healthy": seconds}}
     pawl = cluster.counterfeited(release, "etcd", when_run=when_run, policy=deadline)
@@ -200,7 +203,7 @@ def test_the_new_binary_goes_back_to_the_old_one_when_it(
     assert cluster.ssh(host, "readlink /opt/pawl/etcd/current") == versions[host]
 
 
-def test_nospace_stops_the_roll_before_a_member_is_touched(etcd_cluster: Cluster) -> None:
+def test_nospace_alarm_fails_the_run_before_any_member_is_stopped(etcd_cluster: Cluster) -> None:
     cluster = etcd_cluster
     pawl = cluster.operator_with_plan(1, policy=SHORT_RECOVERY_POLICY)
     before = {h: cluster.since(h, "etcd") for h in cluster.hosts()}
@@ -213,7 +216,7 @@ def test_nospace_stops_the_roll_before_a_member_is_touched(etcd_cluster: Cluster
         told = "etcd alarm NOSPACE is active: fix its cause and disarm it first"
         assert told in run.all_reasons(), run.diagnostics()
         assert run.done("stop") == []
-        refused = cluster.operator().retry_until(lambda d: d.returncode == 2, "plan", *WAY_THERE)
+        refused = cluster.operator().retry_until(lambda d: d.returncode == 2, "plan", *ETCD_UPGRADE)
         assert refused.stdout == ""
     finally:
         cluster.etcdctl("etcd-2", "alarm", "disarm")

@@ -1,7 +1,7 @@
-"""Faults of pawl's own side: its configuration, artefacts, journal, clock, twins. On real machines.
+"""Faults on the runner: configuration, artifacts, the journal, clocks and concurrent runs.
 
-Each ends safe, with the sentence that explains it, and the same cluster is used by the next. They
-stand in an order in which few members must be rolled: most tests need one that is old, and swap it.
+Each fault must end in a safe state with a clear message, because the next test uses the same
+cluster. Most tests upgrade one old member, so they are ordered to minimize resets.
 """
 
 from __future__ import annotations
@@ -35,18 +35,18 @@ from support.lab.fault_injection import (
 from support.lab.pawl_process import Pawl, PawlRun
 
 MEMBERS = ("etcd-1", "etcd-2", "etcd-3")
-WAY_THERE = ("--only", "etcd", "--etcd", NEW)
+ETCD_UPGRADE = ("--only", "etcd", "--etcd", NEW)
 
 
-def started(cluster: Cluster) -> dict[str, str]:
-    """When each member's process began: the same as long as nobody restarts it."""
+def start_times(cluster: Cluster) -> dict[str, str]:
+    """Return the start time of each member's process, which changes only on a restart."""
     return {m: cluster.since(m, "etcd") for m in MEMBERS}
 
 
-def test_five_errors_in_the_configuration_are_told_at_once(
+def test_all_configuration_errors_are_reported_together(
     etcd_cluster: Cluster, tmp_path: Path
 ) -> None:
-    before = started(etcd_cluster)
+    before = start_times(etcd_cluster)
     data = yaml.safe_load(etcd_cluster.lab.dir.config.read_text())
     data["ssh"]["prot"] = 22
     data["ssh"]["key"] = str(tmp_path / "no-such-key")
@@ -67,14 +67,14 @@ def test_five_errors_in_the_configuration_are_told_at_once(
             "policy.attempts:",
         ):
             assert sentence in done.stderr, f"{sentence!r} not in\n{done.stderr}"
-    assert started(etcd_cluster) == before
+    assert start_times(etcd_cluster) == before
 
 
-def test_a_wrong_checksum_of_one_binary_installs_nothing(
+def test_checksum_mismatch_of_one_binary_installs_nothing(
     etcd_cluster: Cluster, tmp_path: Path
 ) -> None:
     cluster = etcd_cluster
-    cluster.etcd_all(OLD)  # whatever ran before: what is in use must not be taken away
+    cluster.etcd_all(OLD)  # Make sure that no member runs the release that is removed below.
     for member in MEMBERS:
         cluster.ssh(member, f"rm -rf /opt/pawl/etcd/{NEW}")
     local = tmp_path / "etcd" / NEW
@@ -88,17 +88,17 @@ def test_a_wrong_checksum_of_one_binary_installs_nothing(
     broken.write_bytes(data)
     broken.chmod(0o755)
     pawl = cluster.operator(artifacts={"local": str(tmp_path), "sources": ["local"]})
-    before = started(cluster)
-    planned = pawl.ended("plan", *WAY_THERE)
-    assert planned.returncode == 4, "before anybody is asked for an approval"
+    before = start_times(cluster)
+    planned = pawl.ended("plan", *ETCD_UPGRADE)
+    assert planned.returncode == 4, "it must fail before the approval"
     assert "etcdutl has SHA-256" in planned.stderr
     assert "No files were imported" in planned.stderr
     for member in MEMBERS:
         assert NEW not in cluster.ssh(member, "ls -A /opt/pawl/etcd")
-    assert started(cluster) == before
+    assert start_times(cluster) == before
 
 
-def test_of_two_pawls_at_once_one_is_refused_wherever_it_runs(etcd_cluster: Cluster) -> None:
+def test_second_concurrent_run_is_rejected_on_any_runner(etcd_cluster: Cluster) -> None:
     first = etcd_cluster.operator_with_plan(1)
     run = PawlRun(first, hold=["before snapshot"])
     run.until_held()
@@ -106,16 +106,16 @@ def test_of_two_pawls_at_once_one_is_refused_wherever_it_runs(etcd_cluster: Clus
     assert twin.finish() == BUSY
     assert "is running for this cluster" in twin.why()
     elsewhere = etcd_cluster.elsewhere()
-    elsewhere.plan(*WAY_THERE)
-    before = started(etcd_cluster)
+    elsewhere.plan(*ETCD_UPGRADE)
+    before = start_times(etcd_cluster)
     assert "is working on this cluster" in elsewhere.run(ok=(BUSY,))
     run.kill()
     assert run.done("snapshot", "stop", "switch", "start") == []
-    assert started(etcd_cluster) == before
+    assert start_times(etcd_cluster) == before
 
 
-def test_root_may_log_in_as_well(etcd_cluster: Cluster) -> None:
-    """All other tests of the lab log in as a user with sudo."""
+def test_upgrade_works_with_a_root_login(etcd_cluster: Cluster) -> None:
+    """All other lab tests log in as a user with sudo."""
     data = yaml.safe_load(etcd_cluster.lab.dir.config.read_text())
     assert data["ssh"]["user"] != "root"
     etcd_cluster.operator_with_plan(1, ssh={"user": "root"}).run()
@@ -124,7 +124,7 @@ def test_root_may_log_in_as_well(etcd_cluster: Cluster) -> None:
 
 @contextlib.contextmanager
 def disk(kind: str, directory: Path) -> Iterator[tuple[Path, Callable[[], None]]]:
-    """A file system of its own at `directory`: (where it is, how to fix it after the fault)."""
+    """Mount a new file system at `directory`, and yield its path and a function that repairs it."""
     image = directory.with_suffix(".image")
     directory.mkdir()
 
@@ -142,8 +142,8 @@ def disk(kind: str, directory: Path) -> Iterator[tuple[Path, Callable[[], None]]
         if kind == "full":
             (directory / "filler").unlink()
         else:
-            # A machine that was raised meanwhile may hold the old file system in its own namespace,
-            # where it stays read-only: so its blocks go to another disk.
+            # A lab machine that started since may keep the old file system mounted read-only in its
+            # own namespace, so copy the blocks to a new image.
             unmount()
             shutil.copyfile(image.rename(image.with_suffix(".broken")), image)
             subprocess.run(["e2fsck", "-fy", str(image)], check=False, capture_output=True)
@@ -160,14 +160,14 @@ def disk(kind: str, directory: Path) -> Iterator[tuple[Path, Callable[[], None]]
         unmount()
 
 
-def fail(kind: str, directory: Path) -> None:
-    """Make the disk fail as disks do."""
+def break_disk(kind: str, directory: Path) -> None:
+    """Fill the file system or make it read-only."""
     if kind == "full":
         with contextlib.suppress(OSError), (directory / "filler").open("wb", buffering=0) as filler:
             while True:
                 filler.write(bytes(4096))
         return
-    # An error in its metadata makes ext4 read-only under everybody who writes.
+    # A metadata error makes ext4 remount itself read-only, even for open files.
     argv = ["findmnt", "-no", "SOURCE", str(directory)]
     device = subprocess.run(argv, check=True, capture_output=True, text=True).stdout.strip()
     Path("/sys/fs/ext4", Path(device).name, "trigger_fs_error").write_text("test")
@@ -181,10 +181,11 @@ def fail(kind: str, directory: Path) -> None:
     ],
     ids=["full", "read-only"],
 )
-def test_the_disk_of_the_journal_is(
+def test_run_recovers_from_a_journal_disk_failure(
     etcd_cluster: Cluster, tmp_path: Path, kind: str, sentence: str
 ) -> None:
-    """While a member is stopped: pawl starts it again, and goes on once the disk is fixed."""
+    """The disk fails while a member is stopped. pawl restarts the member, and resumes the run once
+    the disk is repaired."""
     cluster = etcd_cluster
     cluster.old_members(1)
     with disk(kind, tmp_path / "disk") as (where, fix):
@@ -192,7 +193,7 @@ def test_the_disk_of_the_journal_is(
         host = upgrade_order(pawl)[0]
         run = PawlRun(pawl, hold=[f"after stop {host}/"])
         run.until_held()
-        fail(kind, where)
+        break_disk(kind, where)
         run.go()
         assert run.finish() == 4, run.diagnostics()
         assert sentence in run.why(), run.why()
@@ -210,37 +211,40 @@ def test_the_disk_of_the_journal_is(
     assert cluster.etcd_versions()[host] == NEW
 
 
-def test_a_pawl_that_slept_for_a_minute_does_nothing_more(etcd_cluster: Cluster) -> None:
-    """SIGSTOP right before it stops a member; another takes over and lands; then SIGCONT."""
+def test_suspended_runner_is_fenced_after_a_takeover(etcd_cluster: Cluster) -> None:
+    """The runner gets SIGSTOP just before it stops a member, and SIGCONT after another runner has
+    completed the upgrade."""
     cluster = etcd_cluster
-    sleeper, before = cluster.operator_with_plan(1), started(cluster)
+    sleeper, before = cluster.operator_with_plan(1), start_times(cluster)
     run = PawlRun(sleeper, hold=["before stop etcd-"])
     held = run.until_held()
     run.process.send_signal(signal.SIGSTOP)
     slept = time.monotonic()
-    assert started(cluster) == before, "nothing is stopped yet"
+    assert start_times(cluster) == before, "nothing is stopped yet"
 
     other = cluster.elsewhere()
-    other.plan(*WAY_THERE)
+    other.plan(*ETCD_UPGRADE)
     eventually("the Lease expires", lambda: "is working on" not in other.run(ok=(0, 2)))
     assert set(cluster.etcd_versions().values()) == {NEW}
     time.sleep(max(0.0, slept + 60 - time.monotonic()))
 
-    before, done = started(cluster), len(run.done("stop", "switch", "start"))
+    before, done = start_times(cluster), len(run.done("stop", "switch", "start"))
     epochs = {m: cluster.ssh(m, "cat /var/lib/pawl/*.epoch") for m in MEMBERS}
     run.process.send_signal(signal.SIGCONT)
     run.go()
     assert run.finish() == BUSY, run.diagnostics()
-    # It is told by whom it asks first: the host, or the Lease.
+    # The message depends on whether the runner contacts the host or the Lease first.
     fenced = r"a newer pawl process has taken over this cluster|[Tt]his process must stop"
     assert re.search(fenced, run.why()), (held, run.why())
     assert len(run.done("stop", "switch", "start")) == done
-    assert started(cluster) == before
+    assert start_times(cluster) == before
     assert {m: cluster.ssh(m, "cat /var/lib/pawl/*.epoch") for m in MEMBERS} == epochs
 
 
-def test_the_journal_is_deleted(etcd_cluster: Cluster, tmp_path: Path) -> None:
-    """While a member is stopped: it is started as it was; whoever comes next makes a new plan."""
+def test_deleted_journal_fails_the_run_and_restarts_the_member(
+    etcd_cluster: Cluster, tmp_path: Path
+) -> None:
+    """The journal is deleted while a member is stopped. The next run needs a new plan."""
     cluster = etcd_cluster
     pawl = cluster.operator_with_plan(1, state=tmp_path / "state")
     host = upgrade_order(pawl)[0]
@@ -255,7 +259,7 @@ def test_the_journal_is_deleted(etcd_cluster: Cluster, tmp_path: Path) -> None:
     assert cluster.active(host, "etcd") == "active"
     pawl.digest = ""
     assert "nothing to run: no run is unfinished and no new plan is approved" in pawl.run(ok=(4,))
-    pawl.plan(*WAY_THERE)
+    pawl.plan(*ETCD_UPGRADE)
     assert upgrade_order(pawl)[0] == host
     run = start_when_lease_is_free(pawl)
     stop_after_upgrade_of(run, host)
@@ -264,11 +268,11 @@ def test_the_journal_is_deleted(etcd_cluster: Cluster, tmp_path: Path) -> None:
     assert cluster.etcd_versions()[host] == NEW
 
 
-def test_another_program_of_the_same_version_never_runs(etcd_cluster: Cluster) -> None:
-    """It lies in the version's directory, says the right version, and would work."""
+def test_modified_binary_of_the_same_version_never_runs(etcd_cluster: Cluster) -> None:
+    """The binary is in the version's directory, reports the right version and would work."""
     cluster = etcd_cluster
     run = PawlRun(cluster.operator_with_plan(1), hold=["before snapshot"])
-    run.until_held()  # the release lies on all members by now
+    run.until_held()  # The release is now staged on all members.
     run.kill()
     host = cluster.old_members(1)[-1]
     cluster.ssh(host, f"printf more >>/opt/pawl/etcd/{NEW}/etcd")
@@ -277,30 +281,30 @@ def test_another_program_of_the_same_version_never_runs(etcd_cluster: Cluster) -
     assert len({cluster.ssh(m, "sha256sum </proc/$(pidof etcd)/exe") for m in MEMBERS}) == 1
 
 
-def test_a_host_that_tells_a_clock_an_hour_off_is_refused(etcd_cluster: Cluster) -> None:
-    """The machines share this kernel's clock, so the host's `date` is made to tell another."""
+def test_plan_rejects_a_host_whose_clock_is_an_hour_off(etcd_cluster: Cluster) -> None:
+    """The lab machines share one kernel clock, so the test replaces the host's `date` command."""
     cluster = etcd_cluster
-    fake = "/usr/local/bin/date"  # stands in the path of every user
+    fake = "/usr/local/bin/date"  # On every user's PATH.
     script = "#!/bin/sh\nexec /usr/bin/date -d '+3600 seconds' \"$@\"\n"
     cluster.write("etcd-2", fake, script, "755")
     try:
-        refused = cluster.operator().retry_until(lambda d: d.returncode == 2, "plan", *WAY_THERE)
+        refused = cluster.operator().retry_until(lambda d: d.returncode == 2, "plan", *ETCD_UPGRADE)
         told = re.search(
             r"PAWL-H005 host etcd-2: has a clock offset of \+(\d+\.\d) s \(limit 1\.0 s\)\.",
             refused.stderr,
         )
         assert told, refused.stderr
-        # Exact to half of what the answer took.
+        # The offset is accurate to half of the round-trip time.
         assert float(told[1]) == pytest.approx(3600, abs=30)
         assert "Set up time synchronization" in refused.stderr
     finally:
         cluster.ssh("etcd-2", f"rm {fake}")
 
 
-def test_pawls_own_clock_jumps_forth_and_back_in_the_middle_of_a_swap(
+def test_runner_clock_jumps_forward_and_back_during_an_upgrade(
     etcd_cluster: Cluster,
 ) -> None:
-    """The machines' clocks stay; it is the operator's that is set."""
+    """Only the runner's clock changes. The hosts' clocks stay correct."""
     cluster = etcd_cluster
     pawl = cluster.operator_with_plan(1)
     host = upgrade_order(pawl)[0]
@@ -313,5 +317,5 @@ def test_pawls_own_clock_jumps_forth_and_back_in_the_middle_of_a_swap(
     run.go()
     stop_after_upgrade_of(run, host)
     stamps = [e["at"] for e in run.seen if "at" in e]
-    assert max(stamps) - min(stamps) > 7000, "the clock was set"
+    assert max(stamps) - min(stamps) > 7000, "the clock jumped"
     assert cluster.etcd_versions()[host] == NEW

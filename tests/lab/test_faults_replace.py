@@ -1,4 +1,4 @@
-"""etcd machines made anew on their kept disks: a whole roll, and a disk that is not there."""
+"""A rolling upgrade that replaces etcd machines and keeps their disks, with missing disks."""
 
 from __future__ import annotations
 
@@ -15,21 +15,21 @@ from support.lab.pawl_process import PawlRun
 
 
 async def claim(config: Path, host: str, epoch: int) -> None:
-    """What an operator of that epoch would do first on the host."""
+    """Claim the host as a runner with this epoch would."""
     async with open_session(config) as session:
         await session.hosts.claim(host, epoch)
 
 
-def another_disk(cluster: Cluster, host: str) -> Path:
-    """Attach an empty disk in place of the member's own, which is put aside; returns where."""
+def detach_disk(cluster: Cluster, host: str) -> Path:
+    """Move the member's disk aside so that it gets an empty one, and return the saved path."""
     disk = cluster.lab.machine(host).dir.disks / "etcd"
     aside = disk.with_name("etcd-aside")
     disk.rename(aside)
     return aside
 
 
-def own_disk(cluster: Cluster, host: str, aside: Path) -> None:
-    """What a person would do: power off, attach the right disk, power on."""
+def reattach_disk(cluster: Cluster, host: str, aside: Path) -> None:
+    """Power off the host, attach its original disk and power it on, as an operator would."""
     cluster.lab.power_off(host)
     disk = aside.with_name("etcd")
     disk.rename(disk.with_name("etcd-blank"))
@@ -38,10 +38,14 @@ def own_disk(cluster: Cluster, host: str, aside: Path) -> None:
     assert cluster.etcd_versions()[host] == NEW
 
 
-def test_a_whole_roll_by_replacement_in_which_disks_are_not_attached(etcd_cluster: Cluster) -> None:
-    """The first machine comes back with an empty disk, on which the unit does not start; the
-    second with an empty one on which it does. Both have their own again, and the same run lands.
-    Every new machine knows its operator before that one has claimed it."""
+def test_replacement_stops_on_a_missing_disk_and_resumes_after_reattaching(
+    etcd_cluster: Cluster,
+) -> None:
+    """The first machine gets an empty disk on which the unit does not start. The second gets an
+    empty disk on which it does. The same run completes after the original disks are attached.
+
+    Each new machine has the runner's epoch before the runner claims it.
+    """
     cluster = etcd_cluster
     cluster.etcd_all(OLD)
     before = cluster.members()
@@ -56,35 +60,35 @@ def test_a_whole_roll_by_replacement_in_which_disks_are_not_attached(etcd_cluste
         pawl, hold=[f"before replace-machine {first} ", f"after replace-machine {first} "]
     )
     run.until_held()
-    aside = another_disk(cluster, first)
+    aside = detach_disk(cluster, first)
     run.go()
     run.until_held()
     epoch = int(cluster.ssh(first, "cat /var/lib/pawl/*.epoch"))
-    assert epoch >= 1, "born with the epoch of its operator"
+    assert epoch >= 1, "the machine starts with the runner's epoch"
     with pytest.raises(Fenced, match=f"epoch {epoch - 1} is behind {epoch}"):
         asyncio.run(claim(pawl.config, first, epoch - 1))
     run.go()
     assert run.finish() == 4, run.diagnostics()
     assert f"etcd member {first} came back with an empty data disk" in run.why(), run.why()
     assert "The other members are serving. Attach the original disk" in run.why()
-    assert cluster.since(first, "etcd") == "0", "found before etcd was ever started there"
+    assert cluster.since(first, "etcd") == "0", "detected before etcd started"
     cluster.members(down={first})
     assert len(run.done("replace-machine")) == 1, "the old image was not tried on the same disk"
     assert cluster.etcdctl(second, "put", "quorum", "kept") == "OK"
-    own_disk(cluster, first, aside)
+    reattach_disk(cluster, first, aside)
 
     run = PawlRun(pawl, hold=[f"before replace-machine {second} "])
     run.until_held()
-    aside = another_disk(cluster, second)
+    aside = detach_disk(cluster, second)
     aside.with_name("etcd").mkdir(mode=0o700)
     (aside.with_name("etcd") / ".disk").touch()
     run.go()
     assert run.finish() == 4, run.diagnostics()
     assert f"etcd member {second} came back with a" in run.why(), run.why()
     assert "data disk. pawl stopped it" in run.why()
-    assert cluster.active(second, "etcd") in ("inactive", "failed"), "it may have panicked before"
+    assert cluster.active(second, "etcd") in ("inactive", "failed"), "etcd may have panicked first"
     cluster.members(down={second})
-    own_disk(cluster, second, aside)
+    reattach_disk(cluster, second, aside)
 
     run = PawlRun(pawl, "--no-probe")
     assert run.finish() == 0, run.diagnostics()

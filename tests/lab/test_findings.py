@@ -1,5 +1,4 @@
-"""What 1.37 breaks is found on a real cluster before the first step, each with its place; a clean
-cluster is planned without anybody's acknowledgement."""
+"""Planning finds and locates what 1.37 breaks in a real cluster, and a clean cluster passes."""
 
 from __future__ import annotations
 
@@ -67,7 +66,7 @@ HOOK = {
 
 
 def addon(version: str) -> dict[str, Any]:
-    """external-dns as far as an inventory sees it: no pod of it needs to run."""
+    """Return an external-dns Deployment without replicas, which is enough for the inventory."""
     labels = {"app": "external-dns"}
     image = f"registry.k8s.io/external-dns/external-dns:v{version}"
     return {
@@ -110,49 +109,51 @@ def api(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Iterator[httpx2.C
         yield client
 
 
-def asked(api: httpx2.Client, method: str, path: str, **more: Any) -> httpx2.Response:
-    """Asked again while the balancer has no server, or that no answer; what is made, or gone, by
-    then was so by a try whose answer was lost."""
+def send(api: httpx2.Client, method: str, path: str, **more: Any) -> httpx2.Response:
+    """Send a request, and retry while no API server responds.
+
+    409 for a POST and 404 for a DELETE count as success, because an earlier response may be lost.
+    """
     end = time.monotonic() + RECOVERY_TIMEOUT_SECONDS
     done = {"POST": (409,), "DELETE": (404,)}.get(method, ())
     while True:
-        said = ""
+        error_text = ""
         try:
-            answer = api.request(method, path, **more)
-            if answer.is_success or answer.status_code in done:
-                return answer
-            said = answer.text
-            assert answer.status_code >= 429, said
+            response = api.request(method, path, **more)
+            if response.is_success or response.status_code in done:
+                return response
+            error_text = response.text
+            assert response.status_code >= 429, error_text
         except httpx2.HTTPError as error:
-            said = str(error)
-        assert time.monotonic() < end, f"{method} {path}: {said}"
+            error_text = str(error)
+        assert time.monotonic() < end, f"{method} {path}: {error_text}"
         time.sleep(0.5)
 
 
-def on(lab: Lab, machine: str, command: str) -> None:
+def run_on(lab: Lab, machine: str, command: str) -> None:
     argv = ["ssh", "-i", str(lab.dir.ssh / "id_ed25519"), "-o", "BatchMode=yes"]
     argv += ["-o", f"UserKnownHostsFile={lab.dir.ssh / 'known_hosts'}", "-o", "LogLevel=ERROR"]
     argv += ["-o", "StrictHostKeyChecking=yes", f"root@{lab.machine(machine).address()}", "--"]
     argv += [f"sh -c {shlex.quote(command)}"]
     end = time.monotonic() + RECOVERY_TIMEOUT_SECONDS
     while (code := subprocess.run(argv, check=False).returncode) == 255 and time.monotonic() < end:
-        time.sleep(1)  # it took no connection
+        time.sleep(1)  # The SSH connection failed.
     assert code == 0, command
 
 
 def with_flag(lab: Lab, machine: str, component: str, flag: str) -> None:
-    """A person edits the flags file and restarts the component, on its present version."""
+    """Append a flag to the component's flags file, as an operator would."""
     file = f"/etc/kubernetes/{component}.env"
-    on(lab, machine, f"cp -n {file} {file}.before; sed -i 's|^FLAGS=.*|& {flag}|' {file}")
+    run_on(lab, machine, f"cp -n {file} {file}.before; sed -i 's|^FLAGS=.*|& {flag}|' {file}")
 
 
 def without_flags(lab: Lab, machine: str, component: str) -> None:
     file = f"/etc/kubernetes/{component}.env"
-    on(lab, machine, f"mv {file}.before {file}; systemctl restart {component}")
+    run_on(lab, machine, f"mv {file}.before {file}; systemctl restart {component}")
 
 
 def refused(pawl: Pawl, expected: Callable[[str], bool] = lambda reason: True) -> list[str]:
-    """The reasons, once everything could be read, and they are of the kind that is expected."""
+    """Return the plan's refusal reasons once all data is available and every reason is expected."""
     end = time.monotonic() + RECOVERY_TIMEOUT_SECONDS
     while True:
         reasons = list(pawl.json("plan", *TO, ok=(2, 3))["refused"])
@@ -162,18 +163,17 @@ def refused(pawl: Pawl, expected: Callable[[str], bool] = lambda reason: True) -
         time.sleep(1)
 
 
-def settled(pawl: Pawl) -> dict[str, Any]:
-    """The plan, once a restarted machine is well again: its API server, controllers that have lost
-    their Lease meanwhile, nodes and workloads."""
-    made = pawl.retry_until(lambda d: d.returncode == 0, "plan", *TO, "-o", "json")
-    return dict(json.loads(made.stdout))
+def wait_for_plan(pawl: Pawl) -> dict[str, Any]:
+    """Return the plan once the restarted components, nodes and workloads are healthy again."""
+    result = pawl.retry_until(lambda d: d.returncode == 0, "plan", *TO, "-o", "json")
+    return dict(json.loads(result.stdout))
 
 
-def test_a_clean_cluster_is_planned_and_nothing_blocks(lab: Lab, pawl: Pawl) -> None:
-    plan = settled(pawl)
+def test_clean_cluster_has_no_blockers(lab: Lab, pawl: Pawl) -> None:
+    plan = wait_for_plan(pawl)
     assert {f["severity"] for f in plan["findings"]} <= {"warning"}
     assert [f for f in plan["findings"] if f["code"][:6] in ("PAWL-S", "PAWL-K")] == []
-    # What this machine really has: an old containerd, and perhaps the first version of cgroups.
+    # The test host may have an old containerd and cgroup v1.
     in_use = {f["code"] for f in plan["findings"] if f["code"].startswith("PAWL-U")}
     assert in_use <= {"PAWL-U008", "PAWL-U009"}
     assert {j["verdict"] for j in plan["notes"]} == {"does not apply"}
@@ -188,30 +188,30 @@ def test_a_clean_cluster_is_planned_and_nothing_blocks(lab: Lab, pawl: Pawl) -> 
     assert plan["left_out"] == []
 
 
-def test_what_the_hop_breaks_is_found_before_the_first_step(
+def test_breaking_changes_are_found_before_the_first_step(
     lab: Lab, pawl: Pawl, api: httpx2.Client, tmp_path: Path
 ) -> None:
-    # A removed gate on an API server, which also serves APIs that go away.
+    # A removed feature gate on an API server that also serves APIs that will be removed.
     gates = "--feature-gates=SidecarContainers=true,GenericWorkload=true"
     served = "--runtime-config=networking.k8s.io/v1beta1=true,scheduling.k8s.io/v1alpha2=true"
     with_flag(lab, "cp-1", "kube-apiserver", gates)
     with_flag(lab, "cp-1", "kube-apiserver", served)
-    on(lab, "cp-1", "systemctl restart kube-apiserver")
+    run_on(lab, "cp-1", "systemctl restart kube-apiserver")
     # A removed flag on a kubelet.
     with_flag(lab, "worker-1", "kubelet", "--containerd=/run/containerd/containerd.sock")
-    on(lab, "worker-1", "systemctl restart kubelet")
-    asked(api, "GET", "/readyz")
-    # An object written at a version that goes away, and a client that calls it.
+    run_on(lab, "worker-1", "systemctl restart kubelet")
+    send(api, "GET", "/readyz")
+    # An object written with a removed API version, and a client that calls that version.
     apply = {"Content-Type": "application/apply-patch+yaml"}
     written = {"params": {"fieldManager": "ci"}, "content": json.dumps(OLD), "headers": apply}
-    asked(api, "PATCH", f"{CIDRS}/extra", **written)
-    asked(api, "GET", CIDRS, headers={"User-Agent": "velero-server/v1.9"})
-    # An object that lies in etcd in a version that the target cannot read.
-    asked(api, "POST", WORKLOADS, json=GANG)
-    # An add-on whose own project says that it does not work at the target.
-    asked(api, "POST", DEPLOYMENTS, json=addon("0.9.0"))
-    # A webhook that fails closed, and whose backend no pod stands behind.
-    asked(api, "POST", HOOKS, json=HOOK)
+    send(api, "PATCH", f"{CIDRS}/extra", **written)
+    send(api, "GET", CIDRS, headers={"User-Agent": "velero-server/v1.9"})
+    # An object stored in etcd in a version that the target cannot read.
+    send(api, "POST", WORKLOADS, json=GANG)
+    # An add-on that does not support the target, according to its own project.
+    send(api, "POST", DEPLOYMENTS, json=addon("0.9.0"))
+    # A webhook that fails closed and has no backend pods.
+    send(api, "POST", HOOKS, json=HOOK)
 
     reasons = refused(pawl)
     whole = "\n".join(reasons)
@@ -231,19 +231,19 @@ def test_what_the_hop_breaks_is_found_before_the_first_step(
     assert told("PAWL-S017", "etcd/workloads.scheduling.k8s.io", "default/gang"), whole
     assert told("PAWL-A001", "external-dns", "add-on to 0.10 before the Kubernetes upgrade"), whole
     assert told("PAWL-W004", "gate"), whole
-    # Nothing was begun, and every reason says what to do.
+    # No run was started.
     assert pawl.json("runs") == []
 
-    # A person fixes what can be fixed ...
-    asked(api, "DELETE", f"{HOOKS}/gate")
-    asked(api, "DELETE", f"{CIDRS.replace('v1beta1', 'v1')}/extra")
-    asked(api, "DELETE", f"{WORKLOADS}/gang")
-    asked(api, "PUT", f"{DEPLOYMENTS}/external-dns", json=addon("0.20.0"))
+    # Fix everything that can be fixed.
+    send(api, "DELETE", f"{HOOKS}/gate")
+    send(api, "DELETE", f"{CIDRS.replace('v1beta1', 'v1')}/extra")
+    send(api, "DELETE", f"{WORKLOADS}/gang")
+    send(api, "PUT", f"{DEPLOYMENTS}/external-dns", json=addon("0.20.0"))
     without_flags(lab, "cp-1", "kube-apiserver")
     without_flags(lab, "worker-1", "kubelet")
-    asked(api, "GET", "/readyz")
-    # ... and the audit log still knows of its clients (the one that wrote the object too), which
-    # are dealt with by name. That is all that is left when the restarted parts are well again.
+    send(api, "GET", "/readyz")
+    # Once the restarted components are healthy, only the clients in the audit log remain, including
+    # the one that wrote the object. These need a waiver.
     left = refused(pawl, lambda r: r.startswith("PAWL-S001") and "clients/" in r)
     assert any("velero-server/v1.9" in r for r in left), "\n".join(left)
     waivers = Path(lab.dir.config).parent / ".pawl-waivers.yaml"
@@ -251,7 +251,7 @@ def test_what_the_hop_breaks_is_found_before_the_first_step(
         "waivers:\n- {code: PAWL-S001, owner: ada, expires: 2099-01-31, reason: it is new now}\n"
     )
     try:
-        plan = settled(pawl)
+        plan = wait_for_plan(pawl)
     finally:
         waivers.unlink()
     waived = [f for f in plan["findings"] if f["waived"]]

@@ -1,10 +1,10 @@
-"""`lint --fix` never changes what runs, as real API servers see it.
+"""Checks with real API servers that `lint --fix` never changes the meaning of an object.
 
-An object that lint would fix is sent in its old apiVersion and in the new one to a server that has
-both, and each is read back in the new one: the two must be equal. The objects are those of
-fixtures/accepted_objects.yaml, with one field after the other left out, empty, zero or set.
+Each fixable object is sent with its old and its new apiVersion to a server that serves both, and is
+read back with the new one. The results must be equal. The objects come from
+fixtures/accepted_objects.yaml, with each field in turn omitted, empty, zero or set.
 
-Old releases are conda-forge's builds, which `tools/setup full` installs where there is micromamba.
+Old releases are conda-forge builds, which `tools/setup full` installs if micromamba is available.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from support.versioned_apiserver import api_server
 
 Object = dict[str, Any]
 Pair = tuple[Api, Api]
-"""An API, and the one that takes its place."""
+"""An API and its replacement."""
 
 OBJECTS = yaml.safe_load((FIXTURES / "accepted_objects.yaml").read_text())
 GATES = "--feature-gates=AllAlpha=true,AllBeta=true"
@@ -51,7 +51,7 @@ SERVERS = {
     "1.21.2": (GATES,),
     "1.17.5": (NO_HTTP, OFF_SINCE_1_16),
 }
-"""Release -> its flags. tools/setup names those that the lab does not have."""
+"""The flags for each release. tools/setup lists the releases that the lab does not provide."""
 NOT_SENT = {
     "node.k8s.io/v1alpha1 RuntimeClass": "each has spec.runtimeHandler, for which lint leaves it",
     "certificates.k8s.io/v1beta1 PodCertificateRequest": "only a kubelet makes one",
@@ -64,13 +64,13 @@ VALUES: dict[str, tuple[Any, ...]] = {
     "object": ({},),
 }
 NOW = re.compile(r'(?<="timeAdded": ")[^"]+')
-"""What a server fills in by its clock."""
+"""Matches timestamps that the server fills in."""
 NOT_VARIED = ("apiVersion", "kind", "metadata", "status", "template", "jobTemplate")
-"""Templates of pods and jobs have one type in all versions."""
+"""Pod and Job templates have the same type in all versions."""
 
 
 def pairs() -> Iterator[Pair]:
-    """Yield what lint may fix at all."""
+    """Yield every API pair that lint can fix."""
     for api, to in default_release_data().conversions:
         version, _, kind = api.rpartition("/")
         old = default_release_data().by_api[version, kind]
@@ -79,11 +79,13 @@ def pairs() -> Iterator[Pair]:
 
 
 def server_of(pair: Pair) -> str:
-    """Return the newest release that serves both, else one that does when it is asked to keep what
-    it has just removed; "" if there is none."""
+    """Return the newest release that serves both APIs, or "" if there is none.
+
+    Falls back to a release that can be configured to keep serving an API that it just removed.
+    """
     first = max(minor_sort_key(api.introduced or "1.0") for api in pair)
     removed = min(minor_sort_key(api.removed) for api in pair)
-    if removed == minor_sort_key("1.16"):  # which still had them behind a flag
+    if removed == minor_sort_key("1.16"):  # 1.17 can still enable these APIs with a flag.
         return "1.17.5"
     minors = {release: minor_sort_key(release.rpartition(".")[0]) for release in SERVERS}
     both = [release for release, minor in minors.items() if first <= minor < removed]
@@ -93,18 +95,18 @@ def server_of(pair: Pair) -> str:
 
 @contextmanager
 def served(release: str, at: Path) -> Iterator[httpx2.Client]:
-    program = Path(os.environ.get("OLD_API_SERVERS", ""), release)
+    binary = Path(os.environ.get("OLD_API_SERVERS", ""), release)
     if release in ("1.36.0", "1.37.0"):
-        program = binaries("kube-apiserver", release, at / "bin") / "kube-apiserver"
-    elif not program.exists():
+        binary = binaries("kube-apiserver", release, at / "bin") / "kube-apiserver"
+    elif not binary.exists():
         pytest.skip(f"no kube-apiserver {release}: `tools/setup full` needs micromamba for it")
     etcd = binaries("etcd", "3.5.33", at / "bin") / "etcd"
-    with api_server(program, etcd, at, *SERVERS[release]) as client:
+    with api_server(binary, etcd, at, *SERVERS[release]) as client:
         yield client
 
 
 class Server:
-    """Asks one API server what it makes of objects."""
+    """Sends objects to one API server and reads them back."""
 
     def __init__(self, client: httpx2.Client) -> None:
         self._client, self._numbers = client, count()
@@ -124,19 +126,21 @@ class Server:
         return f"/apis/{api.api_version}{within}/{found['name']}"
 
     def made(self, body: Object, sent: Api, read: Api) -> Object | None:
-        """Return what comes of an object that is `sent` in one version and `read` in another, or
-        the answer to a review; None if it is refused."""
-        whole = {**body, "apiVersion": sent.api_version, "kind": sent.kind}
+        """Create an object with the `sent` version and read it back with the `read` version.
+
+        For a review, return its status. Return None if the server rejects the object.
+        """
+        full = {**body, "apiVersion": sent.api_version, "kind": sent.kind}
         if sent.what != "review":
-            whole["metadata"] = {"name": f"o{next(self._numbers)}", **body.get("metadata", {})}
-        answer = self._client.post(self._place(sent), json=whole)
-        if answer.status_code in (400, 403, 422):
+            full["metadata"] = {"name": f"o{next(self._numbers)}", **body.get("metadata", {})}
+        response = self._client.post(self._place(sent), json=full)
+        if response.status_code in (400, 403, 422):
             return None
-        answer.raise_for_status()
+        response.raise_for_status()
         if sent.what == "review":
-            told = answer.json()["status"].items()  # rules come in any order
-            return {k: sorted(map(str, v)) if isinstance(v, list) else v for k, v in told}
-        place = f"{self._place(read)}/{whole['metadata']['name']}"
+            status = response.json()["status"].items()  # Rules are returned in any order.
+            return {k: sorted(map(str, v)) if isinstance(v, list) else v for k, v in status}
+        place = f"{self._place(read)}/{full['metadata']['name']}"
         kept = json.loads(NOW.sub("", json.dumps(self._got(place))))
         self._client.delete(place).raise_for_status()
         kept["metadata"] = {name: kept["metadata"].get(name) for name in ("labels", "annotations")}
@@ -150,7 +154,8 @@ class Server:
                 yield from self._varied(body, schema, deeper=2)
 
     def _varied(self, value: Any, schema: Object, deeper: int) -> Iterator[Any]:
-        """`deeper`: levels of fields that are tried below those that the object has."""
+        """Yield variants of the value, going `deeper` levels below the fields that it already
+        has."""
         schema = self._types.get(schema.get("$ref", "").rpartition("/")[2], schema)
         if value is None:
             yield from VALUES.get(schema.get("type", "object"), ())
@@ -187,7 +192,7 @@ def objects(server: Server, old: Api, new: Api) -> list[Object]:
 
 
 @pytest.mark.parametrize("release", SERVERS)
-def test_what_lint_fixes_is_the_same_afterwards(release: str, tmp_path: Path) -> None:
+def test_fixed_objects_are_equivalent_to_the_originals(release: str, tmp_path: Path) -> None:
     changed: list[str] = []
     mine = [pair for pair in pairs() if server_of(pair) == release]
     assert mine
@@ -204,8 +209,8 @@ def test_what_lint_fixes_is_the_same_afterwards(release: str, tmp_path: Path) ->
     assert not changed, "\n".join(changed)
 
 
-def test_a_server_tells_the_budget_that_would_select_every_pod(tmp_path: Path) -> None:
-    """So the comparison can fail: lint once fixed this object."""
+def test_comparison_detects_a_pdb_that_would_select_every_pod(tmp_path: Path) -> None:
+    """Proves that the comparison can fail. lint once fixed this object."""
     old, new = (
         default_release_data().by_api[f"policy/{v}", "PodDisruptionBudget"]
         for v in ("v1beta1", "v1")
@@ -220,7 +225,7 @@ def test_a_server_tells_the_budget_that_would_select_every_pod(tmp_path: Path) -
     assert not fixed(body, old, new)
 
 
-def test_all_pairs_have_a_server_but_those_that_are_compared_in_two_steps() -> None:
-    """v1beta1 is compared with v1beta2, and that with both later ones."""
+def test_every_pair_has_a_server_or_is_compared_in_two_steps() -> None:
+    """v1beta1 is compared with v1beta2, and v1beta2 with both later versions."""
     without = {(old.api_version, new.version) for old, new in pairs() if not server_of((old, new))}
     assert without == {("flowcontrol.apiserver.k8s.io/v1beta1", to) for to in ("v1beta3", "v1")}

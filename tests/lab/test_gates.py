@@ -1,7 +1,8 @@
-"""Real runs over real nodes, judged by the lab's own Prometheus: a fault on a new node alone is
-found and the way back is taken; a quiet run with its packs raises no alarm, and lands.
+"""Metric checks in real runs, using the lab's Prometheus.
 
-The numbers are small so that it takes minutes: a reading each second, rates over three.
+A fault on only the new node triggers a rollback, and a healthy run with verification packs
+completes without alerts. To keep the tests short, scrapes take place every second and rates use
+three seconds.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ PORT = 30090
 WORKERS = ("worker-1", "worker-2")
 RULES = FIXTURES / "rules"
 TAIL = 20
-"""Seconds in which alerts of a machine stay silenced after the work on it."""
+"""Seconds that a host's alerts stay silenced after its upgrade."""
 PACK = """\
 pack: shop
 checks:
@@ -46,18 +47,18 @@ pytestmark = pytest.mark.alone
 
 @pytest.fixture(scope="module")
 def lab(lab_maker: Callable[..., Lab]) -> Lab:
-    """Control plane at the new minor, two workers at the old one, Prometheus at one second."""
-    made = lab_maker("gates", start=False)
-    made.up(wanted(made.name, NEW, "3.6", workers=0, scrape=1.0))
+    """Create a lab with a new control plane, two old workers and a one-second scrape interval."""
+    cluster = lab_maker("gates", start=False)
+    cluster.up(wanted(cluster.name, NEW, "3.6", workers=0, scrape=1.0))
     with ThreadPoolExecutor() as pool:
-        for done in [
-            pool.submit(made.add, name, "worker", versions={"kubernetes": OLD})  # type: ignore[arg-type]
+        for future in [
+            pool.submit(cluster.add, name, "worker", versions={"kubernetes": OLD})  # type: ignore[arg-type]
             for name in WORKERS
         ]:
-            done.result()
-    made.up()
-    prober = Prober(made.spec, made.pki)
-    balancer = str(made.spec.network.load_balancer)
+            future.result()
+    cluster.up()
+    prober = Prober(cluster.spec, cluster.pki)
+    balancer = str(cluster.spec.network.load_balancer)
     try:
         for item in edge():
             prober.request(balancer, "PATCH", workloads.api_path(item) + "?fieldManager=t", item)
@@ -72,12 +73,14 @@ def lab(lab_maker: Callable[..., Lab]) -> Lab:
         wait("all of it to be measured", lambda: not prober.unscraped_targets(), 30)
     finally:
         prober.close()
-    return made
+    return cluster
 
 
 def edge() -> list[workloads.Object]:
-    """A pod on each node, as ingress controllers are: it stays when its node is drained. Each
-    node's port leads to the node's own pod."""
+    """Return a DaemonSet that stays during a drain, like an ingress controller, and its Service.
+
+    Each node's port routes only to the pod on that node.
+    """
     labels = {"app": "edge"}
     container = {
         "name": "edge", "image": "pawl.lab/web:1", "imagePullPolicy": "Never",
@@ -114,12 +117,12 @@ def at(lab: Lab, worker: str) -> str:
 
 @pytest.fixture(scope="module")
 def traffic(lab: Lab) -> Iterator[None]:
-    """Some twenty requests a second for each node's pod."""
-    over = threading.Event()
+    """Send about 20 requests per second to each node's pod."""
+    stop = threading.Event()
 
     def send(worker: str) -> None:
         with httpx2.Client(timeout=2, trust_env=False) as client:
-            while not over.wait(0.05):
+            while not stop.wait(0.05):
                 try:
                     client.get(at(lab, worker))
                 except httpx2.HTTPError:
@@ -129,21 +132,23 @@ def traffic(lab: Lab) -> Iterator[None]:
     for thread in threads:
         thread.start()
     yield
-    over.set()
+    stop.set()
     for thread in threads:
         thread.join(10)
 
 
 def fault(lab: Lab, worker: str, errors: float) -> None:
-    answer = httpx2.post(f"{at(lab, worker)}/fault?errors={errors}", timeout=5, trust_env=False)
-    assert answer.json()["errors"] == errors
+    response = httpx2.post(f"{at(lab, worker)}/fault?errors={errors}", timeout=5, trust_env=False)
+    assert response.json()["errors"] == errors
 
 
 @pytest.fixture
 def settings(lab: Lab) -> Callable[..., Pawl]:
-    """pawl over the lab with other policies. Gates that tell how busy the machine under the lab is
-    are left out: it runs a cluster on two cores. So are those over cAdvisor: its samples are 10 to
-    20 s apart, and a rate over three seconds has data on one node or another by chance."""
+    """Return a factory that configures pawl for the lab with a different policy.
+
+    Checks that reflect the load of the two-core test host are disabled. So are the cAdvisor checks,
+    whose samples are 10 to 20 s apart and rarely fall into a three-second rate window.
+    """
 
     def change(on_fail: str, soak: float, patience: float, *packs: Path) -> Pawl:
         config = yaml.safe_load(lab.dir.config.read_text())
@@ -184,10 +189,10 @@ def report(pawl: Pawl, run: str, out: Path) -> tuple[str, dict[str, Any]]:
 
 
 @pytest.mark.usefixtures("traffic")
-def test_a_fault_on_a_new_node_alone_takes_it_back(
+def test_fault_on_a_new_node_triggers_a_rollback(
     lab: Lab, settings: Callable[..., Pawl], tmp_path: Path
 ) -> None:
-    # Longer than the warm-up: before it nothing is measured on the new node, and nothing held.
+    # The soak must outlast the warm-up, during which the new node is not measured.
     pawl = settings("roll-back-nodes", 45, 120)
     pawl.plan("--to", NEW, "--only", "nodes")
     run = PawlRun(pawl, "--no-probe")
@@ -202,7 +207,7 @@ def test_a_fault_on_a_new_node_alone_takes_it_back(
     why = str(pauses[0]["why"])
     assert why.startswith("A metric check failed: http 5xx of pawl-lab/DaemonSet/edge"), why
     assert "A rollback is available" in why
-    assert not [e for e in run.seen if swapped("worker-2")(e)], "it went on"
+    assert not [e for e in run.seen if swapped("worker-2")(e)], "the run continued"
     assert kubelets(pawl) == dict.fromkeys(WORKERS, OLD), run.diagnostics()
     page, data = report(pawl, str(pauses[0]["run"]), tmp_path)
     failed = [r for r in data["gates"]["readings"] if r["verdict"] == "fail"]
@@ -213,7 +218,7 @@ def test_a_fault_on_a_new_node_alone_takes_it_back(
 
 
 @pytest.mark.usefixtures("traffic")
-def test_a_quiet_run_with_its_packs_raises_no_alarm_and_lands(
+def test_healthy_run_with_packs_completes_without_alerts(
     lab: Lab, settings: Callable[..., Pawl]
 ) -> None:
     packs = lab.dir.path / "packs"
@@ -257,15 +262,15 @@ def test_a_quiet_run_with_its_packs_raises_no_alarm_and_lands(
 
 
 def silences(lab: Lab, run: str, state: str) -> set[str]:
-    """The workers whose alerts are silenced on behalf of the run, in the lab's Alertmanager."""
+    """Return the workers for which the run has silences in this state in Alertmanager."""
     context = ssl.create_default_context(cafile=str(lab.dir.pki / "ca.crt"))
     pair = lab.dir.pki / "pawl-metrics-client"
     context.load_cert_chain(f"{pair}.crt", f"{pair}.key")
     url = yaml.safe_load(lab.dir.config.read_text())["metrics"]["alertmanager"]
-    answer = httpx2.get(f"{url}/api/v2/silences", verify=context, trust_env=False)
+    response = httpx2.get(f"{url}/api/v2/silences", verify=context, trust_env=False)
     return {
         worker
-        for silence in answer.raise_for_status().json()
+        for silence in response.raise_for_status().json()
         if silence["createdBy"] == f"pawl:{run}" and silence["status"]["state"] == state
         for matcher in silence["matchers"]
         for worker in WORKERS

@@ -1,4 +1,4 @@
-"""`pawl init` on real clusters: what it finds out by itself is what the lab knows of them."""
+"""`pawl init` on real clusters discovers the same configuration that the lab generated."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pawl.lab.cluster import Lab
 from support.lab.discovery import found, pawl
 
 
-def agrees(lab: Lab, at: Path) -> None:
+def assert_init_matches_lab(lab: Lab, at: Path) -> None:
     known, written = found(lab, at)
     assert {(h["name"], h["address"], frozenset(h["roles"])) for h in written["hosts"]} == {
         (h.name, h.address, frozenset(h.roles)) for h in known.hosts
@@ -20,11 +20,11 @@ def agrees(lab: Lab, at: Path) -> None:
     assert "complete" in pawl(at, "status")
 
 
-def test_machines_of_units(small_lab: Lab, tmp_path: Path) -> None:
-    agrees(small_lab, tmp_path)
+def test_init_discovers_a_systemd_cluster(small_lab: Lab, tmp_path: Path) -> None:
+    assert_init_matches_lab(small_lab, tmp_path)
 
 
-def test_a_cluster_that_kubeadm_made(kubeadm_lab: Lab, tmp_path: Path) -> None:
-    agrees(kubeadm_lab, tmp_path)
-    # No flag names it, and `kubeadm upgrade` asks the API with it.
+def test_init_discovers_a_kubeadm_cluster(kubeadm_lab: Lab, tmp_path: Path) -> None:
+    assert_init_matches_lab(kubeadm_lab, tmp_path)
+    # No flag refers to this file, but `kubeadm upgrade` uses it to reach the API server.
     assert "/etc/kubernetes/admin.conf" in pawl(tmp_path, "status", "-o", "json")

@@ -1,6 +1,6 @@
-"""`pawl inventory` and `pawl watch` against real API servers: RBAC, a Deployment, a Helm release.
+"""`pawl inventory` and `pawl watch` against real API servers with RBAC, Deployments and Helm.
 
-The commands run as processes, over the API and SSH, as a person or a service manager starts them.
+The commands run as separate processes and use the API and SSH, as they do in production.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ metadata:
 
 
 def helm_release(secret_value: str) -> dict[str, Any]:
-    """What Helm 3 stores, with a value that must never come out again."""
+    """Return a Helm 3 release Secret with a value that must never appear in any output."""
     release = {
         "name": "operator",
         "namespace": "web",
@@ -149,14 +149,14 @@ def populate(cluster: Rig) -> None:
 
 
 def token(cluster: Rig) -> str:
-    """A token of the operator's service account, by the API itself."""
-    asked = {"apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest", "spec": {}}
+    """Request a token for the operator's service account."""
+    request = {"apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest", "spec": {}}
     path = "/api/v1/namespaces/web/serviceaccounts/operator/token"
-    return str(cluster.call("POST", path, asked)["status"]["token"])
+    return str(cluster.call("POST", path, request)["status"]["token"])
 
 
 def call_as_operator(cluster: Rig) -> None:
-    """One real call by the service account, which the audit log then holds."""
+    """Make one API call as the service account, so that it appears in the audit log."""
     request = urllib.request.Request(
         f"https://127.0.0.1:{cluster.port}/apis/example.com/v1/widgets",
         headers={"Authorization": f"Bearer {token(cluster)}", "User-Agent": "widget-operator/1.4"},
@@ -167,7 +167,7 @@ def call_as_operator(cluster: Rig) -> None:
         try:
             with urllib.request.urlopen(request, context=context, timeout=60):
                 return
-        except urllib.error.HTTPError as error:  # the CRD's storage is still being made
+        except urllib.error.HTTPError as error:  # The CRD's storage is still initializing.
             if error.code not in (404, 429) or time.monotonic() > end:
                 raise
             time.sleep(0.2)
@@ -175,10 +175,10 @@ def call_as_operator(cluster: Rig) -> None:
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Rig]:
-    with rig(tmp_path_factory.mktemp("inventory")) as made:
-        populate(made)
-        call_as_operator(made)
-        yield made
+    with rig(tmp_path_factory.mktemp("inventory")) as instance:
+        populate(instance)
+        call_as_operator(instance)
+        yield instance
 
 
 def pawl(cluster: Rig, *argv: str) -> subprocess.CompletedProcess[str]:
@@ -189,15 +189,15 @@ def pawl(cluster: Rig, *argv: str) -> subprocess.CompletedProcess[str]:
     )  # fmt: skip
 
 
-def test_the_inventory_of_a_real_cluster(cluster: Rig) -> None:
+def test_inventory_of_a_real_cluster(cluster: Rig) -> None:
     done = pawl(cluster, "inventory", "--to", "1.37", "-o", "json", "--config", "pawl.yaml")
     assert done.stdout, done.stderr
-    assert "hunter2" not in done.stdout + done.stderr, "no value of a release ever comes out"
+    assert "hunter2" not in done.stdout + done.stderr, "release values must never be printed"
     found = json.loads(done.stdout)
     assert found["server"] == "1.36.0"
     assert found["path"] == ["1.36", "1.37"]
     clients = {c["name"]: c for c in found["clients"]}
-    assert set(clients) == {"operator", "cert-manager", "coredns"}, "shop has no grant"
+    assert set(clients) == {"operator", "cert-manager", "coredns"}, "shop has no RBAC grant"
 
     operator = clients["operator"]
     assert operator["seen"] == ["rbac", "audit"]
@@ -222,7 +222,7 @@ def test_the_inventory_of_a_real_cluster(cluster: Rig) -> None:
     assert unread == []
 
 
-def test_the_api_alone_is_enough_and_a_poor_user_is_told_what_is_missing(cluster: Rig) -> None:
+def test_inventory_works_with_a_kubeconfig_and_reports_missing_permissions(cluster: Rig) -> None:
     whole = pawl(cluster, "inventory", "--to", "1.37", "-o", "csv",
                  "--kubeconfig", str(cluster.kubeconfig()))  # fmt: skip
     assert "widget-operator 0.4.0" in whole.stdout, whole.stderr
@@ -244,8 +244,8 @@ def receivers(cluster: Rig) -> Iterator[tuple[Mailbox, Posts]]:
         yield box, posts
 
 
-def watched(cluster: Rig, box: Mailbox, posts: Posts, name: str) -> Path:
-    """pawl.yaml with notifiers, its own state, and secrets in files."""
+def watch_config(cluster: Rig, box: Mailbox, posts: Posts, name: str) -> Path:
+    """Write a pawl.yaml with notifiers, its own state directory and secrets in files."""
     d = cluster.directory
     settings = yaml.safe_load((d / "pawl.yaml").read_text())
     for file, text in (("hook", f"{posts.url}/T0P"), ("password", "s3cret")):
@@ -273,11 +273,11 @@ def watched(cluster: Rig, box: Mailbox, posts: Posts, name: str) -> Path:
     return path
 
 
-def test_each_owner_is_told_once_by_mail_and_webhook(
+def test_each_owner_is_notified_once_by_email_and_webhook(
     cluster: Rig, receivers: tuple[Mailbox, Posts]
 ) -> None:
     box, posts = receivers
-    config = watched(cluster, box, posts, "once")
+    config = watch_config(cluster, box, posts, "once")
     dry = pawl(cluster, "watch", "--once", "--dry-run", "--config", str(config))
     assert "To: mail web@example.com" in dry.stdout, dry.stderr
     assert (box.mails, posts.received) == ([], [])
@@ -291,7 +291,7 @@ def test_each_owner_is_told_once_by_mail_and_webhook(
     assert recipients == ["web@example.com"]
     assert "Helm release web/operator" in message.get_content()
     assert "2027-01-31" in message["Subject"]
-    assert len(posts.received) == 2, "refused once, then accepted, then never again"
+    assert len(posts.received) == 2, "one failure, one retry and no repeats"
     assert posts.received[0][1]["Idempotency-Key"] == posts.received[1][1]["Idempotency-Key"]
     assert "cert/cert-manager" in posts.received[1][2]["text"]
     history = cluster.directory / "state-once" / "watch.db"
@@ -306,10 +306,10 @@ def test_each_owner_is_told_once_by_mail_and_webhook(
     assert told["Helm release web/operator"] == ["mail web@example.com"]
 
 
-def test_as_a_service_it_serves_metrics_and_stops_at_sigterm(
+def test_watch_service_serves_metrics_and_stops_on_sigterm(
     cluster: Rig, receivers: tuple[Mailbox, Posts]
 ) -> None:
-    config = watched(cluster, *receivers, "service")
+    config = watch_config(cluster, *receivers, "service")
     listen = yaml.safe_load(config.read_text())["watch"]["listen"]
     log = (cluster.directory / "watch.log").open("w+")
     process = subprocess.Popen(

@@ -1,6 +1,6 @@
-"""The shipped tables against the real programs of a lab: what is served, which flags are taken.
+"""Compares the built-in release data with the APIs and flags of real binaries in a lab.
 
-The tables are derived from source; here the unmodified binaries are asked.
+The data is derived from source code, so these tests check it against the unmodified binaries.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ def lab(lab_maker: LabMaker) -> Lab:
 
 
 def client(lab: Lab, scratch: Path) -> httpx2.Client:
-    """An administrator's client, from the lab's kubeconfig."""
+    """Return an admin client from the lab's kubeconfig."""
     config = yaml.safe_load(Path(lab.dir.path, "admin.kubeconfig").read_text())
     cluster, user = config["clusters"][0]["cluster"], config["users"][0]["user"]
     pair = scratch / "admin.pem"
@@ -50,7 +50,7 @@ def client(lab: Lab, scratch: Path) -> httpx2.Client:
 
 
 def help_of(lab: Lab, machine: str, component: str) -> set[str]:
-    """The flags that a component's own --help names."""
+    """Return the flags that the component's --help lists."""
     argv = ["ssh", "-i", str(lab.dir.ssh / "id_ed25519"), "-o", "BatchMode=yes"]
     argv += ["-o", f"UserKnownHostsFile={lab.dir.ssh / 'known_hosts'}", "-o", "LogLevel=ERROR"]
     argv += ["-o", "StrictHostKeyChecking=yes", f"root@{lab.machine(machine).address()}", "--"]
@@ -58,7 +58,8 @@ def help_of(lab: Lab, machine: str, component: str) -> set[str]:
     end = time.monotonic() + RECOVERY_TIMEOUT_SECONDS
     while True:
         done = subprocess.run(argv, capture_output=True, text=True, check=False)
-        if done.returncode != 255 or time.monotonic() > end:  # else it took no connection
+        # 255 means that SSH could not connect.
+        if done.returncode != 255 or time.monotonic() > end:
             break
         time.sleep(1)
     found = set(
@@ -68,12 +69,12 @@ def help_of(lab: Lab, machine: str, component: str) -> set[str]:
     return found
 
 
-def test_what_is_on_by_default_is_what_the_api_server_serves(lab: Lab, tmp_path: Path) -> None:
+def test_default_apis_match_what_the_api_server_serves(lab: Lab, tmp_path: Path) -> None:
     live: set[tuple[str, str]] = set()
     with client(lab, tmp_path) as api:
 
         def get(path: str) -> Any:
-            """Asked again while the balancer has no server that is ready."""
+            """Retry while the load balancer has no ready API server."""
             end = time.monotonic() + RECOVERY_TIMEOUT_SECONDS
             while True:
                 try:

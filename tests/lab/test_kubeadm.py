@@ -1,4 +1,4 @@
-"""A cluster that kubeadm made: real nodes, static pods, packages and images."""
+"""Upgrades of a real kubeadm cluster with static pods, packages and images."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def test_nodes_are_ready_and_the_control_plane_runs_as_static_pods(kubeadm_lab: 
     assert {c["metadata"]["name"] for c in running} >= STATIC
 
 
-def test_the_next_minor_is_installed_and_pulled_as_on_any_host(kubeadm_lab: Lab) -> None:
+def test_next_minor_version_is_available_from_the_lab_mirror(kubeadm_lab: Lab) -> None:
     listed = "/etc/apt/sources.list.d/kubernetes.list"
     held = {"cri-tools", "kubeadm", "kubectl", "kubelet"}
     assert set(ssh(kubeadm_lab, "worker-1", "apt-mark", "showhold").split()) == held
@@ -164,12 +164,10 @@ spec:
         volumeMounts: [{{name: conf, mountPath: /conf}}]
         readinessProbe: {{httpGet: {{path: /health, port: 8080}}, periodSeconds: 1}}
 """
-"""Stands for a CNI: a DaemonSet of which the lab's registry has two releases."""
+"""A DaemonSet that represents a CNI plugin. The lab's registry has two releases of its image."""
 
 
-def test_an_add_on_of_pawl_yaml_is_upgraded_and_taken_back(
-    kubeadm_lab: Lab, tmp_path: Path
-) -> None:
+def test_configured_add_on_is_upgraded_and_rolled_back(kubeadm_lab: Lab, tmp_path: Path) -> None:
     cluster = Cluster(kubeadm_lab, tmp_path)
     old, new = (
         default_tags(binaries("kubeadm", v, tmp_path / v) / "kubeadm", v)["coredns/coredns"][1:]
@@ -198,21 +196,21 @@ def test_an_add_on_of_pawl_yaml_is_upgraded_and_taken_back(
 
 
 HEALTH = {"kind": "health", "host": "", "detection_time": 4}
-"""The lab's API servers serve for 5 s after they were told to stop."""
+"""The lab's API servers keep serving for 5 s after SIGTERM."""
 HAPROXY = "/etc/haproxy/haproxy.cfg"
 STRICT = (
     "sed -i.before -e '/option redispatch/d' -e 's/retries 3/retries 0/' "
     "-e 's/inter 500ms fastinter 250ms downinter 500ms rise 1 fall 2/inter 1s rise 1 fall 3/' "
     f"{HAPROXY} && grep -q 'inter 1s rise 1 fall 3' {HAPROXY} && systemctl restart haproxy"
 )
-"""A cloud's balancer sends a connection to one server, and to no other one if that refuses it. This
-one has noticed after three checks that a server is not ready."""
+"""Makes HAProxy behave like a cloud load balancer. It does not retry a refused connection on
+another server, and it needs three failed checks to remove a server."""
 
 
-def test_no_request_fails_behind_a_balancer_that_only_asks_readyz(
+def test_no_request_fails_behind_a_load_balancer_that_only_checks_readyz(
     kubeadm_lab: Lab, tmp_path: Path
 ) -> None:
-    """The run stops before the finish: the API servers are new, and emulate the old minor."""
+    """The run stops before finalization, so the new API servers emulate the old minor version."""
     cluster = Cluster(kubeadm_lab, tmp_path)
     cluster.ssh("lb", STRICT)
     try:
@@ -237,11 +235,9 @@ def test_no_request_fails_behind_a_balancer_that_only_asks_readyz(
         cluster.ssh("lb", f"mv {HAPROXY}.before {HAPROXY} && systemctl restart haproxy")
 
 
-def test_a_whole_upgrade_that_is_killed_midway_loses_nothing(
-    kubeadm_lab: Lab, tmp_path: Path
-) -> None:
-    """It takes up the API servers as the test before has left them. Then the workers and the
-    add-ons go back, and forward again on new machines. Two hosts have no crictl."""
+def test_full_upgrade_that_is_killed_midway_loses_nothing(kubeadm_lab: Lab, tmp_path: Path) -> None:
+    """Continues from the API servers that the previous test left. The workers and add-ons are then
+    rolled back, and upgraded again on new machines. Two hosts have no crictl."""
     two_left = {"limits": {"min_api_servers": 2}}
     cluster = Cluster(kubeadm_lab, tmp_path)
     pawl = cluster.operator(policy=two_left, probes=PROBES)
@@ -265,6 +261,6 @@ def test_a_whole_upgrade_that_is_killed_midway_loses_nothing(
 
 
 def workers(pawl: Pawl) -> dict[str, str]:
-    """Return the kubelet of each worker."""
+    """Return the kubelet version of each worker."""
     nodes = pawl.complete_status()["nodes"]
     return {n["name"]: n["kubelet"] for n in nodes if n["name"].startswith("worker-")}

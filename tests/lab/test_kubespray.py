@@ -1,5 +1,4 @@
-"""A cluster as kubespray has it, from nothing to the next minor: `pawl init`, plans, runs,
-and the way back of a static pod."""
+"""`pawl init`, an upgrade to the next minor version and a rollback on a kubespray layout."""
 
 from __future__ import annotations
 
@@ -19,12 +18,12 @@ MANIFEST = "/etc/kubernetes/manifests/kube-apiserver.yaml"
 
 
 def api_server(pawl: Pawl) -> tuple[str, str]:
-    """Return the release of the only API server, and the minor as which it acts."""
+    """Return the version and the emulation version of the only API server."""
     (server,) = pawl.complete_status()["api_servers"]
     return server["version"], server["emulation_version"]
 
 
-def test_etcd_and_a_control_plane_are_upgraded(kubespray_lab: Lab, tmp_path: Path) -> None:
+def test_etcd_and_the_control_plane_are_upgraded(kubespray_lab: Lab, tmp_path: Path) -> None:
     known, written = found(kubespray_lab, tmp_path)
     layout = msgspec.convert(written["layout"], LayoutConfig)
     assert (layout.kind, layout.programs) == ("kubeadm", PROGRAMS)
@@ -48,4 +47,4 @@ def test_etcd_and_a_control_plane_are_upgraded(kubespray_lab: Lab, tmp_path: Pat
     assert {m["version"] for m in pawl.complete_status()["members"]} == {"3.6.14"}
     assert api_server(pawl) == ("1.37.0", "1.37")
     kept = ssh(kubespray_lab, "cp-1", "/opt/pawl/etcd/3.6.8/etcd", "--version")
-    assert "3.6.8" in kept, "the way back"
+    assert "3.6.8" in kept, "the old binary is kept for a rollback"

@@ -1,4 +1,4 @@
-"""The lab itself: raised, fixed, its machines replaced and broken, taken down without a trace."""
+"""Creating, repairing and destroying a lab, and replacing and breaking its machines."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ ETCDCTL = (
 
 
 def serves(lab: Lab, machine: str) -> None:
-    """Wait until the machine does what its role is for."""
+    """Wait until the machine serves its role."""
     prober = Prober(lab.spec, lab.pki)
     try:
         spec = lab.machine(machine).dir.read()
@@ -36,22 +36,22 @@ def serves(lab: Lab, machine: str) -> None:
 
 
 def page(url: str) -> dict[str, str]:
-    """What a workload answers, once its balancer has somebody for it."""
+    """Return a workload's response once the load balancer has a backend for it."""
     found: list[dict[str, str]] = []
 
-    def answered() -> bool:
+    def responded() -> bool:
         try:
             found.append(httpx2.get(url, timeout=30).raise_for_status().json())
         except (httpx2.HTTPError, ValueError) as error:
             raise NotReady(str(error)) from error
         return True
 
-    wait(f"an answer at {url}", answered)
+    wait(f"an answer at {url}", responded)
     return found[0]
 
 
 def traces(name: str) -> list[str]:
-    """Everything on this machine that still belongs to the lab."""
+    """Return the resources on this host that still belong to the lab."""
     found = [f"namespace {n}" for n in network.netns_of(name)]
     found += [f"process {pid}" for pid in cgroups.pids(name)]
     found += [str(g) for h in cgroups.hierarchies() if (g := h / "pawl" / name).exists()]
@@ -74,16 +74,16 @@ def test_every_machine_and_workload_serves(small_lab: Lab) -> None:
         assert page(f"http://{small_lab.spec.network.load_balancer}:{port}/")["pod"]
 
 
-def test_a_machine_sees_neither_keys_of_the_lab_nor_the_hosts_home(small_lab: Lab) -> None:
+def test_machine_cannot_see_the_lab_keys_or_the_host_home_directory(small_lab: Lab) -> None:
     assert ssh(small_lab, "worker-1", "find", "/root", "-type", "f") == ""
-    # Its own are the files by which operators take turns: other tests have worked on it.
+    # Ignore the lock, guard and epoch files that other tests have created.
     own = "! -name lock ! -name 'guard-*' ! -name '*.epoch'"
     assert ssh(small_lab, "worker-1", "find /var/lib/pawl -type f", own) == ""
     modes = ssh(small_lab, "cp-1", "stat", "-c", "%a", "/etc/kubernetes/pki/ca.key")
     assert modes == "600"
 
 
-def test_replace_gives_a_new_machine_with_the_old_disk_and_address(small_lab: Lab) -> None:
+def test_replaced_machine_keeps_its_disk_and_address(small_lab: Lab) -> None:
     before = small_lab.machine("etcd-1")
     old_identity, old_address = before.dir.read().identity, before.address()
     member = ssh(small_lab, "etcd-1", *ETCDCTL.split(), "member", "list")
@@ -113,7 +113,7 @@ def test_etcd_never_starts_on_a_blank_disk(small_lab: Lab) -> None:
         small_lab.remove("etcd-blank")
 
 
-def test_an_orderly_reboot_comes_back(small_lab: Lab) -> None:
+def test_machine_recovers_from_a_reboot(small_lab: Lab) -> None:
     identity = small_lab.machine("etcd-1").dir.read().identity
     leader = small_lab.machine("etcd-1").leader()
     ssh(small_lab, "etcd-1", "systemctl", "reboot", check=False)
@@ -124,7 +124,7 @@ def test_an_orderly_reboot_comes_back(small_lab: Lab) -> None:
     assert machine.dir.read().identity == identity
 
 
-def test_a_power_cut_is_seen_and_mended_by_up(small_lab: Lab) -> None:
+def test_up_repairs_a_powered_off_machine(small_lab: Lab) -> None:
     small_lab.power_off("worker-1")
     assert not cgroups.pids(small_lab.name, "worker-1")
     off = {m.name for m in small_lab.status() if not m.running}
@@ -134,7 +134,7 @@ def test_a_power_cut_is_seen_and_mended_by_up(small_lab: Lab) -> None:
 
 
 @pytest.mark.parametrize("victim", ["supervisor", "nspawn"])
-def test_a_half_dead_machine_is_mended_by_up(small_lab: Lab, victim: str) -> None:
+def test_up_repairs_a_partly_killed_machine(small_lab: Lab, victim: str) -> None:
     machine = small_lab.machine("cp-1")
     supervisor, leader = machine.supervisor(), machine.leader()
     assert supervisor is not None
@@ -149,12 +149,12 @@ def test_a_half_dead_machine_is_mended_by_up(small_lab: Lab, victim: str) -> Non
     all_serve(small_lab)
 
 
-def test_names_of_labs_that_do_not_exist_are_refused(small_lab: Lab) -> None:
+def test_unknown_machine_name_is_rejected(small_lab: Lab) -> None:
     with pytest.raises(Refused, match="has no machine 'nobody'"):
         small_lab.machine("nobody")
 
 
-def test_an_interrupted_up_is_mended_and_down_leaves_nothing(lab_maker: LabMaker) -> None:
+def test_interrupted_up_is_repaired_and_down_leaves_nothing(lab_maker: LabMaker) -> None:
     lab = lab_maker("cut", start=False)
     command = [sys.executable, "-m", "pawl", "lab", "up", "--name", lab.name, "--workers", "0"]
     command += ["--control-planes", "1", "--etcd-members", "1"]
@@ -171,14 +171,14 @@ def test_an_interrupted_up_is_mended_and_down_leaves_nothing(lab_maker: LabMaker
     def raised() -> bool:
         try:
             lab.up()
-        except Refused as refused:  # what the killed one had begun still holds its lock
+        except Refused as refused:  # A child of the killed process still holds the lock.
             raise NotReady(str(refused)) from refused
         return True
 
     wait("the lab to be raised", raised)
     all_serve(lab)
 
-    # Everything that supervises dies at once: the machines run on as orphans.
+    # Kill all supervisors at once, which leaves the machines running as orphans.
     for spec in lab.dir.machines():
         machine = lab.machine(spec.name)
         leader = machine.leader()
@@ -190,10 +190,10 @@ def test_an_interrupted_up_is_mended_and_down_leaves_nothing(lab_maker: LabMaker
     lab.down()
 
     def nothing() -> bool:
-        if left := traces(lab.name):  # the kernel lets go of what is dead in its own time
+        if left := traces(lab.name):  # The kernel releases resources asynchronously.
             raise NotReady(", ".join(left))
         return True
 
     wait("nothing to be left", nothing, 60)
     assert not lab.dir.path.exists()
-    lab.down()  # twice does no harm
+    lab.down()  # Idempotent.

@@ -1,7 +1,7 @@
-"""A roll of all nodes under users, watched from outside: each pod moves once, and nobody notices.
+"""A rolling upgrade of all nodes under traffic moves each pod once without user impact.
 
-The measurement is bench/move.py's own, which prints the same figures beside the plain ways; what
-depends on this machine's speed is asserted nowhere.
+The measurement comes from bench/move.py, which compares the same figures with plain drains. Figures
+that depend on the speed of the test host are not asserted.
 """
 
 from __future__ import annotations
@@ -19,8 +19,8 @@ ZERO = ("budget breaches", "moves onto an old node")
 pytestmark = pytest.mark.alone
 
 
-def test_every_pod_moves_once_and_no_user_notices(lab_maker: Callable[..., Lab]) -> None:
-    """A second in which this machine stood still is no move's doing, and proves nothing."""
+def test_every_pod_moves_once_without_user_impact(lab_maker: Callable[..., Lab]) -> None:
+    """Failures while the test host itself was stalled are not caused by a move, and are ignored."""
     lab = lab_maker("move", start=False)
     with Roll(lab) as roll:
         seen = roll.measure(Roll.pawl)

@@ -1,4 +1,4 @@
-"""The target's real binaries, asked on this machine about flags and files of another host."""
+"""Validates a host's flags and files with the target's real binaries, run on the runner."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def _held() -> None:
         pytest.skip(f"Kubernetes {VERSION} is not in the artefact cache")
 
 
-def reading(component: str, *flags: str, host: str = "cp-1", **files: bytes) -> HostConfigSnapshot:
+def snapshot(component: str, *flags: str, host: str = "cp-1", **files: bytes) -> HostConfigSnapshot:
     contents = {f"/etc/kubernetes/{n}.yaml": data for n, data in files.items()}
     use = HostUse(
         host=host,
@@ -62,26 +62,26 @@ def reading(component: str, *flags: str, host: str = "cp-1", **files: bytes) -> 
     return HostConfigSnapshot(use=use, contents=contents)
 
 
-def asked(
-    *readings: HostConfigSnapshot, component: str, directory: Path | None = None
+def rejection_messages(
+    *snapshots: HostConfigSnapshot, component: str, directory: Path | None = None
 ) -> list[str]:
-    answer = complaints(*readings, component=component, directory=directory)
-    assert answer is not None
-    return [c.complaint for c in answer]
+    result = rejections(*snapshots, component=component, directory=directory)
+    assert result is not None
+    return [c.complaint for c in result]
 
 
-def complaints(
-    *readings: HostConfigSnapshot,
+def rejections(
+    *snapshots: HostConfigSnapshot,
     component: str,
     version: str = VERSION,
     directory: Path | None = None,
 ) -> tuple[FlagRejection, ...] | None:
-    made = CachedOracle(artifact_store(LAB_ARTIFACTS).resolver, HOSTS, directory)
-    return asyncio.run(made.validate(readings, component, version))
+    oracle = CachedOracle(artifact_store(LAB_ARTIFACTS).resolver, HOSTS, directory)
+    return asyncio.run(oracle.validate(snapshots, component, version))
 
 
-def test_a_server_with_flags_that_it_takes_has_no_complaint() -> None:
-    assert asked(reading("kube-apiserver", *SERVER), component="kube-apiserver") == []
+def test_valid_api_server_flags_are_accepted() -> None:
+    assert rejection_messages(snapshot("kube-apiserver", *SERVER), component="kube-apiserver") == []
 
 
 @pytest.mark.parametrize(
@@ -94,8 +94,8 @@ def test_a_server_with_flags_that_it_takes_has_no_complaint() -> None:
         ("--insecure-port=0", "unknown flag: --insecure-port"),
     ],
 )
-def test_what_a_server_refuses_is_told_with_its_line(flag: str, complaint: str) -> None:
-    answer = complaints(reading("kube-apiserver", *SERVER, flag), component="kube-apiserver")
+def test_rejected_api_server_flag_is_reported_with_its_line(flag: str, complaint: str) -> None:
+    answer = rejections(snapshot("kube-apiserver", *SERVER, flag), component="kube-apiserver")
     assert answer is not None
     (said,) = answer
     assert complaint in said.complaint
@@ -110,9 +110,9 @@ def test_what_a_server_refuses_is_told_with_its_line(flag: str, complaint: str) 
         (b"maxPods: -4\n", "maxPods (--max-pods) -4"),
     ],
 )
-def test_a_kubelets_file_is_read_by_the_kubelet_itself(config: bytes, complaint: str) -> None:
-    said = asked(
-        reading("kubelet", "--config=/etc/kubernetes/kubelet.yaml", kubelet=KUBELET + config),
+def test_kubelet_validates_its_config_file(config: bytes, complaint: str) -> None:
+    said = rejection_messages(
+        snapshot("kubelet", "--config=/etc/kubernetes/kubelet.yaml", kubelet=KUBELET + config),
         component="kubelet",
     )
     assert len(said) == bool(complaint)
@@ -120,8 +120,10 @@ def test_a_kubelets_file_is_read_by_the_kubelet_itself(config: bytes, complaint:
     assert "cgroup" not in "".join(said)
 
 
-def test_a_removed_flag_of_a_kubelet_is_told() -> None:
-    (said,) = asked(reading("kubelet", "--containerd=/run/c.sock"), component="kubelet")
+def test_removed_kubelet_flag_is_reported() -> None:
+    (said,) = rejection_messages(
+        snapshot("kubelet", "--containerd=/run/c.sock"), component="kubelet"
+    )
     assert "unknown flag: --containerd" in said
 
 
@@ -134,9 +136,11 @@ def test_a_removed_flag_of_a_kubelet_is_told() -> None:
         (b"v1\nfoo: 1\n", 'unknown field "foo"'),
     ],
 )
-def test_a_schedulers_file_is_read_though_it_is_read_late(config: bytes, complaint: str) -> None:
-    said = asked(
-        reading(
+def test_scheduler_config_file_is_validated_although_it_is_loaded_late(
+    config: bytes, complaint: str
+) -> None:
+    said = rejection_messages(
+        snapshot(
             "kube-scheduler",
             "--config=/etc/kubernetes/scheduler.yaml",
             scheduler=SCHEDULER + config,
@@ -147,32 +151,37 @@ def test_a_schedulers_file_is_read_though_it_is_read_late(config: bytes, complai
     assert complaint in "".join(said)
 
 
-def test_a_proxys_file_and_a_controller_managers_flags() -> None:
+def test_kube_proxy_config_and_controller_manager_flags_are_validated() -> None:
     proxy = b"apiVersion: kubeproxy.config.k8s.io/v1alpha1\nkind: KubeProxyConfiguration\n"
     flags = ("--config=/etc/kubernetes/proxy.yaml",)
-    assert asked(reading("kube-proxy", *flags, proxy=proxy), component="kube-proxy") == []
+    assert (
+        rejection_messages(snapshot("kube-proxy", *flags, proxy=proxy), component="kube-proxy")
+        == []
+    )
     gate = proxy + b"featureGates: {SidecarContainers: true}\n"
-    (said,) = asked(reading("kube-proxy", *flags, proxy=gate), component="kube-proxy")
+    (said,) = rejection_messages(snapshot("kube-proxy", *flags, proxy=gate), component="kube-proxy")
     assert "SidecarContainers" in said
     manager = "kube-controller-manager"
-    assert asked(reading(manager, "--kubeconfig=/x"), component=manager) == []
-    (said,) = asked(reading(manager, "--concurrent-service-syncs=2"), component=manager)
+    assert rejection_messages(snapshot(manager, "--kubeconfig=/x"), component=manager) == []
+    (said,) = rejection_messages(
+        snapshot(manager, "--concurrent-service-syncs=2"), component=manager
+    )
     assert "--concurrent-service-syncs" in said
 
 
-def test_a_release_that_is_not_at_hand_is_not_guessed_about() -> None:
-    assert complaints(reading("kubelet", "--v=2"), component="kubelet", version="1.99.0") is None
+def test_uncached_release_is_not_validated() -> None:
+    assert rejections(snapshot("kubelet", "--v=2"), component="kubelet", version="1.99.0") is None
 
 
-def test_nothing_is_left_behind_and_no_port_is_opened() -> None:
-    # Below /tmp itself: the binary runs as nobody, to whom pytest's own directories are closed.
+def test_validation_leaves_no_files_and_opens_no_port() -> None:
+    # Use /tmp directly, because the sandbox user cannot enter pytest's directories.
     with tempfile.TemporaryDirectory(dir="/tmp") as made, socket.socket() as held:
         Path(made).chmod(0o755)
         held.bind(("0.0.0.0", 0))
         port = held.getsockname()[1]
-        # The port is taken: a server that came to listen would complain of it.
+        # The port is in use, so a server that tried to listen would report an error.
         for component in ("kube-apiserver", "kube-scheduler", "kube-controller-manager"):
             flags = SERVER if component == "kube-apiserver" else ("--kubeconfig=/x",)
-            given = reading(component, *flags, f"--secure-port={port}")
-            assert asked(given, component=component, directory=Path(made)) == []
+            given = snapshot(component, *flags, f"--secure-port={port}")
+            assert rejection_messages(given, component=component, directory=Path(made)) == []
         assert list(Path(made).iterdir()) == []

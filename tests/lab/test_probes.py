@@ -1,4 +1,4 @@
-"""The prober against real etcd, kube-apiserver and HAProxy; a drained API server loses nothing."""
+"""Runs the prober against real etcd, kube-apiserver and HAProxy processes."""
 
 from __future__ import annotations
 
@@ -23,15 +23,15 @@ pytestmark = pytest.mark.alone
 
 @pytest.fixture
 def rig(tmp_path: Path) -> Iterator[Rig]:
-    made = Rig(tmp_path / "rig")
+    instance = Rig(tmp_path / "rig")
     try:
-        made.start()
-        yield made
+        instance.start()
+        yield instance
     finally:
-        made.close()
+        instance.close()
 
 
-def test_a_drained_restart_loses_nothing_and_is_seen(rig: Rig) -> None:
+def test_restart_of_a_drained_api_server_is_recorded_and_loses_nothing(rig: Rig) -> None:
     config, out = rig.config, rig.directory / "probes"
     handle = process.start(config, out)
     try:
@@ -57,29 +57,29 @@ def test_a_drained_restart_loses_nothing_and_is_seen(rig: Rig) -> None:
     assert failed_requests(measured) == []
     assert (measured.etcd.lost, measured.etcd.failed) == (0, 0)
     assert measured.etcd.read_back_from == 3
-    assert "e0" in [span.host for span in measured.etcd.down], "its restart was seen"
+    assert "e0" in [span.host for span in measured.etcd.down], "the restart was detected"
     assert measured.etcd.hashes_equal
     assert (measured.watch.missed, measured.watch.relisted) == (0, 0)
     assert handle.path.stat().st_mode & 0o777 == 0o600
-    _ends_when_nobody_will_read_it(rig)
+    _assert_prober_exits_when_orphaned(rig)
 
 
-def _ends_when_nobody_will_read_it(rig: Rig) -> None:
-    """As when a lab is taken down under a prober: file and cluster are gone."""
+def _assert_prober_exits_when_orphaned(rig: Rig) -> None:
+    """Delete the evidence file and the cluster, as when a lab is destroyed under a prober."""
     handle = process.start(rig.config, rig.directory / "probes")
     try:
         handle.path.unlink()
         rig.close()
         end = time.monotonic() + STARTUP_TIMEOUT_SECONDS
         while process.running(handle.path.parent):
-            assert time.monotonic() < end, "it measures for nobody"
+            assert time.monotonic() < end, "the orphaned prober is still running"
             time.sleep(0.2)
     finally:
         process.stop(handle, 1.0)
 
 
-def test_another_tool_s_upgrade_is_watched_by_a_kubeconfig_alone(rig: Rig, tmp_path: Path) -> None:
-    """The command ends one of two API servers; the other answers all the while."""
+def test_external_upgrade_is_watched_with_only_a_kubeconfig(rig: Rig, tmp_path: Path) -> None:
+    """The command kills one of two API servers, and the other keeps serving."""
     ended = f"kill {rig.running['api-1'].pid}; sleep 3; exit 6"
     out = tmp_path / "report"
     argv = [sys.executable, "-m", "pawl", "watch-upgrade", "--after", "1", "--out", str(out)]

@@ -1,7 +1,7 @@
-"""Real Prometheus and Alertmanager processes on loopback: the adapters, the judge over a real time
-series database, `pawl verify`, and silences that lapse by themselves.
+"""Tests the adapters, metric checks, `pawl verify` and silences with real Prometheus and
+Alertmanager processes on loopback.
 
-History is written by promtool from a text file, so nothing has to be waited for.
+promtool writes the history from a text file, so the tests do not have to wait for it.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ SHIPPED_RULES = ROOT / "deploy" / "monitoring" / "pawl.rules.yml"
 DASHBOARD = SHIPPED_RULES.with_name("pawl-dashboard.json")
 
 
-# -- a live one, with an exporter and a rule --------------------------------------------------
+# A live Prometheus server with an exporter and a rule
 
 
 @pytest.fixture(scope="module")
@@ -120,15 +120,15 @@ def live(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     served.wait(STARTS)
 
 
-def eventually(look: Callable[[], Any]) -> Any:
+def eventually(condition: Callable[[], Any]) -> Any:
     deadline = time.monotonic() + STARTS
-    while not (found := look()):
-        assert time.monotonic() < deadline, "it did not come about"
+    while not (found := condition()):
+        assert time.monotonic() < deadline, "timed out waiting for the condition"
         time.sleep(0.2)
     return found
 
 
-def test_a_scraped_series_an_instant_and_a_range(live: str) -> None:
+def test_scraped_series_is_returned_by_instant_and_range_queries(live: str) -> None:
     (series,) = eventually(lambda: ask(live, lambda m: m.query("demo_level", time.time())))
     assert series.labels["pod"] == "web-1"
     assert series.values == (7.0,)
@@ -146,7 +146,7 @@ def test_a_scraped_series_an_instant_and_a_range(live: str) -> None:
     assert scalar.values == (2.0,)
 
 
-def test_the_page_is_scraped_and_the_shipped_rules_ask_for_what_it_tells(live: str) -> None:
+def test_shipped_rules_match_the_metrics_of_the_web_ui(live: str) -> None:
     rules = {r.name: r.expr for r in load_rules([str(SHIPPED_RULES)])}
     (stopped,) = eventually(
         lambda: ask(live, lambda m: m.query(rules["PawlRunStopped"], time.time()))
@@ -155,7 +155,7 @@ def test_the_page_is_scraped_and_the_shipped_rules_ask_for_what_it_tells(live: s
     assert ask(live, lambda m: m.query(rules["PawlServerDown"], time.time())) == ()
 
 
-def test_the_shipped_rules_are_loaded_and_one_tells_of_the_failed_run(live: str) -> None:
+def test_shipped_rules_load_and_alert_on_a_failed_run(live: str) -> None:
     def evaluated() -> Any:
         with urllib.request.urlopen(f"{live}/api/v1/rules", timeout=60) as answer:
             groups = json.load(answer)["data"]["groups"]
@@ -169,8 +169,8 @@ def test_the_shipped_rules_are_loaded_and_one_tells_of_the_failed_run(live: str)
     assert [a["labels"]["cluster"] for a in rules["PawlRunStopped"]["alerts"]] == ["shop"]
 
 
-def test_every_query_of_the_shipped_dashboard_is_answered(live: str) -> None:
-    """Only those of the prober find nothing: none has measured here."""
+def test_every_dashboard_query_returns_data(live: str) -> None:
+    """The prober queries are exempt because no prober has run."""
     panels = json.loads(DASHBOARD.read_text())["panels"]
     queries = [t["expr"].replace("$cluster", ".*") for panel in panels for t in panel["targets"]]
 
@@ -182,7 +182,7 @@ def test_every_query_of_the_shipped_dashboard_is_answered(live: str) -> None:
     assert [q for q in queries if not answer(q) and "pawl_run_requests" not in q] == []
 
 
-def test_a_wrong_query_is_refused_with_the_servers_words(live: str) -> None:
+def test_invalid_query_is_rejected_with_the_server_error(live: str) -> None:
     with pytest.raises(MetricsRefused, match="parse error"):
         ask(live, lambda m: m.query("rate(demo_level[", time.time()))
     with pytest.raises(MetricsRefused, match="numeric time series"):
@@ -196,7 +196,7 @@ def test_every_shipped_query_is_accepted(live: str) -> None:
         assert ask(live, lambda m, q=query, n=now: m.range(q, n - 60, n, 15.0)) == (), gate.name  # type: ignore[misc]
 
 
-def test_a_rule_is_judged_while_its_alert_is_only_pending(live: str) -> None:
+def test_rule_is_evaluated_while_its_alert_is_pending(live: str) -> None:
     pending = 'ALERTS{alertstate="pending",alertname!~"Pawl.*"}'
     (alert,) = eventually(lambda: ask(live, lambda m: m.query(pending, time.time())))
     assert alert.labels["alertname"] == "LevelHigh"
@@ -223,7 +223,7 @@ def test_a_rule_is_judged_while_its_alert_is_only_pending(live: str) -> None:
     assert failing(server_rules=True, expected_alerts=(*shipped, "LevelHigh")) == []
 
 
-def test_rules_of_upstream_are_judged_long_before_their_alert_would_fire(live: str) -> None:
+def test_upstream_rules_fail_before_their_alerts_would_fire(live: str) -> None:
     fixtures = FIXTURES / "rules"
     rules = load_rules(
         [str(fixtures / "etcd-mixin.yaml"), str(fixtures / "kube-state-metrics.yaml")]
@@ -237,15 +237,15 @@ def test_rules_of_upstream_are_judged_long_before_their_alert_would_fire(live: s
         )
         made = ask(live, lambda m: MetricsCollector(m, config, (), rules).collect(situation))
         assert made.errors == ()
-        assert len(made.rules) == len(rules) == 18, "the server takes each expression"
+        assert len(made.rules) == len(rules) == 18, "the server accepts every expression"
         return tuple(made.rules)
 
-    # its only member does not answer; their `for` is 10 and 3 minutes
+    # The only etcd member is down. These rules have a `for` of 10 and 3 minutes.
     down = {"rule etcdMembersDown", "rule etcdInsufficientMembers"}
     eventually(lambda: {r.gate for r in readings() if r.verdict == "fail"} == down)
 
 
-# -- a day of history ---------------------------------------------------------------------------
+# A Prometheus server with a day of history
 
 NODES = [f"n{i}" for i in range(1, 7)]
 NEW = ("n1", "n2", "n3")
@@ -253,9 +253,12 @@ SPAN = 1800.0
 
 
 def day_of(end: float, slow: float) -> str:
-    """OpenMetrics text: a quiet day, and on the new nodes pods from `SPAN` before its end that are
-    slower by the factor; two hours each one, two and three weeks earlier for a workload `solo`
-    that runs on new nodes alone."""
+    """Return OpenMetrics text for one healthy day that ends with an upgrade.
+
+    Pods on the new nodes start `SPAN` seconds before `end` and are slower by the factor `slow`. The
+    workload `solo` runs only on a new node and has two hours of data in each of the last four
+    weeks.
+    """
     rng = random.Random(4)
     info: list[str] = []
     starts: list[str] = []
@@ -322,15 +325,15 @@ def config_of(url: str) -> MetricsConfig:
 
 def measured(past: tuple[str, float], new: frozenset[str], now: float) -> dict[str, MetricResult]:
     url, _ = past
-    situation = ComparisonScope(
+    scope = ComparisonScope(
         new=new, old=frozenset(NODES) - new, since=now - SPAN, begun=now - SPAN, now=now
     )
-    made = ask(url, lambda m: MetricsCollector(m, config_of(url), CATALOG).collect(situation))
-    assert made.errors == ()
-    return {r.key: r for r in evaluate_checks(made.comparisons)}
+    collected = ask(url, lambda m: MetricsCollector(m, config_of(url), CATALOG).collect(scope))
+    assert collected.errors == ()
+    return {r.key: r for r in evaluate_checks(collected.comparisons)}
 
 
-def test_slower_pods_on_new_nodes_are_found_in_a_real_database(past: tuple[str, float]) -> None:
+def test_slower_pods_on_new_nodes_are_detected(past: tuple[str, float]) -> None:
     found = measured(past, frozenset(NEW), past[1])
     slow = found["http-latency/shop/StatefulSet/web"]
     assert slow.verdict == "fail", slow.why
@@ -339,13 +342,13 @@ def test_slower_pods_on_new_nodes_are_found_in_a_real_database(past: tuple[str, 
     assert found["cpu/the cluster"].verdict == "absent"
 
 
-def test_the_same_hour_of_earlier_weeks_where_no_old_node_is_left(past: tuple[str, float]) -> None:
+def test_earlier_weeks_are_the_baseline_when_no_old_node_remains(past: tuple[str, float]) -> None:
     found = measured(past, frozenset(NEW), past[1])["http-latency/shop/StatefulSet/solo"]
     assert found.against == "earlier weeks", found.why
     assert found.verdict == "pass", found.why
 
 
-def test_a_quiet_hour_passes(past: tuple[str, float]) -> None:
+def test_healthy_hour_passes(past: tuple[str, float]) -> None:
     found = measured(past, frozenset({"n4"}), past[1] - 3 * 3600)
     assert found["http-latency/shop/StatefulSet/web"].verdict == "pass"
 
@@ -378,7 +381,7 @@ def pawl(configured: Path, *arguments: str) -> tuple[int, str]:
     return done.returncode, done.stdout + done.stderr
 
 
-def test_the_command_judges_and_draws(configured: Path) -> None:
+def test_verify_command_evaluates_checks_and_draws_charts(configured: Path) -> None:
     code, said = pawl(configured, "--new", "n1", "n2", "n3")
     assert code == 1, said
     print(said)
@@ -392,13 +395,13 @@ def test_the_command_judges_and_draws(configured: Path) -> None:
     assert "n9" in said
 
 
-def test_history_proves_quiet_gates(configured: Path) -> None:
+def test_backtest_passes_on_healthy_history(configured: Path) -> None:
     code, said = pawl(configured, "--history", "--windows", "24", "--days", "0.9", "-o", "json")
     found = json.loads(said)
     outcomes = [w["outcome"] for w in found["windows"]]
     assert found["errors"] == []
     assert outcomes.count("pass") >= 20, said[-2000:]
-    # the newest windows hold the real slowness: nothing else may fail
+    # Only the newest windows contain the real slowdown, so no others may fail.
     assert all(w["end"] > found["at"] - SPAN - 300 for w in found["windows"]
                if w["outcome"] == "fail")  # fmt: skip
     assert code in (0, 1)
@@ -406,19 +409,19 @@ def test_history_proves_quiet_gates(configured: Path) -> None:
     assert Proofs(journal).load() == msgspec.convert(found, BacktestResult)
 
 
-# -- silences -----------------------------------------------------------------------------------
+# Silences
 
 
 @pytest.fixture(scope="module")
 def alertmanager(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    program = binary("prometheus-alertmanager")
+    executable = binary("prometheus-alertmanager")
     directory = tmp_path_factory.mktemp("alertmanager")
     config = {"route": {"receiver": "none"}, "receivers": [{"name": "none"}]}
     (directory / "alertmanager.yml").write_text(yaml.safe_dump(config))
     url = f"http://127.0.0.1:{free_port()}"
     process = serve(
         [
-            program,
+            executable,
             f"--config.file={directory / 'alertmanager.yml'}",
             f"--storage.path={directory / 'data'}",
             f"--web.listen-address={url.removeprefix('http://')}",
@@ -440,25 +443,25 @@ def fire(url: str, *alerts: dict[str, str]) -> None:
 
 
 def state_of(url: str, name: str, **labels: str) -> str:
-    with urllib.request.urlopen(f"{url}/api/v2/alerts", timeout=60) as answer:
-        for alert in json.load(answer):
+    with urllib.request.urlopen(f"{url}/api/v2/alerts", timeout=60) as response:
+        for alert in json.load(response):
             if alert["labels"] == {"alertname": name, **labels}:
                 return str(alert["status"]["state"])
     return ""
 
 
 def with_silences(url: str, call: Callable[[AlertmanagerSilences], Any]) -> Any:
-    async def go() -> Any:
+    async def run() -> Any:
         http = Http("Alertmanager", url, MetricsConfig(url=url, timeout=60.0))
         try:
             return await call(AlertmanagerSilences(http))
         finally:
             await http.aclose()
 
-    return asyncio.run(go())
+    return asyncio.run(run())
 
 
-def test_a_silence_is_held_renewed_and_lapses_by_itself(alertmanager: str) -> None:
+def test_silence_is_created_renewed_and_expires(alertmanager: str) -> None:
     now = time.time()
     wanted = Silence(
         id="", matchers=(Matcher(name="alertname", value="Lapse.*", regex=True),),
@@ -472,13 +475,13 @@ def test_a_silence_is_held_renewed_and_lapses_by_itself(alertmanager: str) -> No
     assert active.id == longer.id
     assert active.ends == pytest.approx(now + 600, abs=1.5)
     assert with_silences(alertmanager, lambda s: s.active("somebody else")) == ()
-    # nobody renews it any more, as if pawl had died
+    # Stop renewing the silence, as if pawl had crashed.
     with_silences(alertmanager, lambda s: s.upsert(replace(longer, ends=time.time() + 8)))
     eventually(lambda: state_of(alertmanager, "Lapses") == "active")
     assert with_silences(alertmanager, lambda s: s.active("pawl:test")) == ()
 
 
-def test_a_silence_that_was_removed_is_made_anew(alertmanager: str) -> None:
+def test_deleted_silence_is_recreated(alertmanager: str) -> None:
     now = time.time()
     wanted = Silence(
         id="", matchers=(Matcher(name="alertname", value="Ends"),), starts=now, ends=now + 60,
@@ -489,7 +492,7 @@ def test_a_silence_that_was_removed_is_made_anew(alertmanager: str) -> None:
     assert again.id not in ("", nowhere)
 
 
-def test_only_named_alerts_of_the_machine_that_is_worked_on(alertmanager: str) -> None:
+def test_only_configured_alerts_of_the_active_host_are_silenced(alertmanager: str) -> None:
     fire(
         alertmanager,
         {"alertname": "KubeletDown", "node": "w-1"},
@@ -509,7 +512,7 @@ def test_only_named_alerts_of_the_machine_that_is_worked_on(alertmanager: str) -
             return Silencer(silencing, SystemClock(), "pawl:run", lambda: working, told.append)
 
         await silencer().reconcile()
-        second = silencer()  # another process, after a crash: it takes over and makes none anew
+        second = silencer()  # A new process after a crash reuses the existing silences.
         await second.reconcile()
         held = len(await silences.active("pawl:run"))
         working.clear()

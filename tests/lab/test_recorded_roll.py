@@ -1,8 +1,10 @@
-"""Clean rolls as the lab's Prometheus recorded them, served again by a real Prometheus: the judge
-finds them clean, though something in each looks like trouble, and finds real trouble in them.
+"""Replays the metrics of healthy lab upgrades in a real Prometheus server.
 
-A recording (pawl demo, 1.36.0 to 1.37.0, a reading each 5 s) holds the points at which a series
-began, changed, or ended, in seconds from its start.
+Each recording contains something that looks like a failure. The metric checks must pass on it, and
+must still detect an injected failure.
+
+A recording (`pawl demo`, 1.36.0 to 1.37.0, scraped every 5 s) stores the points at which each
+series started, changed or ended, in seconds from its start.
 """
 
 from __future__ import annotations
@@ -39,12 +41,12 @@ class Roll:
         self.length: int = data["length"]
         self.new: frozenset[str] = frozenset(data["new"])
         self.series: list[tuple[str, dict[str, str], dict[int, float]]] = [
-            (s["name"], s["labels"], _whole(s["points"])) for s in data["series"]
+            (s["name"], s["labels"], _expand(s["points"])) for s in data["series"]
         ]
 
     @contextmanager
     def served(self, directory: Path) -> Iterator[tuple[str, float]]:
-        """A Prometheus that holds it, and when it ended."""
+        """Serve the recording from Prometheus, and yield the URL and the recording's end time."""
         end = int(time.time()) // STEP * STEP
         lines = [
             f"{name}{{{','.join(f'{k}={json.dumps(v)}' for k, v in labels.items())}}} {value} "
@@ -65,28 +67,26 @@ class Roll:
             yield url, float(end)
 
 
-def _whole(points: Sequence[tuple[int, float | None]]) -> dict[int, float]:
-    """Each reading from the changes alone; None is where the series ended."""
-    made: dict[int, float] = {}
+def _expand(points: Sequence[tuple[int, float | None]]) -> dict[int, float]:
+    """Expand the change points to one sample per step. None marks the end of a series."""
+    collected: dict[int, float] = {}
     for (at, value), (until, _) in pairwise(points):
         if value is not None:
-            made |= dict.fromkeys(range(at, until, STEP), value)
-    return made
+            collected |= dict.fromkeys(range(at, until, STEP), value)
+    return collected
 
 
-def found(roll: Roll, gate: str, misled: str, directory: Path) -> tuple[MetricResult, float]:
-    """What the judge says, and the highest value of an expression that was misled."""
+def evaluate(roll: Roll, gate: str, naive: str, directory: Path) -> tuple[MetricResult, float]:
+    """Return the result of the check, and the maximum of a naive expression for comparison."""
     with roll.served(directory) as (url, end):
         since = end - roll.length
-        situation = ComparisonScope(
-            new=roll.new, old=frozenset(), since=since, begun=since, now=end
-        )
+        scope = ComparisonScope(new=roll.new, old=frozenset(), since=since, begun=since, now=end)
         config = MetricsConfig(url=url, step=STEP, rate_window=60)
-        made = ask(url, lambda m: MetricsCollector(m, config, [GATES[gate]]).collect(situation))
-        series: Any = ask(url, lambda m: m.range(misled, since, end, STEP))
-    assert made.errors == ()
-    (reading,) = evaluate_checks(made.comparisons)
-    return reading, max(v for s in series for v in s.values)
+        collected = ask(url, lambda m: MetricsCollector(m, config, [GATES[gate]]).collect(scope))
+        series: Any = ask(url, lambda m: m.range(naive, since, end, STEP))
+    assert collected.errors == ()
+    (result,) = evaluate_checks(collected.comparisons)
+    return result, max(v for s in series for v in s.values)
 
 
 ALL_REQUESTS = (
@@ -98,34 +98,34 @@ SLI = (
 )
 
 
-def test_what_a_draining_api_server_says_to_its_balancer_is_no_error(tmp_path: Path) -> None:
-    reading, misled = found(Roll("api-servers-swapped"), "api-errors", ALL_REQUESTS, tmp_path)
+def test_readyz_failures_of_a_draining_api_server_are_not_errors(tmp_path: Path) -> None:
+    reading, misled = evaluate(Roll("api-servers-swapped"), "api-errors", ALL_REQUESTS, tmp_path)
     assert misled > 4 * GATES["api-errors"].limit
     assert reading.verdict == "pass", reading.why
     assert reading.why.startswith("the worst value of ")
     assert " is 0 %" in reading.why
 
 
-def test_errors_of_those_who_ask_for_something_fail_in_the_same_roll(tmp_path: Path) -> None:
+def test_real_request_errors_fail_the_check_in_the_same_recording(tmp_path: Path) -> None:
     roll = Roll("api-servers-swapped")
     name, labels, points = roll.series[0]
-    errors = {at: float(at) for at in points}  # one a second, of some 25 requests
+    errors = {at: float(at) for at in points}  # One error per second, out of about 25 requests.
     roll.series.append((name, {**labels, "code": "503"}, errors))
-    reading, _ = found(roll, "api-errors", ALL_REQUESTS, tmp_path)
+    reading, _ = evaluate(roll, "api-errors", ALL_REQUESTS, tmp_path)
     assert reading.verdict == "fail", reading.why
 
 
-def test_a_pod_whose_start_the_kubelet_noted_late_did_not_start_slowly(tmp_path: Path) -> None:
-    reading, misled = found(Roll("pod-noted-late"), "pod-start", SLI, tmp_path)
+def test_pod_start_that_the_kubelet_recorded_late_is_not_slow(tmp_path: Path) -> None:
+    reading, misled = evaluate(Roll("pod-noted-late"), "pod-start", SLI, tmp_path)
     assert misled == pytest.approx(119.4)
     assert reading.verdict == "pass", reading.why
 
 
-def test_a_pod_that_starts_slowly_by_both_clocks_fails(tmp_path: Path) -> None:
+def test_pod_start_that_is_slow_in_both_metrics_fails(tmp_path: Path) -> None:
     roll = Roll("pod-noted-late")
     for name, labels, points in roll.series:
         if "_sli_" not in name and labels.get("le", "+Inf") in ("120", "+Inf"):
             points |= {at: value + 1 for at, value in points.items() if at >= 75}
-    reading, _ = found(roll, "pod-start", SLI, tmp_path)
+    reading, _ = evaluate(roll, "pod-start", SLI, tmp_path)
     assert reading.verdict == "fail", reading.why
     assert "on worker-3" in reading.why

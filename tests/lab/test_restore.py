@@ -1,4 +1,4 @@
-"""The last way back on real machines: what `pawl rollback` prints is run as it is."""
+"""Runs the snapshot restore script from `pawl rollback`, unmodified, on real machines."""
 
 from __future__ import annotations
 
@@ -12,12 +12,14 @@ KEY = "restored-or-not"
 
 
 def api_server(cluster: Cluster) -> tuple[str, str]:
-    """(version, what it acts as) of the one API server."""
+    """Return the version and the emulation version of the only API server."""
     (server,) = cluster.complete_status()["api_servers"]
     return server["version"], server["emulation_version"]
 
 
-def test_after_the_finish_the_snapshot_leads_back(etcd_cluster: Cluster, tmp_path: Path) -> None:
+def test_snapshot_restore_rolls_back_a_finalized_control_plane(
+    etcd_cluster: Cluster, tmp_path: Path
+) -> None:
     cluster = etcd_cluster
     cluster.etcdctl("etcd-1", "put", KEY, "before")
     pawl = cluster.operator()
@@ -39,7 +41,7 @@ def test_after_the_finish_the_snapshot_leads_back(etcd_cluster: Cluster, tmp_pat
 
     script = tmp_path / "restore.sh"
     script.write_text(pawl("rollback", run, "--to-step", backup))
-    for _ in range(2):  # run again, it finds its work done
+    for _ in range(2):  # The script is idempotent.
         done = subprocess.run(["sh", script], capture_output=True, text=True, check=False)
         assert done.returncode == 0, f"{script.read_text()}\n{done.stdout}{done.stderr}"
         eventually("the old API server serves", lambda: api_server(cluster) == (OLD, OLD_MINOR))

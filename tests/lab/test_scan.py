@@ -1,4 +1,4 @@
-"""`pawl scan` against real API servers of 1.36: what 1.37 breaks is found, and nothing else."""
+"""`pawl scan` against real 1.36 API servers finds exactly what 1.37 breaks."""
 
 from __future__ import annotations
 
@@ -28,14 +28,16 @@ APPLY = "application/apply-patch+yaml"
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Rig]:
-    with rig(tmp_path_factory.mktemp("scan")) as made:
-        yield made
+    with rig(tmp_path_factory.mktemp("scan")) as instance:
+        yield instance
 
 
 def scan(cluster: Rig, *more: str, target: str = "1.37") -> tuple[int, dict[str, Any]]:
-    """Exit code and report, from the command itself. Findings about hosts are left out: the rig's
-    servers are told to serve what 1.37 lacks, and the host may have an old runtime, which is true
-    and judged elsewhere."""
+    """Run `pawl scan`, and return its exit code and report without the host findings.
+
+    Host findings are correct but tested elsewhere: the servers enable APIs that 1.37 removes, and
+    the test host may have an old container runtime.
+    """
     argv = [sys.executable, "-m", "pawl", "scan", "--to", target, "-o", "json"]
     if not {"--config", "--kubeconfig"} & set(more):
         argv += ["--config", str(cluster.directory / "pawl.yaml")]
@@ -93,7 +95,7 @@ def helm_release(cluster: Rig, status: str, manifest: str) -> None:
     )
 
 
-def test_a_clean_cluster_has_no_finding_and_the_scan_leaves_no_trace(cluster: Rig) -> None:
+def test_clean_cluster_has_no_findings_and_the_scan_only_reads(cluster: Rig) -> None:
     for _ in range(2):
         _, report = scan(cluster)
         assert (report["findings"], report["not_read"]) == ([], [])
@@ -106,12 +108,12 @@ def test_a_clean_cluster_has_no_finding_and_the_scan_leaves_no_trace(cluster: Ri
     assert [r["requestURI"] for r in own if "k8s.io/deprecated" in r["annotations"]] == []
 
 
-def test_what_1_37_breaks_is_found_with_its_grade(cluster: Rig) -> None:
+def test_breaking_changes_are_found_and_graded(cluster: Rig) -> None:
     old = json.dumps(cidr("hinted"))
     # last-applied only: the object itself was written at v1.
     hinted = cidr("hinted", "v1", annotations={LAST_APPLIED: old})
     cluster.call("POST", CIDRS.replace("v1beta1", "v1"), hinted, agent="argo/v3")
-    # a manager's last write at the version that goes.
+    # A field manager's last write used the removed version.
     cluster.call(
         "PATCH",
         f"{CIDRS}/written?fieldManager=ci&force=true",
@@ -119,7 +121,7 @@ def test_what_1_37_breaks_is_found_with_its_grade(cluster: Rig) -> None:
         content=APPLY,
         agent="ci/v1",
     )
-    # the same, and then again by the same manager at the version that stays.
+    # The same, followed by a write from the same manager with the supported version.
     for version in ("v1beta1", "v1"):
         path = CIDRS.replace("v1beta1", version)
         cluster.call("POST" if version == "v1beta1" else "PATCH",
@@ -136,7 +138,7 @@ def test_what_1_37_breaks_is_found_with_its_grade(cluster: Rig) -> None:
         "failed",
         "apiVersion: policy/v1beta1\nkind: PodDisruptionBudget\nmetadata: {name: shop}\n",
     )
-    # clients: one seen by the audit log, one only by the other server's metric.
+    # One client appears in the audit log, and the other only in the second server's metrics.
     cluster.call("GET", CIDRS, agent="velero-server/v1.9")
     cluster.call("GET", CLASSES, agent="somebody/v1", address="127.0.0.2")
 
@@ -160,17 +162,17 @@ def test_what_1_37_breaks_is_found_with_its_grade(cluster: Rig) -> None:
     assert "already fails" in by_path["helm/default/shop"]["message"]
 
 
-def test_the_kubeconfig_alone_and_a_fetched_log(cluster: Rig) -> None:
+def test_scan_works_with_a_kubeconfig_and_a_local_audit_log(cluster: Rig) -> None:
     cluster.call("GET", CIDRS, agent="fetched/v1")
     _, report = scan(
         cluster, "--kubeconfig", str(cluster.kubeconfig()), "--audit-log", str(cluster.audit)
     )
     assert any("fetched/v1 calls it" in f["message"] for f in report["findings"])
-    # the servers announce addresses that nobody listens on here: said, not passed over.
+    # The advertised API server addresses are unreachable here, and the scan reports that.
     assert {n["path"].partition("/")[0] for n in report["not_read"]} == {"requests"}
 
 
-def test_what_may_not_be_read_is_listed(cluster: Rig) -> None:
+def test_forbidden_resources_are_listed_as_unreadable(cluster: Rig) -> None:
     kubeconfig = cluster.kubeconfig("viewer", "viewers")
     cluster.call(
         "POST",
@@ -223,8 +225,8 @@ def budget(name: str, app: str, **spec: Any) -> dict[str, Any]:
     return {"metadata": {"name": name}, "spec": {"selector": {"matchLabels": {"app": app}}, **spec}}
 
 
-def test_what_would_make_a_drain_wait_for_ever(cluster: Rig) -> None:
-    """With the real disruption controller's numbers; no kubelet runs, so every pod is Pending."""
+def test_drain_blockers_are_found(cluster: Rig) -> None:
+    """Uses the real disruption controller's status. No kubelet runs, so every pod is Pending."""
     apps, budgets = "/apis/apps/v1/namespaces/default/deployments", (
         "/apis/policy/v1/namespaces/default/poddisruptionbudgets"
     )  # fmt: skip
@@ -288,12 +290,12 @@ def test_what_would_make_a_drain_wait_for_ever(cluster: Rig) -> None:
         ("PAWL-W004", "live/webhook/guard/guard.example.com"),
     }
     assert sum(rule == "PAWL-W002" for rule, _ in codes) == 2
-    # it has only just been deleted: not stuck yet
+    # The ConfigMap was only just deleted, so it is not stuck yet.
     assert "finalizer-stuck" not in {f["rule"] for f in report["findings"]}
 
 
 def crd(name: str, *versions: str, **spec: Any) -> dict[str, Any]:
-    """A CRD of example.com whose last version is stored, and the only one that is served."""
+    """Return an example.com CRD that serves and stores only its last version."""
     schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
     return {
         "metadata": {"name": f"{name}s.example.com"},
@@ -311,7 +313,7 @@ def crd(name: str, *versions: str, **spec: Any) -> dict[str, Any]:
     }
 
 
-def test_what_extends_the_api_and_is_not_well(cluster: Rig) -> None:
+def test_broken_crds_and_api_services_are_found(cluster: Rig) -> None:
     crds = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
     conversion = {
         "strategy": "Webhook",
@@ -355,7 +357,7 @@ def test_what_extends_the_api_and_is_not_well(cluster: Rig) -> None:
     }
 
 
-def test_what_1_37_cannot_read_in_etcd_is_found_and_its_own_server_cannot(cluster: Rig) -> None:
+def test_stored_objects_that_1_37_cannot_decode_are_found(cluster: Rig) -> None:
     workloads = "/apis/scheduling.k8s.io/v1alpha2/namespaces/default/workloads"
     policy = {"gang": {"minCount": 2}}
     templates = [{"name": "workers", "schedulingPolicy": policy}]
@@ -380,5 +382,5 @@ def test_what_1_37_cannot_read_in_etcd_is_found_and_its_own_server_cannot(cluste
 
 
 def wait_a_second() -> None:
-    """managedFields know whole seconds: the later write must be in a later one."""
+    """Wait for the next second, because managedFields timestamps have one-second resolution."""
     time.sleep(1.1)

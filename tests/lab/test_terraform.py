@@ -1,4 +1,4 @@
-"""From a merge to machines: members that Terraform declares, made anew by `pawl gitops apply`."""
+"""After a merge, `pawl gitops apply` replaces the etcd members that Terraform declares."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from support.lab.fault_injection import OLD, Cluster
 from support.lab.gitops import assert_merge_replaces_each_member, back_to_old
 
 
-def test_a_merge_makes_each_member_anew_and_a_killed_runner_costs_nothing(
+def test_merge_replaces_each_member_and_survives_a_killed_runner(
     etcd_cluster: Cluster, tmp_path: Path
 ) -> None:
     back_to_old(etcd_cluster)

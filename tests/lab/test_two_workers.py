@@ -1,4 +1,4 @@
-"""Real clusters under workers that share a PostgreSQL, each on a machine of its own."""
+"""Fleet workers on separate hosts share a PostgreSQL database and upgrade real clusters."""
 
 from __future__ import annotations
 
@@ -27,11 +27,11 @@ from support.step_order import failures, out_of_order
 pytestmark = pytest.mark.alone
 
 PROBES = {"baseline": 2, "deadline": 60, "etcd_writes_per_second": 50}
-"""What is lost is told at once; what is late on a busy machine is not lost."""
+"""A long deadline, so that slow requests on a busy test host do not count as lost."""
 
 
 class Machine:
-    """Has the files of all clusters, and a state and a host name of its own."""
+    """A worker host with the files of all clusters, its own state and its own hostname."""
 
     def __init__(self, name: str, clusters: list[Cluster], store: str, at: Path) -> None:
         self.name, self.at = name, at / name
@@ -46,11 +46,11 @@ class Machine:
 
     @contextmanager
     def works(self, *clusters: str) -> Iterator[subprocess.Popen[bytes]]:
-        """A worker for these clusters. What it says lies in `told`."""
-        words = [sys.executable, "-m", "pawl", "fleet", "work", *clusters, "-f", str(self.fleet)]
+        """Run a worker for these clusters. Its output goes to the file `told`."""
+        argv = [sys.executable, "-m", "pawl", "fleet", "work", *clusters, "-f", str(self.fleet)]
         named = ["unshare", "--uts", "sh", "-c", 'hostname "$0" && exec "$@"', self.name]
-        with (self.at / "told").open("a") as told:
-            worker = subprocess.Popen([*named, *words], stdout=told, stderr=told)
+        with (self.at / "told").open("a") as log:
+            worker = subprocess.Popen([*named, *argv], stdout=log, stderr=log)
         try:
             yield worker
         finally:
@@ -65,11 +65,11 @@ class Machine:
 
 
 def events(journal: Journal) -> tuple[AnyEvent, ...]:
-    """Of the newest run."""
+    """Return the events of the newest run."""
     return journal.events(journal.runs()[0]) if journal.runs() else ()
 
 
-def test_two_clusters_land_though_the_worker_of_one_is_killed(
+def test_both_upgrades_complete_although_one_worker_is_killed(
     lab_maker: Callable[..., Lab], postgres: Postgres, tmp_path: Path
 ) -> None:
     clusters = []

@@ -1,4 +1,4 @@
-"""pawl's main job on real machines: a whole upgrade, killed again and again, lands all the same."""
+"""A full upgrade on real machines completes even if pawl is killed repeatedly."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from support.lab.pawl_process import Event, PawlRun
 KUBERNETES, ETCD = "1.37.0", "3.6.14"
 
 KILLS: tuple[tuple[str, str, str], ...] = (
-    # event, effect, start of the target: before it (intended) and after it (done), in all phases
+    # (event, effect, target prefix), before (intended) or after (done) an effect in each phase.
     ("effect-intended", "restore-proof", "etcd-"),
     ("effect-intended", "stop", "etcd-"),
     ("effect-done", "switch", "etcd-"),
@@ -40,8 +40,8 @@ def at(instant: tuple[str, str, str], event: Event) -> bool:
     )
 
 
-def kept(node: dict[str, Any]) -> list[str]:
-    """Taints that are not the cluster's own word about a node that is busy."""
+def custom_taints(node: dict[str, Any]) -> list[str]:
+    """Return the node's taint keys, except those that Kubernetes sets for node conditions."""
     keys = [str(t["key"]) for t in node["taints"]]
     return [k for k in keys if not k.startswith("node.kubernetes.io/")]
 
@@ -51,7 +51,7 @@ def cluster(lab_maker: Callable[..., Lab]) -> Lab:
     return lab_maker("upgrade", control_planes=2, etcd_members=3, workers=2)
 
 
-def test_an_upgrade_that_is_killed_in_every_phase_lands(cluster: Lab, tmp_path: Path) -> None:
+def test_upgrade_completes_after_a_kill_in_every_phase(cluster: Lab, tmp_path: Path) -> None:
     pawl = Cluster(cluster, tmp_path).operator()
     before = pawl.complete_status()
     pawl.plan("--to", KUBERNETES, "--etcd", ETCD, "--strategy", "nodes=replace")
@@ -59,7 +59,7 @@ def test_an_upgrade_that_is_killed_in_every_phase_lands(cluster: Lab, tmp_path: 
     killed = 0
     left = list(KILLS)
     while left:
-        # A disk that stalls may have moved the leader before pawl does: then that is not met.
+        # A disk stall can move the leader before pawl does, which skips that kill point.
         now = left[: 2 if left[0] == MAY_BE_DONE else 1]
         run = PawlRun(pawl, "--no-probe")
         met = run.kill_at(lambda e, now=now: any(at(instant, e) for instant in now))
@@ -68,7 +68,7 @@ def test_an_upgrade_that_is_killed_in_every_phase_lands(cluster: Lab, tmp_path: 
             break
         killed += 1
         left = left[next(i for i, instant in enumerate(now) if at(instant, met)) + 1 :]
-    assert killed >= 8, f"only {killed} of {len(KILLS)} instants were met"
+    assert killed >= 8, f"only {killed} of {len(KILLS)} kill points were reached"
     run = PawlRun(pawl, "--no-probe")
     assert run.finish() == 0, run.diagnostics()
     events += run.seen
@@ -83,7 +83,7 @@ def test_an_upgrade_that_is_killed_in_every_phase_lands(cluster: Lab, tmp_path: 
     assert {c["version"] for c in after["controllers"]} == {KUBERNETES}
     assert {n["kubelet"] for n in after["nodes"]} == {KUBERNETES}
     assert len(after["nodes"]) == len(before["nodes"])
-    assert not any(n["unschedulable"] or kept(n) for n in after["nodes"])
+    assert not any(n["unschedulable"] or custom_taints(n) for n in after["nodes"])
     assert {b["admin"] for b in after["balancer"]} == {"ready"}
 
     done = Counter((e["effect"], e["target"]) for e in events if e["event"] == "effect-done")

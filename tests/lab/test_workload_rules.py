@@ -1,6 +1,6 @@
-"""pawl's predictions beside the real thing: the disruption controller's, ReplicaSet's, scheduler's.
+"""Compares pawl's predictions with the real disruption, ReplicaSet and scheduler controllers.
 
-One control plane without kubelets (`scheduling_environment`); no lab, no root.
+Uses one control plane without kubelets, so it needs neither a lab nor root.
 """
 
 from __future__ import annotations
@@ -30,23 +30,23 @@ from pawl.core.ports.kube import Pod, ReplicaStatus
 from support.lab.scheduling_environment import Cluster, control_plane
 
 pytestmark = pytest.mark.anyio
-OF_BUDGETS = "/apis/policy/v1/namespaces/default/poddisruptionbudgets"
+PDB_PATH = "/apis/policy/v1/namespaces/default/poddisruptionbudgets"
 
 
 @pytest.fixture(scope="module")
 def kubeconfig() -> Iterator[Path]:
     try:
-        with control_plane() as made:
-            yield made
+        with control_plane() as result:
+            yield result
     except PawlError as missing:
         pytest.skip(str(missing))
 
 
 @pytest.fixture(scope="module")
 async def cluster(kubeconfig: Path) -> AsyncIterator[Cluster]:
-    async with Cluster(kubeconfig) as made:
-        await made.apply("---".join(node(f"old-{i}", f"zone-{i % 3}") for i in range(3)))
-        yield made
+    async with Cluster(kubeconfig) as result:
+        await result.apply("---".join(node(f"old-{i}", f"zone-{i % 3}") for i in range(3)))
+        yield result
 
 
 def node(name: str, zone: str, pods: int = 110, role: str = "worker") -> str:
@@ -126,9 +126,9 @@ BUDGETS = (
 
 
 async def facts(cluster: Cluster) -> Workloads:
-    made = (await gather_workloads(cluster.client)).facts()
-    assert made.complete, made.unread
-    return made
+    result = (await gather_workloads(cluster.client)).facts()
+    assert result.complete, result.unread
+    return result
 
 
 async def running(cluster: Cluster, app: str, count: int) -> list[Any]:
@@ -139,7 +139,7 @@ async def running(cluster: Cluster, app: str, count: int) -> list[Any]:
     return await cluster.until(f"{count} pods of {app} run", all_of_them)
 
 
-async def test_budgets_allow_what_was_worked_out(cluster: Cluster) -> None:
+async def test_allowed_disruptions_match_the_prediction(cluster: Cluster) -> None:
     for i, (what, rule, _) in enumerate(BUDGETS):
         await cluster.apply(what + "---" + budget(f"b{i}", rule))
     for i, (_, _, count) in enumerate(BUDGETS):
@@ -150,7 +150,7 @@ async def test_budgets_allow_what_was_worked_out(cluster: Cluster) -> None:
         reached = analyze_pdbs(
             read.budgets, read.pods, {c.key: c for c in read.controllers}
         ).analyses
-        found = await cluster.client.list_all(OF_BUDGETS, BudgetPart)
+        found = await cluster.client.list_all(PDB_PATH, BudgetPart)
         allowed = {f"default/{b.metadata.name}": b.allowed for b in found}
         said = {b.key: (allowed[b.key], reached[b.key].now) for b in read.budgets}
         return said if all(real == ours for real, ours in said.values()) else {}
@@ -162,9 +162,9 @@ async def test_budgets_allow_what_was_worked_out(cluster: Cluster) -> None:
     ]  # fmt: skip
 
 
-async def test_a_released_pod_serves_until_its_successor_is_ready(cluster: Cluster) -> None:
-    """The way of `surge`: a single replica under a budget of one moves without a gap, and its
-    Deployment is as it was."""
+async def test_released_pod_serves_until_its_replacement_is_ready(cluster: Cluster) -> None:
+    """With `surge`, a single replica with `minAvailable: 1` moves without downtime and without a
+    change to its Deployment."""
     await cluster.apply(workload("Deployment", "s", 1) + "---" + budget("s", ", minAvailable: 1"))
     (old,) = await running(cluster, "s", 1)
     kube = ApiKube(cluster.client)
@@ -180,7 +180,7 @@ async def test_a_released_pod_serves_until_its_successor_is_ready(cluster: Clust
     assert (now.desired, now.ready) in ((1, 0), (1, 1))
 
     async def let_go() -> Pod | None:
-        """The ReplicaSet's controller takes its name off the pod a moment later."""
+        """Return the pod once the ReplicaSet controller has removed its owner reference."""
         (found,) = await kube.released()
         return found if not found.owner else None
 
@@ -219,8 +219,8 @@ async def full(kube: ApiKube, owner: str) -> bool:
     return status.ready >= status.desired
 
 
-async def test_the_label_given_back_ends_the_surplus(cluster: Cluster) -> None:
-    """The way back of a surge that is not wanted any more."""
+async def test_reattaching_a_released_pod_removes_the_surplus_pod(cluster: Cluster) -> None:
+    """This is how pawl reverts a surge that it no longer needs."""
     await cluster.apply(workload("Deployment", "g", 2))
     before = await running(cluster, "g", 2)
     first = before[0]
@@ -228,10 +228,10 @@ async def test_the_label_given_back_ends_the_surplus(cluster: Cluster) -> None:
     (mine,) = [p for p in await kube.pods_on(first.spec.node_name) if p.uid == first.metadata.uid]
     assert await kube.release(mine, "pawl:r1")
     three = await running(cluster, "g", 3)
-    # Of pods of much the same age any may be the one too many: let it be the successor.
+    # The ReplicaSet could delete any pod of similar age, so make it choose the replacement.
     known = {p.metadata.uid for p in before}
     (successor,) = [p for p in three if p.metadata.uid not in known]
-    await cheapest(cluster, successor.metadata.name)
+    await mark_for_deletion(cluster, successor.metadata.name)
     (loose,) = await kube.released()
     await kube.reattach(loose)
     left = await running(cluster, "g", 2)
@@ -241,16 +241,16 @@ async def test_the_label_given_back_ends_the_surplus(cluster: Cluster) -> None:
     assert not [k for k in again.metadata.annotations or {} if k.startswith("pawl.dev/")]
 
 
-async def cheapest(cluster: Cluster, pod: str) -> None:
-    """The pod that a ReplicaSet ends first, known to its controller's own watch by then."""
+async def mark_for_deletion(cluster: Cluster, pod: str) -> None:
+    """Make the ReplicaSet delete this pod first, and wait for its controller to see that."""
     path = f"/api/v1/namespaces/default/pods/{pod}"
     body = {"metadata": {"annotations": {DELETION_COST: "-100"}}}
     await cluster.client.send("PATCH", path, body, dict[str, Any], patch=True)
-    await noticed()
+    await wait_for_controllers()
 
 
-async def noticed() -> None:
-    """Controllers hear of a change a moment after it was answered, and nothing tells when."""
+async def wait_for_controllers() -> None:
+    """Wait for controllers to observe a change, because no signal shows when they have."""
     await asyncio.sleep(2.0)
 
 
@@ -278,9 +278,9 @@ PLACED = (
 )
 
 
-async def test_what_finds_no_place_stays_pending_for_real(cluster: Cluster) -> None:
-    """All old nodes closed, each pod evicted once, three new nodes: exactly what the simulation
-    refused is Pending at the end."""
+async def test_pods_predicted_to_be_unschedulable_stay_pending(cluster: Cluster) -> None:
+    """Taint all old nodes, add three new ones and evict each pod once. Exactly the pods that the
+    simulation could not place end up Pending."""
     for app, replicas, pod in PLACED:
         await cluster.apply(workload("Deployment", app, replicas, pod))
     for app, replicas, _ in PLACED:
@@ -298,7 +298,7 @@ async def test_what_finds_no_place_stays_pending_for_real(cluster: Cluster) -> N
         app: sum(p.owner.endswith(f"/{app}") and p.key not in moved for p in read.pods)
         for app, _, _ in PLACED
     }
-    # One pod of p0 more finds a place when the first three to go come from three nodes.
+    # One more p0 pod is schedulable if the first three evictions are on different nodes.
     assert wanted["p0"] in (2, 3)
     assert {**wanted, "p0": 3} == {"p0": 3, "p1": 0, "p2": 0, "p3": 0, "p4": 2, "p5": 0}
     for app, replicas, _ in PLACED:
@@ -322,16 +322,16 @@ async def test_what_finds_no_place_stays_pending_for_real(cluster: Cluster) -> N
 
     async def as_worked_out() -> bool:
         left = await pending()
-        # A pod that is ending counts for the skew until it is gone, so by the moment of its
-        # eviction one pod more or less of p0 finds a place.
+        # A terminating pod counts toward the skew, so the eviction timing can change the number of
+        # pending p0 pods by one.
         return abs(left["p0"] - wanted["p0"]) <= 1 and {**left, "p0": 0} == {**wanted, "p0": 0}
 
     await cluster.until("what has no place is left, and nothing else", as_worked_out)
-    await asyncio.sleep(3.0)  # what finds a place late would be scheduled by now
+    await asyncio.sleep(3.0)  # Allow time for late scheduling.
     assert await as_worked_out(), (await pending(), wanted)
 
 
-async def test_two_budgets_on_one_pod_are_refused_always(cluster: Cluster) -> None:
+async def test_eviction_of_a_pod_with_two_pdbs_is_never_retried(cluster: Cluster) -> None:
     await cluster.apply(workload("Deployment", "t", 2))
     pods = await running(cluster, "t", 2)
     for name in ("t1", "t2"):
@@ -340,8 +340,8 @@ async def test_two_budgets_on_one_pod_are_refused_always(cluster: Cluster) -> No
         )
 
     async def known() -> bool:
-        """To the cache from which the server judges evictions."""
-        found = await cluster.client.list_all(OF_BUDGETS, BudgetPart, {"resourceVersion": "0"})
+        """Return whether both PDBs are in the API server cache that evictions use."""
+        found = await cluster.client.list_all(PDB_PATH, BudgetPart, {"resourceVersion": "0"})
         return {"t1", "t2"} <= {b.metadata.name for b in found}
 
     await cluster.until("both budgets are known", known)
@@ -354,8 +354,9 @@ async def test_two_budgets_on_one_pod_are_refused_always(cluster: Cluster) -> No
     assert not answer.retry
 
 
-async def test_one_replica_more_and_the_old_pod_is_the_one_that_goes(cluster: Cluster) -> None:
-    """A scale of one, the victim chosen by deletion cost, and back: one start, nothing missing."""
+async def test_scale_up_move_removes_the_old_pod(cluster: Cluster) -> None:
+    """Scale up by one, mark the old pod with a deletion cost and scale down again. Only one pod
+    starts, and availability never drops."""
     await cluster.apply(
         workload("Deployment", "one", 2) + "---" + budget("one", ", minAvailable: 2")
     )
@@ -374,7 +375,7 @@ async def test_one_replica_more_and_the_old_pod_is_the_one_that_goes(cluster: Cl
 
     await cluster.until("the budget has one to spare", allows)
     await temporary_changes.mark_for_scale_down(mine, "pawl:r1")
-    await noticed()
+    await wait_for_controllers()
     (lent,) = [x for x in await temporary_changes.active() if x.what == "scale"]
     await temporary_changes.revert(lent)
     left = await running(cluster, "one", 2)
@@ -392,7 +393,7 @@ async def test_one_replica_more_and_the_old_pod_is_the_one_that_goes(cluster: Cl
             assert not [k for k in marks if k.startswith("pawl.dev/")], o["metadata"]["name"]
 
 
-async def test_its_own_rolling_update_is_begun_once(cluster: Cluster) -> None:
+async def test_rollout_restart_is_triggered_only_once(cluster: Cluster) -> None:
     await cluster.apply(workload("Deployment", "r", 2))
     before = {p.metadata.uid for p in await running(cluster, "r", 2)}
     temporary_changes = ApiTemporaryChanges(cluster.client, SystemClock())
@@ -405,7 +406,7 @@ async def test_its_own_rolling_update_is_begun_once(cluster: Cluster) -> None:
     await cluster.until("the rolling update is complete", done)
     (lent,) = [x for x in await temporary_changes.active() if x.what == "restart"]
     await temporary_changes.revert(lent)
-    await noticed()
+    await wait_for_controllers()
     now = {p.metadata.uid for p in await running(cluster, "r", 2)}
     assert not now & before
     sets = await cluster.client.list_all(
