@@ -1,4 +1,4 @@
-"""A real browser without a screen, Debian's Chromium, driven by the W3C WebDriver protocol."""
+"""Controls Debian's headless Chromium through the W3C WebDriver protocol."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ from support.paths import TESTS
 from support.ports import free_port
 
 ELEMENT = "element-6066-11e4-a52e-4f735466cecf"
-"""The key under which an element is named (W3C WebDriver, section 11)."""
+"""The JSON key that identifies a web element (W3C WebDriver, section 11)."""
 AXE = (TESTS / "web" / "vendored" / "axe.min.js").read_text()
 HERE = shutil.which("chromedriver") is not None
 
 
 def answers(url: str, process: subprocess.Popen[bytes], seconds: float = 180.0) -> None:
-    """Wait until something answers there."""
+    """Wait until the URL responds. Fail if the process exits or the timeout expires."""
     end = time.monotonic() + seconds
     while process.poll() is None and time.monotonic() < end:
         try:
@@ -35,7 +35,7 @@ def answers(url: str, process: subprocess.Popen[bytes], seconds: float = 180.0) 
 
 
 class Browser:
-    """One window. `scripts`: whether pages may run any."""
+    """One browser window. `scripts` enables or disables JavaScript."""
 
     def __init__(self, driver: str, *, scripts: bool = True) -> None:
         self._http = httpx2.Client(base_url=driver, timeout=180.0)
@@ -43,18 +43,18 @@ class Browser:
             "args": ["--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage"],
             "prefs": {} if scripts else {"profile.managed_default_content_settings.javascript": 2},
         }
-        wanted = {"browserName": "chrome", "goog:chromeOptions": options}
-        wanted["goog:loggingPrefs"] = {"browser": "ALL"}
+        capabilities = {"browserName": "chrome", "goog:chromeOptions": options}
+        capabilities["goog:loggingPrefs"] = {"browser": "ALL"}
         self._session = ""
-        made = self._ask("POST", "/session", {"capabilities": {"alwaysMatch": wanted}})
-        self._session = f"/session/{made['sessionId']}"
+        created = self._ask("POST", "/session", {"capabilities": {"alwaysMatch": capabilities}})
+        self._session = f"/session/{created['sessionId']}"
 
     def _ask(self, verb: str, path: str, body: dict[str, Any] | None = None) -> Any:
-        answer = self._http.request(
+        response = self._http.request(
             verb, self._session + path, json=body if verb == "POST" else None
         )
-        value = answer.json()["value"]
-        assert answer.is_success, value
+        value = response.json()["value"]
+        assert response.is_success, value
         return value
 
     def close(self) -> None:
@@ -64,13 +64,13 @@ class Browser:
         self._ask("POST", "/url", {"url": url})
 
     def run(self, script: str, *arguments: object) -> Any:
-        """Return what a script returns, or what its promise comes to."""
+        """Run JavaScript in the page and return its result, awaiting it if it is a promise."""
         return self._ask("POST", "/execute/sync", {"script": script, "args": list(arguments)})
 
     def text(self, selector: str = "body") -> str:
         element = self._ask("POST", "/element", {"using": "css selector", "value": selector})
-        said: str = self._ask("GET", f"/element/{element[ELEMENT]}/text")
-        return said
+        content: str = self._ask("GET", f"/element/{element[ELEMENT]}/text")
+        return content
 
     def click(self, selector: str) -> None:
         element = self._ask("POST", "/element", {"using": "css selector", "value": selector})
@@ -81,14 +81,14 @@ class Browser:
         self._ask("POST", f"/element/{element[ELEMENT]}/value", {"text": text})
 
     def until(self, words: str, selector: str = "body", seconds: float = 120.0) -> None:
-        """Wait until the page shows these words by itself."""
+        """Wait until the page shows the given text, without reloading it."""
         end = time.monotonic() + seconds
-        while words not in (said := self.text(selector)):
-            assert time.monotonic() < end, f"{words!r} is not shown:\n{said}"
+        while words not in (content := self.text(selector)):
+            assert time.monotonic() < end, f"{words!r} is not shown:\n{content}"
             time.sleep(0.1)
 
     def looks(self, *, dark: bool = False, width: int = 1100, height: int = 760) -> None:
-        """Show pages in this colour scheme and size."""
+        """Set the color scheme and the viewport size."""
         features = [{"name": "prefers-color-scheme", "value": "dark" if dark else "light"}]
         self._devtools("Emulation.setEmulatedMedia", {"features": features})
         size = {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": width < 600}
@@ -106,12 +106,13 @@ class Browser:
         file.write_bytes(base64.b64decode(self._ask("GET", "/screenshot")))
 
     def complaints(self) -> list[str]:
-        """Return what the console holds: errors of scripts, and what the policy has refused."""
+        """Return the console errors, such as script errors and Content Security Policy
+        violations."""
         found = self._ask("POST", "/se/log", {"type": "browser"})
         return [entry["message"] for entry in found if entry["level"] == "SEVERE"]
 
     def barriers(self) -> list[str]:
-        """Return what axe finds that keeps somebody out."""
+        """Return the accessibility violations that axe reports for the page."""
         self.run(AXE)
         found = self.run("return axe.run().then(r => r.violations)")
         return [f"{v['id']}: {n['html']} {n['failureSummary']}" for v in found for n in v["nodes"]]
@@ -119,7 +120,7 @@ class Browser:
 
 @contextmanager
 def driver() -> Iterator[str]:
-    """Yield the address of a chromedriver of our own."""
+    """Start a dedicated chromedriver and yield its URL."""
     port = free_port()
     process = subprocess.Popen(
         ["chromedriver", f"--port={port}"], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL

@@ -149,7 +149,7 @@ def known(*releases: ReleaseChecksums) -> ChecksumLookup:
 
 
 _GO = """#!/bin/sh
-# Answers like the go command as far as pawl asks it. Settings stand in the files beside it.
+# Implements the go subcommands that pawl uses. Its settings are files in the same directory.
 here={here}
 case "$1 $2" in
 "env GOSUMDB") cat $here/gosumdb ;;

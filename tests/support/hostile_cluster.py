@@ -1,8 +1,8 @@
-"""A cluster whose objects hold hostile text wherever the API lets a tenant write anything.
+"""A fake cluster with hostile text in every field that a tenant can set freely.
 
-Names, labels and quantities are checked by the API, so they are good ones here; fields that it
-takes as they are (values of annotations, images, arguments, variables, names of volumes' ConfigMaps
-and of webhooks' Services, conditions) hold the text. `objects` is the place to add a field.
+Names, labels and quantities are valid, because the API server validates them. Unvalidated fields
+contain the text: annotation values, images, arguments, environment variables, references to
+ConfigMaps and Services, and conditions. Add new fields in `objects`.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from support.fake_api_server import Answer, RecordedRequest
 
 NAMESPACE = "tenant"
 _NEVER = {"lastTransitionTime": "0000-01-01T00:00:00Z"}
-"""Go has a year 0, and Python none."""
+"""Go accepts the year 0, but Python does not."""
 
 
 def _meta(name: str, text: str, **more: object) -> dict[str, Any]:
@@ -61,7 +61,7 @@ def _spec(text: str) -> dict[str, Any]:
 
 
 def objects(text: str) -> dict[str, list[dict[str, Any]]]:
-    """Resource (plural) -> its objects."""
+    """Return the cluster's objects by plural resource name."""
     template = {"metadata": {"labels": {"app": "web"}, "annotations": {"x": text}}}
     selector = {"matchLabels": {"app": "web"}}
     workload = {"replicas": 1, "selector": selector, "template": {**template, "spec": _spec(text)}}
@@ -136,7 +136,7 @@ def objects(text: str) -> dict[str, list[dict[str, Any]]]:
 
 
 class Hostile(dict[str, Answer | Callable[[RecordedRequest], Answer]]):
-    """Routes of a fake API: every list is there, and each object that is asked for by name."""
+    """Routes for the fake API server that serve any list, and one ConfigMap by name."""
 
     def __init__(self, text: str, version: str = "v1.36.0") -> None:
         super().__init__()

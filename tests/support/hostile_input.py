@@ -1,8 +1,8 @@
-"""What somebody may put into a field that pawl reads, and how a test sees that it did no harm.
+"""Hostile strings for fields that pawl reads, and guards that detect the harm they could do.
 
-`TEXTS` names each kind once: a test that takes a text from outside takes them all
-(`@pytest.mark.parametrize("text", TEXTS.values(), ids=TEXTS)`), or draws `texts()` with Hypothesis.
-A kind that is missing here is added here, and then tried everywhere.
+`TEXTS` has one example of each kind of attack. A test of external input either uses all of them
+(`@pytest.mark.parametrize("text", TEXTS.values(), ids=TEXTS)`) or draws from `texts()` with
+Hypothesis. Add new kinds here, so that every such test covers them.
 """
 
 from __future__ import annotations
@@ -56,18 +56,21 @@ _anything = st.text(st.characters(codec=None), max_size=40)
 
 
 def texts() -> st.SearchStrategy[str]:
-    """One of the kinds, one inside other text, or anything."""
+    """Generate a hostile string, a hostile string embedded in other text, or arbitrary text."""
     kind = st.sampled_from(list(TEXTS.values()))
     return kind | st.builds("{}{}{}".format, _anything, kind, _anything) | _anything
 
 
 @contextmanager
 def soon(seconds: float = 2.0) -> Iterator[None]:
-    """Fail what takes more of a processor than that: while one text is looked at, a run renews no
-    Lease. Regular expressions that try each way take minutes, or for ever."""
+    """Fail the test if the block uses more than this many seconds of CPU time.
+
+    A run cannot renew its Lease while it processes a string, and a regular expression with
+    catastrophic backtracking can take minutes.
+    """
 
     def late(*_: object) -> None:
-        pytest.fail(f"not done after {seconds:g} s of a processor's time")  # no `except` takes it
+        pytest.fail(f"exceeded {seconds:g} s of CPU time")  # `except Exception` cannot catch this
 
     before = signal.signal(signal.SIGPROF, late)
     signal.setitimer(signal.ITIMER_PROF, seconds)
@@ -94,14 +97,15 @@ _only: list[Path] = []
 
 
 class Outside(AssertionError):
-    """Something was about to be changed that lies outside; it was not."""
+    """Raised before a write outside the allowed directory, which prevents the write."""
 
 
 @contextmanager
 def changes_only(place: Path) -> Iterator[None]:
-    """While this is open, this process may change files below `place` alone: whatever else it
-    tries raises `Outside` before it happens. Whoever tries a test on broken code needs this too:
-    without it the hole is used for real."""
+    """Allow this process to modify files only under `place`, and raise `Outside` otherwise.
+
+    This also keeps a test from exploiting a real path traversal when it runs against broken code.
+    """
     _only.append(place.resolve())
     try:
         yield
@@ -133,4 +137,4 @@ sys.addaudithook(_watch)
 STEERS = re.compile(
     r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u200e\u200f\u202a-\u202e\u2066-\u2069\ud800-\udfff]"
 )
-"""What a terminal obeys, or what turns the order of reading."""
+"""Matches terminal control characters, bidirectional overrides and lone surrogates."""

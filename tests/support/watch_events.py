@@ -30,12 +30,12 @@ def expired() -> bytes:
 
 
 def quiet(asked: RecordedRequest) -> tuple[int, object]:
-    """Kinds that nothing happens to."""
+    """Respond with an empty list, or with a watch that delivers no events."""
     return (200, None) if "watch" in asked.query else EMPTY
 
 
 class Script:
-    """What the API says of pods, answer by answer: lists and watches in the order of asking."""
+    """Serves scripted pod list and watch responses in order, and records the watch queries."""
 
     def __init__(self, lists: list[object], watches: list[tuple[int, object]]) -> None:
         self.lists, self.watches = lists, watches

@@ -16,8 +16,8 @@ from support.lab.fault_injection import eventually
 
 
 def pawl(at: Path, *argv: str) -> str:
-    """What the command prints, once it could read all of the cluster: the lab may be busy."""
-    told: list[str] = []
+    """Run pawl and return its output, retrying while a busy lab is only partly readable."""
+    output: list[str] = []
 
     def read() -> bool:
         done = subprocess.run(
@@ -25,15 +25,15 @@ def pawl(at: Path, *argv: str) -> str:
             cwd=at, capture_output=True, text=True, check=False,
         )  # fmt: skip
         assert done.returncode in (0, 1, 3), done.stderr
-        told[:] = [done.stdout]
+        output[:] = [done.stdout]
         return done.returncode != 3
 
     eventually(f"pawl {argv[0]} is complete", read)
-    return told[0]
+    return output[0]
 
 
 def found(lab: Lab, at: Path) -> tuple[Config, dict[str, Any]]:
-    """What `pawl init` writes of a lab, beside what the lab itself has written."""
+    """Run `pawl init` and return the lab's own configuration and the generated pawl.yaml."""
     known = load_config(lab.dir.config)
     ssh = known.ssh
     login = ("--ssh-user", ssh.user, "--ssh-key", ssh.key, "--known-hosts", ssh.known_hosts)

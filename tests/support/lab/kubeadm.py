@@ -14,7 +14,7 @@ from support.lab.pawl_process import Event, Pawl, PawlRun
 
 KUBECTL = ("kubectl", "--kubeconfig=/etc/kubernetes/admin.conf")
 PROBES = {"etcd_writes_per_second": 15, "etcd_writers": 3, "service_per_second": 1}
-"""Less traffic than usual, to spare the processors. The API gets as many requests as ever."""
+"""Prober rates that are reduced to save CPU. The API request rate is unchanged."""
 
 
 def kubeadm_config(cluster: Cluster) -> dict[str, Any]:
@@ -23,15 +23,15 @@ def kubeadm_config(cluster: Cluster) -> dict[str, Any]:
 
 
 def images(cluster: Cluster, namespace: str, selector: str) -> set[str]:
-    """Return the images of the pods that run, and are not told to end."""
+    """Return the images of the matching pods that are not terminating."""
     words = ("-n", namespace, "get", "pods", "-l", selector, "-o", "json")
     pods = json.loads(cluster.ssh("cp-1", *KUBECTL, *words))["items"]
-    stay = [pod for pod in pods if "deletionTimestamp" not in pod["metadata"]]
-    return {pod["spec"]["containers"][0]["image"].rpartition("/")[2] for pod in stay}
+    active = [pod for pod in pods if "deletionTimestamp" not in pod["metadata"]]
+    return {pod["spec"]["containers"][0]["image"].rpartition("/")[2] for pod in active}
 
 
 def a_member_is_down(event: Event) -> bool:
-    """The second control plane's member has ended for its new kubelet."""
+    """Return whether the event reports that etcd on cp-2 stopped for its kubelet upgrade."""
     return (
         event["event"] == "effect-done"
         and (event["effect"], event["target"]) == ("stop", "cp-2/etcd")

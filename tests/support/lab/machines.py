@@ -30,14 +30,14 @@ def wanted(name: str, kubernetes: str = "1.36", etcd: str = "3.5", **fields: obj
 
 
 def ssh(lab: Lab, machine: str, *command: str, check: bool = True) -> str:
-    """Run a command on a machine, over its own SSH server with its verified host key."""
+    """Run a command on a lab machine over SSH, verifying the host key."""
     argv = ["ssh", "-i", str(lab.dir.ssh / "id_ed25519"), "-o", "BatchMode=yes"]
     argv += ["-o", f"UserKnownHostsFile={lab.dir.ssh / 'known_hosts'}", "-o", "LogLevel=ERROR"]
     argv += ["-o", "StrictHostKeyChecking=yes", f"root@{lab.machine(machine).address()}"]
     argv += ["--", *command]
     done = subprocess.run(argv, capture_output=True, text=True, check=False)
     end = time.monotonic() + READY_TIMEOUT
-    while check and done.returncode and time.monotonic() < end:  # it, or its etcd, is busy
+    while check and done.returncode and time.monotonic() < end:  # the machine or etcd may be busy
         time.sleep(1)
         done = subprocess.run(argv, capture_output=True, text=True, check=False)
     assert not check or done.returncode == 0, f"{shlex.join(command)}: {done.stderr}"
@@ -45,7 +45,7 @@ def ssh(lab: Lab, machine: str, *command: str, check: bool = True) -> str:
 
 
 def all_serve(lab: Lab) -> None:
-    """Until every machine does: right after it was raised or fixed, one may miss a beat."""
+    """Wait until every machine is serving, which can take a moment after creation or repair."""
 
     def each() -> bool:
         if idle := [m.name for m in lab.status() if not m.serving]:

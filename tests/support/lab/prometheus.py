@@ -21,7 +21,7 @@ from pawl.core.model.settings.metrics import MetricsConfig
 from support.ports import free_port
 
 STARTS = 180.0
-"""Seconds until a program answers, or something comes about: a few on an idle machine."""
+"""Generous timeout for a server to start or a condition to hold on a busy machine."""
 
 
 def binary(name: str) -> str:

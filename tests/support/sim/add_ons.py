@@ -21,8 +21,8 @@ OLD = "1.17.9"
 
 def with_add_ons(cluster: SimCluster, *own: AddOnConfig) -> SimCluster:
     """Return the cluster with these add-ons in pawl.yaml, each at the release `OLD`."""
-    for each in own:
-        images = (("main", f"example.org/{name_of(each.workload)}:v{OLD}"),)
-        cluster.world.add_ons[each.workload] = SimAddOn(each.workload, images)
+    for add_on in own:
+        images = (("main", f"example.org/{name_of(add_on.workload)}:v{OLD}"),)
+        cluster.world.add_ons[add_on.workload] = SimAddOn(add_on.workload, images)
     cluster.config = replace(cluster.config, add_ons=own)
     return cluster

@@ -25,7 +25,7 @@ def quick() -> SimCluster:
 
 
 def nodes_only(cluster: SimCluster) -> Target:
-    """Nodes may follow once the control plane is there; make it so."""
+    """Set the control plane to 1.37.0 and return a target that upgrades only the nodes."""
     for host in cluster.world.hosts.values():
         for component, unit in host.units.items():
             if component in ("kube-apiserver", "kube-controller-manager", "kube-scheduler"):
@@ -35,7 +35,7 @@ def nodes_only(cluster: SimCluster) -> Target:
 
 
 def with_chain() -> SimCluster:
-    """front depends on back, which depends on store; store may not surge."""
+    """Return a cluster in which front depends on back and back on store, which cannot surge."""
     cluster = quick()
     pods = cluster.world.pods
     pods.deployments[:] = [
@@ -52,10 +52,12 @@ def with_chain() -> SimCluster:
 
 
 def replaced(cluster: SimCluster) -> Target:
+    """Set the control plane to 1.37.0 and return a target that replaces the nodes."""
     return replace(nodes_only(cluster), node_strategy="replace")
 
 
 def running(*deployments: Deployment, pace: Pace, limits: LimitConfig | None = None) -> SimCluster:
+    """Return a cluster that runs only the given Deployments, with all pods Ready."""
     cluster = quick()
     policy = replace(QUICK, pace=pace, limits=limits or LimitConfig())
     cluster.config = replace(cluster.config, policy=policy)

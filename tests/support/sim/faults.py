@@ -15,7 +15,7 @@ from support.sim.harness import RUN, Crash, EffectRecorder, drive, resume
 
 
 async def goes_on(cluster: SimCluster, target: Target = ETCD) -> None:
-    """After the cause is fixed, the same plan ends as if nothing had been."""
+    """Resume the first plan after a fault was fixed, and assert that the run completes."""
     resume(cluster)
     plan = cluster.journal.plan(cluster.journal.plans()[0])
     ended = await drive(cluster, plan, holder="after fixing")
@@ -24,7 +24,7 @@ async def goes_on(cluster: SimCluster, target: Target = ETCD) -> None:
 
 
 class SleepBefore:
-    """SIGSTOP between the check and the act of one effect."""
+    """Simulates SIGSTOP between the safety check of an effect and the effect itself."""
 
     def __init__(self, session: SimSession, name: str, target: str) -> None:
         self._process = session.process
@@ -39,7 +39,7 @@ class SleepBefore:
 
 
 class Dies(EffectRecorder):
-    """SIGKILL right after one effect."""
+    """Simulates SIGKILL immediately after the given effect."""
 
     def __init__(self, name: str, target: str) -> None:
         super().__init__()
@@ -51,7 +51,7 @@ class Dies(EffectRecorder):
 
 
 async def elsewhere(cluster: SimCluster, plan: Plan, session: SimSession | None = None) -> str:
-    """What a pawl on another machine comes to, told by its outcome or its error."""
+    """Run the plan from a second machine and return the outcome or the error as text."""
     try:
         ended = await drive(
             cluster, plan, session=session, holder="other", lock=SimLock(), run="run-2"
@@ -62,7 +62,7 @@ async def elsewhere(cluster: SimCluster, plan: Plan, session: SimSession | None 
 
 
 class Begins(RunListener):
-    """Makes something happen as the first step begins whose name has this in it."""
+    """Calls a function once, when the first step whose ID contains `step` starts."""
 
     def __init__(self, step: str, what: Callable[[], None]) -> None:
         self._step, self._what = step, what

@@ -16,7 +16,7 @@ OLD, NEW = {"etcd": "3.5.33"}, {"etcd": "3.6.14"}
 
 
 class Repo:
-    """A repository with two environments, as a runner of the CI has it."""
+    """A CI checkout of a repository with the environments dev and prod."""
 
     def __init__(self, at: Path) -> None:
         self.at = at
@@ -55,7 +55,7 @@ class Repo:
 
 
 def beside_dev(case: str) -> str:
-    """A plan of the corpus, whose members are where those of a simulated cluster are."""
+    """Return a recorded Terraform plan, with the etcd addresses of the simulated cluster."""
     text = file_of(case).read_text()
     for member in (1, 2, 3):
         text = text.replace(f"10.0.{member}.10", f"198.18.1.{member}")

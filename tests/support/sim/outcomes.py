@@ -16,8 +16,8 @@ NEW = {
 }
 
 UNCOUNTED = ("evict", "release", "snapshot")
-"""Which pod is released and evicted follows where the scheduler put it. A snapshot that was not
-proven before the crash is no backup, so it is taken again: it changes nothing in the cluster."""
+"""Changes that can differ between runs. Releases and evictions depend on pod placement, and a
+snapshot that was not verified before a crash is taken again."""
 
 
 def changes(cluster: SimCluster) -> Counter[tuple[str, str]]:
@@ -25,7 +25,7 @@ def changes(cluster: SimCluster) -> Counter[tuple[str, str]]:
 
 
 def running(cluster: SimCluster) -> bool:
-    """Whether every etcd member and API server runs, and serves behind the balancer."""
+    """Return whether all etcd members and API servers run and no backend is drained."""
     cluster.world.advance()
     world = cluster.world
     parts = [(h, c) for h in world.hosts for c in ("etcd", "kube-apiserver")]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 
 class Prober:
-    """Stands in for the process that measures."""
+    """Replaces the prober process and records the start and stop calls."""
 
     def __init__(self) -> None:
         self.orders: list[str] = []

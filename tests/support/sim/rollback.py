@@ -21,7 +21,7 @@ QUICK = PolicyConfig(approvals=(), soak=SoakConfig(etcd=20.0, control_plane=20.0
 
 
 class KillAt(EffectRecorder):
-    """SIGKILL right after an effect of a step whose id begins with `step`."""
+    """Simulates SIGKILL after the named effect of a step whose ID starts with `step`."""
 
     def __init__(self, step: str, name: str) -> None:
         super().__init__()
@@ -34,6 +34,7 @@ class KillAt(EffectRecorder):
 
 
 async def killed(cluster: SimCluster, target: Target, step: str, effect: str) -> Plan:
+    """Plan and run an upgrade, crash it after the given effect, and return the plan."""
     plan = planned(cluster, target)
     with pytest.raises(Crash):
         await drive(cluster, plan, hook=KillAt(step, effect), holder="killed")
@@ -46,16 +47,17 @@ def way(cluster: SimCluster, plan: Plan, to_step: str = "") -> Plan:
 
 
 async def back(cluster: SimCluster, plan: Plan, to_step: str = "") -> None:
+    """Roll the run back to `to_step`, and assert that the rollback completes safely."""
     ended = await drive(cluster, way(cluster, plan, to_step), holder="back", run="run-back")
     assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
 
 
 Runs = set[tuple[str, str, str]]
-"""(component, machine, version)."""
+"""The running components, as (component, machine, version)."""
 
 
 def runs(state: ClusterState) -> Runs:
-    """What runs where, machines by the name that they had before pawl made them anew."""
+    """Return the running components. Replacement machines are listed under their original names."""
     return {
         *(("etcd", m.host, f"{m.version} in {m.cluster_version}") for m in state.members),
         *(
@@ -75,44 +77,44 @@ def runs(state: ClusterState) -> Runs:
 
 
 async def led_to(cluster: SimCluster, found: RollbackOptions, way: RollbackOption) -> Runs:
-    """Take the way back as `pawl rollback` says it is taken; return what runs afterwards."""
+    """Follow a rollback path as `pawl rollback` does, and return the running components."""
     session = cluster.session("back")
-    taken = await prepare_rollback(found, session, way.kept)
-    if taken.plan is not None:
-        ended = await drive(cluster, taken.plan, holder="back", run="run-back")
+    prepared = await prepare_rollback(found, session, way.kept)
+    if prepared.plan is not None:
+        ended = await drive(cluster, prepared.plan, holder="back", run="run-back")
         assert (ended.outcome, cluster.world.violations) == ("done", []), f"{way}: {ended.why}"
     if way.restores:
         again = await find_rollback_options(session, RUN)
-        if taken.restore_follows:
-            taken = await prepare_rollback(again, session, way.kept)
-        assert taken.plan is None, f"{way}: twice there was something to do before it"
+        if prepared.restore_follows:
+            prepared = await prepare_rollback(again, session, way.kept)
+        assert prepared.plan is None, f"{way}: a second plan was needed before the restore"
         put_back(cluster, again, way)
     await session.clock.sleep(60.0)
     return runs(cluster.state())
 
 
 def put_back(cluster: SimCluster, found: RollbackOptions, way: RollbackOption) -> None:
-    """Do what the commands of a restore do."""
-    made, world = found.made[way.kept], cluster.world
-    versions = restore.versions_after_restore(found.plan, found.state, made)
-    for order in restore.restore_steps(found.state, versions):
-        host = world.host(order.host)
-        match order.do:
+    """Apply the steps of a snapshot restore to the simulated cluster."""
+    record, world = found.made[way.kept], cluster.world
+    versions = restore.versions_after_restore(found.plan, found.state, record)
+    for step in restore.restore_steps(found.state, versions):
+        host = world.host(step.host)
+        match step.do:
             case "lay":
-                assert order.version in host.staged["etcd"]
+                assert step.version in host.staged["etcd"]
             case "stop":
-                world.stop(host, order.component)
+                world.stop(host, step.component)
             case "put":
                 assert not host.units["etcd"].up
-                world.etcd.restore(made.backup.path)
+                world.etcd.restore(record.backup.path)
             case "choose":
-                assert order.version in host.staged[order.component]
-                host.current[order.component] = order.version
+                assert step.version in host.staged[step.component]
+                host.current[step.component] = step.version
             case "verify":
                 assert not any(
                     world.host(a.host).units["kube-apiserver"].up for a in found.state.api_servers
                 )
             case "start":
-                world.stop(host, order.component)
-                world.start(host, order.component)
-    world.violations.clear()  # all members and API servers were down, as it was announced
+                world.stop(host, step.component)
+                world.start(host, step.component)
+    world.violations.clear()  # a restore stops all members and API servers by design

@@ -12,6 +12,6 @@ QUICK = PolicyConfig(soak=SoakConfig(etcd=60.0, control_plane=60.0, node=30.0), 
 
 
 async def approved(session: SimSession) -> str:
-    made = await plan(session, ETCD)
-    approve(session, made, by="ana")
-    return made.digest
+    upgrade_plan = await plan(session, ETCD)
+    approve(session, upgrade_plan, by="ana")
+    return upgrade_plan.digest
