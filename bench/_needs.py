@@ -120,10 +120,10 @@ class Needs:
         for component in ("kube-apiserver", "kube-controller-manager", "kube-scheduler"):
             self.stage(self.control[0], component)
         found["stage-binaries"] = statistics.mean(self.staged)
-        found["swap-etcd-member"] = self.median([partial(self.swap_etcd, h) for h in self.etcd])
+        found["upgrade-etcd-member"] = self.median([partial(self.swap_etcd, h) for h in self.etcd])
         swap = self.median([partial(self.swap_api_server, h) for h in self.control])
-        found["swap-api-server"] = found["finish-emulation"] = swap
-        found["swap-controller"] = self.median(
+        found["upgrade-api-server"] = found["finalize-api-server"] = swap
+        found["upgrade-controller"] = self.median(
             [partial(self.swap_controller, h, c) for h in self.control for c in PORTS]
         )
         found["add-node"], found["retire-node"] = self.nodes()

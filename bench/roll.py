@@ -175,7 +175,7 @@ def pawl(path: Path, etcd: str, kubernetes: str) -> None:
         *("--out", str(plan)),
     )
     digest = json.loads(plan.read_text())["digest"]
-    call(*PAWL, "approve", digest, "plan", "etcd-last-member", "control-plane-finish", *config)
+    call(*PAWL, "approve", digest, "plan", "etcd-last-member", "control-plane-finalize", *config)
     call(*PAWL, "run", digest, "--no-probe", *config)
 
 

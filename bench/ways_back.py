@@ -2,7 +2,7 @@
 
     python bench/ways_back.py                          # 3 control planes, 2 workers: over an hour
     python bench/ways_back.py --control-planes 1
-    python bench/ways_back.py --after 'swap-node'      # only after steps whose name matches
+    python bench/ways_back.py --after 'upgrade-node'      # only after steps whose name matches
     python bench/ways_back.py --config pawl.yaml       # use an existing lab in its current state
 
 Requires root. A lab is upgraded from Kubernetes 1.36.0 and etcd 3.6.8 to 1.37.0 and 3.7.0 with the
@@ -96,7 +96,7 @@ def seen(path: Path, wanted: Runs | None = None) -> Runs:
 def changes(plan: Plan) -> dict[str, str]:
     """Return a name for each step that changes a running version, by step ID.
 
-    Names use a counter instead of a host ("swap-etcd-member 3.7.0, 2"), because the host order
+    Names use a counter instead of a host ("upgrade-etcd-member 3.7.0, 2"), because the host order
     depends on the etcd leader.
     """
     counted: Counter[str] = Counter()

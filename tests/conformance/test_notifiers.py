@@ -223,7 +223,7 @@ async def test_run_notification_is_sent_once_by_the_runner_or_the_web_ui(
     site.ended("done", "All done.")
     await told_by_its_run()
     await told_by_the_page()
-    landed = replace(site.plan.steps[-1], id="back/landed", after=())
+    landed = replace(site.plan.steps[-1], id="rollback/verify", after=())
     digest, back = site.plan.digest, replace(site.plan, steps=(landed,)).with_digest()
     site.plan, site.run = back, "run-back"
     site.with_completed_run()

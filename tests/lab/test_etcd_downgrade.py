@@ -68,7 +68,7 @@ def test_etcd_is_downgraded_by_one_minor_version_online(etcd_cluster: Cluster) -
     pawl.plan("--only", "etcd", "--etcd", OLD)
     ids = [s["id"] for s in pawl.steps]
     assert ids.index(f"etcd/{OLD}/enable-downgrade") < ids.index(
-        f"etcd/{OLD}/swap/{upgrade_order(pawl)[0]}"
+        f"etcd/{OLD}/upgrade/{upgrade_order(pawl)[0]}"
     )
     run = PawlRun(pawl, "--no-probe")
     assert run.finish() == 0, run.diagnostics()

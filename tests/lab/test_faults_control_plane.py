@@ -84,7 +84,7 @@ def test_api_server_that_never_becomes_ready_is_rolled_back(cluster: Cluster) ->
         BROKEN, *parts, when_run="exec sleep infinity", policy=timeout_policy(apiserver_ready=50)
     )
     pawl.plan("--to", BROKEN, "--only", "control-plane")
-    may_fail("/swap/cp-1")
+    may_fail("/upgrade/cp-1")
     other = cluster.since("cp-2", "kube-apiserver")
     why = pawl.run(ok=(4,))
     assert f"kube-apiserver {BROKEN} on cp-1 did not become healthy: " in why
@@ -99,7 +99,7 @@ def test_unreachable_load_balancer_fails_the_run_before_any_stop(cluster: Cluste
     pawl.plan("--to", NEW, "--only", "control-plane")
     before = {h: cluster.since(h, "kube-apiserver") for h in ("cp-1", "cp-2")}
     run = PawlRun(pawl, hold=["before drain-balancer"])
-    may_fail(f"/swap/{run.until_held()['target']}")
+    may_fail(f"/upgrade/{run.until_held()['target']}")
     cluster.ssh("lb", "systemctl stop haproxy")
     try:
         run.go()
@@ -191,7 +191,7 @@ def test_two_step_control_plane_rollback_keeps_all_writes(
     pawl.plan("--to", NEW, "--only", "control-plane", approve=("plan",))
     run = PawlRun(pawl, "--no-probe", "--no-wait")
     assert run.finish() == 1, run.diagnostics()
-    assert "needs the approval control-plane-finish" in run.why()
+    assert "needs the approval control-plane-finalize" in run.why()
     assert versions(cluster) == {**BEFORE, "api": {NEW}}
     made = written(api)
     there = list_all_objects(api, "cp-1")
@@ -289,8 +289,8 @@ def test_node_that_never_becomes_ready_is_rolled_back(cluster: Cluster) -> None:
         policy=timeout_policy(node_ready=60),
     )
     pawl.plan("--to", BROKEN + "1", "--only", "nodes")
-    hosts = [s["action"]["node"] for s in pawl.steps if "/swap/" in s["id"]]
-    may_fail(f"/swap/{hosts[0]}")
+    hosts = [s["action"]["node"] for s in pawl.steps if "/upgrade/" in s["id"]]
+    may_fail(f"/upgrade/{hosts[0]}")
     other = cluster.since(hosts[1], "kubelet")
     why = pawl.run(ok=(4,))
     assert f"kubelet {BROKEN}1 on {hosts[0]} did not become healthy: " in why

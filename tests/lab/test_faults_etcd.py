@@ -57,7 +57,7 @@ def test_second_member_fails_while_one_is_stopped(etcd_cluster: Cluster) -> None
     cluster = etcd_cluster
     pawl = cluster.operator_with_plan(2, policy=SHORT_RECOVERY_POLICY)
     host, dead, *_ = upgrade_order(pawl)
-    may_fail(f"/swap/{dead}")
+    may_fail(f"/upgrade/{dead}")
     run = PawlRun(pawl, hold=[f"after stop {host}/"])
     run.until_held()
     cluster.lab.power_off(dead)
@@ -188,7 +188,7 @@ def test_unhealthy_new_binary_is_rolled_back(
     pawl = cluster.counterfeited(release, "etcd", when_run=when_run, policy=deadline)
     pawl.plan("--only", "etcd", "--etcd", release)
     host = upgrade_order(pawl)[0]
-    may_fail(f"/swap/{host}")
+    may_fail(f"/upgrade/{host}")
     others = [h for h in cluster.hosts() if h != host]
     before = {h: cluster.since(h, "etcd") for h in others}
     versions = cluster.etcd_versions()

@@ -54,7 +54,7 @@ def test_replacement_stops_on_a_missing_disk_and_resumes_after_reattaching(
     pawl = cluster.operator()
     pawl.plan("--only", "etcd", "--etcd", NEW, "--strategy", "etcd=replace")
     first, second, third = upgrade_order(pawl)
-    may_fail(f"/swap/{first}", f"/swap/{second}")
+    may_fail(f"/upgrade/{first}", f"/upgrade/{second}")
 
     run = PawlRun(
         pawl, hold=[f"before replace-machine {first} ", f"after replace-machine {first} "]

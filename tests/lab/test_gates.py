@@ -172,7 +172,7 @@ def settings(lab: Lab) -> Callable[..., Pawl]:
 
 
 def swapped(worker: str) -> Callable[[Event], bool]:
-    step = f"/swap/{worker}"
+    step = f"/upgrade/{worker}"
     return lambda e: e["event"] == "step-done" and str(e["step"]).endswith(step)
 
 

@@ -217,11 +217,11 @@ def test_no_request_fails_behind_a_load_balancer_that_only_checks_readyz(
         pawl = cluster.operator(load_balancer=HEALTH, probes=PROBES)
         pawl.complete_status()
         pawl.plan("--to", "1.37.0", "--only", "control-plane", approve=("plan",))
-        told = {s["disruption"] for s in pawl.steps if "/swap/" in s["id"]}
+        told = {s["disruption"] for s in pawl.steps if "/upgrade/" in s["id"]}
         assert told == {"none: the load balancer removes the server during its 5 s shutdown delay"}
         run = PawlRun(pawl, "--no-wait")
         assert run.finish() == 1, run.diagnostics()
-        assert "needs the approval control-plane-finish" in run.why()
+        assert "needs the approval control-plane-finalize" in run.why()
         assert run.done("drain-balancer") == []
         pawl("abort")
         servers = {

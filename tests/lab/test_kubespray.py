@@ -36,7 +36,7 @@ def test_etcd_and_the_control_plane_are_upgraded(kubespray_lab: Lab, tmp_path: P
     pawl.run()
 
     pawl.plan("--to", "1.37.0", "--only", "control-plane", approve=("plan",))
-    assert "needs the approval control-plane-finish" in pawl.run("--no-wait", ok=(1,))
+    assert "needs the approval control-plane-finalize" in pawl.run("--no-wait", ok=(1,))
     assert api_server(pawl) == ("1.37.0", "1.36")
     pawl("rollback", "--yes", "--no-probe")
     assert api_server(pawl) == ("1.36.0", "1.36")

@@ -25,7 +25,7 @@ def test_snapshot_restore_rolls_back_a_finalized_control_plane(
     pawl = cluster.operator()
     pawl.plan("--to", NEW, "--only", "control-plane")
     (backup,) = [s["id"] for s in pawl.steps if s["action"]["do"] == "backup-etcd"]
-    assert {s["exit"]["name"] for s in pawl.steps if "/finish/" in s["id"]} == {"snapshot"}
+    assert {s["exit"]["name"] for s in pawl.steps if "/finalize/" in s["id"]} == {"snapshot"}
     pawl.run()
     run = pawl.json("runs")[0]["run"]
     assert api_server(cluster) == (NEW, NEW_MINOR)
@@ -57,4 +57,4 @@ def test_snapshot_restore_rolls_back_a_finalized_control_plane(
     assert len(cluster.members()) == 3
     again = cluster.operator()
     again.plan("--to", NEW, "--only", "control-plane", approve=())
-    assert any("/finish/" in s["id"] for s in again.steps)
+    assert any("/finalize/" in s["id"] for s in again.steps)

@@ -178,7 +178,7 @@ def test_partially_upgraded_cluster_is_fully_upgraded_or_rejected(
     assert all(Version.parse(v or "") >= Version(1, 37, 2) for v in runs), runs
     gates = {s.action.approval for s in the_plan.steps if isinstance(s.action, PointOfNoReturn)}
     crossed = {"etcd-last-member": any(m.version == "3.5.33" for m in state.members)}
-    crossed["control-plane-finish"] = all(
+    crossed["control-plane-finalize"] = all(
         (a.version or "").startswith("1.36") for a in state.api_servers
     )
     assert gates == {name for name, is_so in crossed.items() if is_so}
@@ -219,13 +219,13 @@ def test_replanning_after_a_crash_at_any_step_reaches_the_same_state(
     finished = {
         i
         for i in ids[:cut]
-        if ("/swap/" in i or "/retire/" in i or "/finish/" in i) and not i.endswith(f"/{hit}")
+        if ("/upgrade/" in i or "/retire/" in i or "/finalize/" in i) and not i.endswith(f"/{hit}")
     }
     assert not finished & {s.id for s in rest.steps}
     assert summarize(apply_steps(crashed, rest)) == end
     assert [
         s.id for s in plan(apply_steps(crashed, rest), target, conf, releases=RELEASES).steps
-    ] == ["landed"]
+    ] == ["verify"]
 
 
 @given(case=cases())

@@ -38,7 +38,7 @@ def test_hostile_name_is_passed_as_an_argument_and_not_executed(tmp_path: Path) 
         run=f"run-1\ntouch {bait}",
         at=0.0,
         backup=Backup(
-            step="control-plane/1.37.0/backup-before-control-plane-finish",
+            step="control-plane/1.37.0/backup-before-control-plane-finalize",
             path=str(snapshot),
             sha256="3a6eb0790f39ac87c94f3856b2dd2c5d110e6811602261a9a923d3bb23adc8b7",
             size=4,

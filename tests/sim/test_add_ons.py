@@ -210,7 +210,10 @@ async def test_node_rollback_reverts_only_the_last_add_on() -> None:
     assert (await drive(cluster, planned(cluster, TARGET))).outcome == "done"
     session = cluster.session("back")
     back = await plan_node_rollback(await find_rollback_options(session, RUN), session)
-    assert [s.id for s in back.steps] == [f"back/add-ons/ingress-{OLD}/install", "back/landed"]
+    assert [s.id for s in back.steps] == [
+        f"rollback/add-ons/ingress-{OLD}/install",
+        "rollback/verify",
+    ]
 
 
 @virtual

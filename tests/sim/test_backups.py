@@ -19,7 +19,7 @@ from support.sim.harness import RUN, approve, drive, planned, virtual
 
 SOAK = SoakConfig(etcd=20.0, control_plane=20.0, node=10.0)
 QUICK = PolicyConfig(approvals=(), soak=SOAK)
-WITH_APPROVAL = PolicyConfig(approvals=("control-plane-finish",), soak=SOAK)
+WITH_APPROVAL = PolicyConfig(approvals=("control-plane-finalize",), soak=SOAK)
 
 
 def backups_of(cluster: SimCluster, run: str = RUN) -> list[backup.BackupRecord]:
@@ -39,11 +39,13 @@ def test_late_approval_triggers_a_new_snapshot(hours: float, snapshots: int) -> 
         assert (await drive(cluster, plan, wait=False)).outcome == "paused"
         assert len(backups_of(cluster)) == 1
         await cluster.session().clock.sleep(hours * 3600.0)
-        approve(cluster, plan, "control-plane-finish")
+        approve(cluster, plan, "control-plane-finalize")
         assert (await drive(cluster, plan)).outcome == "done"
         assert len(backups_of(cluster)) == snapshots
         began = (
-            read_run_state(cluster.journal, RUN).step("control-plane/1.37.0/finish/cp-3").started_at
+            read_run_state(cluster.journal, RUN)
+            .step("control-plane/1.37.0/finalize/cp-3")
+            .started_at
         )
         assert began is not None
         assert 0 < began - backups_of(cluster)[-1].at < 60.0
@@ -101,7 +103,7 @@ async def test_missing_snapshot_is_reported_and_not_offered_for_rollback() -> No
     cluster.world.etcd.snapshots.clear()
     found = await find_rollback_options(cluster.session(), RUN)
     assert [w.exit.name for w in found.paths] == ["old-binary"]  # controllers
-    assert "backup-before-control-plane-finish" in found.missing_snapshots[0]
+    assert "backup-before-control-plane-finalize" in found.missing_snapshots[0]
 
 
 def test_expired_backups_exclude_those_of_unfinished_runs() -> None:

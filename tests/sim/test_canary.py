@@ -39,11 +39,11 @@ def old_cluster(*, kubeadm: bool = False) -> SimCluster:
 
 async def with_canary(cluster: SimCluster) -> Plan:
     """Run the upgrade until it waits for the approval of its point of no return."""
-    policy = replace(QUICK, approvals=("control-plane-finish",))
+    policy = replace(QUICK, approvals=("control-plane-finalize",))
     cluster.config = replace(cluster.config, policy=policy)
     plan = planned(cluster, TARGET)
     ended = await drive(cluster, plan, wait=False)
-    assert "needs the approval control-plane-finish" in ended.why
+    assert "needs the approval control-plane-finalize" in ended.why
     return plan
 
 
@@ -116,9 +116,9 @@ async def test_unhealthy_canary_stops_the_run_before_the_second_api_server() -> 
 @virtual
 async def test_both_snapshots_are_offered_after_the_point_of_no_return() -> None:
     cluster = old_cluster()
-    await killed(cluster, TARGET, f"{HOP}/swap/cp-2", "enable-balancer")
+    await killed(cluster, TARGET, f"{HOP}/upgrade/cp-2", "enable-balancer")
     newer, older = (await find_rollback_options(cluster.session(), RUN)).paths
-    assert newer.kept == f"{HOP}/backup-before-control-plane-finish"
+    assert newer.kept == f"{HOP}/backup-before-control-plane-finalize"
     assert older.kept == f"{HOP}/backup-before-canary"
     assert ["best effort" in way.exit.how for way in (newer, older)] == [True, False]
 
@@ -132,7 +132,7 @@ async def test_every_offered_rollback_works_after_a_crash_within_a_step(
 ) -> None:
     cluster = old_cluster(kubeadm=kubeadm)
     before = runs(cluster.state())
-    await killed(cluster, TARGET, f"{HOP}/swap/{host}", effect)
+    await killed(cluster, TARGET, f"{HOP}/upgrade/{host}", effect)
     found = await find_rollback_options(cluster.session(), RUN)
     assert found.paths
     if host == "cp-2":

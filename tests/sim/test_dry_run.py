@@ -20,7 +20,7 @@ def test_dry_run_passes_points_of_no_return_without_approval() -> None:
         return planned(cluster), cluster.state(), cluster
 
     plan, state, cluster = run_virtual(observed())
-    assert {s.approval for s in plan.steps} == {"", "etcd-last-member", "control-plane-finish"}
+    assert {s.approval for s in plan.steps} == {"", "etcd-last-member", "control-plane-finalize"}
     ended, _, broken = simulate_run(plan, state, cluster.config)
     assert (ended.outcome, broken) == ("done", ()), ended.why
 

@@ -91,7 +91,7 @@ async def test_stopped_member_is_restarted_when_a_second_member_fails() -> None:
     assert down < 8.0, f"no quorum for {down:.0f} s; pawl may have queried the API first"
     assert cluster.world.etcd.has_quorum()
     failed = {e.step for e in cluster.journal.events(RUN) if isinstance(e, StepFailed)}
-    assert "etcd/3.6.14/swap/etcd-2" not in failed, "the hash check should use a running member"
+    assert "etcd/3.6.14/upgrade/etcd-2" not in failed, "the hash check should use a running member"
     cluster.world.boot("etcd-3")
     await goes_on(cluster)
 
@@ -895,7 +895,7 @@ async def test_plan_that_needs_a_drained_server_requires_an_abort_first() -> Non
 
     class KillOnceDrained(EffectRecorder):
         async def after(self, effect: Effect) -> None:
-            if effect.name == "drain-balancer" and "finish" in effect.step:
+            if effect.name == "drain-balancer" and "finalize" in effect.step:
                 raise Crash
 
     with pytest.raises(Crash):
@@ -994,5 +994,5 @@ async def test_step_failure_is_recorded_in_the_journal() -> None:
     await drive(cluster, planned(cluster, ETCD))
     failed = [e for e in cluster.journal.events(RUN) if isinstance(e, StepFailed)]
     done = {e.step for e in cluster.journal.events(RUN) if isinstance(e, StepDone)}
-    assert [e.step for e in failed] == ["etcd/3.6.14/swap/etcd-2"]
-    assert "etcd/3.6.14/swap/etcd-2" not in done
+    assert [e.step for e in failed] == ["etcd/3.6.14/upgrade/etcd-2"]
+    assert "etcd/3.6.14/upgrade/etcd-2" not in done

@@ -79,7 +79,7 @@ FORGERIES: dict[str, Callable[[Plan], Plan]] = {
     "no approvals": lambda p: edit_steps(p, object, lambda s: replace(s, approval="")),
     "all at once": lambda p: edit_steps(p, UpgradeEtcdMember, lambda s: replace(s, after=())),
     "repeated step": lambda p: replace(p, steps=(*p.steps, p.steps[1])),
-    "posing as a rollback": lambda p: replace(p, steps=(replace(p.steps[1], id="back/x"),)),
+    "posing as a rollback": lambda p: replace(p, steps=(replace(p.steps[1], id="rollback/x"),)),
     "new checksums": lambda p: other_checksums(p, released=True),
     "old checksums": lambda p: other_checksums(p, released=False),
     "additional checksums": lambda p: replace(

@@ -103,7 +103,7 @@ async def test_healthy_upgrade_passes_metric_checks_between_all_batches() -> Non
     ended = await roll.go()
     assert ended.outcome == "done", ended.why
     assert roll.pauses == []
-    done = [e for e in roll.events if isinstance(e, StepDone) and "/swap/" in e.step]
+    done = [e for e in roll.events if isinstance(e, StepDone) and "/upgrade/" in e.step]
     assert len(done) == 4
     for earlier, later in pairwise(done[1:]):
         between = [
@@ -228,7 +228,7 @@ async def test_takeover_ignores_the_clock_skew_of_the_previous_runner() -> None:
     class Last(MemoryJournal):
         def append(self, event: AnyEvent) -> None:
             super().append(event)
-            if isinstance(event, StepDone) and event.step.endswith("swap/worker-2"):
+            if isinstance(event, StepDone) and event.step.endswith("upgrade/worker-2"):
                 raise Crash
 
     roll = MonitoredUpgrade(policy=replace(POLICY, limits=LimitConfig(clock_offset=1e9)))
@@ -283,7 +283,7 @@ async def test_next_node_waits_while_the_monitoring_pod_is_rescheduled() -> None
     assert roll.metrics.back_at
     assert ended.outcome == "done", ended.why
     begun = next(
-        e for e in roll.events if isinstance(e, StepStarted) and "/swap/worker-3" in e.step
+        e for e in roll.events if isinstance(e, StepStarted) and "/upgrade/worker-3" in e.step
     )
     assert begun.at > roll.metrics.back_at
 
@@ -341,7 +341,7 @@ async def test_only_nodes_are_rolled_back_after_a_failed_check() -> None:
     assert view.gates.failed
     found = await find_rollback_options(roll.cluster.session(), RUN)
     back = await plan_node_rollback(found, roll.cluster.session())
-    assert {s.phase for s in back.steps} <= {"nodes", "landed"}
+    assert {s.phase for s in back.steps} <= {"nodes", "verify"}
     session = roll.session("back")
     ended = await drive(roll.cluster, back, run="run-back", session=session, holder="back")
     assert ended.outcome == "done", ended.why

@@ -56,7 +56,7 @@ async def test_pull_request_comment_shows_the_plan(repo: Repo) -> None:
     assert f"Planned from {head}." in said
     assert said.startswith("### dev: etcd 3.6.14\n")
     assert "etcd 3.5.33 -\\> 3.6.14" in said
-    assert "swap/etcd-1` |" in said
+    assert "upgrade/etcd-1` |" in said
     assert "Merging also approves these points of no return:\n\n- " in said
     assert session.journal.plans() == (), "an unmerged plan must not await approval"
     repo.write(dev={"etcd": "3.9.1"})

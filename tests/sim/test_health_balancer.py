@@ -140,7 +140,7 @@ def test_plan_shows_the_user_impact_of_a_restart_with_the_etcd_member(
         plan = planned(
             health_checked_cluster(20.0, *delay), replace(UP, kubernetes="", only=("etcd",))
         )
-        swaps = [s.disruption for s in plan.steps if "/swap/" in s.id]
+        swaps = [s.disruption for s in plan.steps if "/upgrade/" in s.id]
         assert len(swaps) == 3
         assert all(f"the API server on the same host restarts: {told}" in swap for swap in swaps)
 
@@ -163,7 +163,7 @@ async def test_predicted_duration_includes_the_shutdown_delay() -> None:
     plan = planned(health_checked_cluster(40.0), CONTROL_PLANE)
     swap, finish = (
         next(s.seconds for s in plan.steps if f"/{part}/cp-1" in s.id)
-        for part in ("swap", "finish")
+        for part in ("upgrade", "finalize")
     )
     assert finish - swap == 35.0, "the first stop has no delay; the base time includes 5 s"
 
@@ -206,6 +206,6 @@ async def test_plan_names_other_static_pods_that_restart_with_the_kubelet() -> N
         files = {pod: (f"/etc/kubernetes/manifests/{pod}.yaml",) for pod in {*own, "haproxy"}}
         state = edits.host(state, name, manifests=files)
     plan = plan_with_checksums(state, UP, cluster.config)
-    told = {s.disruption for s in plan.steps if "/finish/" in s.id}
+    told = {s.disruption for s in plan.steps if "/finalize/" in s.id}
     assert len(told) == 1
     assert "kube-scheduler, haproxy restart with the kubelet" in told.pop()

@@ -70,7 +70,7 @@ async def test_completed_run_reports_its_failed_attempt_and_rollback_in_every_fo
     cluster.world.never_ready.clear()
     await resume_after(cluster, plan, 600.0)
     report = report_of(cluster, plan)
-    step = "etcd/3.6.14/swap/etcd-2"
+    step = "etcd/3.6.14/upgrade/etcd-2"
     assert kinds(report) == [("rollback", "etcd on etcd-2"), ("failed attempt", step)]
     assert "completed with 2 incidents (1 rollback, 1 failed attempt)" in report.verdict.sentence
     assert report.redundancy

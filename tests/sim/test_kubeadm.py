@@ -66,9 +66,9 @@ async def test_old_workers_stay_schedulable_until_their_pool_has_a_replacement()
     ended = await drive(cluster, plan, hook=watch)
     assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
     assert {e.target: e.step for e in watch.effects if e.name == "taint"} == {
-        "worker-1": "nodes/1.37.0/default/close",
-        "worker-2": "nodes/1.37.0/default/close",
-        "worker-3": "nodes/1.37.0/second/close",
+        "worker-1": "nodes/1.37.0/default/cordon",
+        "worker-2": "nodes/1.37.0/default/cordon",
+        "worker-3": "nodes/1.37.0/second/cordon",
     }
 
 
@@ -266,10 +266,10 @@ async def test_kubelets_that_use_the_load_balancer_are_upgraded_after_all_api_se
     for host in cluster.world.hosts.values():
         host.asks = {**host.asks, "kubelet": cluster.config.api.endpoint}
     plan = planned(cluster, UP)
-    order = [s.id for s in plan.steps if s.action.kind in ("finish-emulation", "swap-node")]
+    order = [s.id for s in plan.steps if s.action.kind in ("finalize-api-server", "upgrade-node")]
     assert [i.rsplit("/", 1)[0] for i in order[:4]] == [
-        *["control-plane/1.37.0/finish"] * 3,
-        "nodes/1.37.0/swap",
+        *["control-plane/1.37.0/finalize"] * 3,
+        "nodes/1.37.0/upgrade",
     ]
     assert plan.restarts["kube-apiserver"] == 4
 
@@ -339,9 +339,9 @@ def test_interrupted_run_leaves_no_static_pod_stopped(target: Target) -> None:
     async def go() -> None:
         cluster, stop = SimCluster(kubeadm=True, elections=None), StopRequest()
         plan = planned(cluster, target)
-        kind, pod = ("swap-control-plane-node", "kube-scheduler")
+        kind, pod = ("upgrade-control-plane-node", "kube-scheduler")
         if target.etcd:
-            kind, pod = ("swap-etcd-member", "kube-apiserver")
+            kind, pod = ("upgrade-etcd-member", "kube-apiserver")
         host = next(s.action.place for s in plan.steps if s.action.kind == kind)
 
         def asked(world: World) -> None:
@@ -421,7 +421,7 @@ async def test_etcd_patch_upgrade_needs_no_extra_restart_or_election() -> None:
     cluster.world.etcd.lead("cp-2")
     cluster.world.etcd.leader_changes = 0
     plan = planned(cluster, UP)
-    finishes = [s.action.host for s in plan.steps if s.action.kind == "swap-control-plane-node"]
+    finishes = [s.action.host for s in plan.steps if s.action.kind == "upgrade-control-plane-node"]
     assert finishes == ["cp-3", "cp-1", "cp-2"]
     assert plan.restarts["etcd"] == 1
     ended = await drive(cluster, plan)
@@ -574,7 +574,7 @@ async def test_only_the_command_is_retried_when_its_safety_check_expires() -> No
     hook = Slow()
     ended = await drive(cluster, planned(cluster, replace(UP, etcd="")), hook=hook)
     assert (ended.outcome, world.violations) == ("done", []), ended.why
-    finish = [e.name for e in hook.effects if e.step.endswith("/finish/cp-3")]
+    finish = [e.name for e in hook.effects if e.step.endswith("/finalize/cp-3")]
     assert finish.count("drain-balancer") == 1
     told = [e.why for e in cluster.journal.entries if isinstance(e, Waiting)]
     assert any("the safety check has expired. Retrying." in why for why in told)
@@ -589,7 +589,7 @@ async def test_moved_pods_are_counted_across_all_attempts_of_a_step() -> None:
     ended = await drive(cluster, plan, holder="again")
     assert ended.outcome == "done", ended.why
     notes = {e.step: e.note for e in cluster.journal.entries if isinstance(e, StepDone)}
-    assert notes["control-plane/1.37.0/finish/cp-3"].endswith("; 2 pods were moved.")
+    assert notes["control-plane/1.37.0/finalize/cp-3"].endswith("; 2 pods were moved.")
 
 
 @virtual

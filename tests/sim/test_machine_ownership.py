@@ -114,5 +114,5 @@ async def test_final_step_checks_the_pool_size(strategy: str, outcome: str) -> N
     source = replace(plan.source, pool_sizes={**plan.source.pool_sizes, "default": 3})
     ended = await drive(cluster, replace(plan, source=source).with_digest())
     assert ended.outcome == outcome
-    note = read_run_state(cluster.journal, "run-1").step("landed").note
+    note = read_run_state(cluster.journal, "run-1").step("verify").note
     assert "Pool default has shrunk from 3 to 2." in ended.why + note

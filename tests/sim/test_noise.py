@@ -61,7 +61,7 @@ async def test_unreadable_node_is_not_treated_as_deleted() -> None:
     cluster = quick()
     target = nodes_only(cluster)
     await assert_completes_despite(
-        cluster, target, "/swap/worker-2", lambda w: w.briefly(FAULT_SECONDS, w.silent, "nodes")
+        cluster, target, "/upgrade/worker-2", lambda w: w.briefly(FAULT_SECONDS, w.silent, "nodes")
     )
 
 
@@ -111,7 +111,7 @@ async def test_briefly_missing_workload_data_does_not_disable_surging() -> None:
         pods.unread = (Unread(source="Service", why="etcdserver: leader changed"),)
         world.later(3.0, lambda: setattr(pods, "unread", ()))
 
-    await assert_completes_despite(cluster, nodes_only(cluster), "/swap/worker-1", noise)
+    await assert_completes_despite(cluster, nodes_only(cluster), "/upgrade/worker-1", noise)
     assert {name: pods.lowest[name] for name in lowest} == lowest
 
 
@@ -193,7 +193,7 @@ def test_persistent_fault_during_a_soak_is_a_regression(
 
 
 @pytest.mark.parametrize("name", ["worker-2", "cp-2", "etcd-2"])
-@pytest.mark.parametrize("step", ["preflight", "/soak", "landed"])
+@pytest.mark.parametrize("step", ["preflight", "/soak", "verify"])
 def test_host_reboot_during_a_run_does_not_fail_it(step: str, name: str) -> None:
     @virtual
     async def go() -> None:
@@ -219,7 +219,7 @@ async def test_transient_fault_does_not_fail_the_final_verification() -> None:
     await assert_completes_despite(
         quick(),
         CONTROL_PLANE,
-        "landed",
+        "verify",
         lambda w: w.briefly(FAULT_SECONDS, w.unready, *API_SERVERS),
     )
 
@@ -232,7 +232,7 @@ async def test_final_verification_reports_incomplete_steps() -> None:
     def sick() -> None:
         cluster.world.unready.add("cp-2")
 
-    ended = await drive(cluster, plan, narrator=Begins("landed", sick))
+    ended = await drive(cluster, plan, narrator=Begins("verify", sick))
     assert ended.outcome == "failed"
     assert "these steps are incomplete: " in ended.why
     assert "/cp-2" in ended.why
@@ -290,7 +290,7 @@ async def test_waiting_for_approval_does_not_consume_the_recovery_timeout() -> N
         approve(cluster, plan, "etcd-last-member")
         world.briefly(FAULT_SECONDS, world.silent, "nodes")
 
-    gate = Begins("etcd/3.6.14/swap/etcd-3", lambda: world.later(3600.0, approved))
+    gate = Begins("etcd/3.6.14/upgrade/etcd-3", lambda: world.later(3600.0, approved))
     ended = await drive(cluster, plan, narrator=gate)
     assert (ended.outcome, world.violations) == ("done", []), ended.why
 
@@ -315,5 +315,5 @@ async def test_no_member_stops_within_two_seconds_of_another_members_recovery() 
         w.briefly(FAULT_SECONDS, w.etcd.stalled, "etcd-3")
         well_again.append(w.now + FAULT_SECONDS)
 
-    await assert_completes_despite(cluster, ETCD, "/swap/etcd-1", noise)
+    await assert_completes_despite(cluster, ETCD, "/upgrade/etcd-1", noise)
     assert stopped[0] - well_again[0] >= 2.0

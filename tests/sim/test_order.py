@@ -233,7 +233,7 @@ async def test_member_is_not_stopped_if_its_disk_filled_up_after_preflight() -> 
     def fills() -> None:
         world.hosts["etcd-3"].disk_free = 500_000_000
 
-    narrator = Begins("etcd/3.6.14/swap/etcd-3", fills)
+    narrator = Begins("etcd/3.6.14/upgrade/etcd-3", fills)
     ended = await drive(cluster, planned(cluster, ETCD), narrator=narrator)
     assert ended.outcome == "failed"
     assert "disk / on etcd-3: has 0.5 GB free" in ended.why
@@ -254,7 +254,7 @@ def test_soak_and_point_of_no_return_fail_if_a_member_was_downgraded(gate: str) 
             await drive(cluster, planned(cluster, ETCD), hook=CrashAt("start", "etcd-3/etcd"))
         await anyio.sleep(5.0)
         plan = planned(cluster, ETCD)
-        assert "etcd/3.6.14/swap/etcd-2" not in {s.id for s in plan.steps}
+        assert "etcd/3.6.14/upgrade/etcd-2" not in {s.id for s in plan.steps}
 
         def by_hand() -> None:
             host = world.hosts["etcd-2"]
@@ -310,9 +310,9 @@ async def seconds_to_interrupt(
 @pytest.mark.parametrize(
     ("step", "fault"),
     [
-        ("etcd/3.6.14/swap/etcd-1", lambda w: setattr(w.etcd, "_advancing", True)),
-        ("etcd/3.6.14/swap/etcd-2", lambda w: w.etcd.lagging.update({"etcd-2": 10**7})),
-        ("nodes/1.37.0/swap/worker-2", lambda w: w.power_off("worker-2")),
+        ("etcd/3.6.14/upgrade/etcd-1", lambda w: setattr(w.etcd, "_advancing", True)),
+        ("etcd/3.6.14/upgrade/etcd-2", lambda w: w.etcd.lagging.update({"etcd-2": 10**7})),
+        ("nodes/1.37.0/upgrade/worker-2", lambda w: w.power_off("worker-2")),
     ],
     ids=["converge", "caught up", "a machine without power"],
 )
@@ -353,7 +353,7 @@ async def test_powered_off_machine_is_awaited_for_the_recovery_timeout() -> None
         world.excused.add("etcd-3")
         world.power_off("etcd-3")
 
-    narrator = Begins("etcd/3.6.14/swap/etcd-3", off)
+    narrator = Begins("etcd/3.6.14/upgrade/etcd-3", off)
     began = world.now
     ended = await drive(cluster, planned(cluster, ETCD), narrator=narrator)
     assert ended.outcome == "failed"

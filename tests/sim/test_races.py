@@ -69,7 +69,7 @@ async def test_run_continues_when_a_pause_is_lifted_before_it_takes_full_effect(
     cluster.world.on("after", "stop", "worker-4/kubelet", changes_his_mind)
     ended = await drive(cluster, plan, session=session_with_slow_drain(cluster, "worker-5"))
     assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
-    assert start_count(cluster, "swap/worker-5") == 2, "the paused step was not restarted"
+    assert start_count(cluster, "upgrade/worker-5") == 2, "the paused step was not restarted"
     assert versions(cluster)["kubelet"] == {"1.37.0"}
 
 
@@ -125,12 +125,12 @@ async def test_abort_reverts_other_changes_when_a_step_cannot_be_completed() -> 
     world.on("after", "stop", "worker-4/kubelet", lost)
     ended = await drive(cluster, plan)
     assert ended.outcome == "failed", ended.why
-    step = "nodes/1.37.0/swap/worker-4"
+    step = "nodes/1.37.0/upgrade/worker-4"
     cluster.journal.append(StepStarted(at=0.0, run=RUN, step=step, attempt=9))
     aborts(cluster)
     ended = await drive(cluster, plan)
     assert ended.outcome == "failed"
-    assert "Cannot complete the interrupted step nodes/1.37.0/swap/worker-4" in ended.why
+    assert "Cannot complete the interrupted step nodes/1.37.0/upgrade/worker-4" in ended.why
     assert not world.nodes["worker-2"].unschedulable
 
 
@@ -230,8 +230,8 @@ async def test_bug_in_one_step_does_not_interrupt_another() -> None:
     session.kube.pods_on = mistaken  # type: ignore[method-assign]
     ended = await drive(cluster, plan, session=session)
     assert ended.outcome == "failed"
-    assert "swap/worker-5: this is a bug in pawl: KeyError('items')" in ended.why
+    assert "upgrade/worker-5: this is a bug in pawl: KeyError('items')" in ended.why
     done = [e.step for e in cluster.journal.entries if isinstance(e, StepDone)]
-    assert "nodes/1.37.0/swap/worker-4" in done, "the kubelet of worker-4 was left stopped"
+    assert "nodes/1.37.0/upgrade/worker-4" in done, "the kubelet of worker-4 was left stopped"
     told = [e.data for e in cluster.journal.entries if isinstance(e, Evidence)]
     assert any("in mistaken" in t for t in told)

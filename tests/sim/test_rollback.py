@@ -34,14 +34,14 @@ OLD = {
 async def test_etcd_is_rolled_back_from_mixed_versions() -> None:
     cluster = SimCluster(policy=QUICK)
     target = Target(etcd="3.6.14", only=("etcd",))
-    plan = await killed(cluster, target, "etcd/3.6.14/swap/etcd-3", "stop")
+    plan = await killed(cluster, target, "etcd/3.6.14/upgrade/etcd-3", "stop")
     await back(cluster, plan)
     assert versions(cluster)["etcd"] == {"3.5.33"}
 
 
 @pytest.mark.parametrize(
     ("step", "effect"),
-    [("etcd/3.5.33/enable-downgrade", "enable-downgrade"), ("etcd/3.5.33/swap/etcd-2", "start")],
+    [("etcd/3.5.33/enable-downgrade", "enable-downgrade"), ("etcd/3.5.33/upgrade/etcd-2", "start")],
 )
 def test_rollback_cancels_a_started_etcd_downgrade(step: str, effect: str) -> None:
     @virtual
@@ -74,7 +74,7 @@ async def test_plan_that_only_cancels_a_downgrade_needs_no_binaries() -> None:
 async def test_api_servers_can_be_rolled_back_before_finalization() -> None:
     cluster = SimCluster(policy=QUICK)
     target = Target(kubernetes="1.37.0", only=("control-plane",))
-    plan = await killed(cluster, target, "control-plane/1.37.0/swap/cp-3", "start")
+    plan = await killed(cluster, target, "control-plane/1.37.0/upgrade/cp-3", "start")
     assert versions(cluster)["kube-apiserver"] >= {"1.37.0"}
     await back(cluster, plan)
     assert versions(cluster) == OLD
@@ -83,16 +83,16 @@ async def test_api_servers_can_be_rolled_back_before_finalization() -> None:
 @pytest.mark.parametrize(
     ("step", "effect"),
     [
-        ("etcd/3.6.14/swap/etcd", "stop"),
-        ("etcd/3.6.14/swap/etcd", "switch"),
-        ("control-plane/1.37.0/swap/cp-2", "drain-balancer"),
-        ("control-plane/1.37.0/swap/cp-2", "stop"),
-        ("control-plane/1.37.0/swap/cp-2", "switch"),
+        ("etcd/3.6.14/upgrade/etcd", "stop"),
+        ("etcd/3.6.14/upgrade/etcd", "switch"),
+        ("control-plane/1.37.0/upgrade/cp-2", "drain-balancer"),
+        ("control-plane/1.37.0/upgrade/cp-2", "stop"),
+        ("control-plane/1.37.0/upgrade/cp-2", "switch"),
         ("control-plane/1.37.0/kube-scheduler/cp-2", "stop"),
-        ("nodes/1.37.0/swap/worker-2", "cordon"),
-        ("nodes/1.37.0/swap/worker-2", "release"),
-        ("nodes/1.37.0/swap/worker-2", "evict"),
-        ("nodes/1.37.0/swap/worker-2", "stop"),
+        ("nodes/1.37.0/upgrade/worker-2", "cordon"),
+        ("nodes/1.37.0/upgrade/worker-2", "release"),
+        ("nodes/1.37.0/upgrade/worker-2", "evict"),
+        ("nodes/1.37.0/upgrade/worker-2", "stop"),
         ("add-ons/1.37.0/kube-proxy/worker-2", "stop"),
     ],
 )
@@ -118,7 +118,7 @@ async def test_rollback_restarts_a_stopped_component_before_changing_another_mac
     """Regression test: the rollback waited for a controller that only a later step started."""
     cluster, target = SimCluster(policy=QUICK, elections=None), Target(kubernetes="1.36.4")
     plan = planned(cluster, target)
-    *_, last = (s.id for s in plan.steps if s.action.kind == "swap-controller")
+    *_, last = (s.id for s in plan.steps if s.action.kind == "upgrade-controller")
     await back(cluster, await killed(cluster, target, last, "switch"))
     assert versions(cluster) == OLD
 
@@ -131,7 +131,7 @@ def test_machine_left_down_by_a_killed_run_is_the_only_reported_blocker(
     async def go() -> None:
         cluster = SimCluster(policy=QUICK, elections=None, kubeadm=True)
         target = Target(kubernetes="1.37.0")
-        ids = [s.id for s in planned(cluster, target).steps if "/finish/" in s.id]
+        ids = [s.id for s in planned(cluster, target).steps if "/finalize/" in s.id]
         step = ids[-1] if goes == "back" else ids[0]
         plan = await killed(cluster, target, step, "set-flags")
         with pytest.raises(Refused) as refused:
@@ -201,7 +201,7 @@ async def test_rolled_back_machines_are_upgraded_again_without_replacement() -> 
     """The machines already have their replacements' names, so none is created or removed."""
     cluster = SimCluster(policy=QUICK)
     target = Target(kubernetes="1.37.0", only=("control-plane",), control_plane_strategy="replace")
-    plan = await killed(cluster, target, "control-plane/1.37.0/finish/cp-3", "drain-balancer")
+    plan = await killed(cluster, target, "control-plane/1.37.0/finalize/cp-3", "drain-balancer")
     await back(cluster, plan)
     machines = {m.name for m in cluster.state().machines}
     assert "cp-1-v1370" in machines
@@ -231,7 +231,7 @@ def test_interrupted_finalization_counts_as_past_the_point_of_no_return(effect: 
     async def go() -> None:
         cluster = SimCluster(policy=QUICK)
         target = Target(kubernetes="1.37.0", only=("control-plane",))
-        plan = await killed(cluster, target, "control-plane/1.37.0/finish/cp-1", effect)
+        plan = await killed(cluster, target, "control-plane/1.37.0/finalize/cp-1", effect)
         (found,) = available_rollbacks(plan, read_run_state(cluster.journal, RUN), cluster.state())
         assert found.restores
 
@@ -244,7 +244,7 @@ async def test_upgrade_step_that_changed_nothing_needs_no_rollback() -> None:
     api = planned(cluster, Target(kubernetes="1.37.0", only=("control-plane",)))
     assert (await drive(cluster, api, run="run-0")).outcome == "done"
     nodes = Target(kubernetes="1.37.0", only=("nodes",))
-    plan = await killed(cluster, nodes, "nodes/1.37.0/swap/worker-1", "cordon")
+    plan = await killed(cluster, nodes, "nodes/1.37.0/upgrade/worker-1", "cordon")
     cluster.journal.append(Aborted(at=0.0, run=RUN, why="late.", by="test"))
     assert (await drive(cluster, plan)).outcome == "aborted"
     with pytest.raises(Refused, match="nothing was changed after the start"):
@@ -255,7 +255,7 @@ async def test_upgrade_step_that_changed_nothing_needs_no_rollback() -> None:
 async def test_rollback_paths_are_ordered_from_nearest_to_farthest() -> None:
     """After the etcd upgrade, emulating API servers roll back alone or with an etcd downgrade."""
     cluster = SimCluster(policy=QUICK)
-    plan = await killed(cluster, UP, "control-plane/1.37.0/swap/cp-2", "start")
+    plan = await killed(cluster, UP, "control-plane/1.37.0/upgrade/cp-2", "start")
     near, far = available_rollbacks(plan, read_run_state(cluster.journal, RUN), cluster.state())
     assert (near.kept, near.exit.name) == ("etcd/3.6.14/converge", "old-binary")
     assert (far.kept, far.exit.name) == ("preflight", "downgrade")
@@ -267,7 +267,7 @@ async def test_rollback_paths_are_ordered_from_nearest_to_farthest() -> None:
 @virtual
 async def test_node_rollback_keeps_the_control_plane_upgraded() -> None:
     cluster = SimCluster(policy=QUICK)
-    plan = await killed(cluster, UP, "nodes/1.37.0/swap/worker-2", "start")
+    plan = await killed(cluster, UP, "nodes/1.37.0/upgrade/worker-2", "start")
     last_of_the_control_plane = next(
         s.id for s in reversed(plan.steps) if s.phase == "control-plane"
     )
@@ -288,6 +288,6 @@ async def test_control_plane_kubelets_are_rolled_back_in_a_safe_order() -> None:
     steps = plan_rollback(
         plan, read_run_state(cluster.journal, RUN), state, cluster.config, kept
     ).steps
-    planes = [s for s in steps if s.id.startswith("back/nodes/1.36.0/swap/cp-")]
+    planes = [s for s in steps if s.id.startswith("rollback/nodes/1.36.0/upgrade/cp-")]
     assert planes[-1].action.node == "cp-2"
     assert all("kube-apiserver" in s.disruption for s in planes)

@@ -138,7 +138,7 @@ async def test_unhealthy_pods_are_evicted_and_the_pdb_is_restored() -> None:
     assert plan.temporary_changes == (PlannedChange(what="always-allow", workload=WEB),)
     ended = await drive(cluster, plan)
     assert ended.outcome == "done", ended.why
-    assert done(cluster, "allow-unhealthy") == done(cluster, "give-back-always-allow") > 0
+    assert done(cluster, "allow-unhealthy") == done(cluster, "revert-always-allow") > 0
     assert_reverted(cluster)
 
 
@@ -233,7 +233,11 @@ async def test_missing_marker_fails_the_run_with_manual_instructions(
     assert f"marker (pawl.dev/temporary-change: {what})" in ended.why
     assert fix in ended.why
     assert "then run `pawl resume`." in ended.why
-    assert (done(cluster, verb), done(cluster, "choose"), done(cluster, "evict")) == (1, 0, 0)
+    assert (done(cluster, verb), done(cluster, "set-deletion-cost"), done(cluster, "evict")) == (
+        1,
+        0,
+        0,
+    )
 
 
 @virtual
@@ -319,13 +323,13 @@ def test_crash_around_every_effect_leaves_no_pdb_relaxed(how: str) -> None:
         assert ended.outcome == "done", ended.why
         assert set(cluster.world.violations) <= {"shop/web has 0 pods ready, its PDB needs 1"}
         cut = {effect.name for _, effect in hook.cut if isinstance(effect, Effect)}
-        assert {"always-allow", "evict", "give-back-always-allow"} <= cut
+        assert {"always-allow", "evict", "revert-always-allow"} <= cut
         evicted = Counter(c.target for c in cluster.world.changes if c.verb == "evict")
         assert not [uid for uid, n in evicted.items() if n > 1]
         if how == "replace":
             assert len(set(cluster.world.pods.names) - before) == len(evicted) == 3
         opened = done(cluster, "allow-unhealthy")
-        assert opened == done(cluster, "give-back-always-allow") > 0
+        assert opened == done(cluster, "revert-always-allow") > 0
         assert_reverted(cluster)
 
     go()
@@ -343,7 +347,7 @@ class CrashAfter:
             raise Crash
 
 
-@pytest.mark.parametrize(("way", "effect"), [("scale", "scale"), ("scale", "choose")])
+@pytest.mark.parametrize(("way", "effect"), [("scale", "scale"), ("scale", "set-deletion-cost")])
 @virtual
 async def test_abort_reverts_temporary_changes(way: str, effect: str) -> None:
     cluster = with_strict_pdb(**METHODS[way][0])

@@ -83,7 +83,7 @@ async def test_paused_run_resumes_and_reports_its_progress() -> None:
     assert heard.results == [result]
     first, *steps = heard.steps
     assert first != "0 done"
-    assert steps[-1] == "landed"
+    assert steps[-1] == "verify"
 
 
 @virtual

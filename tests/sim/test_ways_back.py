@@ -180,7 +180,7 @@ async def test_control_plane_kubelets_upgraded_by_a_separate_plan_can_be_rolled_
     first = await drive(cluster, await plan_from_live_checksums(cluster, alone), run="run-0")
     before = runs(cluster.state())
     plan = await plan_from_live_checksums(cluster, Target(kubernetes="1.37.0"))
-    assert plan.step("nodes/1.37.0/swap/cp-2")
+    assert plan.step("nodes/1.37.0/upgrade/cp-2")
     ended = await drive(cluster, plan)
     assert (first.outcome, ended.outcome) == ("done", "done"), ended.why
     found = await find_rollback_options(cluster.session(), RUN)

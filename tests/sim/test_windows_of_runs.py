@@ -129,7 +129,7 @@ async def test_interrupted_step_is_completed_outside_a_window() -> None:
     session = cluster.session()
     with pytest.raises(Crash):
         await drive(
-            cluster, made, session=session, hook=KillBefore("etcd/3.6.14/swap/etcd-2", "start")
+            cluster, made, session=session, hook=KillBefore("etcd/3.6.14/upgrade/etcd-2", "start")
         )
     assert not cluster.world.runs("etcd-2", "etcd")
     await session.clock.sleep(50 * 60.0)

@@ -788,8 +788,8 @@ def test_rejection_lists_every_reason_with_its_remedy() -> None:
 def test_interrupted_upgrade_is_planned_first() -> None:
     """A member that was stopped mid-upgrade does not block the plan and is upgraded first."""
     state = stopped_mid_upgrade("etcd", "etcd-3", ("3.5.33", "3.6.14"))
-    upgrades = [s.id for s in plan(state, TARGET, config(state)).steps if "/swap/etcd" in s.id]
-    assert upgrades[0] == "etcd/3.6.14/swap/etcd-3"
+    upgrades = [s.id for s in plan(state, TARGET, config(state)).steps if "/upgrade/etcd" in s.id]
+    assert upgrades[0] == "etcd/3.6.14/upgrade/etcd-3"
 
 
 def test_old_staged_version_does_not_indicate_an_interrupted_upgrade() -> None:
@@ -808,7 +808,7 @@ def test_failed_member_is_a_fault_not_an_interrupted_upgrade() -> None:
 
 def test_workload_degraded_by_pawls_drain_does_not_block_the_plan() -> None:
     s = cluster()
-    cordoned = replace(s.nodes[0], taints=(Taint(key="pawl/closed"),))
+    cordoned = replace(s.nodes[0], taints=(Taint(key="pawl/cordoned"),))
     state = replace(s, nodes=(cordoned, *s.nodes[1:]), workloads=(workload(3, 2),))
     assert found("", state, TARGET)["PAWL-W003"] is W
 

@@ -32,9 +32,9 @@ STATE = cluster()
 PLAN = plan(STATE, Target(kubernetes="1.37.0", etcd="3.6.14"), config(STATE))
 NOW = TAKEN_AT
 POLICY = PolicyConfig()
-LAST = "etcd/3.6.14/swap/etcd-1"
-FIRST = "etcd/3.6.14/swap/etcd-2"
-SECOND = "etcd/3.6.14/swap/etcd-3"
+LAST = "etcd/3.6.14/upgrade/etcd-1"
+FIRST = "etcd/3.6.14/upgrade/etcd-2"
+SECOND = "etcd/3.6.14/upgrade/etcd-3"
 
 
 def approved(*names: str) -> list[AnyEvent]:
@@ -158,7 +158,7 @@ def test_interrupted_upgrade_finishes_even_if_another_member_has_failed() -> Non
 
 
 def test_no_api_server_is_removed_while_another_is_out_of_rotation() -> None:
-    events, state = before("control-plane/1.37.0/swap/cp-2")
+    events, state = before("control-plane/1.37.0/upgrade/cp-2")
     balancer = tuple(replace(b, admin="maint") if b.host == "cp-3" else b for b in state.balancer)
     decision = next_decision(events, replace(state, balancer=balancer))
     assert isinstance(decision, Wait)
@@ -166,7 +166,7 @@ def test_no_api_server_is_removed_while_another_is_out_of_rotation() -> None:
 
 
 def test_an_api_server_waits_for_etcd_and_etcd_for_api_servers() -> None:
-    events, state = before("control-plane/1.37.0/swap/cp-2")
+    events, state = before("control-plane/1.37.0/upgrade/cp-2")
     unhealthy = tuple(replace(m, healthy=m.host != "etcd-3") for m in state.members)
     assert isinstance(next_decision(events, replace(state, members=unhealthy)), Wait)
     events, state = before(SECOND)
@@ -177,7 +177,7 @@ def test_an_api_server_waits_for_etcd_and_etcd_for_api_servers() -> None:
 
 
 def test_node_that_stays_not_ready_stops_the_rolling_upgrade() -> None:
-    events, state = before("nodes/1.37.0/swap/worker-2")
+    events, state = before("nodes/1.37.0/upgrade/worker-2")
     nodes = tuple(replace(n, ready=n.name != "worker-1") for n in state.nodes)
     decision = next_decision(events, replace(state, nodes=nodes))
     assert isinstance(decision, Wait)
@@ -274,8 +274,8 @@ def steps_started_until(events: list[AnyEvent], state: ClusterState, until: str)
 def test_run_resumes_safely_without_its_journal() -> None:
     """Steps that the cluster state shows as complete are not repeated, nor are earlier
     approvals."""
-    _, state = before("control-plane/1.37.0/swap/cp-2")
-    step_ids = steps_started_until(approved("plan"), state, "control-plane/1.37.0/swap/cp-2")
+    _, state = before("control-plane/1.37.0/upgrade/cp-2")
+    step_ids = steps_started_until(approved("plan"), state, "control-plane/1.37.0/upgrade/cp-2")
     again = ("preflight", "/stage/", "/backup", "/converge")
     assert [step for step in step_ids[:-1] if not any(part in step for part in again)] == []
 
@@ -327,9 +327,9 @@ def test_interrupted_step_finishes_before_a_reverted_step_is_repeated() -> None:
 
 
 def test_run_is_done_after_the_final_verification() -> None:
-    events, state = before("landed")
-    assert started(next_decision(events, state)) == "landed"
-    assert isinstance(next_decision(events + done("landed"), state), Done)
+    events, state = before("verify")
+    assert started(next_decision(events, state)) == "verify"
+    assert isinstance(next_decision(events + done("verify"), state), Done)
 
 
 # -- folding events into the run state --

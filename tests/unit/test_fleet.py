@@ -446,7 +446,7 @@ def test_rolled_back_upgrade_does_not_promote(tmp_path: Path) -> None:
     Site(tmp_path, "prod-1").planned().approved()
     fleet = load_fleet(fleet_file(tmp_path))
     assert isinstance(decide(fleet.waves, anyio.run(read, fleet), time.time())["prod-1"], StartNow)
-    final_step = replace(dev.plan.steps[-1], id="back/landed", after=())
+    final_step = replace(dev.plan.steps[-1], id="rollback/verify", after=())
     dev.plan, dev.run = replace(dev.plan, steps=(final_step,)).with_digest(), "run-back"
     dev.with_completed_run()
     found = decide(fleet.waves, anyio.run(read, fleet), time.time())

@@ -82,12 +82,12 @@ def test_points_of_no_return_are_approved_by_name(
 ) -> None:
     site, shell = Site(tmp_path, "dev-1").planned(), Shell(tmp_path, capsys)
     _, out, _ = shell.approve("dev", "--yes")
-    names = "etcd-last-member", "control-plane-finish"
+    names = "etcd-last-member", "control-plane-finalize"
     then = f"they will wait for: pawl fleet approve --fleet {shell.file} dev {' '.join(names)}\n"
     assert out.endswith(then)
     assert not any(approved(site, site.plan, name) for name in names)
     _, out, _ = shell.approve("dev", *names, "--yes")
-    assert "approved etcd-last-member and control-plane-finish of 1 plan by" in out
+    assert "approved etcd-last-member and control-plane-finalize of 1 plan by" in out
     assert all(approved(site, site.plan, name) for name in names)
     code, out, _ = shell.approve("dev")
     assert (code, out) == (exit_codes.DONE, "no plan in dev is waiting for this approval\n")
@@ -101,7 +101,7 @@ def test_unapprovable_clusters_are_listed_with_a_remedy(
     broken = Site(tmp_path, "dev-3").planned()
     broken.file.write_text(broken.file.read_text() + "\nhosst: []\n")
     valid, back = Site(tmp_path, "dev-4").planned(), Site(tmp_path, "dev-5")
-    steps = tuple(replace(s, id=f"back/{s.id}", after=()) for s in back.plan.steps[:2])
+    steps = tuple(replace(s, id=f"rollback/{s.id}", after=()) for s in back.plan.steps[:2])
     back.plan = replace(back.plan, steps=steps).with_digest()
     back.planned()
     shell = Shell(tmp_path, capsys)
@@ -117,7 +117,7 @@ def test_unapprovable_clusters_are_listed_with_a_remedy(
     assert "did you mean `prod`?" in shell.approve("prd")[2]
     code, _, err = shell.approve("dev", "etcd-last-membr", "--yes")
     assert code == exit_codes.ERROR
-    assert "has an approval 'etcd-last-membr'; available: control-plane-finish, etcd-last" in err
+    assert "has an approval 'etcd-last-membr'; available: control-plane-finalize, etcd-last" in err
 
 
 @pytest.mark.parametrize("lost", ["dev-2", "prod-1"])
@@ -162,7 +162,7 @@ def test_plans_are_grouped_by_their_differences() -> None:
     assert largest.plans == (usual, similar)
     assert (largest.extra_traits, largest.missing_traits) == ((), ())
     assert rest.extra_traits == ("PAWL-S017",)
-    assert "swap-etcd-member" in rest.missing_traits
+    assert "upgrade-etcd-member" in rest.missing_traits
     assert group_plans([]) == ()
 
 

@@ -265,7 +265,7 @@ class FakeJournal:
         return self._plan
 
     def events(self, run: str) -> tuple[AnyEvent, ...]:
-        step = "control-plane/1.37.0/swap/cp-1"
+        step = "control-plane/1.37.0/upgrade/cp-1"
         return (
             RunStarted(at=0, run=run, plan=self._plan.digest, operator="o"),
             StepStarted(at=10, run=run, step=step, attempt=1),
@@ -278,11 +278,11 @@ def test_past_durations_are_used_unless_policy_overrides_them() -> None:
     state = cluster()
     first = make_plan(parse_goal(to="1.37.0"), state)
     known = past_step_durations(FakeJournal(first, "failed"))  # type: ignore[arg-type]
-    assert known == {"swap-api-server": (7.0,)}
-    step = "control-plane/1.37.0/swap/cp-1"
+    assert known == {"upgrade-api-server": (7.0,)}
+    step = "control-plane/1.37.0/upgrade/cp-1"
     again = planner.plan(state, first.target, config(state), experience=known).step(step)
     assert (again.seconds, again.seconds_from) == (11.0, "runs")  # (2 x 13 + 7) / 3
-    fixed = config(state, policy=PolicyConfig(durations={"swap-api-server": 30.0}))
+    fixed = config(state, policy=PolicyConfig(durations={"upgrade-api-server": 30.0}))
     reported = planner.plan(state, first.target, fixed, experience=known)
     assert (reported.step(step).seconds, reported.step(step).seconds_from) == (30.0, "setting")
     assert "Predicted times: 3 steps from policy.durations." in render.text(reported)

@@ -54,7 +54,7 @@ def until(state: ClusterState, the_plan: Plan, step_id: str) -> ClusterState:
 
 def test_the_phases_come_in_the_order_of_the_field() -> None:
     phases = list(dict.fromkeys(s.phase for s in made(cluster(), WHOLE).steps))
-    assert phases == ["preflight", "etcd", "control-plane", "nodes", "add-ons", "landed"]
+    assert phases == ["preflight", "etcd", "control-plane", "nodes", "add-ons", "verify"]
 
 
 def test_etcd_rolls_followers_first_and_holds_back_the_leader_until_approved() -> None:
@@ -63,13 +63,13 @@ def test_etcd_rolls_followers_first_and_holds_back_the_leader_until_approved() -
     order = [i.split("/", 2)[2] for i in ids(the_plan, "etcd/3.6.14/") if "stage" not in i]
     assert order == [
         "backup",
-        "swap/etcd-2",
-        "swap/etcd-3",
+        "upgrade/etcd-2",
+        "upgrade/etcd-3",
         "move-leader/etcd-1",
         "soak",
         "backup-before-etcd-last-member",
         "point-of-no-return",
-        "swap/etcd-1",
+        "upgrade/etcd-1",
         "converge",
     ]
     assert the_plan.step("etcd/3.6.14/point-of-no-return").approval == "etcd-last-member"
@@ -86,7 +86,7 @@ def test_leadership_moves_to_upgraded_members_only() -> None:
 def test_binary_rollback_is_the_open_exit_until_the_last_member() -> None:
     the_plan = made(cluster(), WHOLE)
     assert the_plan.step("etcd/3.6.14/soak").exit.name == "old-binary"
-    assert the_plan.step("etcd/3.6.14/swap/etcd-1").exit.name == "downgrade"
+    assert the_plan.step("etcd/3.6.14/upgrade/etcd-1").exit.name == "downgrade"
 
 
 @pytest.mark.parametrize(
@@ -121,7 +121,7 @@ def test_the_patch_floor_makes_a_hop_of_its_own() -> None:
     steps = ids(made(cluster(etcd="3.5.30"), WHOLE, releases=BETWEEN), "etcd/")
     first_new = steps.index("etcd/3.6.14/backup")
     assert "etcd/3.5.33/converge" in steps[:first_new]
-    assert {f"etcd/3.5.33/swap/etcd-{n}" for n in (1, 2, 3)} <= set(steps[:first_new])
+    assert {f"etcd/3.5.33/upgrade/etcd-{n}" for n in (1, 2, 3)} <= set(steps[:first_new])
 
 
 def test_several_etcd_minors_are_passed_one_by_one() -> None:
@@ -133,9 +133,9 @@ def test_several_etcd_minors_are_passed_one_by_one() -> None:
 def test_an_online_downgrade_lowers_the_storage_version_first() -> None:
     the_plan = made(cluster(etcd="3.6.14"), Target(etcd="3.5.33"))
     steps = [i for i in ids(the_plan) if "stage" not in i]
-    assert steps.index("etcd/3.5.33/enable-downgrade") < steps.index("etcd/3.5.33/swap/etcd-2")
-    assert steps[-2:] == ["etcd/3.5.33/converge", "landed"]
-    assert the_plan.step("etcd/3.5.33/swap/etcd-2").exit.name == "downgrade-cancel"
+    assert steps.index("etcd/3.5.33/enable-downgrade") < steps.index("etcd/3.5.33/upgrade/etcd-2")
+    assert steps[-2:] == ["etcd/3.5.33/converge", "verify"]
+    assert the_plan.step("etcd/3.5.33/upgrade/etcd-2").exit.name == "downgrade-cancel"
 
 
 @pytest.mark.parametrize(
@@ -159,11 +159,11 @@ def test_a_downgrade_replaces_no_machines() -> None:
 
 def test_a_cut_downgrade_goes_on_or_is_cancelled() -> None:
     begun = cluster(etcd="3.6.14")
-    half = until(begun, made(begun, Target(etcd="3.5.33")), "etcd/3.5.33/swap/etcd-3")
+    half = until(begun, made(begun, Target(etcd="3.5.33")), "etcd/3.5.33/upgrade/etcd-3")
     assert "etcd/3.5.33/enable-downgrade" not in ids(made(half, Target(etcd="3.5.33")))
     back = ids(made(half, Target(etcd="3.6.14")))
     assert back[1] == "etcd/cancel-downgrade"
-    assert "etcd/3.6.14/swap/etcd-2" in back
+    assert "etcd/3.6.14/upgrade/etcd-2" in back
 
 
 def test_in_the_soak_the_old_etcd_binary_is_a_plan_away() -> None:
@@ -171,7 +171,10 @@ def test_in_the_soak_the_old_etcd_binary_is_a_plan_away() -> None:
     soaking = until(state, made(state, WHOLE), "etcd/3.6.14/soak")
     back = made(soaking, Target(etcd="3.5.33", only=("etcd",)))
     assert "enable-downgrade" not in " ".join(ids(back))
-    assert set(ids(back, "/swap/")) == {"etcd/3.5.33/swap/etcd-2", "etcd/3.5.33/swap/etcd-3"}
+    assert set(ids(back, "/upgrade/")) == {
+        "etcd/3.5.33/upgrade/etcd-2",
+        "etcd/3.5.33/upgrade/etcd-3",
+    }
 
 
 def test_a_replaced_etcd_machine_stages_nothing() -> None:
@@ -188,33 +191,33 @@ def test_every_api_server_emulates_before_one_finishes() -> None:
     swaps = [s.action for s in the_plan.steps if isinstance(s.action, UpgradeApiServer)]
     assert [a.emulate for a in swaps] == ["1.36"] * 3
     order = ids(the_plan, "control-plane/1.37.0/")
-    last_swap = order.index("control-plane/1.37.0/swap/cp-3")
+    last_swap = order.index("control-plane/1.37.0/upgrade/cp-3")
     soak = order.index("control-plane/1.37.0/soak")
     gate = order.index("control-plane/1.37.0/point-of-no-return")
-    first_finish = order.index("control-plane/1.37.0/finish/cp-3")
+    first_finish = order.index("control-plane/1.37.0/finalize/cp-3")
     assert last_swap < soak < gate < first_finish
     assert the_plan.step("control-plane/1.37.0/soak").exit.name == "old-binary"
 
 
 def test_the_server_that_was_restarted_last_has_the_fewest_connections_and_finishes_first() -> None:
     the_plan = made(cluster(), Target(kubernetes="1.37.0"))
-    swaps = [i.rsplit("/", 1)[1] for i in ids(the_plan, "control-plane/1.37.0/swap/")]
-    assert [i.rsplit("/", 1)[1] for i in ids(the_plan, "/finish/")] == swaps[::-1]
+    swaps = [i.rsplit("/", 1)[1] for i in ids(the_plan, "control-plane/1.37.0/upgrade/")]
+    assert [i.rsplit("/", 1)[1] for i in ids(the_plan, "/finalize/")] == swaps[::-1]
 
 
 @pytest.mark.parametrize("holder", ["cp-1", "cp-2", "cp-3"])
 def test_who_gave_up_a_moving_address_in_the_swaps_finishes_first(holder: str) -> None:
     state = edits.balancer(cluster(), holder, holds=True)
     the_plan = made(state, Target(kubernetes="1.37.0"))
-    assert ids(the_plan, "control-plane/1.37.0/swap/")[-1].endswith(holder)
-    assert ids(the_plan, "/finish/")[0].endswith(holder)
+    assert ids(the_plan, "control-plane/1.37.0/upgrade/")[-1].endswith(holder)
+    assert ids(the_plan, "/finalize/")[0].endswith(holder)
 
 
 def test_who_holds_a_moving_address_after_the_swaps_finishes_last() -> None:
     target = Target(kubernetes="1.37.0")
     swapped = until(cluster(), made(cluster(), target), "control-plane/1.37.0/soak")
     the_plan = made(edits.balancer(swapped, "cp-3", holds=True), target)
-    assert ids(the_plan, "/finish/")[-1].endswith("cp-3")
+    assert ids(the_plan, "/finalize/")[-1].endswith("cp-3")
 
 
 def test_every_restart_of_an_api_server_says_what_a_moving_address_costs() -> None:
@@ -233,7 +236,7 @@ def test_controllers_wait_for_the_finish_and_the_lease_holder_comes_last() -> No
     order = ids(the_plan)
     managers = [i for i in order if "kube-controller-manager/cp" in i and "stage" not in i]
     assert managers[-1].endswith("/cp-1")
-    assert order.index("control-plane/1.37.0/finish/cp-1") < order.index(managers[0])
+    assert order.index("control-plane/1.37.0/finalize/cp-1") < order.index(managers[0])
 
 
 def test_no_controller_is_newer_than_what_an_api_server_emulates() -> None:
@@ -254,14 +257,14 @@ def test_without_emulation_a_canary_soaks_before_the_point_of_no_return(
     steps = [s for s in the_plan.steps if s.phase == "control-plane" and "stage" not in s.id]
     assert [(s.id.split("/", 2)[2], s.exit.name) for s in steps[:7]] == [
         ("backup-before-canary", "none"),
-        ("swap/cp-1", "best-effort"),
+        ("upgrade/cp-1", "best-effort"),
         ("soak", "best-effort"),
-        ("backup-before-control-plane-finish", "best-effort"),
+        ("backup-before-control-plane-finalize", "best-effort"),
         ("point-of-no-return", "best-effort"),
-        ("swap/cp-2", "snapshot"),
-        ("swap/cp-3", "snapshot"),
+        ("upgrade/cp-2", "snapshot"),
+        ("upgrade/cp-3", "snapshot"),
     ]
-    assert not [s for s in steps if "/finish/" in s.id]
+    assert not [s for s in steps if "/finalize/" in s.id]
 
     with_canary = steps[1].action.after(state)
     remaining = [i for i in ids(made(with_canary, target), "control-plane/") if "stage" not in i]
@@ -280,8 +283,8 @@ def test_until_the_finish_the_old_api_server_binary_is_a_plan_away() -> None:
     the_plan = made(state, Target(kubernetes="1.37.0"))
     soaking = until(state, the_plan, "control-plane/1.37.0/soak")
     back = made(soaking, Target(kubernetes="1.36.0", only=("control-plane",)))
-    assert ids(back, "/swap/") == [f"control-plane/1.36.0/swap/cp-{n}" for n in (1, 2, 3)]
-    finished = until(state, the_plan, "control-plane/1.37.0/finish/cp-2")
+    assert ids(back, "/upgrade/") == [f"control-plane/1.36.0/upgrade/cp-{n}" for n in (1, 2, 3)]
+    finished = until(state, the_plan, "control-plane/1.37.0/finalize/cp-2")
     text = refused(finished, Target(kubernetes="1.36.0", only=("control-plane",)))
     assert "already serves a newer minor than 1.36" in text
 
@@ -352,14 +355,14 @@ def test_nodes_of_a_newer_image_stay_and_the_others_follow(strategy: str) -> Non
 def test_nodes_that_would_be_too_old_go_first_and_take_none_back() -> None:
     state = cluster(kubelet="1.33.4")
     state = edits.node(state, "worker-1", kubelet="1.36.2", kube_proxy="1.36.2")
-    first = ids(made(state, Target(kubernetes="1.37.0")), "nodes/1.36.0/swap/")
-    assert first == [f"nodes/1.36.0/swap/worker-{i}" for i in (2, 3)]
+    first = ids(made(state, Target(kubernetes="1.37.0")), "nodes/1.36.0/upgrade/")
+    assert first == [f"nodes/1.36.0/upgrade/worker-{i}" for i in (2, 3)]
 
 
 def test_a_node_that_a_person_has_closed_is_no_canary() -> None:
     """No pod comes back to it, so its soak would prove nothing."""
     closed = edits.node(cluster(), "worker-1", unschedulable=True, cordoned_by="kubectl")
-    for strategy, step in (("in-place", "swap/worker-2"), ("replace", "retire/worker-2")):
+    for strategy, step in (("in-place", "upgrade/worker-2"), ("replace", "retire/worker-2")):
         target = Target(kubernetes="1.36.1", node_strategy=strategy)  # type: ignore[arg-type]
         soak = made(closed, target).step("nodes/1.36.1/default/soak")
         assert soak.after == (f"nodes/1.36.1/{step}",)
@@ -369,7 +372,7 @@ def test_a_canary_soaks_before_the_batches() -> None:
     state = cluster(workers=6)
     policy = PolicyConfig(limits=LimitConfig(max_unavailable=2))
     the_plan = plan(state, Target(kubernetes="1.36.1"), config(state, policy=policy))
-    swaps = ids(the_plan, "nodes/1.36.1/swap/")
+    swaps = ids(the_plan, "nodes/1.36.1/upgrade/")
     soak = the_plan.step("nodes/1.36.1/default/soak")
     assert isinstance(soak.action, Soak)
     assert soak.after == (swaps[0],)
@@ -381,7 +384,7 @@ def test_old_nodes_are_closed_before_the_first_is_drained() -> None:
     the_plan = made(cluster(workers=2), Target(kubernetes="1.36.1", node_strategy="replace"))
     assert [i.split("/", 2)[2] for i in ids(the_plan, "nodes/")] == [
         "add/worker-1-v1361",
-        "default/close",
+        "default/cordon",
         "retire/worker-1",
         "default/soak",
         "add/worker-2-v1361",
@@ -399,7 +402,7 @@ def test_one_pool_alone() -> None:
     gpu = tuple(replace(h, pool="gpu") if h.name == "worker-3" else h for h in state.hosts)
     state = replace(state, hosts=gpu)
     the_plan = made(state, Target(kubernetes="1.36.1", only=("nodes",), pool="gpu"))
-    assert ids(the_plan, "/swap/") == ["nodes/1.36.1/swap/worker-3"]
+    assert ids(the_plan, "/upgrade/") == ["nodes/1.36.1/upgrade/worker-3"]
     assert "Pool tpu does not exist" in refused(
         state, Target(kubernetes="1.36.1", only=("nodes",), pool="tpu")
     )
@@ -409,14 +412,14 @@ def test_control_plane_kubelets_come_first_and_in_place() -> None:
     state = cluster(control_plane_nodes=True)
     the_plan = made(state, Target(kubernetes="1.36.1", node_strategy="replace"))
     order = ids(the_plan, "nodes/")
-    assert order.index("nodes/1.36.1/swap/cp-3") < order.index("nodes/1.36.1/default/close")
+    assert order.index("nodes/1.36.1/upgrade/cp-3") < order.index("nodes/1.36.1/default/cordon")
 
 
 # -- the whole -------------------------------------------------------------------------------------
 
 
 def test_nothing_to_do_is_one_assertion() -> None:
-    assert ids(made(cluster(), Target(kubernetes="1.36.0", etcd="3.5.33"))) == ["landed"]
+    assert ids(made(cluster(), Target(kubernetes="1.36.0", etcd="3.5.33"))) == ["verify"]
 
 
 def test_a_plan_says_where_it_comes_from() -> None:
@@ -445,8 +448,8 @@ def test_in_a_chain_each_point_of_no_return_asks_for_an_approval_of_its_own() ->
     assert [s.approval for s in gates] == [
         "etcd-last-member-3.6.14",
         "etcd-last-member-3.7.1",
-        "control-plane-finish-1.37.0",
-        "control-plane-finish-1.38.0",
+        "control-plane-finalize-1.37.0",
+        "control-plane-finalize-1.38.0",
     ]
     assert [s.approval for s in gates] == [s.action.approval for s in gates]  # type: ignore[union-attr]
 
@@ -454,7 +457,7 @@ def test_in_a_chain_each_point_of_no_return_asks_for_an_approval_of_its_own() ->
 def test_the_exit_of_a_downgrade_closes_with_its_last_member() -> None:
     state = cluster(etcd="3.6.14")
     the_plan = made(state, Target(etcd="3.5.33", only=("etcd",)))
-    exits = [s.exit.name for s in the_plan.steps if "swap" in s.id or "converge" in s.id]
+    exits = [s.exit.name for s in the_plan.steps if "/upgrade/" in s.id or "converge" in s.id]
     assert exits == ["downgrade-cancel", "downgrade-cancel", "upgrade", "upgrade"]
     assert "upgraded to 3.6.14 again" in the_plan.steps[-1].exit.how
 
@@ -468,4 +471,6 @@ def test_a_control_plane_on_new_machines_goes_back_by_the_old_binary_while_it_em
     assert (retired.exit.name, "back to 1.36.0" in retired.exit.how) == ("old-binary", True)
     soaking = until(state, the_plan, "control-plane/1.37.0/soak")
     back = plan(soaking, Target(kubernetes="1.36.0", only=("control-plane",)), conf)
-    assert ids(back, "swap") == [f"control-plane/1.36.0/swap/cp-{n}-v1370" for n in (1, 2, 3)]
+    assert ids(back, "/upgrade/") == [
+        f"control-plane/1.36.0/upgrade/cp-{n}-v1370" for n in (1, 2, 3)
+    ]

@@ -28,7 +28,7 @@ PLAN = Plan(
             action=PointOfNoReturn(approval="etcd-last-member", loses="the old binary"),
         ),
         Step(
-            id="swap",
+            id="upgrade",
             phase="etcd",
             action=UpgradeEtcdMember(host="etcd-1", source="3.5.33", target="3.6.14"),
             seconds=4.0,
@@ -46,13 +46,13 @@ def run(*, ends: bool = True) -> list[e.AnyEvent]:
         e.Waiting(at=101.0, run=r, step="gate", why="Waits for the approval."),
         e.Approved(at=111.0, run=r, digest=PLAN.digest, name="etcd-last-member", by="ada"),
         e.StepDone(at=111.0, run=r, step="gate"),
-        e.StepStarted(at=111.0, run=r, step="swap", attempt=1),
-        e.EffectIntended(at=112.0, run=r, step="swap", effect="stop", target="etcd-1/etcd"),
-        e.EffectDone(at=112.5, run=r, step="swap", effect="stop", target="etcd-1/etcd"),
+        e.StepStarted(at=111.0, run=r, step="upgrade", attempt=1),
+        e.EffectIntended(at=112.0, run=r, step="upgrade", effect="stop", target="etcd-1/etcd"),
+        e.EffectDone(at=112.5, run=r, step="upgrade", effect="stop", target="etcd-1/etcd"),
     ]
     if ends:
-        done = e.EffectDone(at=113.0, run=r, step="swap", effect="start", target="etcd-1/etcd")
-        found += [done, e.StepDone(at=115.0, run=r, step="swap", note="<b>caught up</b>")]
+        done = e.EffectDone(at=113.0, run=r, step="upgrade", effect="start", target="etcd-1/etcd")
+        found += [done, e.StepDone(at=115.0, run=r, step="upgrade", note="<b>caught up</b>")]
         found.append(e.RunEnded(at=115.0, run=r, outcome="done"))
     return found
 
@@ -254,11 +254,11 @@ def test_what_the_next_process_revived_was_given_back() -> None:
 def test_what_was_given_back_as_its_process_died_counts_once_its_step_is_done() -> None:
     """The next process finds the member running, and has nothing to start."""
     start = e.EffectIntended(
-        at=113.0, run="run-1", step="swap", effect="start", target="etcd-1/etcd"
+        at=113.0, run="run-1", step="upgrade", effect="start", target="etcd-1/etcd"
     )
-    again = e.StepDone(at=140.0, run="run-1", step="swap", note="Already done.")
+    again = e.StepDone(at=140.0, run="run-1", step="upgrade", note="Already done.")
     stopped = e.EffectIntended(
-        at=130.0, run="run-1", step="swap", effect="stop", target="etcd-1/etcd"
+        at=130.0, run="run-1", step="upgrade", effect="stop", target="etcd-1/etcd"
     )
     report = model.build(PLAN, [*run(ends=False), start, again], None)
     assert [(r.by, r.reverted_at) for r in report.ledger] == [("start", 140.0)]
@@ -301,4 +301,4 @@ def test_times_are_told_with_their_zone_and_another_day_by_its_date() -> None:
     text = markdown.render(model.build(PLAN, moved, None))
     assert "started 2026-12-23 22:28 UTC" in text
     assert "| preflight | done | 22:28:00 |" in text
-    assert "| swap | done | 12-24 " in text
+    assert "| upgrade | done | 12-24 " in text

@@ -55,7 +55,7 @@ def test_a_static_pod_gets_the_image_of_then(tmp_path: Path, image: str) -> None
     manifest.write_text(text.format(image))
     manifest.chmod(0o600)
     layout = LayoutConfig(kind="kubeadm", manifests=str(tmp_path))
-    subprocess.run(pods.command("choose", "etcd", "3.5.33", layout), check=True)
+    subprocess.run(pods.command("select", "etcd", "3.5.33", layout), check=True)
     then = image_of(image.strip('"'), "3.5.33")
     assert (manifest.read_text(), manifest.stat().st_mode & 0o777) == (
         text.format(f'"{then}"' if '"' in image else then),

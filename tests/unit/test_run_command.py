@@ -231,12 +231,12 @@ def test_a_plan_of_another_cluster_is_neither_approved_nor_run(desk: Desk) -> No
 def test_of_several_approvals_none_is_given_when_one_does_not_exist(desk: Desk) -> None:
     code, _, err = desk.pawl("approve", desk.plan.digest, "plan", "coffee")
     assert code == 4
-    assert "choose from: plan, control-plane-finish" in err
+    assert "choose from: plan, control-plane-finalize" in err
     assert desk.journal.events("") == ()
 
 
 def _way_back(plan: Plan) -> Plan:
-    step = Step(id="back/landed", phase="landed", action=plan.steps[-1].action)
+    step = Step(id="rollback/verify", phase="verify", action=plan.steps[-1].action)
     return replace(plan, steps=(step,)).with_digest()
 
 
@@ -245,10 +245,10 @@ def test_a_second_rollback_does_not_go_forward_again(desk: Desk, outcome: str) -
     back = _way_back(desk.plan)
     desk.journal.save_plan(back)
     desk.had("run-1", "failed")
-    desk.had("run-1-back", outcome, back)
+    desk.had("run-1-rollback", outcome, back)
     code, _, err = desk.pawl("rollback", "--yes")
-    assert (code, "run-1-back, is already a rollback" in err) == (2, True)
-    assert ("pawl resume run-1-back" in err) == (outcome == "failed")
+    assert (code, "run-1-rollback, is already a rollback" in err) == (2, True)
+    assert ("pawl resume run-1-rollback" in err) == (outcome == "failed")
 
 
 def test_commands_for_a_person_are_not_given_to_a_program(
@@ -548,13 +548,13 @@ def test_no_runs_are_a_sentence(desk: Desk) -> None:
 
 def test_an_approval_names_what_is_typed_next(desk: Desk) -> None:
     digest = desk.plan.digest[:12]
-    *_, line = desk.pawl("approve", digest, "control-plane-finish")[1].splitlines()
+    *_, line = desk.pawl("approve", digest, "control-plane-finalize")[1].splitlines()
     assert line == f"The plan needs an approval: pawl approve {digest}."
     *_, line = desk.pawl("approve", digest)[1].splitlines()
     assert line == f"next: pawl run {digest}"
     other = _approved(desk, "other").digest[:12]
     *_, line = desk.pawl("approve", other)[1].splitlines()
-    assert line.endswith(f"it will wait for: pawl approve {other} control-plane-finish")
+    assert line.endswith(f"it will wait for: pawl approve {other} control-plane-finalize")
 
 
 @pytest.mark.parametrize(

@@ -21,7 +21,7 @@ def test_the_end_of_a_step_ends_a_wait_though_its_reason_stays() -> None:
     for _ in range(3):
         record.waiting("soak", "host etcd-2 could not be read.", trouble=True)
     assert [type(e) for e in journal.events("r")] == [Waiting], "a reason is journalled once"
-    record.append(StepDone(step="swap", note="", **record.stamp()))
+    record.append(StepDone(step="upgrade", note="", **record.stamp()))
     assert record.view().waiting_since is None
     record.waiting("soak", "host etcd-2 could not be read.", trouble=True)
     assert record.view().waiting_since == 7.0
@@ -32,7 +32,7 @@ def test_what_a_person_lets_wait_is_no_trouble_of_the_cluster() -> None:
     record.waiting("gate", "it needs an approval.")
     assert record.view().waiting_since is None
     record.waiting("gate", "host etcd-2 could not be read.", trouble=True)
-    record.waiting("swap", "pods are leaving.")
+    record.waiting("upgrade", "pods are leaving.")
     assert record.view().waiting_since == 7.0, "of another step"
     record.waiting("gate", "it needs an approval.")
     assert record.view().waiting_since is None, "the trouble is over"
@@ -62,7 +62,7 @@ def test_who_slept_while_another_took_over_does_not_end_the_run_of_that_one() ->
     """Where machines share the journal: its deadlines have passed before it finds itself fenced."""
     first, second = (RunStarted(at=1.0, run="r", epoch=n, plan="p", operator="") for n in (1, 2))
     late = [
-        StepFailed(at=9.0, run="r", epoch=1, step="swap", why="It took too long."),
+        StepFailed(at=9.0, run="r", epoch=1, step="upgrade", why="It took too long."),
         RunEnded(at=9.0, run="r", epoch=1, outcome="failed", why="It took too long."),
     ]
     done = RunEnded(at=8.0, run="r", epoch=2, outcome="done", why="")

@@ -65,7 +65,7 @@ def _had(place: Place, outcome: str) -> None:
     ("argv", "outcome"),
     [
         (("approve", "DIGEST"), ""),
-        (("approve", "DIGEST", "control-plane-finish"), ""),
+        (("approve", "DIGEST", "control-plane-finalize"), ""),
         (("run", "DIGEST", "--no-wait"), ""),
         (("run",), ""),
         (("resume",), ""),

@@ -47,7 +47,7 @@ def test_newer_plan_replaces_the_approved_plan_only_after_approval(tmp_path: Pat
 
 def test_replanned_wave_needs_a_new_approval(tmp_path: Path) -> None:
     """`pawl fleet approve` shows the newest plans even if older ones are approved."""
-    site = Site(tmp_path, "dev-1").planned().approved("plan", "control-plane-finish")
+    site = Site(tmp_path, "dev-1").planned().approved("plan", "control-plane-finalize")
     other, fleet = newer(site), load_fleet(fleet_yaml(tmp_path, ["dev"]))
     found = anyio.run(pending_approvals, fleet, fleet.waves[0], ["plan"])
     assert [each.plan for each in found.plans] == [other]

@@ -186,9 +186,10 @@ def test_plan_lists_the_steps_that_need_another_approval(tmp_path: Path) -> None
     for steps, said in (
         (
             PLAN.steps,
-            "stops before etcd-last-member and control-plane-finish and waits for another approval",
+            "stops before etcd-last-member and control-plane-finalize "
+            "and waits for another approval",
         ),
-        (tuple(own), "stops before control-plane-finish and waits for another approval"),
+        (tuple(own), "stops before control-plane-finalize and waits for another approval"),
     ):
         site.plan = replace(site.plan, steps=steps).with_digest()
         site.planned()

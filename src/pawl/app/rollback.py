@@ -92,7 +92,7 @@ async def run_rollback(
     _abort_upgrade_run(cluster, run, by)
     own_plans.remember(cluster, rollback_plan)
     approve(cluster, rollback_plan, by=by)
-    rollback_run = f"{new_run_id(rollback_plan, cluster.clock.now())}-back"
+    rollback_run = f"{new_run_id(rollback_plan, cluster.clock.now())}-rollback"
 
     async def execute(progress: Progress) -> RunResult:
         go = partial(

@@ -335,7 +335,7 @@ class Cluster:
 
 def upgrade_order(pawl: Pawl) -> list[str]:
     """Return the hosts of the most recent plan in upgrade order."""
-    return [s["action"]["host"] for s in pawl.steps if "/swap/" in s["id"]]
+    return [s["action"]["host"] for s in pawl.steps if "/upgrade/" in s["id"]]
 
 
 def stop_after_upgrade_of(run: PawlRun, host: str) -> None:
@@ -345,7 +345,7 @@ def stop_after_upgrade_of(run: PawlRun, host: str) -> None:
     """
 
     def done(event: Event) -> bool:
-        return event["event"] == "step-done" and str(event["step"]).endswith(f"/swap/{host}")
+        return event["event"] == "step-done" and str(event["step"]).endswith(f"/upgrade/{host}")
 
     run.until(done)
     run.process.send_signal(signal.SIGINT)

@@ -39,7 +39,7 @@ def assert_merge_replaces_each_member(cluster: Cluster, forge: Forge) -> None:
     ids = {h: m["member_id"] for h, m in cluster.members().items()}
 
     forge.merge("dev", NEW)
-    assert "/swap/" in job_output(forge.job("plan", "envs/dev"))
+    assert "/upgrade/" in job_output(forge.job("plan", "envs/dev"))
     runner = forge.job("apply", "envs/dev")
     making = forge.at / "state" / "dev" / "terraform" / "machine"
     while not (making.exists() and making.read_text()):

@@ -1,6 +1,6 @@
 """Checks the journals after each lab test for steps that ran out of order or failed unexpectedly.
 
-To allow a step to fail, pass a substring of its ID before it runs: `may_fail("/swap/etcd-2")`.
+To allow a step to fail, pass a substring of its ID before it runs: `may_fail("/upgrade/etcd-2")`.
 """
 
 from __future__ import annotations

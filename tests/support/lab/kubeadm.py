@@ -35,7 +35,7 @@ def a_member_is_down(event: Event) -> bool:
     return (
         event["event"] == "effect-done"
         and (event["effect"], event["target"]) == ("stop", "cp-2/etcd")
-        and "/finish/" in event["step"]
+        and "/finalize/" in event["step"]
     )
 
 

@@ -175,7 +175,7 @@ async def approvals() -> Files:
     plan = plan_with_drain_forecast(cluster, UP)
     unapproved = io.StringIO()
     await drive(cluster, plan, wait=False, narrator=PlainLines(plan, set(), unapproved))
-    approve(cluster, plan, "plan", "control-plane-finish")
+    approve(cluster, plan, "plan", "control-plane-finalize")
     waiting = io.StringIO()
     resume(cluster)
     await drive(cluster, plan, wait=False, narrator=PlainLines(plan, set(), waiting))
@@ -190,8 +190,8 @@ async def approvals() -> Files:
 async def killed_and_resumed() -> Files:
     cluster = SimCluster(elections=None, policy=QUICK)
     plan = plan_with_drain_forecast(cluster, UP)
-    output = await run_and_capture(cluster, plan, kill="etcd/3.6.14/swap/etcd-3 start")
-    output += await run_and_capture(cluster, plan, kill="control-plane/1.37.0/swap/cp-2 start")
+    output = await run_and_capture(cluster, plan, kill="etcd/3.6.14/upgrade/etcd-3 start")
+    output += await run_and_capture(cluster, plan, kill="control-plane/1.37.0/upgrade/cp-2 start")
     output += await run_and_capture(cluster, plan)
     return {"run.txt": output, "report.md": report(cluster, plan)}
 
@@ -218,7 +218,7 @@ async def paused_and_aborted() -> Files:
                 cluster.journal.append(Paused(at=now, run=RUN, why="payments.", by="ana"))
 
     out = io.StringIO()
-    hook = PauseAt("control-plane/1.37.0/swap/cp-2", "stop")
+    hook = PauseAt("control-plane/1.37.0/upgrade/cp-2", "stop")
     await drive(cluster, plan, hook=hook, narrator=PlainLines(plan, set(), out))
     now = cluster.world.now
     cluster.journal.append(Aborted(at=now, run=RUN, why="wrong window.", by="ana"))
@@ -231,7 +231,7 @@ async def rolled_back() -> Files:
     """Roll back while the upgraded API servers still emulate the old minor version."""
     cluster = SimCluster(elections=None, policy=QUICK)
     plan = plan_with_drain_forecast(cluster, Target(kubernetes="1.37.0", only=("control-plane",)))
-    output = await run_and_capture(cluster, plan, kill="control-plane/1.37.0/swap/cp-3 start")
+    output = await run_and_capture(cluster, plan, kill="control-plane/1.37.0/upgrade/cp-3 start")
     rollback_plan = plan_rollback(
         plan, read_run_state(cluster.journal, RUN), cluster.state(), cluster.config
     )

@@ -48,7 +48,7 @@ def approve_wave(
     For example:
 
         pawl fleet approve dev
-        pawl fleet approve dev etcd-last-member control-plane-finish
+        pawl fleet approve dev etcd-last-member control-plane-finalize
         pawl fleet approve prod --yes --by ana --why "change 1234"
 
     Parameters

@@ -51,7 +51,7 @@ async def approve(
 
         pawl approve 4f2a91c0                         # the plan itself
         pawl approve 4f2a91c0 etcd-last-member        # a point of no return in it
-        pawl approve plan.json plan control-plane-finish --by ana --why "change 1234"
+        pawl approve plan.json plan control-plane-finalize --by ana --why "change 1234"
         pawl approve 20261124-002530-4f2a91 --why "the smoke test's own host was down"
 
     Parameters

@@ -19,7 +19,7 @@ def without_foreign_labels(ctx: Context, pod: Pod) -> Pod:
     name = f"{pod.namespace}/{pod.name}"
     if pod.released and not ctx.intended(pod.marked_by, "release", name):
         pod = replace(pod, released="")
-    if pod.victim and not ctx.intended(pod.marked_by, "choose", name):
+    if pod.victim and not ctx.intended(pod.marked_by, "set-deletion-cost", name):
         pod = replace(pod, victim=False)
     return pod
 
@@ -34,7 +34,9 @@ async def temporary_changes(ctx: Context) -> tuple[TemporaryChange, ...]:
 
     def is_confirmed(x: TemporaryChange) -> bool:
         if x.what == "victim":
-            return ctx.intended(x.owner, "choose", f"{x.namespace}/{x.object.partition('/')[2]}")
+            return ctx.intended(
+                x.owner, "set-deletion-cost", f"{x.namespace}/{x.object.partition('/')[2]}"
+            )
         return ctx.intended(x.owner, x.what, x.name)
 
     return tuple(x for x in await ctx.tools.temporary_changes.active() if is_confirmed(x))

@@ -232,7 +232,7 @@ class StepRunner:
 
     def internal_step(self, name: str) -> Step:
         """Return a step that is not part of the plan, for cleanup and recovery work."""
-        return Step(id=name, phase="landed", action=VerifyUpgrade())
+        return Step(id=name, phase="verify", action=VerifyUpgrade())
 
     def context(self, step: Step, state: ClusterState) -> Context:
         """Create the context for one attempt of a step."""

@@ -24,7 +24,7 @@ from pawl.core.model.release_notes import EvaluatedNote
 from pawl.core.model.settings.pace import Pace
 from pawl.core.model.waivers import Waiver
 
-Phase = Literal["preflight", "etcd", "control-plane", "nodes", "add-ons", "landed"]
+Phase = Literal["preflight", "etcd", "control-plane", "nodes", "add-ons", "verify"]
 SecondsFrom = Literal["table", "pods", "runs", "setting", "itself"]
 """The source of a step's time estimate (see `pawl.core.scheduling.predict`)."""
 SCHEMA = 17
@@ -48,7 +48,7 @@ class Step(msgspec.Struct, frozen=True, kw_only=True):
     """One step of a plan.
 
     Attributes:
-        id: An ID, such as "etcd/swap/etcd-1", that stays the same when the work is planned again.
+        id: An ID, such as "etcd/upgrade/etcd-1", that is the same in every plan for this work.
         after: The IDs of the steps that must complete first.
         why: The reason for the step and its position.
         disruption: The expected user impact.
@@ -223,7 +223,7 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def is_rollback(self) -> bool:
         """Return whether this is a rollback plan, which health checks and packs never block."""
-        return any(s.id.startswith("back/") for s in self.steps)
+        return any(s.id.startswith("rollback/") for s in self.steps)
 
     def with_digest(self) -> Plan:
         """Return the plan with its digest filled in.

@@ -51,7 +51,7 @@ from pawl.core.planning.kubeadm import plan_config_update
 from pawl.core.preflight import canary, renewal, skew
 from pawl.core.preflight.versions import mixed_direction_blocker, version_of
 
-FINALIZE_APPROVAL = "control-plane-finish"
+FINALIZE_APPROVAL = "control-plane-finalize"
 Versions = Mapping[tuple[str, str], Version]
 """A version for each (component, host)."""
 
@@ -247,7 +247,7 @@ def _upgrade_api_server(draft: Draft, server: ApiServer, target: Version, emulat
     if current == target and served is not None and served < target.minor_line:
         emulate = str(served)  # Already upgraded; only finalization remains.
     draft.add(
-        f"control-plane/{target}/swap/{server.host}",
+        f"control-plane/{target}/upgrade/{server.host}",
         UpgradeApiServer(
             host=server.host,
             source=str(current) if current else "",
@@ -368,7 +368,7 @@ def _finalize(draft: Draft, target: Version, old: Minor, previous_vip_holders: s
             finalize_with_kubelet(draft, server, node, target)
             continue
         draft.add(
-            f"control-plane/{target}/finish/{server.host}",
+            f"control-plane/{target}/finalize/{server.host}",
             FinalizeApiServer(host=server.host, target=str(target)),
             why=f"Restarts the API server without emulation, so it serves {target.minor_line}.",
             disruption=disruption(server.host, draft.state, draft.config),
@@ -457,7 +457,7 @@ def _roll_back_api_servers(draft: Draft, state: ClusterState, to: Versions) -> N
         serves = effective_api_server_minor(server, state)
         draft.stage("control-plane", server.host, API_SERVER, target)
         draft.add(
-            f"control-plane/{target}/swap/{server.host}",
+            f"control-plane/{target}/upgrade/{server.host}",
             action,
             why="Restarts the canary API server with the old binary (best effort)."
             if serves and serves > target.minor_line
@@ -480,7 +480,7 @@ def _reinstate_old_machine(draft: Draft, old: str, new: str) -> None:
         if c.host == old:
             _roll_back_controller(draft, c, version, version)
     draft.add(
-        f"control-plane/{version}/swap/{old}",
+        f"control-plane/{version}/upgrade/{old}",
         UpgradeApiServer(host=old, source=str(version), target=str(version)),
         why="Returns the API server to service, because its retirement is being rolled back.",
     )

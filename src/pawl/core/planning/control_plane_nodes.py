@@ -76,7 +76,7 @@ def finalize_with_kubelet(draft: Draft, server: ApiServer, node: Node, target: V
         if (current := version_of(c.component, c, state)) is None or current < target
     ]
     draft.add(
-        f"control-plane/{target}/finish/{host}",
+        f"control-plane/{target}/finalize/{host}",
         UpgradeControlPlaneNode(
             node=node.name,
             host=host,

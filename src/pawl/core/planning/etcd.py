@@ -236,7 +236,7 @@ def _hop(draft: Draft, target: Version) -> None:
     _stage_and_back_up(draft, todo, target)
     for member in todo[:-1]:
         draft.add(
-            f"{base}/swap/{member.host}",
+            f"{base}/upgrade/{member.host}",
             _upgrade_action(draft, member, target),
             why=_follower_description(member),
             risk=_REDUCED_TOLERANCE_RISK,
@@ -249,7 +249,7 @@ def _hop(draft: Draft, target: Version) -> None:
     if minor_hop:
         _add_soak_and_approval(draft, last, target, single=single)
     draft.add(
-        f"{base}/swap/{last.host}",
+        f"{base}/upgrade/{last.host}",
         _upgrade_action(draft, last, target),
         why="Upgrades the last etcd member, keeping its data.",
         risk="" if single else _REDUCED_TOLERANCE_RISK,
@@ -379,7 +379,7 @@ def _restart_each(draft: Draft, todo: list[EtcdMember], target: Version, why: st
         if leader is not None and leader.host == member.host and len(draft.state.voters) > 1:
             _transfer_leadership(draft, leader, target)
         draft.add(
-            f"etcd/{target}/swap/{member.host}",
+            f"etcd/{target}/upgrade/{member.host}",
             _upgrade_action(draft, member, target),
             why=why,
             risk=_REDUCED_TOLERANCE_RISK,

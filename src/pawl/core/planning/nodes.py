@@ -81,7 +81,7 @@ def _last_soak(draft: Draft, target: Version) -> None:
         draft.add(
             f"nodes/{target}/soak",
             Soak(gate=FINAL_SOAK, seconds=policy.soak.final),
-            phase="landed",
+            phase="verify",
             why="Evaluates the metric checks for the last nodes before the run completes.",
         )
 
@@ -187,7 +187,7 @@ def roll_back_nodes(draft: Draft, nodes: Sequence[Node], target: Version, *, rep
         if not replace:
             draft.stage("nodes", node.host or node.name, "kubelet", target)
             draft.add(
-                f"nodes/{target}/swap/{node.name}",
+                f"nodes/{target}/upgrade/{node.name}",
                 UpgradeNode(
                     node=node.name,
                     source=str(current),
@@ -212,7 +212,7 @@ def _uncordon_remaining(draft: Draft, leaving: Sequence[Node], target: Version) 
     ]
     if cordoned:
         draft.add(
-            f"nodes/{target}/open",
+            f"nodes/{target}/uncordon",
             UntaintNodes(nodes=tuple(sorted(cordoned))),
             why="Uncordons the remaining old nodes, so that they can run pods again.",
         )
@@ -255,7 +255,7 @@ def _upgrade_batch(draft: Draft, pool: str, nodes: list[Node], target: Version) 
         for node in nodes:
             host, restarts = node.host or node.name, _restarts(draft, node)
             draft.add(
-                f"nodes/{target}/swap/{node.name}",
+                f"nodes/{target}/upgrade/{node.name}",
                 UpgradeNode(
                     node=node.name,
                     source=_kubelet_version(node, draft),
@@ -356,7 +356,7 @@ def _replace(draft: Draft, pool: str, target: Version) -> None:
 
 def _cordon_old_nodes(draft: Draft, pool: str, action: TaintNodes, target: Version) -> None:
     draft.add(
-        f"nodes/{target}/{pool}/close",
+        f"nodes/{target}/{pool}/cordon",
         action,
         why="Cordons the old nodes, so that evicted pods do not have to move twice.",
         risk="Only the new nodes accept pods during the replacement, so they need enough capacity.",

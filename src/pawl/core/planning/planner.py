@@ -179,9 +179,9 @@ def _steps(draft: Draft) -> None:
     if draft.target.kubernetes:
         _kubernetes(draft, Version.parse(draft.target.kubernetes))
     add_ons.plan_configured_add_ons(draft, "after")
-    kubeadm.plan_config_update(draft, "landed")
+    kubeadm.plan_config_update(draft, "verify")
     draft.add(
-        "landed",
+        "verify",
         VerifyUpgrade(),
         why="Verifies that every component runs its new version and that pawl has reverted its "
         "temporary changes.",

@@ -33,7 +33,7 @@ PHASES: dict[Phase, str] = {
     "control-plane": "Control plane",
     "nodes": "Nodes",
     "add-ons": "Add-ons",
-    "landed": "Verification",
+    "verify": "Verification",
 }
 
 

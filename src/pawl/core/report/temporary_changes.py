@@ -29,9 +29,9 @@ REVERTING_EFFECTS: dict[str, tuple[str, ...]] = {
     "taint": ("untaint", "delete-node"),
     "stop": ("start", "revive", "replace-machine", "remove-machine"),
     "enable-downgrade": ("cancel-downgrade",),
-    "scale": ("give-back-scale",),
-    "restart": ("give-back-restart",),
-    "always-allow": ("give-back-always-allow",),
+    "scale": ("revert-scale",),
+    "restart": ("revert-restart",),
+    "always-allow": ("revert-always-allow",),
 }
 """Maps each effect that makes a temporary change to the effects that revert it. Deleting an object,
 such as a replaced node, also removes its cordon."""

@@ -107,7 +107,7 @@ async def resume_provider(ctx: Context, *, run_ended: bool = True) -> list[str]:
         for m in ctx.state.machines
         if m.name in running_versions
     }
-    async with ctx.effect("give-back-machines", " ".join(suspended), on_host=False):
+    async with ctx.effect("revert-machines", " ".join(suspended), on_host=False):
         await provider.clean_up(running_versions, run_ended=run_ended, checksums=checksums)
     return [*suspended]
 

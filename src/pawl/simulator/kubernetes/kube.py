@@ -54,7 +54,7 @@ class SimKube(SimPort):
         found = world.pods.pods.get(pod.uid)
         if found is not None and found.released:
             found.released = False
-            world.changed("take-back", pod.uid)
+            world.changed("reattach", pod.uid)
         world.settle()
 
     async def released(self) -> tuple[Pod, ...]:

@@ -58,7 +58,7 @@ class SimTemporaryChanges(SimPort):
         found = world.pods.pods.get(pod.uid)
         if found is not None and not found.victim:
             found.victim, found.marked_by = True, owner
-            world.changed("choose", pod.uid)
+            world.changed("set-deletion-cost", pod.uid)
 
     async def active(self) -> tuple[TemporaryChange, ...]:
         world = await self._call_api()
@@ -100,7 +100,7 @@ class SimTemporaryChanges(SimPort):
             d.replicas = int(previous) if d.replicas == int(previous) + 1 else d.replicas
         elif change.what == "always-allow":
             d.always_allow = False
-        world.changed(f"give-back-{change.what}", d.name)
+        world.changed(f"revert-{change.what}", d.name)
         world.settle()
 
 

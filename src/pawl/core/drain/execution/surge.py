@@ -27,7 +27,7 @@ async def reattach_pods(ctx: Context, node: str = "") -> list[str]:
     messages = []
     for p in await ownership.released_pods(ctx):
         if not p.terminating and (not node or p.node == node):
-            async with ctx.effect("take-back", f"{p.namespace}/{p.name}", on_host=False):
+            async with ctx.effect("reattach", f"{p.namespace}/{p.name}", on_host=False):
                 await ctx.tools.kube.reattach(p)
             messages.append(f"Pod {p.namespace}/{p.name} was reattached to {p.released}.")
     return messages

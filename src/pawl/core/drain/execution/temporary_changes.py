@@ -115,7 +115,9 @@ class DrainChanges:
             if ("scale", change.name) not in await self._active_changes():
                 return f"{pod}: the extra replica was used for a pod of another node"
             change = await self._read_marker(("scale", change.name))
-            async with self.ctx.effect("choose", f"{p.namespace}/{p.name}", on_host=False):
+            async with self.ctx.effect(
+                "set-deletion-cost", f"{p.namespace}/{p.name}", on_host=False
+            ):
                 await temporary_changes.mark_for_scale_down(p, self.ctx.owner)
             await revert_change(self.ctx, change)
         return f"{pod} is being deleted by its controller after a scale-down"
@@ -182,7 +184,7 @@ def lost_marker_message(what: str, name: str) -> str:
 
 async def revert_change(ctx: Context, change: TemporaryChange) -> None:
     """Revert one temporary change and record that in the journal."""
-    async with ctx.effect(f"give-back-{change.what}", change.name, on_host=False):
+    async with ctx.effect(f"revert-{change.what}", change.name, on_host=False):
         await ctx.tools.temporary_changes.revert(change)
     if ctx.drains.temporary_changes is not None:
         ctx.drains.temporary_changes.pop((change.what, change.name), None)

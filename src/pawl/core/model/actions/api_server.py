@@ -60,7 +60,7 @@ class RollApiServer(Swap, frozen=True, kw_only=True):
         return edits.started(state, self.host, self.component, self.target)
 
 
-class UpgradeApiServer(RollApiServer, frozen=True, kw_only=True, tag="swap-api-server"):
+class UpgradeApiServer(RollApiServer, frozen=True, kw_only=True, tag="upgrade-api-server"):
     """Drain an API server from the load balancer, replace its binary, verify it and re-enable it.
 
     `emulate` is the minor version that the new binary should emulate, or "" for none.
@@ -72,7 +72,7 @@ class UpgradeApiServer(RollApiServer, frozen=True, kw_only=True, tag="swap-api-s
     emulate: OptionalVersion = ""
 
 
-class FinalizeApiServer(RollApiServer, frozen=True, kw_only=True, tag="finish-emulation"):
+class FinalizeApiServer(RollApiServer, frozen=True, kw_only=True, tag="finalize-api-server"):
     """Restart an API server without `--emulated-version`, so that it serves the target's APIs."""
 
     host: Name

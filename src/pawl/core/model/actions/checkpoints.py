@@ -7,7 +7,7 @@ import msgspec
 from pawl.core.model.actions.action import Action
 from pawl.core.model.names import Name, OptionalVersion, VersionText
 
-FINAL_SOAK = "landed"
+FINAL_SOAK = "final"
 """The name of the soak that follows the last nodes, and holds back no further upgrade."""
 
 
@@ -62,7 +62,7 @@ class PointOfNoReturn(Gate, frozen=True, kw_only=True, tag="point-of-no-return")
     loses: str
 
 
-class VerifyUpgrade(Action, frozen=True, kw_only=True, tag="landed"):
+class VerifyUpgrade(Action, frozen=True, kw_only=True, tag="verify"):
     """Verify that every component runs its target version and all temporary changes are
     reverted."""
 

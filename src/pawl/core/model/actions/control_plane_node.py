@@ -15,7 +15,7 @@ from pawl.core.model.names import Name
 
 
 class UpgradeControlPlaneNode(
-    UpgradeNode, frozen=True, kw_only=True, tag="swap-control-plane-node"
+    UpgradeNode, frozen=True, kw_only=True, tag="upgrade-control-plane-node"
 ):
     """Drain a control plane node, stop its static pods, and start them under the new kubelet.
 

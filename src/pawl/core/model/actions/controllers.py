@@ -11,7 +11,7 @@ from pawl.core.model.names import Name, OptionalVersion, VersionText
 CONTROLLERS = ("kube-controller-manager", "kube-scheduler", "cloud-controller-manager")
 
 
-class UpgradeController(Swap, frozen=True, kw_only=True, tag="swap-controller"):
+class UpgradeController(Swap, frozen=True, kw_only=True, tag="upgrade-controller"):
     """Upgrade kube-controller-manager, kube-scheduler or cloud-controller-manager on one host."""
 
     SECONDS = 1.5
@@ -51,7 +51,7 @@ class UpgradeController(Swap, frozen=True, kw_only=True, tag="swap-controller"):
         return edits.started(state, self.host, self.component, self.target)
 
 
-class UpgradeKubeProxy(Swap, frozen=True, kw_only=True, tag="swap-kube-proxy"):
+class UpgradeKubeProxy(Swap, frozen=True, kw_only=True, tag="upgrade-kube-proxy"):
     """Upgrade kube-proxy on one host."""
 
     SECONDS = 1.5

@@ -50,7 +50,7 @@ class SwapMember(Swap, frozen=True, kw_only=True):
         return edits.started(state, self.host, "etcd", self.target)
 
 
-class UpgradeEtcdMember(SwapMember, frozen=True, kw_only=True, tag="swap-etcd-member"):
+class UpgradeEtcdMember(SwapMember, frozen=True, kw_only=True, tag="upgrade-etcd-member"):
     """Stop a member, replace its binary, start it on the same data, and wait until it catches
     up."""
 

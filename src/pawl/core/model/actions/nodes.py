@@ -54,7 +54,7 @@ def _components(state: ClusterState) -> tuple[str, ...]:
     return ("kubelet", "kube-proxy") if proxies else ("kubelet",)
 
 
-class TaintNodes(Action, frozen=True, kw_only=True, tag="close-nodes"):
+class TaintNodes(Action, frozen=True, kw_only=True, tag="cordon-nodes"):
     """Add pawl's NoSchedule taint to all old nodes, so that no pod has to move twice."""
 
     SECONDS = 0.5
@@ -73,7 +73,7 @@ class TaintNodes(Action, frozen=True, kw_only=True, tag="close-nodes"):
         return state
 
 
-class UntaintNodes(Action, frozen=True, kw_only=True, tag="open-nodes"):
+class UntaintNodes(Action, frozen=True, kw_only=True, tag="uncordon-nodes"):
     """Remove pawl's taints and cordons from these nodes, so that they are schedulable again."""
 
     SECONDS = 0.5
@@ -129,7 +129,7 @@ class RetireNode(Action, frozen=True, kw_only=True, tag="retire-node"):
         return edits.remove_machine(state, self.machine)
 
 
-class UpgradeNode(Swap, frozen=True, kw_only=True, tag="swap-node"):
+class UpgradeNode(Swap, frozen=True, kw_only=True, tag="upgrade-node"):
     """Upgrade a node in place: cordon, drain, upgrade the kubelet, wait for Ready, uncordon.
 
     Attributes:

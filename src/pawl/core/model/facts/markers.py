@@ -17,7 +17,7 @@ OWNER_PREFIX = "pawl:"
 CORDON = Taint(key="node.kubernetes.io/unschedulable", effect="NoSchedule")
 """The taint that Kubernetes adds to a cordoned node."""
 
-UPGRADE_TAINT = Taint(key="pawl/closed", value="upgrade", effect="NoSchedule")
+UPGRADE_TAINT = Taint(key="pawl/cordoned", value="upgrade", effect="NoSchedule")
 """Added to every old node of a pool that is being replaced, so that no pod has to move twice."""
 
 DELETION_TAINT = Taint(key="ToBeDeletedByClusterAutoscaler", value="pawl", effect="NoSchedule")

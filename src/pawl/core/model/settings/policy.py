@@ -146,10 +146,10 @@ class GatesConfig(Section, frozen=True, kw_only=True):
 class PolicyConfig(Section, frozen=True, kw_only=True):
     """The approvals, soak times, timeouts and limits that apply to a run."""
 
-    approvals: tuple[Literal["plan", "etcd-last-member", "control-plane-finish"], ...] = (
+    approvals: tuple[Literal["plan", "etcd-last-member", "control-plane-finalize"], ...] = (
         "plan",
         "etcd-last-member",
-        "control-plane-finish",
+        "control-plane-finalize",
     )
     """Approvals that you must give with `pawl approve`. In an upgrade across several minor
     versions, each point of no return needs its own approval."""
@@ -163,7 +163,7 @@ class PolicyConfig(Section, frozen=True, kw_only=True):
     packs: tuple[LocalFile, ...] = ()
     """Verification packs to execute before, during and after each run. See docs/verify.md."""
     durations: dict[str, Seconds] = field(default_factory=dict)
-    """Estimated duration in seconds by step kind (such as "swap-api-server"). Overrides the
+    """Estimated duration in seconds by step kind (such as "upgrade-api-server"). Overrides the
     estimates that pawl has learned from earlier runs."""
     attempts: Annotated[int, Meta(ge=1)] = 3
     """Maximum number of attempts for a failing step before the run halts."""

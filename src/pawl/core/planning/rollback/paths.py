@@ -22,7 +22,7 @@ from pawl.core.preflight import canary
 
 NOTHING = RollbackPath(name="none", how="Nothing has changed yet, so no rollback is needed.")
 SNAPSHOT = "snapshot"
-EVIDENCE = "way-back"
+EVIDENCE = "rollback-advice"
 """The journal evidence name for the rollback advice (`rollback_advice`) of a run that stops
 early."""
 

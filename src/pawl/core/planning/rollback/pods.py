@@ -48,7 +48,7 @@ START = LIST + (
 
 
 def command(
-    do: Literal["stop", "choose", "start"], component: str, version: str, layout: LayoutConfig
+    do: Literal["stop", "select", "start"], component: str, version: str, layout: LayoutConfig
 ) -> list[str]:
     """Return the command line that stops a static pod, changes its image, or starts it."""
     manifest = layout.flags_file(component)
@@ -58,5 +58,5 @@ def command(
             return ["sh", "-ec", STOP, *arguments, f"{layout.epoch}.stopped/{component}"]
         case "start":
             return ["sh", "-ec", START, *arguments]
-        case "choose":
+        case "select":
             return ["sh", "-ec", CHOOSE, *arguments, version]

@@ -2,10 +2,10 @@
 
 `pawl etcd restore` runs these commands, and `pawl rollback` prints them as a script:
 
-    lay       restore the snapshot next to each member's data, while the cluster still runs
+    prepare   restore the snapshot next to each member's data, while the cluster still runs
     stop      stop the API servers, then etcd
-    put       move the current data aside and the restored data into its place
-    choose    for a rollback, select the binaries that ran when the snapshot was taken
+    activate  move the current data aside and the restored data into its place
+    select    for a rollback, select the binaries that ran when the snapshot was taken
     start     start etcd
     verify    check that every member serves the restored data
     start     start the control plane, and restart the components that cache API objects
@@ -58,7 +58,7 @@ class RestoreStep(msgspec.Struct, frozen=True, kw_only=True):
     """One step of the etcd snapshot restore procedure on one host."""
 
     host: str
-    do: Literal["lay", "stop", "put", "choose", "start", "verify"]
+    do: Literal["prepare", "stop", "activate", "select", "start", "verify"]
     component: str = "etcd"
     version: str = ""
 
@@ -216,12 +216,12 @@ def restore_steps(
     members = members or sorted(m.host for m in state.members)
     servers = sorted(a.host for a in state.api_servers)
     etcd = versions.get(("etcd", members[0]), "")
-    steps = [RestoreStep(host=h, do="lay", version=etcd) for h in members]
+    steps = [RestoreStep(host=h, do="prepare", version=etcd) for h in members]
     steps += [RestoreStep(host=h, do="stop", component=API_SERVER) for h in servers]
     steps += [RestoreStep(host=h, do="stop") for h in members]
-    steps += [RestoreStep(host=h, do="put", version=etcd) for h in members]
+    steps += [RestoreStep(host=h, do="activate", version=etcd) for h in members]
     steps += [
-        RestoreStep(host=host, do="choose", component=component, version=version)
+        RestoreStep(host=host, do="select", component=component, version=version)
         for (component, host), version in versions.items()
     ]
     steps += [RestoreStep(host=h, do="start") for h in members]
@@ -242,10 +242,10 @@ def restore_steps(
 def describe(order: RestoreStep) -> str:
     """Return a progress message for a step."""
     return {
-        "lay": f"Restoring the snapshot next to the current data on {order.host}",
+        "prepare": f"Restoring the snapshot next to the current data on {order.host}",
         "stop": f"Stopping {order.component} on {order.host}",
-        "put": f"Moving the current data aside and activating the restored data on {order.host}",
-        "choose": f"Selecting {order.component} {order.version} on {order.host}",
+        "activate": f"Moving the old data aside and activating the restored data on {order.host}",
+        "select": f"Selecting {order.component} {order.version} on {order.host}",
         "start": f"Starting {order.component} on {order.host}",
         "verify": "Verifying the restored revision on every member",
     }[order.do]
@@ -261,7 +261,7 @@ def commands(
     layout = config.layout
     root = f"{layout.root}/{order.component}"
     match order.do:
-        case "stop" | "choose" | "start" if layout.is_pod(order.component):
+        case "stop" | "select" | "start" if layout.is_pod(order.component):
             yield Command(argv=pods.command(order.do, order.component, order.version, layout))
         case "stop":
             yield Command(argv=["systemctl", "stop", layout.unit_of(order.component)])
@@ -270,15 +270,15 @@ def commands(
             # A unit that crashed in a loop has reached its start limit.
             yield Command(argv=["sh", "-c", 'systemctl reset-failed "$1" || :', "sh", unit])
             yield Command(argv=["systemctl", "--no-block", "restart", unit])
-        case "choose" if file := layout.binary_path(order.component):
+        case "select" if file := layout.binary_path(order.component):
             binary = f"{root}/{order.version}/{order.component}"
             yield Command(argv=["sh", "-ec", PLACE, "sh", binary, file])
-        case "choose":
+        case "select":
             yield Command(argv=["ln", "-sfn", order.version, f"{root}/current"])
-        case "lay" | "put":
+        case "prepare" | "activate":
             member = next(m for m in restore.members if m.host == order.host)
             place = [restore.stamp, member.member_dir, member.wal_dir]
-            if order.do == "put":
+            if order.do == "activate":
                 yield Command(argv=["sh", "-s", "--", "activate", *place], stdin="script")
                 return
             upload = f"{member.member_dir.rpartition('/')[0]}/pawl-{restore.stamp}.db"

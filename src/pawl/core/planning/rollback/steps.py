@@ -51,7 +51,7 @@ from pawl.core.planning.rollback.paths import NOTHING, steps_to_undo
 from pawl.core.planning.rollback.undo import StepRollback, old_and_new_machine
 from pawl.core.preflight import canary
 
-PREFIX = "back/"
+PREFIX = "rollback/"
 
 RestoredVersions = Mapping[tuple[str, str], str]
 """The version that each (component, host) runs after a snapshot restore."""
@@ -95,7 +95,7 @@ def plan_rollback(
 
 
 def _best_effort_warning(step: Step, rollback: StepRollback) -> Finding:
-    backup = f"{step.id.partition('/swap/')[0]}/{canary.BACKUP}"
+    backup = f"{step.id.partition('/upgrade/')[0]}/{canary.BACKUP}"
     return Finding(
         code="PAWL-C029",
         severity=Severity.WARNING,
@@ -194,7 +194,7 @@ def _plan(
     if not draft.steps:
         return None
     draft.add(
-        "landed", VerifyUpgrade(), why="Verifies that every component runs its previous version."
+        "verify", VerifyUpgrade(), why="Verifies that every component runs its previous version."
     )
     return Plan(
         cluster=plan.cluster,
@@ -274,7 +274,7 @@ def _nodes(draft: Draft, actions: list[AnyAction]) -> None:
     cordoned = [n for a in actions if isinstance(a, TaintNodes) for n in a.nodes]
     if cordoned:
         draft.add(
-            "nodes/open",
+            "nodes/uncordon",
             UntaintNodes(nodes=tuple(n for n in cordoned if draft.state.node(n) is not None)),
             why="Uncordons the remaining old nodes, so that they can run pods again.",
         )
