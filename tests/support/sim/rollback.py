@@ -100,14 +100,14 @@ def put_back(cluster: SimCluster, found: RollbackOptions, way: RollbackOption) -
     for step in restore.restore_steps(found.state, versions):
         host = world.host(step.host)
         match step.do:
-            case "lay":
+            case "prepare":
                 assert step.version in host.staged["etcd"]
             case "stop":
                 world.stop(host, step.component)
-            case "put":
+            case "activate":
                 assert not host.units["etcd"].up
                 world.etcd.restore(record.backup.path)
-            case "choose":
+            case "select":
                 assert step.version in host.staged[step.component]
                 host.current[step.component] = step.version
             case "verify":
