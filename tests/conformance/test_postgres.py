@@ -264,7 +264,7 @@ def test_clock_skew_is_reported_and_deletes_no_measurements(
     prober = FleetProber(tmp_path, tmp_path, database, str(tmp_path))
     (tmp_path / "probe-1.ndjson").write_text(f'["n",{now},"api","slow"]\n')
     anyio.run(prober.stop)
-    assert database.clock_skew_error() == ""
+    assert database.clock_skew_error() is None
     monkeypatch.setattr(time, "time", lambda: now + 2 * RETENTION_SECONDS)
     assert re.search(r"clock differs by \+15552\d\d\d s", database.clock_skew_error())
     anyio.run(prober.keep)

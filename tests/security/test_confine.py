@@ -21,7 +21,9 @@ from pawl.core.model.version import Version
 from pawl.core.ports.inuse import HostConfigSnapshot
 from pawl.core.preflight.host_config.facts import FlagUse, HostUse
 
-confined = pytest.mark.skipif(bool(confine.sandbox_blocker()), reason=confine.sandbox_blocker())
+confined = pytest.mark.skipif(
+    bool(confine.sandbox_blocker()), reason=confine.sandbox_blocker() or ""
+)
 
 
 @pytest.fixture

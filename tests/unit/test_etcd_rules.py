@@ -100,14 +100,14 @@ def test_member_may_stop_only_if_the_others_are_healthy(
     state = replace(
         state, members=tuple(replace(m, healthy=i not in sick) for i, m in enumerate(state.members))
     )
-    assert (quorum.stop_blocker(state, "etcd-1") == "") is allowed
+    assert (quorum.stop_blocker(state, "etcd-1") is None) is allowed
 
 
 def test_stopped_member_may_be_upgraded_even_if_another_failed() -> None:
     state = cluster()
     down = tuple(replace(m, healthy=m.host == "etcd-3") for m in state.members)
     state = replace(state, members=down)
-    assert quorum.stop_blocker(state, "etcd-1") == ""
+    assert quorum.stop_blocker(state, "etcd-1") is None
     assert "only 0 of 3" in quorum.stop_blocker(state, "etcd-3")
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from pawl.core.report.evidence import ReadBack, parse
-from pawl.core.verify.prober.etcd import PAGE_SIZE, delete_keys, read_back
+from pawl.core.verify.prober.etcd import PAGE_SIZE, read_back, try_delete_keys
 from pawl.core.verify.prober.etcdclient import PREFIX, Gateway, b64, key_of, unb64, value_of
 from pawl.core.verify.prober.sink import Sink
 
@@ -50,6 +50,6 @@ def test_each_acknowledged_write_is_looked_for_and_all_are_removed_page_by_page(
     assert (told.acked, told.lost, told.wrong) == (3 * PAGE_SIZE, 1, 1)
     assert told.first_lost == key_of(RUN, 0, PAGE_SIZE)
     rows = [(writer, 0, len(own)) for writer, own in enumerate(acked)]
-    assert asyncio.run(delete_keys([("a", member)], RUN, rows)) == ""
+    assert asyncio.run(try_delete_keys([("a", member)], RUN, rows)) is None
     assert member.keys == {f"{PREFIX}another/0/0": "stays"}
     assert member.most <= PAGE_SIZE

@@ -582,7 +582,7 @@ def test_a_run_at_work_is_told_from_one_whose_process_has_died(desk: Desk, busy:
     cluster = SimpleNamespace(config=where, journal=desk.journal, lock=busy)
     assert active_run_notice(cluster).startswith("a pawl run is in progress (between two steps)")  # type: ignore[arg-type]
     desk.had("run-1", "waiting")
-    assert active_run_notice(cluster) == "", "it stops nothing until its next window"  # type: ignore[arg-type]
+    assert active_run_notice(cluster) is None, "it stops nothing until its next window"  # type: ignore[arg-type]
 
 
 def test_runs_shows_the_current_wait(desk: Desk, busy: FileLock) -> None:

@@ -17,14 +17,14 @@ def start(workload: str = "shop/Deployment/web", since: float = 0.0, **fields: o
 
 def test_no_more_than_the_cap_and_no_more_of_one_workload_than_it_says() -> None:
     throttle = Throttle(2, PACE)
-    assert throttle.start_blocker("a", 1, {}) == ""
+    assert throttle.start_blocker("a", 1, {}) is None
     throttle.begin("1", start("a"))
     assert "a has reached its limit of concurrent moves (1)" in throttle.start_blocker("a", 1, {})
-    assert throttle.start_blocker("b", 1, {}) == ""
+    assert throttle.start_blocker("b", 1, {}) is None
     throttle.begin("2", start("b"))
     assert throttle.start_blocker("c", 9, {}) == "2 pods are already starting"
     throttle.finish("1", 1.0)
-    assert throttle.start_blocker("c", 9, {}) == ""
+    assert throttle.start_blocker("c", 9, {}) is None
     assert throttle.peak == 2
 
 
@@ -32,13 +32,13 @@ def test_a_provider_gets_so_many_new_clients_at_once_and_none_while_it_is_unwell
     throttle = Throttle(9, PACE)
     needs = {"clients of redis": 2, "image pulls from docker.io": 9}
     for key in "12":
-        assert throttle.start_blocker("a", 9, needs) == ""
+        assert throttle.start_blocker("a", 9, needs) is None
         throttle.begin(key, start("a", needs=tuple(needs)))
     assert (
         throttle.start_blocker("b", 9, needs)
         == "the limit on concurrent clients of redis is reached (2)"
     )
-    assert throttle.start_blocker("b", 9, {"clients of postgres": 1}) == ""
+    assert throttle.start_blocker("b", 9, {"clients of postgres": 1}) is None
     throttle.finish("1", 1.0)
     assert throttle.start_blocker("b", 9, needs, "redis-0 is not Ready") == "redis-0 is not Ready"
 

@@ -19,7 +19,7 @@ from pawl.core.model.errors import ConfigError, Refused, StepFailed, Unreachable
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.settings.layout import WORKER
 from pawl.core.model.version import Version, minor_of
-from pawl.core.planning.rollback import restore as procedure
+from pawl.core.planning.rollback import restore as restore_procedure
 from pawl.core.planning.rollback.restore import Command, Restore, RestoreStep
 from pawl.core.ports.etcd import MemberRevision, Snapshot
 from pawl.core.ports.lock import LockRecord
@@ -100,14 +100,14 @@ async def prepare(session: Session, file: Path, report: Report) -> PreparedResto
         now, pending = session.clock.now(), _pending(session)
         if pending and pending.sha256 == sha256 and 0 <= now - pending.at < RESUME_SECONDS:
             return PreparedRestore(file=file, restore=pending, state=state, resumed=True)
-        members = procedure.members_of(state, session.config)
+        members = restore_procedure.members_of(state, session.config)
         responses = await _revisions(session)
     oldest = min(_version(state, m.host) for m in members)
     for stored in backup.recorded_backups(session.journal.evidence(backup.EVIDENCE)):
         if stored.backup.sha256 == sha256:
             _require_compatible(stored.backup.etcd, oldest)
     current = max((a.revision for a in responses.values() if not isinstance(a, str)), default=0)
-    bump = procedure.bump_for(str(oldest), current)
+    bump = restore_procedure.bump_for(str(oldest), current)
     restore = Restore(sha256=sha256, at=now, bump=bump, members=members)
     return PreparedRestore(file=file, restore=restore, state=state, resumed=False)
 
@@ -124,18 +124,18 @@ async def run(session: Session, prepared: PreparedRestore, report: Report) -> Re
     revision, revisions, warnings = 0, dict[str, int](), list[str]()
     async with _exclusive(session, state, report) as guard:
         _save_pending(session, restore)
-        for order in procedure.restore_steps(state, {}, [m.host for m in restore.members]):
+        for order in restore_procedure.restore_steps(state, {}, [m.host for m in restore.members]):
             if order.do == "verify":
                 revisions = await verify(session, revision + restore.bump, restore.token, report)
                 continue
             try:
-                async with _progress(procedure.describe(order), report):
+                async with _progress(restore_procedure.describe(order), report):
                     await session.hosts.claim(order.host, guard.epoch)
                     output = await _perform(session, prepared, order)
             except (StepFailed, Unreachable) as error:
                 if order.component not in WORKER:
                     raise StepFailed(
-                        f"{procedure.describe(order)} failed: {error}\n"
+                        f"{restore_procedure.describe(order)} failed: {error}\n"
                         "Fix the cause, then run the same command again to continue."
                     ) from error
                 warnings.append(f"Restart {order.component} on {order.host} yourself: {error}")
@@ -197,7 +197,7 @@ def _verification_error(answer: MemberRevision | str, revision: int, token: str)
         return f"is at revision {answer.revision}, expected at least {revision}"
     if not answer.peer_urls:
         return "has no quorum"
-    if token and answer.member_id != procedure.member_id(answer.peer_urls, token):
+    if token and answer.member_id != restore_procedure.member_id(answer.peer_urls, token):
         return f"has member ID {answer.member_id:x}, so it is not running on the restored data"
     return None
 
@@ -219,13 +219,13 @@ async def _perform(session: Session, prepared: PreparedRestore, order: RestoreSt
     """Run the commands of one step, and return the output of the last one."""
     tools = await _find_tools(session, prepared.state, order.host) if order.do == "prepare" else ""
     output = ""
-    for command in procedure.commands(order, prepared.restore, session.config, tools):
+    for command in restore_procedure.commands(order, prepared.restore, session.config, tools):
         output = await _execute(session, order.host, command, prepared.file)
     return output
 
 
 async def _execute(session: Session, host: str, command: Command, file: Path) -> str:
-    text = procedure.MEMBER_SCRIPT if command.stdin == "script" else ""
+    text = restore_procedure.MEMBER_SCRIPT if command.stdin == "script" else ""
     with file.open("rb") if command.stdin == "snapshot" else nullcontext(text) as stdin:
         timeout = session.config.policy.timeouts.stage
         result = await session.connections.run(host, command.argv, timeout=timeout, stdin=stdin)

@@ -7,7 +7,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from pawl.app import operator_commands as given
+from pawl.app import operator_commands
 from pawl.app.cluster import Cluster
 from pawl.app.execution import (
     StopListener,
@@ -92,7 +92,7 @@ async def resume(
     run = require_unfinished(cluster.journal, run)
     plan = cluster.journal.plan(read_run_state(cluster.journal, run).plan)
     require_same_cluster(plan, cluster.config.cluster)
-    given.resume(cluster, run, by=by)
+    operator_commands.resume(cluster, run, by=by)
     return await _run(cluster, plan, run, progress, stop_listener, True, probe, None)
 
 
@@ -172,7 +172,7 @@ async def _reload_schedule_forever(cluster: Cluster, progress: Progress) -> None
 
     The engine checks them on every tick, so a freeze that is added during a run also stops it.
     """
-    last_error = ""
+    last_error = None
     while True:
         await cluster.clock.sleep(SCHEDULE_RELOAD_SECONDS)
         error = _read_schedule(cluster)
@@ -183,27 +183,27 @@ async def _reload_schedule_forever(cluster: Cluster, progress: Progress) -> None
         last_error = error
 
 
-def _read_schedule(cluster: Cluster) -> str:
-    """Reload the maintenance windows and change freezes; return the error message or ""."""
+def _read_schedule(cluster: Cluster) -> str | None:
+    """Reload the maintenance windows and change freezes; return the error message or None."""
     try:
         cluster.read_schedule()
     except ConfigError as error:
         return str(error)
-    return ""
+    return None
 
 
 async def _wait_for_approval(
     cluster: Cluster, plan: Plan, run: str, progress: Progress, *, wait: bool
-) -> str:
-    """Return "" if the plan is approved, or else a message about the missing approval.
+) -> str | None:
+    """Return None if the plan is approved, or else a message about the missing approval.
 
     With `wait`, block until the plan is approved. No run exists before that, so pawl takes no
     locks, sends no queries and does not start the prober.
     """
 
-    def missing() -> str:
+    def missing() -> str | None:
         view = read_run_state(cluster.journal, run)
-        return "" if view.run else approvals.plan_blocker(plan, view, cluster.config.policy)
+        return None if view.run else approvals.plan_blocker(plan, view, cluster.config.policy)
 
     why, last_reported = missing(), ""
     hint = " Press Ctrl-C to stop waiting; nothing has started yet." if wait else ""
@@ -266,7 +266,7 @@ async def abort(
     run = require_unfinished(cluster.journal, run)
     plan = cluster.journal.plan(read_run_state(cluster.journal, run).plan)
     require_same_cluster(plan, cluster.config.cluster)
-    given.abort(cluster, run, why=why, by=by)
+    operator_commands.abort(cluster, run, why=why, by=by)
     check_free(cluster.lock)  # if locked, the lock holder stops the run and its prober
 
     async def execute(progress: Progress) -> RunResult:

@@ -33,6 +33,7 @@ class WorkClaims(Protocol):
         """Return whether other workers have had time to reclaim their work after an outage."""
         ...
 
-    def clock_skew_error(self) -> str:
-        """Return why this machine's clock cannot be compared with the others', or "" if it can."""
+    def clock_skew_error(self) -> str | None:
+        """Return why this machine's clock cannot be compared with the others', or None if it
+        can."""
         ...

@@ -14,7 +14,7 @@ from pawl.check.inventory.report import Inventory
 from pawl.check.ownership import Ownership
 from pawl.check.ports.inventory import InventoryCluster
 from pawl.check.ports.scan import AuditLogs
-from pawl.core.model import waivers as accept
+from pawl.core.model import waivers as waiver_model
 from pawl.core.model.dates import iso_date
 from pawl.core.model.facts.cluster import ClusterState
 
@@ -50,5 +50,5 @@ async def take_inventory(
         facts, to=target, knowledge=release_data, ownership=owners, addons=known_addons
     )
     today = iso_date(cluster.clock.now())
-    findings, _ = accept.apply(inventory.findings, waivers.for_inventory, today)
+    findings, _ = waiver_model.apply(inventory.findings, waivers.for_inventory, today)
     return replace(inventory, findings=findings)

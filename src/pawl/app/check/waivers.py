@@ -9,7 +9,7 @@ from pawl.check.inventory import inventory_checks
 from pawl.check.lint import waive
 from pawl.check.scan.rules import CODES as SCAN_CODES
 from pawl.check.scan.rules import RULES
-from pawl.core.drain.planning.obstacles import CODES as OBSTACLES
+from pawl.core.drain.planning.obstacles import CODES as DRAIN_CODES
 from pawl.core.model import waivers
 from pawl.core.model.errors import ConfigError
 from pawl.core.preflight.checks import CODES
@@ -38,7 +38,7 @@ def known_codes() -> set[str]:
         *CODES,
         *SCAN_CODES.values(),
         *inventory_checks.CODES,
-        *(f"PAWL-{code}" for code in OBSTACLES),
+        *(f"PAWL-{code}" for code in DRAIN_CODES),
     }
 
 

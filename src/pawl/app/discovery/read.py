@@ -22,9 +22,9 @@ from pawl.core.adapters.hosts.forwarded import SshTunnelTransport
 from pawl.core.adapters.hosts.inventory import Inventory
 from pawl.core.adapters.hosts.login import NotTrusted
 from pawl.core.adapters.hosts.reader import MAX_FACTS_BYTES
-from pawl.core.adapters.hosts.survey import survey as look_at
+from pawl.core.adapters.hosts.survey import survey as survey_hosts
 from pawl.core.adapters.kube.client import KubeClient
-from pawl.core.adapters.kube.survey import survey as ask_api
+from pawl.core.adapters.kube.survey import survey as survey_api
 from pawl.core.adapters.transports import default_transport
 from pawl.core.model.endpoints import host_and_port
 from pawl.core.model.errors import ConfigError, Refused, Unreachable
@@ -87,7 +87,7 @@ async def _discover(
     transport = partial(SshTunnelTransport, connections) if forward else default_transport
     client = KubeClient(context.path, "", API_TIMEOUT_SECONDS, transport_factory=transport)
     try:
-        api = await ask_api(client)
+        api = await survey_api(client)
     finally:
         await client.aclose()
     if manager := detect_managing_tool(api.nodes):
@@ -181,7 +181,7 @@ async def _inspect_hosts(
     async def inspect_host(address: str) -> SurveyedHost | Unreachable:
         async with semaphore:
             try:
-                return await look_at(connections, address, HOST_TIMEOUT_SECONDS)
+                return await survey_hosts(connections, address, HOST_TIMEOUT_SECONDS)
             except Unreachable as error:
                 return error
 

@@ -119,7 +119,7 @@ class MetricsWiring:
         policy = self._policy
         if self.measurer is None or policy.mode == "off":
             return None
-        advisory_reason = ""
+        advisory_reason = None
         if policy.mode == "watch":
             advisory_reason = "because policy.gates.mode is watch."
         elif policy.mode == "proven":

@@ -114,18 +114,18 @@ def _plan_to_approve(cluster: TrackedCluster, names: Sequence[str]) -> tuple[Pla
 
 def _exclusion_reason(
     cluster: TrackedCluster, member: RolloutMember, pending: tuple[Plan, RunState] | None
-) -> str:
-    """Return the reason why a cluster is excluded from the bulk approval of its wave, or ""."""
+) -> str | None:
+    """Return the reason why a cluster is excluded from the bulk approval of its wave, or None."""
     if member.skipped and member.begun is None:
         return member.skipped
     if cluster.unread:
         return cluster.status.why
     if pending is None:
-        return "" if member.done else member.missing
+        return None if member.done else member.missing
     if pending[0].is_rollback and not pending[1].run:
         command = cluster.with_config_option(f"pawl approve {pending[0].digest[:12]}")
         return f"its plan is a rollback, which must be approved separately: {command}"
-    return ""
+    return None
 
 
 async def approve(plans: Iterable[PendingApproval], *, by: str, why: str) -> tuple[str, ...]:

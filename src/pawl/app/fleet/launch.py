@@ -134,19 +134,19 @@ def has_live_runner(lock: LocalLock, run: str) -> bool:
     return lock.is_held_in_fleet() or (note.run == run and is_alive_locally(note.holder))
 
 
-def active_run_notice(cluster: Cluster) -> str:
-    """Return a notice if a run is currently changing the cluster, or "" otherwise.
+def active_run_notice(cluster: Cluster) -> str | None:
+    """Return a notice if a run is currently changing the cluster, or None otherwise.
 
     The notice keeps operators from mistaking the components that pawl stopped for an outage.
     """
     if not cluster.config.store and not Path(cluster.config.state).exists():
-        return ""  # No run exists yet, and a read-only command must not create the journal.
+        return None  # No run exists yet, and a read-only command must not create the journal.
     run = next(iter(cluster.journal.runs()), "")
     if not run or not has_live_runner(cluster.lock, run):
-        return ""
+        return None
     view = read_run_state(cluster.journal, run)
     if view.outcome:  # For example, the process is waiting for the next maintenance window.
-        return ""
+        return None
     steps = ", ".join(view.running) or "between two steps"
     return f"a pawl run is in progress ({steps}) and may have stopped components: `pawl runs`"
 

@@ -313,7 +313,7 @@ def _build_member(
         )
         previous_run = last if last.done else None
     member = replace(
-        member, begun=now if has_process else None, missing=missing, landed=previous_run
+        member, begun=now if has_process else None, missing=missing or "", landed=previous_run
     )
     return _with_versions(member, plan), canary_plan
 
@@ -359,7 +359,7 @@ def _with_run_status(
     if has_process:
         done = None  # The runner process still has post-upgrade checks to run and evaluate.
     member = _with_versions(replace(member, begun=view.started_at, ends=ends), plan)
-    return replace(member, done=done, failed=failed, unfinished=_is_unfinished(view))
+    return replace(member, done=done, failed=failed or "", unfinished=_is_unfinished(view))
 
 
 def _is_unfinished(view: RunState) -> bool:

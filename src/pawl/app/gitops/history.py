@@ -47,8 +47,8 @@ def approval_reason(merge: Commit) -> str:
     return f"merge {merge.id}"
 
 
-def cancellation_reason(journal: Journal, merge: Commit) -> str:
-    """Describe how the run for a merge was aborted or rolled back; return "" if it was not.
+def cancellation_reason(journal: Journal, merge: Commit) -> str | None:
+    """Describe how the run for a merge was aborted or rolled back; return None if it was not.
 
     Such a merge no longer counts as an approval. Otherwise the next CI job, triggered by another
     merge or a schedule, would restart an upgrade that an operator stopped.
@@ -65,6 +65,6 @@ def cancellation_reason(journal: Journal, merge: Commit) -> str:
             if next_run and is_rollback(journal, next_run):
                 return f"run {next_run} rolled back this upgrade"
             aborted = view.outcome == "aborted"
-            return f"{view.aborted_by} aborted run {run}: {view.aborted}" if aborted else ""
+            return f"{view.aborted_by} aborted run {run}: {view.aborted}" if aborted else None
         next_run = run
-    return ""
+    return None

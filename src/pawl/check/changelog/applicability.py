@@ -105,8 +105,8 @@ def _evaluate(
     return "does not apply", tuple(reasons)
 
 
-def _irrelevance_reason(item: ReleaseNote, facts: Facts) -> str:
-    """Return a reason if the note is about software that this cluster does not use, else ""."""
+def _irrelevance_reason(item: ReleaseNote, facts: Facts) -> str | None:
+    """Return a reason if the note is about software that this cluster does not use, else None."""
     text, state = item.text, facts.state
     if _KUBEADM.match(text) and (why := _without_kubeadm(facts)):
         return why
@@ -120,7 +120,7 @@ def _irrelevance_reason(item: ReleaseNote, facts: Facts) -> str:
         return f"applies only to Windows, and none of the {len(state.nodes)} nodes runs Windows"
     if _CLIENT_GO.match(text) and item.category not in URGENT:
         return "applies only to developers who use this Go library, not to the cluster"
-    return ""
+    return None
 
 
 def _without_kubeadm(facts: Facts) -> str | None:
@@ -158,10 +158,10 @@ def _runtime_evidence(text: str, facts: Facts) -> list[str]:
 
 def _review_reason(
     item: ReleaseNote, mentions: Mentions, gone: set[str], facts: Facts, knowledge: ReleaseData
-) -> str:
+) -> str | None:
     """Return the reason why a note may apply even though no evidence was found.
 
-    Return "" if everything that the note mentions was checked, so that the note can be dismissed.
+    Return None if everything that the note mentions was checked, so that the note can be dismissed.
     """
     if item.category in (*URGENT, "security", "breaking"):
         return "pawl has no rule for this note; review it manually"
@@ -199,7 +199,7 @@ def _review_reason(
         or not (mentions.apis or _FLAG_OR_GATE_REMOVAL.search(item.text))
     ):
         return "the note changes a default, not only a flag or feature gate"
-    return ""
+    return None
 
 
 def _affected_components(mentions: Mentions, knowledge: ReleaseData) -> set[str]:

@@ -12,13 +12,13 @@ import msgspec
 
 from pawl.check.lint.finding import LintFinding, NotRead, Report
 from pawl.check.lint.paths import matches
-from pawl.core.model import waivers as accept
+from pawl.core.model import waivers as waiver_model
 
 NOT_READ = "not-read"
 """The rule name for waiving files that could not be read."""
 
 
-class Waiver(accept.BaseWaiver, frozen=True, kw_only=True):
+class Waiver(waiver_model.BaseWaiver, frozen=True, kw_only=True):
     """A waiver for lint findings.
 
     `rule` must match exactly. The other fields are shell patterns that match everything by default.
@@ -55,17 +55,17 @@ def decode(data: object, where: str, rules: Collection[str]) -> tuple[Waiver, ..
         ConfigError: The file is invalid. The error lists every problem.
     """
 
-    def validation_error(waiver: Waiver) -> str:
+    def validation_error(waiver: Waiver) -> str | None:
         known = waiver.rule in (*rules, NOT_READ) or waiver.rule.startswith("PAWL-")
-        return "" if known else f"there is no rule {waiver.rule!r}"
+        return None if known else f"there is no rule {waiver.rule!r}"
 
-    return accept.parse_waivers(data, where, Waiver, "rule", validation_error)
+    return waiver_model.parse_waivers(data, where, Waiver, "rule", validation_error)
 
 
 def apply(report: Report, waivers: Sequence[Waiver], today: str) -> Report:
     """Mark the findings that are waived on `today`, and add notes on expired or unused waivers."""
     entries = (*report.findings, *report.not_read)
-    marked, _, expired, unused = accept.mark(entries, waivers, today)
+    marked, _, expired, unused = waiver_model.mark(entries, waivers, today)
     notes = [f"{_describe(w)} expired on {w.expires}" for w in expired]
     notes += [f"{_describe(w)} matches no finding" for w in unused]
     return msgspec.structs.replace(

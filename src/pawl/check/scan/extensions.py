@@ -131,10 +131,10 @@ def check_removed_kind(fact: Stored, verdicts: ApiVerdicts) -> Iterator[LintFind
     )
 
 
-def _backend_problem(backend: Backend) -> str:
+def _backend_problem(backend: Backend) -> str | None:
     if not backend.exists:
         return f"has no Service {backend.service}"
-    return "" if backend.ready else f"has no ready pod behind {backend.service}"
+    return None if backend.ready else f"has no ready pod behind {backend.service}"
 
 
 def _check_ca_expiry(

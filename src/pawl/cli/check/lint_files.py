@@ -99,8 +99,8 @@ def _load_lint_waivers(file: Path) -> tuple[Waiver, ...]:
     """Load the waivers for lint rules from a file, ignoring those for scan-only rules."""
     from pawl.check.lint import waive
     from pawl.check.lint.finding import RULES
-    from pawl.check.scan.rules import RULES as SHARED
+    from pawl.check.scan.rules import RULES as SCAN_RULES
     from pawl.core.adapters.yaml_file import read
 
-    waivers = waive.decode(read(file), str(file), SHARED)
+    waivers = waive.decode(read(file), str(file), SCAN_RULES)
     return tuple(w for w in waivers if w.rule in (*RULES, waive.NOT_READ))

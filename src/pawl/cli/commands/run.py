@@ -182,7 +182,7 @@ async def run_in_windows(
     With `wait`, also wait for the next maintenance window. No lock is held during that wait, and
     pawl.yaml is reloaded so that a new change freeze takes effect.
     """
-    from pawl.app import run as runs_of
+    from pawl.app import run as run_service
     from pawl.app.fleet.notifications import run_notifications
     from pawl.app.report import record_user_impact
     from pawl.cli.screen import exit_code, stop_on_signals
@@ -195,7 +195,7 @@ async def run_in_windows(
             reference = run_reference(session.journal, run_id, reference)
             plan, _ = select_run(session.journal, reference, session.clock.now())
             async with run_notifications(session, plan.digest):
-                result = await runs_of.run(
+                result = await run_service.run(
                     session,
                     reference,
                     progress=screen,
@@ -310,7 +310,7 @@ async def resume(
     fleet
         A fleet.yaml whose windows and freezes also apply, as in `pawl run`.
     """
-    from pawl.app import run as runs_of
+    from pawl.app import run as run_service
     from pawl.app.fleet.notifications import run_notifications
     from pawl.cli.screen import RunScreen, exit_code, stop_on_signals
 
@@ -318,7 +318,7 @@ async def resume(
         run_id, screen = require_unfinished(session.journal, run), RunScreen(output)
         try:
             async with run_notifications(session):
-                result = await runs_of.resume(
+                result = await run_service.resume(
                     session,
                     run_id,
                     by=current_operator(),
@@ -352,13 +352,13 @@ async def abort(run: str = "", /, *, why: str = "", config: ConfigFile = None) -
     why
         The reason to record in the journal and the report.
     """
-    from pawl.app import run as runs_of
+    from pawl.app import run as run_service
     from pawl.cli.screen import RunScreen, abort_code, stop_on_signals
 
     async with wiring.open_session(config) as session:
         run_id = require_unfinished(session.journal, run)
         try:
-            result = await runs_of.abort(
+            result = await run_service.abort(
                 session,
                 run_id,
                 why=why,

@@ -14,7 +14,7 @@ from rich.live import Live
 
 from pawl.app import wiring
 from pawl.app.fleet.launch import active_run_notice
-from pawl.app.status import status as read
+from pawl.app.status import status as read_status
 from pawl.cli import exit_codes, status_tables
 from pawl.cli.options import SWITCH, ConfigFile, Format, Output
 from pawl.cli.tabular import document
@@ -57,7 +57,7 @@ def status(
 async def show(cluster: ClusterPorts, output: Format) -> int:
     """Print the current cluster state once, and return the exit code."""
     started = time.monotonic()
-    state = await read(cluster)
+    state = await read_status(cluster)
     seconds = time.monotonic() - started
     if output == "table":
         limits = cluster.config.policy.limits
@@ -100,7 +100,7 @@ async def show_continuously(
         with live or nullcontext():
             while True:
                 started = time.monotonic()
-                state = await read(cluster)
+                state = await read_status(cluster)
                 seconds = time.monotonic() - started
                 if output == "table":
                     tables = Group(*status_tables.render(state, limits, seconds))

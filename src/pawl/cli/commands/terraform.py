@@ -6,7 +6,7 @@ import msgspec
 from cyclopts import App
 
 from pawl.app import wiring
-from pawl.app.terraform_check import check as asked
+from pawl.app.terraform_check import check as check_module
 from pawl.cli import exit_codes, tabular
 from pawl.cli.options import ConfigFile, Output
 
@@ -25,7 +25,7 @@ async def check(*, output: Output = "table", config: ConfigFile = None) -> int:
         pawl terraform check --config envs/prod/pawl.yaml
     """
     async with wiring.open_session(config, offline=True) as session:
-        found = await asked(session.terraform)
+        found = await check_module(session.terraform)
     if output != "table":
         tabular.emit([msgspec.to_builtins(a) for a in found], (), output)
     elif not found:

@@ -78,9 +78,9 @@ def preview(
     facts, move_plan = snapshot.facts, plan_moves(snapshot, to, nodes=node, surge=surge_size)
     match output:
         case "json" | "yaml":
-            from pawl.core.drain.planning import output as views
+            from pawl.core.drain.planning import output as drain_output
 
-            sys.stdout.write(document(views.document(facts, move_plan), output))
+            sys.stdout.write(document(drain_output.document(facts, move_plan), output))
         case "table":
             from pawl.cli.workloads_table import show
 

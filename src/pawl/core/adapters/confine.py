@@ -68,13 +68,13 @@ def chown_to_sandbox_user(place: str) -> None:
             os.lchown(directory, NOBODY, NOBODY)
 
 
-def sandbox_blocker() -> str:
-    """Return why this machine cannot run a binary in a sandbox, or "" if it can."""
+def sandbox_blocker() -> str | None:
+    """Return why this machine cannot run a binary in a sandbox, or None if it can."""
     if platform.machine() not in _SOCKET:
         return f"pawl cannot sandbox binaries on {platform.machine()}"
     if _landlock_version() < 1:
         return "this machine has no sandbox, which requires Linux 5.13 or newer with Landlock"
-    return ""
+    return None
 
 
 def _landlock_version() -> int:

@@ -31,17 +31,17 @@ def newest_approved(plans: Iterable[str], given: RunState) -> str:
     return next((digest for digest in plans if given.approved(digest, "plan")), "")
 
 
-def plan_blocker(plan: Plan, view: RunState, policy: PolicyConfig) -> str:
-    """Return a message if the plan still needs approval to start, otherwise ""."""
+def plan_blocker(plan: Plan, view: RunState, policy: PolicyConfig) -> str | None:
+    """Return a message if the plan still needs approval to start, otherwise None."""
     if "plan" not in policy.approvals or view.approved(plan.digest, "plan"):
-        return ""
+        return None
     return f"The plan needs an approval: pawl approve {plan.digest[:12]}."
 
 
-def step_blocker(plan: Plan, step: Step, view: RunState) -> str:
-    """Return a message if the step still needs approval to start, otherwise ""."""
+def step_blocker(plan: Plan, step: Step, view: RunState) -> str | None:
+    """Return a message if the step still needs approval to start, otherwise None."""
     if not step.approval or view.approved(plan.digest, step.approval):
-        return ""
+        return None
     return (
         f"{step.id} needs the approval {step.approval}: pawl approve {plan.digest[:12]} "
         f"{step.approval}."

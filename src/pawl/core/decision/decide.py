@@ -329,8 +329,8 @@ def _start_blocker(
     state: ClusterState,
     projected: ClusterState,
     running: list[Step],
-) -> str:
-    """Return the reason why the action cannot start safely now, or "" if it can."""
+) -> str | None:
+    """Return the reason why the action cannot start safely now, or None if it can."""
     unread = [
         u
         for u in drift.unread_elsewhere((action, *(s.action for s in running)), state)
@@ -339,7 +339,7 @@ def _start_blocker(
     if unread:
         return f"{unread[0].source} could not be read ({unread[0].why})."
     if action.NON_DISRUPTIVE:
-        return ""
+        return None
     if isinstance(action, SwapMember):
         why = quorum.stop_blocker(state, action.host)
         if why:
@@ -360,7 +360,7 @@ def _start_blocker(
         why = _node_blocker(action.node, state, running)
         if why:
             return why
-    return next(iter(invariants.broken_by(action, projected)), "")
+    return next(iter(invariants.broken_by(action, projected)), None)
 
 
 def _outages(state: ClusterState) -> dict[str, str]:
@@ -380,24 +380,25 @@ def _outages(state: ClusterState) -> dict[str, str]:
     return out
 
 
-def _control_plane_blocker(action: Action, state: ClusterState) -> str:
-    """Return the reason why the action's control plane host cannot be taken down, or "".
+def _control_plane_blocker(action: Action, state: ClusterState) -> str | None:
+    """Return the reason why the action's control plane host cannot be taken down, or None.
 
     Only one host may be out of service at a time, whether for etcd, an API server or a controller.
     If the action's own host is already down, the action may always proceed and complete its work.
     """
     out = _outages(state)
     if not out or action.place in out:
-        return ""
+        return None
     return f"{next(iter(out.values()))}, so {action.place} cannot be taken out of service."
 
 
-def _node_blocker(node: str, state: ClusterState, running: list[Step]) -> str:
-    """Return a message if other nodes are not Ready, so that `node` must stay in service, or ""."""
+def _node_blocker(node: str, state: ClusterState, running: list[Step]) -> str | None:
+    """Return a message if other nodes are not Ready, so that `node` must stay in service, or
+    None."""
     busy = {node, *(s.action.node for s in running)}
     not_ready = [n.name for n in state.nodes if not n.ready and n.name not in busy]
     if not_ready:
         return (
             f"node {', '.join(not_ready)} is not Ready, so {node} cannot be taken out of service."
         )
-    return ""
+    return None

@@ -23,18 +23,18 @@ def describe_condition(guarded: CheckpointCondition) -> str:
     return f"{text} and not yet on {held}" if held else text
 
 
-def unknown_version_message(guarded: CheckpointCondition, state: ClusterState) -> str:
-    """Return a message that names the hosts that report no version, or "" if all report one."""
+def unknown_version_message(guarded: CheckpointCondition, state: ClusterState) -> str | None:
+    """Return a message that names the hosts that report no version, or None if all report one."""
     hosts = ", ".join(h for h, version in _new(guarded, state) if version is None)
-    return f"{guarded.component} on {hosts} does not report its version." if hosts else ""
+    return f"{guarded.component} on {hosts} does not report its version." if hosts else None
 
 
-def unmet(guarded: CheckpointCondition, state: ClusterState) -> str:
-    """Return a message if a host runs an older version than the condition requires, or ""."""
+def unmet_reason(guarded: CheckpointCondition, state: ClusterState) -> str | None:
+    """Return a message if a host runs an older version than the condition requires, or None."""
     for host, version in _new(guarded, state):
         if has_reached(version, "", guarded.version) is False:
             return f"{guarded.component} on {host} runs {version}, not {guarded.version}."
-    return ""
+    return None
 
 
 def is_obsolete(guarded: CheckpointCondition, state: ClusterState) -> bool:

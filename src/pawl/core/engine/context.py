@@ -25,7 +25,7 @@ from pawl.core.model.settings.policy import PolicyConfig, TimeoutConfig
 from pawl.core.planning.rollback import paths
 from pawl.core.ports.observer import ALL_PARTS, StatePart
 
-Condition = Callable[[ClusterState], str]
+Condition = Callable[[ClusterState], str | None]
 """A check of the cluster state that returns "" if it holds, and otherwise the reason for waiting.
 """
 
@@ -58,9 +58,9 @@ class Context:
         step: Step,
         state: ClusterState,
         *,
-        stopping: Callable[[], str],
+        stopping: Callable[[], str | None],
         drains: DrainState,
-        gates: Callable[[float], str],
+        gates: Callable[[float], str | None],
     ) -> None:
         self.plan, self.tools = run.plan, run.tools
         self.step, self.state = step, state
@@ -70,7 +70,7 @@ class Context:
         self._stopping = stopping
         self.gates = gates
         """Returns why the health checks block progress for the period since a given `now` time, or
-        "" if they do not."""
+        None if they do not."""
 
     @property
     def policy(self) -> PolicyConfig:
@@ -152,8 +152,8 @@ class Context:
 
     def safe_point(self) -> None:
         """Raise `Interrupted` if the run should stop. Call this only where stopping is safe."""
-        if self._stopping():
-            raise Interrupted(self._stopping())
+        if reason := self._stopping():
+            raise Interrupted(reason)
 
     def pause(self, why: str, by: str) -> None:
         """Request a pause of the run. Each step stops at its next safe point."""
@@ -202,12 +202,15 @@ class Context:
         self._record.append(Evidence(name=name, data=data, **self._record.stamp()))
 
     async def poll(
-        self, check: Callable[[], Awaitable[str]], seconds: float, every: float = POLL_SECONDS
-    ) -> str:
-        """Poll a condition that is not part of the cluster state until it returns "".
+        self,
+        check: Callable[[], Awaitable[str | None]],
+        seconds: float,
+        every: float = POLL_SECONDS,
+    ) -> str | None:
+        """Poll a condition that is not part of the cluster state until it returns None.
 
         Returns:
-            "" on success, or the last reason if `seconds` have passed.
+            None on success, or the last reason if `seconds` have passed.
         """
         deadline = self.now() + seconds
         while reason := await check():

@@ -44,9 +44,9 @@ class Monitors:
             )
             group.start_soon(self._silencer.keep)
 
-    def health_check_blocker(self, since: float) -> str:
-        """Return why the health checks block progress for the period since `since`, or ""."""
-        return self._gates.soak_blocker(since) if self._gates is not None else ""
+    def health_check_blocker(self, since: float) -> str | None:
+        """Return why the health checks block progress for the period since `since`, or None."""
+        return self._gates.soak_blocker(since) if self._gates is not None else None
 
     def on_step_started(self) -> None:
         """Update the alert silences immediately, because a step has started."""

@@ -27,7 +27,7 @@ class ObservationHistory:
         self._history.append((at, parts, state))
 
     def satisfied_since(
-        self, condition: Callable[[ClusterState], str], parts: frozenset[StatePart]
+        self, condition: Callable[[ClusterState], str | None], parts: frozenset[StatePart]
     ) -> float | None:
         """Return the time since which the condition has held in all observations that include
         `parts`.

@@ -198,14 +198,14 @@ class Runner:
         if hosts := self._recovery.hosts:
             state = await self._tools.observer.refresh(state, *hosts)
         while True:
-            if steps.stopping():
+            if steps.stop_reason():
                 for scope in self._active.cancelable.values():
                     scope.cancel()
             if self._active.fatal is not None:
                 raise self._active.fatal
             if self._fence.lost is not None:
                 raise self._fence.lost
-            if self._active.over.is_set() and not steps.stopping():
+            if self._active.over.is_set() and not steps.stop_reason():
                 # A step has ended since the last observation started.
                 state = await self._cluster.refresh(state)
                 continue
@@ -231,7 +231,7 @@ class Runner:
                     if decision.outcome == "aborted":
                         return await ending.abort(view, state, decision.why)
                     return await ending.end(decision.outcome, decision.why)
-                case Start() if not steps.stopping() and steps.can_start(decision.step):
+                case Start() if not steps.stop_reason() and steps.can_start(decision.step):
                     steps.begin(decision, view, state)
                     if self._cluster.age > MAX_STATE_AGE_SECONDS:
                         state = await self._cluster.refresh(state)

@@ -89,19 +89,19 @@ class StepRunner:
         if not self._journal.view().paused:
             self._journal.append(Paused(why=why, by="pawl", **self._journal.stamp()))
 
-    def stopping(self) -> str:
-        """Return why the run must stop at the next safe point, or "" if it can continue."""
+    def stop_reason(self) -> str | None:
+        """Return why the run must stop at the next safe point, or None if it can continue."""
         if self._stop():
             return self._stop()
         if self._active.failed:
             return self._active.failed
         view = self._journal.view()
-        return view.paused or view.aborted
+        return view.paused or view.aborted or None
 
-    def _step_stop_reason(self, step: Step) -> str:
-        """Return why this step must stop at the next safe point, or "" if it can continue."""
+    def _step_stop_reason(self, step: Step) -> str | None:
+        """Return why this step must stop at the next safe point, or None if it can continue."""
         closed = step.id in self._active.window_bound and self._is_outside_window()
-        return self.stopping() or ("The window has closed." if closed else "")
+        return self.stop_reason() or ("The window has closed." if closed else None)
 
     def _is_outside_window(self) -> bool:
         """Return whether a maintenance window or freeze blocks the run. Both can change at any
@@ -236,7 +236,10 @@ class StepRunner:
 
     def context(self, step: Step, state: ClusterState) -> Context:
         """Create the context for one attempt of a step."""
-        stopping = {ABORT_STEP: self._stop, RECOVERY_STEP: lambda: ""}
+        stopping: dict[str, Callable[[], str | None]] = {
+            ABORT_STEP: self._stop,
+            RECOVERY_STEP: lambda: None,
+        }
         return Context(
             self._run,
             step,

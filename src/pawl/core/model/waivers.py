@@ -99,7 +99,7 @@ F = TypeVar("F", bound=msgspec.Struct)
 
 
 def parse_waivers(
-    data: object, where: str, kind: type[E], key: str, validate: Callable[[E], str]
+    data: object, where: str, kind: type[E], key: str, validate: Callable[[E], str | None]
 ) -> tuple[E, ...]:
     """Return the waivers of one kind from a parsed document of the form {"waivers": [...]}.
 
@@ -108,7 +108,7 @@ def parse_waivers(
         where: The name of the file, for error messages.
         kind: The waiver class.
         key: The key that identifies entries of this kind, "code" or "rule".
-        validate: Returns an error message for an invalid waiver, and otherwise "".
+        validate: Returns an error message for an invalid waiver, and otherwise None.
 
     Raises:
         ConfigError: Lists all invalid entries.
@@ -144,7 +144,7 @@ def decode(data: object, where: str, codes: Iterable[str]) -> tuple[Waiver, ...]
     """Return the finding waivers from a parsed document. `codes` are all valid finding codes."""
     known = set(codes)
 
-    def validate(waiver: Waiver) -> str:
+    def validate(waiver: Waiver) -> str | None:
         if waiver.code not in known:
             return f"there is no finding {waiver.code}"
         if waiver.code == RELEASE_NOTE:
@@ -154,7 +154,7 @@ def decode(data: object, where: str, codes: Iterable[str]) -> tuple[Waiver, ...]
             return f"{waiver.code} cannot be waived: pass --allow-untested to `pawl plan`"
         if not is_waivable(waiver.code):
             return f"{waiver.code} protects the run itself and cannot be waived: fix its cause"
-        return ""
+        return None
 
     return parse_waivers(data, where, Waiver, "code", validate)
 

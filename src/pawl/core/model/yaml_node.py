@@ -84,12 +84,12 @@ def extent(node: Node) -> tuple[int, int, int]:
     return (*sizes[id(node)], len(sizes))
 
 
-def size_limit_error(node: Node) -> str:
-    """Return an error message if the tree is too large or too deep to traverse, else ""."""
+def size_limit_error(node: Node) -> str | None:
+    """Return an error message if the tree is too large or too deep to traverse, else None."""
     expanded, depth, _ = extent(node)
     if expanded > MAX_VALUES:
         return f"it contains more than {MAX_VALUES} values"
-    return f"it is nested more than {MAX_DEPTH} levels deep" if depth > MAX_DEPTH else ""
+    return f"it is nested more than {MAX_DEPTH} levels deep" if depth > MAX_DEPTH else None
 
 
 def nodes_at(node: Node, path: str) -> Iterator[Node]:

@@ -19,7 +19,7 @@ from collections.abc import Mapping, Sequence
 
 import msgspec
 
-from pawl.core.model import waivers as accept
+from pawl.core.model import waivers as waiver_model
 from pawl.core.model.actions import PointOfNoReturn, Preflight, VerifyUpgrade
 from pawl.core.model.binaries import Binaries
 from pawl.core.model.dates import iso_date
@@ -61,7 +61,7 @@ def plan(
     releases: Mapping[str, str] | None = None,
     complaints: Sequence[checks.FlagRejection] = (),
     evidence: PlanEvidence | None = None,
-    waivers: Sequence[accept.Waiver] = (),
+    waivers: Sequence[waiver_model.Waiver] = (),
     knowledge: ReleaseData | None = None,
     binaries: Sequence[Binaries] = (),
     experience: DurationHistory | None = None,
@@ -99,9 +99,9 @@ def plan(
         moves=evidence.moves if evidence else None,
         binaries=tuple(binaries),
     )
-    findings, used = accept.apply(checks.run(facts), tuple(waivers), iso_date(state.taken_at))
+    findings, used = waiver_model.apply(checks.run(facts), tuple(waivers), iso_date(state.taken_at))
     blockers = [f for f in findings if f.is_blocking]
-    for code in (accept.UNSUPPORTED_VERSION, accept.UNKNOWN_TARGET):
+    for code in (waiver_model.UNSUPPORTED_VERSION, waiver_model.UNKNOWN_TARGET):
         if unsupported := [f.sentence() for f in blockers if f.code == code]:
             raise Refused(unsupported)  # Other findings are incomplete for such a version.
     state = as_planned(state, as_of)  # only after the checks, which need the live facts
@@ -122,11 +122,11 @@ def plan(
     _steps(draft)
     kubeadm.prepend_image_staging(draft, state)
     expired_waivers = (
-        [f.sentence() for f in findings if f.code == accept.EXPIRED] if blockers else []
+        [f.sentence() for f in findings if f.code == waiver_model.EXPIRED] if blockers else []
     )
     reasons = (
         [
-            accept.format_blocker(f)
+            waiver_model.format_blocker(f)
             for f in root_causes(blockers, state, evidence.notes if evidence else ())
         ]
         + expired_waivers

@@ -22,7 +22,7 @@ from pawl.core.model.plan import Phase, Plan, Step
 from pawl.core.model.plural import counted
 from pawl.core.model.settings.pace import Pace
 from pawl.core.model.similar_findings import merge_similar
-from pawl.core.model.text import single_line as escaped
+from pawl.core.model.text import single_line
 from pawl.core.planning.api_server_stops import API_SERVER
 from pawl.core.release_data.rows import minor_sort_key
 from pawl.core.scheduling import predict
@@ -188,7 +188,7 @@ def installs(plan: Plan) -> list[str]:
             f"{'' if name == b.component else f'{name} '}{sha256[:12]}…"
             for name, sha256 in sorted(b.files.items())
         )
-        + (f" (verified by {escaped(b.verified_by)})" if b.verified_by else "")
+        + (f" (verified by {single_line(b.verified_by)})" if b.verified_by else "")
         for b in plan.binaries
         if b.released
     ]

@@ -46,8 +46,9 @@ class TemporaryChanges(Protocol):
         """Trigger one rolling restart of the workload."""
         ...
 
-    async def rollout_blocker(self, namespace: str, workload: str) -> str:
-        """Return why the rollout is incomplete, or "" if it is complete or the workload is gone."""
+    async def rollout_blocker(self, namespace: str, workload: str) -> str | None:
+        """Return why the rollout is incomplete, or None if it is complete or the workload is
+        gone."""
         ...
 
     async def mark_for_scale_down(self, pod: Pod, owner: str) -> None:

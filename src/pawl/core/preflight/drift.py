@@ -26,8 +26,9 @@ def is_still_applied(action: Action, state: ClusterState) -> bool:
     return not isinstance(action, Swap) or action.is_at_target(state) is not False
 
 
-def detect_drift(plan: Plan, pending: Sequence[Step], state: ClusterState) -> str:
-    """Describe an external change that invalidates the pending steps, or return "" if none does."""
+def detect_drift(plan: Plan, pending: Sequence[Step], state: ClusterState) -> str | None:
+    """Describe an external change that invalidates the pending steps, or return None if none
+    does."""
     ids = {m.host: m.member_id for m in state.members}
     rebuilt = {s.action.host for s in plan.steps if isinstance(s.action, ReplaceEtcdMachine)}
     for host, member_id in plan.source.members.items():
@@ -55,7 +56,7 @@ def detect_drift(plan: Plan, pending: Sequence[Step], state: ClusterState) -> st
                 f"{action.component} on {action.place} runs {version}, but the plan moves it from "
                 f"{source} to {action.target}. It was changed outside pawl. Make a new plan."
             )
-    return ""
+    return None
 
 
 def unread_elsewhere(actions: Sequence[Action], state: ClusterState) -> tuple[Unread, ...]:

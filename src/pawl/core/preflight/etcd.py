@@ -9,11 +9,10 @@ import functools
 from collections.abc import Mapping
 
 from pawl.core.model.facts import etcd_flags
-from pawl.core.model.facts import flags as flag_list
+from pawl.core.model.facts import flags as flag_facts
 from pawl.core.model.version import Minor, Version
 from pawl.core.release_data import bundle, etcd_rules
-from pawl.core.release_data.etcd_rules import BadRange, Downgrade, Floor
-from pawl.core.release_data.etcd_rules import RemovedEtcdFlag as RemovedEtcdFlag
+from pawl.core.release_data.etcd_rules import BadRange, Downgrade, Floor, RemovedEtcdFlag
 
 WITHOUT_ETCDUTL = Minor(3, 4)
 """The only supported minor version that has no etcdutl (CHANGELOG-3.5)."""
@@ -48,7 +47,7 @@ def dropped_flags(
     """Return the flags in use that a binary of `target` rejects, each with its rule."""
     found = []
     for flag in flags:
-        name = flag_list.name_of(flag)
+        name = flag_facts.name_of(flag)
         for row in rules().dropped:
             hit = name.startswith(row.name) if row.prefix else row.name in (name, flag)
             if hit and target.minor_line >= row.since:

@@ -39,8 +39,8 @@ def restart_causes_outage(state: ClusterState) -> bool:
     return len(state.voters) in (1, 2)
 
 
-def stop_blocker(state: ClusterState, host: str) -> str:
-    """Return the reason why the etcd member on `host` cannot be stopped now, or "" if it can.
+def stop_blocker(state: ClusterState, host: str) -> str | None:
+    """Return the reason why the etcd member on `host` cannot be stopped now, or None if it can.
 
     A member that is already down may always be worked on. This cannot make the outage worse, and it
     restores quorum if a second member has failed in the meantime.
@@ -50,7 +50,7 @@ def stop_blocker(state: ClusterState, host: str) -> str:
     if target is None:
         return f"no etcd member is known on {host}."
     if len(voters) == 1 or not target.healthy:
-        return ""
+        return None
     member_ids = [m.member_id for m in state.members if m.host == host]
     if len(member_ids) > 1:
         return (
@@ -76,12 +76,12 @@ def stop_blocker(state: ClusterState, host: str) -> str:
     return alarm_blocker(state)
 
 
-def alarm_blocker(state: ClusterState) -> str:
-    """Return a message that names the active etcd alarms, or "" if there are none.
+def alarm_blocker(state: ClusterState) -> str | None:
+    """Return a message that names the active etcd alarms, or None if there are none.
 
     A NOSPACE alarm blocks all writes, including updates of pawl's own Lease.
     """
     alarms = sorted({a for m in state.members for a in m.alarms})
     if alarms:
         return f"etcd alarm {', '.join(alarms)} is active: fix its cause and disarm it first."
-    return ""
+    return None

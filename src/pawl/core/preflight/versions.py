@@ -37,15 +37,17 @@ def version_of(
     return None if isinstance(fact, Node) and version.major != 1 else version
 
 
-def mixed_direction_blocker(components: str, versions: Collection[Version], target: Version) -> str:
-    """Return an error message if `target` lies between the running versions, otherwise "".
+def mixed_direction_blocker(
+    components: str, versions: Collection[Version], target: Version
+) -> str | None:
+    """Return an error message if `target` lies between the running versions, otherwise None.
 
     Such a target would upgrade some components by a minor version, which needs a soak and an
     approval, and downgrade others, which has neither.
     """
     low, high = min(versions), max(versions)
     if low.minor_line == target.minor_line or not low < target < high:
-        return ""
+        return None
     return (
         f"{components} run {low} to {high}, and {target} is between them. Choose {high} or newer, "
         "so "

@@ -92,13 +92,13 @@ def _invalid_fields(value: object, path: str) -> Iterator[str]:
             yield from _invalid_fields(inner, f"{path}[{index}]")
 
 
-def _field_error(name: str, value: object) -> str:
-    """Return an error message if the field's value is invalid, otherwise ""."""
+def _field_error(name: str, value: object) -> str | None:
+    """Return an error message if the field's value is invalid, otherwise None."""
     match value:
         case str() if name == "source":
-            return "" if value.strip() else "must not be empty; name the source of this row"
+            return None if value.strip() else "must not be empty; name the source of this row"
         case str() if not value:
-            return ""
+            return None
         case str() if name in _MINOR_FIELDS and not re.fullmatch(r"\d+\.\d+", value):
             return f"{value!r} is not a minor version, such as '1.37'"
         case str() if name in _DATE_FIELDS and not is_iso_date(value):
@@ -110,9 +110,11 @@ def _field_error(name: str, value: object) -> str:
         case dict() if name == "where":
             invalid = [kind for kind in value if kind != "*" and kind.count("/") != 2]
             return (
-                f"{invalid[0]!r} is not a group/version/Kind, such as '/v1/Pod'" if invalid else ""
+                f"{invalid[0]!r} is not a group/version/Kind, such as '/v1/Pod'"
+                if invalid
+                else None
             )
-    return ""
+    return None
 
 
 def _duplicate_rows(decoded: Corrections) -> Iterator[str]:

@@ -160,13 +160,13 @@ def zone_of(name: str) -> tzinfo:
     return UTC if name == "UTC" else ZoneInfo(name)
 
 
-def time_zone_error(zone: str) -> str:
-    """Return an error message if the time zone name is invalid, otherwise ""."""
+def time_zone_error(zone: str) -> str | None:
+    """Return an error message if the time zone name is invalid, otherwise None."""
     try:
         zone_of(zone)
     except (KeyError, ValueError, OSError):
         return f"zone: `{zone}` is not a time zone; use a name such as Europe/Berlin or UTC"
-    return ""
+    return None
 
 
 def format_time_short(at: float, now: float, zone: str) -> str:

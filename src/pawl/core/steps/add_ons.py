@@ -106,9 +106,9 @@ async def _wait_for_rollout(ctx: Context, workload: str) -> None:
     Raises `StepFailed` if no new pod becomes available for `timeouts.daemonsets_ready` seconds.
     """
 
-    async def blocker() -> str:
+    async def blocker() -> str | None:
         ctx.safe_point()
-        return (await _read(ctx, workload)).rolling
+        return (await _read(ctx, workload)).rolling or None
 
     seconds, previous = ctx.timeouts.daemonsets_ready, ""
     while seconds and (reason := await ctx.poll(blocker, seconds)):

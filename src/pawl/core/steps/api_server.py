@@ -104,8 +104,8 @@ def previous_emulation_of(ctx: Context, host: Host) -> str:
     return min(others, default="")
 
 
-def unready_reason(host: str, version: str, emulate: str, state: ClusterState) -> str:
-    """Return why the API server is not ready with this version and emulation, or ""."""
+def unready_reason(host: str, version: str, emulate: str, state: ClusterState) -> str | None:
+    """Return why the API server is not ready with this version and emulation, or None."""
     server = state.api_server(host)
     if server is None or server.version is None:
         return (
@@ -121,7 +121,7 @@ def unready_reason(host: str, version: str, emulate: str, state: ClusterState) -
     if not server.ready:
         failing = abbreviate([c.name for c in server.checks if not c.ok], 1)
         return f"API server {host} is not ready yet{f' ({failing})' if failing else ''}."
-    return ""
+    return None
 
 
 async def balancer_entry(
@@ -138,8 +138,8 @@ async def balancer_entry(
     return next((m for m in await balancer.members() if m.host == host), None)
 
 
-def stop_blocker(host: str, state: ClusterState) -> str:
-    """Return why this API server cannot be stopped, or "" if all the others are serving."""
+def stop_blocker(host: str, state: ClusterState) -> str | None:
+    """Return why this API server cannot be stopped, or None if all the others are serving."""
     unavailable = [
         a.host
         for a in state.api_servers
@@ -148,7 +148,7 @@ def stop_blocker(host: str, state: ClusterState) -> str:
     return (
         f"API server {', '.join(unavailable)} is not serving, so {host} must keep running."
         if unavailable
-        else ""
+        else None
     )
 
 
@@ -191,7 +191,7 @@ async def leave_balancer(ctx: Context, host: str) -> None:
         if not drained:
             await ctx.check_then_act(check_and_drain)
         try:
-            await ctx.until(partial(_confirm_drained, host), seconds=seconds, parts=SERVING)
+            await ctx.until(partial(_drain_blocker, host), seconds=seconds, parts=SERVING)
             await _wait_for_idle(ctx, balancer, entry)
             return
         except DrainReverted:
@@ -209,15 +209,15 @@ class DrainReverted(Exception):
     restart."""
 
 
-def _confirm_drained(host: str, state: ClusterState) -> str:
-    """Return why the drain cannot be confirmed yet, or "". Raises `DrainReverted` if it was
+def _drain_blocker(host: str, state: ClusterState) -> str | None:
+    """Return why the drain cannot be confirmed yet, or None. Raises `DrainReverted` if it was
     undone."""
     member = state.balancer_member(host)
     if member is None:
         return f"the load balancer does not report whether {host} is drained."
     if member.admin == "ready":
         raise DrainReverted
-    return ""
+    return None
 
 
 async def _balancer_uptime(ctx: Context) -> float | None:
@@ -241,7 +241,7 @@ async def _wait_for_idle(ctx: Context, balancer: Balancer, entry: BalancerMember
     drained_at = last_connection_at = ctx.now()
     last_count: int | None = None
     while True:
-        _confirm_drained(host, await ctx.observe(parts=SERVING))
+        _drain_blocker(host, await ctx.observe(parts=SERVING))
         count = await balancer.connection_count(entry.name)
         now = ctx.now()
         if count is None or count != last_count:
@@ -292,10 +292,10 @@ async def enter_balancer(ctx: Context, host: str) -> None:
     state = await ctx.observe(parts=SERVING)
     balancer, config = ctx.tools.balancer, ctx.tools.config.load_balancer
 
-    def ready(current: ClusterState) -> str:
+    def ready(current: ClusterState) -> str | None:
         server = current.api_server(host)
         is_ready = server is not None and server.ready
-        return "" if is_ready else f"API server {host} is not ready to rejoin the load balancer."
+        return None if is_ready else f"API server {host} is not ready to rejoin the load balancer."
 
     entry = await balancer_entry(balancer, host, state) if balancer else None
     if balancer and entry:
@@ -314,11 +314,11 @@ async def _join(ctx: Context, balancer: Balancer, entry: BalancerMember, ready: 
         async with ctx.effect("enable-balancer", host) as epoch:
             await balancer.enable(entry.name, epoch)
 
-    def up(state: ClusterState) -> str:
+    def up(state: ClusterState) -> str | None:
         member = state.balancer_member(host)
         if member is None or member.admin != "ready":
             return f"{host} is not in the load balancer yet."
-        return "" if member.check == "up" else f"the load balancer still reports {host} as down."
+        return None if member.check == "up" else f"the load balancer still reports {host} as down."
 
     times = _balancer_times(ctx)
     await ctx.until(

@@ -47,12 +47,12 @@ async def is_staged(ctx: Context, place: HostComponent) -> bool:
     return await has_image(ctx, place)
 
 
-async def checksum_mismatch(ctx: Context, place: HostComponent) -> str:
-    """Return why the running binary is not the approved one, or "" if it is."""
+async def checksum_mismatch(ctx: Context, place: HostComponent) -> str | None:
+    """Return why the running binary is not the approved one, or None if it is."""
     expected = require_checksums(ctx, place).get(place.component, "")
     actual = await ctx.tools.runtime.running_checksum(place.host, place.component)
     if actual == expected:
-        return ""
+        return None
     if not actual:
         return f"{place.component} on {place.host} is not running."
     return (
@@ -71,7 +71,7 @@ async def verify_new_machine(ctx: Context, action: Action) -> None:
     """Raise `StepFailed` unless a new machine runs the approved binaries."""
     for place in action.installs(ctx.state):
 
-        async def mismatch(place: HostComponent = place) -> str:
+        async def mismatch(place: HostComponent = place) -> str | None:
             return await checksum_mismatch(ctx, place)
 
         if reason := await ctx.poll(mismatch, STARTUP_SECONDS):

@@ -187,7 +187,7 @@ async def _require_condition(action: Gate, ctx: Context) -> str:
     state = await ctx.observe(parts=VERSION_PARTS)
     if unknown := gate_condition.unknown_version_message(guards, state):
         raise Temporary(f"{unknown} This step cannot continue without it.", CHECK_INTERVAL_SECONDS)
-    if violation := gate_condition.unmet(guards, state):
+    if violation := gate_condition.unmet_reason(guards, state):
         raise StepFailed(
             f"{violation} This step requires: {gate_condition.describe_condition(guards)}. The "
             "cluster was "
@@ -340,7 +340,7 @@ async def verify_upgrade(action: VerifyUpgrade, ctx: Context) -> str:
         await surge.reattach_pods(ctx)
         await temporary_changes.revert_changes(ctx, include_in_use=True)
 
-    async def blocker() -> str:
+    async def blocker() -> str | None:
         ctx.safe_point()
         return await _verification_blocker(action, ctx)
 
@@ -386,7 +386,7 @@ def _persistent_steps(plan: Plan) -> list[Step]:
     ]
 
 
-async def _verification_blocker(action: VerifyUpgrade, ctx: Context) -> str:
+async def _verification_blocker(action: VerifyUpgrade, ctx: Context) -> str | None:
     state = await ctx.observe_all()
     if not state.complete:
         details = describe_unread(state.unread)
@@ -428,4 +428,4 @@ async def _verification_blocker(action: VerifyUpgrade, ctx: Context) -> str:
         return f"API server {', '.join(drained)} is not back in the load balancer."
     if broken := invariants.violations(state):
         return f"the cluster violates an invariant: {' '.join(broken)}"
-    return ""
+    return None

@@ -267,10 +267,10 @@ def start_failure_check(before_start: Host, component: str) -> Condition:
     """
     host = before_start.name
 
-    def check(state: ClusterState) -> str:
+    def check(state: ClusterState) -> str | None:
         found = state.host(host)
         if found is None or not found.reachable:
-            return ""
+            return None
         if found.boot_id != before_start.boot_id:
             raise Temporary(f"{host} was rebooted while {component} started.", delay=2.0)
         it = found.component(component)
@@ -278,7 +278,7 @@ def start_failure_check(before_start: Host, component: str) -> Condition:
             return f"{component} on {host} crashed {it.restarts} times after its start."
         if it.state in ("failed", "down", ""):
             return f"{component} on {host} exited right after its start ({it.state or 'gone'})."
-        return ""
+        return None
 
     return check
 
@@ -290,9 +290,9 @@ async def _wait_for_stable_kubelet(ctx: Context, host: Host, timeout: float) -> 
     seconds after the last heartbeat, even if no kubelet has run since.
     """
 
-    def is_up(state: ClusterState) -> str:
+    def is_up(state: ClusterState) -> str | None:
         up = state.installed(host.name, "kubelet").state == "up"
-        return "" if up else f"kubelet on {host.name} is not running yet."
+        return None if up else f"kubelet on {host.name} is not running yet."
 
     await ctx.until(
         is_up,
@@ -311,10 +311,10 @@ async def _wait_for_package_manager(ctx: Context, host: str) -> None:
     unattended-upgrades can hold it for minutes, during which a stopped component would stay down.
     """
 
-    async def blocker() -> str:
+    async def blocker() -> str | None:
         ctx.safe_point()
         other = await ctx.tools.hosts.active_package_manager(host)
-        return f"{other} is installing packages on {host}." if other else ""
+        return f"{other} is installing packages on {host}." if other else None
 
     seconds = ctx.policy.recovery_timeout
     if reason := await ctx.poll(blocker, seconds, every=1.0):
@@ -327,10 +327,10 @@ async def _wait_for_package_manager(ctx: Context, host: str) -> None:
 async def _wait_until_stopped(ctx: Context, host: str, component: str) -> None:
     """Wait for a stop that is already in progress, whoever requested it."""
 
-    def has_stopped(state: ClusterState) -> str:
+    def has_stopped(state: ClusterState) -> str | None:
         stopping = state.installed(host, component).state == "stopping"
         return unreachable_reason(host, state) or (
-            f"{component} on {host} is stopping." if stopping else ""
+            f"{component} on {host} is stopping." if stopping else None
         )
 
     try:

@@ -73,9 +73,9 @@ async def retire_control_plane(action: RetireControlPlane, ctx: Context) -> str:
         async with ctx.effect("remove-machine", host, on_host=False):
             await machines.remove(host)
 
-    def is_gone(state: ClusterState) -> str:
+    def is_gone(state: ClusterState) -> str | None:
         server = state.api_server(host)
-        return f"API server {host} still responds." if server and server.version else ""
+        return f"API server {host} still responds." if server and server.version else None
 
     await ctx.until(is_gone, seconds=ctx.timeouts.stop, interruptible=True)
     if ctx.state.balancer_member(host) is not None:

@@ -137,8 +137,11 @@ async def _write_manifests(
             await component.set_flags(ctx, host, name, configuration.flags[name])
 
 
-def _unhealthy_reason(action: UpgradeControlPlaneNode, version: str, state: ClusterState) -> str:
-    """Return why the node is not Ready at this kubelet version with healthy static pods, or ""."""
+def _unhealthy_reason(
+    action: UpgradeControlPlaneNode, version: str, state: ClusterState
+) -> str | None:
+    """Return why the node is not Ready at this kubelet version with healthy static pods, or
+    None."""
     return nodes.node_unready_reason(action.node, version, state) or static_pods.unhealthy_reason(
         action.host, action.restarts, state
     )

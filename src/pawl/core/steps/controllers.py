@@ -72,7 +72,7 @@ async def upgrade_kube_proxy(action: UpgradeKubeProxy, ctx: Context) -> str:
 async def _start(
     upgrade: component.Upgrade,
     action: UpgradeController | UpgradeKubeProxy,
-    unhealthy_reason: Callable[[str, ClusterState], str],
+    unhealthy_reason: Callable[[str, ClusterState], str | None],
 ) -> None:
     """Start and verify the new version, or roll back. `unhealthy_reason` takes a version."""
     try:
@@ -105,11 +105,11 @@ async def release_lease(ctx: Context, name: str, host: str) -> str | None:
 async def _wait_for_leader(ctx: Context, name: str, host: str, former_leader: str) -> None:
     """Wait until a running controller holds the Lease."""
 
-    async def has_leader() -> str:
+    async def has_leader() -> str | None:
         holder = await ctx.tools.holders.holder(name)
         if holder in ("", former_leader):
             return f"{name} has no leader; its Lease holder is {holder or 'empty'}."
-        return ""
+        return None
 
     if await ctx.poll(has_leader, LEADER_ELECTION_SECONDS):
         raise WaitTimeout(
@@ -119,23 +119,25 @@ async def _wait_for_leader(ctx: Context, name: str, host: str, former_leader: st
         )
 
 
-def _controller_unhealthy_reason(name: str, host: str, version: str, state: ClusterState) -> str:
+def _controller_unhealthy_reason(
+    name: str, host: str, version: str, state: ClusterState
+) -> str | None:
     controller = state.controller(name, host)
     if controller is None or controller.version is None:
         return f"{name} on {host} does not respond yet."
     if controller.version != version:
         return f"{name} on {host} reports version {controller.version}, not {version}."
-    return "" if controller.healthy else f"{name} on {host} is not healthy yet."
+    return None if controller.healthy else f"{name} on {host} is not healthy yet."
 
 
 def _node_of(host: str, state: ClusterState) -> Node | None:
     return next((n for n in state.nodes if (n.host or n.name) == host), None)
 
 
-def _proxy_unhealthy_reason(host: str, version: str, state: ClusterState) -> str:
+def _proxy_unhealthy_reason(host: str, version: str, state: ClusterState) -> str | None:
     node = _node_of(host, state)
     if node is None or node.kube_proxy is None:
         return f"kube-proxy on {host} does not respond yet."
     if node.kube_proxy != version:
         return f"kube-proxy on {host} reports version {node.kube_proxy}, not {version}."
-    return ""
+    return None

@@ -54,22 +54,22 @@ class _DaemonSetPoller:
         """Return the missing pods of DaemonSets that work on at least one other node."""
         return [x for x in self.missing if not x.fails_everywhere]
 
-    async def until_ready(self, seconds: float) -> str:
+    async def until_ready(self, seconds: float) -> str | None:
         # The first new machine starts the phase in which pods are moved.
         await self.ctx.drains.begin()
         await self._read()
         return await self.ctx.poll(self._blocker, seconds)
 
-    async def _blocker(self) -> str:
+    async def _blocker(self) -> str | None:
         self.ctx.safe_point()
         if not self.awaited:
-            return ""
+            return None
         pods = await self.ctx.tools.kube.pods_on(self.node)
         ready = {f"{p.namespace}/{p.owner}" for p in pods if p.ready and not p.terminating}
         if unready := [x for x in self.awaited if _workload_name(x.daemon) not in ready]:
             return f"{unready[0]}."
         await self._read()
-        return f"{self.awaited[0]}." if self.awaited else ""
+        return f"{self.awaited[0]}." if self.awaited else None
 
     async def _read(self) -> None:
         facts = await self.ctx.workloads()

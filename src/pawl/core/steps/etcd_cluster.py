@@ -44,8 +44,8 @@ async def _wait_for_version(
     )
 
 
-def _convergence_blocker(action: ConvergeEtcd, state: ClusterState) -> str:
-    """Describe a member whose minor version prevents the cluster version change, or return ""."""
+def _convergence_blocker(action: ConvergeEtcd, state: ClusterState) -> str | None:
+    """Describe a member whose minor version prevents the cluster version change, or return None."""
     target = Minor.parse(action.minor)
     for member in state.members:
         running = minor_of(member.version or "")
@@ -54,16 +54,16 @@ def _convergence_blocker(action: ConvergeEtcd, state: ClusterState) -> str:
                 f"etcd member {member.name} runs {member.version}, so the cluster version cannot "
                 f"become {action.minor}. It was changed outside pawl. Create a new plan."
             )
-    return ""
+    return None
 
 
 @performs(ConvergeEtcd)
 async def converge_etcd(action: ConvergeEtcd, ctx: Context) -> str:
     """Wait for the new cluster version on all members, then check their IDs and alarms."""
 
-    def converged(state: ClusterState) -> str:
+    def converged(state: ClusterState) -> str | None:
         if action.is_complete(state) is True:
-            return ""
+            return None
         unreachable = [m.name for m in state.members if m.version is None]
         if unreachable:
             return (
@@ -87,9 +87,9 @@ async def converge_etcd(action: ConvergeEtcd, ctx: Context) -> str:
 async def enable_etcd_downgrade(action: EnableEtcdDowngrade, ctx: Context) -> str:
     """Enable the downgrade if needed, and wait for the lower storage version."""
 
-    def downgraded(state: ClusterState) -> str:
+    def downgraded(state: ClusterState) -> str | None:
         if action.is_complete(state) is True:
-            return ""
+            return None
         versions = sorted({m.storage_version or "?" for m in state.members})
         return f"etcd's storage version is {', '.join(versions)}, not {action.minor} yet."
 
@@ -109,26 +109,26 @@ async def cancel_etcd_downgrade(action: CancelEtcdDowngrade, ctx: Context) -> st
         async with ctx.effect("cancel-downgrade", "etcd", on_host=False):
             await ctx.tools.etcd.downgrade("cancel")
 
-    def canceled(now: ClusterState) -> str:
+    def canceled(now: ClusterState) -> str | None:
         if not now.members:
             return "etcd's members could not be read."
         pinned = [m.name for m in now.members if m.downgrade_target]
         if pinned:
             return f"etcd member {', '.join(pinned)} still reports a downgrade."
-        return _storage_behind(now)
+        return _storage_version_blocker(now)
 
     await _wait_for_version(ctx, canceled)
     return "the downgrade is canceled."
 
 
-def _storage_behind(state: ClusterState) -> str:
-    """Return why the storage version has not been raised again yet, or "".
+def _storage_version_blocker(state: ClusterState) -> str | None:
+    """Return why the storage version has not been raised again yet, or None.
 
     The leader raises it within 4 seconds if all members run the same minor version, and leaves it
     unchanged otherwise.
     """
     minors = {minor_of(m.version or "") for m in state.members}
     if len(minors) > 1:
-        return ""
+        return None
     low = {s for m in state.members if (s := m.storage_version) and minor_of(s) not in minors}
-    return f"etcd's storage version is still {', '.join(sorted(low))}." if low else ""
+    return f"etcd's storage version is still {', '.join(sorted(low))}." if low else None

@@ -40,25 +40,25 @@ def lag(member: EtcdMember, state: ClusterState) -> int:
     return max(0, leader.raft_index - member.applied_index) if leader else 0
 
 
-def unhealthy_reason(host: str, state: ClusterState) -> str:
+def unhealthy_reason(host: str, state: ClusterState) -> str | None:
     member = state.member(host)
-    return "" if member and member.healthy else f"etcd member {host} is not healthy."
+    return None if member and member.healthy else f"etcd member {host} is not healthy."
 
 
-def disk_mismatch(ctx: Context, host: Host | None) -> str:
+def disk_mismatch(ctx: Context, host: Host | None) -> str | None:
     """Return "another data disk" or "an empty data disk" if the host's disk differs from the
     plan's.
 
-    Returns "" if the disk matches or is unknown.
+    Returns None if the disk matches or is unknown.
     """
     expected = ctx.plan.source.disks.get(host.name, "") if host else ""
     if not expected or host is None or host.etcd_data in (None, expected):
-        return ""
+        return None
     return "another data disk" if host.etcd_data else "an empty data disk"
 
 
-def _quorum_blocker(host: str, limit: int, state: ClusterState) -> str:
-    """Return why stopping the member is unsafe regardless of leadership, or ""."""
+def _quorum_blocker(host: str, limit: int, state: ClusterState) -> str | None:
+    """Return why stopping the member is unsafe regardless of leadership, or None."""
     if reason := quorum.stop_blocker(state, host):
         return reason
     slow = [m.name for m in state.voters if m.host != host and lag(m, state) > limit]
@@ -66,11 +66,11 @@ def _quorum_blocker(host: str, limit: int, state: ClusterState) -> str:
         return f"etcd member {', '.join(slow)} is more than {limit} entries behind."
     if state.leader is None and not quorum.restart_causes_outage(state):
         return "etcd has no leader."
-    return ""
+    return None
 
 
-def stop_blocker(host: str, limit: int, state: ClusterState) -> str:
-    """Return why the member cannot be stopped now, or "".
+def stop_blocker(host: str, limit: int, state: ClusterState) -> str | None:
+    """Return why the member cannot be stopped now, or None.
 
     `limit` is the number of Raft entries by which another member may lag.
     """
@@ -125,10 +125,10 @@ async def leave_leadership(ctx: Context, host: str, prefer: tuple[str, ...] = ()
             except (Temporary, Unreachable) as error:
                 ctx.waiting(f"leadership did not move to {transferee.host}: {error}")
 
-        def moved(current: ClusterState) -> str:
+        def moved(current: ClusterState) -> str | None:
             if current.leader is None:
                 return "etcd has no leader."
-            return "" if current.leader.host != host else f"etcd member {host} still leads."
+            return None if current.leader.host != host else f"etcd member {host} still leads."
 
         try:
             await ctx.until(moved, seconds=MOVE_SECONDS, parts=ETCD)
@@ -181,12 +181,12 @@ async def wait_until_caught_up(ctx: Context, host: str) -> None:
     writes.
     """
 
-    def is_caught_up(state: ClusterState) -> str:
+    def is_caught_up(state: ClusterState) -> str | None:
         member = state.member(host)
         if member is None or not member.healthy:
             return unhealthy_reason(host, state)
         behind = lag(member, state)
-        return "" if behind < CAUGHT_UP_LAG else f"etcd member {host} is {behind} entries behind."
+        return None if behind < CAUGHT_UP_LAG else f"etcd member {host} is {behind} entries behind."
 
     state = await ctx.until(
         is_caught_up, seconds=ctx.timeouts.member_caught_up, parts=ETCD, interruptible=True

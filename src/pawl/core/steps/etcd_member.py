@@ -108,8 +108,8 @@ def upgraded_hosts(state: ClusterState, version: str) -> tuple[str, ...]:
     return tuple(m.host for m in state.voters if m.version == version)
 
 
-def old_binary_blocker(host: str, source: str, state: ClusterState) -> str:
-    """Return why etcd `source` can no longer start on this member's data, or "" if it can.
+def old_binary_blocker(host: str, source: str, state: ClusterState) -> str | None:
+    """Return why etcd `source` can no longer start on this member's data, or None if it can.
 
     The cluster version comes from the other members, or from a single static pod member itself.
     """
@@ -118,11 +118,11 @@ def old_binary_blocker(host: str, source: str, state: ClusterState) -> str:
     minors = [minor for m in members if (minor := minor_of(m.cluster_version or ""))]
     if minors and source and max(minors) > Minor.parse(source):
         return f"the cluster version is {max(minors)} already, and etcd {source} refuses that."
-    return ""
+    return None
 
 
-def member_unhealthy_reason(host: str, version: str, state: ClusterState) -> str:
-    """Return why the member is not healthy at this version, or ""."""
+def member_unhealthy_reason(host: str, version: str, state: ClusterState) -> str | None:
+    """Return why the member is not healthy at this version, or None."""
     member = state.member(host)
     if member is None or member.version is None:
         return (
@@ -131,4 +131,4 @@ def member_unhealthy_reason(host: str, version: str, state: ClusterState) -> str
         )
     if member.version != version:
         return f"etcd member {host} reports version {member.version}, not {version}."
-    return "" if member.healthy else f"etcd member {host} cannot serve a linearizable read yet."
+    return None if member.healthy else f"etcd member {host} cannot serve a linearizable read yet."

@@ -178,14 +178,14 @@ def _crash_loop_check(ctx: Context, host: str) -> Condition:
     A stopped etcd is not a failure here, because the new machine may not have started it yet.
     """
 
-    def check(state: ClusterState) -> str:
+    def check(state: ClusterState) -> str | None:
         found = state.host(host)
         if found is None or not found.reachable:
-            return ""
+            return None
         it = found.component("etcd")
         if it.restarts >= startup_failure.CRASHES or it.state == "failed":
             return f"etcd on {host} exits at each start ({it.state}, {it.restarts} restarts)."
-        return ""
+        return None
 
     return check
 

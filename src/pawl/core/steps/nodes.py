@@ -38,14 +38,14 @@ class NodeQuarantined(Exception):
         return f"node {name} is quarantined and stays cordoned: {self}"
 
 
-def node_unready_reason(name: str, version: str, state: ClusterState) -> str:
-    """Return why the node is not Ready at this kubelet version, or ""."""
+def node_unready_reason(name: str, version: str, state: ClusterState) -> str | None:
+    """Return why the node is not Ready at this kubelet version, or None."""
     node = state.node(name)
     if node is None:
         return f"node {name} is not registered yet."
     if node.kubelet != version:
         return f"node {name} reports kubelet {node.kubelet}, not {version}."
-    return "" if node.ready else f"node {name} is not Ready yet."
+    return None if node.ready else f"node {name} is not Ready yet."
 
 
 @performs(UpgradeNode)
@@ -250,9 +250,9 @@ async def _wait_for_kube_proxy(ctx: Context, host: str) -> str:
     if not seconds or not any(n.kube_proxy for n in ctx.state.nodes if n.host != host):
         return ""
 
-    async def blocker() -> str:
+    async def blocker() -> str | None:
         silent = await ctx.tools.hosts.listens(host, port) is False
-        return f"kube-proxy on {host} has not opened its health port yet." if silent else ""
+        return f"kube-proxy on {host} has not opened its health port yet." if silent else None
 
     if await ctx.poll(blocker, seconds):
         return f"; its kube-proxy opened no port {port} within {seconds:.0f} s"

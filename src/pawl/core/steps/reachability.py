@@ -10,12 +10,12 @@ RECONNECT_SECONDS = 5.0
 """For this long, an unreachable host is assumed to have only dropped a connection."""
 
 
-def unreachable_reason(host: str, state: ClusterState) -> str:
-    """Return why the host's state is unknown, or "" if it was read."""
+def unreachable_reason(host: str, state: ClusterState) -> str | None:
+    """Return why the host's state is unknown, or None if it was read."""
     found = state.host(host)
     if found is None:
         return f"host {host} is not known."
-    return "" if found.reachable else f"host {host} is unreachable over SSH."
+    return None if found.reachable else f"host {host} is unreachable over SSH."
 
 
 async def wait_for_host(
@@ -33,7 +33,7 @@ async def wait_for_host(
     """
     began = ctx.now()
 
-    def is_reachable(state: ClusterState) -> str:
+    def blocker(state: ClusterState) -> str | None:
         reason = unreachable_reason(host, state)
         if reason and ctx.now() - began >= RECONNECT_SECONDS:
             ctx.safe_point()
@@ -41,7 +41,7 @@ async def wait_for_host(
 
     timeout = ctx.policy.recovery_timeout if seconds is None else seconds
     try:
-        state = await ctx.until(is_reachable, host, seconds=timeout, every=1.0, parts=parts)
+        state = await ctx.until(blocker, host, seconds=timeout, every=1.0, parts=parts)
     except WaitTimeout as error:
         raise WaitTimeout(f"{error} Restore the host, then run `pawl resume`.") from error
     found = state.host(host)

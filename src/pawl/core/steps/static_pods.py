@@ -112,11 +112,11 @@ def stop_blocker(ctx: Context, host: str, components: Collection[str]) -> Condit
     """Return a check that reports why these components on the host cannot be stopped now."""
     limit = ctx.policy.limits.etcd_lag_entries
 
-    def blocker(state: ClusterState) -> str:
-        if "etcd" in components and (told := etcd_health.stop_blocker(host, limit, state)):
-            return told
+    def blocker(state: ClusterState) -> str | None:
+        if "etcd" in components and (reason := etcd_health.stop_blocker(host, limit, state)):
+            return reason
         serves = api_server.COMPONENT in components
-        return api_server.stop_blocker(host, state) if serves else ""
+        return api_server.stop_blocker(host, state) if serves else None
 
     return blocker
 
@@ -131,7 +131,7 @@ async def rejoin(ctx: Context, host: str, action: UpgradeNode, times: int = 3) -
         return
     began = ctx.now()
 
-    def settled(state: ClusterState) -> str:
+    def settled(state: ClusterState) -> str | None:
         found = state.host(host)
         if found is None or not found.reachable:
             return f"{host} is unreachable."
@@ -146,17 +146,17 @@ async def rejoin(ctx: Context, host: str, action: UpgradeNode, times: int = 3) -
 
     before = {name: ctx.state.installed(host, name).restarts for name in action.restarts}
 
-    def crash_loop(state: ClusterState) -> str:
+    def crash_loop_reason(state: ClusterState) -> str | None:
         # One restart is caused by the new kubelet. Controllers exit while their API server is down.
         for name in (n for n in action.restarts if n not in CONTROLLERS):
             if state.installed(host, name).restarts - before[name] > startup_failure.CRASHES:
                 return f"{name} on {host} is in a crash loop."
-        return ""
+        return None
 
     seconds = ctx.timeouts.member_healthy + ctx.timeouts.apiserver_ready
     try:
         await ctx.until(
-            settled, host, seconds=seconds, times=times, abort_if=crash_loop, parts=PARTS
+            settled, host, seconds=seconds, times=times, abort_if=crash_loop_reason, parts=PARTS
         )
     except WaitTimeout as late:
         ordered = (name for group in _start_groups(action.restarts) for name in group)
@@ -171,8 +171,8 @@ async def rejoin(ctx: Context, host: str, action: UpgradeNode, times: int = 3) -
         await api_server.enter_balancer(ctx, host)
 
 
-def unhealthy_reason(host: str, pods: Collection[str], state: ClusterState) -> str:
-    """Return why one of these static pods is unhealthy, or "" if all are healthy."""
+def unhealthy_reason(host: str, pods: Collection[str], state: ClusterState) -> str | None:
+    """Return why one of these static pods is unhealthy, or None if all are healthy."""
     for name in pods:
         if name == "etcd":
             if reason := etcd_health.unhealthy_reason(host, state):
@@ -183,4 +183,4 @@ def unhealthy_reason(host: str, pods: Collection[str], state: ClusterState) -> s
                 return f"API server {host} is not ready yet."
         elif not ((controller := state.controller(name, host)) and controller.healthy):
             return f"{name} on {host} is not healthy yet."
-    return ""
+    return None

@@ -343,14 +343,14 @@ class Database:
         """Return whether other workers have had time to reacquire their locks after an outage."""
         return time.monotonic() > self._grace_period_end
 
-    def clock_skew_error(self) -> str:
+    def clock_skew_error(self) -> str | None:
         """Return an error message if the local clock differs from the database server's by more
-        than `MAX_CLOCK_SKEW` seconds, or "" otherwise."""
+        than `MAX_CLOCK_SKEW` seconds, or None otherwise."""
         sent_at = time.time()
         [(server_time,)] = self.execute("SELECT extract(epoch FROM clock_timestamp())::float8")
         received_at = time.time()
         if sent_at - MAX_CLOCK_SKEW <= server_time <= received_at + MAX_CLOCK_SKEW:
-            return ""
+            return None
         return (
             f"the local clock differs by {received_at - server_time:+.0f} s from the clock of the "
             f"journal database {self}. Set up time synchronization on both hosts"

@@ -64,7 +64,7 @@ class SimKube(SimPort):
     async def replica_status(self, namespace: str, owner: str) -> ReplicaStatus:
         world = await self._call_api()
         ready, wanted = world.pods.replica_status(namespace, owner)
-        pending = world.pods.scheduling_failure(namespace, owner)
+        pending = world.pods.scheduling_failure(namespace, owner) or ""
         return ReplicaStatus(ready=ready, desired=wanted, pending=pending)
 
     async def kubeadm_config(self) -> str:

@@ -364,14 +364,14 @@ class SimPods:
         ready = sum(p.ready_at <= self.world.now and p.node in self.nodes for p in self._own(d))
         return ready, d.replicas
 
-    def scheduling_failure(self, namespace: str, owner: str) -> str:
-        """Return the scheduler's message for a pod that cannot be placed, or "".
+    def scheduling_failure(self, namespace: str, owner: str) -> str | None:
+        """Return the scheduler's message for a pod that cannot be placed, or None.
 
         The simulator does not create an object for such a pod.
         """
         d = self._named(namespace, owner)
         if d is None or len(self._own(d)) >= d.replicas:
-            return ""
+            return None
         return f"{d.name}-new is Pending: 0/{len(self.nodes)} nodes are available."
 
     def _named(self, namespace: str, owner: str) -> Deployment | None:

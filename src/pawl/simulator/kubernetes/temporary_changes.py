@@ -43,7 +43,7 @@ class SimTemporaryChanges(SimPort):
             world.changed("restart", d.name)
             world.trigger("after", "restart", d.name)
 
-    async def rollout_blocker(self, namespace: str, workload: str) -> str:
+    async def rollout_blocker(self, namespace: str, workload: str) -> str | None:
         world = await self._call_api()
         d = _deployment(world, namespace, workload)
         own = world.pods.pods_of(d)
@@ -51,7 +51,7 @@ class SimTemporaryChanges(SimPort):
         if len(new) < d.replicas:
             return f"{namespace}/{workload}: {len(new)} of {d.replicas} new pods are available"
         old = counted(len(own) - len(new), "old pod", "are")
-        return f"{namespace}/{workload}: {old} still there" if len(own) > len(new) else ""
+        return f"{namespace}/{workload}: {old} still there" if len(own) > len(new) else None
 
     async def mark_for_scale_down(self, pod: Pod, owner: str) -> None:
         world = await self._call_api()

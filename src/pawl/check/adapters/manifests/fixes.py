@@ -68,14 +68,14 @@ class ManifestFixer:
             self._fix_file(path, numbers, out, write=True)
         return out
 
-    def _write_blocker(self, path: str) -> str:
-        """Return the reason why the file must not be rewritten, or "" if it can be."""
+    def _write_blocker(self, path: str) -> str | None:
+        """Return the reason why the file must not be rewritten, or None if it can be."""
         if path not in self._files:
             return _NO_FILE
         is_external = os.path.islink(self._files[path]) and not self._enclosing_root(
             os.path.dirname(os.path.realpath(self._files[path]))
         )
-        return _EXTERNAL_SYMLINK if is_external and self._roots else ""
+        return _EXTERNAL_SYMLINK if is_external and self._roots else None
 
     def _by_file(self, findings: Sequence[LintFinding]) -> list[tuple[str, list[int]]]:
         """Return each file that has a fixable finding, with the indexes of all its findings."""
@@ -149,8 +149,8 @@ class ManifestFixer:
 
     def _fix_blocker(
         self, f: LintFinding, places: set[str], selections: Selections, patches: set[str]
-    ) -> str:
-        """Return the reason why an object's apiVersion must not be changed, or "" if it can be.
+    ) -> str | None:
+        """Return the reason why an object's apiVersion must not be changed, or None if it can be.
 
         Args:
             places: The files in which the object or its patches would be fixed.
@@ -165,10 +165,12 @@ class ManifestFixer:
                 return f"not fixed: {display_path(os.path.relpath(s.path))}:{s.line} {why}"
         if real in patches and places <= patches:
             return "not fixed: the object that this patch applies to is not being changed"
-        return ""
+        return None
 
-    def _selector_conflict(self, s: Selection, f: LintFinding, *, fixed_together: bool) -> str:
-        """Describe how the fix would change the effect of a kustomize selector, or return "".
+    def _selector_conflict(
+        self, s: Selection, f: LintFinding, *, fixed_together: bool
+    ) -> str | None:
+        """Describe how the fix would change the effect of a kustomize selector, or return None.
 
         The content of a patch is not analyzed, so any patch is assumed to set a field that differs
         between the two API versions.
@@ -181,10 +183,10 @@ class ManifestFixer:
             return f"selects the object as {old} and would no longer match it"
         if s.matches_type(old, f.kind) is False:
             gains = not s.patch and s.matches_type(new, f.kind) is not False
-            return f"does not select the object as {old}, but would as {new}" if gains else ""
+            return f"does not select the object as {old}, but would as {new}" if gains else None
         if s.writes and self._versions_differ(f):
             return f"may patch the object, and some fields differ between {old} and {new}"
-        return ""
+        return None
 
     def _real(self, finding: LintFinding) -> str:
         return os.path.realpath(self._files[finding.path])

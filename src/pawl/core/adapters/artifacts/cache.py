@@ -264,7 +264,7 @@ class Cache:
             else:
                 path.unlink(missing_ok=True)
 
-    def _verification_error(self, path: Path, cached: CachedFile) -> str:
+    def _verification_error(self, path: Path, cached: CachedFile) -> str | None:
         try:
             status = path.stat()
         except OSError:
@@ -272,13 +272,13 @@ class Cache:
         stamp = (status.st_ino, status.st_size, status.st_mtime_ns)
         with self._verified_lock:
             if self._verified.get(path) == stamp:
-                return ""
+                return None
         if status.st_size != cached.size:
             return f"is damaged: {status.st_size} bytes instead of {cached.size}"
         if (actual := sha256_of(path)) != cached.sha256:
             return f"is damaged: SHA-256 {actual[:12]}… instead of {cached.sha256[:12]}…"
         self._mark_verified(path, stamp)
-        return ""
+        return None
 
     def _mark_verified(self, path: Path, stamp: tuple[int, int, int] | None = None) -> None:
         if stamp is None:

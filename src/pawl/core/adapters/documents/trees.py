@@ -64,8 +64,8 @@ def is_text(data: bytes) -> bool:
         return False
 
 
-def unknown_type_reason(node: Node) -> str:
-    """Return the reason why an object's apiVersion or kind is unusable, or "" if both are usable.
+def unknown_type_reason(node: Node) -> str | None:
+    """Return the reason why an object's apiVersion or kind is unusable, or None if both are usable.
 
     They can be encrypted, or be template placeholders. YAML parses a bare `{{ x }}` as an empty
     mapping.
@@ -75,7 +75,7 @@ def unknown_type_reason(node: Node) -> str:
         return "is a template"
     if any(isinstance(v, str) and v.startswith("ENC[") for v in values):
         return SOPS_NOTICE
-    return ""
+    return None
 
 
 def from_yaml(text: bytes, first_line: int = 1) -> Iterator[Node]:

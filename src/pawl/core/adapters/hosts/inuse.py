@@ -26,8 +26,7 @@ from pawl.core.model.settings.layout import COMPONENTS, LayoutConfig
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.model.yaml_node import Node, size_limit_error
 from pawl.core.ports.inuse import HostConfigSnapshot
-from pawl.core.preflight.host_config import documents as docs
-from pawl.core.preflight.host_config import static_pod
+from pawl.core.preflight.host_config import documents, static_pod
 from pawl.core.preflight.host_config.facts import (
     ApiReference,
     Document,
@@ -187,7 +186,7 @@ class UsageCollector:
                 request = requests[int(number)]
                 text = base64.b64decode(data).decode("utf-8", "replace")
                 self._documents.append(
-                    docs.secret_document(text, request.component, request.role, request.path)
+                    documents.secret_document(text, request.component, request.role, request.path)
                 )
             case "missing", [number, reason]:
                 request = requests[int(number)]
@@ -220,7 +219,7 @@ class UsageCollector:
             if not essential:
                 del self._unread[unread:]
             for node in trees:
-                self._references += docs.api_references(node, path)
+                self._references += documents.api_references(node, path)
                 for found in static_pod.components(node, path):
                     self._flags += found.flags
                     self._variables += found.variables
@@ -254,7 +253,7 @@ class UsageCollector:
                 why = "it is inside the container of a static pod, not on the host"
                 self._unread.append(Unread(source=f"{path} ({role} of {component})", why=why))
 
-        for component, role, path, secret, name in docs.referenced_files(self._flags):
+        for component, role, path, secret, name in documents.referenced_files(self._flags):
             want(component, role, path, "secret" if secret else "plain", name)
         for flag in self._flags:
             if flag.component == "kubelet" and flag.name in _DIRECTORIES:
@@ -273,7 +272,7 @@ class UsageCollector:
         if trees:
             self._contents[path] = data
         for node in trees:
-            self._documents.append(docs.document(node, request.component, request.role, path))
+            self._documents.append(documents.document(node, request.component, request.role, path))
 
     def _trees(self, path: str, data: bytes) -> list[Node]:
         """Return the documents of a file; [] if it cannot be read completely."""

@@ -68,7 +68,7 @@ class CachedOracle:
 
     Args:
         directory: The parent of the temporary directories. Defaults to the system's.
-        sandbox_blocker: Returns the reason why this machine cannot sandbox a binary, or "" if it
+        sandbox_blocker: Returns the reason why this machine cannot sandbox a binary, or None if it
             can. No binary is run without a sandbox.
     """
 
@@ -77,7 +77,7 @@ class CachedOracle:
         artifacts: Artifacts,
         hosts: Sequence[HostConfig],
         directory: Path | None = None,
-        sandbox_blocker: Callable[[], str] = confine.sandbox_blocker,
+        sandbox_blocker: Callable[[], str | None] = confine.sandbox_blocker,
     ) -> None:
         self._artifacts = artifacts
         self._sandbox_blocker = sandbox_blocker

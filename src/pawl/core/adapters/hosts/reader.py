@@ -32,7 +32,7 @@ from pawl.core.model.facts.cluster import (
 from pawl.core.model.facts.etcd_settings import EtcdSettings
 from pawl.core.model.settings.layout import COMPONENTS, CONTROL_PLANE, WORKER, LayoutConfig
 from pawl.core.model.settings.machines import HostConfig, Role
-from pawl.core.model.text import single_line as one_line
+from pawl.core.model.text import single_line
 from pawl.core.model.version import parse_reported_version
 
 SCRIPT = (
@@ -224,7 +224,7 @@ def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after
                     parse_reported_version(version_output.rpartition(" ")[2]) or "",
                 )
             case "missing-tool", [tool]:
-                missing_tools.append(one_line(tool))
+                missing_tools.append(single_line(tool))
             case "stopped", [component]:
                 stopped.add(component)
             case "unit", [unit, active, restarts, since, executable] if unit in component_of:
@@ -276,7 +276,7 @@ def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after
         reachable=True,
         machine_id=single.get("machine-id", ""),
         boot_id=single.get("boot-id", ""),
-        hostname=one_line(single.get("hostname", "")),
+        hostname=single_line(single.get("hostname", "")),
         epoch=_parse_int(single.get("epoch", "")) or 0,
         installed=tuple(
             Installed(component=c, **fields[c]) for c in (*COMPONENTS, "kubectl") if c in fields
@@ -288,7 +288,7 @@ def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after
         cgroup_version=_parse_int(single.get("cgroup", "")),
         kernel=single.get("kernel", ""),
         awaits_reboot="awaits-reboot" in single,
-        processor=to_goarch(one_line(single.get("processor", ""))),
+        processor=to_goarch(single_line(single.get("processor", ""))),
     )
 
 

@@ -10,8 +10,8 @@ ADDON_MANAGER_LABEL = "addonmanager.kubernetes.io/mode"
 """The label of objects that another tool manages. kubespray sets it on its CoreDNS."""
 
 
-def rollout_blocker(kind: str, workload: WorkloadObject) -> str:
-    """Return why a workload's rollout is incomplete, or "" if it is complete."""
+def rollout_blocker(kind: str, workload: WorkloadObject) -> str | None:
+    """Return why a workload's rollout is incomplete, or None if it is complete."""
     status, desired = workload.status, workload.spec.desired_replicas
     available = min(status.updated_replicas, status.available_replicas)
     if kind == "DaemonSet":
@@ -25,7 +25,7 @@ def rollout_blocker(kind: str, workload: WorkloadObject) -> str:
     if status.replicas > status.updated_replicas:
         old_pods = status.replicas - status.updated_replicas
         return f"{name}: {counted(old_pods, 'old pod', 'are')} still there"
-    return ""
+    return None
 
 
 def images_of(spec: WorkloadSpec) -> Images:
@@ -37,6 +37,6 @@ def as_add_on(kind: str, workload: WorkloadObject) -> AddOn:
     return AddOn(
         workload=f"{workload.metadata.namespace}/{kind}/{workload.metadata.name}",
         images=images_of(workload.spec),
-        rolling=rollout_blocker(kind, workload),
+        rolling=rollout_blocker(kind, workload) or "",
         kept_by_others=ADDON_MANAGER_LABEL in (workload.metadata.labels or {}),
     )

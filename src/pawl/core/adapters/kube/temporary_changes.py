@@ -77,10 +77,10 @@ class ApiTemporaryChanges:
 
         await self._apply("restart", namespace, workload, owner, begin)
 
-    async def rollout_blocker(self, namespace: str, workload: str) -> str:
+    async def rollout_blocker(self, namespace: str, workload: str) -> str | None:
         path, _ = _path_and_struct(namespace, workload)
         current = await self._client.find(path, WorkloadObject)
-        return rollout_blocker(workload.partition("/")[0], current) if current else ""
+        return rollout_blocker(workload.partition("/")[0], current) if current else None
 
     async def mark_for_scale_down(self, pod: Pod, owner: str) -> None:
         body = {

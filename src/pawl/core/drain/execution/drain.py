@@ -124,8 +124,8 @@ class _Drain:
                     await self.changes.end()
                     self._record_evidence(started_at)
                     return
-                invariant_blocker = ctx.drains.invariants.move_blocker() if pods else ""
-                blocker = invariant_blocker or (await self.tiers.blocker(pods) if pods else "")
+                invariant_blocker = ctx.drains.invariants.move_blocker() if pods else None
+                blocker = invariant_blocker or (await self.tiers.blocker(pods) if pods else None)
                 if pods and not blocker:
                     await self._move_due_pods(pods)
                 progress = (len(pods), len(self.moves))
@@ -253,7 +253,7 @@ class _Drain:
             self.order.runs_to_completion(p) and not p.pending and not p.terminating for p in pods
         )
 
-    def _report_wait(self, pods: list[Pod], blocker: str) -> str:
+    def _report_wait(self, pods: list[Pod], blocker: str | None) -> str:
         """Report up to three reasons why the drain is waiting, and return all reasons as text."""
         remaining = {p.uid for p in pods} | set(self.moves)
         reasons = (
@@ -402,20 +402,20 @@ class _Drain:
             self.reasons[p.uid] = f"pod {p.namespace}/{p.name} is waiting: {why}"
         return not why
 
-    def _dependency_blocker(self, settings: WorkloadDrain) -> str:
-        """Describe a pod of the workload's dependencies that is not Ready, or return "".
+    def _dependency_blocker(self, settings: WorkloadDrain) -> str | None:
+        """Describe a pod of the workload's dependencies that is not Ready, or return None.
 
         Clients of a dependency do not move while one of its pods is not Ready.
         """
         if not settings.dependencies:
-            return ""
+            return None
         for p in self.ctx.drains.cache.pods.values():
             if self.node_returns and not p.node:
                 continue  # The pod is Pending until this node is uncordoned.
             starting = not p.ready and p.owner and not (p.terminating or p.finished)
             if starting and (workload := workload_of(p)) in settings.dependencies:
                 return f"{p.namespace}/{p.name} of {workload} is not Ready"
-        return ""
+        return None
 
     def _start_move(self, p: Pod, settings: WorkloadDrain, owner: str, ready: int) -> None:
         self.moves[p.uid] = (p.namespace, owner, ready)

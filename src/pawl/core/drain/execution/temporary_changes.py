@@ -39,10 +39,10 @@ class DrainChanges:
         self.ctx, self.node = ctx, node
         self._using: set[str] = set()
 
-    async def eviction_blocker(self, p: Pod, settings: WorkloadDrain) -> str:
+    async def eviction_blocker(self, p: Pod, settings: WorkloadDrain) -> str | None:
         """Apply the planned temporary changes for a pod, and return why it must not be evicted now.
 
-        Return "" if the pod may be evicted.
+        Return None if the pod may be evicted.
         """
         if settings.method == "surge-restart" and self._is_planned("restart", settings):
             return await self._restart(p, settings)
@@ -58,7 +58,7 @@ class DrainChanges:
                 await self._ensure_change(
                     "always-allow", p.namespace, f"PodDisruptionBudget/{budget}"
                 )
-        return ""
+        return None
 
     def release(self) -> None:
         """Mark this drain's temporary changes as no longer needed by it.
@@ -91,7 +91,7 @@ class DrainChanges:
         status = why or "waiting for the pod to terminate"
         return f"pod {p.namespace}/{p.name} is being replaced by a rolling update; {status}"
 
-    async def _scale(self, p: Pod, settings: WorkloadDrain) -> str:
+    async def _scale(self, p: Pod, settings: WorkloadDrain) -> str | None:
         name, pod = settings.kind_and_name, f"pod {p.namespace}/{p.name}"
         kube, temporary_changes = self.ctx.tools.kube, self.ctx.tools.temporary_changes
         status = await kube.replica_status(p.namespace, name)
@@ -105,7 +105,7 @@ class DrainChanges:
             ready = f"{status.ready} of {scaled_replicas} are Ready{pending}"
             return f"{pod} is waiting for an extra replica: {ready}"
         if not name.startswith(tuple(f"{kind}/" for kind in SCALE_DOWN_KINDS)):
-            return ""
+            return None
         allowed = await kube.allowed_disruptions(p)
         if exhausted := next((b for b, left in allowed.items() if left < 1), ""):
             return (

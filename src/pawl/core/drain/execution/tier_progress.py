@@ -48,8 +48,8 @@ class TierProgress:
         self._ready_since: dict[str, float] = {}
         """Moved workload -> the time at which its replacement pods were all Ready."""
 
-    async def blocker(self, pods: list[Pod]) -> str:
-        """Advance to the next tier if possible. Return why it must wait, or "" if pods may move.
+    async def blocker(self, pods: list[Pod]) -> str | None:
+        """Advance to the next tier if possible. Return why it must wait, or None if pods may move.
 
         Three kinds of pod do not delay the next tier: terminating pods whose replacements can be
         counted, pods that run to completion, and pods whose eviction waits for an operator. A
@@ -65,7 +65,7 @@ class TierProgress:
         tier = min((self.order.of(p).tier for p in blocking), default=self.current)
         if tier <= self.current:
             await self._readiness_blocker(self._moved_dependencies(blocking))
-            return ""
+            return None
         unready = await self._readiness_blocker(self._moving_workloads)
         if unready:
             self.settling = None
@@ -73,7 +73,7 @@ class TierProgress:
         if why := self._settle_blocker(pods, tier):
             return why
         await self._start_tier(pods, tier)
-        return ""
+        return None
 
     def _moved_dependencies(self, blocking: list[Pod]) -> set[str]:
         """Return the workloads of the current tier that have left the node before their clients."""
@@ -81,10 +81,11 @@ class TierProgress:
         needed = {provider for settings in found for provider in settings.dependencies}
         return (self._moving_workloads & needed) - {settings.workload for settings in found}
 
-    async def _readiness_blocker(self, workloads: set[str]) -> str:
+    async def _readiness_blocker(self, workloads: set[str]) -> str | None:
         """Record when each moved workload became Ready again. Return why one is not Ready, or
-        ""."""
-        not_ready, reason = set[str](), ""
+        None."""
+        not_ready = set[str]()
+        reason = None
         for (namespace, owner), (workload, before) in self._moving_owners.items():
             if workload not in workloads:
                 continue
@@ -104,11 +105,11 @@ class TierProgress:
                 self._ready_since.setdefault(workload, self.ctx.now())
         return reason
 
-    def _settle_blocker(self, pods: list[Pod], tier: int) -> str:
+    def _settle_blocker(self, pods: list[Pod], tier: int) -> str | None:
         after = {v for p in pods if (t := self.order.of(p)).tier == tier for v in t.dependencies}
         moved = sorted(after & self._ready_since.keys(), key=lambda w: (self._ready_since[w], w))
         if not moved:
-            return ""
+            return None
         now, settle = self.ctx.now(), self.ctx.drains.pace.settle
         end = self._ready_since[moved[-1]] + settle
         since = self.settling[0] if self.settling else now
@@ -119,7 +120,7 @@ class TierProgress:
                 "before moving its clients"
             )
         self.settle_seconds += now - since
-        return ""
+        return None
 
     async def _start_tier(self, pods: list[Pod], tier: int) -> None:
         self.current, self.settling = tier, None

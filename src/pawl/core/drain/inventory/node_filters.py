@@ -27,8 +27,8 @@ def node_mismatch(
     extra_tolerations: Sequence[Toleration] = (),
     *,
     taints: bool = True,
-) -> str:
-    """Return why a node's labels or taints exclude a pod, or "" if the pod may run there.
+) -> str | None:
+    """Return why a node's labels or taints exclude a pod, or None if the pod may run there.
 
     The reason is phrased to follow a number of nodes, as in "3 have the taint X".
 
@@ -49,4 +49,4 @@ def node_mismatch(
                 continue
             if not any(t.tolerates(taint) for t in (*shape.tolerations, *extra_tolerations)):
                 return f"have the taint {taint.key}"
-    return ""
+    return None

@@ -158,8 +158,9 @@ def choose_method(
 
 def surge_blocker(
     controller: Controller, kind: WorkloadClass, pods: Sequence[Pod], constraints: MoveConstraints
-) -> str:
-    """Return why a replacement pod cannot start before the old pod terminates, or "" if it can."""
+) -> str | None:
+    """Return why a replacement pod cannot start before the old pod terminates, or None if it
+    can."""
     if kind not in ("Deployment", "Rollout"):
         return f"A {controller.kind} does not support surging."
     if controller.strategy == "Recreate":
@@ -179,8 +180,8 @@ def surge_blocker(
     return quota_blocker(controller, constraints)
 
 
-def quota_blocker(controller: Controller, constraints: MoveConstraints) -> str:
-    """Describe a ResourceQuota that prevents one more pod of the workload, or return ""."""
+def quota_blocker(controller: Controller, constraints: MoveConstraints) -> str | None:
+    """Describe a ResourceQuota that prevents one more pod of the workload, or return None."""
     for quota in constraints.quotas.get(controller.namespace, ()):
         for left, need, what in (
             (quota.pods, 1, "pods"),
@@ -189,13 +190,13 @@ def quota_blocker(controller: Controller, constraints: MoveConstraints) -> str:
         ):
             if left is not None and left < need:
                 return f"ResourceQuota {quota.name} leaves no {what} for a second pod."
-    return ""
+    return None
 
 
 def _detach_blocker(
     controller: Controller, moving: Sequence[Pod], constraints: MoveConstraints
-) -> str:
-    """Return why pods cannot be detached by removing their template hash label, or "" if they
+) -> str | None:
+    """Return why pods cannot be detached by removing their template hash label, or None if they
     can."""
     label = ROLLOUT_HASH if controller.kind == "Rollout" else HASH
     if any(label not in p.labels for p in moving):
@@ -215,7 +216,7 @@ def _detach_blocker(
     for pdb in constraints.budgets.selecting(moving):
         if pdb.max_allowed == 0 and not pdb.surplus_helps:
             return f"PodDisruptionBudget {pdb.budget} allows no disruption even with extra pods"
-    return ""
+    return None
 
 
 def max_unavailable_pods(controller: Controller) -> int:

@@ -171,12 +171,12 @@ class _Simulator:
         self.used[cap] -= 1
         self._wake(cap)
 
-    def _exhausted_limit(self, s: _BatchState) -> str:
+    def _exhausted_limit(self, s: _BatchState) -> str | None:
         for p in s.job.dependencies:
             if self.used[p] >= self.limit[p]:
                 return p
         pull = f"pull {s.job.registry}"
-        return pull if s.pulls and self.used[pull] >= self.limit[pull] else ""
+        return pull if s.pulls and self.used[pull] >= self.limit[pull] else None
 
     def _start_all(self) -> None:
         while self.queue and self.in_flight < self.cap:

@@ -6,8 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterable
 from typing import Protocol, TypeVar
 
-from pawl.core.drain.inventory import dependency_graph as graph_rules
-from pawl.core.drain.inventory import pdb_analysis as budget_rules
+from pawl.core.drain.inventory import dependency_graph, pdb_analysis
 from pawl.core.drain.inventory.classify import category_of
 from pawl.core.drain.inventory.constraints import MoveConstraints
 from pawl.core.drain.inventory.facts import Pod, Workloads
@@ -29,7 +28,7 @@ class MoveScope:
     def __init__(self, facts: Workloads, scenario: Scenario) -> None:
         self.facts, self.scenario = facts, scenario
         self.controllers = {c.key: c for c in facts.controllers}
-        self.graph = graph_rules.build_graph(facts)
+        self.graph = dependency_graph.build_graph(facts)
         self.dependencies = self.graph.dependencies()
         services_of: dict[str, list[str]] = defaultdict(list)
         for service, workloads in self.graph.backends.items():
@@ -82,7 +81,7 @@ class MoveScope:
         """
         f = self.facts
         return MoveConstraints(
-            budgets=budget_rules.analyze_pdbs(f.budgets, f.pods, self.controllers),
+            budgets=pdb_analysis.analyze_pdbs(f.budgets, f.pods, self.controllers),
             budget_objects={b.key: b for b in f.budgets},
             claims={c.key: c for c in f.claims},
             volumes={v.name: v for v in f.volumes},

@@ -56,9 +56,9 @@ class Throttle:
         workload: str,
         max_concurrent: int,
         slots: Mapping[str, int],
-        dependency_problem: str = "",
-    ) -> str:
-        """Return why no pod of the workload may start now, or "" if one may.
+        dependency_problem: str | None = None,
+    ) -> str | None:
+        """Return why no pod of the workload may start now, or None if one may.
 
         Args:
             workload: The workload's key.
@@ -80,7 +80,7 @@ class Throttle:
         return (
             f"the limit on concurrent {exhausted} is reached ({used[exhausted]})"
             if exhausted
-            else ""
+            else None
         )
 
     def begin(self, key: str, start: PodStart) -> None:

@@ -68,11 +68,11 @@ class CapacityTracker:
                 return False
         return True
 
-    def shortage(self, leaving: set[str]) -> str:
+    def shortage(self, leaving: set[str]) -> str | None:
         """Describe the resource that the schedulable nodes lack for the pods on the `leaving`
         nodes.
 
-        Return "" if there is enough capacity, or if a node does not report its allocatable
+        Return None if there is enough capacity, or if a node does not report its allocatable
         resources.
         """
         leaving = leaving & self._nodes.keys()
@@ -80,7 +80,7 @@ class CapacityTracker:
             n for n in self._nodes.values() if _is_schedulable(n) and n.name not in leaving
         ]
         if not leaving or not all(n.pods for n in remaining):
-            return ""
+            return None
         required: Resources = Counter()
         for name in leaving:
             required.update(self._requests_to_move[name])
@@ -98,7 +98,7 @@ class CapacityTracker:
                     f"{formatted(free)} free in total, but the pods that still have to leave "
                     f"{', '.join(sorted(leaving))} request {formatted(required[resource])}."
                 )
-        return ""
+        return None
 
     def _add_pod(self, pod: Pod) -> None:
         self._pods[pod.uid] = pod

@@ -88,10 +88,10 @@ class DrainInvariants:
         """Stop checking the Ready pods of a workload whose surge has finished."""
         self._surging.pop((namespace, owner), None)
 
-    def move_blocker(self) -> str:
-        """Return a message if a node is unexpectedly NotReady, or "" if pods may move."""
+    def move_blocker(self) -> str | None:
+        """Return a message if a node is unexpectedly NotReady, or None if pods may move."""
         lost = sorted(self._not_ready_since.keys() - self._busy_nodes())
-        return f"node {', '.join(lost)} is not Ready" if lost else ""
+        return f"node {', '.join(lost)} is not Ready" if lost else None
 
     def apply(self, change: WatchEvent) -> None:
         """Check the invariants against one watch event."""

@@ -89,11 +89,11 @@ class WatchCache:
         await self._first_event.wait()
 
     @property
-    def incomplete_reason(self) -> str:
-        """Why the cache may be out of date, or "" if all watches are working."""
+    def incomplete_reason(self) -> str | None:
+        """Why the cache may be out of date, or None if all watches are working."""
         if len(self._listed) < len(_KEYS):
             return "the watches have not started"
-        return next(iter(self._watch_errors.values()), "")
+        return next(iter(self._watch_errors.values()), None)
 
     @contextmanager
     def subscribe(self, matches: EventFilter) -> Iterator[Subscription]:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Literal
 
-from pawl.core.model.facts import flags as flag_rules
+from pawl.core.model.facts import flags as flag_facts
 from pawl.core.model.facts.cluster import Fact, Unread
 
 SELinux = Literal["", "disabled", "permissive", "enforcing"]
@@ -27,7 +27,7 @@ class FlagUse(Fact, frozen=True, kw_only=True):
     @property
     def name(self) -> str:
         """The flag name without dashes: "feature-gates" for "--feature-gates=A=true"."""
-        return flag_rules.name_of(self.flag).lstrip("-").replace("_", "-")
+        return flag_facts.name_of(self.flag).lstrip("-").replace("_", "-")
 
     @property
     def value(self) -> str:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
-from pawl.core.model.facts import flags as flag_rules
+from pawl.core.model.facts import flags as flag_facts
 from pawl.core.model.settings.layout import COMPONENTS
 from pawl.core.preflight.host_config.facts import FlagUse, Variable
 
@@ -70,7 +70,7 @@ class Unit:
                 self._assigned.get(variable[1], ([], path)) if variable else ([(word, line)], path)
             )
             length += sum(len(w) + 1 for w, _ in words)
-            if length > flag_rules.MAX_COMMAND_LENGTH:
+            if length > flag_facts.MAX_COMMAND_LENGTH:
                 raise ValueError(
                     f"the command line of {self.component} is too long "
                     f"(at least {length:,} characters)"
@@ -109,7 +109,7 @@ def flags_of(component: str, words: Sequence[tuple[Token, str]]) -> tuple[FlagUs
     for (word, line), path in words[names[0] + 1 :] if names else words:
         if word == "--":
             break
-        for flag in flag_rules.normalize([word]):
+        for flag in flag_facts.normalize([word]):
             if flag.startswith("--"):
                 out.append(FlagUse(component=component, flag=flag, path=path, line=line))
             elif out and "=" not in out[-1].flag:
@@ -171,7 +171,7 @@ def _lines(text: str) -> Iterator[tuple[int, str, bool]]:
 
 def _words(text: str) -> list[str]:
     try:
-        return flag_rules.split(text)
+        return flag_facts.split(text)
     except ValueError:  # a quote that closes on a later line
         return text.replace('"', " ").replace("'", " ").split()
 

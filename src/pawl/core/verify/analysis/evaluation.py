@@ -88,8 +88,8 @@ def _decide(comparison: MetricComparison, scored: Sequence[AdjustedTest]) -> Met
     return _build_result(comparison, "pass", message, overall)
 
 
-def _preexisting_reason(comparison: MetricComparison, test: HypothesisResult) -> str:
-    """Return a message if the same nodes differed as much before the upgrade, otherwise "".
+def _preexisting_reason(comparison: MetricComparison, test: HypothesisResult) -> str | None:
+    """Return a message if the same nodes differed as much before the upgrade, otherwise None.
 
     For example, a slow disk is not caused by the new kubelet. The earlier difference is measured
     against the control at that time, so a period of higher load cannot hide a regression.
@@ -100,13 +100,13 @@ def _preexisting_reason(comparison: MetricComparison, test: HypothesisResult) ->
     past = [v for b in comparison.before if b.subject in affected for v in b.values]
     control_past = [v for b in comparison.before if b.subject in others for v in b.values]
     if min(len(past), len(control_past)) < MIN_SAMPLES or gate.kind == "trend":
-        return ""
+        return None
     before, base = aggregate(gate, past), aggregate(gate, control_past)
     if not exceeds_thresholds(gate, before - base, base, up):
-        return ""
+        return None
     expected = before / base * test.base if base > 0 else before
     if exceeds_thresholds(gate, test.level - expected, expected, up):
-        return ""
+        return None
     return (
         f"{check_label(comparison)} is {format_value(test.level, gate.unit)} vs. "
         f"{format_value(test.base, gate.unit)}, "

@@ -64,8 +64,8 @@ def _longest_violation(gate: MetricCheck, line: Line) -> int:
     return longest
 
 
-def _preexisting_reason(gate: MetricCheck, line: Line, comparison: MetricComparison) -> str:
-    """Return why a limit violation is not attributed to the upgrade, or "" if it is."""
+def _preexisting_reason(gate: MetricCheck, line: Line, comparison: MetricComparison) -> str | None:
+    """Return why a limit violation is not attributed to the upgrade, or None if it is."""
     current = _median_violation(gate, line)
     before = [
         (b, "this also occurred before the upgrade")
@@ -84,7 +84,7 @@ def _preexisting_reason(gate: MetricCheck, line: Line, comparison: MetricCompari
         )
         if not worse:
             return message
-    return ""
+    return None
 
 
 def _median_violation(gate: MetricCheck, line: Line) -> float:

@@ -81,8 +81,10 @@ def digest(gates: Sequence[MetricCheck], rules: Sequence[Rule], more: object = N
     return hashlib.sha256(data).hexdigest()
 
 
-def backtest_blocker(history: BacktestResult | None, gates: str, allowed: float, now: float) -> str:
-    """Return why the metric checks may not pause a run yet, or "" if their backtest is valid.
+def backtest_blocker(
+    history: BacktestResult | None, gates: str, allowed: float, now: float
+) -> str | None:
+    """Return why the metric checks may not pause a run yet, or None if their backtest is valid.
 
     Args:
         gates: The digest of the current check configuration.
@@ -109,7 +111,7 @@ def backtest_blocker(history: BacktestResult | None, gates: str, allowed: float,
             f"windows ({history.rate:.1%}; the limit is {allowed:.1%}): relax "
             f"{', '.join(history.by_gate)} in metrics.gates, then backtest again."
         )
-    return ""
+    return None
 
 
 def windows(now: float, count: int, days: float) -> list[tuple[float, float]]:

@@ -55,11 +55,11 @@ async def evaluate_in_thread(comparisons: Sequence[MetricComparison]) -> tuple[M
 class MetricCheckSetup(msgspec.Struct, frozen=True, kw_only=True):
     """The metrics collector and evaluator that a run uses for its metric checks.
 
-    `advisory_reason` is the reason why failed checks cannot pause the run, or "" if they can.
+    `advisory_reason` is the reason why failed checks cannot pause the run, or None if they can.
     """
 
     collector: MetricsCollector
-    advisory_reason: str = ""
+    advisory_reason: str | None = None
     evaluator: Evaluator = evaluate_in_thread
 
 
@@ -110,7 +110,9 @@ class MetricCheckMonitor:
         """Poll the metric checks until canceled."""
         self._journal.append(
             HealthChecksStarted(
-                blocking=self.blocking, why=self._setup.advisory_reason, **self._journal.stamp()
+                blocking=self.blocking,
+                why=self._setup.advisory_reason or "",
+                **self._journal.stamp(),
             )
         )
         while True:
@@ -161,8 +163,8 @@ class MetricCheckMonitor:
         self._last_poll_started = started
         return evaluation
 
-    def soak_blocker(self, since: float) -> str:
-        """Return why a soak must be extended, or "" if it can end.
+    def soak_blocker(self, since: float) -> str | None:
+        """Return why a soak must be extended, or None if it can end.
 
         A soak can end once a poll that started after its scheduled end finds no problem.
 
@@ -171,10 +173,10 @@ class MetricCheckMonitor:
         """
         gates = self._journal.view().gates
         if not self.blocking or gates is None:
-            return ""
+            return None
         if self._last_poll_started < since:
             return "the metric checks have not been evaluated since the soak time elapsed."
-        return "" if gates.open else f"the metric checks are still inconclusive: {gates.why}"
+        return None if gates.open else f"the metric checks are still inconclusive: {gates.why}"
 
     async def _collect(self, scope: ComparisonScope) -> CollectedMetrics:
         try:

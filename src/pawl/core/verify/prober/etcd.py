@@ -269,7 +269,7 @@ async def collect_orphaned_writes(
                 held=(ranges := _sequence_ranges(numbers)),
             )
         )
-        await delete_keys(members, run, ranges)
+        await try_delete_keys(members, run, ranges)
 
 
 def _sequence_ranges(numbers: Iterable[tuple[int, int]]) -> tuple[tuple[int, int, int], ...]:
@@ -301,12 +301,12 @@ async def _read_range(gateway: Gateway, start: str, end: str) -> tuple[int, dict
         start = unb64(pairs[-1]["key"]) + "\0"
 
 
-async def delete_keys(
+async def try_delete_keys(
     members: Sequence[tuple[str, Gateway]],
     run: str,
     sequence_ranges: Iterable[tuple[int, int, int]],
-) -> str:
-    """Delete a prober's etcd keys. Return "" on success, or the error message.
+) -> str | None:
+    """Delete a prober's etcd keys. Return None on success, or the error message.
 
     `sequence_ranges` lists (writer, first, last) sequence ranges that cover most of the keys. They
     are deleted page by page, because a large delete blocks etcd. A final prefix delete removes the
@@ -318,14 +318,14 @@ async def delete_keys(
         for seq in range(first, last + 1, PAGE_SIZE)
     ]
     ranges.append((f"{PREFIX}{run}/", f"{PREFIX}{run}0"))
-    why = ""
+    why = None
     for _, gateway in members:
         try:
             while ranges:
                 body = {"key": b64(ranges[0][0]), "range_end": b64(ranges[0][1])}
                 await gateway.call("/v3/kv/deleterange", body, 30.0)
                 del ranges[0]
-            return ""
+            return None
         except (AttemptFailed, TimeoutError) as failure:
             why = str(failure) or "no response within 30 s"
     return why

@@ -244,8 +244,8 @@ def load(path: Path, endpoint: str) -> ApiAccess:
     )
 
 
-def _unsupported_reason(kube_context: Context, by_token: bool) -> str:
-    """Return why the prober cannot use a kubeconfig and how to fix it, or "" if it can."""
+def _unsupported_reason(kube_context: Context, by_token: bool) -> str | None:
+    """Return why the prober cannot use a kubeconfig and how to fix it, or None if it can."""
     user = kube_context.user
     if kube_context.cluster.proxy_url:
         return "the prober does not support `proxy-url`: use a kubeconfig without it"
@@ -256,7 +256,7 @@ def _unsupported_reason(kube_context: Context, by_token: bool) -> str:
         )
     try:
         if not by_token or kube_context.token():
-            return ""
+            return None
     except OSError as error:
         raise kubeconfig_error(kube_context.path, error) from error
     how = f"uses the exec plugin {user.exec.command}" if user.exec else "has no credentials"
@@ -278,13 +278,13 @@ def etcd_context(ca: Path, certificate: Path, key: Path) -> ssl.SSLContext:
     return context
 
 
-def expiry_problem(certificate: str) -> str:
-    """Return a message if the first certificate in a PEM bundle has expired, otherwise ""."""
+def expiry_problem(certificate: str) -> str | None:
+    """Return a message if the first certificate in a PEM bundle has expired, otherwise None."""
     from cryptography import x509  # slow to import, and only needed to connect
 
     end = x509.load_pem_x509_certificate(certificate.encode()).not_valid_after_utc
     if end > datetime.now(UTC):
-        return ""
+        return None
     return f"expired on {end:%Y-%m-%d}: renew it, or use another"
 
 

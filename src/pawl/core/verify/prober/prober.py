@@ -177,7 +177,7 @@ class Prober:
         await etcd.read_back(members, self._run, writers.acked, self._sink)
         await etcd.record_hashes([gateway for _, gateway in members], self._sink)
         ranges = [(writer, 0, len(acked)) for writer, acked in enumerate(writers.acked)]
-        if why := await etcd.delete_keys(members, self._run, ranges):
+        if why := await etcd.try_delete_keys(members, self._run, ranges):
             self._note("etcd", f"the keys under /pawl-probe/{self._run}/ were not removed: {why}")
         if self._running_here.is_set() and self._config.store:
             try:

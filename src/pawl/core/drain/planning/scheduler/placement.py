@@ -202,7 +202,7 @@ class SchedulerSimulation:
         i: int,
         volume_terms: Sequence[tuple[str, tuple[NodeTerm, ...]]],
         attach: Sequence[tuple[str, str]],
-    ) -> str:
+    ) -> str | None:
         s, node = profile.shape, self.nodes[i]
         if self._count[i] >= node.pods:
             return "have no free pod slots"
@@ -239,7 +239,8 @@ class SchedulerSimulation:
             reason = node_mismatch(self.nodes[i], pod.shape) or self._filter_reason(
                 profile, i, volume_terms, attach
             )
-            counts[reason] += 1
+            if reason:
+                counts[reason] += 1
         reason = "; ".join(
             f"{count} {self._detail(what, pod.shape)}"
             for what, count in sorted(counts.items(), key=lambda x: (-x[1], x[0]))

@@ -150,8 +150,8 @@ class Topology:
             if (value := s.values[i]) is not None:
                 s.tally.add(value, by)
 
-    def filter_reason(self, profile: PodProfile, i: int) -> str:
-        """Return why a pod with this profile cannot run on node `i`, or "" if it can."""
+    def filter_reason(self, profile: PodProfile, i: int) -> str | None:
+        """Return why a pod with this profile cannot run on node `i`, or None if it can."""
         for t in profile.anti_affinity:
             value = t.values[i]
             if value is not None and t.matching.get(value, 0) > 0:
@@ -175,7 +175,7 @@ class Topology:
             low = s.tally.minimum if len(s.tally.counts) >= s.spread.min_domains else 0
             if s.tally.counts.get(value, 0) + itself - low > s.spread.max_skew:
                 return f"would violate its topology spread constraint on {s.spread.key}"
-        return ""
+        return None
 
     def _values(self, key: str) -> list[str | None]:
         return [
