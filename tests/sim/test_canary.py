@@ -1,6 +1,6 @@
 """Minor upgrades without emulation: the canary API server, its soak and its rollback paths.
 
-test_ways_back.py takes every rollback path after each completed step.
+test_rollback_after_each_step.py takes every rollback path after each completed step.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Tests of rollback plans for runs that were killed during a step.
 
-test_ways_back.py covers rollbacks after each completed step.
+test_rollback_after_each_step.py covers rollbacks after each completed step.
 """
 
 from __future__ import annotations

@@ -32,8 +32,8 @@ root."""
 
 SYSTEMCTL = """\
 #!/bin/sh
-# A systemd as far as pawl asks it: the files beside this one are what it says. It is an old one, as
-# in RHEL 7, which knows fewer options than newer ones do.
+# A fake systemctl that reads its responses from files in the same directory. It imitates the
+# systemd of RHEL 7, which supports fewer options than newer versions.
 here=${0%/*}
 system=$(cat "$here/system" 2>/dev/null || echo running)
 [ "$system" != silent ] || { echo "Failed to connect to bus" >&2; exit 1; }
