@@ -19,10 +19,10 @@ setup:
 	tools/setup
 
 demo:
-	tools/setup demo python -m pawl demo $(if $(FROM),--from $(FROM)) $(if $(TO),--to $(TO))
+	tools/lab demo $(if $(FROM),--from $(FROM)) $(if $(TO),--to $(TO))
 
 demo-gitops:
-	tools/setup run sh -ec 'PYTHONPATH=src:bench exec python tools/demo-gitops'
+	tools/setup run sh -ec 'PYTHONPATH=$$PYTHONPATH:bench exec python tools/demo-gitops'
 
 test:
 	tools/setup test tools/check test

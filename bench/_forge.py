@@ -27,9 +27,10 @@ TERRAFORM = os.environ.get("PAWL_TEST_TERRAFORM") or (
 )
 PROGRAMS = {
     "terraform": f'exec {TERRAFORM} "$@"',
-    "pawl": f'PYTHONPATH={ROOT}/src exec {sys.executable} -m pawl "$@"',
+    "pawl": f'PYTHONPATH={ROOT}/src:{ROOT} exec {sys.executable} -m pawl "$@"',
+    "pawl-lab": f'PYTHONPATH={ROOT}/src:{ROOT} exec {sys.executable} -m lab "$@"',
 }
-"""The commands on a developer's PATH: the Terraform core and this checkout's pawl."""
+"""The commands on a developer's PATH: the Terraform core, and this checkout's pawl and lab."""
 VERSIONS = "versions.auto.tfvars.json"
 
 

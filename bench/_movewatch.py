@@ -20,10 +20,10 @@ import httpx2
 from _movement import Movement, Pod
 from _traffic import Lane, Redis, http, websocket
 
-from pawl.lab import workloads
-from pawl.lab.cluster import Lab
-from pawl.lab.probe import READY_TIMEOUT, NotReady, wait
-from pawl.lab.roles.load_balancer import NODE_PORTS
+from lab import workloads
+from lab.cluster import Lab
+from lab.probe import READY_TIMEOUT, NotReady, wait
+from lab.roles.load_balancer import NODE_PORTS
 
 NAMESPACE = workloads.NAMESPACE
 SOLO, ECHO, REDIS = 30090, 30091, 30092

@@ -19,10 +19,11 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from lab.labs import LAB_COMMAND
+from lab.versions import FETCH
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.verify.prober import kubeconfig
-from pawl.lab.versions import FETCH
 
 Command = Callable[[HostConfig, str], list[str]]
 POLL = 0.02
@@ -155,13 +156,13 @@ class Needs:
             quiet: Any = {"check": True, "text": True, "capture_output": True}
 
             def add() -> None:
-                run((*pawl, "lab", "machine", "add", name, *image, *lab), check=True)
+                run((*LAB_COMMAND, "machine", "add", name, *image, *lab), check=True)
                 wait = ("wait", "--for=condition=Ready", f"node/{name}", "--timeout=5s")
                 while run((*kubectl, *wait), capture_output=True).returncode:
                     time.sleep(0.1)
                 # Services are reachable once kube-proxy has found its node.
                 asked = ("--", "ss", "-Hltn", "sport", "=", ":10256")
-                while not run((*pawl, "lab", "ssh", *lab, name, *asked), **quiet).stdout.strip():
+                while not run((*LAB_COMMAND, "ssh", *lab, name, *asked), **quiet).stdout.strip():
                     time.sleep(0.1)
 
             def retire() -> None:
@@ -179,7 +180,7 @@ class Needs:
                             (*kubectl, "rollout", "status", *each.split(), "--timeout=60s"), **quiet
                         )
                 run((*kubectl, "delete", "node", old), **quiet)
-                run((*pawl, "lab", "machine", "remove", old, *lab), check=True)
+                run((*LAB_COMMAND, "machine", "remove", old, *lab), check=True)
 
             return timed(add), timed(retire)
 

@@ -39,6 +39,8 @@ from _forge import Forge
 from _kills import repeated_work, run_with_kills
 from roll import PAWL, call, figures
 
+from lab.labs import LAB_COMMAND
+from lab.machines import cgroups
 from pawl.core.adapters.config import load_config
 from pawl.core.adapters.store import SqliteJournal
 from pawl.core.engine.run_journal import read_run_state
@@ -46,7 +48,6 @@ from pawl.core.model.events import AnyEvent
 from pawl.core.report import evidence
 from pawl.core.report.measured import measure
 from pawl.core.verify.prober import process
-from pawl.lab.machines import cgroups
 
 RELEASES = ("3.5.33", "3.6.14", "3.7.0")
 MEMBERS = 3
@@ -85,8 +86,8 @@ class Bench:
         own.write_text(MAKES.format(pawl=f"{own}-itself", made=self.made))
         own.chmod(0o755)
         size = ("--control-planes", "2", "--workers", "0", "--etcd", RELEASES[0])
-        call(*PAWL, "lab", "up", "--name", lab, *size, quiet=True)
-        self.config = Path(call(*PAWL, "lab", "config", "--name", lab).strip())
+        call(*LAB_COMMAND, "up", "--name", lab, *size, quiet=True)
+        self.config = Path(call(*LAB_COMMAND, "config", "--name", lab).strip())
         self.forge.declare("dev", self.config, RELEASES[0])
         self.applied()  # Terraform adopts the existing machines
 
@@ -130,7 +131,7 @@ class Bench:
 
     def machines(self) -> set[str]:
         """Return the identities of the current machines. A replaced machine has a new identity."""
-        told = call(*PAWL, "lab", "status", "--name", self.lab, "-o", "json")
+        told = call(*LAB_COMMAND, "status", "--name", self.lab, "-o", "json")
         return {machine["identity"] for machine in json.loads(told)}
 
     def terraform(self) -> None:
@@ -193,7 +194,7 @@ def raised(lab: str) -> Iterator[Bench]:
     try:
         yield Bench(lab, place)
     finally:
-        call(*PAWL, "lab", "down", "--name", lab, quiet=True)
+        call(*LAB_COMMAND, "down", "--name", lab, quiet=True)
     shutil.rmtree(place)
 
 

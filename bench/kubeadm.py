@@ -42,6 +42,8 @@ import msgspec
 from _kills import repeated_work, run_with_kills
 from roll import PAWL, call, cell, ssh_of
 
+from lab.labs import LAB_COMMAND
+from lab.versions import intermediate_releases
 from pawl.core.adapters.config import load_config
 from pawl.core.adapters.store import SqliteJournal
 from pawl.core.model.events import AnyEvent, EffectIntended
@@ -50,7 +52,6 @@ from pawl.core.model.settings.layout import STATIC_PODS
 from pawl.core.report.evidence import Request, write_gaps
 from pawl.core.report.report import Report
 from pawl.core.verify.prober import process
-from pawl.lab.versions import intermediate_releases
 
 BOOK = Path(__file__).with_name("_by_the_book.py")
 WAYS = ("pawl", "book", "killed")
@@ -227,8 +228,8 @@ def roll(given: argparse.Namespace, way: str) -> dict[str, Any]:
     words.append("--etcd=3.6.8")
     load = os.getloadavg()[0]
     try:
-        call(*PAWL, "lab", "up", "--name", given.lab, "--layout", "kubeadm", *words, quiet=True)
-        path = Path(call(*PAWL, "lab", "config", "--name", given.lab).strip())
+        call(*LAB_COMMAND, "up", "--name", given.lab, "--layout", "kubeadm", *words, quiet=True)
+        path = Path(call(*LAB_COMMAND, "config", "--name", given.lab).strip())
         time.sleep(given.settle)
         again = partial(pawl_killed, kills=given.kills, seed=given.seed, seconds=given.seconds)
         ways: dict[str, Callable[[Path], Report]] = {"pawl": pawl, "book": book, "killed": again}
@@ -236,7 +237,7 @@ def roll(given: argparse.Namespace, way: str) -> dict[str, Any]:
         measured = {**figures(path, told), "load of the machine before": round(load, 1)}
         return {"way": way, **size, "figures": measured}
     finally:
-        call(*PAWL, "lab", "down", "--name", given.lab, quiet=True)
+        call(*LAB_COMMAND, "down", "--name", given.lab, quiet=True)
 
 
 def tables(results: list[dict[str, Any]]) -> str:

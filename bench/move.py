@@ -36,13 +36,13 @@ from typing import Any
 import httpx2
 from _movewatch import NAMESPACE, Api, Measurement, fixtures
 
+from lab.cluster import Lab
+from lab.labs import open_lab
+from lab.probe import NotReady, wait
+from lab.roles.load_balancer import NODE_PORTS
+from lab.spec import LabSpec
+from lab.versions import FETCH, resolve
 from pawl.core.model.settings.pace import Pace
-from pawl.lab.cluster import Lab
-from pawl.lab.labs import open_lab
-from pawl.lab.probe import NotReady, wait
-from pawl.lab.roles.load_balancer import NODE_PORTS
-from pawl.lab.spec import LabSpec
-from pawl.lab.versions import FETCH, resolve
 
 PAWL = (sys.executable, "-m", "pawl")
 OLD, NEW, ETCD = resolve("kubernetes", "1.36"), resolve("kubernetes", "1.37"), "3.6"

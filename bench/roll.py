@@ -36,13 +36,14 @@ from typing import Any
 
 import _needs
 
+from lab.labs import LAB_COMMAND
+from lab.versions import FETCH, intermediate_releases
 from pawl.core.adapters.config import load_config
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.report import evidence
 from pawl.core.report.measured import ProbeResults, measure
 from pawl.core.verify.prober import process
-from pawl.lab.versions import FETCH, intermediate_releases
 
 PAWL = (sys.executable, "-m", "pawl")
 CONTROL_PLANE = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
@@ -146,7 +147,7 @@ class Plain:
         new = f"{host.name}-new"
         lab = ("--name", self.lab)
         image = ("--role", "worker", "--kubernetes", self.kubernetes)
-        call(*PAWL, "lab", "machine", "add", new, *image, *lab, quiet=True)
+        call(*LAB_COMMAND, "machine", "add", new, *image, *lab, quiet=True)
         while subprocess.run(
             [
                 str(self.cache / "kubectl"),
@@ -159,7 +160,7 @@ class Plain:
         flags = ("--ignore-daemonsets", "--delete-emptydir-data", "--timeout=300s")
         self.kubectl("drain", host.node_name, *flags)
         self.kubectl("delete", "node", host.node_name)
-        call(*PAWL, "lab", "machine", "remove", host.name, *lab, quiet=True)
+        call(*LAB_COMMAND, "machine", "remove", host.name, *lab, quiet=True)
 
 
 # -- a roll ------------------------------------------------------------------------------------
@@ -191,12 +192,12 @@ def roll(given: argparse.Namespace, way: str, last: bool, cache: Path) -> dict[s
     """Upgrade a new lab and return its metrics. The lab is always destroyed afterward."""
     lab = given.lab
     call(
-        *(*PAWL, "lab", "up", "--name", lab),
+        *(*LAB_COMMAND, "up", "--name", lab),
         *("--kubernetes", given.from_kubernetes, "--etcd", given.from_etcd),
         quiet=True,
     )
     try:
-        path = Path(call(*PAWL, "lab", "config", "--name", lab).strip())
+        path = Path(call(*LAB_COMMAND, "config", "--name", lab).strip())
         config = load_config(path)
         handle = process.start(config, process.directory(Path(config.state)))
         try:
@@ -233,7 +234,7 @@ def roll(given: argparse.Namespace, way: str, last: bool, cache: Path) -> dict[s
                 process.stop(handle)
         return result
     finally:
-        call(*PAWL, "lab", "down", "--name", lab, quiet=True)
+        call(*LAB_COMMAND, "down", "--name", lab, quiet=True)
 
 
 def ssh_of(config: Config) -> Callable[[HostConfig, str], list[str]]:

@@ -31,6 +31,7 @@ import anyio
 from kubeadm import approved, reported
 from roll import PAWL, call
 
+from lab.labs import LAB_COMMAND
 from pawl import open_session, status
 from pawl.app.rollback import RollbackSelection, find_rollback
 from pawl.core.model.actions import UpgradeAddOns
@@ -214,9 +215,9 @@ def main() -> int:
         if path is None:
             lab = ("--name", given.lab)
             size = (f"--control-planes={given.control_planes}", f"--workers={given.workers}")
-            stack.callback(call, *PAWL, "lab", "down", *lab, quiet=True)
-            call(*PAWL, "lab", "up", *lab, "--layout=kubeadm", "--etcd=3.6.8", *size, quiet=True)
-            path = Path(call(*PAWL, "lab", "config", *lab).strip())
+            stack.callback(call, *LAB_COMMAND, "down", *lab, quiet=True)
+            call(*LAB_COMMAND, "up", *lab, "--layout=kubeadm", "--etcd=3.6.8", *size, quiet=True)
+            path = Path(call(*LAB_COMMAND, "config", *lab).strip())
         return 0 if there_and_back(path, given.after) else 1
 
 

@@ -50,8 +50,6 @@ described with each command below.
 | `PAWL_GO_CACHE` | default of `artifacts.go_cache` |
 | `PAWL_KUBERNETES_RELEASES` | a mirror with the layout of `https://dl.k8s.io`; HTTPS only |
 | `PAWL_ETCD_RELEASES` | a mirror with the layout of etcd's release pages; HTTPS only |
-| `PAWL_LAB_ROOT` | directory for lab clusters; default `/var/lib/pawl/labs` |
-| `PAWL_LAB_ARTIFACTS` | a directory of binaries that labs search first |
 
 ## Shell completion
 
@@ -96,7 +94,6 @@ PAGES = {
     "artifact": "artifacts.md",
     "data": "release-data.md",
     "completion": "#shell-completion",
-    "lab": "lab.md",
     "demo": "demo.md",
 }
 """The documentation page that explains each command."""

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from pawl.lab.archive import runtime_files
+from lab.archive import runtime_files
 from support.binaries import binaries
 from support.versions import OLD
 

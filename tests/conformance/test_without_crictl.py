@@ -16,10 +16,10 @@ from pathlib import Path
 
 import pytest
 
+from lab.archive import layer
 from pawl.core.adapters.artifacts.catalog import Platform
 from pawl.core.adapters.hosts.runtimes import images, pods, static_pods
 from pawl.core.planning.rollback.pods import LIST
-from pawl.lab.archive import layer
 
 pytestmark = pytest.mark.skipif(
     os.geteuid() != 0 or not shutil.which("containerd") or bool(shutil.which("crictl")),

@@ -20,7 +20,7 @@ import pytest
 from _forge import Forge
 from moto.ec2.models.instances import InstanceBackend
 
-from pawl.lab.cluster import Lab
+from lab.cluster import Lab
 from support.lab.fault_injection import OLD, Cluster
 from support.lab.gitops import assert_merge_replaces_each_member, back_to_old
 from support.moto_server import REGION, moto

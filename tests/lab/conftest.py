@@ -15,12 +15,12 @@ from pathlib import Path
 
 import pytest
 
+from lab.cluster import Lab
+from lab.kubeadm.releases import by_kubeadm, default_etcd
+from lab.labs import open_lab
+from lab.machines import host
+from lab.store import default_root
 from pawl.core.model.errors import Refused
-from pawl.lab.cluster import Lab
-from pawl.lab.kubeadm.releases import by_kubeadm, default_etcd
-from pawl.lab.labs import open_lab
-from pawl.lab.machines import host
-from pawl.lab.store import default_root
 from support.lab import journal_checks
 from support.lab.fault_injection import Cluster
 from support.lab.machines import LabMaker, wanted

@@ -7,6 +7,7 @@ import time
 import anyio
 import pytest
 
+from lab.cluster import Lab
 from pawl.core.adapters.balancer import VirtualIpBalancer
 from pawl.core.adapters.config import load_config
 from pawl.core.adapters.hosts import Connections, Inventory, SshHosts
@@ -15,7 +16,6 @@ from pawl.core.model.facts.cluster import BalancerMember
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.load_balancer import LoadBalancerConfig
 from pawl.core.ports.hosts import OutOfServiceRecord
-from pawl.lab.cluster import Lab
 from support.lab.machines import ssh
 
 HOSTS = ("cp-1", "worker-1")

@@ -9,12 +9,12 @@ from collections.abc import Callable
 
 import pytest
 
+from lab import workloads
+from lab.chaos import Chaos
+from lab.cluster import Lab
+from lab.probe import Prober, wait
 from pawl.core.model.errors import PawlError, Refused
 from pawl.core.verify.analysis.pack import Check
-from pawl.lab import workloads
-from pawl.lab.chaos import Chaos
-from pawl.lab.cluster import Lab
-from pawl.lab.probe import Prober, wait
 
 
 def during(lab: Lab, observe: Callable[[], object], **check: object) -> tuple[object, str]:

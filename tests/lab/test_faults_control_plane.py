@@ -12,9 +12,9 @@ from typing import Any
 
 import pytest
 
-from pawl.lab import workloads
-from pawl.lab.cluster import Lab
-from pawl.lab.probe import Prober, wait
+from lab import workloads
+from lab.cluster import Lab
+from lab.probe import Prober, wait
 from support.lab.fault_injection import SHORT_RECOVERY_POLICY, Cluster, eventually
 from support.lab.journal_checks import may_fail
 from support.lab.pawl_process import RECOVERY_TIMEOUT_SECONDS, PawlRun

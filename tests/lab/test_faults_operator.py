@@ -19,8 +19,8 @@ from pathlib import Path
 import pytest
 import yaml
 
+from lab.versions import FETCH
 from pawl.cli.exit_codes import BUSY
-from pawl.lab.versions import FETCH
 from support.lab.fault_injection import (
     NEW,
     OLD,

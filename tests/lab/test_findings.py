@@ -16,8 +16,8 @@ import httpx2
 import pytest
 import yaml
 
+from lab.cluster import Lab
 from pawl.cli.commands.plan import UNAVAILABLE_DATA_CODES
-from pawl.lab.cluster import Lab
 from support.lab.machines import LabMaker
 from support.lab.pawl_process import RECOVERY_TIMEOUT_SECONDS, Pawl
 

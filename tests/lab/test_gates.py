@@ -20,10 +20,10 @@ import httpx2
 import pytest
 import yaml
 
+from lab import workloads
+from lab.cluster import Lab
+from lab.probe import Prober, wait
 from pawl.core.verify.analysis.catalog import CATALOG
-from pawl.lab import workloads
-from pawl.lab.cluster import Lab
-from pawl.lab.probe import Prober, wait
 from support.lab.machines import wanted
 from support.lab.pawl_process import Event, Pawl, PawlRun
 from support.paths import FIXTURES

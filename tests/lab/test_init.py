@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from pawl.lab.cluster import Lab
+from lab.cluster import Lab
 from support.lab.discovery import found, pawl
 
 

@@ -185,7 +185,7 @@ def pawl(cluster: Rig, *argv: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
         [sys.executable, "-m", "pawl", *argv],
         capture_output=True, text=True, check=False, cwd=cluster.directory, timeout=600,
-        env={**os.environ, "PYTHONPATH": str(ROOT / "src")},
+        env={**os.environ, "PYTHONPATH": f"{ROOT}/src:{ROOT}"},
     )  # fmt: skip
 
 
@@ -314,7 +314,7 @@ def test_watch_service_serves_metrics_and_stops_on_sigterm(
     log = (cluster.directory / "watch.log").open("w+")
     process = subprocess.Popen(
         [sys.executable, "-m", "pawl", "watch", "--config", str(config)],
-        stderr=log, cwd=cluster.directory, env={**os.environ, "PYTHONPATH": str(ROOT / "src")},
+        stderr=log, cwd=cluster.directory, env={**os.environ, "PYTHONPATH": f"{ROOT}/src:{ROOT}"},
     )  # fmt: skip
     try:
         end = time.monotonic() + STARTUP_TIMEOUT_SECONDS

@@ -17,9 +17,9 @@ import httpx2
 import pytest
 import yaml
 
+from lab.cluster import Lab
 from pawl.core.release_data.rows import minor_sort_key
 from pawl.core.release_data.store import default_release_data
-from pawl.lab.cluster import Lab
 from support.lab.machines import LabMaker
 from support.lab.pawl_process import RECOVERY_TIMEOUT_SECONDS
 

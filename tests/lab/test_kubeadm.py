@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 import yaml
 
-from pawl.lab.cluster import Lab
-from pawl.lab.kubeadm.mirror import default_tags
+from lab.cluster import Lab
+from lab.kubeadm.mirror import default_tags
 from support.binaries import binaries
 from support.failed_requests import failed_requests
 from support.lab.fault_injection import Cluster

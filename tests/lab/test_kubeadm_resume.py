@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from pawl.lab.cluster import Lab
+from lab.cluster import Lab
 from support.lab.fault_injection import Cluster
 from support.lab.kubeadm import PROBES, assert_killed_upgrade_resumes, images
 from support.versions import NEW, OLD

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import msgspec
 
+from lab.cluster import Lab
+from lab.kubeadm.kubespray import PROGRAMS
 from pawl.core.model.settings.layout import LayoutConfig
-from pawl.lab.cluster import Lab
-from pawl.lab.kubeadm.kubespray import PROGRAMS
 from support.lab.discovery import found
 from support.lab.fault_injection import Cluster
 from support.lab.machines import ssh

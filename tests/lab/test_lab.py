@@ -12,11 +12,11 @@ from pathlib import Path
 import httpx2
 import pytest
 
+from lab.cluster import Lab
+from lab.machines import cgroups, network
+from lab.probe import NotReady, Prober, wait
+from lab.roles.load_balancer import NODE_PORTS
 from pawl.core.model.errors import Refused
-from pawl.lab.cluster import Lab
-from pawl.lab.machines import cgroups, network
-from pawl.lab.probe import NotReady, Prober, wait
-from pawl.lab.roles.load_balancer import NODE_PORTS
 from support.lab.machines import LabMaker, all_serve, ssh
 
 ETCDCTL = (
@@ -156,7 +156,7 @@ def test_unknown_machine_name_is_rejected(small_lab: Lab) -> None:
 
 def test_interrupted_up_is_repaired_and_down_leaves_nothing(lab_maker: LabMaker) -> None:
     lab = lab_maker("cut", start=False)
-    command = [sys.executable, "-m", "pawl", "lab", "up", "--name", lab.name, "--workers", "0"]
+    command = [sys.executable, "-m", "lab", "up", "--name", lab.name, "--workers", "0"]
     command += ["--control-planes", "1", "--etcd-members", "1"]
     for moment in ("before the first machine", "while booting"):
         up = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)

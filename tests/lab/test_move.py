@@ -12,7 +12,7 @@ from collections.abc import Callable
 import pytest
 from move import Roll, figures, told
 
-from pawl.lab.cluster import Lab
+from lab.cluster import Lab
 
 ZERO = ("budget breaches", "moves onto an old node")
 

@@ -3,7 +3,7 @@
 Each recording contains something that looks like a failure. The metric checks must pass on it, and
 must still detect an injected failure.
 
-A recording (`pawl demo`, 1.36.0 to 1.37.0, scraped every 5 s) stores the points at which each
+A recording (`make demo`, 1.36.0 to 1.37.0, scraped every 5 s) stores the points at which each
 series started, changed or ended, in seconds from its start.
 """
 

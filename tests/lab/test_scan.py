@@ -47,7 +47,7 @@ def scan(cluster: Rig, *more: str, target: str = "1.37") -> tuple[int, dict[str,
         text=True,
         check=False,
         cwd=cluster.directory,
-        env={**os.environ, "PYTHONPATH": str(ROOT / "src")},
+        env={**os.environ, "PYTHONPATH": f"{ROOT}/src:{ROOT}"},
     )
     assert done.stdout, done.stderr
     report = json.loads(done.stdout)

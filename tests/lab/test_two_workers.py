@@ -11,13 +11,13 @@ from pathlib import Path
 import pytest
 import yaml
 
+from lab.cluster import Lab
 from pawl.app.factories.store import open_journal
 from pawl.core.adapters.config import load_config
 from pawl.core.model.events import AnyEvent, EffectDone, RunStarted
 from pawl.core.model.run_state import fold
 from pawl.core.ports.journal import Journal
 from pawl.core.verify.prober import process
-from pawl.lab.cluster import Lab
 from support.failed_requests import failed_requests
 from support.lab.fault_injection import NEW, Cluster, eventually
 from support.lab.pawl_process import COMMAND_TIMEOUT_SECONDS, Pawl

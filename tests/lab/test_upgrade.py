@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from pawl.lab.cluster import Lab
+from lab.cluster import Lab
 from support.lab.fault_injection import Cluster
 from support.lab.pawl_process import Event, PawlRun
 

@@ -14,10 +14,10 @@ from typing import Any, NamedTuple
 import pytest
 import yaml
 
+from lab.cluster import Lab
+from lab.kubeadm.releases import plan_options
+from lab.versions import resolve
 from pawl.core.model.version import Minor
-from pawl.lab.cluster import Lab
-from pawl.lab.kubeadm.releases import plan_options
-from pawl.lab.versions import resolve
 from support.lab.fault_injection import Cluster
 from support.lab.kubeadm import KUBECTL, PROBES, images, kubeadm_config
 from support.lab.pawl_process import PawlRun

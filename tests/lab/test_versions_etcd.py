@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from pawl.lab.cluster import Lab
-from pawl.lab.versions import ETCD
+from lab.cluster import Lab
+from lab.versions import ETCD
 from support.lab.fault_injection import Cluster, upgrade_order
 from support.lab.kubeadm import PROBES
 from support.lab.pawl_process import PawlRun

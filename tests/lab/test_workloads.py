@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from pawl.lab.cluster import Lab
-from pawl.lab.probe import NotReady, wait
+from lab.cluster import Lab
+from lab.probe import NotReady, wait
 from support.lab.pawl_process import RECOVERY_TIMEOUT_SECONDS, Pawl
 
 

@@ -24,7 +24,7 @@ ARGUMENTS = {
     "guard.sh": ("{tmp}/epoch", "1", "5", "", "claim"),
 }
 """The scripts that look for components, with the arguments that make them do so."""
-SCRIPTS = sorted(p for p in SOURCE.rglob("*.sh") if "lab" not in p.relative_to(SOURCE).parts)
+SCRIPTS = sorted(SOURCE.rglob("*.sh"))
 SYSTEMCTL = """\
 #!/bin/sh
 for unit; do :; done

@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 from support_matrix import Upgrade, simulated_upgrades
 
+from lab.kubeadm.kubespray import PROGRAMS
 from pawl.app.plan import Goal, plan
 from pawl.app.run import run
 from pawl.core.model.actions import Soak
@@ -16,7 +17,6 @@ from pawl.core.preflight import default_etcd, invariants
 from pawl.core.preflight.versions import running
 from pawl.core.release_data.rows import latest_patches_by_minor
 from pawl.core.release_data.store import default_release_data
-from pawl.lab.kubeadm.kubespray import PROGRAMS
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.virtual import run_virtual
 

@@ -35,7 +35,7 @@ def binaries(component: str, version: str, into: Path) -> Path:
 
     try:
         if not asyncio.run(held()):
-            pytest.skip(f"{component} {version} is not cached; see `tools/artefacts`")
+            pytest.skip(f"{component} {version} is not cached; see `tools/artifacts`")
         asyncio.run(fetch())
     except PawlError as error:
         pytest.skip(str(error))

@@ -181,7 +181,9 @@ def config(
         etcd=EtcdConfig(ca="ca.crt", cert="etcd.crt", key="etcd.key"),
         api=ApiConfig(endpoint="https://198.18.0.100:6443", kubeconfig="kubeconfig"),
         load_balancer=LoadBalancerConfig(host="lb") if state.balancer else None,
-        machines=MachinesConfig(provider="lab", lab="test") if provider else MachinesConfig(),
+        machines=MachinesConfig(provider="pawl.simulator.ports:SimMachines")
+        if provider
+        else MachinesConfig(),
         backup=BackupConfig(directory="backups"),
         policy=policy or PolicyConfig(),
     )

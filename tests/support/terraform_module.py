@@ -31,7 +31,7 @@ class Rig:
         self.place, self._more = place, more
         self.module = place / "module"
         self.config = TerraformConfig(
-            directory=str(self.module), command=command, environment=("PAWL", "PRETENDED")
+            directory=str(self.module), command=command, environment=("LAB_COMMAND", "PRETENDED")
         )
 
     @property
@@ -39,7 +39,7 @@ class Rig:
         lab = FIXTURES / "pretended_lab.sh"
         return {
             **os.environ,
-            "PAWL": str(lab),
+            "LAB_COMMAND": str(lab),
             "PRETENDED": str(self.place),
             "TMPDIR": str(self.place),
             "TF_CLI_ARGS_plan": "-destroy",  # pawl must not pass this to Terraform

@@ -66,7 +66,6 @@ def test_a_dash_is_standard_input_and_output(tmp_path: Path) -> None:
         (["verify", "--windows", "0", "--minutes", "-3"], "--minutes -3: must be greater than 0"),
         (["scan", "--to", "1.37", "--audit-days", "nan"], "--audit-days nan"),
         (["inventory", "--audit-days", "nan"], "--audit-days nan"),
-        (["lab", "load", "--rate", "900"], "from 1 to 200 requests per second"),
         (["watch-upgrade", "--after", "5"], "pass the command to run after `--`"),
         (["watch-upgrade", "--", "kubeadmm", "--yes", "-c", "x"], "'kubeadmm' was not found"),
     ],
@@ -290,7 +289,6 @@ def test_suggested_command_is_not_wrapped_on_a_narrow_terminal(
 TABLES = (
     ["artifact", "list"],
     ["knowledge", "releases"],
-    ["lab", "list"],
     ["versions", "--current", "1.36.0"],
 )
 
@@ -302,7 +300,6 @@ def test_yaml_and_json_output_are_equivalent(
     for name in (
         "PAWL_CACHE",
         "XDG_CACHE_HOME",
-        "PAWL_LAB_ROOT",
     ):  # isolate from local state, which can change between the two commands
         monkeypatch.setenv(name, str(tmp_path))
     (code, js, _), (same, ya, _) = (pawl(*argv, "-o", kind) for kind in ("json", "yaml"))
@@ -317,7 +314,7 @@ def test_every_table_command_supports_json_and_yaml() -> None:
         seen.add(name)
         if "table" in choices and name not in LIVE:
             assert {"json", "yaml"} <= set(choices), f"pawl {name} -o takes {choices}"
-    assert {"status", "runs", "workloads", "inventory", "probe status", "lab list"} <= seen
+    assert {"status", "runs", "workloads", "inventory", "probe status"} <= seen
 
 
 LIVE = {"run", "resume", "rollback", "gitops apply"}

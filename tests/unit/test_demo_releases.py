@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from lab.demo_releases import Choice, choose
 from pawl.core.model.errors import Refused
 from pawl.core.model.version import Version
-from pawl.lab.demo_releases import Choice, choose
 
 CONDA_FORGE = ("1.24.3", "1.25.3", "1.32.3", "1.33.2", "1.33.4", "1.34.1", "1.34.3")
 

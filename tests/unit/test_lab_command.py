@@ -1,4 +1,4 @@
-"""`pawl lab` without a running lab: errors for unknown names and warnings for ignored settings."""
+"""`tools/lab` without a running lab: errors for unknown names and warnings for ignored settings."""
 
 from __future__ import annotations
 
@@ -7,9 +7,8 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from pawl.cli.commands.lab import ignored_setting_warnings
-from pawl.cli.main import main
-from pawl.lab.spec import LabSpec
+from lab.cli import ignored_setting_warnings, main
+from lab.spec import LabSpec
 
 SMALL = LabSpec(
     name="small",
@@ -25,7 +24,7 @@ def nowhere(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setenv("PAWL_LAB_ROOT", str(tmp_path))
 
 
-def pawl(capsys: pytest.CaptureFixture[str], *argv: str) -> tuple[object, str, str]:
+def run_lab(capsys: pytest.CaptureFixture[str], *argv: str) -> tuple[object, str, str]:
     with pytest.raises(SystemExit) as exited:
         main(argv)
     captured = capsys.readouterr()
@@ -38,14 +37,14 @@ def pawl(capsys: pytest.CaptureFixture[str], *argv: str) -> tuple[object, str, s
 def test_machine_command_reports_an_unknown_lab(
     argv: list[str], capsys: pytest.CaptureFixture[str], tmp_path: Path
 ) -> None:
-    code, _, err = pawl(capsys, "lab", *argv, "--name", "typo")
+    code, _, err = run_lab(capsys, *argv, "--name", "typo")
     assert (code, "there is no lab 'typo'" in err) == (2, True)
     assert list(tmp_path.iterdir()) == []
 
 
 def test_empty_lab_list_prints_a_hint(capsys: pytest.CaptureFixture[str]) -> None:
-    assert pawl(capsys, "lab", "list") == (0, "", "no labs; `pawl lab up` creates one\n")
-    assert pawl(capsys, "lab", "list", "-o", "json")[1].strip() == "[]"
+    assert run_lab(capsys, "list") == (0, "", "no labs; `tools/lab up` creates one\n")
+    assert run_lab(capsys, "list", "-o", "json")[1].strip() == "[]"
 
 
 def test_existing_lab_warns_about_ignored_settings() -> None:
@@ -57,3 +56,17 @@ def test_existing_lab_warns_about_ignored_settings() -> None:
     newer = replace(SMALL, versions={"kubernetes": "1.37.0", "etcd": "3.5.33"})
     assert "kubernetes 1.36.0; ignoring 1.37.0" in ignored_setting_warnings(SMALL, newer)[0]
     assert ignored_setting_warnings(SMALL, SMALL) == []
+
+
+def test_load_rejects_excessive_rate(capsys: pytest.CaptureFixture[str]) -> None:
+    code, _, err = run_lab(capsys, "load", "--rate", "900")
+    assert code == 4
+    assert "from 1 to 200 requests per second" in " ".join(err.split())
+
+
+@pytest.mark.parametrize("command", ["up", "demo", "ssh"])
+def test_unknown_or_incomplete_option_is_a_usage_error(
+    command: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    code, _, err = run_lab(capsys, command, "--name")
+    assert (code, "--help" in err) == (4, True)

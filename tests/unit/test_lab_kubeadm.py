@@ -11,15 +11,15 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
+from lab import config
+from lab.kubeadm import mirror, registry
+from lab.kubeadm.releases import by_kubeadm, default_etcd, plan_options
+from lab.machines.cloudinit import Files, Seed, render
+from lab.pki import Pki
+from lab.spec import LabSpec
+from lab.store import LabDir
+from lab.workloads import is_rolled_out
 from pawl.core.model.errors import Refused
-from pawl.lab import config
-from pawl.lab.kubeadm import mirror, registry
-from pawl.lab.kubeadm.releases import by_kubeadm, default_etcd, plan_options
-from pawl.lab.machines.cloudinit import Files, Seed, render
-from pawl.lab.pki import Pki
-from pawl.lab.spec import LabSpec
-from pawl.lab.store import LabDir
-from pawl.lab.workloads import is_rolled_out
 
 PLAIN = LabSpec(
     name="k",

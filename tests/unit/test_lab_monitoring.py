@@ -6,6 +6,9 @@ import json
 import re
 from pathlib import Path
 
+from lab import config, monitoring
+from lab.spec import LabSpec
+from lab.store import LabDir
 from pawl.core.adapters.prometheus.rulefiles import load_rules
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.metrics import MetricsConfig
@@ -13,9 +16,6 @@ from pawl.core.preflight.checks import Facts
 from pawl.core.preflight.checks.nodes import soak_lengths
 from pawl.core.verify.analysis.catalog import CATALOG
 from pawl.core.verify.analysis.checks import first_sample_deadline
-from pawl.lab import config, monitoring
-from pawl.lab.spec import LabSpec
-from pawl.lab.store import LabDir
 from support.cluster_states import cluster
 
 VERSIONS = {"kubernetes": "1.36.0", "etcd": "3.5.33"}

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from lab.spec import MachineSpec
+from lab.store import LabDir, MachineDir
 from pawl.core.model.errors import Refused
-from pawl.lab.spec import MachineSpec
-from pawl.lab.store import LabDir, MachineDir
 
 
 class VanishingMachineDir(MachineDir):
@@ -35,7 +35,7 @@ def test_machine_removed_during_listing_is_skipped(tmp_path: Path) -> None:
 
 
 def test_only_a_directory_with_a_lab_record_is_removed(tmp_path: Path) -> None:
-    """Regression test: `pawl lab down --name data` removed any `data` directory in the lab root."""
+    """Regression test: `tools/lab down --name data` removed any `data` in the lab root."""
     for name in ("x", "data"):
         (tmp_path / name / "disks").mkdir(parents=True)
         (tmp_path / name / ".lock").touch()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pawl.lab.probe import NotReady, wait
+from lab.probe import NotReady, wait
 
 
 def test_failed_check_is_retried() -> None:

@@ -150,7 +150,7 @@ async def test_subprocesses_are_logged_with_status_and_duration(tmp_path: Path) 
         ("fleet run -vv -o json", "fleet run -o json", 2),
         ("lint --verbose -v a.yaml", "lint a.yaml", 2),
         ("watch-upgrade -v -- ansible-playbook -vv", "watch-upgrade -- ansible-playbook -vv", 1),
-        ("lab ssh cp-1 curl -v", "lab ssh cp-1 curl -v", 0),
+        ("watch-upgrade curl -v", "watch-upgrade curl -v", 0),
     ],
 )
 def test_verbosity_is_a_global_option(arguments: str, remaining: str, verbosity: int) -> None:

@@ -283,7 +283,7 @@ def test_no_experiments_outside_a_lab() -> None:
     packer = PackRunner(pack=Pack(pack="p", checks=(check,)), commands=never)
     (outcome,) = asyncio.run(packer.make("after"))
     assert outcome.verdict == "error"
-    assert "only allowed in a lab" in outcome.why
+    assert "need a machines.provider that can inject faults" in outcome.why
 
 
 def test_checks_of_during_are_repeated() -> None:

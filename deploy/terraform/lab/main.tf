@@ -1,4 +1,4 @@
-# etcd members of a pawl lab (`pawl lab up`) as machines of Terraform or OpenTofu: no provider to
+# etcd members of a pawl lab (`tools/lab up`) as machines of Terraform or OpenTofu: no provider to
 # install. A new version is one changed value. A plain apply then touches no machine, for what each is
 # made from is ignored; pawl makes each anew in its turn, and gives that one's version in `image`.
 variable "lab" {

@@ -39,15 +39,12 @@ COMMANDS: tuple[tuple[str, str, str, str], ...] = (
     ("Set up", "artifact", "artifact:app", "Fetch, list and prune verified binaries."),
     ("Set up", "data", "data:app", "Show or update the release data."),
     ("Set up", "completion", "completion:completion", "Print a shell completion script."),
-    ("Lab", "lab", "lab:app", "Create a real test cluster on this machine."),
-    ("Lab", "demo", "demo:demo", "Create a test cluster, upgrade it under load, show the report."),
 )
 
 GROUPS = {
     "Upgrade": "cli.commands",
     "Compatibility": "cli.check",
     "Set up": "cli.commands",
-    "Lab": "cli.commands",
 }
 """Maps each command group to the subpackage of `pawl` that defines its commands."""
 

@@ -98,7 +98,7 @@ def split_verbosity(args: list[str]) -> tuple[list[str], int]:
 
     Arguments that are passed to another program are left unchanged.
     """
-    boundaries = ("--",) if "--" in args else ("watch-upgrade", "ssh")
+    boundaries = ("--",) if "--" in args else ("watch-upgrade",)
     end = next((i for i, word in enumerate(args) if word in boundaries), len(args))
     counts = [1 if w == "--verbose" else len(w) - 1 if _VERBOSE.fullmatch(w) else 0 for w in args]
     remaining = [word for i, word in enumerate(args) if i >= end or not counts[i]]

@@ -242,7 +242,7 @@ class SimCluster:
             etcd=EtcdConfig(ca="ca", cert="cert", key="key"),
             api=ApiConfig(endpoint="https://198.18.4.1:6443", kubeconfig="kubeconfig"),
             load_balancer=LoadBalancerConfig(host=LOAD_BALANCER) if balanced else None,
-            machines=MachinesConfig(provider="lab", lab="sim"),
+            machines=MachinesConfig(provider="pawl.simulator.ports:SimMachines"),
             backup=BackupConfig(directory="backups"),
             policy=policy
             or PolicyConfig(

@@ -9,9 +9,9 @@ from typing import Any
 
 import yaml
 
+from lab.cluster import Lab
 from pawl.core.adapters.config import load_config
 from pawl.core.model.settings.config import Config
-from pawl.lab.cluster import Lab
 from support.lab.fault_injection import eventually
 
 

@@ -25,9 +25,9 @@ import httpx2
 import msgspec
 import yaml
 
+from lab.cluster import Lab
 from pawl import open_session
 from pawl.core.adapters.etcd import EtcdReader
-from pawl.lab.cluster import Lab
 from support.failed_requests import Outage, balancer_outages
 from support.lab.fake_artifacts import counterfeit
 from support.lab.pawl_process import RECOVERY_TIMEOUT_SECONDS, Event, Pawl, PawlRun

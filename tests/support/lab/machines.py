@@ -7,10 +7,10 @@ import subprocess
 import time
 from collections.abc import Callable
 
-from pawl.lab.cluster import Lab
-from pawl.lab.probe import READY_TIMEOUT, NotReady, wait
-from pawl.lab.spec import LabSpec
-from pawl.lab.versions import resolve
+from lab.cluster import Lab
+from lab.probe import READY_TIMEOUT, NotReady, wait
+from lab.spec import LabSpec
+from lab.versions import resolve
 
 LabMaker = Callable[..., Lab]
 

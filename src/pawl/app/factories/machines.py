@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from pawl.core.adapters.user_classes import load_class
 from pawl.core.ports.machines import Machines
 
 if TYPE_CHECKING:
@@ -12,24 +13,20 @@ if TYPE_CHECKING:
 
 
 def create_provider(session: HostSession) -> Machines | None:
-    """Return the configured machine provider, or None if `machines.create_provider` is "none"."""
+    """Return the configured machine provider, or None if `machines.provider` is "none"."""
     config = session.config
     match config.machines.provider:
         case "none":
             return None
-        case "lab":
-            from pawl.core.adapters.artifacts.factory import artifact_store
-            from pawl.core.adapters.files import cache_home
-            from pawl.lab.provider import LabMachines
-
-            resolver = artifact_store(config.artifacts).resolver  # never the lab's own packages
-            return LabMachines(config.machines.lab, resolver, cache=cache_home() / "lab")
         case "terraform":
             from pawl.infra.terraform_cli.terraform import TerraformMachines
 
             return TerraformMachines(session.terraform)
         case "aws":
             return _aws(session)
+        case name:
+            provider: Machines = load_class("machines.provider", name)(config)
+            return provider
 
 
 def _aws(session: HostSession) -> Machines:

@@ -6,13 +6,18 @@ from pathlib import Path
 
 from pawl.core.adapters.packs import commands
 from pawl.core.adapters.packs.load import load_pack
-from pawl.core.model.settings.machines import MachinesConfig
+from pawl.core.adapters.user_classes import load_class
+from pawl.core.model.settings.config import Config
+from pawl.core.model.settings.machines import PROVIDERS
 from pawl.core.verify.analysis.pack import Check, CommandResult
 from pawl.core.verify.checks.pack_runner import PackRunner
 
 
-def pack_runner(path: Path, machines: MachinesConfig) -> PackRunner:
-    """Load a verification pack and return its runner. Chaos experiments run only in a lab."""
+def pack_runner(path: Path, config: Config) -> PackRunner:
+    """Load a verification pack and return its runner.
+
+    Chaos experiments need a machine provider that has an `inject_fault` method.
+    """
     path = path.resolve()
     pack = load_pack(path)
 
@@ -20,9 +25,8 @@ def pack_runner(path: Path, machines: MachinesConfig) -> PackRunner:
         return await commands.run(check.command(), path.parent, check.env, check.timeout)
 
     experiments = None
-    if machines.provider == "lab":
-        from pawl.lab.chaos import Chaos
-        from pawl.lab.labs import open_lab
-
-        experiments = Chaos(open_lab(machines.lab))
+    if config.machines.provider not in PROVIDERS:
+        provider = load_class("machines.provider", config.machines.provider)
+        if hasattr(provider, "inject_fault"):
+            experiments = provider(config).inject_fault
     return PackRunner(pack=pack, commands=command, experiments=experiments)

@@ -103,4 +103,4 @@ class LocalSession:
     def load_pack_runner(self, path: Path) -> PackRunner:
         from pawl.app.factories.packs import pack_runner
 
-        return pack_runner(path, self.config.machines)
+        return pack_runner(path, self.config)

@@ -5,8 +5,8 @@
 function __fish_pawl_using_command
     set -l cmd (commandline -opc)
     set -l subcommands
-    set -l options_with_values '--accept --ack --acks --addons --after --at --audit --audit-days --audit-log --binary --branch --by --cluster --config --control-planes --corrections --cri-o --current --days --directory --epoch --etcd --etcd-from --etcd-members --etcd-to --exclude --expires --fail-on --flag --fleet --from --from-state --gate --go-cache --into --inventory --jump --key --known-hosts --kube-version --kubeconfig --kubernetes --layout --listen --load-balancer --manifests --max-gb --max-hours --min-age --min-patch-age --minutes --name --new --node --node-strategy --note --now --only --out --output --owners --phase --pool --processor --rate --reason --release --revision --role --scrape --seconds --sha256 --source --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --token --topology --waivers --why --windows --workers -c -f -k -o'
-    set -l all_commands 'abort add apply approve artifact changelog check completion config configurations coverage data demands demo disagreements down etcd fetch fields flags fleet gates gitops import in-tree init inventory knowledge kubeconfig lab lint list load machine pack pause plan plugins power-off power-on probe promote prune reboot reference releases removals remove replace report restore resume revert rollback run runs scan schema serve snapshot ssh start status stop stored support-bundle terraform up update verify versions waive watch watch-upgrade work workloads'
+    set -l options_with_values '--accept --ack --acks --addons --after --at --audit --audit-days --audit-log --binary --branch --by --cluster --config --corrections --current --days --directory --etcd --exclude --expires --fail-on --fleet --from --from-state --gate --go-cache --into --inventory --jump --key --known-hosts --kube-version --kubeconfig --listen --load-balancer --manifests --max-gb --max-hours --min-age --min-patch-age --minutes --new --node --note --now --only --out --output --owners --phase --pool --processor --reason --release --revision --sha256 --source --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --token --waivers --why --windows -c -f -k -o'
+    set -l all_commands 'abort apply approve artifact changelog check completion config configurations coverage data demands disagreements etcd fetch fields flags fleet gates gitops import in-tree init inventory knowledge lint list pack pause plan plugins probe promote prune reference releases removals report restore resume revert rollback run runs scan schema serve snapshot start status stop stored support-bundle terraform update verify versions waive watch watch-upgrade work workloads'
     set -l skip_next 0
     # Extract command words (only real subcommand names) from command line
     set -e cmd[1]
@@ -45,7 +45,7 @@ end
 function __fish_pawl_positional_index
     set -l cmd (commandline -opc)
     set -l path_len $argv[1]
-    set -l options_with_values '--accept --ack --acks --addons --after --at --audit --audit-days --audit-log --binary --branch --by --cluster --config --control-planes --corrections --cri-o --current --days --directory --epoch --etcd --etcd-from --etcd-members --etcd-to --exclude --expires --fail-on --flag --fleet --from --from-state --gate --go-cache --into --inventory --jump --key --known-hosts --kube-version --kubeconfig --kubernetes --layout --listen --load-balancer --manifests --max-gb --max-hours --min-age --min-patch-age --minutes --name --new --node --node-strategy --note --now --only --out --output --owners --phase --pool --processor --rate --reason --release --revision --role --scrape --seconds --sha256 --source --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --token --topology --waivers --why --windows --workers -c -f -k -o'
+    set -l options_with_values '--accept --ack --acks --addons --after --at --audit --audit-days --audit-log --binary --branch --by --cluster --config --corrections --current --days --directory --etcd --exclude --expires --fail-on --fleet --from --from-state --gate --go-cache --into --inventory --jump --key --known-hosts --kube-version --kubeconfig --listen --load-balancer --manifests --max-gb --max-hours --min-age --min-patch-age --minutes --new --node --note --now --only --out --output --owners --phase --pool --processor --reason --release --revision --sha256 --source --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --token --waivers --why --windows -c -f -k -o'
     set -l skip_next 0
     set -l consumed_path 0
     set -l count 0
@@ -78,8 +78,6 @@ complete -c pawl -n __fish_use_subcommand -a 'scan' -d 'Scan a live cluster for 
 complete -c pawl -n __fish_use_subcommand -a 'inventory' -d 'List Kubernetes API clients with their owner, chart, library and upgrade compat…'
 complete -c pawl -n __fish_use_subcommand -a 'watch' -d 'Scan the cluster periodically, serve metrics, and notify owners once per new fi…'
 complete -c pawl -n __fish_use_subcommand -a 'knowledge' -d 'Show the release data that the checks use, derived from upstream source code (d…'
-complete -c pawl -n __fish_use_subcommand -a 'lab' -d 'Manage a lab, a local test cluster of systemd hosts that run real etcd, Kuberne…'
-complete -c pawl -n __fish_use_subcommand -a 'demo' -d 'Create a test cluster, upgrade it under load, print the report, and delete the …'
 complete -c pawl -n __fish_use_subcommand -a 'init' -d 'Generate a pawl.yaml by inspecting the cluster over its API and SSH, and list a…'
 complete -c pawl -n __fish_use_subcommand -a 'config' -d 'Validate pawl.yaml, or print its schema or settings reference.'
 complete -c pawl -n __fish_use_subcommand -a 'terraform' -d 'Work with machines that Terraform or OpenTofu manages.'
@@ -255,20 +253,6 @@ complete -c pawl -n '__fish_pawl_using_command data update' -l key -r -F -d 'The
 complete -c pawl -n '__fish_pawl_using_command data update' -l sha256 -r -d 'The bundle'\''s expected SHA-256.'
 complete -c pawl -n '__fish_pawl_using_command data update' -l output -x -a 'table json yaml' -d 'The output format.'
 complete -c pawl -n '__fish_pawl_using_command data update' -s o -x -a 'table json yaml' -d 'The output format.'
-
-# Options for: demo
-complete -c pawl -n '__fish_pawl_using_command demo' -l help -d 'Display this message and exit.'
-complete -c pawl -n '__fish_pawl_using_command demo' -s h -d 'Display this message and exit.'
-complete -c pawl -n '__fish_pawl_using_command demo' -l version -d 'Display application version.'
-complete -c pawl -n '__fish_pawl_using_command demo' -l name -r -d 'The name of the lab. Several demos can run in parallel under different names.'
-complete -c pawl -n '__fish_pawl_using_command demo' -l layout -x -a 'kubeadm systemd' -d 'kubeadm uses static pods and packages. systemd uses standalone binaries in syst…'
-complete -c pawl -n '__fish_pawl_using_command demo' -l from -r -d 'The initial Kubernetes version. By default the demo uses the newest pair of min…'
-complete -c pawl -n '__fish_pawl_using_command demo' -l to -r -d 'The target Kubernetes version. The default is the next minor version.'
-complete -c pawl -n '__fish_pawl_using_command demo' -l etcd-from -r -d 'The initial etcd version. The default depends on the layout and on Kubernetes.'
-complete -c pawl -n '__fish_pawl_using_command demo' -l etcd-to -r -d 'The target etcd version. The default depends on the layout and on Kubernetes.'
-complete -c pawl -n '__fish_pawl_using_command demo' -l workers -r -d 'The number of worker machines.'
-complete -c pawl -n '__fish_pawl_using_command demo' -l node-strategy -x -a 'replace in-place' -d 'replace creates new machines, and in-place upgrades the kubelet on the existing…'
-complete -c pawl -n '__fish_pawl_using_command demo' -l keep -d 'Leave the lab running afterward.'
 
 # Subcommands for: etcd
 complete -c pawl -n '__fish_pawl_using_command etcd' -a 'snapshot' -d 'Save a snapshot of etcd on this machine, and verify its checksum.'
@@ -551,7 +535,6 @@ complete -c pawl -n '__fish_pawl_using_command knowledge removals' -l subresourc
 complete -c pawl -n '__fish_pawl_using_command knowledge removals' -l output -x -a 'table json yaml' -d 'The output format.'
 complete -c pawl -n '__fish_pawl_using_command knowledge removals' -s o -x -a 'table json yaml' -d 'The output format.'
 complete -c pawl -n '__fish_pawl_using_command knowledge removals' -l corrections -r -F -d 'A file of release data overrides; repeatable.'
-
 # Options for: knowledge stored
 complete -c pawl -n '__fish_pawl_using_command knowledge stored' -l help -d 'Display this message and exit.'
 complete -c pawl -n '__fish_pawl_using_command knowledge stored' -s h -d 'Display this message and exit.'
@@ -560,149 +543,6 @@ complete -c pawl -n '__fish_pawl_using_command knowledge stored' -l to -r -d 'On
 complete -c pawl -n '__fish_pawl_using_command knowledge stored' -l output -x -a 'table json yaml' -d 'The output format.'
 complete -c pawl -n '__fish_pawl_using_command knowledge stored' -s o -x -a 'table json yaml' -d 'The output format.'
 complete -c pawl -n '__fish_pawl_using_command knowledge stored' -l corrections -r -F -d 'A file of release data overrides; repeatable.'
-
-# Subcommands for: lab
-complete -c pawl -n '__fish_pawl_using_command lab' -a 'machine' -d 'Manage the individual machines of a lab.'
-complete -c pawl -n '__fish_pawl_using_command lab' -a 'up' -d 'Create a lab, or repair one that was interrupted or has a broken machine.'
-complete -c pawl -n '__fish_pawl_using_command lab' -a 'down' -d 'Delete a lab, including all of its processes, namespaces, mounts and files.'
-complete -c pawl -n '__fish_pawl_using_command lab' -a 'list' -d 'List the labs on this machine.'
-complete -c pawl -n '__fish_pawl_using_command lab' -a 'status' -d 'Show whether each machine is running and serving. The exit code is 1 if any is …'
-complete -c pawl -n '__fish_pawl_using_command lab' -a 'config' -d 'Print the path of the lab'\''s pawl.yaml.'
-complete -c pawl -n '__fish_pawl_using_command lab' -a 'kubeconfig' -d 'Print the path of the administrator'\''s kubeconfig, which goes through the load b…'
-complete -c pawl -n '__fish_pawl_using_command lab' -a 'ssh' -d 'Log in to a machine, or run a command there.'
-complete -c pawl -n '__fish_pawl_using_command lab' -a 'load' -d 'Send rate-limited traffic to the lab'\''s workloads. The exit code is 1 if a reque…'
-# Options for: lab
-complete -c pawl -n '__fish_pawl_using_command lab' -l help -d 'Display this message and exit.'
-complete -c pawl -n '__fish_pawl_using_command lab' -s h -d 'Display this message and exit.'
-complete -c pawl -n '__fish_pawl_using_command lab' -l version -d 'Display application version.'
-
-# Options for: lab config
-complete -c pawl -n '__fish_pawl_using_command lab config' -l help -d 'Display this message and exit.'
-complete -c pawl -n '__fish_pawl_using_command lab config' -s h -d 'Display this message and exit.'
-complete -c pawl -n '__fish_pawl_using_command lab config' -l version -d 'Display application version.'
-complete -c pawl -n '__fish_pawl_using_command lab config' -l name -r -d 'The name of the lab.'
-
-# Options for: lab down
-complete -c pawl -n '__fish_pawl_using_command lab down' -l help -d 'Display this message and exit.'
-complete -c pawl -n '__fish_pawl_using_command lab down' -s h -d 'Display this message and exit.'
-complete -c pawl -n '__fish_pawl_using_command lab down' -l version -d 'Display application version.'
-complete -c pawl -n '__fish_pawl_using_command lab down' -l name -r -d 'The name of the lab.'
-
-# Options for: lab kubeconfig
-complete -c pawl -n '__fish_pawl_using_command lab kubeconfig' -l help -d 'Display this message and exit.'
-complete -c pawl -n '__fish_pawl_using_command lab kubeconfig' -s h -d 'Display this message and exit.'
-complete -c pawl -n '__fish_pawl_using_command lab kubeconfig' -l version -d 'Display application version.'
-complete -c pawl -n '__fish_pawl_using_command lab kubeconfig' -l name -r -d 'The name of the lab.'
-
-# Options for: lab list
-complete -c pawl -n '__fish_pawl_using_command lab list' -l help -d 'Display this message and exit.'
-complete -c pawl -n '__fish_pawl_using_command lab list' -s h -d 'Display this message and exit.'
-complete -c pawl -n '__fish_pawl_using_command lab list' -l version -d 'Display application version.'
-complete -c pawl -n '__fish_pawl_using_command lab list' -l output -x -a 'table json yaml' -d 'The output format.'
-complete -c pawl -n '__fish_pawl_using_command lab list' -s o -x -a 'table json yaml' -d 'The output format.'
-
-# Options for: lab load
-complete -c pawl -n '__fish_pawl_using_command lab load' -l help -d 'Display this message and exit.'
-complete -c pawl -n '__fish_pawl_using_command lab load' -s h -d 'Display this message and exit.'
-complete -c pawl -n '__fish_pawl_using_command lab load' -l version -d 'Display application version.'
-complete -c pawl -n '__fish_pawl_using_command lab load' -l name -r -d 'The name of the lab.'
-complete -c pawl -n '__fish_pawl_using_command lab load' -l rate -r -d 'Requests per second per workload, at most 200.'
-complete -c pawl -n '__fish_pawl_using_command lab load' -l seconds -r -d 'The duration in seconds.'
-complete -c pawl -n '__fish_pawl_using_command lab load' -l output -x -a 'table json yaml' -d 'The output format.'
-complete -c pawl -n '__fish_pawl_using_command lab load' -s o -x -a 'table json yaml' -d 'The output format.'
-
-# Subcommands for: lab machine
-complete -c pawl -n '__fish_pawl_using_command lab machine' -a 'add' -d 'Add and start a machine. A new API server is not added to the load balancer aut…'
-complete -c pawl -n '__fish_pawl_using_command lab machine' -a 'replace' -d 'Delete a machine and recreate it with the same name, address and data disk.'
-complete -c pawl -n '__fish_pawl_using_command lab machine' -a 'remove' -d 'Remove a machine with its disks and its address.'
-complete -c pawl -n '__fish_pawl_using_command lab machine' -a 'power-off' -d 'Cut a machine'\''s power.'
-complete -c pawl -n '__fish_pawl_using_command lab machine' -a 'power-on' -d 'Start a powered-off machine, and wait until its SSH server responds.'
-complete -c pawl -n '__fish_pawl_using_command lab machine' -a 'reboot' -d 'Power-cycle a machine. For a clean reboot, use pawl lab ssh NAME reboot.'
-# Options for: lab machine
-complete -c pawl -n '__fish_pawl_using_command lab machine' -l help -d 'Display this message and exit.'
-complete -c pawl -n '__fish_pawl_using_command lab machine' -s h -d 'Display this message and exit.'
-complete -c pawl -n '__fish_pawl_using_command lab machine' -l version -d 'Display application version.'
-
-# Options for: lab machine add
-complete -c pawl -n '__fish_pawl_using_command lab machine add' -l help -d 'Display this message and exit.'
-complete -c pawl -n '__fish_pawl_using_command lab machine add' -s h -d 'Display this message and exit.'
-complete -c pawl -n '__fish_pawl_using_command lab machine add' -l version -d 'Display application version.'
-complete -c pawl -n '__fish_pawl_using_command lab machine add' -l role -x -a 'etcd control-plane worker load-balancer monitoring mirror' -d 'The role of the machine.'
-complete -c pawl -n '__fish_pawl_using_command lab machine add' -l pool -r -d 'The node pool to join.'
-complete -c pawl -n '__fish_pawl_using_command lab machine add' -l name -r -d 'The name of the lab.'
-complete -c pawl -n '__fish_pawl_using_command lab machine add' -l kubernetes -r -d 'The Kubernetes version of the machine image.'
-complete -c pawl -n '__fish_pawl_using_command lab machine add' -l etcd -r -d 'The etcd version of the machine image.'
-complete -c pawl -n '__fish_pawl_using_command lab machine add' -l flag -r -d 'COMPONENT:--flag=value, as cloud-init sets it.'
-# Options for: lab machine power-off
-complete -c pawl -n '__fish_pawl_using_command lab machine power-off' -l help -d 'Display this message and exit.'
-complete -c pawl -n '__fish_pawl_using_command lab machine power-off' -s h -d 'Display this message and exit.'
-complete -c pawl -n '__fish_pawl_using_command lab machine power-off' -l version -d 'Display application version.'
-complete -c pawl -n '__fish_pawl_using_command lab machine power-off' -l name -r -d 'The name of the lab.'
-complete -c pawl -n '__fish_pawl_using_command lab machine power-off' -l gracefully -d 'Shut down cleanly instead of cutting the power.'
-
-# Options for: lab machine power-on
-complete -c pawl -n '__fish_pawl_using_command lab machine power-on' -l help -d 'Display this message and exit.'
-complete -c pawl -n '__fish_pawl_using_command lab machine power-on' -s h -d 'Display this message and exit.'
-complete -c pawl -n '__fish_pawl_using_command lab machine power-on' -l version -d 'Display application version.'
-complete -c pawl -n '__fish_pawl_using_command lab machine power-on' -l name -r -d 'The name of the lab.'
-
-# Options for: lab machine reboot
-complete -c pawl -n '__fish_pawl_using_command lab machine reboot' -l help -d 'Display this message and exit.'
-complete -c pawl -n '__fish_pawl_using_command lab machine reboot' -s h -d 'Display this message and exit.'
-complete -c pawl -n '__fish_pawl_using_command lab machine reboot' -l version -d 'Display application version.'
-complete -c pawl -n '__fish_pawl_using_command lab machine reboot' -l name -r -d 'The name of the lab.'
-
-# Options for: lab machine remove
-complete -c pawl -n '__fish_pawl_using_command lab machine remove' -l help -d 'Display this message and exit.'
-complete -c pawl -n '__fish_pawl_using_command lab machine remove' -s h -d 'Display this message and exit.'
-complete -c pawl -n '__fish_pawl_using_command lab machine remove' -l version -d 'Display application version.'
-complete -c pawl -n '__fish_pawl_using_command lab machine remove' -l name -r -d 'The name of the lab.'
-
-# Options for: lab machine replace
-complete -c pawl -n '__fish_pawl_using_command lab machine replace' -l help -d 'Display this message and exit.'
-complete -c pawl -n '__fish_pawl_using_command lab machine replace' -s h -d 'Display this message and exit.'
-complete -c pawl -n '__fish_pawl_using_command lab machine replace' -l version -d 'Display application version.'
-complete -c pawl -n '__fish_pawl_using_command lab machine replace' -l name -r -d 'The name of the lab.'
-complete -c pawl -n '__fish_pawl_using_command lab machine replace' -l kubernetes -r -d 'The Kubernetes version of the machine image.'
-complete -c pawl -n '__fish_pawl_using_command lab machine replace' -l etcd -r -d 'The etcd version of the machine image.'
-complete -c pawl -n '__fish_pawl_using_command lab machine replace' -l flag -r -d 'COMPONENT:--flag=value, as cloud-init sets it.'
-complete -c pawl -n '__fish_pawl_using_command lab machine replace' -l epoch -r -d 'The fencing epoch of the calling pawl process.'
-complete -c pawl -n '__fish_pawl_using_command lab machine replace' -l blank-disk -d 'Also erase the data disk, to test that failure.'
-
-# Options for: lab ssh
-complete -c pawl -n '__fish_pawl_using_command lab ssh' -l help -d 'Display this message and exit.'
-complete -c pawl -n '__fish_pawl_using_command lab ssh' -s h -d 'Display this message and exit.'
-complete -c pawl -n '__fish_pawl_using_command lab ssh' -l version -d 'Display application version.'
-complete -c pawl -n '__fish_pawl_using_command lab ssh' -l name -r -d 'The name of the lab.'
-
-# Options for: lab status
-complete -c pawl -n '__fish_pawl_using_command lab status' -l help -d 'Display this message and exit.'
-complete -c pawl -n '__fish_pawl_using_command lab status' -s h -d 'Display this message and exit.'
-complete -c pawl -n '__fish_pawl_using_command lab status' -l version -d 'Display application version.'
-complete -c pawl -n '__fish_pawl_using_command lab status' -l name -r -d 'The name of the lab.'
-complete -c pawl -n '__fish_pawl_using_command lab status' -l output -x -a 'table json yaml' -d 'The output format.'
-complete -c pawl -n '__fish_pawl_using_command lab status' -s o -x -a 'table json yaml' -d 'The output format.'
-
-# Options for: lab up
-complete -c pawl -n '__fish_pawl_using_command lab up' -l help -d 'Display this message and exit.'
-complete -c pawl -n '__fish_pawl_using_command lab up' -s h -d 'Display this message and exit.'
-complete -c pawl -n '__fish_pawl_using_command lab up' -l version -d 'Display application version.'
-complete -c pawl -n '__fish_pawl_using_command lab up' -l name -r -d 'The name of the lab.'
-complete -c pawl -n '__fish_pawl_using_command lab up' -l kubernetes -r -d 'Minor or exact version.'
-complete -c pawl -n '__fish_pawl_using_command lab up' -l etcd -r -d 'Minor or exact version. Default: 3.5, or the minor that kubeadm uses.'
-complete -c pawl -n '__fish_pawl_using_command lab up' -l to -r -d 'Kubernetes upgrade target for a kubeadm lab'\''s mirror. Default: the next minor.'
-complete -c pawl -n '__fish_pawl_using_command lab up' -l etcd-to -r -d 'etcd upgrade target for the mirror.'
-complete -c pawl -n '__fish_pawl_using_command lab up' -l layout -x -a 'pawl kubeadm kubespray' -d 'Install with plain systemd units (pawl), kubeadm or kubespray.'
-complete -c pawl -n '__fish_pawl_using_command lab up' -l topology -x -a 'external stacked' -d 'Run etcd on dedicated machines or on the control plane nodes.'
-complete -c pawl -n '__fish_pawl_using_command lab up' -l control-planes -r -d 'The number of control plane nodes.'
-complete -c pawl -n '__fish_pawl_using_command lab up' -l etcd-members -r -d 'The number of external etcd members.'
-complete -c pawl -n '__fish_pawl_using_command lab up' -l workers -r -d 'The number of worker nodes.'
-complete -c pawl -n '__fish_pawl_using_command lab up' -l cri-o -r -d 'Use CRI-O, not containerd, on the last N kubeadm control plane nodes.'
-complete -c pawl -n '__fish_pawl_using_command lab up' -l crictl -d 'Install crictl on kubeadm nodes. Optional from Kubernetes 1.32.'
-complete -c pawl -n '__fish_pawl_using_command lab up' -l no-crictl -d 'Install crictl on kubeadm nodes. Optional from Kubernetes 1.32.'
-complete -c pawl -n '__fish_pawl_using_command lab up' -l encryption -d 'Encrypt Secrets at rest.'
-complete -c pawl -n '__fish_pawl_using_command lab up' -l monitoring -d 'Run Prometheus on a dedicated machine.'
-complete -c pawl -n '__fish_pawl_using_command lab up' -l scrape -r -d 'The Prometheus scrape interval in seconds.'
 
 # Options for: lint
 complete -c pawl -n '__fish_pawl_using_command lint' -l help -d 'Display this message and exit.'

@@ -1,4 +1,4 @@
-"""The port that provides binaries to the engine and the lab.
+"""The port that provides binaries to the engine.
 
 An artifact is the set of binaries of one component at one version. Each binary is verified against
 its SHA-256 checksum when it is returned. The source (a local path, the cache, the official release

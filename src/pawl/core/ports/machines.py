@@ -1,4 +1,4 @@
-"""The port for providers that create and delete machines: the lab, a cloud or Terraform.
+"""The port for providers that create and delete machines: a cloud, Terraform or your own class.
 
 Operations are idempotent: `add` returns a machine that already exists with that image, and `remove`
 ignores a missing machine. `replace` keeps the machine's data disk and address. docs/extending.md

@@ -26,6 +26,7 @@ from pawl.core.model.facts.add_ons import name_of
 from pawl.core.model.settings.add_ons import VERSION, AddOnConfig
 from pawl.core.model.settings.config import CLUSTER_NAME, Config
 from pawl.core.model.settings.layout import COMPONENTS
+from pawl.core.model.settings.machines import PROVIDERS
 from pawl.core.model.settings.schedule import Freeze, Window
 from pawl.core.model.version import parse_reported_version
 from pawl.core.scheduling import windows
@@ -281,8 +282,12 @@ def is_endpoint(text: str) -> bool:
 
 
 def _machine_problems(machines: Mapping[str, Any], aws: Mapping[str, Any]) -> Iterator[str]:
-    if machines.get("provider") == "lab" and not machines.get("lab"):
-        yield "machines.lab: is missing; `provider: lab` requires a lab name (`pawl lab list`)"
+    provider = machines.get("provider", "none")
+    if isinstance(provider, str) and provider not in PROVIDERS and ":" not in provider:
+        yield (
+            f"machines.provider: `{provider}` is not a provider; use {', '.join(PROVIDERS)} or "
+            "module:Class"
+        )
     if machines.get("provider") == "terraform" and not machines.get("terraform"):
         yield (
             "machines.terraform: is missing; `provider: terraform` requires the root module in "

@@ -4,7 +4,12 @@ from __future__ import annotations
 
 from typing import Literal
 
+from msgspec import field
+
 from pawl.core.model.settings.section import LocalPath, Section
+
+PROVIDERS = ("none", "terraform", "aws")
+"""The built-in values of `machines.provider`."""
 
 Role = Literal["etcd", "control-plane", "worker", "load-balancer"]
 
@@ -26,11 +31,11 @@ class TerraformConfig(Section, frozen=True, kw_only=True):
 class MachinesConfig(Section, frozen=True, kw_only=True):
     """The provider that creates and deletes machines. With `none`, pawl upgrades only in place."""
 
-    provider: Literal["none", "lab", "terraform", "aws"] = "none"
-    """`lab`: machines of a local test cluster. `terraform`: machines declared in Terraform or
-    OpenTofu. `aws`: control plane and worker instances in Auto Scaling groups."""
-    lab: str = ""
-    """Name of the lab cluster, for the `lab` provider."""
+    provider: str = "none"
+    """`none`, `terraform` (machines declared in Terraform or OpenTofu), `aws` (control plane and
+    worker instances in Auto Scaling groups), or your own provider as `module:Class`."""
+    options: dict[str, str] = field(default_factory=dict)
+    """Settings for your own provider. pawl does not interpret them."""
     terraform: TerraformConfig | None = None
     """The Terraform configuration, for the `terraform` provider."""
 

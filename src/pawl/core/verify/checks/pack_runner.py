@@ -22,7 +22,7 @@ Experiments = Callable[[Check], AbstractAsyncContextManager[str]]
 
 
 class PackRunner(msgspec.Struct, frozen=True, kw_only=True):
-    """Runs a verification pack. `experiments` is None outside a lab, where chaos is not allowed."""
+    """Runs a verification pack. `experiments` is None if the provider cannot inject faults."""
 
     pack: Pack
     commands: Commands
@@ -59,8 +59,8 @@ class PackRunner(msgspec.Struct, frozen=True, kw_only=True):
                 check=check.name,
                 phase=phase,
                 verdict="error",
-                why=f"{check.name}: could not run: chaos experiments are only allowed in a lab "
-                "(machines.provider: lab).",
+                why=f"{check.name}: could not run: chaos experiments need a machines.provider "
+                "that can inject faults, such as the provider of a test cluster.",
             )
         started = anyio.current_time()
         try:

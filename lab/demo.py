@@ -1,0 +1,262 @@
+"""`tools/lab demo`: an end-to-end upgrade of a real test cluster, using the regular commands.
+
+The demo has no upgrade logic of its own. It prints each public command and runs it as a child
+process. Ctrl-C is forwarded to the current command, which stops safely, and the test cluster is
+then deleted. The demo can be restarted immediately.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shlex
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Annotated, Literal
+
+import anyio
+from cyclopts import Parameter
+
+from lab.demo_releases import Choice, choose
+from lab.kubeadm.releases import CRICTL_OPTIONAL_SINCE, default_etcd
+from lab.labs import LAB_COMMAND, lab_store
+from lab.store import LabDir, default_root
+from lab.versions import ETCD, intermediate_releases, resolve
+from pawl.cli.options import SWITCH
+from pawl.core.model.errors import PawlError
+from pawl.core.model.version import Minor
+
+COMMANDS = {"pawl": (sys.executable, "-m", "pawl"), "tools/lab": LAB_COMMAND}
+"""How to start the commands of this checkout, by the name that the demo prints."""
+
+
+class DemoStopped(Exception):
+    """A command in the demo exited with a nonzero code, or the demo received a signal."""
+
+    def __init__(self, code: int) -> None:
+        self.code = code
+
+
+class DemoRunner:
+    """Prints and runs the demo's commands, and tracks the elapsed time."""
+
+    def __init__(self) -> None:
+        self.started_at = time.monotonic()
+        self.child: subprocess.Popen[bytes] | None = None
+        self.stopping = False
+
+    def title(self, text: str) -> None:
+        elapsed = time.monotonic() - self.started_at
+        print(f"\n=== {int(elapsed) // 60}:{int(elapsed) % 60:02d}  {text}", flush=True)
+
+    def run(
+        self,
+        *args: str,
+        program: str = "pawl",
+        may_fail: bool = False,
+        high_priority: bool = False,
+        capture_errors: bool = False,
+    ) -> tuple[int, str]:
+        """Print and run a command, and return its exit code and captured standard error.
+
+        `high_priority` raises the command's CPU priority, to approximate a dedicated workstation.
+        """
+        print(f"$ {program} {shlex.join(args)}", flush=True)
+        command = COMMANDS.get(program, (program,))
+        self.child = subprocess.Popen(
+            [*command, *args],
+            start_new_session=True,
+            stderr=subprocess.PIPE if capture_errors else None,
+        )
+        if high_priority:
+            with suppress(OSError):  # not permitted in some containers, or autogroup is disabled
+                os.setpriority(os.PRIO_PROCESS, self.child.pid, -10)
+                Path(f"/proc/{self.child.pid}/autogroup").write_text("-10")
+        errors = (self.child.communicate()[1] or b"").decode(errors="replace")
+        print(errors, end="", file=sys.stderr, flush=True)
+        code = self.child.returncode
+        self.child = None
+        if self.stopping:
+            raise DemoStopped(130)
+        if code and not may_fail:
+            raise DemoStopped(code)
+        return code, errors
+
+    @contextmanager
+    def forwarding_signals(self) -> Iterator[None]:
+        """Pass SIGINT and SIGTERM to the child, which stops safely; the demo then cleans up."""
+
+        def forward(_number: int, _frame: object) -> None:
+            self.stopping = True
+            if self.child is None:
+                raise DemoStopped(130)
+            self.child.send_signal(signal.SIGINT)
+
+        previous_handlers = {s: signal.signal(s, forward) for s in (signal.SIGINT, signal.SIGTERM)}
+        try:
+            yield
+        finally:
+            for number, handler in previous_handlers.items():
+                signal.signal(number, handler)
+
+
+def demo(
+    *,
+    name: str = "demo",
+    layout: Literal["kubeadm", "systemd"] = "kubeadm",
+    from_: Annotated[str, Parameter(name="--from")] = "",
+    to: str = "",
+    etcd_from: str = "",
+    etcd_to: str = "",
+    workers: int = 2,
+    node_strategy: Literal["replace", "in-place"] | None = None,
+    keep: Annotated[bool, SWITCH] = False,
+) -> int:
+    """Create a test cluster, upgrade it under load, print the report, and delete the cluster.
+
+    For example:
+
+        tools/lab demo
+        tools/lab demo --keep              # keep the cluster, so you can explore it
+        tools/lab demo --from 1.36 --to 1.37
+        tools/lab demo --layout systemd    # components as units; workers are replaced
+
+    Parameters
+    ----------
+    name
+        The name of the lab. Several demos can run in parallel under different names.
+    layout
+        `kubeadm` uses static pods and packages. `systemd` uses standalone binaries in systemd
+        units, and adds a Prometheus server.
+    from_
+        The initial Kubernetes version. By default the demo uses the newest pair of minor versions
+        that needs no Kubernetes build.
+    to
+        The target Kubernetes version. The default is the next minor version.
+    etcd_from
+        The initial etcd version. The default depends on the layout and on Kubernetes.
+    etcd_to
+        The target etcd version. The default depends on the layout and on Kubernetes.
+    workers
+        The number of worker machines.
+    node_strategy
+        `replace` creates new machines, and `in-place` upgrades the kubelet on the existing ones.
+        The kubeadm layout is always upgraded in place.
+    keep
+        Leave the lab running afterward.
+    """
+    if os.geteuid() != 0:
+        raise PawlError("the demo creates machines and network namespaces, so run it as root")
+    if layout == "kubeadm" and node_strategy == "replace":
+        raise PawlError("--node-strategy replace requires --layout systemd")
+    releases = choose(from_, to, lambda: anyio.run(lab_store().prebuilt_releases))
+    print(f"The demo upgrades Kubernetes {releases.source} to {releases.target}. {releases.reason}")
+    if layout == "kubeadm":
+        etcd = (default_etcd(releases.source), default_etcd(releases.target))
+    else:
+        etcd = (ETCD["3.5"], ETCD["3.6"])
+    etcd = (resolve("etcd", etcd_from or etcd[0]), resolve("etcd", etcd_to or etcd[1]))
+    options = ["--workers", str(workers), *_lab_options(layout, releases, etcd)]
+    strategy = node_strategy or ("in-place" if layout == "kubeadm" else "replace")
+    narrator = DemoRunner()
+    code = 0
+    with narrator.forwarding_signals():
+        try:
+            _upgrade(narrator, name, releases, etcd, options, strategy)
+        except DemoStopped as stopped:
+            code = stopped.code
+            print(f"\nthe demo stopped (exit code {code})", file=sys.stderr)
+    if keep:
+        print(f"\nThe lab was kept. To delete it, run `tools/lab down --name {name}`.")
+        return code
+    narrator.title("Clean up")
+    narrator.stopping = False
+    config = LabDir(default_root(), name).config
+    if config.exists():  # an interrupted run leaves its prober running, so it can be resumed
+        narrator.run("probe", "stop", "--config", str(config), may_fail=True)
+    narrator.run("down", "--name", name, program="tools/lab", may_fail=True)
+    return code
+
+
+def _lab_options(layout: str, releases: Choice, etcd: tuple[str, str]) -> list[str]:
+    """Return the options of `tools/lab up` that depend on the layout."""
+    if layout != "kubeadm":
+        return ["--monitoring"]
+    first, last = map(Minor.parse, etcd)
+    passed = [release for minor, release in ETCD.items() if first <= Minor.parse(minor) < last]
+    options = ["--layout", "kubeadm", "--to", releases.target]
+    options += [f"--etcd-to={release}" for release in (*passed, etcd[1]) if release != etcd[0]]
+    if Minor.parse(releases.source) >= CRICTL_OPTIONAL_SINCE:
+        options.append("--no-crictl")  # saves a build, because pawl can use ctr instead
+    return options
+
+
+def _plan(narrator: DemoRunner, config: str, releases: Choice, *options: str) -> None:
+    """Run `pawl plan`, and acknowledge the release notes that block the plan."""
+    command = ("plan", "--config", config, "--to", releases.target, *options)
+    code, errors = narrator.run(*command, may_fail=True, capture_errors=True)
+    if not code:
+        return
+    notes = dict.fromkeys(re.findall(r"--ack ([\w.-]+)", errors))
+    if not notes:
+        raise DemoStopped(code)
+    narrator.title("Acknowledge the release notes (the demo does this for you)")
+    narrator.run(
+        *("changelog", str(Minor.parse(releases.source)), str(Minor.parse(releases.target))),
+        *(f"--ack={note}" for note in notes),
+        *("--by", "demo", "--note", "does not apply to the lab", "--config", config),
+        may_fail=True,
+    )
+    narrator.run(*command)
+
+
+def _upgrade(
+    narrator: DemoRunner,
+    name: str,
+    releases: Choice,
+    etcd: tuple[str, str],
+    lab_options: list[str],
+    node_strategy: str,
+) -> None:
+    narrator.title(f"Create a cluster: Kubernetes {releases.source}, etcd {etcd[0]}")
+    narrator.run(
+        *("up", "--name", name, "--kubernetes", releases.source, "--etcd", etcd[0]),
+        *lab_options,
+        program="tools/lab",
+    )
+    config = str(LabDir(default_root(), name).config)
+    narrator.title("Show the cluster's status")
+    narrator.run("status", "--config", config)
+    narrator.title(f"Plan the upgrade to Kubernetes {releases.target} and etcd {etcd[1]}")
+    plan = Path(config).parent / "plan.json"
+    _plan(
+        narrator,
+        config,
+        releases,
+        *("--etcd", etcd[1], *intermediate_releases(*etcd)),
+        *intermediate_releases(releases.source, releases.target),
+        *("--strategy", f"nodes={node_strategy}", "--out", str(plan)),
+    )
+    plan_data = json.loads(plan.read_text())
+    digest, approvals = (
+        plan_data["digest"],
+        [s["approval"] for s in plan_data["steps"] if s.get("approval")],
+    )
+    narrator.title("Approve the plan (the demo does this for you)")
+    narrator.run("approve", digest[:12], "plan", *dict.fromkeys(approvals), "--config", config)
+    narrator.title("Run the upgrade while the prober measures user impact")
+    in_place = node_strategy == "in-place"  # otherwise the command starts machines
+    narrator.run("run", digest[:12], "--config", config, high_priority=in_place)
+    narrator.title("Print the report")
+    # The report's exit code depends on this machine's performance, not on whether the demo worked.
+    out = str(Path.cwd() / f"pawl-report-{name}")
+    narrator.run("report", "--config", config, "--out", out, may_fail=True)
+    sections = (Path(out) / "report.md").read_text().split("\n## ")
+    shown = ("Incidents", "Indicators", "Predicted and actual durations")
+    print("".join(f"\n## {section}" for section in sections if section.startswith(shown)))

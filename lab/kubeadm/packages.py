@@ -1,0 +1,127 @@
+"""Build Debian packages of kubelet, kubeadm, kubectl and cri-tools, and their repository.
+
+Names, versions, files and units match the packages on pkgs.k8s.io
+(https://github.com/kubernetes/release, cmd/krel/templates/latest). Like there, each minor version
+has its own flat repository.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import shutil
+import tempfile
+from collections.abc import Iterable, Mapping
+from email.utils import formatdate
+from pathlib import Path
+
+from lab.shell import run
+from lab.store import write
+
+Binary = tuple[str, str, Path]
+"""The name, version and file of a binary."""
+
+_KUBELET = """\
+[Unit]
+Description=kubelet: The Kubernetes Node Agent
+Documentation=https://kubernetes.io/docs/
+Wants=network-online.target
+After=network-online.target
+
+[Service]
+ExecStart=/usr/bin/kubelet
+Restart=always
+StartLimitInterval=0
+RestartSec=10
+
+[Install]
+WantedBy=multi-user.target
+"""
+
+_DROP_IN = """\
+[Service]
+Environment="KUBELET_KUBECONFIG_ARGS=--bootstrap-kubeconfig=/etc/kubernetes/bootstrap-kubelet.conf \
+--kubeconfig=/etc/kubernetes/kubelet.conf"
+Environment="KUBELET_CONFIG_ARGS=--config=/var/lib/kubelet/config.yaml"
+EnvironmentFile=-/var/lib/kubelet/kubeadm-flags.env
+EnvironmentFile=-/etc/default/kubelet
+ExecStart=
+ExecStart=/usr/bin/kubelet $KUBELET_KUBECONFIG_ARGS $KUBELET_CONFIG_ARGS $KUBELET_KUBEADM_ARGS \
+$KUBELET_EXTRA_ARGS
+"""
+
+_ENABLE = """\
+#!/bin/sh
+set -e
+[ "$1" != configure ] || deb-systemd-helper enable kubelet.service >/dev/null
+"""
+"""The kubelet is enabled when it is installed; an upgrade does not restart it."""
+
+_FILES: Mapping[str, Mapping[str, str]] = {
+    "kubelet": {
+        "usr/lib/systemd/system/kubelet.service": _KUBELET,
+        "etc/default/kubelet": "KUBELET_EXTRA_ARGS=\n",
+        "etc/kubernetes/manifests/.kubelet-keep": "",
+        "DEBIAN/conffiles": "/etc/default/kubelet\n",
+        "DEBIAN/postinst": _ENABLE,
+    },
+    "kubeadm": {"usr/lib/systemd/system/kubelet.service.d/10-kubeadm.conf": _DROP_IN},
+}
+_DEPENDS = {
+    "kubelet": "iptables (>= 1.4.21), conntrack, ethtool, iproute2, mount, socat, util-linux",
+    "kubeadm": "kubelet (>= 1.19.0), kubectl (>= 1.19.0)",
+}
+_PACKAGED = {"crictl": "cri-tools"}
+"""Package names of the binaries whose package is named differently."""
+
+
+def repository(minor: str) -> str:
+    """Return the repository path for a minor version, such as "1.36"."""
+    return f"core:/stable:/v{minor}/deb"
+
+
+def revision(version: str) -> str:
+    """Return apt's version of a release: "1.36.0-1.1"."""
+    return f"{version}-1.1"
+
+
+def publish(root: Path, minor: str, binaries: Iterable[Binary]) -> None:
+    """Write the repository of a minor version below `root`, with one package per binary."""
+    directory = root / repository(minor)
+    (directory / "amd64").mkdir(parents=True)
+    index = "\n".join(_package(directory, *binary) for binary in sorted(binaries))
+    write(directory / "Packages", index)
+    digest = hashlib.sha256(index.encode()).hexdigest()
+    write(
+        directory / "Release",
+        f"Date: {formatdate(usegmt=True)}\nSHA256:\n {digest} {len(index.encode())} Packages\n",
+    )
+
+
+def _package(directory: Path, program: str, version: str, binary: Path) -> str:
+    """Build the package for one binary and return its entry for the Packages index."""
+    name = _PACKAGED.get(program, program)
+    control = (
+        f"Package: {name}\nVersion: {revision(version)}\nArchitecture: {_architecture()}\n"
+        "Maintainer: Kubernetes Authors <dev@kubernetes.io>\n"
+        + (f"Depends: {_DEPENDS[name]}\n" if name in _DEPENDS else "")
+        + f"Section: net\nPriority: optional\nDescription: {program} {version}, built for a lab\n"
+    )
+    file = directory / "amd64" / f"{name}_{revision(version)}_{_architecture()}.deb"
+    with tempfile.TemporaryDirectory(dir=directory) as work:
+        tree = Path(work)
+        tree.chmod(0o755)
+        for path, text in {**_FILES.get(name, {}), "DEBIAN/control": control}.items():
+            write(tree / path, text, 0o755 if path == "DEBIAN/postinst" else 0o644)
+        (tree / "usr/bin").mkdir(parents=True, exist_ok=True)
+        # Not a hard link: tar fails if another process links the cached file while tar reads it.
+        shutil.copyfile(binary, tree / "usr/bin" / program)
+        (tree / "usr/bin" / program).chmod(0o755)
+        run(["dpkg-deb", "--root-owner-group", "-Znone", "--build", work, str(file)])
+    with file.open("rb") as data:
+        digest = hashlib.file_digest(data, "sha256").hexdigest()
+    place = file.relative_to(directory)
+    return f"{control}Filename: {place}\nSize: {file.stat().st_size}\nSHA256: {digest}\n"
+
+
+def _architecture() -> str:
+    return run(["dpkg", "--print-architecture"]).strip()

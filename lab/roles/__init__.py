@@ -1,0 +1,28 @@
+"""First-boot configuration of lab machines, with one module per role."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from lab.kubeadm import kubespray, node
+from lab.machines.cloudinit import Files, Seed
+from lab.roles import control_plane, etcd, load_balancer, mirror, monitoring, worker
+from lab.spec import MachineSpec
+
+ROLES: dict[str, Callable[[Seed, Files], None]] = {
+    "etcd": etcd.render,
+    "control-plane": control_plane.render,
+    "load-balancer": load_balancer.render,
+    "mirror": mirror.render,
+    "monitoring": monitoring.render,
+    "worker": worker.render,
+}
+
+
+def parts(machine: MachineSpec) -> list[Callable[[Seed, Files], None]]:
+    """Return the functions that turn the image into `machine`, in the order of writing."""
+    if machine.layout == "kubeadm":
+        return [node.render]
+    if machine.layout == "kubespray":
+        return [kubespray.render]
+    return [ROLES[machine.role], *([etcd.render] if machine.stacked else [])]
