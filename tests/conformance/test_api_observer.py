@@ -74,8 +74,8 @@ async def test_windows_and_virtual_nodes_are_unmanaged(tmp_path: Path) -> None:
         finally:
             await client.aclose()
     assert [n.name for n in state.nodes] == [n.name for n in later.nodes] == ["worker-1"]
-    apart = {"win-1": "Windows", "aci": "virtual", "far": "virtual"}
-    assert {n.name: n.apart for n in later.left_alone} == apart
+    unmanaged = {"win-1": "Windows", "aci": "virtual", "far": "virtual"}
+    assert {n.name: n.apart for n in later.left_alone} == unmanaged
 
 
 async def test_control_plane_versions_are_read_from_static_pods(tmp_path: Path) -> None:
@@ -96,8 +96,8 @@ async def test_control_plane_versions_are_read_from_static_pods(tmp_path: Path) 
         open_watched(None, kubeconfig, tmp_path / "report") as cluster,
     ):
         state = await cluster.observer.refresh(await cluster.observer.observe())
-        asked = [a for a in api.asked if a.path.endswith("kube-system/pods")]
-    assert {a.query["labelSelector"] for a in asked} == {"tier=control-plane"}
+        requests = [a for a in api.asked if a.path.endswith("kube-system/pods")]
+    assert {a.query["labelSelector"] for a in requests} == {"tier=control-plane"}
     assert [(m.host, m.version, m.healthy) for m in state.members] == [("cp-1", "3.6.8", True)]
     assert [(s.host, s.version) for s in state.api_servers] == [("cp-1", "1.37.0")]
     assert [(c.component, c.healthy) for c in state.controllers] == [("kube-scheduler", False)]

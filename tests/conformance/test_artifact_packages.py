@@ -91,15 +91,15 @@ def test_repository_can_be_a_local_directory(place: Path, tmp_path: Path) -> Non
 
 
 def test_directory_of_packages_needs_no_index(place: Path, tmp_path: Path) -> None:
-    stick = tmp_path / "stick"
-    stick.mkdir()
+    directory = tmp_path / "stick"
+    directory.mkdir()
     for path in place.rglob(f"*_{V}-*_{ARCH}.deb"):
-        shutil.copy(path, stick)
-    assert_kubelet_artifact(fetch(tmp_path, packages=str(stick)), place)
-    (stick / "SHA256SUMS").write_text(f"{'0' * 64}  kubelet_{V}-1.10_{ARCH}.deb\n")
+        shutil.copy(path, directory)
+    assert_kubelet_artifact(fetch(tmp_path, packages=str(directory)), place)
+    (directory / "SHA256SUMS").write_text(f"{'0' * 64}  kubelet_{V}-1.10_{ARCH}.deb\n")
     shutil.rmtree(tmp_path / "cache")
     with pytest.raises(ArtifactError, match="SHA-256"):
-        fetch(tmp_path, packages=str(stick))
+        fetch(tmp_path, packages=str(directory))
 
 
 def test_other_components_come_from_the_other_sources(place: Path, tmp_path: Path) -> None:
@@ -126,15 +126,15 @@ def test_modified_file_fails_the_fetch(place: Path, tmp_path: Path, what: str) -
 def test_missing_version_error_lists_the_available_versions(place: Path, tmp_path: Path) -> None:
     with pytest.raises(ArtifactError) as raised:
         fetch(tmp_path, version="1.37.9", packages=str(place))
-    said = str(raised.value)
-    assert f"{place} has no package kubelet 1.37.9 for {ARCH}" in said
-    assert "1.37.0-1.10, 1.37.0-1.9, 1.37.1-1.1" in said
-    assert "artifacts.packages" in said
+    message = str(raised.value)
+    assert f"{place} has no package kubelet 1.37.9 for {ARCH}" in message
+    assert "1.37.0-1.10, 1.37.0-1.9, 1.37.1-1.1" in message
+    assert "artifacts.packages" in message
 
 
 def test_missing_minor_version_repository_is_reported(place: Path, tmp_path: Path) -> None:
-    why = r"/1\.38 has no Packages\.gz or Packages.*correct artifacts\.packages"
-    with release_server(place.parent) as address, pytest.raises(ArtifactError, match=why):
+    pattern = r"/1\.38 has no Packages\.gz or Packages.*correct artifacts\.packages"
+    with release_server(place.parent) as address, pytest.raises(ArtifactError, match=pattern):
         fetch(tmp_path, version="1.38.0", packages=f"{address}/{{minor}}")
 
 
@@ -165,8 +165,11 @@ def elsewhere(target: str) -> Iterator[str]:
 
 
 def test_redirect_to_plain_http_is_rejected(tmp_path: Path) -> None:
-    why = r"refusing to download from mirror\.example without TLS"
-    with elsewhere("http://mirror.example/") as address, pytest.raises(ArtifactError, match=why):
+    pattern = r"refusing to download from mirror\.example without TLS"
+    with (
+        elsewhere("http://mirror.example/") as address,
+        pytest.raises(ArtifactError, match=pattern),
+    ):
         fetch(tmp_path, packages=address)
 
 
@@ -245,14 +248,14 @@ def test_modified_signed_index_is_rejected(
     signers[0].signs(place)
     signed = (place / "InRelease").read_text()
     unsigned = f"SHA256:\n {'0' * 64} 1 Packages\n"
-    for changed, why in (
+    for changed, pattern in (
         (signed.replace("Origin: a", "Origin: no"), "gpgv failed"),
         (unsigned + signed, "not one clear-signed message"),
         (signed + unsigned, "not one clear-signed message"),
         (signed + signed, "not one clear-signed message"),
     ):
         (place / "InRelease").write_text(changed)
-        with pytest.raises(ArtifactError, match=why):
+        with pytest.raises(ArtifactError, match=pattern):
             fetch(tmp_path, packages=str(place), packages_key=str(signers[0].text))
 
 
@@ -373,8 +376,8 @@ def test_configured_key_requires_gpgv(
 @pytest.mark.skipif(shutil.which("dpkg-deb") is None, reason="needs dpkg-deb")
 @pytest.mark.parametrize("packed", ["xz", "gzip", "none"])
 def test_packages_built_by_dpkg_are_read(tmp_path: Path, packed: str) -> None:
-    stick = tmp_path / "stick"
-    stick.mkdir()
+    directory = tmp_path / "stick"
+    directory.mkdir()
     for name in NAMES:
         tree = tmp_path / name
         (tree / "DEBIAN").mkdir(parents=True)
@@ -385,6 +388,6 @@ def test_packages_built_by_dpkg_are_read(tmp_path: Path, packed: str) -> None:
             f"Package: {name}\nVersion: {V}-1.1\nArchitecture: {ARCH}\n"
             "Maintainer: a test <test@example.org>\nDescription: a stand-in\n"
         )
-        order = ["dpkg-deb", f"-Z{packed}", "--build", str(tree), str(stick)]
-        subprocess.run(order, check=True, capture_output=True, timeout=60)
-    assert_kubelet_artifact(fetch(tmp_path, packages=str(stick)), stick, "1.1")
+        argv = ["dpkg-deb", f"-Z{packed}", "--build", str(tree), str(directory)]
+        subprocess.run(argv, check=True, capture_output=True, timeout=60)
+    assert_kubelet_artifact(fetch(tmp_path, packages=str(directory)), directory, "1.1")

@@ -114,8 +114,8 @@ def build_serving(tmp: Path, _: ExitStack) -> Source:
 def build_tampered(tmp: Path, _: ExitStack) -> Source:
     (tmp / "go").mkdir()
     output = "verifying k8s.io/api@v0.37.0: checksum mismatch\nSECURITY ERROR\n"
-    go = write_go(tmp / "go", AVAILABLE, settings={"list-error": output})
-    return GoModules(tmp / "cache", go=str(go))
+    run = write_go(tmp / "go", AVAILABLE, settings={"list-error": output})
+    return GoModules(tmp / "cache", go=str(run))
 
 
 def conda_serving(tmp: Path, _: ExitStack) -> CondaForge:

@@ -26,7 +26,7 @@ def account() -> Iterator[Account]:
 
 @pytest.mark.parametrize("kind", ["aws-nlb", "aws-elb"])
 def test_api_server_is_drained_and_enabled_again(account: Account, kind: str) -> None:
-    async def go() -> None:
+    async def run() -> None:
         aws = BotoClient(REGION, account.url)
         records = StubHosts()
         machines = await AwsMachines(aws, GROUPS, records, 5.0).list()
@@ -53,11 +53,11 @@ def test_api_server_is_drained_and_enabled_again(account: Account, kind: str) ->
         await balancer.remove("cp-1", 7)
         assert {m.name for m in await balancer.members() if m.admin == "ready"} == {"cp-3"}
 
-    anyio.run(go)
+    anyio.run(run)
 
 
 def test_cleanup_restores_the_auto_scaling_group(account: Account) -> None:
-    async def go() -> None:
+    async def run() -> None:
         machines = AwsMachines(BotoClient(REGION, account.url), GROUPS, StubHosts(), 5.0)
         image = MachineImage(versions={"kubernetes": "1.37.0"}, epoch=7)
         await machines.add("worker-9", "worker", "default", image)
@@ -86,15 +86,15 @@ def test_cleanup_restores_the_auto_scaling_group(account: Account) -> None:
             "the versions of the other nodes are unknown"
         )
 
-    anyio.run(go)
+    anyio.run(run)
 
 
 def test_aws_errors_are_distinguished_from_an_unreachable_endpoint(account: Account) -> None:
-    async def go() -> None:
+    async def run() -> None:
         with pytest.raises(AwsError) as refused:
             await BotoClient(REGION, account.url)("ec2", "get_console_output", InstanceId="i-1")
         assert refused.value.code.startswith("InvalidInstanceID")
         with pytest.raises(Unreachable, match="cannot call AWS"):
             await BotoClient(REGION, "http://127.0.0.1:1")("ec2", "describe_instances")
 
-    anyio.run(go)
+    anyio.run(run)

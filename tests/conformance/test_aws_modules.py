@@ -65,10 +65,10 @@ def test_module_is_valid(module: str, tmp_path: Path, provider: str) -> None:
 
 
 def test_unknown_aws_attribute_fails_validation(tmp_path: Path, provider: str) -> None:
-    made = core("workers", tmp_path, provider)
-    main = made.directory / "main.tf"
+    terraform = core("workers", tmp_path, provider)
+    main = terraform.directory / "main.tf"
     main.write_text(main.read_text().replace("health_check_type ", "health_check_kind "))
-    assert "health_check_kind" in made.run("validate", may_fail=True)
+    assert "health_check_kind" in terraform.run("validate", may_fail=True)
 
 
 def test_every_module_is_validated() -> None:

@@ -37,15 +37,15 @@ def test_drain_saves_the_manifest_and_enable_restores_it(tmp_path: Path) -> None
 
     async def run() -> None:
         with sshd(tmp_path, ("127.0.0.1", "127.0.0.2")) as ssh:
-            planes = [
+            control_planes = [
                 HostConfig(name=f"cp-{n}", address=f"127.0.0.{n}", roles=("control-plane",))
                 for n in (1, 2)
             ]
-            connections = Connections(ssh, Inventory(planes))
+            connections = Connections(ssh, Inventory(control_planes))
             guard = SshHosts(connections, LayoutConfig(epoch=str(epoch)), TimeoutConfig())
             # Both hosts are loopback addresses, so the other host has the address at once.
             config = LoadBalancerConfig(kind="address", address="127.0.0.1", mover=str(manifest))
-            balancer = VirtualIpBalancer(config, guard, lambda: planes, 6443)
+            balancer = VirtualIpBalancer(config, guard, lambda: control_planes, 6443)
             try:
                 for _ in range(2):
                     await balancer.drain("cp-1", 5)
@@ -77,5 +77,5 @@ def test_connections_to_the_virtual_ip_are_counted(address: str) -> None:
     port = server.getsockname()[1]
     with server, socket.create_connection((address, port)):
         argv = ["sh", "-c", STATUS_SCRIPT, "sh", address, str(port), "/nonexistent"]
-        told = subprocess.run(argv, capture_output=True, text=True, check=True)
-    assert told.stdout.split() == ["holds", "session"]
+        result = subprocess.run(argv, capture_output=True, text=True, check=True)
+    assert result.stdout.split() == ["holds", "session"]

@@ -97,8 +97,8 @@ async def test_added_server_is_health_checked_and_survives_a_restart(rig: Rig) -
     lines = [line.split() for line in rig.file.read_text().splitlines()]
     servers = [words[1] for words in lines if words and words[0] == "server"]
     assert servers == ["cp-1", "cp-2", "cp-3"]
-    done = subprocess.run([HAPROXY, "-c", "-f", str(rig.file)], capture_output=True)
-    assert done.returncode == 0, done.stderr
+    result = subprocess.run([HAPROXY, "-c", "-f", str(rig.file)], capture_output=True)
+    assert result.returncode == 0, result.stderr
     with pytest.raises(StepFailed, match="already has a server cp-3"):
         await rig.balancer.add("cp-3", "127.0.0.9", 1)
 
@@ -135,8 +135,8 @@ async def test_server_can_have_an_ipv6_address(rig: Rig) -> None:
     for _ in range(2):
         await rig.balancer.add("cp-3", "::1", 1)
     await wait_for_member(rig, "cp-3", address=f"[::1]:{port}")
-    done = subprocess.run([HAPROXY, "-c", "-f", str(rig.file)], capture_output=True)
-    assert done.returncode == 0, done.stderr
+    result = subprocess.run([HAPROXY, "-c", "-f", str(rig.file)], capture_output=True)
+    assert result.returncode == 0, result.stderr
 
 
 async def test_removed_server_is_gone_from_the_runtime_and_the_config_file(rig: Rig) -> None:
@@ -154,13 +154,13 @@ async def test_server_that_is_set_to_ready_concurrently_is_not_reported_as_remov
     """An agent check can set the state to `ready`. HAProxy then refuses to delete the server: "Only
     servers in maintenance mode can be deleted."
     """
-    left = times
+    remaining = times
 
     class Meddled(SshHosts):
         async def guarded(self, host: str, epoch: int, *order: str, **how: Any) -> str:
-            nonlocal left
-            if how["stdin"].startswith("del server") and left:
-                left -= 1
+            nonlocal remaining
+            if how["stdin"].startswith("del server") and remaining:
+                remaining -= 1
                 ready = "set server apiservers/cp-2 state ready\n"
                 await super().guarded(host, epoch, *order, **{**how, "stdin": ready})
             return await super().guarded(host, epoch, *order, **how)

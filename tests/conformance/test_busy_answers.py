@@ -44,8 +44,13 @@ def etcd_at(directory: Path, port: int) -> EtcdConfig:
 async def test_transient_api_server_error_counts_as_unreachable(
     tmp_path: Path, code: int, message: str
 ) -> None:
-    answer = status(code, message)
-    routes = {"/api/v1/nodes/n1": answer, POD_PATH: answer, LEASE: answer, "/api/v1/pods": answer}
+    response = status(code, message)
+    routes = {
+        "/api/v1/nodes/n1": response,
+        POD_PATH: response,
+        LEASE: response,
+        "/api/v1/pods": response,
+    }
     async with fake_api(tmp_path, routes) as (api, kubeconfig):
         client = KubeClient(kubeconfig, f"https://127.0.0.1:{api.port}", 5.0)
         kube, lease = ApiKube(client), ApiLease(client, SystemClock())

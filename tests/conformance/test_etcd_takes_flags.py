@@ -167,17 +167,17 @@ def test_member_without_data_does_not_bootstrap_a_new_cluster(
         Member(programs[BOTH], tmp_path, f"m{n}", (ports[2 * n], ports[2 * n + 1]))
         for n in range(3)
     ]
-    everybody = etcd_flags.with_all_members([m.fact for m in members], third.alone)
-    founding = everybody[:1]
-    with first.runs(founding), second.runs(founding):
-        with third.runs(founding) as it:
-            assert wait_for_keys(third, it) == ""
+    all_members = etcd_flags.with_all_members([m.fact for m in members], third.alone)
+    bootstrap = all_members[:1]
+    with first.runs(bootstrap), second.runs(bootstrap):
+        with third.runs(bootstrap) as process:
+            assert wait_for_keys(third, process) == ""
             first.put("k")
-        with third.runs(everybody) as it:
-            assert wait_for_keys(third, it) == "k"
+        with third.runs(all_members) as process:
+            assert wait_for_keys(third, process) == "k"
         third.data.rename(tmp_path / "lost")
-        with third.runs(third.alone) as it:
-            assert wait_for_keys(third, it) == "", "the failure that pawl prevents"
+        with third.runs(third.alone) as process:
+            assert wait_for_keys(third, process) == "", "the failure that pawl prevents"
         third.data.rename(tmp_path / "founded")
-        with third.runs(everybody) as it:
-            assert wait_for_keys(third, it) in (None, "k")
+        with third.runs(all_members) as process:
+            assert wait_for_keys(third, process) in (None, "k")

@@ -103,14 +103,14 @@ async def test_expired_watch_causes_a_relist(tmp_path: Path) -> None:
 
 
 async def test_read_queries_the_api_server_while_the_watch_is_down(tmp_path: Path) -> None:
-    asked: list[RecordedRequest] = []
+    requests: list[RecordedRequest] = []
 
     def api(request: RecordedRequest) -> Answer:
         """Fail the watch until the pods have been listed a second time."""
         if "watch" not in request.query:
-            asked.append(request)
-            return 200, listing("5", pod(f"read-{len(asked)}", "3"))
-        return (200, bookmark("9")) if len(asked) > 1 else BROKEN
+            requests.append(request)
+            return 200, listing("5", pod(f"read-{len(requests)}", "3"))
+        return (200, bookmark("9")) if len(requests) > 1 else BROKEN
 
     async with watched(tmp_path, api) as rig:
         await until(lambda: pod_event_count(rig) > 1)
@@ -118,4 +118,4 @@ async def test_read_queries_the_api_server_while_the_watch_is_down(tmp_path: Pat
         heard = pod_event_count(rig)
         await until(lambda: pod_event_count(rig) > heard)
         assert await rig.pods() == ["read-1"], "nothing has changed since the first list"
-        assert len(asked) == 2
+        assert len(requests) == 2

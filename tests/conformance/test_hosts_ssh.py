@@ -192,9 +192,9 @@ async def test_component_left_stopped_by_a_runner_restarts_with_its_previous_rel
     await runtime.stop("h1", "etcd", 1, 5, restart_release=old)
     await runtime.switch("h1", new, 5)
     await runtime.set_flags("h1", "etcd", ["--name=a", "--new"], 5)
-    left = OutOfServiceRecord(what="stopped", name="etcd", epoch=5, version=old.version)
+    stopped = OutOfServiceRecord(what="stopped", name="etcd", epoch=5, version=old.version)
     assert await stopped_by_pawl(connections, layout)
-    assert await hosts.claim("h1", 8) == (left,)
+    assert await hosts.claim("h1", 8) == (stopped,)
     systemd.set_state("running", etcd="activating")
     await runtime.revive("h1", "etcd", 8)
     assert not await stopped_by_pawl(connections, layout)
@@ -219,9 +219,9 @@ async def test_component_is_not_reported_as_left_stopped(
     systemd: Systemd,
     why: str,
 ) -> None:
-    back_to = None if why == "for good" else release("etcd", "3.5.33", b"e")
+    restart_release = None if why == "for good" else release("etcd", "3.5.33", b"e")
     systemd.set_state("running", etcd="inactive")
-    await runtime.stop("h1", "etcd", 1, 5, restart_release=back_to)
+    await runtime.stop("h1", "etcd", 1, 5, restart_release=restart_release)
     if why == "it runs again":
         systemd.set_state("running", etcd="active")
     for record in Path(f"{layout.epoch}.stopped").glob("*/record"):
@@ -247,13 +247,13 @@ async def test_connected_peers_lists_remote_clients_of_a_port(hosts: SshHosts) -
     listener = await asyncio.start_server(lambda r, w: None, "127.0.0.1", 0)
     port = listener.sockets[0].getsockname()[1]
     assert await hosts.connected_peers("h1", port) == frozenset()
-    made = [
+    created = [
         await asyncio.open_connection("127.0.0.1", port, local_addr=(at, 0))
         for at in ("127.0.0.1", "127.0.0.7")
     ]
-    peer = made[1][1].get_extra_info("sockname")
+    peer = created[1][1].get_extra_info("sockname")
     assert await hosts.connected_peers("h1", port) == {f"127.0.0.7:{peer[1]}"}
-    for _, writer in made:
+    for _, writer in created:
         writer.close()
     listener.close()
 
@@ -338,8 +338,8 @@ async def test_noexec_install_directory_is_reported(
     binary.parent.mkdir(parents=True)
     binary.write_text("#!/bin/sh\n")
     binary.chmod(0o644)
-    (said,) = await runtime.flag_errors("h1", "kubelet", "1.37.0", ())
-    assert "Permission denied. Check whether `layout.root` is mounted noexec" in said
+    (message,) = await runtime.flag_errors("h1", "kubelet", "1.37.0", ())
+    assert "Permission denied. Check whether `layout.root` is mounted noexec" in message
 
 
 async def test_switch_is_atomic_and_requires_a_staged_version(
@@ -364,22 +364,22 @@ async def test_switch_requires_the_approved_checksums(
     await runtime.switch("h1", release("etcd", "3.5.33", b"old"), 1)
     files = [staged(tmp_path / n, n.encode()) for n in ("etcd", "etcdctl")]
     await runtime.stage("h1", "etcd", "3.6.14", files, 1)
-    wanted = HostRelease(
+    expected = HostRelease(
         component="etcd", version="3.6.14", files={f.name: f.sha256 for f in files}
     )
-    program, tool = (Path(layout.root, "etcd", "3.6.14", f.name) for f in files)
-    program.write_bytes(b"etcd and more")
+    binary, tool = (Path(layout.root, "etcd", "3.6.14", f.name) for f in files)
+    binary.write_bytes(b"etcd and more")
     with pytest.raises(StepFailed, match="does not match the approved checksum"):
-        await runtime.switch("h1", wanted, 1)
-    program.write_bytes(b"etcd")
+        await runtime.switch("h1", expected, 1)
+    binary.write_bytes(b"etcd")
     tool.unlink()
     with pytest.raises(StepFailed, match="does not match the approved checksum"):
-        await runtime.switch("h1", wanted, 1)
+        await runtime.switch("h1", expected, 1)
     with pytest.raises(StepFailed, match="does not match the approved checksum"):
-        await runtime.switch("h1", msgspec.structs.replace(wanted, files={}), 1)
+        await runtime.switch("h1", msgspec.structs.replace(expected, files={}), 1)
     assert os.readlink(f"{layout.root}/etcd/current") == "3.5.33"
     await runtime.stage("h1", "etcd", "3.6.14", files, 1)
-    await runtime.switch("h1", wanted, 1)
+    await runtime.switch("h1", expected, 1)
     assert os.readlink(f"{layout.root}/etcd/current") == "3.6.14"
 
 
@@ -391,21 +391,21 @@ async def test_facts_report_verified_checksums_until_the_file_changes(
     async def known() -> object:
         return (await reader.read(H1)).component("etcd").ready["3.6.14"]
 
-    program = Path(layout.root, "etcd", "3.6.14", "etcd")
-    program.parent.mkdir(parents=True)
-    program.write_bytes(b"etcd")
+    binary = Path(layout.root, "etcd", "3.6.14", "etcd")
+    binary.parent.mkdir(parents=True)
+    binary.write_bytes(b"etcd")
     assert await known() == {}, "the file has not been verified"
     file = staged(tmp_path / "etcd", b"etcd")
     await runtime.stage("h1", "etcd", "3.6.14", [file], 1)
     assert await known() == {"etcd": file.sha256}
-    before = program.stat()
-    program.write_bytes(b"ETCD")
-    os.utime(program, ns=(before.st_atime_ns, before.st_mtime_ns))
+    before = binary.stat()
+    binary.write_bytes(b"ETCD")
+    os.utime(binary, ns=(before.st_atime_ns, before.st_mtime_ns))
     assert await known() == {}, "the size and mtime are unchanged"
     assert await runtime.checksums("h1", "etcd", "3.6.14") == release("etcd", "", b"ETCD").files
     await runtime.stage("h1", "etcd", "3.6.14", [file], 1)
     assert await known() == {"etcd": file.sha256}
-    program.unlink()
+    binary.unlink()
     assert await known() == {}
     assert await runtime.checksums("h1", "etcd", "3.6.14") == {}
     assert await runtime.checksums("h1", "etcd", "3.7.1") == {}
@@ -415,14 +415,14 @@ async def test_running_checksum_is_taken_from_the_running_process(
     runtime: Units, systemd: Systemd, tmp_path: Path
 ) -> None:
     """The file on disk is replaced while the process runs."""
-    program = tmp_path / "etcd"
-    shutil.copy("/bin/sleep", program)
-    sha256 = hashlib.sha256(program.read_bytes()).hexdigest()
-    running = subprocess.Popen([program, "60"])
+    binary = tmp_path / "etcd"
+    shutil.copy("/bin/sleep", binary)
+    sha256 = hashlib.sha256(binary.read_bytes()).hexdigest()
+    running = subprocess.Popen([binary, "60"])
     try:
         systemd.runs(running.pid)
-        program.unlink()
-        program.write_bytes(b"another")
+        binary.unlink()
+        binary.write_bytes(b"another")
         assert await runtime.running_checksum("h1", "etcd") == sha256
     finally:
         running.kill()
@@ -488,11 +488,11 @@ async def test_incomplete_upload_does_not_replace_the_file(
 
 async def test_write_preserves_a_symlink(hosts: SshHosts, tmp_path: Path) -> None:
     """An operator may keep the file elsewhere, such as in a repository, and link to it."""
-    kept, link = tmp_path / "kept.cfg", tmp_path / "haproxy.cfg"
-    kept.write_text("old")
-    link.symlink_to(kept.name)
+    target, link = tmp_path / "kept.cfg", tmp_path / "haproxy.cfg"
+    target.write_text("old")
+    link.symlink_to(target.name)
     await hosts.write_file("h1", str(link), "old", "new", 1)
-    assert (link.readlink(), kept.read_text()) == (Path(kept.name), "new")
+    assert (link.readlink(), target.read_text()) == (Path(target.name), "new")
 
 
 async def test_file_that_is_not_utf_8_is_rejected(hosts: SshHosts, tmp_path: Path) -> None:
@@ -533,8 +533,8 @@ async def test_truncated_guard_script_is_not_installed(
         hashlib.sha256(GUARD.encode()).hexdigest(),
     ]
     half = GUARD[: int(part * len(GUARD))]
-    ran = await hosts.connections.run("h1", install, timeout=5, stdin=half)
-    assert (ran.code, guard.exists()) == (75, False)
+    result = await hosts.connections.run("h1", install, timeout=5, stdin=half)
+    assert (result.code, guard.exists()) == (75, False)
     with pytest.raises(Fenced):
         await hosts.claim("h1", 4)
 
@@ -567,8 +567,8 @@ async def test_arguments_are_never_interpreted_by_a_shell(
     hosts: SshHosts, runtime: Units, tmp_path: Path
 ) -> None:
     evil = "$(touch pwned); `touch pwned` ' \" \n*"
-    ran = await hosts.connections.run("h1", ["printf", "%s", evil], timeout=5)
-    assert ran.out == evil
+    result = await hosts.connections.run("h1", ["printf", "%s", evil], timeout=5)
+    assert result.out == evil
     with pytest.raises(StepFailed):
         await runtime.switch("h1", release("etcd", evil, b""), 1)
     assert not (tmp_path / "pwned").exists()
@@ -588,10 +588,10 @@ async def test_host_facts_are_read_and_static_facts_are_cached(
     await runtime.stage("h1", "etcd", "3.5.33", [staged(tmp_path / "etcd", b"e")], 4)
     await runtime.switch("h1", release("etcd", "3.5.33", b"e"), 4)
     await runtime.set_flags("h1", "etcd", ["--name=a", f"--cert-file={tmp_path}/etcd.crt"], 4)
-    made = shutil.which("openssl")
-    if made:
+    created = shutil.which("openssl")
+    if created:
         subprocess.run(
-            [made, "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256",
+            [created, "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256",
              "-nodes", "-keyout", f"{tmp_path}/etcd.key", "-out", f"{tmp_path}/etcd.crt",
              "-subj", "/CN=etcd-a", "-days", "9"],
             check=True, capture_output=True,
@@ -627,7 +627,7 @@ async def test_host_facts_are_read_and_static_facts_are_cached(
     (tmp_path / "member").rename(tmp_path / "gone")
     (tmp_path / "member").mkdir()
     assert (await reader.read(H1)).etcd_data not in ("", first)
-    if made:
+    if created:
         assert [c.subject for c in host.certificates] == ["CN=etcd-a"]
     (tmp_path / "etcd.crt").unlink(missing_ok=True)
     await hosts.claim("h1", 7)
@@ -792,5 +792,5 @@ async def test_snapshot_of_etcd_3_4_is_verified_with_the_staged_etcdutl(
     tool.chmod(0o755)
     with pytest.raises(StepFailed, match="no etcdutl"):
         await hosts.restore_snapshot("h1", snapshot, 7, 1, {"0" * 64})
-    said = await hosts.restore_snapshot("h1", snapshot, 7, 1, known)
-    assert said == "Restored on h1: 3 keys at revision 7"
+    message = await hosts.restore_snapshot("h1", snapshot, 7, 1, known)
+    assert message == "Restored on h1: 3 keys at revision 7"

@@ -85,8 +85,8 @@ async def test_files_referenced_by_flags_are_read(connections: Connections, tmp_
     )
     (tmp_path / "policy.yaml").write_text("imagePolicy:\n  kubeConfigFile: /x\n: broken\n\t")
 
-    reading = await read(connections, tmp_path)
-    use = reading.use
+    snapshot = await read(connections, tmp_path)
+    use = snapshot.use
     base = str(tmp_path)
     flag = next(f for f in use.flags if f.name == "config-dir")
     assert (flag.path, flag.line) == (f"{base}/kubelet.env", 2)
@@ -109,15 +109,15 @@ async def test_files_referenced_by_flags_are_read(connections: Connections, tmp_
     assert [s.value for s in ours["/kubeconfig"].settings] == [
         "client.authentication.k8s.io/v1beta1"
     ]
-    told = repr(reading)
-    assert "s3cret" not in told
-    assert "c2VjcmV0" not in told
+    observed = repr(snapshot)
+    assert "s3cret" not in observed
+    assert "c2VjcmV0" not in observed
     unread = {u.source.removeprefix(base): u.why for u in use.unread}
     assert unread["/gone.yaml (audit policy of kube-apiserver)"] == "it does not exist"
     assert "line" in unread["/policy.yaml"]
     assert not any("none" in source for source in unread)
-    assert f"{base}/kubelet.json" in reading.contents
-    assert f"{base}/encryption.yaml" not in reading.contents
+    assert f"{base}/kubelet.json" in snapshot.contents
+    assert f"{base}/encryption.yaml" not in snapshot.contents
     assert use.selinux in ("disabled", "permissive", "enforcing")
 
 
@@ -136,16 +136,16 @@ async def test_flags_are_read_only_from_the_main_process_of_the_unit(
     )
     Systemd(server).runs(ours.pid)
     try:
-        reading = await read(connections, tmp_path)
+        snapshot = await read(connections, tmp_path)
     finally:
         Systemd(server).set_state("running")
         for each in (ours, theirs):
             each.kill()
             each.wait()
-    told = {f.flag: f.path for f in reading.use.flags}
-    assert told["--profiling=false"] == f"process {ours.pid}"
-    assert {v.name: v.value for v in reading.use.variables} == {"KUBE_TEST": "1"}
-    assert "theirs.yaml" not in repr(reading)
+    observed = {f.flag: f.path for f in snapshot.use.flags}
+    assert observed["--profiling=false"] == f"process {ours.pid}"
+    assert {v.name: v.value for v in snapshot.use.variables} == {"KUBE_TEST": "1"}
+    assert "theirs.yaml" not in repr(snapshot)
 
 
 async def test_environment_files_are_read_from_older_systemd_versions(
@@ -159,10 +159,10 @@ async def test_environment_files_are_read_from_older_systemd_versions(
         f"EnvironmentFile={tmp_path}/its.env (ignore_errors=yes)\n"
     )
     try:
-        reading = await read(connections, tmp_path)
+        snapshot = await read(connections, tmp_path)
     finally:
         Systemd(server).set_state("running")
-    assert f"{tmp_path}/its.env" in {f.path for f in reading.use.flags}
+    assert f"{tmp_path}/its.env" in {f.path for f in snapshot.use.flags}
 
 
 async def test_static_pods_in_a_custom_directory_and_their_files_are_read(
@@ -180,9 +180,9 @@ async def test_static_pods_in_a_custom_directory_and_their_files_are_read(
     )
     (tmp_path / "files").mkdir()
     (tmp_path / "files/s.yaml").write_text("parallelism: 4\n")
-    reading = await read(connections, tmp_path)
-    assert reading.contents["/in/s.yaml"] == b"parallelism: 4\n"
-    unread = {u.source: u.why for u in reading.use.unread}
+    snapshot = await read(connections, tmp_path)
+    assert snapshot.contents["/in/s.yaml"] == b"parallelism: 4\n"
+    unread = {u.source: u.why for u in snapshot.use.unread}
     assert "not on the host" in unread["/image/k (exec plugin of kube-scheduler)"]
     assert f"{tmp_path}/files/gone (exec plugin of kube-scheduler)" in unread
 
@@ -212,11 +212,11 @@ async def test_yaml_bombs_are_reported_as_unreadable(
     (tmp_path / "bomb.yaml").write_text("\n".join(lines))
     (tmp_path / "drop").mkdir()
     (tmp_path / "drop/deep.conf").write_text("a: " + "[" * 3000 + "]" * 3000)
-    reading = await read(connections, tmp_path)
-    unread = {u.source.removeprefix(str(tmp_path)): u.why for u in reading.use.unread}
+    snapshot = await read(connections, tmp_path)
+    unread = {u.source.removeprefix(str(tmp_path)): u.why for u in snapshot.use.unread}
     assert "aliases expand to more than" in unread["/bomb.yaml"]
     assert "nested" in unread["/drop/deep.conf"]
-    assert reading.contents == {}
+    assert snapshot.contents == {}
 
 
 async def test_oversized_file_is_reported_as_unreadable(
@@ -231,13 +231,13 @@ async def test_oversized_file_is_reported_as_unreadable(
 async def test_unreachable_host_is_reported(server: SshConfig, tmp_path: Path) -> None:
     gone = HostConfig(name="h2", address="127.0.0.2", roles=("worker",))
     connections = Connections(SshConfig(**{**_fields(server), "port": 1}), Inventory([gone]))
-    readings = await UseReader(connections, layout(tmp_path), 5.0).read(
+    snapshots = await UseReader(connections, layout(tmp_path), 5.0).read(
         [gone, HostConfig(name="lb", address="127.0.0.3", roles=("load-balancer",))]
     )
     await connections.aclose()
-    (reading,) = readings
-    assert reading.use.host == "h2"
-    assert reading.use.unread[0].source == "configuration"
+    (snapshot,) = snapshots
+    assert snapshot.use.host == "h2"
+    assert snapshot.use.unread[0].source == "configuration"
 
 
 def _fields(ssh: SshConfig) -> dict[str, object]:

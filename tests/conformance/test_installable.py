@@ -72,8 +72,8 @@ def test_packages_with_satisfied_dependencies_are_staged(server: SshConfig, tmp_
     files = [package(tmp_path, "kubelet", "dpkg, kubectl (>= 1.37)")]
     files += [package(tmp_path, "kubectl", "dpkg")]
     with tempfile.TemporaryDirectory(dir="/dev/shm") as base:
-        laid = anyio.run(stage, server, files, base)
-    assert set(laid) == {"kubelet.deb", "kubectl.deb"}
+        staged_files = anyio.run(stage, server, files, base)
+    assert set(staged_files) == {"kubelet.deb", "kubectl.deb"}
 
 
 def test_binary_is_extracted_from_its_package_or_else_uploaded(
@@ -81,27 +81,29 @@ def test_binary_is_extracted_from_its_package_or_else_uploaded(
 ) -> None:
     """Extracting avoids a second upload that is as large as the package."""
     files = [package(tmp_path, "kubelet", "dpkg")]
-    sums = {name: hashlib.sha256(f"the {name}".encode()).hexdigest() for name in ("kubelet", "cni")}
+    checksums = {
+        name: hashlib.sha256(f"the {name}".encode()).hexdigest() for name in ("kubelet", "cni")
+    }
     (tmp_path / "there").write_text("the cni")
     files += [
-        StagedFile(name="kubelet", path=tmp_path / "nowhere", sha256=sums["kubelet"]),
-        StagedFile(name="cni", path=tmp_path / "there", sha256=sums["cni"]),
+        StagedFile(name="kubelet", path=tmp_path / "nowhere", sha256=checksums["kubelet"]),
+        StagedFile(name="cni", path=tmp_path / "there", sha256=checksums["cni"]),
     ]
     with tempfile.TemporaryDirectory(dir="/dev/shm") as base:
-        laid = anyio.run(stage, server, files, base)
-    assert laid == sums | {"kubelet.deb": files[0].sha256}
+        staged_files = anyio.run(stage, server, files, base)
+    assert staged_files == checksums | {"kubelet.deb": files[0].sha256}
 
 
 def test_missing_dependencies_are_reported_and_nothing_is_staged(
     server: SshConfig, tmp_path: Path
 ) -> None:
     files = [package(tmp_path, "kubelet", "kubernetes-cni (>= 1.9), dpkg (>= 99)")]
-    wanted = (
+    expected = (
         r"cannot be installed on h1: kubelet Depends: kubernetes-cni \(>= 1.9\) but.*; "
         r"kubelet Depends: dpkg \(>= 99\) but .* Install the missing dependencies"
     )
     with (
         tempfile.TemporaryDirectory(dir="/dev/shm") as base,
-        pytest.raises(StepFailed, match=wanted),
+        pytest.raises(StepFailed, match=expected),
     ):
         anyio.run(stage, server, files, base)

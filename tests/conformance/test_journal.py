@@ -73,11 +73,11 @@ def test_since_returns_only_new_events(fresh: Callable[[], Journal]) -> None:
     journal = fresh()
     assert journal.since(0, "", "a") == ((), 0)
     first = StepDone(at=1.0, run="a", step="s")
-    said = Approved(at=2.0, run="", digest="d", name="plan", by="me")
-    for event in (first, StepDone(at=1.0, run="b", step="s"), said):
+    approval = Approved(at=2.0, run="", digest="d", name="plan", by="me")
+    for event in (first, StepDone(at=1.0, run="b", step="s"), approval):
         journal.append(event)
-    news, mark = journal.since(0, "", "a")
-    assert news == (first, said), "write order applies across runs"
+    new_events, mark = journal.since(0, "", "a")
+    assert new_events == (first, approval), "write order applies across runs"
     assert journal.since(mark, "", "a") == ((), mark)
     journal.append(first)
     assert journal.since(mark, "", "a")[0] == (first,)

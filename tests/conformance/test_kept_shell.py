@@ -76,8 +76,8 @@ async def test_query_result_matches_a_separate_session(
 
 
 async def test_concurrent_queries_get_their_own_results(connections: Connections) -> None:
-    asked = [connections.query("h1", ["echo", str(n)], timeout=60) for n in range(6)]
-    assert [int(ran.out) for ran in await asyncio.gather(*asked)] == list(range(6))
+    pending = [connections.query("h1", ["echo", str(n)], timeout=60) for n in range(6)]
+    assert [int(result.out) for result in await asyncio.gather(*pending)] == list(range(6))
 
 
 async def test_output_of_a_canceled_query_is_not_returned_for_the_next_query(
@@ -95,11 +95,11 @@ async def test_canceled_query_does_not_leak_its_session(tmp_path: Path) -> None:
         for turns in range(1, 4):
             await connections.run("h1", ["true"], timeout=20)
             await asyncio.sleep(0.1)  # sshd counts a session briefly after it closes.
-            asked = asyncio.create_task(connections.query("h1", ["true"], timeout=20))
+            pending = asyncio.create_task(connections.query("h1", ["true"], timeout=20))
             for _ in range(turns):
                 await asyncio.sleep(0)
-            asked.cancel()
-            await asyncio.wait([asked])
+            pending.cancel()
+            await asyncio.wait([pending])
             assert (await connections.run("h1", ["true"], timeout=20)).code == 0
         await connections.aclose()
 
@@ -138,17 +138,17 @@ async def test_shell_is_closed_when_the_host_allows_only_one_session(tmp_path: P
             assert (await connections.run("h1", ["true"], timeout=20)).code == 0
             slow = connections.query("h1", ["sleep", "0.2"], timeout=20)
             both = await asyncio.gather(slow, connections.run("h1", ["true"], timeout=20))
-            assert [ran.code for ran in both] == [0, 0]
+            assert [result.code for result in both] == [0, 0]
         await connections.aclose()
 
 
 async def test_late_output_of_a_leftover_process_is_discarded(connections: Connections) -> None:
     """The background process writes while the shell is idle between two commands."""
     with tempfile.TemporaryDirectory() as directory:
-        go, done = Path(directory, "go"), Path(directory, "done")
-        late = f"(until [ -e {go} ]; do sleep 0.05; done; echo a; echo b >&2; touch {done}) &"
+        run, done = Path(directory, "go"), Path(directory, "done")
+        late = f"(until [ -e {run} ]; do sleep 0.05; done; echo a; echo b >&2; touch {done}) &"
         await connections.query("h1", ["sh", "-c", late], timeout=20)
-        go.touch()
+        run.touch()
         with anyio.fail_after(60):
             while not done.exists():
                 await anyio.sleep(0.05)

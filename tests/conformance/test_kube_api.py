@@ -164,22 +164,22 @@ async def test_eviction_uses_the_pod_uid_and_respects_the_pdb(
     other = msgspec.structs.replace(found, uid="0" * 36)
     assert (await kube.evict(other)).ok  # The name belongs to another UID, so this pod is gone.
     assert [p.uid for p in await kube.pods_on(node)] == [found.uid]
-    budget = {
+    pdb = {
         "apiVersion": "policy/v1",
         "kind": "PodDisruptionBudget",
         "metadata": {"name": "web"},
         "spec": {"minAvailable": 1, "selector": {"matchLabels": {"app": "web"}}},
     }
     path = "/apis/policy/v1/namespaces/default/poddisruptionbudgets"
-    await client.send("POST", path, budget, IgnoredResponse)
+    await client.send("POST", path, pdb, IgnoredResponse)
     status = {"status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}}
     await client.send(
         "PATCH", "/api/v1/namespaces/default/pods/web-1/status", status, IgnoredResponse, patch=True
     )
-    said = await kube.evict(found)
-    assert not said.ok
-    assert said.retry
-    assert said.why
+    result = await kube.evict(found)
+    assert not result.ok
+    assert result.retry
+    assert result.why
     (read,) = (await KubeReader(client).read(())).budgets
     assert read.selected == ("default/web-1",)
     assert not read.observed  # no controller runs here
@@ -207,11 +207,11 @@ async def test_watch_reports_pod_creation_and_deletion(client: KubeClient, node:
             while {c.what for c in seen} < {"pods", "nodes", "budgets", "volumes"}:
                 await asyncio.sleep(0.02)
         await pod(client, "seen-1")
-        made = await until(Upserted, "seen-1")
-        assert (made.node, made.ready) == (node, False)
-        await kube.delete(made)
-        assert (await until(Deleted, "seen-1")).uid == made.uid
-        await kube.delete(made)  # gone already
+        created = await until(Upserted, "seen-1")
+        assert (created.node, created.ready) == (node, False)
+        await kube.delete(created)
+        assert (await until(Deleted, "seen-1")).uid == created.uid
+        await kube.delete(created)  # gone already
         await kube.cordon(node, "pawl:r1")
         async with asyncio.timeout(10):
             while not any(isinstance(c, Upserted) and c.what == "nodes" for c in seen):
@@ -238,11 +238,11 @@ async def test_temporary_changes_are_marked_and_reverted(client: KubeClient) -> 
         },
     }
     sets = "/apis/apps/v1/namespaces/default/deployments"
-    budgets = "/apis/policy/v1/namespaces/default/poddisruptionbudgets"
+    pdbs = "/apis/policy/v1/namespaces/default/poddisruptionbudgets"
     await client.send("POST", sets, deployment, IgnoredResponse)
-    budget = {"metadata": {"name": "lent"}, "spec": {"selector": {"matchLabels": labels}}}
-    await client.send("POST", budgets, budget, IgnoredResponse)
-    before = [await client.get(f"{p}/lent", dict[str, Any]) for p in (sets, budgets)]
+    pdb = {"metadata": {"name": "lent"}, "spec": {"selector": {"matchLabels": labels}}}
+    await client.send("POST", pdbs, pdb, IgnoredResponse)
+    before = [await client.get(f"{p}/lent", dict[str, Any]) for p in (sets, pdbs)]
     assert await temporary_changes.active() == ()
     for _ in range(2):
         await temporary_changes.scale("default", "Deployment/lent", "pawl:r-1")
@@ -250,17 +250,17 @@ async def test_temporary_changes_are_marked_and_reverted(client: KubeClient) -> 
     now = await client.get(f"{sets}/lent", dict[str, Any])
     assert now["spec"]["replicas"] == 4
     assert not now["metadata"].get("annotations")
-    now = await client.get(f"{budgets}/lent", dict[str, Any])
+    now = await client.get(f"{pdbs}/lent", dict[str, Any])
     assert now["spec"]["unhealthyPodEvictionPolicy"] == "AlwaysAllow"
-    lent = await temporary_changes.active()
-    assert {(x.what, x.name, x.previous) for x in lent} == {
+    change = await temporary_changes.active()
+    assert {(x.what, x.name, x.previous) for x in change} == {
         ("scale", "default/Deployment/lent", "3"),
         ("always-allow", "default/PodDisruptionBudget/lent", ""),
     }
-    for x in lent * 2:
+    for x in change * 2:
         await temporary_changes.revert(x)
     assert await temporary_changes.active() == ()
-    after = [await client.get(f"{p}/lent", dict[str, Any]) for p in (sets, budgets)]
+    after = [await client.get(f"{p}/lent", dict[str, Any]) for p in (sets, pdbs)]
     for old, new in zip(before, after, strict=True):
         assert new["spec"] == old["spec"]
         assert new["metadata"].get("labels") == old["metadata"].get("labels")
@@ -270,15 +270,15 @@ async def test_tampered_marker_is_still_removed(client: KubeClient) -> None:
     """Every drain and `pawl abort` revert all marked changes, so a bad marker must not fail
     them."""
     temporary_changes = ApiTemporaryChanges(client, FixedClock())
-    budgets = "/apis/policy/v1/namespaces/default/poddisruptionbudgets"
-    await client.send("POST", budgets, {"metadata": {"name": "over"}}, IgnoredResponse)
+    pdbs = "/apis/policy/v1/namespaces/default/poddisruptionbudgets"
+    await client.send("POST", pdbs, {"metadata": {"name": "over"}}, IgnoredResponse)
     await temporary_changes.allow_unhealthy("default", "over", "pawl:r-1")
     forged = {"metadata": {"labels": {TEMPORARY_CHANGE_WAS: "x"}}}
-    await client.send("PATCH", f"{budgets}/over", forged, IgnoredResponse, patch=True)
-    (lent,) = await temporary_changes.active()
-    await temporary_changes.revert(lent)
+    await client.send("PATCH", f"{pdbs}/over", forged, IgnoredResponse, patch=True)
+    (change,) = await temporary_changes.active()
+    await temporary_changes.revert(change)
     assert await temporary_changes.active() == ()
-    assert not (await client.get(f"{budgets}/over", dict[str, Any]))["spec"]
+    assert not (await client.get(f"{pdbs}/over", dict[str, Any]))["spec"]
 
 
 async def test_daemonset_rollout_is_reported_until_it_completes(
@@ -299,12 +299,12 @@ async def test_daemonset_rollout_is_reported_until_it_completes(
     await client.send("POST", sets, {"metadata": {"name": "proxy"}, "spec": spec}, IgnoredResponse)
     assert "has not observed the change yet" in await rolled_out()
     counts = {"currentNumberScheduled": 3, "numberMisscheduled": 0, "desiredNumberScheduled": 3}
-    for updated, ready, told in ((1, 3, "1 of 3"), (3, 2, "2 of 3"), (3, 3, "")):
+    for updated, ready, expected in ((1, 3, "1 of 3"), (3, 2, "2 of 3"), (3, 3, "")):
         now = {"numberReady": ready, "updatedNumberScheduled": updated}
         body = {"status": {"observedGeneration": 1, **counts, **now}}
         await client.send("PATCH", f"{sets}/proxy/status", body, IgnoredResponse, patch=True)
-        assert told in (await rolled_out() or told)
-        assert bool(told) is bool(await rolled_out())
+        assert expected in (await rolled_out() or expected)
+        assert bool(expected) is bool(await rolled_out())
 
 
 async def test_add_ons_are_read_and_their_images_are_updated(
@@ -360,15 +360,15 @@ async def test_revert_preserves_a_later_change_by_another_client(client: KubeCli
     temporary_changes = ApiTemporaryChanges(client, FixedClock())
     path = "/apis/apps/v1/namespaces/default/deployments/lent"
     await temporary_changes.scale("default", "Deployment/lent", "pawl:r-1")
-    (lent,) = await temporary_changes.active()
-    assert (lent.what, lent.previous, lent.owner) == ("scale", "3", "pawl:r-1")
+    (change,) = await temporary_changes.active()
+    assert (change.what, change.previous, change.owner) == ("scale", "3", "pawl:r-1")
     await client.send("PATCH", path, {"spec": {"replicas": 7}}, IgnoredResponse, patch=True)
-    await temporary_changes.revert(lent)
+    await temporary_changes.revert(change)
     now = await client.get(path, dict[str, Any])
     assert now["spec"]["replicas"] == 7
     assert await temporary_changes.active() == ()
     await client.send("DELETE", path, None, IgnoredResponse)
-    await temporary_changes.revert(lent)  # The Deployment is gone, so there is nothing to revert.
+    await temporary_changes.revert(change)  # The Deployment is gone, so there is nothing to revert.
 
 
 def hook(name: str, resource: str, group: str = "", **more: object) -> dict[str, object]:
@@ -436,15 +436,15 @@ async def test_webhooks_that_can_block_a_drain_are_read(client: KubeClient) -> N
 async def test_lease_write_uses_compare_and_swap(client: KubeClient) -> None:
     lease = ApiLease(client, SystemClock())
     assert await lease.read() is None
-    made = await lease.write(LeaseRecord(holder="a", epoch=5, duration=12.0), None)
-    assert made == await lease.read()
-    assert made is not None
-    assert (made.holder, made.epoch, made.duration) == ("a", 5, 12.0)
+    created = await lease.write(LeaseRecord(holder="a", epoch=5, duration=12.0), None)
+    assert created == await lease.read()
+    assert created is not None
+    assert (created.holder, created.epoch, created.duration) == ("a", 5, 12.0)
     other = LeaseRecord(holder="b", epoch=6, duration=12.0)
     assert await lease.write(other, None) is None, "the Lease already exists"
-    renewed = await lease.write(made, made)
+    renewed = await lease.write(created, created)
     assert renewed is not None
-    assert await lease.write(other, made) is None, "the Lease has changed since it was read"
+    assert await lease.write(other, created) is None, "the Lease has changed since it was read"
     assert await lease.read() == renewed
     taken = await lease.write(other, renewed)
     assert taken is not None
@@ -540,15 +540,15 @@ def test_fleet_manifests_are_accepted_in_a_restricted_namespace(api: Api, tmp_pa
     kubectl = binaries("kubectl", OLD, tmp_path) / "kubectl"
     fleet = ROOT / "deploy/fleet"
 
-    def said(*words: object) -> str:
+    def result(*words: object) -> str:
         argv = [kubectl, f"--kubeconfig={api.kubeconfig}", *words]
         done = subprocess.run(argv, capture_output=True, text=True)
         return done.stdout + done.stderr
 
-    said("create", "namespace", "pawl")
-    said("label", "namespace", "pawl", "pod-security.kubernetes.io/warn=restricted")
-    answer = said("apply", "--dry-run=server", "--validate=strict", "-f", fleet)
-    assert answer.splitlines() == [
-        f"{made} created (server dry run)"
-        for made in ("service/page", "deployment.apps/page", "deployment.apps/worker")
+    result("create", "namespace", "pawl")
+    result("label", "namespace", "pawl", "pod-security.kubernetes.io/warn=restricted")
+    output = result("apply", "--dry-run=server", "--validate=strict", "-f", fleet)
+    assert output.splitlines() == [
+        f"{created} created (server dry run)"
+        for created in ("service/page", "deployment.apps/page", "deployment.apps/worker")
     ]

@@ -138,17 +138,17 @@ async def test_watch_that_ends_immediately_is_reopened_with_backoff(
 ) -> None:
     """Regression test: pawl listed all pods hundreds of times per second when the API server's
     watch cache was behind."""
-    asked: list[str] = []
+    requests: list[str] = []
 
     def pods(request: RecordedRequest) -> tuple[int, object]:
-        asked.append(request.query.get("watch", ""))
+        requests.append(request.query.get("watch", ""))
         return answer if "watch" in request.query else EMPTY
 
     async with told(tmp_path, pods) as seen:
-        await until(lambda: len(asked) >= 2)
+        await until(lambda: len(requests) >= 2)
         await asyncio.sleep(1.0)
         assert any(isinstance(c, WatchLost) for c in seen)
-    assert len(asked) <= 2 * (1 + 1.0 / FIRST_WAIT) + 1
+    assert len(requests) <= 2 * (1 + 1.0 / FIRST_WAIT) + 1
 
 
 async def test_watch_is_reported_as_lost_until_the_api_server_recovers(tmp_path: Path) -> None:
@@ -172,17 +172,17 @@ async def test_invalid_event_line_is_reported_as_a_lost_watch(tmp_path: Path) ->
 
 
 async def test_pod_requests_are_computed_like_the_scheduler_does(tmp_path: Path) -> None:
-    def asks(cpu: str, memory: str = "0", **more: str) -> dict[str, object]:
+    def container(cpu: str, memory: str = "0", **more: str) -> dict[str, object]:
         return {"resources": {"requests": {"cpu": cpu, "memory": memory}}, **more}
 
-    made = pod("a", "3")
-    made["spec"] = {
+    created = pod("a", "3")
+    created["spec"] = {
         "nodeName": "n1",
-        "containers": [asks("250m", "64Mi"), {"resources": {"limits": {"cpu": "1"}}}, {}],
-        "initContainers": [asks("2", "1Mi"), asks("100m", restartPolicy="Always")],
+        "containers": [container("250m", "64Mi"), {"resources": {"limits": {"cpu": "1"}}}, {}],
+        "initContainers": [container("2", "1Mi"), container("100m", restartPolicy="Always")],
         "overhead": {"memory": "16Mi"},
     }
-    script = Script([listing("5", made)], [])
+    script = Script([listing("5", created)], [])
     async with told(tmp_path, script) as seen:
         await until(lambda: bool(seen))
     (listed,) = [c for c in seen if isinstance(c, Listed)]
@@ -200,8 +200,8 @@ async def test_node_fields_are_decoded(tmp_path: Path) -> None:
     }
     node = {"metadata": meta, "spec": spec, "status": status}
 
-    def nodes(asked: RecordedRequest) -> tuple[int, object]:
-        return (200, None) if "watch" in asked.query else (200, listing("5", node))
+    def nodes(requests: RecordedRequest) -> tuple[int, object]:
+        return (200, None) if "watch" in requests.query else (200, listing("5", node))
 
     others = (PODS, "/apis/policy/v1/poddisruptionbudgets",
               "/apis/storage.k8s.io/v1/volumeattachments")  # fmt: skip

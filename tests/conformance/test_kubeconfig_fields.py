@@ -55,8 +55,8 @@ async def test_impersonation_headers_are_sent(tmp_path: Path) -> None:
     }
     async with fake_api(tmp_path, ROUTES, user=user) as (api, path):
         await version(path)
-    told = {k: v for k, v in api.asked[0].all_headers if k.startswith("impersonate")}
-    assert told == {
+    headers = {k: v for k, v in api.asked[0].all_headers if k.startswith("impersonate")}
+    assert headers == {
         "impersonate-user": "jürgen",
         "impersonate-uid": "7",
         "impersonate-group": "ops",
@@ -94,11 +94,14 @@ async def proxy() -> AsyncIterator[tuple[str, list[str]]]:
 async def test_requests_use_the_proxy_url_of_the_cluster(tmp_path: Path) -> None:
     name = "kubernetes"
     async with (
-        proxy() as (url, asked),
-        fake_api(tmp_path, ROUTES, only_for=name, tls_server_name=name, proxy_url=url) as (api, it),
+        proxy() as (url, requests),
+        fake_api(tmp_path, ROUTES, only_for=name, tls_server_name=name, proxy_url=url) as (
+            api,
+            path,
+        ),
     ):
-        assert await version(it) == {"major": "1"}
-        assert asked == [f"CONNECT 127.0.0.1:{api.port} HTTP/1.1"]
+        assert await version(path) == {"major": "1"}
+        assert requests == [f"CONNECT 127.0.0.1:{api.port} HTTP/1.1"]
 
 
 async def test_relative_exec_plugin_receives_the_cluster_info(tmp_path: Path) -> None:
@@ -112,14 +115,14 @@ async def test_relative_exec_plugin_receives_the_cluster_info(tmp_path: Path) ->
         """printf '{"status": {"token": "%s"}}' "from-$REGION$typed"\n"""
     )
     plugin.chmod(0o755)
-    how = {
+    exec_config = {
         "apiVersion": "client.authentication.k8s.io/v1",
         "command": "bin/login",
         "env": [{"name": "REGION", "value": "north"}],
         "interactiveMode": "IfAvailable",
         "provideClusterInfo": True,
     }
-    async with fake_api(tmp_path, ROUTES, user={"exec": how}) as (api, path):
+    async with fake_api(tmp_path, ROUTES, user={"exec": exec_config}) as (api, path):
         await version(path)
         assert api.asked[0].headers["authorization"] == "Bearer from-north"
         info = json.loads((tmp_path / "info").read_text())

@@ -27,8 +27,10 @@ def test_api_endpoint_is_read_from_the_kubelet_kubeconfig(tmp_path: Path) -> Non
         'KUBELET_ARGS="--bootstrap-kubeconfig=/nowhere \\\n'
         f'--root-dir=/nowhere \\\n--kubeconfig={kubeconfig}\\\n\t--v=2 \\\n "\n'
     )
-    way = BinaryConfig(file="/nowhere/kubelet", flags=str(flags), variable="KUBELET_ARGS")
-    layout = LayoutConfig(kind="kubeadm", programs={"kubelet": way}, epoch=f"{tmp_path}/epoch")
+    binary_config = BinaryConfig(file="/nowhere/kubelet", flags=str(flags), variable="KUBELET_ARGS")
+    layout = LayoutConfig(
+        kind="kubeadm", programs={"kubelet": binary_config}, epoch=f"{tmp_path}/epoch"
+    )
     host = HostConfig(name="h1", address="127.0.0.1", roles=("worker",))
 
     async def run() -> None:
@@ -42,18 +44,18 @@ def test_api_endpoint_is_read_from_the_kubelet_kubeconfig(tmp_path: Path) -> Non
                     (JSON, "https://10.0.0.1:6443"),
                 ):
                     kubeconfig.write_text(text)
-                    told = await reader.read(host)
-                    assert told.asks == {"kubelet": server}
-                    assert told.missing == {}
+                    facts = await reader.read(host)
+                    assert facts.asks == {"kubelet": server}
+                    assert facts.missing == {}
                     kubeconfig.write_text("")
-                    assert (await reader.read(host, told)).asks == told.asks, (
+                    assert (await reader.read(host, facts)).asks == facts.asks, (
                         "the endpoint is cached"
                     )
                 kubeconfig.unlink()
-                told = await reader.read(host)
-                assert told.missing == {str(kubeconfig): "kubelet"}
+                facts = await reader.read(host)
+                assert facts.missing == {str(kubeconfig): "kubelet"}
                 kubeconfig.write_text(YAML)
-                assert (await reader.read(host, told)).missing == {}, "the file exists again"
+                assert (await reader.read(host, facts)).missing == {}, "the file exists again"
             finally:
                 await connections.aclose()
 

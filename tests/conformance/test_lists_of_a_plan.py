@@ -114,21 +114,21 @@ async def count_lists(directory: Path, command: Any) -> Counter[tuple[str, str]]
 
 
 async def test_plan_lists_each_kind_once(tmp_path: Path) -> None:
-    async def planned(session: Session) -> None:
+    async def run_plan(session: Session) -> None:
         with pytest.raises(Refused):
             await plan(session, Goal(kubernetes="1.37.0"))
 
-    found = await count_lists(tmp_path, planned)
+    found = await count_lists(tmp_path, run_plan)
     assert {p for p, _ in found} >= {*SERVED, RELEASE}, "a kind was not listed"
     assert {k: n for k, n in found.items() if n > 1} == {}
 
 
 async def test_watch_scan_lists_each_kind_once(tmp_path: Path) -> None:
-    async def looked(session: Session) -> None:
+    async def run_scan(session: Session) -> None:
         seen = await make_scanner(session, "1.37")()
         assert seen.target == "1.37"
 
-    found = await count_lists(tmp_path, looked)
+    found = await count_lists(tmp_path, run_scan)
     assert found[RELEASE, ""] == 1
     assert {k: n for k, n in found.items() if n > 1} == {}
 

@@ -94,12 +94,12 @@ async def named(machines: Machines, name: str) -> list[Machine]:
 
 def test_machine_exists_when_add_returns(provided: Callable[[Test], None]) -> None:
     async def test(machines: Machines) -> None:
-        made = await machines.add("worker-9", "worker", "default", WORKER)
-        assert (made.name, made.pool, made.roles) == ("worker-9", "default", ("worker",))
-        assert made.running
-        assert made.address
-        assert made.versions["kubelet"] == "1.37.0"
-        assert await named(machines, "worker-9") == [made]
+        created = await machines.add("worker-9", "worker", "default", WORKER)
+        assert (created.name, created.pool, created.roles) == ("worker-9", "default", ("worker",))
+        assert created.running
+        assert created.address
+        assert created.versions["kubelet"] == "1.37.0"
+        assert await named(machines, "worker-9") == [created]
 
     provided(test)
 
@@ -108,8 +108,8 @@ def test_add_is_idempotent(provided: Callable[[Test], None]) -> None:
     """After a crash, pawl does not know whether the machine was created."""
 
     async def test(machines: Machines) -> None:
-        made = await machines.add("worker-9", "worker", "default", WORKER)
-        assert await machines.add("worker-9", "worker", "default", WORKER) == made
+        created = await machines.add("worker-9", "worker", "default", WORKER)
+        assert await machines.add("worker-9", "worker", "default", WORKER) == created
         assert len(await named(machines, "worker-9")) == 1
 
     provided(test)
@@ -118,10 +118,14 @@ def test_add_is_idempotent(provided: Callable[[Test], None]) -> None:
 def test_replaced_machine_keeps_its_name_and_address(replacing: Callable[[Test], None]) -> None:
     async def test(machines: Machines) -> None:
         (before,) = await named(machines, "etcd-1")
-        made = await machines.replace("etcd-1", MachineImage(versions={"etcd": NEW}, epoch=7))
-        assert (made.name, made.address, made.roles) == (before.name, before.address, before.roles)
-        assert made.identity != before.identity
-        assert made.versions["etcd"] == NEW
+        created = await machines.replace("etcd-1", MachineImage(versions={"etcd": NEW}, epoch=7))
+        assert (created.name, created.address, created.roles) == (
+            before.name,
+            before.address,
+            before.roles,
+        )
+        assert created.identity != before.identity
+        assert created.versions["etcd"] == NEW
 
     replacing(test)
 

@@ -124,9 +124,9 @@ async def test_address_cannot_inject_headers(
     evil = msgspec.structs.replace(NOTIFICATION, to=("a@example.com\nBcc: b@example.com",))
     with pytest.raises(Undeliverable, match="cannot send to"):
         await mail(pki, mailbox.port).send(evil)
-    nobody = msgspec.structs.replace(NOTIFICATION, to=())
+    no_recipients = msgspec.structs.replace(NOTIFICATION, to=())
     with pytest.raises(Undeliverable, match="no address for ada"):
-        await mail(pki, mailbox.port).send(nobody)
+        await mail(pki, mailbox.port).send(no_recipients)
     assert mailbox.mails == []
 
 
@@ -194,40 +194,40 @@ async def test_run_notification_is_sent_once_by_the_runner_or_the_web_ui(
         watch={"notifiers": [hook], "runs": [{"notifier": "ops"}]},
     )  # fmt: skip
 
-    async def told_by_its_run() -> None:
+    async def notify_from_runner() -> None:
         async with (
             open_session(site.file, offline=True) as session,
             run_notifications(session, retry_delays=()),
         ):
             pass  # A run that ends immediately.
 
-    async def told_by_the_page() -> None:
+    async def notify_from_web_ui() -> None:
         seen = TrackedCluster(site.file, "shop")
         await seen.poll(time.time())
         await notify_status(seen.session, seen.summary, seen.status, "https://fleet.example")
         await seen.aclose()
 
     site.planned()
-    await told_by_the_page()
+    await notify_from_web_ui()
     site.approved().with_started_run(3).ended("paused", "The gates have failed.")
     posts.status = [503]  # Simulate a crash before the notification was accepted.
-    await told_by_its_run()
+    await notify_from_runner()
     posts.status = [200]
     for _ in range(2):
-        await told_by_its_run()
-        await told_by_the_page()
+        await notify_from_runner()
+        await notify_from_web_ui()
     site.journal.append(Resumed(at=time.time(), run=site.run, by="lea"))
     site.ended("paused", "The gates have failed.")
-    await told_by_its_run()
+    await notify_from_runner()
     site.journal.append(Resumed(at=time.time(), run=site.run, by="lea"))
     site.ended("done", "All done.")
-    await told_by_its_run()
-    await told_by_the_page()
-    landed = replace(site.plan.steps[-1], id="rollback/verify", after=())
-    digest, back = site.plan.digest, replace(site.plan, steps=(landed,)).with_digest()
-    site.plan, site.run = back, "run-back"
+    await notify_from_runner()
+    await notify_from_web_ui()
+    verify_step = replace(site.plan.steps[-1], id="rollback/verify", after=())
+    digest, rollback = site.plan.digest, replace(site.plan, steps=(verify_step,)).with_digest()
+    site.plan, site.run = rollback, "run-back"
     site.with_completed_run()
-    await told_by_its_run()
+    await notify_from_runner()
     notifications = [body for _, _, body in posts.received]
     assert [body["what"] for body in notifications] == [
         "waits for the approval plan", "is paused", "is paused", "is paused", "is upgraded",

@@ -54,13 +54,13 @@ def test_nul_byte_in_a_pod_annotation_does_not_break_the_journal(
 def test_worker_releases_its_clusters_when_it_disconnects(postgres: Postgres) -> None:
     from pawl.fleet.store.postgres import Database
 
-    one, other = Database(postgres.url), Database(postgres.url)
-    assert one.claim("eu-1")
-    assert one.claim("eu-1"), "the holder can claim it again"
+    first, other = Database(postgres.url), Database(postgres.url)
+    assert first.claim("eu-1")
+    assert first.claim("eu-1"), "the holder can claim it again"
     assert not other.claim("eu-1")
-    one.release("eu-1")
+    first.release("eu-1")
     assert other.taken("eu-1")
-    one.close()
+    first.close()
     while not other.claim("eu-1"):
         time.sleep(0.05)
 
@@ -138,16 +138,16 @@ def test_lock_lost_during_an_outage_is_reacquired_when_it_is_free(
 
     from pawl.fleet.store.postgres import Database
 
-    one, other, third = (Database(postgres.url) for _ in range(3))
-    assert one.claim("eu-3")
+    first, other, third = (Database(postgres.url) for _ in range(3))
+    assert first.claim("eu-3")
     with psycopg.connect(postgres.url) as admin:
-        admin.execute("SELECT pg_terminate_backend(%s)", [one._db.info.backend_pid])
+        admin.execute("SELECT pg_terminate_backend(%s)", [first._db.info.backend_pid])
     while not other.claim("eu-3"):
         time.sleep(0.05)
-    one.refresh()
-    assert (one.claim("eu-3"), one.lost_count()) == (False, 1)
+    first.refresh()
+    assert (first.claim("eu-3"), first.lost_count()) == (False, 1)
     other.release("eu-3")
-    one.refresh()
+    first.refresh()
     assert not third.claim("eu-3")
 
 
@@ -188,15 +188,15 @@ def test_client_reconnects_when_the_server_hangs(postgres: Postgres) -> None:
 
     database = Database(postgres.url, lock_timeout=0.1, statement_timeout=1.0)
     assert database.claim("eu-6")
-    [(hangs,)] = database.execute("SELECT pg_backend_pid()")
-    os.kill(hangs, signal.SIGSTOP)
-    wakes = Timer(12.0, os.kill, [hangs, signal.SIGCONT])  # Lets the test end if it fails.
-    wakes.start()
+    [(pid,)] = database.execute("SELECT pg_backend_pid()")
+    os.kill(pid, signal.SIGSTOP)
+    wake_timer = Timer(12.0, os.kill, [pid, signal.SIGCONT])  # Lets the test end if it fails.
+    wake_timer.start()
     try:
-        assert database.execute("SELECT pg_backend_pid()") != [(hangs,)]
+        assert database.execute("SELECT pg_backend_pid()") != [(pid,)]
     finally:
-        wakes.cancel()
-        os.kill(hangs, signal.SIGCONT)
+        wake_timer.cancel()
+        os.kill(pid, signal.SIGCONT)
     assert database.lost_count() == 1
 
 

@@ -123,7 +123,7 @@ def test_instant_vector_omits_nan_samples(server: Server) -> None:
 
 
 def test_queries_are_scoped_to_one_cluster_of_a_shared_server(server: Server) -> None:
-    async def go() -> None:
+    async def run() -> None:
         http = Http("Prometheus", server.url, MetricsConfig(url=server.url))
         metrics = PrometheusMetrics(http, {"cluster": "shop"})
         await metrics.query("sum(up)", 0.0)
@@ -131,7 +131,7 @@ def test_queries_are_scoped_to_one_cluster_of_a_shared_server(server: Server) ->
         await metrics.range("up", 0.0, 60.0, 15.0)
         await http.aclose()
 
-    asyncio.run(go())
+    asyncio.run(run())
     assert [form["query"] for _, form, _ in server.seen] == [
         'sum(up{cluster="shop"})',
         'up{cluster="shop"}',
@@ -146,7 +146,7 @@ def test_server_with_clock_skew_is_rejected(server: Server, off: float) -> None:
 
 
 def test_long_range_is_queried_in_chunks_and_merged(server: Server) -> None:
-    def answer(path: str, form: dict[str, str], _: Any) -> tuple[int, Any]:
+    def respond(path: str, form: dict[str, str], _: Any) -> tuple[int, Any]:
         start, end, step = (float(form[k]) for k in ("start", "end", "step"))
         assert (end - start) / step <= 11_000
         points = [[start, "1"], [end, "+Inf"], [end, "2"]]
@@ -155,7 +155,7 @@ def test_long_range_is_queried_in_chunks_and_merged(server: Server) -> None:
             "data": {"resultType": "matrix", "result": [{"metric": {"n": "x"}, "values": points}]},
         }
 
-    server.answer = answer
+    server.answer = respond
     (series,) = call_api(server.url, lambda m: m.range("up", 0.0, 250_000.0, 15.0))
     assert len(server.seen) == 2
     assert series.values == (1.0, 2.0, 1.0, 2.0)
@@ -230,13 +230,13 @@ def test_slowly_streamed_response_times_out() -> None:
                 await writer.drain()
                 await asyncio.sleep(0.02)
 
-    async def go() -> None:
+    async def run() -> None:
         async with await asyncio.start_server(drip, "127.0.0.1", 0) as server:
             url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
             await asyncio.to_thread(call_api, url, lambda m: m.query("up", 0.0), 0.5)
 
     with pytest.raises(Unreachable, match=r"did not respond within 0.5 s"):
-        asyncio.run(go())
+        asyncio.run(run())
 
 
 def test_rotated_token_is_sent_over_tls(tmp_path: Path) -> None:
@@ -244,7 +244,7 @@ def test_rotated_token_is_sent_over_tls(tmp_path: Path) -> None:
     server = Server(authority)
     token = tmp_path / "token"
 
-    async def go() -> None:
+    async def run() -> None:
         config = MetricsConfig(
             url=server.url, ca=str(authority.ca), token_file=str(token), tenant="shop"
         )
@@ -259,9 +259,9 @@ def test_rotated_token_is_sent_over_tls(tmp_path: Path) -> None:
         await http.aclose()
 
     try:
-        asyncio.run(go())
-        told = [(h["authorization"], h["x-scope-orgid"]) for _, _, h in server.seen]
-        assert told == [("Bearer first", "shop"), ("Bearer second", "shop")]
+        asyncio.run(run())
+        values = [(h["authorization"], h["x-scope-orgid"]) for _, _, h in server.seen]
+        assert values == [("Bearer first", "shop"), ("Bearer second", "shop")]
         with pytest.raises(Unreachable, match=r"(?i)certificate"):
             call_api(server.url, lambda m: m.query("up", 0.0))
     finally:
@@ -272,14 +272,14 @@ def test_basic_auth_credentials_are_sent(server: Server, tmp_path: Path) -> None
     (tmp_path / "password").write_text("geheim: ü\n")
     file = str(tmp_path / "password")
     call_api(server.url, lambda m: m.query("up", 0.0), user="pawl", password_file=file)
-    (told,) = (h["authorization"] for _, _, h in server.seen)
-    assert base64.b64decode(told.removeprefix("Basic ")).decode() == "pawl:geheim: ü"
+    (values,) = (h["authorization"] for _, _, h in server.seen)
+    assert base64.b64decode(values.removeprefix("Basic ")).decode() == "pawl:geheim: ü"
 
 
 @pytest.mark.parametrize("secret", ["token_file", "password_file"])
 def test_credentials_are_not_sent_over_plain_http(tmp_path: Path, secret: str) -> None:
-    told = {"url": "http://198.18.0.9:9090", secret: str(tmp_path / "t")}
-    config = msgspec.convert(told, MetricsConfig)
+    values = {"url": "http://198.18.0.9:9090", secret: str(tmp_path / "t")}
+    config = msgspec.convert(values, MetricsConfig)
     with pytest.raises(ConfigError, match="not https"):
         Http("Prometheus", config.url, config)
 

@@ -203,8 +203,8 @@ def test_upgrade_and_rollback_update_the_version_locks(
     locked.write_text(locks.format(OLD))
     for version in (NEW, NEW, OLD):
         assert (done := machine.install(version)).returncode == 0, done.stderr
-        there = machine.run("rpm", "-qa", "--qf", "%{NAME} %{VERSION}\n").stdout
-        assert sorted(there.splitlines()) == [f"{name} {version}" for name in sorted(NAMES)]
+        installed = machine.run("rpm", "-qa", "--qf", "%{NAME} %{VERSION}\n").stdout
+        assert sorted(installed.splitlines()) == [f"{name} {version}" for name in sorted(NAMES)]
         assert (tmp_path / "root/usr/bin/kubelet").read_bytes() == program("kubelet", version)
         assert locked.read_text() == locks.format(version)
 
@@ -223,8 +223,8 @@ def test_install_waits_for_another_transaction_up_to_a_timeout(
         ends.cancel()
     why = "another package manager is running on the host\n" if ended else ""
     assert (done.returncode, done.stderr) == (ended, why)
-    there = machine.run("rpm", "-q", "--qf", "%{VERSION}", "kubelet").stdout
-    assert there == (OLD if ended else NEW)
+    installed = machine.run("rpm", "-q", "--qf", "%{VERSION}", "kubelet").stdout
+    assert installed == (OLD if ended else NEW)
 
 
 def test_dry_run_reports_missing_dependencies(place: Path, tmp_path: Path) -> None:
@@ -232,6 +232,8 @@ def test_dry_run_reports_missing_dependencies(place: Path, tmp_path: Path) -> No
     build(tmp_path / "needs", "kubelet", NEW, requires="Requires: kubernetes-cni >= 1.9")
     needs = next((tmp_path / "needs").rglob("*.rpm"))
     shutil.copy(needs, machine.at / NEW / "kubelet.rpm")
-    said = machine.run("sh", "-c", installable.DRY_RUN, "sh", str(machine.at / NEW), "kubelet.rpm")
-    (lacks,) = installable.unmet_dependencies(said.stdout, frozenset(NAMES))
-    assert lacks.startswith(f"kubernetes-cni >= 1.9 is needed by kubelet-{NEW}")
+    dry_run = machine.run(
+        "sh", "-c", installable.DRY_RUN, "sh", str(machine.at / NEW), "kubelet.rpm"
+    )
+    (unmet,) = installable.unmet_dependencies(dry_run.stdout, frozenset(NAMES))
+    assert unmet.startswith(f"kubernetes-cni >= 1.9 is needed by kubelet-{NEW}")

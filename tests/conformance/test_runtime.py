@@ -251,8 +251,8 @@ def test_component_left_stopped_by_a_runner_restarts_with_its_previous_release(
         await runtime.switch(host, new, 5)
         await runtime.set_flags(host, "etcd", ["--name=a", "--new"], 5)
         assert (await rig.read()).by_pawl
-        left = OutOfServiceRecord(what="stopped", name="etcd", epoch=5, version=OLD)
-        assert await rig.hosts.claim(host, 8) == (left,)
+        stopped = OutOfServiceRecord(what="stopped", name="etcd", epoch=5, version=OLD)
+        assert await rig.hosts.claim(host, 8) == (stopped,)
         await runtime.revive(host, "etcd", 8)
         found = await rig.read()
         assert (found.chosen, found.flags, found.up) == (OLD, ("--name=a",), True)
@@ -308,8 +308,8 @@ def test_container_runtime_is_queried_only_when_its_state_may_have_changed(
     manifests = tmp_path / "manifests"
     kubelet(server, manifests, OLD)
     crictl = Path(server.key).parent / "sshd-bin/crictl"
-    asked = tmp_path / "asked"
-    crictl.write_text(crictl.read_text().replace("\n", f'\necho "$1" >>{asked}\n', 1))
+    call_log = tmp_path / "asked"
+    crictl.write_text(crictl.read_text().replace("\n", f'\necho "$1" >>{call_log}\n', 1))
     h1 = HostConfig(name="h1", address="127.0.0.1", roles=("etcd",))
     layout = LayoutConfig(kind="kubeadm", manifests=str(manifests), epoch=str(tmp_path / "epoch"))
 
@@ -318,41 +318,41 @@ def test_container_runtime_is_queried_only_when_its_state_may_have_changed(
         reader = HostReader(connections, layout, "/nonexistent", 10.0)
         first = await reader.read(h1)
 
-        async def runs(version: str, *wanted: str) -> None:
-            asked.write_text("")
+        async def assert_reads(version: str, *expected: str) -> None:
+            call_log.write_text("")
             assert (await reader.read(h1, first)).component("etcd").runs == version
-            assert tuple(asked.read_text().split()) == wanted
+            assert tuple(call_log.read_text().split()) == expected
 
-        async def changed(when: str) -> None:
+        async def set_tasks_mtime(when: str) -> None:
             await connections.run("h1", ["touch", "-d", when, TASKS], timeout=10.0)
 
         try:
-            assert asked.read_text().split() == ["ps", "images"]
-            await runs(OLD, "ps")
+            assert call_log.read_text().split() == ["ps", "images"]
+            await assert_reads(OLD, "ps")
             manifest = manifests / "etcd.yaml"
             manifest.write_text(manifest.read_text().replace(OLD, NEW))
-            await runs(NEW, "ps", "images")
+            await assert_reads(NEW, "ps", "images")
             mount = f"mount -t tmpfs tmpfs /run/containerd && mkdir -p {TASKS}"
             await connections.run("h1", ["sh", "-c", mount], timeout=10.0)
-            await changed("now")
-            await runs(NEW, "ps")
-            await runs(NEW, "ps")
-            await changed("1 hour ago")
-            await runs(NEW, "ps")
-            await runs(NEW)
+            await set_tasks_mtime("now")
+            await assert_reads(NEW, "ps")
+            await assert_reads(NEW, "ps")
+            await set_tasks_mtime("1 hour ago")
+            await assert_reads(NEW, "ps")
+            await assert_reads(NEW)
             manifest.write_text(manifest.read_text().replace(NEW, OLD))
-            await changed("2 hours ago")
-            await runs(OLD, "ps", "images")
-            await runs(OLD)
+            await set_tasks_mtime("2 hours ago")
+            await assert_reads(OLD, "ps", "images")
+            await assert_reads(OLD)
         finally:
             await connections.run("h1", ["umount", "/run/containerd"], timeout=10.0)
             await connections.aclose()
 
-    place = Path("/run/containerd")  # The test mounts over this in sshd's mount namespace.
-    made = not place.exists()
-    place.mkdir(exist_ok=True)
+    directory = Path("/run/containerd")  # The test mounts over this in sshd's mount namespace.
+    created = not directory.exists()
+    directory.mkdir(exist_ok=True)
     try:
         anyio.run(run)
     finally:
-        if made:
-            place.rmdir()
+        if created:
+            directory.rmdir()

@@ -460,22 +460,22 @@ async def test_unsupported_kubeadm_config_version_must_be_migrated_first(
     tmp_path: Path,
 ) -> None:
     """The target's `kubeadm upgrade` reads this configuration in the middle of a run."""
-    held = "apiVersion: kubeadm.k8s.io/v1beta3\nkind: ClusterConfiguration\n"
-    kept = {
+    text = "apiVersion: kubeadm.k8s.io/v1beta3\nkind: ClusterConfiguration\n"
+    config_map = {
         "metadata": {"name": "kubeadm-config", "namespace": "kube-system"},
-        "data": {"ClusterConfiguration": held},
+        "data": {"ClusterConfiguration": text},
     }
     cluster = {
         **routes(),
         "/version": (200, {"gitVersion": "v1.36.0"}),
-        "/api/v1/namespaces/kube-system/configmaps": (200, {**CONFIGS, "items": [kept]}),
+        "/api/v1/namespaces/kube-system/configmaps": (200, {**CONFIGS, "items": [config_map]}),
     }
     report, _ = await run_scan(tmp_path, cluster, target="1.37")
-    (told,) = [f for f in plan_findings(report.findings) if "kubeadm-config" in f.where]
-    assert (told.code, told.is_blocking, told.minor) == ("PAWL-S008", True, "1.37")
-    assert "with a kubeadm older than 1.37" in told.remedy
-    assert "jsonpath='{.data.ClusterConfiguration}'" in told.remedy
-    assert "kubeadm config migrate --old-config" in told.remedy
+    (finding,) = [f for f in plan_findings(report.findings) if "kubeadm-config" in f.where]
+    assert (finding.code, finding.is_blocking, finding.minor) == ("PAWL-S008", True, "1.37")
+    assert "with a kubeadm older than 1.37" in finding.remedy
+    assert "jsonpath='{.data.ClusterConfiguration}'" in finding.remedy
+    assert "kubeadm config migrate --old-config" in finding.remedy
 
 
 async def test_clean_cluster_has_no_findings(tmp_path: Path) -> None:

@@ -29,7 +29,7 @@ def first_record(server: ThreadingHTTPServer, url: str) -> Any:
     """Return the record of the service probe's first request, and stop the server."""
     records: Any = Records()
 
-    async def go() -> None:
+    async def run() -> None:
         nodes: Any = NodeList(None)  # type: ignore[arg-type]
         probe = ServiceProbe(name="shop", urls=(url,))
         lane = ServiceLane(probe, nodes, records, per_second=5.0, deadline=20.0)
@@ -40,7 +40,7 @@ def first_record(server: ThreadingHTTPServer, url: str) -> Any:
 
     threading.Thread(target=server.serve_forever, daemon=True).start()
     try:
-        asyncio.run(go())
+        asyncio.run(run())
     finally:
         server.shutdown()
         server.server_close()
@@ -50,11 +50,11 @@ def first_record(server: ThreadingHTTPServer, url: str) -> Any:
 def test_https_service_is_probed_with_its_full_url(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    asked: list[str] = []
+    requests: list[str] = []
 
     class Handler(Quiet):
         def do_GET(self) -> None:
-            asked.append(self.path)
+            requests.append(self.path)
             self.send_response(200)
             self.send_header("Content-Length", "0")
             self.end_headers()
@@ -67,7 +67,7 @@ def test_https_service_is_probed_with_its_full_url(
     monkeypatch.setenv("SSL_CERT_FILE", str(authority.ca))
     record = first_record(server, f"https://127.0.0.1:{server.server_address[1]}/ready?full=1")
     assert (record.status, record.error) == (200, "")
-    assert asked[0] == "/ready?full=1"
+    assert requests[0] == "/ready?full=1"
 
 
 def test_response_body_may_end_when_the_connection_closes() -> None:

@@ -79,8 +79,10 @@ async def test_unknown_host_key_is_rejected(
     with pytest.raises(NotTrusted) as caught:
         await whoami(replace(server, known_hosts=str(tmp_path / "known")))
     key = Path(server.key).parent / "host.pub"
-    told = subprocess.run(["ssh-keygen", "-lf", key], capture_output=True, text=True, check=True)
-    assert caught.value.shown.split()[1] in told.stdout
+    fingerprint = subprocess.run(
+        ["ssh-keygen", "-lf", key], capture_output=True, text=True, check=True
+    )
+    assert caught.value.shown.split()[1] in fingerprint.stdout
     assert caught.value.other == bool(text)
 
 
@@ -103,10 +105,10 @@ async def test_login_with_an_agent_or_the_openssh_configuration(
 
 async def test_next_key_is_offered_when_the_host_rejects_ed25519(tmp_path: Path) -> None:
     """Hosts in FIPS mode reject Ed25519 keys."""
-    takes = "PubkeyAcceptedAlgorithms ecdsa-sha2-nistp256,rsa-sha2-512\n"
+    accepted = "PubkeyAcceptedAlgorithms ecdsa-sha2-nistp256,rsa-sha2-512\n"
     (mine := tmp_path / "ssh").mkdir()
     (host := tmp_path / "host").mkdir()
-    with sshd(host, more=takes) as config:
+    with sshd(host, more=accepted) as config:
         authorized = host / "authorized"
         for kind in ("ed25519", "ecdsa"):
             keygen(mine / f"id_{kind}", kind)

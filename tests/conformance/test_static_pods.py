@@ -59,12 +59,12 @@ async def test_flag_check_ignores_files_that_exist_only_in_the_pod(
     connections: Connections, layout: LayoutConfig, tmp_path: Path
 ) -> None:
     """The check runs the binary on the host, where the pod's mounted files may not exist."""
-    program = tmp_path / "opt/etcd/3.7.0/etcd"
-    program.parent.mkdir(parents=True)
-    program.write_text(
+    binary = tmp_path / "opt/etcd/3.7.0/etcd"
+    binary.parent.mkdir(parents=True)
+    binary.write_text(
         "#!/bin/sh\necho 'Error: [open /in/pod: no such file or directory, unknown flag: --x]'\n"
     )
-    program.chmod(0o755)
+    binary.chmod(0o755)
     pods = StaticPods(SshHosts(connections, layout, TimeoutConfig()), layout, TimeoutConfig())
     assert await pods.flag_errors("h1", "etcd", "3.7.0", ["--x"]) == ("unknown flag: --x",)
 
@@ -84,9 +84,9 @@ async def test_grace_period_is_set_while_the_pod_is_stopped(
     pods = StaticPods(SshHosts(connections, layout, TimeoutConfig()), layout, TimeoutConfig())
     reader = HostReader(connections, layout, "/none", 10.0)
     before = (await reader.read(H1)).component("etcd")
-    ran = HostRelease(component="etcd", version=before.chosen, files={})
+    release = HostRelease(component="etcd", version=before.chosen, files={})
     for start, grace in ((pods.revive, None), (pods.start, 70.0)):
-        await pods.stop("h1", "etcd", 10.0, 1, restart_release=ran)
+        await pods.stop("h1", "etcd", 10.0, 1, restart_release=release)
         await pods.set_flags("h1", "etcd", [*before.flags, "--new"], 1, grace=70)
         await start("h1", "etcd", 1)
         now = (await reader.read(H1)).component("etcd")
@@ -218,10 +218,10 @@ async def test_binary_is_extracted_from_cri_o_layers(
     device)."""
     image, other, top, base = "a" * 64, "b" * 64, "c" * 64, "d" * 64
     store = tmp_path / "storage/overlay"
-    for layer, program in ((top, "echo etcd Version: 3.7.0"), (base, "exit 1")):
-        programs = store / layer / "diff/usr/local/bin"
-        programs.mkdir(parents=True)
-        (programs / "etcd").write_text(f"#!/bin/sh\n{program}\n")
+    for layer, binary in ((top, "echo etcd Version: 3.7.0"), (base, "exit 1")):
+        binaries = store / layer / "diff/usr/local/bin"
+        binaries.mkdir(parents=True)
+        (binaries / "etcd").write_text(f"#!/bin/sh\n{binary}\n")
     (store / base / "diff/usr/local/bin/etcdutl").write_text("removed")
     os.mknod(store / top / "diff/usr/local/bin/etcdutl", stat.S_IFCHR)
     (store / top / "lower").write_text("l/BASE")
@@ -233,11 +233,11 @@ async def test_binary_is_extracted_from_cri_o_layers(
     ]
     (tmp_path / "storage/overlay-images").mkdir()
     (tmp_path / "storage/overlay-images/images.json").write_bytes(msgspec.json.encode(images))
-    answers = f"""inspecti*) echo {image} ;;
+    cases = f"""inspecti*) echo {image} ;;
 imagefsinfo*) echo '"fsId": {{"mountpoint": "{store}-images"}},' ;;
 """
     crictl = Path(server.key).parent / "sshd-bin/crictl"
-    crictl.write_text(crictl.read_text().replace("'images -o')", f"{answers}'images -o')"))
+    crictl.write_text(crictl.read_text().replace("'images -o')", f"{cases}'images -o')"))
     pods = StaticPods(SshHosts(connections, layout, TimeoutConfig()), layout, TimeoutConfig())
     etcd = hashlib.sha256((store / top / "diff/usr/local/bin/etcd").read_bytes()).hexdigest()
     files = [StagedFile(name=name, path=None, sha256=etcd) for name in ("etcd", "etcdutl")]

@@ -194,25 +194,27 @@ async def test_all_unknown_host_keys_are_reported_together(
     nodes = node("cp-1", "127.0.0.1"), node("w-1", "127.0.0.2"), windows
     with pytest.raises(ConfigError) as caught:
         await run_discovery(tmp_path, ssh, *nodes, balancer=("lb", "127.0.0.3"))
-    first, second, balancer, how = caught.value.problems
+    first, second, balancer, remedy = caught.value.problems
     assert first.startswith("has no key for cp-1 (127.0.0.1), which presents ssh-ed25519 SHA256:")
     assert second.startswith("has no key for w-1 (127.0.0.2), which presents ssh-ed25519 SHA256:")
     assert "(127.0.0.3)" in balancer
-    assert "for host in 127.0.0.1 127.0.0.2 127.0.0.3; do ssh -o UserKnownHostsFile=" in how
+    assert "for host in 127.0.0.1 127.0.0.2 127.0.0.3; do ssh -o UserKnownHostsFile=" in remedy
 
 
 async def test_unsupported_distribution_is_rejected_before_connecting_to_hosts(
     server: SshConfig, tmp_path: Path
 ) -> None:
-    nobody = replace(server, port=1)
+    unreachable = replace(server, port=1)
     with pytest.raises(Refused, match="managed by k3s"):
-        await run_discovery(tmp_path, nobody, node("n", "127.0.0.1", "v1.36.0+k3s1"))
+        await run_discovery(tmp_path, unreachable, node("n", "127.0.0.1", "v1.36.0+k3s1"))
 
 
 async def test_control_plane_endpoint_that_resolves_only_on_the_hosts_is_reported(
     tmp_path: Path,
 ) -> None:
     """kubespray writes the name to /etc/hosts on each host."""
-    nobody = SshConfig(known_hosts="", port=1)
+    unreachable = SshConfig(known_hosts="", port=1)
     with pytest.raises(ConfigError, match=r"does not resolve here: add `ADDRESS lb\.invalid`"):
-        await run_discovery(tmp_path, nobody, node("cp-1", "127.0.0.1"), common="lb.invalid:6443")
+        await run_discovery(
+            tmp_path, unreachable, node("cp-1", "127.0.0.1"), common="lb.invalid:6443"
+        )

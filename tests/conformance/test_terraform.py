@@ -47,13 +47,13 @@ def test_version_change_affects_no_machine_until_pawl_replaces_it(rig: Rig) -> N
         assert await terraform.output("nothing") is None
         machines = rig.machines()
         before = {m.name: m for m in await machines.list()}
-        made = await machines.replace("etcd-1", IMAGE)
-        assert made.identity != before["etcd-1"].identity
-        assert (made.address, made.versions) == (before["etcd-1"].address, {"etcd": NEW})
+        created = await machines.replace("etcd-1", IMAGE)
+        assert created.identity != before["etcd-1"].identity
+        assert (created.address, created.versions) == (before["etcd-1"].address, {"etcd": NEW})
         after = {m.name: m for m in await machines.list()}
-        assert after == {**before, "etcd-1": made}
-        back = await machines.replace("etcd-1", MachineImage(versions={"etcd": OLD}, epoch=8))
-        assert back.versions == {"etcd": OLD}
+        assert after == {**before, "etcd-1": created}
+        reverted = await machines.replace("etcd-1", MachineImage(versions={"etcd": OLD}, epoch=8))
+        assert reverted.versions == {"etcd": OLD}
 
     anyio.run(test)
     assert rig.done() == ["power-off etcd-1", REPLACED, "power-off etcd-1",
@@ -64,9 +64,9 @@ def test_version_change_affects_no_machine_until_pawl_replaces_it(rig: Rig) -> N
 def test_concurrent_plan_is_not_applied(rig: Rig) -> None:
     """`pawl terraform check` can plan while a run has stopped etcd-1. Unrelated files in the plan
     directory are kept."""
-    theirs = rig.place / "kept" / "plan-prod.tf"
-    theirs.parent.mkdir(exist_ok=True)
-    theirs.write_text("")
+    unrelated = rig.place / "kept" / "plan-prod.tf"
+    unrelated.parent.mkdir(exist_ok=True)
+    unrelated.write_text("")
 
     def again(name: str) -> str:
         return f'-replace=terraform_data.member["{name}"]'
@@ -81,7 +81,7 @@ def test_concurrent_plan_is_not_applied(rig: Rig) -> None:
     anyio.run(test)
     assert rig.done() == ["power-off etcd-1", REPLACED]
     assert not list(rig.place.glob("kept/pawl-plan-*"))
-    assert theirs.exists()
+    assert unrelated.exists()
 
 
 def test_module_receives_the_checksums_of_the_plan(rig: Rig) -> None:
@@ -120,9 +120,9 @@ def test_plan_with_extra_changes_is_not_applied(rig: Rig) -> None:
 
     async def test() -> None:
         machines = rig.machines()
-        for ask in (machines.check_replaceable, machines.replace):
+        for method in (machines.check_replaceable, machines.replace):
             with pytest.raises(StepFailed, match=r"etcd-2.* would be updated in place"):
-                await ask("etcd-1", IMAGE)
+                await method("etcd-1", IMAGE)
 
     anyio.run(test)
     assert rig.done() == []
@@ -175,9 +175,9 @@ def test_apply_survives_a_killed_runner_and_is_not_repeated(rig: Rig, beside: bo
             await terraform.apply()
         machines = rig.machines()
         assert [m.name for m in await machines.list() if not m.running] == ["etcd-1"]
-        made = await machines.replace("etcd-1", IMAGE)
-        assert (made.running, made.versions) == (True, {"etcd": NEW})
-        assert made in await machines.list()
+        created = await machines.replace("etcd-1", IMAGE)
+        assert (created.running, created.versions) == (True, {"etcd": NEW})
+        assert created in await machines.list()
 
     anyio.run(test)
     assert rig.done() == ["power-off etcd-1", REPLACED]
@@ -198,8 +198,8 @@ def test_killed_apply_is_completed_by_the_next_run(rig: Rig) -> None:
         os.kill(process, signal.SIGKILL)
 
     async def test() -> None:
-        made = await rig.machines().replace("etcd-1", IMAGE)
-        assert made.versions == {"etcd": NEW}
+        created = await rig.machines().replace("etcd-1", IMAGE)
+        assert created.versions == {"etcd": NEW}
         assert (await rig.terraform().plan()).changes == ()
 
     anyio.run(test)

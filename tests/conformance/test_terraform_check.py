@@ -42,18 +42,18 @@ def test_unsafe_module_is_reported_with_a_suggested_fix(
     rig: Rig, old: str, new: str, what: str, line: str, refuses: bool
 ) -> None:
     main = rig.module / "main.tf"
-    whole = main.read_text()
-    assert old in whole
-    text = whole.replace(old, new)
+    original = main.read_text()
+    assert old in original
+    text = original.replace(old, new)
     if "variable" in old:
         text = text.replace("var.image", "var.other")
     main.write_text(text)
     try:
         found = run_check(rig)
     finally:
-        main.write_text(whole)
-    told = [a for a in found if what in a.what]
-    assert told, found
-    assert any(line in text for text in told[0].lines)
-    assert told[0].refuses is refuses
+        main.write_text(original)
+    matching = [a for a in found if what in a.what]
+    assert matching, found
+    assert any(line in text for text in matching[0].lines)
+    assert matching[0].refuses is refuses
     assert rig.done() == []

@@ -24,20 +24,20 @@ DENIAL_MESSAGE = 'admission webhook "gate.example.com" denied the request: not t
 async def test_denial_is_never_treated_as_success(tmp_path: Path, code: int) -> None:
     """Regression test: a 404 counted as "already gone", and the run timed out waiting for the
     pod."""
-    budget = {"reason": "DisruptionBudget", "message": "The disruption budget web needs 3"}
+    cause = {"reason": "DisruptionBudget", "message": "The disruption budget web needs 3"}
     denial = {
         "kind": "Status",
         "code": code,
         "message": DENIAL_MESSAGE,
-        "details": {"causes": [budget]},
+        "details": {"causes": [cause]},
     }
 
-    def there(asked: RecordedRequest) -> Answer:
-        if "content-type" in asked.headers:  # A write request.
+    def handler(request: RecordedRequest) -> Answer:
+        if "content-type" in request.headers:  # A write request.
             return code, denial
-        return 200, {"metadata": {"name": asked.path.rpartition("/")[2], "uid": "u1"}}
+        return 200, {"metadata": {"name": request.path.rpartition("/")[2], "uid": "u1"}}
 
-    routes = {POD_PATH: there, f"{POD_PATH}/eviction": there, NODE: there, LEASES: there}
+    routes = {POD_PATH: handler, f"{POD_PATH}/eviction": handler, NODE: handler, LEASES: handler}
     async with fake_api(tmp_path, routes) as (api, kubeconfig):
         client = KubeClient(kubeconfig, f"https://127.0.0.1:{api.port}", 5.0)
         kube, lease = ApiKube(client), ApiLease(client, SystemClock())

@@ -87,7 +87,7 @@ def test_suspended_worker_leaves_its_runs_to_the_worker_that_took_over(
     import psycopg
 
     fleet = _simfleet.make(tmp_path, postgres.url, {"eu": (3, 2)})
-    others, told = sessions(postgres), tmp_path / "told"
+    others, log = sessions(postgres), tmp_path / "told"
     with worker(fleet) as sleeper:
         until(lambda: changed(tmp_path), sleeper)
         sleeper.send_signal(signal.SIGSTOP)
@@ -97,7 +97,7 @@ def test_suspended_worker_leaves_its_runs_to_the_worker_that_took_over(
         with worker(fleet) as second:
             until(lambda: outcomes(tmp_path) == 3 * ["done"], second)
             sleeper.send_signal(signal.SIGCONT)
-            until(lambda: "another process has this cluster" in told.read_text(), sleeper)
+            until(lambda: "another process has this cluster" in log.read_text(), sleeper)
         assert outcomes(tmp_path) == 3 * ["done"]
     assert [_simfleet.wrong(cluster) for cluster in changed(tmp_path)] == [[], [], []]
 

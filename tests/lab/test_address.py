@@ -63,10 +63,10 @@ def test_drain_moves_the_virtual_ip_off_the_control_plane_node(
         balancer = VirtualIpBalancer(config, guard, lambda: planes, 6443, seconds=20.0)
 
         async def seen() -> list[tuple[str, bool, str]]:
-            def told(m: BalancerMember) -> tuple[str, bool, str]:
+            def reported(m: BalancerMember) -> tuple[str, bool, str]:
                 return m.host, m.holds, m.admin
 
-            return [told(m) for m in await balancer.members()]
+            return [reported(m) for m in await balancer.members()]
 
         try:
             assert await seen() == [("cp-1", True, "ready"), ("worker-1", False, "ready")]

@@ -55,7 +55,7 @@ def api(lab: Lab, method: str, path: str) -> dict[str, object]:
 
 def test_network_delay_is_applied_and_reverted(small_lab: Lab) -> None:
     name = worker(small_lab)
-    slow, said = during(
+    slow, description = during(
         small_lab,
         lambda: connect_milliseconds(small_lab, name),
         chaos="network-delay",
@@ -64,22 +64,22 @@ def test_network_delay_is_applied_and_reverted(small_lab: Lab) -> None:
     )
     assert isinstance(slow, float)
     assert slow > 75
-    assert said == f"80 ms of delay to {name}"
-    back = connect_milliseconds(small_lab, name)
-    assert back is not None
-    assert back < 60
+    assert description == f"80 ms of delay to {name}"
+    restored = connect_milliseconds(small_lab, name)
+    assert restored is not None
+    assert restored < 60
 
 
 def test_packet_loss_is_applied_and_reverted(small_lab: Lab) -> None:
     name = worker(small_lab)
-    got, _ = during(
+    latency, _ = during(
         small_lab,
         lambda: connect_milliseconds(small_lab, name, 1.0),
         chaos="network-loss",
         machine=name,
         percent=100.0,
     )
-    assert got is None
+    assert latency is None
     assert connect_milliseconds(small_lab, name) is not None
 
 
@@ -89,10 +89,10 @@ def test_api_latency_is_applied_and_reverted(small_lab: Lab) -> None:
         api(small_lab, "GET", "/api/v1/nodes")
         return time.monotonic() - began
 
-    slow, said = during(small_lab, took, chaos="api-latency", milliseconds=300.0)
+    slow, description = during(small_lab, took, chaos="api-latency", milliseconds=300.0)
     assert isinstance(slow, float)
     assert slow > 0.3
-    assert "delay to the API" in said
+    assert "delay to the API" in description
     assert min(took() for _ in range(3)) < slow
 
 
@@ -125,8 +125,10 @@ def test_powered_off_node_is_restarted(small_lab: Lab) -> None:
 def test_killed_pod_is_replaced(small_lab: Lab) -> None:
     wait("redis", lambda: bool(ready_redis(small_lab)), 60)
     before = ready_redis(small_lab)
-    _, said = during(small_lab, lambda: None, chaos="redis-restart", namespace=workloads.NAMESPACE)
-    assert "was killed" in said
+    _, description = during(
+        small_lab, lambda: None, chaos="redis-restart", namespace=workloads.NAMESPACE
+    )
+    assert "was killed" in description
     wait("another redis", lambda: len(ready_redis(small_lab) - before) == 1, 120)
 
 

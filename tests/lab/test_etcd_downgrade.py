@@ -31,8 +31,8 @@ def test_rollback_cancels_a_downgrade_in_progress(etcd_cluster: Cluster) -> None
     assert {m["downgrade_target"] for m in new.values()} == {f"{MINOR_OLD}.0"}
     cluster.etcdctl(host, "put", "written-in-between", "yes")
 
-    said = pawl("rollback", "--yes", "--no-probe")
-    assert "the downgrade is canceled." in said
+    output = pawl("rollback", "--yes", "--no-probe")
+    assert "the downgrade is canceled." in output
     after = cluster.members()
     assert {m["version"] for m in after.values()} == {NEW}
     assert {m["downgrade_target"] for m in after.values()} == {""}

@@ -193,19 +193,19 @@ def test_two_step_control_plane_rollback_keeps_all_writes(
     assert run.finish() == 1, run.diagnostics()
     assert "needs the approval control-plane-finalize" in run.why()
     assert versions(cluster) == {**BEFORE, "api": {NEW}}
-    made = written(api)
-    there = list_all_objects(api, "cp-1")
-    assert len(there) > 100
+    written_objects = written(api)
+    listed = list_all_objects(api, "cp-1")
+    assert len(listed) > 100
 
-    said = pawl("rollback", "--yes", "--no-probe")
-    assert "done: " in said, said
+    output = pawl("rollback", "--yes", "--no-probe")
+    assert "done: " in output, output
     assert versions(cluster) == BEFORE
     for host in ("cp-1", "cp-2"):
-        for path, body in made.items():
+        for path, body in written_objects.items():
             read = api("GET", path, at=host)
             kept = {k: v for k, v in body.items() if k in ("data", "spec") and "group" not in v}
             assert {k: read[k] for k in kept} == kept, path
-        assert set(there) <= set(list_all_objects(api, host))
+        assert set(listed) <= set(list_all_objects(api, host))
     api("PATCH", "/api/v1/namespaces/pawl-lab/configmaps/meanwhile", {
         "apiVersion": "v1", "kind": "ConfigMap",
         "metadata": {"name": "meanwhile", "namespace": "pawl-lab"},
@@ -251,16 +251,16 @@ def test_drain_blocked_by_a_pdb_times_out_and_uncordons_the_node(
     """The PDB is tightened after preflight, which would otherwise reject the plan. The Deployment
     allows no surge, because a surge move does not need the PDB to allow a disruption."""
     web = spread_out(api)
-    stiff = {"rollingUpdate": {"maxSurge": 0, "maxUnavailable": 1}, "type": "RollingUpdate"}
-    api("PATCH", workloads.api_path(web), {**web, "spec": {**web["spec"], "strategy": stiff}})
+    no_surge = {"rollingUpdate": {"maxSurge": 0, "maxUnavailable": 1}, "type": "RollingUpdate"}
+    api("PATCH", workloads.api_path(web), {**web, "spec": {**web["spec"], "strategy": no_surge}})
     pawl = cluster.counterfeited(
         UNUSED, "kubelet", "kube-proxy", when_run="exit 1", policy=timeout_policy(eviction=40)
     )
     pawl.plan("--to", UNUSED, "--only", "nodes")
-    budget = workloads._pdb("web")
+    pdb = workloads._pdb("web")
     run = PawlRun(pawl, hold=["after cordon"])
     node = run.until_held()["target"]
-    api("PATCH", BUDGET, {**budget, "spec": {**budget["spec"], "maxUnavailable": 0}})
+    api("PATCH", BUDGET, {**pdb, "spec": {**pdb["spec"], "maxUnavailable": 0}})
     try:
         run.go()
         assert run.finish() == 1, run.diagnostics()
@@ -278,7 +278,7 @@ def test_drain_blocked_by_a_pdb_times_out_and_uncordons_the_node(
         )
         assert "it requires 3 of 3 pods" in refused.stdout
     finally:
-        api("PATCH", BUDGET, budget)
+        api("PATCH", BUDGET, pdb)
         api("PATCH", workloads.api_path(web), web)
 
 
@@ -309,8 +309,10 @@ def test_control_plane_is_replaced_one_machine_at_a_time(
     pawl = cluster.operator()
     pawl.plan("--to", NEW, "--only", "control-plane", "--strategy", "control-plane=replace")
     run = PawlRun(pawl, hold=["after add-machine"])
-    made = run.until_held()["target"]
-    assert int(cluster.ssh(made, "cat /var/lib/pawl/*.epoch")) > 0, "starts with the runner's epoch"
+    written_objects = run.until_held()["target"]
+    assert int(cluster.ssh(written_objects, "cat /var/lib/pawl/*.epoch")) > 0, (
+        "starts with the runner's epoch"
+    )
     run.go()
     assert run.finish() == 0, run.diagnostics()
     assert versions(cluster) == {
@@ -342,8 +344,8 @@ def test_node_replacement_is_rolled_back_after_a_crash(cluster: Cluster) -> None
     gone = run.until_held()["target"]
     run.kill()
     assert gone in workers
-    said = pawl("rollback", "--yes", "--no-probe")
-    assert "done: " in said, said
+    output = pawl("rollback", "--yes", "--no-probe")
+    assert "done: " in output, output
     nodes = {n["name"]: n for n in cluster.complete_status()["nodes"]}
     assert len(nodes) == len(workers)
     assert set(workers) - set(nodes) == {gone}, "the other nodes are the original ones"

@@ -141,8 +141,8 @@ def test_ssh_connection_drops_after_the_command_ran(etcd_cluster: Cluster) -> No
     lost = [e["why"] for e in run.seen if e["event"] == "waiting" and "Retrying" in e["why"]]
     assert any(f"the SSH connection to {host} was lost" in why for why in lost), lost
     intended = [e for e in run.seen if e["event"] == "effect-intended" and e["effect"] == "stop"]
-    mine = [e for e in intended if e["target"].startswith(f"{host}/")]
-    assert len(mine) == 1, "pawl detected that the stop had succeeded"
+    on_host = [e for e in intended if e["target"].startswith(f"{host}/")]
+    assert len(on_host) == 1, "pawl detected that the stop had succeeded"
     assert cluster.etcd_versions()[host] == NEW
 
 
@@ -213,8 +213,8 @@ def test_nospace_alarm_fails_the_run_before_any_member_is_stopped(etcd_cluster: 
     try:
         run.go()
         assert run.finish() == 4, run.diagnostics()
-        told = "etcd alarm NOSPACE is active: fix its cause and disarm it first"
-        assert told in run.all_reasons(), run.diagnostics()
+        message = "etcd alarm NOSPACE is active: fix its cause and disarm it first"
+        assert message in run.all_reasons(), run.diagnostics()
         assert run.done("stop") == []
         refused = cluster.operator().retry_until(lambda d: d.returncode == 2, "plan", *ETCD_UPGRADE)
         assert refused.stdout == ""

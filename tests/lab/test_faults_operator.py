@@ -102,9 +102,9 @@ def test_second_concurrent_run_is_rejected_on_any_runner(etcd_cluster: Cluster) 
     first = etcd_cluster.operator_with_plan(1)
     run = PawlRun(first, hold=["before snapshot"])
     run.until_held()
-    twin = PawlRun(first, "--no-probe")
-    assert twin.finish() == BUSY
-    assert "is running for this cluster" in twin.why()
+    concurrent = PawlRun(first, "--no-probe")
+    assert concurrent.finish() == BUSY
+    assert "is running for this cluster" in concurrent.why()
     elsewhere = etcd_cluster.elsewhere()
     elsewhere.plan(*ETCD_UPGRADE)
     before = start_times(etcd_cluster)
@@ -215,8 +215,8 @@ def test_suspended_runner_is_fenced_after_a_takeover(etcd_cluster: Cluster) -> N
     """The runner gets SIGSTOP just before it stops a member, and SIGCONT after another runner has
     completed the upgrade."""
     cluster = etcd_cluster
-    sleeper, before = cluster.operator_with_plan(1), start_times(cluster)
-    run = PawlRun(sleeper, hold=["before stop etcd-"])
+    suspended, before = cluster.operator_with_plan(1), start_times(cluster)
+    run = PawlRun(suspended, hold=["before stop etcd-"])
     held = run.until_held()
     run.process.send_signal(signal.SIGSTOP)
     slept = time.monotonic()
@@ -289,13 +289,13 @@ def test_plan_rejects_a_host_whose_clock_is_an_hour_off(etcd_cluster: Cluster) -
     cluster.write("etcd-2", fake, script, "755")
     try:
         refused = cluster.operator().retry_until(lambda d: d.returncode == 2, "plan", *ETCD_UPGRADE)
-        told = re.search(
+        match = re.search(
             r"PAWL-H005 host etcd-2: has a clock offset of \+(\d+\.\d) s \(limit 1\.0 s\)\.",
             refused.stderr,
         )
-        assert told, refused.stderr
+        assert match, refused.stderr
         # The offset is accurate to half of the round-trip time.
-        assert float(told[1]) == pytest.approx(3600, abs=30)
+        assert float(match[1]) == pytest.approx(3600, abs=30)
         assert "Set up time synchronization" in refused.stderr
     finally:
         cluster.ssh("etcd-2", f"rm {fake}")

@@ -214,23 +214,31 @@ def test_breaking_changes_are_found_before_the_first_step(
     send(api, "POST", HOOKS, json=HOOK)
 
     reasons = refused(pawl)
-    whole = "\n".join(reasons)
+    details = "\n".join(reasons)
 
-    def told(code: str, *words: str) -> bool:
+    def has_reason(code: str, *words: str) -> bool:
         return any(r.startswith(code) and all(w in r for w in words) for r in reasons)
 
-    assert told("PAWL-U001", "SidecarContainers", "cp-1:/etc/kubernetes/kube-apiserver.env:1"), (
-        whole
+    assert has_reason(
+        "PAWL-U001", "SidecarContainers", "cp-1:/etc/kubernetes/kube-apiserver.env:1"
+    ), details
+    assert has_reason("PAWL-U001", "PAWL-C010", "kube-apiserver 1.37.0", "SidecarContainers"), (
+        details
     )
-    assert told("PAWL-U001", "PAWL-C010", "kube-apiserver 1.37.0", "SidecarContainers"), whole
-    assert told("PAWL-U003", "--containerd", "worker-1:/etc/kubernetes/kubelet.env:1"), whole
-    assert told("PAWL-U003", "PAWL-C010", "kubelet 1.37.0", "unknown flag: --containerd"), whole
-    assert told("PAWL-U006", "networking.k8s.io/v1beta1"), whole
-    assert told("PAWL-S001", "ServiceCIDR", "extra", "ci applied it"), whole
-    assert told("PAWL-S001", "velero-server/v1.9"), whole
-    assert told("PAWL-S017", "etcd/workloads.scheduling.k8s.io", "default/gang"), whole
-    assert told("PAWL-A001", "external-dns", "add-on to 0.10 before the Kubernetes upgrade"), whole
-    assert told("PAWL-W004", "gate"), whole
+    assert has_reason("PAWL-U003", "--containerd", "worker-1:/etc/kubernetes/kubelet.env:1"), (
+        details
+    )
+    assert has_reason("PAWL-U003", "PAWL-C010", "kubelet 1.37.0", "unknown flag: --containerd"), (
+        details
+    )
+    assert has_reason("PAWL-U006", "networking.k8s.io/v1beta1"), details
+    assert has_reason("PAWL-S001", "ServiceCIDR", "extra", "ci applied it"), details
+    assert has_reason("PAWL-S001", "velero-server/v1.9"), details
+    assert has_reason("PAWL-S017", "etcd/workloads.scheduling.k8s.io", "default/gang"), details
+    assert has_reason(
+        "PAWL-A001", "external-dns", "add-on to 0.10 before the Kubernetes upgrade"
+    ), details
+    assert has_reason("PAWL-W004", "gate"), details
     # No run was started.
     assert pawl.json("runs") == []
 

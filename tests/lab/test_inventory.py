@@ -223,13 +223,13 @@ def test_inventory_of_a_real_cluster(cluster: Rig) -> None:
 
 
 def test_inventory_works_with_a_kubeconfig_and_reports_missing_permissions(cluster: Rig) -> None:
-    whole = pawl(cluster, "inventory", "--to", "1.37", "-o", "csv",
+    admin = pawl(cluster, "inventory", "--to", "1.37", "-o", "csv",
                  "--kubeconfig", str(cluster.kubeconfig()))  # fmt: skip
-    assert "widget-operator 0.4.0" in whole.stdout, whole.stderr
-    poor = pawl(cluster, "inventory", "--to", "1.37", "-o", "json",
+    assert "widget-operator 0.4.0" in admin.stdout, admin.stderr
+    restricted = pawl(cluster, "inventory", "--to", "1.37", "-o", "json",
                 "--kubeconfig", str(cluster.kubeconfig("eve", "nobody")))  # fmt: skip
-    assert poor.returncode == 3, poor.stderr
-    sources = {u["source"] for u in json.loads(poor.stdout)["unread"]}
+    assert restricted.returncode == 3, restricted.stderr
+    sources = {u["source"] for u in json.loads(restricted.stdout)["unread"]}
     assert {"Deployment", "roles", "role bindings", "custom resource definitions"} <= sources
     assert "helm/secrets" in sources
 
@@ -302,8 +302,8 @@ def test_each_owner_is_notified_once_by_email_and_webhook(
     for secret in (b"s3cret", b"T0P", b"hunter2"):
         assert secret not in everything
     shown = pawl(cluster, "watch", "--show", "-o", "json", "--config", str(config))
-    told = {f["subject"]: f["told"] for f in json.loads(shown.stdout)}
-    assert told["Helm release web/operator"] == ["mail web@example.com"]
+    notified = {f["subject"]: f["told"] for f in json.loads(shown.stdout)}
+    assert notified["Helm release web/operator"] == ["mail web@example.com"]
 
 
 def test_watch_service_serves_metrics_and_stops_on_sigterm(
@@ -323,8 +323,8 @@ def test_watch_service_serves_metrics_and_stops_on_sigterm(
             assert process.poll() is None, Path(log.name).read_text()
             assert time.monotonic() < end, Path(log.name).read_text()
             try:
-                with urllib.request.urlopen(f"http://{listen}/metrics", timeout=5) as answer:
-                    text = answer.read().decode()
+                with urllib.request.urlopen(f"http://{listen}/metrics", timeout=5) as response:
+                    text = response.read().decode()
             except (urllib.error.URLError, OSError):
                 pass
             time.sleep(0.2)

@@ -56,8 +56,8 @@ def test_next_minor_version_is_available_from_the_lab_mirror(kubeadm_lab: Lab) -
     ssh(kubeadm_lab, "worker-1", "sed", "-i", "s/v1.36/v1.37/", listed)
     try:
         ssh(kubeadm_lab, "worker-1", "apt-get", "update")
-        wish = ("install", "-y", "--allow-change-held-packages", "kubeadm=1.37.0-1.1")
-        ssh(kubeadm_lab, "worker-1", "apt-get", *wish)
+        install = ("install", "-y", "--allow-change-held-packages", "kubeadm=1.37.0-1.1")
+        ssh(kubeadm_lab, "worker-1", "apt-get", *install)
         assert ssh(kubeadm_lab, "worker-1", "kubeadm", "version", "-o", "short") == "v1.37.0"
     finally:
         ssh(kubeadm_lab, "worker-1", "sed", "-i", "s/v1.37/v1.36/", listed)
@@ -174,13 +174,13 @@ def test_configured_add_on_is_upgraded_and_rolled_back(kubeadm_lab: Lab, tmp_pat
         for v in kubeadm_lab.spec.releases
     )
     kubectl = str(binaries("kubectl", "1.36.0", tmp_path / "bin") / "kubectl")
-    own = {
+    add_on = {
         "workload": "default/DaemonSet/agent",
         "version": new,
         "install": [kubectl, "apply", "-f", "agent-{version}.yaml"],
         "dry_run": ["--dry-run=server"],
     }
-    pawl = cluster.operator(add_ons=[own])
+    pawl = cluster.operator(add_ons=[add_on])
     for version in (old, new):
         (pawl.config.parent / f"agent-{version}.yaml").write_text(AGENT.format(version=version))
     cluster.write("cp-1", "/root/agent.yaml", AGENT.format(version=old))
@@ -217,8 +217,10 @@ def test_no_request_fails_behind_a_load_balancer_that_only_checks_readyz(
         pawl = cluster.operator(load_balancer=HEALTH, probes=PROBES)
         pawl.complete_status()
         pawl.plan("--to", "1.37.0", "--only", "control-plane", approve=("plan",))
-        told = {s["disruption"] for s in pawl.steps if "/upgrade/" in s["id"]}
-        assert told == {"none: the load balancer removes the server during its 5 s shutdown delay"}
+        impacts = {s["disruption"] for s in pawl.steps if "/upgrade/" in s["id"]}
+        assert impacts == {
+            "none: the load balancer removes the server during its 5 s shutdown delay"
+        }
         run = PawlRun(pawl, "--no-wait")
         assert run.finish() == 1, run.diagnostics()
         assert "needs the approval control-plane-finalize" in run.why()
@@ -238,9 +240,9 @@ def test_no_request_fails_behind_a_load_balancer_that_only_checks_readyz(
 def test_full_upgrade_that_is_killed_midway_loses_nothing(kubeadm_lab: Lab, tmp_path: Path) -> None:
     """Continues from the API servers that the previous test left. The workers and add-ons are then
     rolled back, and upgraded again on new machines. Two hosts have no crictl."""
-    two_left = {"limits": {"min_api_servers": 2}}
+    policy = {"limits": {"min_api_servers": 2}}
     cluster = Cluster(kubeadm_lab, tmp_path)
-    pawl = cluster.operator(policy=two_left, probes=PROBES)
+    pawl = cluster.operator(policy=policy, probes=PROBES)
     config = kubeadm_config(cluster)
     del config["apiServer"]["extraArgs"]  # as if pawl had set the shutdown flags
     set_kubeadm_config(cluster, config)

@@ -168,14 +168,14 @@ def test_interrupted_up_is_repaired_and_down_leaves_nothing(lab_maker: LabMaker)
         up.kill()
         up.wait()
 
-    def raised() -> bool:
+    def is_up() -> bool:
         try:
             lab.up()
         except Refused as refused:  # A child of the killed process still holds the lock.
             raise NotReady(str(refused)) from refused
         return True
 
-    wait("the lab to be raised", raised)
+    wait("the lab to be raised", is_up)
     all_serve(lab)
 
     # Kill all supervisors at once, which leaves the machines running as orphans.
@@ -189,11 +189,11 @@ def test_interrupted_up_is_repaired_and_down_leaves_nothing(lab_maker: LabMaker)
     assert traces(lab.name)
     lab.down()
 
-    def nothing() -> bool:
+    def is_clean() -> bool:
         if left := traces(lab.name):  # The kernel releases resources asynchronously.
             raise NotReady(", ".join(left))
         return True
 
-    wait("nothing to be left", nothing, 60)
+    wait("nothing to be left", is_clean, 60)
     assert not lab.dir.path.exists()
     lab.down()  # Idempotent.

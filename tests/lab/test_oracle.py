@@ -95,11 +95,11 @@ def test_valid_api_server_flags_are_accepted() -> None:
     ],
 )
 def test_rejected_api_server_flag_is_reported_with_its_line(flag: str, complaint: str) -> None:
-    answer = rejections(snapshot("kube-apiserver", *SERVER, flag), component="kube-apiserver")
-    assert answer is not None
-    (said,) = answer
-    assert complaint in said.complaint
-    assert said.where == f"cp-1:/etc/kubernetes/kube-apiserver.env:{len(SERVER) + 1}"
+    result = rejections(snapshot("kube-apiserver", *SERVER, flag), component="kube-apiserver")
+    assert result is not None
+    (messages,) = result
+    assert complaint in messages.complaint
+    assert messages.where == f"cp-1:/etc/kubernetes/kube-apiserver.env:{len(SERVER) + 1}"
 
 
 @pytest.mark.parametrize(
@@ -111,20 +111,20 @@ def test_rejected_api_server_flag_is_reported_with_its_line(flag: str, complaint
     ],
 )
 def test_kubelet_validates_its_config_file(config: bytes, complaint: str) -> None:
-    said = rejection_messages(
+    messages = rejection_messages(
         snapshot("kubelet", "--config=/etc/kubernetes/kubelet.yaml", kubelet=KUBELET + config),
         component="kubelet",
     )
-    assert len(said) == bool(complaint)
-    assert complaint in "".join(said)
-    assert "cgroup" not in "".join(said)
+    assert len(messages) == bool(complaint)
+    assert complaint in "".join(messages)
+    assert "cgroup" not in "".join(messages)
 
 
 def test_removed_kubelet_flag_is_reported() -> None:
-    (said,) = rejection_messages(
+    (messages,) = rejection_messages(
         snapshot("kubelet", "--containerd=/run/c.sock"), component="kubelet"
     )
-    assert "unknown flag: --containerd" in said
+    assert "unknown flag: --containerd" in messages
 
 
 @pytest.mark.parametrize(
@@ -139,7 +139,7 @@ def test_removed_kubelet_flag_is_reported() -> None:
 def test_scheduler_config_file_is_validated_although_it_is_loaded_late(
     config: bytes, complaint: str
 ) -> None:
-    said = rejection_messages(
+    messages = rejection_messages(
         snapshot(
             "kube-scheduler",
             "--config=/etc/kubernetes/scheduler.yaml",
@@ -147,8 +147,8 @@ def test_scheduler_config_file_is_validated_although_it_is_loaded_late(
         ),
         component="kube-scheduler",
     )
-    assert len(said) == bool(complaint), said
-    assert complaint in "".join(said)
+    assert len(messages) == bool(complaint), messages
+    assert complaint in "".join(messages)
 
 
 def test_kube_proxy_config_and_controller_manager_flags_are_validated() -> None:
@@ -159,14 +159,16 @@ def test_kube_proxy_config_and_controller_manager_flags_are_validated() -> None:
         == []
     )
     gate = proxy + b"featureGates: {SidecarContainers: true}\n"
-    (said,) = rejection_messages(snapshot("kube-proxy", *flags, proxy=gate), component="kube-proxy")
-    assert "SidecarContainers" in said
+    (messages,) = rejection_messages(
+        snapshot("kube-proxy", *flags, proxy=gate), component="kube-proxy"
+    )
+    assert "SidecarContainers" in messages
     manager = "kube-controller-manager"
     assert rejection_messages(snapshot(manager, "--kubeconfig=/x"), component=manager) == []
-    (said,) = rejection_messages(
+    (messages,) = rejection_messages(
         snapshot(manager, "--concurrent-service-syncs=2"), component=manager
     )
-    assert "--concurrent-service-syncs" in said
+    assert "--concurrent-service-syncs" in messages
 
 
 def test_uncached_release_is_not_validated() -> None:
@@ -175,13 +177,13 @@ def test_uncached_release_is_not_validated() -> None:
 
 def test_validation_leaves_no_files_and_opens_no_port() -> None:
     # Use /tmp directly, because the sandbox user cannot enter pytest's directories.
-    with tempfile.TemporaryDirectory(dir="/tmp") as made, socket.socket() as held:
-        Path(made).chmod(0o755)
+    with tempfile.TemporaryDirectory(dir="/tmp") as directory, socket.socket() as held:
+        Path(directory).chmod(0o755)
         held.bind(("0.0.0.0", 0))
         port = held.getsockname()[1]
         # The port is in use, so a server that tried to listen would report an error.
         for component in ("kube-apiserver", "kube-scheduler", "kube-controller-manager"):
             flags = SERVER if component == "kube-apiserver" else ("--kubeconfig=/x",)
             given = snapshot(component, *flags, f"--secure-port={port}")
-            assert rejection_messages(given, component=component, directory=Path(made)) == []
-        assert list(Path(made).iterdir()) == []
+            assert rejection_messages(given, component=component, directory=Path(directory)) == []
+        assert list(Path(directory).iterdir()) == []

@@ -80,18 +80,18 @@ def _assert_prober_exits_when_orphaned(rig: Rig) -> None:
 
 def test_external_upgrade_is_watched_with_only_a_kubeconfig(rig: Rig, tmp_path: Path) -> None:
     """The command kills one of two API servers, and the other keeps serving."""
-    ended = f"kill {rig.running['api-1'].pid}; sleep 3; exit 6"
+    script = f"kill {rig.running['api-1'].pid}; sleep 3; exit 6"
     out = tmp_path / "report"
     argv = [sys.executable, "-m", "pawl", "watch-upgrade", "--after", "1", "--out", str(out)]
-    argv += ["--kubeconfig", str(rig.directory / "kubeconfig"), "--", "sh", "-c", ended]
+    argv += ["--kubeconfig", str(rig.directory / "kubeconfig"), "--", "sh", "-c", script]
     done = subprocess.run(argv, capture_output=True, text=True, timeout=STARTUP_TIMEOUT_SECONDS)
     assert done.returncode == 6, done.stderr
-    made = msgspec.json.decode((out / "report.json").read_bytes(), type=Report)
-    assert made.measured is not None, done.stderr
-    assert made.measured.exited_cleanly
-    assert made.measured.etcd is None
-    lanes = {lane.name: lane for lane in made.measured.lanes}
+    report = msgspec.json.decode((out / "report.json").read_bytes(), type=Report)
+    assert report.measured is not None, done.stderr
+    assert report.measured.exited_cleanly
+    assert report.measured.etcd is None
+    lanes = {lane.name: lane for lane in report.measured.lanes}
     assert min(lane.requests for lane in lanes.values()) > 10
     assert all(lane.before is not None for lane in lanes.values())
-    assert made.measured.watch is not None
-    assert made.measured.watch.missed == 0
+    assert report.measured.watch is not None
+    assert report.measured.watch.missed == 0

@@ -157,8 +157,8 @@ def test_shipped_rules_match_the_metrics_of_the_web_ui(live: str) -> None:
 
 def test_shipped_rules_load_and_alert_on_a_failed_run(live: str) -> None:
     def evaluated() -> Any:
-        with urllib.request.urlopen(f"{live}/api/v1/rules", timeout=60) as answer:
-            groups = json.load(answer)["data"]["groups"]
+        with urllib.request.urlopen(f"{live}/api/v1/rules", timeout=60) as run_query:
+            groups = json.load(run_query)["data"]["groups"]
         rules = {r["name"]: r for g in groups if g["name"] == "pawl" for r in g["rules"]}
         assert rules.keys() == {r.name for r in load_rules([str(SHIPPED_RULES)])}
         known = all(r["health"] != "unknown" for r in rules.values())
@@ -174,12 +174,12 @@ def test_every_dashboard_query_returns_data(live: str) -> None:
     panels = json.loads(DASHBOARD.read_text())["panels"]
     queries = [t["expr"].replace("$cluster", ".*") for panel in panels for t in panel["targets"]]
 
-    def answer(query: str) -> Any:
+    def run_query(query: str) -> Any:
         return ask(live, lambda m: m.query(query, time.time()))
 
-    eventually(lambda: answer("pawl_run_steps"))
+    eventually(lambda: run_query("pawl_run_steps"))
     assert queries
-    assert [q for q in queries if not answer(q) and "pawl_run_requests" not in q] == []
+    assert [q for q in queries if not run_query(q) and "pawl_run_requests" not in q] == []
 
 
 def test_invalid_query_is_rejected_with_the_server_error(live: str) -> None:
@@ -201,7 +201,7 @@ def test_rule_is_evaluated_while_its_alert_is_pending(live: str) -> None:
     (alert,) = eventually(lambda: ask(live, lambda m: m.query(pending, time.time())))
     assert alert.labels["alertname"] == "LevelHigh"
 
-    def readings(**more: Any) -> tuple[MetricResult, ...]:
+    def results(**more: Any) -> tuple[MetricResult, ...]:
         config = MetricsConfig(url=live, step=1.0, warm_up=2.0, **more)
         rule = Rule(name="Mine", expr="demo_level > 5", hold=900.0, source="mine.yaml")
         now = time.time()
@@ -214,7 +214,7 @@ def test_rule_is_evaluated_while_its_alert_is_pending(live: str) -> None:
         return tuple(made.rules)
 
     def failing(**more: Any) -> Any:
-        return [r for r in readings(**more) if r.verdict == "fail"]
+        return [r for r in results(**more) if r.verdict == "fail"]
 
     eventually(failing)
     shipped = tuple(r.name for r in load_rules([str(SHIPPED_RULES)]))
@@ -230,7 +230,7 @@ def test_upstream_rules_fail_before_their_alerts_would_fire(live: str) -> None:
     )
     config = MetricsConfig(url=live, step=1.0)
 
-    def readings() -> tuple[MetricResult, ...]:
+    def results() -> tuple[MetricResult, ...]:
         now = time.time()
         situation = ComparisonScope(
             new=frozenset(), old=frozenset(), since=now - 5, begun=now - 3600, now=now
@@ -242,7 +242,7 @@ def test_upstream_rules_fail_before_their_alerts_would_fire(live: str) -> None:
 
     # The only etcd member is down. These rules have a `for` of 10 and 3 minutes.
     down = {"rule etcdMembersDown", "rule etcdInsufficientMembers"}
-    eventually(lambda: {r.gate for r in readings() if r.verdict == "fail"} == down)
+    eventually(lambda: {r.gate for r in results() if r.verdict == "fail"} == down)
 
 
 # A Prometheus server with a day of history
@@ -382,25 +382,25 @@ def pawl(configured: Path, *arguments: str) -> tuple[int, str]:
 
 
 def test_verify_command_evaluates_checks_and_draws_charts(configured: Path) -> None:
-    code, said = pawl(configured, "--new", "n1", "n2", "n3")
-    assert code == 1, said
-    print(said)
-    assert "fail: http latency of shop/StatefulSet/web is 12" in said
-    assert any(bar in said for bar in "▁▂▃▄▅▆▇█")
-    code, said = pawl(configured, "--new", "n1", "--gate", "http-5xx", "-o", "json")
-    assert code == 0, said
-    assert json.loads(said)["verdict"] == "pass"
-    code, said = pawl(configured, "--new", "n9")
+    code, output = pawl(configured, "--new", "n1", "n2", "n3")
+    assert code == 1, output
+    print(output)
+    assert "fail: http latency of shop/StatefulSet/web is 12" in output
+    assert any(bar in output for bar in "▁▂▃▄▅▆▇█")
+    code, output = pawl(configured, "--new", "n1", "--gate", "http-5xx", "-o", "json")
+    assert code == 0, output
+    assert json.loads(output)["verdict"] == "pass"
+    code, output = pawl(configured, "--new", "n9")
     assert code == 4
-    assert "n9" in said
+    assert "n9" in output
 
 
 def test_backtest_passes_on_healthy_history(configured: Path) -> None:
-    code, said = pawl(configured, "--history", "--windows", "24", "--days", "0.9", "-o", "json")
-    found = json.loads(said)
+    code, output = pawl(configured, "--history", "--windows", "24", "--days", "0.9", "-o", "json")
+    found = json.loads(output)
     outcomes = [w["outcome"] for w in found["windows"]]
     assert found["errors"] == []
-    assert outcomes.count("pass") >= 20, said[-2000:]
+    assert outcomes.count("pass") >= 20, output[-2000:]
     # Only the newest windows contain the real slowdown, so no others may fail.
     assert all(w["end"] > found["at"] - SPAN - 300 for w in found["windows"]
                if w["outcome"] == "fail")  # fmt: skip
@@ -463,12 +463,12 @@ def with_silences(url: str, call: Callable[[AlertmanagerSilences], Any]) -> Any:
 
 def test_silence_is_created_renewed_and_expires(alertmanager: str) -> None:
     now = time.time()
-    wanted = Silence(
+    expected = Silence(
         id="", matchers=(Matcher(name="alertname", value="Lapse.*", regex=True),),
         starts=now, ends=now + 300, by="pawl:test",
     )  # fmt: skip
     fire(alertmanager, {"alertname": "Lapses"})
-    held = with_silences(alertmanager, lambda s: s.upsert(wanted))
+    held = with_silences(alertmanager, lambda s: s.upsert(expected))
     eventually(lambda: state_of(alertmanager, "Lapses") == "suppressed")
     longer = with_silences(alertmanager, lambda s: s.upsert(replace(held, ends=now + 600)))
     (active,) = with_silences(alertmanager, lambda s: s.active("pawl:test"))
@@ -483,12 +483,12 @@ def test_silence_is_created_renewed_and_expires(alertmanager: str) -> None:
 
 def test_deleted_silence_is_recreated(alertmanager: str) -> None:
     now = time.time()
-    wanted = Silence(
+    expected = Silence(
         id="", matchers=(Matcher(name="alertname", value="Ends"),), starts=now, ends=now + 60,
         by="pawl:ends",
     )  # fmt: skip
     nowhere = "00000000-0000-0000-0000-000000000000"
-    again = with_silences(alertmanager, lambda s: s.upsert(replace(wanted, id=nowhere)))
+    again = with_silences(alertmanager, lambda s: s.upsert(replace(expected, id=nowhere)))
     assert again.id not in ("", nowhere)
 
 
@@ -501,7 +501,7 @@ def test_only_configured_alerts_of_the_active_host_are_silenced(alertmanager: st
         {"alertname": "DiskFull", "node": "w-1"},
     )
     working: dict[str, frozenset[str]] = {"w-1": frozenset({"w-1", "198.18.0.101"})}
-    told: list[str] = []
+    warnings: list[str] = []
 
     async def turns() -> tuple[int, int]:
         http = Http("Alertmanager", alertmanager, MetricsConfig(url=alertmanager, timeout=60.0))
@@ -509,7 +509,7 @@ def test_only_configured_alerts_of_the_active_host_are_silenced(alertmanager: st
         silencing = SilenceSetup(silences=silences, alerts=("KubeletDown", "TargetDown"))
 
         def silencer() -> Silencer:
-            return Silencer(silencing, SystemClock(), "pawl:run", lambda: working, told.append)
+            return Silencer(silencing, SystemClock(), "pawl:run", lambda: working, warnings.append)
 
         await silencer().reconcile()
         second = silencer()  # A new process after a crash reuses the existing silences.
@@ -522,7 +522,7 @@ def test_only_configured_alerts_of_the_active_host_are_silenced(alertmanager: st
         return held, sum(s.ends - time.time() <= 301 for s in left)
 
     held, shortened = asyncio.run(turns())
-    assert (held, shortened, told) == (2, 2, [])
+    assert (held, shortened, warnings) == (2, 2, [])
     eventually(lambda: state_of(alertmanager, "KubeletDown", node="w-1") == "suppressed")
     eventually(
         lambda: state_of(alertmanager, "TargetDown", instance="198.18.0.101:9100") == "suppressed"

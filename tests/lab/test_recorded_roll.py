@@ -99,11 +99,11 @@ SLI = (
 
 
 def test_readyz_failures_of_a_draining_api_server_are_not_errors(tmp_path: Path) -> None:
-    reading, misled = evaluate(Roll("api-servers-swapped"), "api-errors", ALL_REQUESTS, tmp_path)
-    assert misled > 4 * GATES["api-errors"].limit
-    assert reading.verdict == "pass", reading.why
-    assert reading.why.startswith("the worst value of ")
-    assert " is 0 %" in reading.why
+    result, naive = evaluate(Roll("api-servers-swapped"), "api-errors", ALL_REQUESTS, tmp_path)
+    assert naive > 4 * GATES["api-errors"].limit
+    assert result.verdict == "pass", result.why
+    assert result.why.startswith("the worst value of ")
+    assert " is 0 %" in result.why
 
 
 def test_real_request_errors_fail_the_check_in_the_same_recording(tmp_path: Path) -> None:
@@ -111,14 +111,14 @@ def test_real_request_errors_fail_the_check_in_the_same_recording(tmp_path: Path
     name, labels, points = roll.series[0]
     errors = {at: float(at) for at in points}  # One error per second, out of about 25 requests.
     roll.series.append((name, {**labels, "code": "503"}, errors))
-    reading, _ = evaluate(roll, "api-errors", ALL_REQUESTS, tmp_path)
-    assert reading.verdict == "fail", reading.why
+    result, _ = evaluate(roll, "api-errors", ALL_REQUESTS, tmp_path)
+    assert result.verdict == "fail", result.why
 
 
 def test_pod_start_that_the_kubelet_recorded_late_is_not_slow(tmp_path: Path) -> None:
-    reading, misled = evaluate(Roll("pod-noted-late"), "pod-start", SLI, tmp_path)
-    assert misled == pytest.approx(119.4)
-    assert reading.verdict == "pass", reading.why
+    result, naive = evaluate(Roll("pod-noted-late"), "pod-start", SLI, tmp_path)
+    assert naive == pytest.approx(119.4)
+    assert result.verdict == "pass", result.why
 
 
 def test_pod_start_that_is_slow_in_both_metrics_fails(tmp_path: Path) -> None:
@@ -126,6 +126,6 @@ def test_pod_start_that_is_slow_in_both_metrics_fails(tmp_path: Path) -> None:
     for name, labels, points in roll.series:
         if "_sli_" not in name and labels.get("le", "+Inf") in ("120", "+Inf"):
             points |= {at: value + 1 for at, value in points.items() if at >= 75}
-    reading, _ = evaluate(roll, "pod-start", SLI, tmp_path)
-    assert reading.verdict == "fail", reading.why
-    assert "on worker-3" in reading.why
+    result, _ = evaluate(roll, "pod-start", SLI, tmp_path)
+    assert result.verdict == "fail", result.why
+    assert "on worker-3" in result.why

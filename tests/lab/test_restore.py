@@ -32,8 +32,8 @@ def test_snapshot_restore_rolls_back_a_finalized_control_plane(
     cluster.etcdctl("etcd-1", "put", KEY, "after")
 
     for what in ("controllers go back", "the old binaries are staged"):
-        said = pawl("rollback", run, "--yes", "--no-probe")
-        assert "done: " in said, (what, said)
+        output = pawl("rollback", run, "--yes", "--no-probe")
+        assert "done: " in output, (what, output)
         assert api_server(cluster) == (NEW, NEW_MINOR)
     refused = pawl.ended("rollback", run, "--yes", "--no-probe")
     assert refused.returncode == 2, refused

@@ -227,14 +227,14 @@ def budget(name: str, app: str, **spec: Any) -> dict[str, Any]:
 
 def test_drain_blockers_are_found(cluster: Rig) -> None:
     """Uses the real disruption controller's status. No kubelet runs, so every pod is Pending."""
-    apps, budgets = "/apis/apps/v1/namespaces/default/deployments", (
+    apps, pdbs = "/apis/apps/v1/namespaces/default/deployments", (
         "/apis/policy/v1/namespaces/default/poddisruptionbudgets"
     )  # fmt: skip
     cluster.call("POST", apps, deployment("single", 1))
     cluster.call("POST", apps, deployment("pair", 2))
-    cluster.call("POST", budgets, budget("never", "single", minAvailable=1))
-    cluster.call("POST", budgets, budget("zero", "pair", maxUnavailable=0))
-    cluster.call("POST", budgets, budget("second", "pair", minAvailable=1))
+    cluster.call("POST", pdbs, budget("never", "single", minAvailable=1))
+    cluster.call("POST", pdbs, budget("zero", "pair", maxUnavailable=0))
+    cluster.call("POST", pdbs, budget("second", "pair", minAvailable=1))
     hooks = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations"
     slices = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices"
     cluster.call(
@@ -275,7 +275,7 @@ def test_drain_blockers_are_found(cluster: Rig) -> None:
     cluster.call("DELETE", f"{configmaps}/held")
     end = time.monotonic() + STARTUP_TIMEOUT_SECONDS
     while True:
-        found_ = [b["status"] for b in cluster.call("GET", budgets)["items"]]
+        found_ = [b["status"] for b in cluster.call("GET", pdbs)["items"]]
         if all(s.get("observedGeneration") and s.get("expectedPods") for s in found_):
             break
         assert time.monotonic() < end, found_
@@ -374,8 +374,8 @@ def test_stored_objects_that_1_37_cannot_decode_are_found(cluster: Rig) -> None:
     with cluster.newer("1.37.0", "127.0.0.3", beta):
         with pytest.raises(urllib.error.HTTPError) as refused:
             cluster.call("GET", "/apis/scheduling.k8s.io/v1beta1/workloads", address="127.0.0.3")
-        said = json.loads(refused.value.read())["message"]
-    assert 'no kind "Workload" is registered for version "scheduling.k8s.io/v1alpha2"' in said
+        message = json.loads(refused.value.read())["message"]
+    assert 'no kind "Workload" is registered for version "scheduling.k8s.io/v1alpha2"' in message
 
     cluster.call("DELETE", f"{workloads}/gang")
     assert "etcd/workloads.scheduling.k8s.io" not in found(scan(cluster)[1])

@@ -100,10 +100,10 @@ def test_both_upgrades_complete_although_one_worker_is_killed(
             second.terminate()
             assert second.wait(COMMAND_TIMEOUT_SECONDS) == 0
 
-    drivers = [
+    runners = [
         [e.operator.split("/")[0] for e in events(j) if isinstance(e, RunStarted)] for j in journals
     ]
-    assert drivers == [["one", "two"], ["two"]]
+    assert runners == [["one", "two"], ["two"]]
     for cluster, pawl, journal in zip(clusters, two.pawls, journals, strict=True):
         assert set(cluster.etcd_versions().values()) == {NEW}
         assert failures(events(journal)) == []

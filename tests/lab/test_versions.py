@@ -58,7 +58,7 @@ CUSTOMIZED = {
 def lab(upgrade: Upgrade, lab_maker: Callable[..., Lab]) -> Iterator[Lab]:
     """Create the cluster of one test, and remove it before the next test creates its own."""
     word = "v" + upgrade.source.replace(".", "")
-    made = lab_maker(
+    created = lab_maker(
         word,
         layout="kubeadm",
         kubernetes=upgrade.source,
@@ -66,9 +66,9 @@ def lab(upgrade: Upgrade, lab_maker: Callable[..., Lab]) -> Iterator[Lab]:
         control_planes=3,
         workers=2,
     )
-    yield made
-    if made.name.endswith(f"-{word}"):  # keep a lab that PAWL_TEST_LAB names
-        made.down()
+    yield created
+    if created.name.endswith(f"-{word}"):  # keep a lab that PAWL_TEST_LAB names
+        created.down()
 
 
 def kubectl(cluster: Cluster, *arguments: str) -> str:

@@ -152,12 +152,12 @@ async def test_allowed_disruptions_match_the_prediction(cluster: Cluster) -> Non
         ).analyses
         found = await cluster.client.list_all(PDB_PATH, BudgetPart)
         allowed = {f"default/{b.metadata.name}": b.allowed for b in found}
-        said = {b.key: (allowed[b.key], reached[b.key].now) for b in read.budgets}
-        return said if all(real == ours for real, ours in said.values()) else {}
+        allowed_by_pdb = {b.key: (allowed[b.key], reached[b.key].now) for b in read.budgets}
+        return allowed_by_pdb if all(real == ours for real, ours in allowed_by_pdb.values()) else {}
 
-    said = await cluster.until("every budget's status is what was worked out", settled)
-    assert len(said) == len(BUDGETS)
-    assert [said[f"default/b{i}"][0] for i in range(14)] == [
+    allowed_by_pdb = await cluster.until("every budget's status is what was worked out", settled)
+    assert len(allowed_by_pdb) == len(BUDGETS)
+    assert [allowed_by_pdb[f"default/b{i}"][0] for i in range(14)] == [
         1, 0, 1, 0, 1, 1, 0, 0, 1, 0, 1, 0, 0, 2,
     ]  # fmt: skip
 
@@ -168,15 +168,15 @@ async def test_released_pod_serves_until_its_replacement_is_ready(cluster: Clust
     await cluster.apply(workload("Deployment", "s", 1) + "---" + budget("s", ", minAvailable: 1"))
     (old,) = await running(cluster, "s", 1)
     kube = ApiKube(cluster.client)
-    (mine,) = [p for p in await kube.pods_on(old.spec.node_name) if p.uid == old.metadata.uid]
-    before = await kube.evict(mine)
+    (target,) = [p for p in await kube.pods_on(old.spec.node_name) if p.uid == old.metadata.uid]
+    before = await kube.evict(target)
     assert not before.ok
     assert before.budget == "s"
-    assert mine.owner.startswith("ReplicaSet/s-")
-    assert await kube.replica_status("default", mine.owner) == ReplicaStatus(ready=1, desired=1)
+    assert target.owner.startswith("ReplicaSet/s-")
+    assert await kube.replica_status("default", target.owner) == ReplicaStatus(ready=1, desired=1)
     for _ in range(2):
-        assert await kube.release(mine, "pawl:r1")
-    now = await kube.replica_status("default", mine.owner)
+        assert await kube.release(target, "pawl:r1")
+    now = await kube.replica_status("default", target.owner)
     assert (now.desired, now.ready) in ((1, 0), (1, 1))
 
     async def let_go() -> Pod | None:
@@ -184,20 +184,20 @@ async def test_released_pod_serves_until_its_replacement_is_ready(cluster: Clust
         (found,) = await kube.released()
         return found if not found.owner else None
 
-    loose = await cluster.until("the ReplicaSet lets go of the pod", let_go)
-    assert (loose.uid, loose.owner, loose.released) == (mine.uid, "", mine.owner)
-    assert workload_of(loose) == workload_of(mine) == "default/Deployment/s"
+    released = await cluster.until("the ReplicaSet lets go of the pod", let_go)
+    assert (released.uid, released.owner, released.released) == (target.uid, "", target.owner)
+    assert workload_of(released) == workload_of(target) == "default/Deployment/s"
     both = await running(cluster, "s", 2)
-    await cluster.until("the successor is Ready", lambda: full(kube, mine.owner))
+    await cluster.until("the successor is Ready", lambda: full(kube, target.owner))
 
     async def evicted() -> bool:
-        return (await kube.evict(mine)).ok
+        return (await kube.evict(target)).ok
 
     await cluster.until("the budget lets the old pod go", evicted)
     (new,) = await running(cluster, "s", 1)
     assert new.metadata.uid != old.metadata.uid
     await cluster.until("the old pod is gone", lambda: none_released(kube))
-    assert not await kube.release(mine, "pawl:r1")
+    assert not await kube.release(target, "pawl:r1")
     assert {p.metadata.uid for p in both} <= cluster.started
     sets = await cluster.client.list_all(
         "/apis/apps/v1/namespaces/default/replicasets", KIND_SCHEMAS["ReplicaSet"],
@@ -225,19 +225,19 @@ async def test_reattaching_a_released_pod_removes_the_surplus_pod(cluster: Clust
     before = await running(cluster, "g", 2)
     first = before[0]
     kube = ApiKube(cluster.client)
-    (mine,) = [p for p in await kube.pods_on(first.spec.node_name) if p.uid == first.metadata.uid]
-    assert await kube.release(mine, "pawl:r1")
+    (target,) = [p for p in await kube.pods_on(first.spec.node_name) if p.uid == first.metadata.uid]
+    assert await kube.release(target, "pawl:r1")
     three = await running(cluster, "g", 3)
     # The ReplicaSet could delete any pod of similar age, so make it choose the replacement.
     known = {p.metadata.uid for p in before}
     (successor,) = [p for p in three if p.metadata.uid not in known]
     await mark_for_deletion(cluster, successor.metadata.name)
-    (loose,) = await kube.released()
-    await kube.reattach(loose)
+    (released,) = await kube.released()
+    await kube.reattach(released)
     left = await running(cluster, "g", 2)
     assert await kube.released() == ()
-    (again,) = [p for p in left if p.metadata.uid == mine.uid]
-    assert again.metadata.labels[HASH] == mine.template
+    (again,) = [p for p in left if p.metadata.uid == target.uid]
+    assert again.metadata.labels[HASH] == target.template
     assert not [k for k in again.metadata.annotations or {} if k.startswith("pawl.dev/")]
 
 
@@ -292,21 +292,21 @@ async def test_pods_predicted_to_be_unschedulable_stay_pending(cluster: Cluster)
         await kube.taint(name, marks.UPGRADE_TAINT)
     read = await facts(cluster)
     fresh = tuple(n for n in read.nodes if n.name.startswith("new-"))
-    made = plan_pod_moves(read, Scenario(old=old, new=fresh))
-    moved = {m.pod for m in made.moves}
-    wanted = {
+    plan = plan_pod_moves(read, Scenario(old=old, new=fresh))
+    moved = {m.pod for m in plan.moves}
+    expected = {
         app: sum(p.owner.endswith(f"/{app}") and p.key not in moved for p in read.pods)
         for app, _, _ in PLACED
     }
     # One more p0 pod is schedulable if the first three evictions are on different nodes.
-    assert wanted["p0"] in (2, 3)
-    assert {**wanted, "p0": 3} == {"p0": 3, "p1": 0, "p2": 0, "p3": 0, "p4": 2, "p5": 0}
+    assert expected["p0"] in (2, 3)
+    assert {**expected, "p0": 3} == {"p0": 3, "p1": 0, "p2": 0, "p3": 0, "p4": 2, "p5": 0}
     for app, replicas, _ in PLACED:
         for pod in await cluster.pods(app):
-            (mine,) = [
+            (target,) = [
                 p for p in await kube.pods_on(pod.spec.node_name) if p.uid == pod.metadata.uid
             ]
-            await cluster.until("it is evicted", lambda pod=mine: gone(kube, pod))
+            await cluster.until("it is evicted", lambda pod=target: gone(kube, pod))
             await asyncio.sleep(0.3)
 
         async def replaced(app: str = app, replicas: int = replicas) -> bool:
@@ -320,15 +320,15 @@ async def test_pods_predicted_to_be_unschedulable_stay_pending(cluster: Cluster)
             app: sum(not p.spec.node_name for p in await cluster.pods(app)) for app, _, _ in PLACED
         }
 
-    async def as_worked_out() -> bool:
+    async def matches_prediction() -> bool:
         left = await pending()
         # A terminating pod counts toward the skew, so the eviction timing can change the number of
         # pending p0 pods by one.
-        return abs(left["p0"] - wanted["p0"]) <= 1 and {**left, "p0": 0} == {**wanted, "p0": 0}
+        return abs(left["p0"] - expected["p0"]) <= 1 and {**left, "p0": 0} == {**expected, "p0": 0}
 
-    await cluster.until("what has no place is left, and nothing else", as_worked_out)
+    await cluster.until("what has no place is left, and nothing else", matches_prediction)
     await asyncio.sleep(3.0)  # Allow time for late scheduling.
-    assert await as_worked_out(), (await pending(), wanted)
+    assert await matches_prediction(), (await pending(), expected)
 
 
 async def test_eviction_of_a_pod_with_two_pdbs_is_never_retried(cluster: Cluster) -> None:
@@ -346,12 +346,12 @@ async def test_eviction_of_a_pod_with_two_pdbs_is_never_retried(cluster: Cluster
 
     await cluster.until("both budgets are known", known)
     kube = ApiKube(cluster.client)
-    (mine,) = [
+    (target,) = [
         p for p in await kube.pods_on(pods[0].spec.node_name) if p.uid == pods[0].metadata.uid
     ]
-    answer = await kube.evict(mine)
-    assert not answer.ok
-    assert not answer.retry
+    response = await kube.evict(target)
+    assert not response.ok
+    assert not response.retry
 
 
 async def test_scale_up_move_removes_the_old_pod(cluster: Cluster) -> None:
@@ -365,22 +365,22 @@ async def test_scale_up_move_removes_the_old_pod(cluster: Cluster) -> None:
         ApiKube(cluster.client),
         ApiTemporaryChanges(cluster.client, SystemClock()),
     )
-    (mine,) = [p for p in await kube.pods_on(old.spec.node_name) if p.uid == old.metadata.uid]
-    assert not (await kube.evict(mine)).ok
+    (target,) = [p for p in await kube.pods_on(old.spec.node_name) if p.uid == old.metadata.uid]
+    assert not (await kube.evict(target)).ok
     await temporary_changes.scale("default", "Deployment/one", "pawl:r1")
     three = await running(cluster, "one", 3)
 
     async def allows() -> bool:
-        return (await kube.allowed_disruptions(mine)) == {"one": 1}
+        return (await kube.allowed_disruptions(target)) == {"one": 1}
 
     await cluster.until("the budget has one to spare", allows)
-    await temporary_changes.mark_for_scale_down(mine, "pawl:r1")
+    await temporary_changes.mark_for_scale_down(target, "pawl:r1")
     await wait_for_controllers()
-    (lent,) = [x for x in await temporary_changes.active() if x.what == "scale"]
-    await temporary_changes.revert(lent)
+    (change,) = [x for x in await temporary_changes.active() if x.what == "scale"]
+    await temporary_changes.revert(change)
     left = await running(cluster, "one", 2)
     gone = {p.metadata.uid for p in three} - {p.metadata.uid for p in left}
-    assert gone == {mine.uid}
+    assert gone == {target.uid}
     assert other.metadata.uid in {p.metadata.uid for p in left}
     assert await temporary_changes.active() == ()
     assert await kube.replica_status("default", "Deployment/one") == ReplicaStatus(
@@ -404,8 +404,8 @@ async def test_rollout_restart_is_triggered_only_once(cluster: Cluster) -> None:
         return not await temporary_changes.rollout_blocker("default", "Deployment/r")
 
     await cluster.until("the rolling update is complete", done)
-    (lent,) = [x for x in await temporary_changes.active() if x.what == "restart"]
-    await temporary_changes.revert(lent)
+    (change,) = [x for x in await temporary_changes.active() if x.what == "restart"]
+    await temporary_changes.revert(change)
     await wait_for_controllers()
     now = {p.metadata.uid for p in await running(cluster, "r", 2)}
     assert not now & before

@@ -11,23 +11,23 @@ from support.lab.pawl_process import RECOVERY_TIMEOUT_SECONDS, Pawl
 
 def test_the_labs_workloads_are_classified_and_their_edge_is_found(small_lab: Lab) -> None:
     pawl = Pawl(small_lab.dir.config)
-    made: dict[str, Any] = {}
+    inventory: dict[str, Any] = {}
 
     def seen() -> bool:
-        made.update(pawl.json("workloads", "--surge", "all", ok=(0, 1, 3)))
-        if not made["complete"]:
-            raise NotReady(str(made["unread"]))
+        inventory.update(pawl.json("workloads", "--surge", "all", ok=(0, 1, 3)))
+        if not inventory["complete"]:
+            raise NotReady(str(inventory["unread"]))
         return True
 
     wait("a complete list of the workloads", seen, RECOVERY_TIMEOUT_SECONDS)
-    found = {w["key"].partition("/")[2]: w for w in made["workloads"]}
+    found = {w["key"].partition("/")[2]: w for w in inventory["workloads"]}
     assert {k: (w["kind"], w["method"]) for k, w in found.items()} == {
         "Deployment/web": ("Deployment", "surge"),
         "Deployment/backend": ("Deployment", "surge"),
         "StatefulSet/redis": ("StatefulSet", "evict"),
     }
     assert found["Deployment/web"]["budgets"] == ["pawl-lab/web"]
-    (edge,) = made["dependencies"]
+    (edge,) = inventory["dependencies"]
     assert (edge["consumer"].rpartition("/")[2], edge["provider"].rpartition("/")[2]) == (
         "backend",
         "redis",
@@ -35,7 +35,7 @@ def test_the_labs_workloads_are_classified_and_their_edge_is_found(small_lab: La
     sources = {e["source"] for e in edge["evidence"]}
     assert "address" in sources
     assert found["StatefulSet/redis"]["tier"] < found["Deployment/backend"]["tier"]
-    moved = [m["pod"] for m in made["moves"]]
+    moved = [m["pod"] for m in inventory["moves"]]
     assert len(moved) == len(set(moved)) == sum(w["moving"] for w in found.values())
-    told = {o["code"] for o in made["obstacles"]}
-    assert "W106" in told, "redis keeps its data in an emptyDir"
+    codes = {o["code"] for o in inventory["obstacles"]}
+    assert "W106" in codes, "redis keeps its data in an emptyDir"

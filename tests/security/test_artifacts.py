@@ -311,11 +311,11 @@ def test_archive_links_and_path_traversal_are_ignored(
         outside.size = 1
         tar.addfile(outside, io.BytesIO(b"x"))
     digest = hashlib.sha512(archive.read_bytes()).hexdigest()
-    sums = ReleaseChecksums(
+    checksums = ReleaseChecksums(
         project="etcd", version=V, platform=str(HERE), archive=f"sha512:{digest}", source="t"
     )
     with pytest.raises(ArtifactError, match=r"does not contain .*/etcd"):
-        fetch_binary(tmp_path, official(tmp_path, place[1], sums), "etcd")
+        fetch_binary(tmp_path, official(tmp_path, place[1], checksums), "etcd")
     assert not list(tmp_path.rglob("outside"))
 
 

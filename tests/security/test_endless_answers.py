@@ -65,7 +65,7 @@ def test_service_probe_limits_the_response_size(head: bytes, piece: bytes, statu
     class Sink:
         write = staticmethod(records.append)
 
-    async def go() -> int:
+    async def run() -> int:
         async with talker(head, piece) as (port, sent):
             probe = ServiceProbe(name="shop", urls=(f"http://127.0.0.1:{port}/",))
             nodes: Any = NodeList(None)  # type: ignore[arg-type]
@@ -77,60 +77,60 @@ def test_service_probe_limits_the_response_size(head: bytes, piece: bytes, statu
             running.cancel()
             return sent[0]
 
-    assert asyncio.run(go()) < 32 * MB  # Includes the socket buffers.
+    assert asyncio.run(run()) < 32 * MB  # Includes the socket buffers.
     assert records[0].status == status, records[0]
 
 
 def test_etcd_probe_limits_the_response_size() -> None:
-    async def go() -> None:
+    async def run() -> None:
         async with talker(BODY, CHUNK) as (port, _):
             connection = await Http1Connection.open("127.0.0.1", port, None)
             await connection.request(HttpRequest("GET", "/metrics"))
 
     with pytest.raises(AttemptFailed, match="64 MB"):
-        asyncio.run(go())
+        asyncio.run(run())
 
 
 def test_bounded_request_limits_the_response_size() -> None:
-    async def go() -> None:
+    async def run() -> None:
         async with talker(BODY, CHUNK) as (port, _), httpx2.AsyncClient() as client:
             await request_bounded(client, "GET", f"http://127.0.0.1:{port}/", 30.0, max_bytes=MB)
 
     with pytest.raises(Unreachable, match="is too large"):
-        asyncio.run(go())
+        asyncio.run(run())
 
 
 def test_metrics_client_limits_the_response_size() -> None:
-    async def go() -> None:
+    async def run() -> None:
         async with talker(BODY, CHUNK) as (port, _):
             config = MetricsConfig(url=f"http://127.0.0.1:{port}", timeout=600.0)
             async with contextlib.aclosing(Http("Prometheus", config.url, config)) as http:
                 await http.request("GET", "/api/v1/query")
 
     with pytest.raises(Unreachable, match="over 256 MB"):
-        asyncio.run(go())
+        asyncio.run(run())
 
 
 def test_compressed_response_is_decompressed_once() -> None:
-    def answer(_: httpx2.Request) -> httpx2.Response:
+    def respond(_: httpx2.Request) -> httpx2.Response:
         return httpx2.Response(
             201, headers={"content-encoding": "gzip", "x-a": "b"}, content=gzip.compress(b"all")
         )
 
-    async def go() -> httpx2.Response:
-        async with httpx2.AsyncClient(transport=httpx2.MockTransport(answer)) as client:
+    async def run() -> httpx2.Response:
+        async with httpx2.AsyncClient(transport=httpx2.MockTransport(respond)) as client:
             return await request_bounded(client, "GET", "http://a/", 30.0)
 
-    got = asyncio.run(go())
-    assert (got.status_code, got.content, got.headers["x-a"]) == (201, b"all", "b")
+    result = asyncio.run(run())
+    assert (result.status_code, result.content, result.headers["x-a"]) == (201, b"all", "b")
 
 
 def test_line_splitter_is_independent_of_chunk_boundaries() -> None:
     text = b"one\n\ntwo\nthree"
     for size in range(1, len(text) + 1):
         lines = LineSplitter("cp-1")
-        got = [o for i in range(0, len(text), size) for o in lines.feed(text[i : i + size])]
-        assert (got, bytes(lines.rest)) == ([b"one", b"", b"two"], b"three"), size
+        result = [o for i in range(0, len(text), size) for o in lines.feed(text[i : i + size])]
+        assert (result, bytes(lines.rest)) == ([b"one", b"", b"two"], b"three"), size
 
 
 class Host:

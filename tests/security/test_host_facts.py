@@ -19,7 +19,7 @@ values = st.lists(st.text(max_size=8) | st.sampled_from(["9" * 5000, "nan", "-1"
 def test_arbitrary_host_output_is_parsed_without_an_error(
     lines: list[tuple[str, list[str]]],
 ) -> None:
-    out = "\n".join("\t".join([key, *told]) for key, told in lines)
+    out = "\n".join("\t".join([key, *fields]) for key, fields in lines)
     assert parse(H1, out, LayoutConfig(), 1.0, 2.0).reachable
 
 

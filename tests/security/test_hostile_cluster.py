@@ -113,11 +113,11 @@ def test_tenant_text_is_only_read_and_displayed(
 ) -> None:
     with contextlib.chdir(tmp_path):
         code, paths = asyncio.run(run_command(tmp_path, Hostile(TEXTS[kind]), command))
-    said = capsys.readouterr()
-    assert code in ALLOWED_EXIT_CODES, said.err[-3000:]
-    assert not STEERS.search(said.out + said.err)
+    output = capsys.readouterr()
+    assert code in ALLOWED_EXIT_CODES, output.err[-3000:]
+    assert not STEERS.search(output.out + output.err)
     if command[0] == "workloads" and kind in API_TEXTS:
-        assert "tenant/" in said.out, "the tenant's objects were not read"
+        assert "tenant/" in output.out, "the tenant's objects were not read"
     strange = [p for p in paths if not ALLOWED_PATH.fullmatch(p) or "%2F" in p or "%25" in p]
     assert strange == [], "a tenant chose a path that pawl requested as an admin"
 
@@ -135,10 +135,10 @@ def test_init_handles_a_forged_node_address(
         ssh = ("--ssh-key", "id", "--known-hosts", "known_hosts")
         command = ("init", *ssh, "--ssh-port", str(closed.getsockname()[1]))
         asyncio.run(run_command(tmp_path, Hostile(text), command))
-    said = capsys.readouterr()
-    assert "no host runs kube-apiserver" in said.err
-    assert "a bug in pawl" not in said.err
-    assert not STEERS.search(said.out + said.err)
+    output = capsys.readouterr()
+    assert "no host runs kube-apiserver" in output.err
+    assert "a bug in pawl" not in output.err
+    assert not STEERS.search(output.out + output.err)
 
 
 @pytest.mark.parametrize("text", API_TEXTS.values(), ids=API_TEXTS)
@@ -146,18 +146,18 @@ def test_init_handles_a_forged_node_address(
 async def test_external_upgrade_report_escapes_hostile_text(text: str, tmp_path: Path) -> None:
     """Every field of a node changes between the two observations."""
     states = []
-    for at, said in enumerate((text, f"{text}2")):
+    for at, output in enumerate((text, f"{text}2")):
         (place := tmp_path / str(at)).mkdir()
         async with (
-            fake_api(place, Hostile(said)) as (_, kubeconfig),
+            fake_api(place, Hostile(output)) as (_, kubeconfig),
             open_watched(None, kubeconfig, place) as watched,
         ):
             states.append(await watched.observer.observe())
     assert all(s.nodes for s in states)
-    ran = ExternalCommand(
+    result = ExternalCommand(
         argv=("true",), start=0.0, end=1.0, until=states[-1].taken_at, code=0, by="ada"
     )
-    write_report(build_external_report("r", ran, states, None), tmp_path / "report")
+    write_report(build_external_report("r", result, states, None), tmp_path / "report")
     for file in (tmp_path / "report").iterdir():
         assert not STEERS.search(file.read_text()), file.name
         assert file.suffix == ".json" or "<script>alert" not in file.read_text()
@@ -170,10 +170,10 @@ def test_invalid_api_server_version_does_not_crash(
 ) -> None:
     with contextlib.chdir(tmp_path):
         code, _ = asyncio.run(run_command(tmp_path, Hostile("x", version), command))
-    said = capsys.readouterr()
-    assert "a bug in pawl" not in said.err, said.err[-3000:]
+    output = capsys.readouterr()
+    assert "a bug in pawl" not in output.err, output.err[-3000:]
     assert code in ALLOWED_EXIT_CODES
-    assert not STEERS.search(said.out + said.err)
+    assert not STEERS.search(output.out + output.err)
 
 
 PLUGIN_SCRIPTS = {
@@ -198,6 +198,6 @@ def test_credential_plugin_output_is_never_printed(
     }
     with contextlib.chdir(tmp_path):
         asyncio.run(run_command(tmp_path, Hostile("x"), command, {"exec": plugin}))
-    said = capfd.readouterr()
+    output = capfd.readouterr()
     assert (tmp_path / "ran").exists()
-    assert "s3cret" not in said.out + said.err
+    assert "s3cret" not in output.out + output.err

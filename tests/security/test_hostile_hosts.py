@@ -48,15 +48,17 @@ def test_init_writes_hostile_text_only_as_a_value_or_comment(text: str, layout: 
     honest = msgspec.to_builtins(SURVEYS[layout])
     drafts = {}
     for address in honest["hosts"].keys() & HOSTILE_HOSTS:
-        for said in with_text(honest["hosts"][address], text):
-            seen = msgspec.convert({**honest, "hosts": {**honest["hosts"], address: said}}, Survey)
+        for tampered in with_text(honest["hosts"][address], text):
+            seen = msgspec.convert(
+                {**honest, "hosts": {**honest["hosts"], address: tampered}}, Survey
+            )
             with soon(), suppress(PawlError):
-                made = draft_config(seen)
-                drafts[repr(made)] = made
+                draft = draft_config(seen)
+                drafts[repr(draft)] = draft
     assert drafts
-    for made in drafts.values():
-        written = render_config(made.config, made.notes)
-        assert yaml.safe_load(written) == made.config
+    for draft in drafts.values():
+        written = render_config(draft.config, draft.notes)
+        assert yaml.safe_load(written) == draft.config
         assert not STEERS.search(written)
 
 
@@ -79,9 +81,9 @@ def test_worker_cannot_change_the_settings_of_other_hosts() -> None:
 @pytest.mark.parametrize("address", ["10.0.0.11", "10.0.0.31"])
 def test_init_rejects_a_worker_that_claims_the_address_of_another_host(address: str) -> None:
     seen = SURVEYS["units"]
-    liar = replace(seen.api, nodes=(SurveyedNode(name="w-1", address=address),))
+    forged = replace(seen.api, nodes=(SurveyedNode(name="w-1", address=address),))
     with pytest.raises(Refused, match=r"node w-1 reports the address of (cp|etcd)-1"):
-        draft_config(replace(seen, api=liar))
+        draft_config(replace(seen, api=forged))
 
 
 def test_init_reports_a_worker_with_a_different_hostname() -> None:

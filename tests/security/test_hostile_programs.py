@@ -29,11 +29,11 @@ def headers(draw: st.DrawFn) -> bytes:
 
 @given(headers(), st.lists(st.binary(max_size=200), max_size=8), st.binary(max_size=64))
 def test_reads_are_bounded_for_any_header(head: bytes, answers: list[bytes], magic: bytes) -> None:
-    reading = go_build_info.read()
+    reader = go_build_info.read()
     data = iter([head, *answers, go_build_info.MAGIC + magic])
     with contextlib.suppress(go_build_info.NotGo, StopIteration):
-        at, length = next(reading)
+        at, length = next(reader)
         while True:
             assert 0 <= at < 2**62
             assert 0 <= length <= go_build_info.MAX_READ_BYTES
-            at, length = reading.send(next(data, b"")[:length])
+            at, length = reader.send(next(data, b"")[:length])

@@ -28,19 +28,21 @@ def test_only_a_lock_held_by_root_counts_as_a_package_manager(
     tmp_path: Path, user: int, installs: bool
 ) -> None:
     (tmp_path / "dpkg").mkdir()
-    words = [sys.executable, "-c", HOLD_LOCK, str(tmp_path / "dpkg/lock"), str(user)]
-    with subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+    argv = [sys.executable, "-c", HOLD_LOCK, str(tmp_path / "dpkg/lock"), str(user)]
+    with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
         assert process.stdout is not None
         process.stdout.readline()
-        told = subprocess.run(["sh", "-c", INSTALLING], capture_output=True, text=True, check=True)
+        result = subprocess.run(
+            ["sh", "-c", INSTALLING], capture_output=True, text=True, check=True
+        )
         process.communicate()
-    assert ("somebody" in told.stdout.splitlines()) is installs
+    assert ("somebody" in result.stdout.splitlines()) is installs
 
 
 def test_only_root_can_take_the_guard_lock(tmp_path: Path) -> None:
     """The lock's directory may predate pawl and be readable by everyone."""
     tmp_path.chmod(0o755)
-    order = ["sh", "-s", "--", str(tmp_path / "shop.epoch"), "1", "1", "", "claim"]
-    subprocess.run(order, input=GUARD, text=True, check=True)
+    argv = ["sh", "-s", "--", str(tmp_path / "shop.epoch"), "1", "1", "", "claim"]
+    subprocess.run(argv, input=GUARD, text=True, check=True)
     assert (tmp_path / "lock").stat().st_mode & 0o777 == 0o600
     assert (tmp_path / "shop.epoch").stat().st_mode & 0o777 == 0o644

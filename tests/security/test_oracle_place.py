@@ -38,8 +38,8 @@ def test_staging_writes_only_inside_its_directory(
     component: str, named: list[tuple[str, str]], data: bytes
 ) -> None:
     files = {path: data for _, value in named for path in (value, f"{value}/a", f"{value}/../b")}
-    with tempfile.TemporaryDirectory() as made:
-        place = Path(made, "place")
+    with tempfile.TemporaryDirectory() as created:
+        place = Path(created, "place")
         place.mkdir()
         with changes_only(place):
             stage_probe_input(probe_input_for(snapshot(component, named, files), component), place)
@@ -49,12 +49,12 @@ def test_file_with_a_traversal_path_is_copied_inside_the_directory(tmp_path: Pat
     path = TEXTS["path up"]
     given = snapshot("kube-proxy", [("config", path)], {path: b"mode: ipvs\n"})
     with changes_only(tmp_path):
-        laid = stage_probe_input(probe_input_for(given, "kube-proxy"), tmp_path)
-    (flag,) = laid.flags
+        staged = stage_probe_input(probe_input_for(given, "kube-proxy"), tmp_path)
+    (flag,) = staged.flags
     copy = Path(flag.partition("=")[2])
     assert copy.parent == tmp_path
     assert copy.read_bytes() == b"mode: ipvs\n"
-    assert laid.restore_host_paths(f"open {copy}: bad") == f"open {path}: bad"
+    assert staged.restore_host_paths(f"open {copy}: bad") == f"open {path}: bad"
 
 
 def test_write_monitor_detects_a_change_outside_the_directory(tmp_path: Path) -> None:

@@ -43,22 +43,22 @@ def test_cluster_text_is_escaped_on_every_page(tmp_path: Path, text: str) -> Non
     """The text appears in a wait reason, in a plan finding and as the operator's name."""
     site = Site(tmp_path, "shop")
     # The journal's JSON cannot hold lone surrogates.
-    said = text.encode("utf-8", "replace").decode()
-    found = Finding(code="C1", severity=Severity.WARNING, subject=said, message=said, remedy="")
+    value = text.encode("utf-8", "replace").decode()
+    found = Finding(code="C1", severity=Severity.WARNING, subject=value, message=value, remedy="")
     site.plan = replace(site.plan, findings=(found,)).with_digest()
     site.planned().approved()
     site.journal.append(
-        RunStarted(at=time.time(), run=site.run, plan=site.plan.digest, operator=said)
+        RunStarted(at=time.time(), run=site.run, plan=site.plan.digest, operator=value)
     )
-    site.with_wait_reason(said)
+    site.with_wait_reason(value)
 
-    async def go() -> None:
+    async def run() -> None:
         async with client_with_decisions(tmp_path, RecordingLauncher()) as client:
             for path in ("/", "/cluster/shop", f"/cluster/shop/plan/{site.plan.digest}"):
-                answer = await client.get(path)
-                assert answer.status_code == 200
-                assert "script-src 'self'" in answer.headers["content-security-policy"]
-                page = ParsedPage(answer.text)
+                response = await client.get(path)
+                assert response.status_code == 200
+                assert "script-src 'self'" in response.headers["content-security-policy"]
+                page = ParsedPage(response.text)
                 for tag, attributes in page.tags:
                     assert tag not in ("img", "iframe", "object", "style")
                     assert not [a for a in attributes if a.startswith("on")]
@@ -69,7 +69,7 @@ def test_cluster_text_is_escaped_on_every_page(tmp_path: Path, text: str) -> Non
                     "[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]", page.text
                 )
 
-    anyio.run(go)
+    anyio.run(run)
 
 
 def test_markup_in_a_name_is_escaped(tmp_path: Path) -> None:
@@ -79,26 +79,26 @@ def test_markup_in_a_name_is_escaped(tmp_path: Path) -> None:
     (tmp_path / name).mkdir()
     (tmp_path / name / "pawl.yaml").write_text("cluster: [")
 
-    async def go() -> None:
+    async def run() -> None:
         async with client_with_decisions(tmp_path, RecordingLauncher(), (name,)) as client:
             page = ParsedPage((await client.get("/")).text)
             assert "img" not in {tag for tag, _ in page.tags}
             assert page.text.count(name) == 3, "once each as the wave, the cluster and the path"
             [link] = {a["href"] for _, a in page.tags if "/cluster/" in (a.get("href") or "")}
-            answer = await client.get(link or "")
-            assert (answer.status_code, "is not YAML" in answer.text) == (409, True)
+            response = await client.get(link or "")
+            assert (response.status_code, "is not YAML" in response.text) == (409, True)
 
-    anyio.run(go)
+    anyio.run(run)
 
 
 def test_dns_rebinding_through_an_ssh_tunnel_is_not_trusted_as_the_proxy() -> None:
     """The proxy runs on the same host, and a user has `ssh -L 8484:127.0.0.1:8484` open."""
     page = WebUiConfig(trusted_proxies=("127.0.0.1",))
-    said = {"x-forwarded-user": "lea", "host": "evil.example:8484"}
+    value = {"x-forwarded-user": "lea", "host": "evil.example:8484"}
     with pytest.raises(Forbidden):
-        authenticate("127.0.0.1", Headers(said), page)
-    by_https = {**said, "host": "pawl.example.com", "sec-fetch-site": "none"}
+        authenticate("127.0.0.1", Headers(value), page)
+    by_https = {**value, "host": "pawl.example.com", "sec-fetch-site": "none"}
     assert authenticate("127.0.0.1", Headers(by_https), page).name == "lea"
     assert (
-        authenticate("127.0.0.1", Headers({**said, "host": "127.0.0.1:8484"}), page).name == "lea"
+        authenticate("127.0.0.1", Headers({**value, "host": "127.0.0.1:8484"}), page).name == "lea"
     )

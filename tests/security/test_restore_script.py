@@ -34,7 +34,7 @@ def test_hostile_name_is_passed_as_an_argument_and_not_executed(tmp_path: Path) 
         edits.installed(STATE, first.host, "etcd", flags=(f"--data-dir=/var/{evil}",)),
         members=(replace(first, name=evil, peer_urls=(f"https://{evil}:2380",)), *rest),
     )
-    made = BackupRecord(
+    record = BackupRecord(
         run=f"run-1\ntouch {bait}",
         at=0.0,
         backup=Backup(
@@ -47,16 +47,16 @@ def test_hostile_name_is_passed_as_an_argument_and_not_executed(tmp_path: Path) 
             proof="",
         ),
     )
-    versions = restore.versions_after_restore(PLAN, state, made)
-    script = restore.script(state, config(state), made, versions, ["true"])
+    versions = restore.versions_after_restore(PLAN, state, record)
+    script = restore.script(state, config(state), record, versions, ["true"])
     (tmp_path / "restore.sh").write_text(script)
     (tmp_path / "ssh").write_text(SSH.format(said=tmp_path / "said"))
     (tmp_path / "ssh").chmod(0o755)
     path = f"{tmp_path}:{os.environ['PATH']}"
     subprocess.run(["sh", tmp_path / "restore.sh"], check=True, env={"PATH": path})
     assert not bait.exists()
-    ordered = [tuple(o.split("\0")) for o in (tmp_path / "said").read_text().split("\0\n")]
-    restores = [words for words in ordered if "restore" in words]
+    commands = [tuple(o.split("\0")) for o in (tmp_path / "said").read_text().split("\0\n")]
+    restores = [words for words in commands if "restore" in words]
     assert len(restores) == 3
     assert f"--name={evil}" in restores[0]
-    assert ("systemctl", "stop", "etcd.service") in ordered
+    assert ("systemctl", "stop", "etcd.service") in commands

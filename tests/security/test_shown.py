@@ -104,9 +104,9 @@ def test_html_escaping_preserves_the_text_and_adds_no_tags(said: str) -> None:
 
 @pytest.mark.parametrize("said", TEXTS.values(), ids=TEXTS)
 def test_markdown_escaping_adds_no_links_images_or_tags(said: str) -> None:
-    for made in (text.markdown(said), text.code(said)):
-        assert "\n" not in made
-        assert not re.search(r"(?<!\\)\|", made), "the text must stay in its table cell"
+    for escaped in (text.markdown(said), text.code(said)):
+        assert "\n" not in escaped
+        assert not re.search(r"(?<!\\)\|", escaped), "the text must stay in its table cell"
     assert not re.search(r"(?<!\\)(\\\\)*[\[<`]", text.markdown(said))
     assert text.code(said).count("`") == 2
 
@@ -208,9 +208,9 @@ def test_run_output_escapes_untrusted_text(said: str, monkeypatch: pytest.Monkey
         screen.event(Failed(at=0.0, run="r", step="s", why=f"refused: {said}"))
         terminal.console().print(Table(title=said))
 
-    told = on_a_terminal(monkeypatch, show)
-    assert not STEERS.search(told)
-    _, _, event = told.partition("! s failed")
+    output = on_a_terminal(monkeypatch, show)
+    assert not STEERS.search(output)
+    _, _, event = output.partition("! s failed")
     assert not [line for line in event.splitlines() if re.match(r"root:|All 44", line)][1:]
 
 
@@ -218,16 +218,16 @@ def test_live_view_escapes_untrusted_text(monkeypatch: pytest.MonkeyPatch) -> No
     plan = Plan(
         cluster="c", target=Target(), source=Source(taken_at=0.0, fingerprint="", versions={})
     )
-    said = "a\x1b]52;c;cm0=\x07 [/docs/evictions]"
+    hostile = "a\x1b]52;c;cm0=\x07 [/docs/evictions]"
 
     def show() -> None:
         screen = live.screen_for("live", plan, set())
-        screen.event(Failed(at=0.0, run="r", step="s", why=said))
-        screen._last = said  # type: ignore[union-attr]
+        screen.event(Failed(at=0.0, run="r", step="s", why=hostile))
+        screen._last = hostile  # type: ignore[union-attr]
         terminal.console().print(screen._render())  # type: ignore[union-attr]
 
-    told = on_a_terminal(monkeypatch, show)
-    assert "a\\u001b]52;c;cm0= [/docs/evictions]" in told
+    output = on_a_terminal(monkeypatch, show)
+    assert "a\\u001b]52;c;cm0= [/docs/evictions]" in output
 
 
 def test_error_text_cannot_forge_a_pawl_message(
@@ -246,7 +246,7 @@ def test_app_layer_does_not_create_rich_consoles() -> None:
     (root,) = pawl.app.__path__
     from pathlib import Path
 
-    made = {
+    escaped = {
         p.name for p in Path(root).rglob("*.py") if re.search(r"(?<!\w)Console\(", p.read_text())
     }
-    assert made == set(), "rich interprets markup; use terminal.console()"
+    assert escaped == set(), "rich interprets markup; use terminal.console()"

@@ -19,10 +19,10 @@ async def test_agent_is_never_forwarded(tmp_path: Path) -> None:
         key = asyncssh.generate_private_key("ssh-ed25519")
         key.write_private_key(tmp_path / name)
         key.write_public_key(tmp_path / f"{name}.pub")
-    lent: list[str | None] = []
+    agent_paths: list[str | None] = []
 
     def serve(process: asyncssh.SSHServerProcess[str]) -> None:
-        lent.append(process.channel.get_agent_path())
+        agent_paths.append(process.channel.get_agent_path())
         process.exit(0)
 
     server = await asyncssh.listen(
@@ -43,7 +43,7 @@ async def test_agent_is_never_forwarded(tmp_path: Path) -> None:
     )
     async with server, await log_in(ssh, "w-1", "127.0.0.1") as connection:
         await connection.run("true")
-    assert lent == [None]
+    assert agent_paths == [None]
 
 
 @pytest.mark.anyio

@@ -21,24 +21,24 @@ NO_TLS = b"N"
 
 
 def test_nothing_is_sent_to_a_database_without_tls() -> None:
-    told: list[bytes] = []
+    received: list[bytes] = []
     with socket.create_server(("127.0.0.1", 0)) as server:
 
-        def answer() -> None:
+        def serve() -> None:
             client, _ = server.accept()
             with client:
                 client.recv(8)  # The SSLRequest message.
                 client.sendall(NO_TLS)
-                told.append(client.recv(1000))
+                received.append(client.recv(1000))
 
-        thread = threading.Thread(target=answer, daemon=True)
+        thread = threading.Thread(target=serve, daemon=True)
         thread.start()
         port = server.getsockname()[1]
         url = f"postgresql://pawl@db.example:{port}/pawl?hostaddr=127.0.0.1"
         with pytest.raises(PawlError, match="SSL"):
             Database(url, reconnect_timeout=0.0).execute("SELECT 1")
         thread.join(10)
-    assert told == [b""]
+    assert received == [b""]
 
 
 @pytest.mark.parametrize(

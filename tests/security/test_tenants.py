@@ -76,8 +76,8 @@ def test_fully_connected_dependency_graph_is_ordered_quickly() -> None:
     mesh = tuple(deployment("eve", f"d{i}", {DEPENDS_ON: "service/all"}) for i in range(100))
     front = Service(namespace="eve", name="all", selector=(("app", "a"),))
     with soon():
-        made = plan_pod_moves(Workloads(controllers=mesh, services=(front,)), NO_NODES)
-    assert {len(w.cycle) for w in made.workloads} == {100}
+        plan = plan_pod_moves(Workloads(controllers=mesh, services=(front,)), NO_NODES)
+    assert {len(w.cycle) for w in plan.workloads} == {100}
 
 
 def test_long_dependency_list_is_resolved_quickly_in_a_large_cluster() -> None:
@@ -97,7 +97,7 @@ def test_workload_does_not_wait_for_a_self_declared_provider_in_another_namespac
     """While a provider has a pod that is not Ready, none of its clients move on any node."""
     web = deployment("shop", "web", {TRACKING: "shop:web"})
     first = {TRACKING: "shop:x", SYNC_WAVE: "-1"} if claim == "sync wave" else {}
-    sick = deployment(namespace, "sick", first, app="sick")
+    unhealthy = deployment(namespace, "sick", first, app="sick")
     from_all = NetworkPolicy(
         namespace=namespace,
         name="p",
@@ -105,13 +105,13 @@ def test_workload_does_not_wait_for_a_self_declared_provider_in_another_namespac
         ingress=(Peer(pods=Selector(labels=(("app", "a"),)), namespaces=Selector()),),
     )
     facts = Workloads(
-        controllers=(sick, web),
+        controllers=(unhealthy, web),
         policies=(from_all,) if claim == "policy" else (),
         namespaces={"eve": {}, "shop": {}},
     )
     before, after = plan_pod_moves(facts, NO_NODES).workloads
-    assert (before.key, after.key, after.tier) == (sick.key, web.key, before.tier + 1)
-    assert after.providers == ((sick.key,) if waits else ())
+    assert (before.key, after.key, after.tier) == (unhealthy.key, web.key, before.tier + 1)
+    assert after.providers == ((unhealthy.key,) if waits else ())
 
 
 def test_oversized_helm_release_is_rejected_quickly() -> None:
@@ -132,7 +132,7 @@ def test_sample_whose_square_overflows_is_dropped() -> None:
 
 def test_oversized_go_build_info_is_rejected() -> None:
     assert go_build_info.client_go_minor(f"v{'9' * 5000}.0.0") == ""
-    reading = go_build_info.read()
-    next(reading)
+    reader = go_build_info.read()
+    next(reader)
     with pytest.raises(go_build_info.NotGo, match="tables exceed the size limit"):
-        reading.send(b"\x7fELF\x02\x01" + b"\xff" * 58)
+        reader.send(b"\x7fELF\x02\x01" + b"\xff" * 58)

@@ -27,11 +27,11 @@ def test_etcd_is_built_from_modules_and_runs(tmp_path: Path) -> None:
 
     async def fetch_with_retries() -> Artifact:
         """Fetch etcd, and retry if the build fails because the proxy did not serve a module."""
-        for left in (2, 1, 0):
+        for retries in (2, 1, 0):
             try:
                 return await store.resolver.fetch("etcd", "3.6.14", progress=seen.append)
             except ArtifactError as error:
-                if not left or "the build failed" not in str(error):
+                if not retries or "the build failed" not in str(error):
                     raise
                 await anyio.sleep(10)
         raise AssertionError("unreachable")

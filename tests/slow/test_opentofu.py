@@ -41,9 +41,9 @@ def test_opentofu_plans_get_the_same_verdicts() -> None:
 def test_machine_is_replaced_with_encrypted_state(tmp_path: Path) -> None:
     rig = Rig(tmp_path, TOFU, TF_ENCRYPTION=ENCRYPTION)
     rig.create_members("3.5.33")
-    made = anyio.run(
+    created = anyio.run(
         rig.machines().replace, "etcd-1", MachineImage(versions={"etcd": "3.6.14"}, epoch=7)
     )
-    assert made.versions == {"etcd": "3.6.14"}
+    assert created.versions == {"etcd": "3.6.14"}
     assert rig.done() == ["power-off etcd-1", "replace etcd-1 3.6.14 7"]
     assert "etcd-1" not in (rig.module / "terraform.tfstate").read_text()

@@ -67,11 +67,11 @@ async def upgrade_etcd(upgrade: Upgrade) -> None:
 async def plan_and_run(cluster: SimCluster, goal: Goal) -> list[str]:
     """Run the upgrade to its end, and return the names of the plan's soaks."""
     session = cluster.session()
-    made = await plan(session, goal, without=("changelog",))
-    result = await run(session, made.digest, wait=False)
+    created = await plan(session, goal, without=("changelog",))
+    result = await run(session, created.digest, wait=False)
     assert (result.done, cluster.world.violations) == (True, []), result.ended
     assert invariants.violations(cluster.state()) == ()
-    return [step.action.gate for step in made.steps if isinstance(step.action, Soak)]
+    return [step.action.gate for step in created.steps if isinstance(step.action, Soak)]
 
 
 @pytest.mark.parametrize("upgrade", simulated_upgrades(), ids=lambda u: "-".join(map(str, u)))

@@ -32,14 +32,14 @@ def test_newer_plan_replaces_the_approved_plan_only_after_approval(tmp_path: Pat
     site = Site(tmp_path, "dev-1").planned().approved()
     other, fleet = newer(site), load_fleet(fleet_yaml(tmp_path, ["dev"]))
 
-    async def begins() -> str:
+    async def next_plan() -> str:
         async with open_tracked_clusters(fleet) as clusters:
-            answers = decide(fleet.waves, await rollout_members(fleet, clusters), time.time())
-            assert isinstance(answers["dev-1"], StartNow)
+            decisions = decide(fleet.waves, await rollout_members(fleet, clusters), time.time())
+            assert isinstance(decisions["dev-1"], StartNow)
             return clusters[0].status.plan
 
     for plan in (site.plan, other):
-        assert anyio.run(begins) == plan.digest
+        assert anyio.run(next_plan) == plan.digest
         assert select_run(site.journal, "", time.time())[0] == plan
         site.plan = other
         site.approved()
@@ -71,13 +71,13 @@ def test_new_plan_replaces_a_plan_with_an_old_schema(tmp_path: Path) -> None:
     site.planned()
     fleet = load_fleet(fleet_yaml(tmp_path, ["dev"]))
 
-    async def stands() -> None:
+    async def check_status() -> None:
         async with open_tracked_clusters(fleet) as clusters:
             assert clusters[0].status.kind == "approval"
             [member] = await rollout_members(fleet, clusters)
             assert (member.failed, member.begun) == ("", None)
 
-    anyio.run(stands)
+    anyio.run(check_status)
     found = anyio.run(pending_approvals, fleet, fleet.waves[0], ["plan"])
     assert ([each.plan for each in found.plans], found.left_out) == ([plan], ())
 
@@ -103,7 +103,7 @@ def test_newer_plan_is_shown_and_approved_in_the_web_ui(tmp_path: Path) -> None:
             record_plan_author(session, site.plan, by="ana")
             record_plan_author(session, other, by=name)
 
-    async def go() -> None:
+    async def run() -> None:
         page = {"two_people": True, "user_header": "X-Forwarded-User"}
         await made_by("lea")
         async with client_with_decisions(tmp_path, launcher, page=page) as client:
@@ -119,7 +119,7 @@ def test_newer_plan_is_shown_and_approved_in_the_web_ui(tmp_path: Path) -> None:
             assert f"pawl run --config {site.file} {other.digest[:12]}" in now
             assert "newer plan" not in now
 
-    anyio.run(go)
+    anyio.run(run)
 
 
 def test_newer_plan_is_not_offered_for_a_skipped_cluster(tmp_path: Path) -> None:
@@ -129,7 +129,7 @@ def test_newer_plan_is_not_offered_for_a_skipped_cluster(tmp_path: Path) -> None
     file.write_text(file.read_text() + "skip: [{cluster: dev-1, reason: gone}]")
     board = Dashboard.from_fleet(load_fleet(file))
 
-    async def go() -> None:
+    async def run() -> None:
         await board.poll()
         async with browser(board, RecordingLauncher()) as client:
             assert "newer plan" not in (await client.get("/cluster/dev-1")).text
@@ -137,4 +137,4 @@ def test_newer_plan_is_not_offered_for_a_skipped_cluster(tmp_path: Path) -> None
             assert "replaces the approved plan" not in shown
             assert "not the cluster's current plan" in shown
 
-    anyio.run(go)
+    anyio.run(run)

@@ -159,7 +159,7 @@ def test_queued_plan_shows_its_scheduled_start(tmp_path: Path) -> None:
     prod = Site(tmp_path, "prod-1").planned()
     board = board_of(tmp_path, ["dev", "prod"])
 
-    async def go() -> None:
+    async def run() -> None:
         async with client_with_running_board(board) as client:
             with anyio.fail_after(60):
                 while not board.decisions:
@@ -171,7 +171,7 @@ def test_queued_plan_shows_its_scheduled_start(tmp_path: Path) -> None:
             assert f"</b> the run starts {begins}, done by about" in page
             assert "if the preceding upgrades finish as predicted" in page
 
-    anyio.run(go)
+    anyio.run(run)
 
 
 def test_plan_lists_the_steps_that_need_another_approval(tmp_path: Path) -> None:
@@ -183,7 +183,7 @@ def test_plan_lists_the_steps_that_need_another_approval(tmp_path: Path) -> None
         async with client_with_decisions(tmp_path, RecordingLauncher()) as client:
             return (await client.get(f"/cluster/shop/plan/{site.plan.digest}")).text
 
-    for steps, said in (
+    for steps, expected in (
         (
             PLAN.steps,
             "stops before etcd-last-member and control-plane-finalize "
@@ -193,4 +193,4 @@ def test_plan_lists_the_steps_that_need_another_approval(tmp_path: Path) -> None
     ):
         site.plan = replace(site.plan, steps=steps).with_digest()
         site.planned()
-        assert said in anyio.run(page)
+        assert expected in anyio.run(page)

@@ -62,17 +62,17 @@ def test_clusters_that_need_attention_are_listed_first_with_a_reason(tmp_path: P
     june = {"window": [{"rule": "FREQ=YEARLY;BYMONTH=6;BYMONTHDAY=1", "lasts": 36000}]}
     far = time.gmtime().tm_mon != 6
     Site(tmp_path, "f-waits", june).planned().approved()
-    asks = Site(tmp_path, "g-asks").planned()
+    unapproved = Site(tmp_path, "g-asks").planned()
 
-    async def go() -> None:
+    async def run() -> None:
         async with client_with_decisions(tmp_path, RecordingLauncher()) as client:
             page = (await client.get("/")).text
             named = re.findall(r'<a href="/cluster/([^"]+)">', page)
             order = ["e-failed", "d-cut-off", "g-asks", "c-works", "f-waits", "a-idle", "b-done"]
             assert named == order
             for words in (
-                f"The plan needs an approval: pawl approve --config {asks.file} "
-                f"{asks.plan.digest[:12]}.",
+                f"The plan needs an approval: pawl approve --config {unapproved.file} "
+                f"{unapproved.plan.digest[:12]}.",
                 f"To continue, run: pawl run --config {cut.file} {cut.run}.",
                 "The disk is full.",
                 "2 of 9 pods moved.",
@@ -82,24 +82,24 @@ def test_clusters_that_need_attention_are_listed_first_with_a_reason(tmp_path: P
             only = (await client.get("/?only=attention&name=FAIL")).text
             assert re.findall(r'<a href="/cluster/([^"]+)">', only) == ["e-failed"]
 
-    anyio.run(go)
+    anyio.run(run)
 
 
 def test_approval_records_the_user_and_reason_and_starts_the_run(tmp_path: Path) -> None:
     site, launcher = Site(tmp_path, "shop").planned(), RecordingLauncher()
 
-    async def go() -> None:
+    async def run() -> None:
         async with client_with_decisions(tmp_path, launcher) as client:
             digest = site.plan.digest
             page = (await client.get(f"/cluster/shop/plan/{digest}")).text
             assert "etcd-last-member" in page
             assert "clients of this endpoint reconnect" in page
             form = {"plan": digest, "name": "plan", "reason": "CHG-4711", "run": "yes"}
-            answer = await client.post("/cluster/shop/approve", data=form)
-            assert (answer.status_code, answer.headers["location"]) == (303, "/cluster/shop")
+            response = await client.post("/cluster/shop/approve", data=form)
+            assert (response.status_code, response.headers["location"]) == (303, "/cluster/shop")
             assert "Ready to start" in (await client.get("/")).text
 
-    anyio.run(go)
+    anyio.run(run)
     (given,) = site.journal.events("")
     assert isinstance(given, Approved)
     assert (given.by, given.why, given.name) == ("lea", "CHG-4711", "plan")
@@ -111,26 +111,26 @@ def test_plan_author_cannot_approve_with_the_two_person_rule(tmp_path: Path) -> 
     site = Site(tmp_path, "shop").planned()
     form = {"plan": site.plan.digest, "name": "plan"}
 
-    async def go(said: str, **page: object) -> None:
+    async def run(error: str, **page: object) -> None:
         async with client_with_decisions(
             tmp_path, RecordingLauncher(), ("shop",), page=page
         ) as client:
             shown = (await client.get(f"/cluster/shop/plan/{site.plan.digest}")).text
-            assert said in shown
-            assert ("/cluster/shop/approve" in shown) == (not said)
-            answer = await client.post("/cluster/shop/approve", data=form)
-            assert answer.status_code == (403 if said else 303)
+            assert error in shown
+            assert ("/cluster/shop/approve" in shown) == (not error)
+            response = await client.post("/cluster/shop/approve", data=form)
+            assert response.status_code == (403 if error else 303)
 
     two = {"two_people": True, "user_header": "X-Forwarded-User"}
-    anyio.run(partial(go, "The author of this plan is unknown", **two))
+    anyio.run(partial(run, "The author of this plan is unknown", **two))
 
     async def sign_as(name: str) -> None:
         async with open_session(site.file, offline=True) as session:
             record_plan_author(session, site.plan, by=name)
 
     anyio.run(sign_as, "lea@laptop")
-    anyio.run(partial(go, "lea created this plan, so another user must approve it.", **two))
-    anyio.run(partial(go, "", two_people=False))
+    anyio.run(partial(run, "lea created this plan, so another user must approve it.", **two))
+    anyio.run(partial(run, "", two_people=False))
 
 
 def test_finished_run_is_summarized_without_reading_all_events(tmp_path: Path) -> None:
@@ -153,7 +153,7 @@ def test_commands_are_written_to_the_run_journal(tmp_path: Path) -> None:
         RecordingLauncher(),
     )
 
-    async def go() -> None:
+    async def run() -> None:
         async with client_with_decisions(tmp_path, launcher) as client:
             form = {"plan": site.plan.digest, "run": site.run, "resumes": "0", "reason": "incident"}
             assert (await client.post("/cluster/shop/pause", data=form)).status_code == 303
@@ -172,7 +172,7 @@ def test_commands_are_written_to_the_run_journal(tmp_path: Path) -> None:
             assert (await client.post("/cluster/shop/abort", data=form)).status_code == 303
             assert read_run_state(site.journal, site.run).aborted_by == "lea"
 
-    anyio.run(go)
+    anyio.run(run)
     assert launcher.runs == [], "the active runner reads commands from the journal"
 
 
@@ -192,13 +192,13 @@ def test_rejected_approval_changes_nothing(
 ) -> None:
     site = Site(tmp_path, "shop").planned()
 
-    async def go() -> None:
+    async def run() -> None:
         async with client_with_decisions(tmp_path, RecordingLauncher()) as client:
             data = {"plan": site.plan.digest, "name": "plan"} | form
-            answer = await client.post("/cluster/shop/approve", data=data, headers=headers)
-            assert answer.status_code == status
+            response = await client.post("/cluster/shop/approve", data=data, headers=headers)
+            assert response.status_code == status
 
-    anyio.run(go)
+    anyio.run(run)
     assert site.journal.events("") == ()
 
 
@@ -206,7 +206,7 @@ def test_runner_that_exits_before_starting_shows_its_error(tmp_path: Path) -> No
     """Regression test: without journal events, the page showed the run as ready indefinitely."""
     site = Site(tmp_path, "shop").planned().approved()  # None of its credential files exist.
 
-    async def go() -> None:
+    async def run() -> None:
         launcher = Launcher()
         async with client_with_decisions(tmp_path, launcher) as client:
             assert (await client.get("/?only=attention")).text.count("/cluster/shop") == 0
@@ -225,20 +225,20 @@ def test_runner_that_exits_before_starting_shows_its_error(tmp_path: Path) -> No
         async with client_with_decisions(tmp_path, launcher) as client:
             assert "exited before the run started" not in (await client.get("/")).text
 
-    anyio.run(go)
+    anyio.run(run)
 
 
 def test_start_is_not_offered_while_a_runner_is_launched(tmp_path: Path) -> None:
     """The runner is waiting for its window, so the journal has no events yet."""
     site = Site(tmp_path, "shop").planned().approved()
 
-    async def go() -> None:
+    async def run() -> None:
         async with client_with_decisions(tmp_path, RecordingLauncher()) as client:
             assert ">Start<" in (await client.get("/cluster/shop")).text
             (site.state / LAUNCH_FILE).write_text(holder_identity())
             assert ">Start<" not in (await client.get("/cluster/shop")).text
 
-    anyio.run(go)
+    anyio.run(run)
 
 
 def test_all_fleet_config_errors_are_reported_together(tmp_path: Path) -> None:
@@ -246,7 +246,7 @@ def test_all_fleet_config_errors_are_reported_together(tmp_path: Path) -> None:
     file = fleet_yaml(tmp_path, (), url="https://ops.example/pawl/", two_people=True, **page)
     with pytest.raises(ConfigError) as caught:
         load_fleet(file)
-    told = "\n".join(caught.value.problems)
+    text = "\n".join(caught.value.problems)
     for words in (
         "page.listen: `nowhere`",
         "did you mean `approve`?",
@@ -254,7 +254,7 @@ def test_all_fleet_config_errors_are_reported_together(tmp_path: Path) -> None:
         "page.url: `https://ops.example/pawl/` has a path",
         "page.user_header: is missing",
     ):
-        assert words in told
+        assert words in text
     with pytest.raises(ConfigError, match="no file matches"):
         load_fleet(fleet_yaml(tmp_path))
     with pytest.raises(ConfigError, match="users cannot sign in"):
@@ -265,7 +265,7 @@ def test_campaign_blocks_a_run_before_its_turn(tmp_path: Path) -> None:
     """ "Run now" overrides the campaign, but requires a reason."""
     site, launcher = Site(tmp_path, "shop").planned().approved(), RecordingLauncher()
 
-    async def go() -> None:
+    async def run() -> None:
         turn = Wait("dev-1 of dev comes before.")
         async with client_with_decisions(tmp_path, launcher, shop=turn) as client:
             page = (await client.get("/")).text
@@ -279,7 +279,7 @@ def test_campaign_blocks_a_run_before_its_turn(tmp_path: Path) -> None:
             assert (await client.post("/cluster/shop/run-now", data=form)).status_code == 303
             assert launcher.runs == [site.plan.digest]
 
-    anyio.run(go)
+    anyio.run(run)
 
 
 def test_approval_takes_effect_before_the_next_campaign_decision(tmp_path: Path) -> None:
@@ -288,7 +288,7 @@ def test_approval_takes_effect_before_the_next_campaign_decision(tmp_path: Path)
     site, launcher = Site(tmp_path, "dev").planned(), RecordingLauncher()
     board = board_of(tmp_path, ["dev"], starts=True)
 
-    async def go() -> None:
+    async def run() -> None:
         async with client_with_running_board(board, launcher) as client:
             with anyio.fail_after(60):
                 while not board.decisions:
@@ -301,7 +301,7 @@ def test_approval_takes_effect_before_the_next_campaign_decision(tmp_path: Path)
                 while not launcher.runs:
                     await anyio.sleep(0.01)
 
-    anyio.run(go)
+    anyio.run(run)
 
 
 SUGGESTED = re.compile(r"\bpawl (?:approve|resume|rollback|run|report|abort)\b[^<]{0,12}")
@@ -319,7 +319,7 @@ def test_suggested_commands_include_the_config_path(tmp_path: Path, stands: str)
     if stands == "failed":
         site.with_started_run(3).ended("failed", "The disk is full: pawl resume.")
 
-    async def go() -> None:
+    async def run() -> None:
         async with client_with_decisions(tmp_path, RecordingLauncher()) as client:
             guest = {"X-Forwarded-Groups": "guests"}
             for path in ("/", "/cluster/shop", f"/cluster/shop/plan/{site.plan.digest}"):
@@ -327,7 +327,7 @@ def test_suggested_commands_include_the_config_path(tmp_path: Path, stands: str)
                 assert found or "plan/" in path
                 assert all(" --config " in command for command in found), found
 
-    anyio.run(go)
+    anyio.run(run)
 
 
 def test_times_use_the_time_zone_of_the_fleet_windows(tmp_path: Path) -> None:
@@ -339,7 +339,7 @@ def test_times_use_the_time_zone_of_the_fleet_windows(tmp_path: Path) -> None:
     board = Dashboard.from_fleet(load_fleet(file))
     here = httpx2.ASGITransport(application(board, RecordingLauncher()), client=("127.0.0.1", 1))
 
-    async def go() -> None:
+    async def run() -> None:
         await board.poll()
         async with httpx2.AsyncClient(transport=here, base_url="http://localhost") as client:
             page = (await client.get("/cluster/shop")).text
@@ -350,7 +350,7 @@ def test_times_use_the_time_zone_of_the_fleet_windows(tmp_path: Path) -> None:
             assert (await client.get("/cluster/shop/latency")).json()["zone"] == "Asia/Kolkata"
         await board.clusters["shop"].aclose()
 
-    anyio.run(go)
+    anyio.run(run)
 
 
 def test_cluster_with_an_invalid_config_is_shown_but_accepts_no_commands(tmp_path: Path) -> None:
@@ -360,17 +360,17 @@ def test_cluster_with_an_invalid_config_is_shown_but_accepts_no_commands(tmp_pat
     )
     site.file.write_text(site.file.read_text() + "\nhosst: []\n")
 
-    async def go() -> None:
+    async def run() -> None:
         async with client_with_decisions(tmp_path, launcher) as client:
             for path in ("/", "/cluster/shop", f"/cluster/shop/plan/{site.plan.digest}"):
-                answer = await client.get(path)
-                assert answer.status_code == 200
-                assert "/cluster/shop/run" not in answer.text
+                response = await client.get(path)
+                assert response.status_code == 200
+                assert "/cluster/shop/run" not in response.text
             assert "did you mean `hosts`?" in (await client.get("/cluster/shop")).text
             refused = await client.post("/cluster/shop/run", data={"plan": site.plan.digest})
             assert (refused.status_code, launcher.runs) == (409, [])
 
-    anyio.run(go)
+    anyio.run(run)
 
 
 def test_no_new_run_starts_without_a_campaign_decision(tmp_path: Path) -> None:
@@ -378,7 +378,7 @@ def test_no_new_run_starts_without_a_campaign_decision(tmp_path: Path) -> None:
     dev.with_started_run(3, alive=False)
     launcher = RecordingLauncher()
 
-    async def go() -> None:
+    async def run() -> None:
         async with client_with_decisions(tmp_path, launcher, ("dev", "prod")) as client:
             refused = await client.post("/cluster/prod/run", data={"plan": prod.plan.digest})
             assert (refused.status_code, launcher.runs) == (409, [])
@@ -386,7 +386,7 @@ def test_no_new_run_starts_without_a_campaign_decision(tmp_path: Path) -> None:
             await client.post("/cluster/dev/run", data={"plan": dev.plan.digest, "run": dev.run})
             assert launcher.runs == [dev.run], "a run that has started can resume"
 
-    anyio.run(go)
+    anyio.run(run)
 
 
 def test_promotion_blocker_can_be_accepted_in_the_web_ui(tmp_path: Path) -> None:
@@ -396,7 +396,7 @@ def test_promotion_blocker_can_be_accepted_in_the_web_ui(tmp_path: Path) -> None
     dev.journal.append(Evidence(at=time.time(), run=dev.run, name=IMPACT_EVIDENCE, data=data))
     board = board_of(tmp_path, ["dev", "prod"])
 
-    async def go() -> None:
+    async def run() -> None:
         async with client_with_running_board(board) as client:
             with anyio.fail_after(60):
                 while board.clusters["dev"].status.kind != "approval":
@@ -412,14 +412,14 @@ def test_promotion_blocker_can_be_accepted_in_the_web_ui(tmp_path: Path) -> None
                 "name": dev.run,
                 "reason": "The balancer was made anew.",
             }
-            answers = [
+            responses = [
                 await client.post("/cluster/dev/approve", data=data, headers=headers)
                 for data, headers in ((form, guest), ({**form, "reason": " "}, {}), (form, {}))
             ]
-            assert [a.status_code for a in answers] == [403, 409, 303]
+            assert [a.status_code for a in responses] == [403, 409, 303]
             assert board.clusters["dev"].status.kind == "done"
 
-    anyio.run(go)
+    anyio.run(run)
     given = [e for e in dev.journal.events("") if isinstance(e, Approved) and e.name == dev.run]
     assert [(e.by, e.why) for e in given] == [("lea", "The balancer was made anew.")]
 
@@ -457,23 +457,23 @@ def test_stream_ends_so_that_revoked_users_get_no_updates(tmp_path: Path) -> Non
     app = application(board, RecordingLauncher(), stream_lifetime=0.2)
     proxy = httpx2.ASGITransport(app, client=("10.0.0.5", 1))
 
-    async def go() -> None:
+    async def run() -> None:
         await board.poll()
         async with httpx2.AsyncClient(
             transport=proxy, base_url="https://pawl", headers=LEA
         ) as client:
             for path in ("/", "/cluster/shop", f"/cluster/shop/plan/{site.plan.digest}"):
                 with anyio.fail_after(60):
-                    told = (await client.get(f"/live{path}")).text
-                assert "<hx-partial" in told
-                known = {"Last-Event-ID": re.findall("^id: (.+)$", told, re.MULTILINE)[-1]}
+                    text = (await client.get(f"/live{path}")).text
+                assert "<hx-partial" in text
+                known = {"Last-Event-ID": re.findall("^id: (.+)$", text, re.MULTILINE)[-1]}
                 again = await client.get(f"/live{path}", headers=known)
                 assert "<hx-partial" not in again.text, "the client already has this update"
                 gone = {"X-Forwarded-Groups": "guests"}
                 assert (await client.get(f"/live{path}", headers=gone)).status_code == 403
         await board.clusters["shop"].aclose()
 
-    anyio.run(go)
+    anyio.run(run)
 
 
 def test_stale_campaign_decision_is_discarded_when_the_config_is_unreadable(
@@ -506,7 +506,7 @@ def test_fleet_config_is_reloaded_and_its_errors_are_shown(tmp_path: Path) -> No
             while not true():
                 await anyio.sleep(0.01)
 
-    async def go() -> None:
+    async def run() -> None:
         async with anyio.create_task_group() as group:
             group.start_soon(board.poll_forever)
             group.start_soon(board.reload_forever, read, 0.01)
@@ -526,7 +526,7 @@ def test_fleet_config_is_reloaded_and_its_errors_are_shown(tmp_path: Path) -> No
             assert (board.clusters["dev"], board.waves["dev"]) == (seen, None)
             group.cancel_scope.cancel()
 
-    anyio.run(go)
+    anyio.run(run)
 
 
 class Unreadable(DashboardCluster):
@@ -588,13 +588,13 @@ def test_run_of_a_replaced_container_can_be_restarted(tmp_path: Path) -> None:
         RecordingLauncher(),
     )
 
-    async def go() -> None:
+    async def run() -> None:
         async with client_with_decisions(tmp_path, launcher) as client:
             assert "No local pawl process is running it" in (await client.get("/")).text
             form = {"plan": site.plan.digest, "run": site.run}
             assert (await client.post("/cluster/shop/run", data=form)).status_code == 303
 
-    anyio.run(go)
+    anyio.run(run)
     assert launcher.runs == [site.run]
     note = site.state / LAUNCH_FILE
     for left in (gone.encode(), b"", b"\xff"):
@@ -608,7 +608,7 @@ def test_replaced_journal_file_is_reopened(tmp_path: Path) -> None:
     site = Site(tmp_path, "shop").planned().approved().with_started_run(3)
     seen = DashboardCluster(site.file, "shop")
 
-    async def go() -> None:
+    async def run() -> None:
         await seen.poll(0.0)
         assert (seen.status.kind, seen.status.run) == ("running", site.run)
         site.journal.close()
@@ -621,4 +621,4 @@ def test_replaced_journal_file_is_reopened(tmp_path: Path) -> None:
         assert (seen.status.kind, seen.status.run) == ("approval", "")
         await seen.aclose()
 
-    anyio.run(go)
+    anyio.run(run)

@@ -44,7 +44,7 @@ def test_waiting_run_without_a_runner_needs_attention(
     site = waiting(tmp_path, policy)
     fleet = load_fleet(fleet_yaml(tmp_path, ["dev"]))
 
-    async def go() -> None:
+    async def run() -> None:
         async with open_tracked_clusters(fleet) as clusters:
             stands = clusters[0].status
             assert stands.kind == "stopped"
@@ -53,20 +53,20 @@ def test_waiting_run_without_a_runner_needs_attention(
             [member] = await rollout_members(fleet, clusters)
             assert (member.failed, member.is_active) == (stands.why, False)
 
-    anyio.run(go)
+    anyio.run(run)
 
 
 def test_stalled_run_shows_when_it_would_resume(tmp_path: Path) -> None:
     """Regression test: the page reported waiting for a window although the window was open."""
     waiting(tmp_path, ALL_DAY)
 
-    async def go() -> None:
+    async def run() -> None:
         async with client_with_decisions(tmp_path, RecordingLauncher()) as client:
             page = (await client.get("/cluster/dev-1")).text
             assert "No process is running yet. The run resumes" in page
             assert "Done by about" not in page
 
-    anyio.run(go)
+    anyio.run(run)
 
 
 @pytest.mark.parametrize("policy", [ALL_DAY, tomorrow(), NEVER], ids=["open", "closed", "never"])
@@ -78,12 +78,12 @@ def test_run_blocked_by_windows_offers_run_now(tmp_path: Path, policy: dict[str,
     else:
         waiting(tmp_path, policy)
 
-    async def go() -> None:
+    async def run() -> None:
         async with client_with_decisions(tmp_path, RecordingLauncher()) as client:
             page = (await client.get("/cluster/dev-1")).text
             assert ("Run now" in page) == (policy != ALL_DAY)
 
-    anyio.run(go)
+    anyio.run(run)
 
 
 @pytest.mark.parametrize(
@@ -99,12 +99,12 @@ def test_run_with_a_runner_waits_for_its_window(tmp_path: Path, begun: str) -> N
         (site.state / LAUNCH_FILE).write_text(f"{by} {site.run}")
     seen = TrackedCluster(site.file, "dev-1")
 
-    async def go() -> None:
+    async def run() -> None:
         await seen.poll(time.time())
         assert seen.status.kind == "waiting"
         await seen.aclose()
 
-    anyio.run(go)
+    anyio.run(run)
 
 
 def test_runnable_plan_that_is_not_picked_up_needs_attention(tmp_path: Path) -> None:
@@ -121,7 +121,7 @@ def test_runnable_plan_that_is_not_picked_up_needs_attention(tmp_path: Path) -> 
             await seen.poll(at)
         return [seen.status.kind for seen in board.clusters.values()]
 
-    async def go() -> None:
+    async def run() -> None:
         dev, prod = board.clusters.values()
         assert await kinds(now) == ["waiting", "waiting"]
         assert await kinds(now + START_TIMEOUT) == ["stopped", "waiting"], "it is not prod's turn"
@@ -130,16 +130,16 @@ def test_runnable_plan_that_is_not_picked_up_needs_attention(tmp_path: Path) -> 
         assert await kinds(now + START_TIMEOUT) == ["stopped", "waiting"]
         assert await kinds(now + 2 * START_TIMEOUT) == ["stopped", "stopped"]
         assert "no process has picked it up" in prod.status.why
-        told = alert_for(prod.status, prod.view)
-        assert told
-        assert told.command == f"pawl run {prod.status.plan[:12]}"
+        alert = alert_for(prod.status, prod.view)
+        assert alert
+        assert alert.command == f"pawl run {prod.status.plan[:12]}"
         (begun.state / LAUNCH_FILE).write_text(f"{holder_identity()} {begun.run}")
         prod.set_may_start(allowed=False)
         assert await kinds(now + 2 * START_TIMEOUT) == ["waiting", "waiting"]
         for seen in board.clusters.values():
             await seen.aclose()
 
-    anyio.run(go)
+    anyio.run(run)
 
 
 @pytest.mark.parametrize(("order", "verb"), [(Paused, "resume"), (Aborted, "abort")])
@@ -151,12 +151,12 @@ def test_suggested_command_matches_the_run_state(
     site.journal.append(order(run=site.run, at=time.time(), why="Lunch.", by="ana"))
     seen = TrackedCluster(site.file, "dev-1")
 
-    async def go() -> None:
+    async def run() -> None:
         await seen.poll(time.time())
-        told = alert_for(seen.status, seen.view)
-        assert told
-        assert told.command == f"pawl {verb} {site.run}"
+        alert = alert_for(seen.status, seen.view)
+        assert alert
+        assert alert.command == f"pawl {verb} {site.run}"
         assert f"pawl {verb} --config {site.file} {site.run}" in seen.status.why
         await seen.aclose()
 
-    anyio.run(go)
+    anyio.run(run)
