@@ -96,7 +96,7 @@ async def test_control_plane_versions_are_read_from_static_pods(tmp_path: Path) 
         open_watched(None, kubeconfig, tmp_path / "report") as cluster,
     ):
         state = await cluster.observer.refresh(await cluster.observer.observe())
-        requests = [a for a in api.asked if a.path.endswith("kube-system/pods")]
+        requests = [a for a in api.requests if a.path.endswith("kube-system/pods")]
     assert {a.query["labelSelector"] for a in requests} == {"tier=control-plane"}
     assert [(m.host, m.version, m.healthy) for m in state.members] == [("cp-1", "3.6.8", True)]
     assert [(s.host, s.version) for s in state.api_servers] == [("cp-1", "1.37.0")]

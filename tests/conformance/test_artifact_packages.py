@@ -22,8 +22,8 @@ from pawl.core.model.settings.artifacts import LAB_ARTIFACTS, ArtifactsConfig
 from pawl.core.model.version import Version
 from pawl.core.ports.artifacts import Artifact
 from pawl.core.release_data.checksums import published_checksums
-from support.deb_packages import NAMES, index, publish_packages, stand_in_checksums
-from support.fake_releases import QuietHandler, closed_port, program, release_server, serving
+from support.deb_packages import NAMES, fake_checksums, index, publish_packages
+from support.fake_releases import QuietHandler, closed_port, fake_binary, release_server, serving
 
 V = "1.37.0"
 ARCH = Platform.here().arch
@@ -46,7 +46,7 @@ def fetch(
     tmp_path: Path,
     component: str = "kubelet",
     version: str = V,
-    known: ChecksumLookup = stand_in_checksums,
+    known: ChecksumLookup = fake_checksums,
     **options: str,
 ) -> Artifact:
     """Fetch a component for a kubeadm cluster with the given `artifacts` settings."""
@@ -59,7 +59,7 @@ def fetch(
 def assert_kubelet_artifact(artifact: Artifact, place: Path, revision: str = "1.10") -> None:
     assert [f.name for f in artifact.files] == FILES
     for name in ("kubelet", "kubeadm"):
-        assert artifact.file(name).path.read_bytes() == program(name, V)
+        assert artifact.file(name).path.read_bytes() == fake_binary(name, V)
     for name in NAMES:
         package = next(place.rglob(f"{name}_{V}-{revision}_{ARCH}.deb")).read_bytes()
         assert artifact.file(f"{name}.deb").sha256 == hashlib.sha256(package).hexdigest()
@@ -382,7 +382,7 @@ def test_packages_built_by_dpkg_are_read(tmp_path: Path, packed: str) -> None:
         tree = tmp_path / name
         (tree / "DEBIAN").mkdir(parents=True)
         (tree / "usr" / "bin").mkdir(parents=True)
-        (tree / "usr" / "bin" / name).write_bytes(program(name, V))
+        (tree / "usr" / "bin" / name).write_bytes(fake_binary(name, V))
         (tree / "usr" / "bin" / "another").symlink_to(name)
         (tree / "DEBIAN" / "control").write_text(
             f"Package: {name}\nVersion: {V}-1.1\nArchitecture: {ARCH}\n"

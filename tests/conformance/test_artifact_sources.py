@@ -29,14 +29,14 @@ from pawl.core.model.version import Version
 from pawl.core.ports.artifacts import ignore_progress
 from pawl.core.release_data.checksums import published_releases
 from support.fake_releases import (
+    checksum_lookup,
     closed_port,
-    known,
     publish_archive,
     publish_kubernetes,
     release_server,
+    write_binaries,
+    write_checksum_files,
     write_go,
-    write_programs,
-    write_sums,
 )
 
 AVAILABLE = "1.37.0"
@@ -59,13 +59,13 @@ class Harness:
 
 def local_serving(tmp: Path, _: ExitStack) -> Source:
     for component in (*BUNDLE, *expand("etcd")):
-        write_programs(tmp / component.name / AVAILABLE, component.binaries, AVAILABLE)
-        write_sums(tmp / component.name / AVAILABLE)
+        write_binaries(tmp / component.name / AVAILABLE, component.binaries, AVAILABLE)
+        write_checksum_files(tmp / component.name / AVAILABLE)
     return LocalDirectory(tmp)
 
 
 def local_tampered(tmp: Path, _: ExitStack) -> Source:
-    write_programs(tmp, ["kubelet"], AVAILABLE)
+    write_binaries(tmp, ["kubelet"], AVAILABLE)
     (tmp / "SHA256SUMS").write_text(f"{'0' * 64}  kubelet\n")
     return LocalDirectory(tmp)
 
@@ -73,7 +73,7 @@ def local_tampered(tmp: Path, _: ExitStack) -> Source:
 def download_serving(tmp: Path, stack: ExitStack) -> Source:
     platform = (HERE.os, HERE.arch)
     binaries = [b for c in BUNDLE for b in c.binaries]
-    checksums = known(
+    checksums = checksum_lookup(
         publish_kubernetes(tmp / "k", AVAILABLE, binaries, platform),
         publish_archive(tmp / "e", "etcd", AVAILABLE, platform),
     )
@@ -132,7 +132,7 @@ def conda_serving(tmp: Path, _: ExitStack) -> CondaForge:
     ):
         content = tmp / f"{package}-{version}-0"
         binaries = [name for name in PACKAGES if PACKAGES[name] == package]
-        write_programs(content / "bin", binaries, version)
+        write_binaries(content / "bin", binaries, version)
         record = {"name": package, "version": version, "build": "0", "build_number": 0}
         (content / "info").mkdir()
         (content / "info/index.json").write_text(json.dumps(record))

@@ -16,7 +16,7 @@ from pawl.core.adapters.hosts import SshHosts
 from pawl.core.model.errors import Fenced, StepFailed, Temporary, Unreachable
 from pawl.core.model.settings.access import SshConfig
 from pawl.core.model.settings.load_balancer import LoadBalancerConfig
-from support.haproxy import HAPROXY, Rig, running
+from support.haproxy import HAPROXY, HaproxyEnvironment, running
 from support.sshd import SSHD, USERS, sshd
 
 pytestmark = [
@@ -35,12 +35,12 @@ def server(
 
 
 @pytest.fixture
-async def rig(server: SshConfig, tmp_path: Path) -> AsyncIterator[Rig]:
+async def rig(server: SshConfig, tmp_path: Path) -> AsyncIterator[HaproxyEnvironment]:
     async with running(server, tmp_path) as rig:
         yield rig
 
 
-async def wait_for_member(rig: Rig, name: str, **expected: object) -> None:
+async def wait_for_member(rig: HaproxyEnvironment, name: str, **expected: object) -> None:
     end = time.monotonic() + 10
     while True:
         member = next((m for m in await rig.balancer.members() if m.name == name), None)
@@ -50,12 +50,12 @@ async def wait_for_member(rig: Rig, name: str, **expected: object) -> None:
         await asyncio.sleep(0.05)
 
 
-async def test_members_report_admin_state_and_health_check_result(rig: Rig) -> None:
+async def test_members_report_admin_state_and_health_check_result(rig: HaproxyEnvironment) -> None:
     await wait_for_member(rig, "cp-1", admin="ready", check="up", host="cp-1")
     await wait_for_member(rig, "cp-2", admin="ready", check="down", host="cp-2")
 
 
-async def test_drain_is_rejected_after_the_safety_check_expires(rig: Rig) -> None:
+async def test_drain_is_rejected_after_the_safety_check_expires(rig: HaproxyEnvironment) -> None:
     await wait_for_member(rig, "cp-1", check="up")
     with pytest.raises(Temporary, match="the safety check expired"):
         await rig.balancer.drain("cp-1", 5, await rig.guard.uptime("lb") - 60.0)
@@ -63,7 +63,7 @@ async def test_drain_is_rejected_after_the_safety_check_expires(rig: Rig) -> Non
     assert await rig.guard.claim("lb", 6) == ()
 
 
-async def test_drain_keeps_existing_sessions(rig: Rig) -> None:
+async def test_drain_keeps_existing_sessions(rig: HaproxyEnvironment) -> None:
     await wait_for_member(rig, "cp-1", check="up")
     _, writer = await asyncio.open_connection("127.0.0.1", rig.front)
     await wait_for_member(rig, "cp-1", sessions=1)
@@ -73,7 +73,7 @@ async def test_drain_keeps_existing_sessions(rig: Rig) -> None:
     await wait_for_member(rig, "cp-1", admin="drain", sessions=0)
 
 
-async def test_fenced_runner_changes_nothing(rig: Rig) -> None:
+async def test_fenced_runner_changes_nothing(rig: HaproxyEnvironment) -> None:
     await rig.balancer.drain("cp-1", 5)
     before = rig.file.read_text()
     for attempt in (
@@ -88,7 +88,9 @@ async def test_fenced_runner_changes_nothing(rig: Rig) -> None:
     assert members == {"cp-1": "drain", "cp-2": "ready"}
 
 
-async def test_added_server_is_health_checked_and_survives_a_restart(rig: Rig) -> None:
+async def test_added_server_is_health_checked_and_survives_a_restart(
+    rig: HaproxyEnvironment,
+) -> None:
     for _ in range(2):
         await rig.balancer.add("cp-3", "127.0.0.2", 1)
     await wait_for_member(rig, "cp-3", admin="maint", check="unknown")
@@ -128,7 +130,7 @@ async def test_members_report_whether_the_algorithm_accepts_new_servers(
         await wait_for_member(rig, "cp-1", admin="drain")
 
 
-async def test_server_can_have_an_ipv6_address(rig: Rig) -> None:
+async def test_server_can_have_an_ipv6_address(rig: HaproxyEnvironment) -> None:
     port = next(m for m in await rig.balancer.members() if m.name == "cp-1").address.partition(":")[
         2
     ]
@@ -139,7 +141,9 @@ async def test_server_can_have_an_ipv6_address(rig: Rig) -> None:
     assert result.returncode == 0, result.stderr
 
 
-async def test_removed_server_is_gone_from_the_runtime_and_the_config_file(rig: Rig) -> None:
+async def test_removed_server_is_gone_from_the_runtime_and_the_config_file(
+    rig: HaproxyEnvironment,
+) -> None:
     for _ in range(2):
         await rig.balancer.remove("cp-2", 1)
     assert [m.name for m in await rig.balancer.members()] == ["cp-1"]
@@ -149,7 +153,7 @@ async def test_removed_server_is_gone_from_the_runtime_and_the_config_file(rig: 
 
 @pytest.mark.parametrize(("times", "gone"), [(1, True), (100, False)])
 async def test_server_that_is_set_to_ready_concurrently_is_not_reported_as_removed(
-    rig: Rig, times: int, gone: bool
+    rig: HaproxyEnvironment, times: int, gone: bool
 ) -> None:
     """An agent check can set the state to `ready`. HAProxy then refuses to delete the server: "Only
     servers in maintenance mode can be deleted."
@@ -175,7 +179,7 @@ async def test_server_that_is_set_to_ready_concurrently_is_not_reported_as_remov
     assert ("cp-2" not in rig.file.read_text()) == gone
 
 
-async def test_edit_that_haproxy_rejects_changes_nothing(rig: Rig) -> None:
+async def test_edit_that_haproxy_rejects_changes_nothing(rig: HaproxyEnvironment) -> None:
     text = f"{rig.file.read_text()}    use-server cp-2 if TRUE\n"
     rig.file.write_text(text)
     assert "refers to one of its servers" in str((await rig.balancer.members())[0].rewrite_blocker)
@@ -188,14 +192,14 @@ async def test_edit_that_haproxy_rejects_changes_nothing(rig: Rig) -> None:
     assert not list(rig.directory.glob(".pawl-*"))
 
 
-async def test_unknown_server_and_invalid_name_are_rejected(rig: Rig) -> None:
+async def test_unknown_server_and_invalid_name_are_rejected(rig: HaproxyEnvironment) -> None:
     with pytest.raises(StepFailed, match="No such server"):
         await rig.balancer.drain("cp-9", 1)
     with pytest.raises(StepFailed, match="is not a valid HAProxy server name"):
         await rig.balancer.drain("cp-1 state ready; show info", 1)
 
 
-async def test_stopped_load_balancer_is_unreachable(rig: Rig) -> None:
+async def test_stopped_load_balancer_is_unreachable(rig: HaproxyEnvironment) -> None:
     rig.balancer._config = LoadBalancerConfig(host="lb", socket=f"{rig.directory}/gone.sock")
     with pytest.raises(Unreachable, match=r"runtime socket .*gone.sock on lb does not respond"):
         await rig.balancer.members()

@@ -18,7 +18,17 @@ from pawl.core.adapters.kube.workloads import ApiWorkloads
 from pawl.core.drain.inventory.api_pods import MovingPod
 from pawl.core.ports.watch import WatchEvent
 from support.fake_api_server import Answer, FakeApi, RecordedRequest, fake_api
-from support.watch_events import PODS, Script, bookmark, event, expired, listing, pod, quiet, until
+from support.watch_events import (
+    PODS,
+    ScriptedResponses,
+    bookmark,
+    event,
+    expired,
+    listing,
+    no_events,
+    pod,
+    until,
+)
 
 pytestmark = pytest.mark.anyio
 ROLLOUTS = "/apis/argoproj.io/v1alpha1/rollouts"
@@ -37,7 +47,7 @@ class Rig:
         return [p.name for p in facts.pods]
 
     def lists(self) -> Counter[str]:
-        return Counter(a.path for a in self.api.asked if "watch" not in a.query)
+        return Counter(a.path for a in self.api.requests if "watch" not in a.query)
 
 
 @asynccontextmanager
@@ -45,7 +55,7 @@ async def watched(directory: Path, pods: Callable[[RecordedRequest], Answer]) ->
     """Start watching a fake API server. `pods` handles pod requests, and Rollouts are not
     served."""
     served = [path for path in WATCHED if path != ROLLOUTS]
-    async with fake_api(directory, {**dict.fromkeys(served, quiet), PODS: pods}) as (api, path):
+    async with fake_api(directory, {**dict.fromkeys(served, no_events), PODS: pods}) as (api, path):
         client = KubeClient(path, "", 30.0)
         events: list[WatchEvent] = []
         task = asyncio.create_task(ApiKube(client, FIRST_WAIT).watch(events.append))
@@ -63,9 +73,9 @@ def pod_event_count(rig: Rig) -> int:
 
 
 async def test_repeated_reads_list_each_kind_only_once(tmp_path: Path) -> None:
-    async with watched(tmp_path, Script([listing("5", pod("a", "3"))], [])) as rig:
+    async with watched(tmp_path, ScriptedResponses([listing("5", pod("a", "3"))], [])) as rig:
         served = set(WATCHED) - {ROLLOUTS}
-        await until(lambda: {a.path for a in rig.api.asked if "watch" in a.query} == served)
+        await until(lambda: {a.path for a in rig.api.requests if "watch" in a.query} == served)
         before = rig.lists()
         for _ in range(4):
             assert await rig.pods() == ["a"]
@@ -74,7 +84,9 @@ async def test_repeated_reads_list_each_kind_only_once(tmp_path: Path) -> None:
 
 async def test_read_reflects_watch_events(tmp_path: Path) -> None:
     changes = event("ADDED", pod("b", "6")) + event("DELETED", pod("a", "7"))
-    async with watched(tmp_path, Script([listing("5", pod("a", "3"))], [(200, changes)])) as rig:
+    async with watched(
+        tmp_path, ScriptedResponses([listing("5", pod("a", "3"))], [(200, changes)])
+    ) as rig:
         await until(lambda: pod_event_count(rig) == 3)
         assert await rig.pods() == ["b"]
         assert rig.lists()[PODS] == 1
@@ -84,7 +96,7 @@ async def test_pod_deleted_during_a_paged_read_does_not_break_the_read(tmp_path:
     """A long list is read in pages, while a drain deletes pods from it."""
     names = [f"pod-{n:04}" for n in range(PAGE_SIZE + 2)]
     pods = listing("5", *(pod(name, "3") for name in names))
-    async with watched(tmp_path, Script([pods], [])) as rig:
+    async with watched(tmp_path, ScriptedResponses([pods], [])) as rig:
         await until(lambda: pod_event_count(rig) == 1)
         read: list[str] = []
         async for page in rig.client.pages(PODS, MovingPod, followed=True):
@@ -96,7 +108,7 @@ async def test_pod_deleted_during_a_paged_read_does_not_break_the_read(tmp_path:
 
 async def test_expired_watch_causes_a_relist(tmp_path: Path) -> None:
     lists = [listing("5", pod("a", "3")), listing("50", pod("z", "40"))]
-    async with watched(tmp_path, Script(lists, [(200, expired())])) as rig:
+    async with watched(tmp_path, ScriptedResponses(lists, [(200, expired())])) as rig:
         await until(lambda: pod_event_count(rig) == 2)
         assert await rig.pods() == ["z"]
         assert rig.lists()[PODS] == 2

@@ -44,7 +44,7 @@ async def test_requests_are_tunneled_through_their_host_or_the_jump_host(tmp_pat
     with sshd(tmp_path) as ssh:
         async with fake_api(tmp_path, {"/version": (200, {"major": "1"})}) as (api, kubeconfig):
             assert await get_version(ssh, kubeconfig, H1) == {"major": "1"}
-            assert api.asked[-1].headers["host"] == f"127.0.0.1:{api.port}"
+            assert api.requests[-1].headers["host"] == f"127.0.0.1:{api.port}"
             jump = replace(ssh, jump=f"{ssh.user}@127.0.0.1:{ssh.port}")
             assert await get_version(jump, kubeconfig) == {"major": "1"}
             with pytest.raises(Unreachable, match="h1 cannot be reached over SSH"):

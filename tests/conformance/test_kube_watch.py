@@ -19,13 +19,13 @@ from support.fake_api_server import RecordedRequest, fake_api
 from support.watch_events import (
     EMPTY,
     PODS,
-    Script,
+    ScriptedResponses,
     bookmark,
     event,
     expired,
     listing,
+    no_events,
     pod,
-    quiet,
     until,
 )
 
@@ -39,7 +39,7 @@ async def told(
     """Watch pods for the duration of the block, and yield the list that collects their events."""
     others = ("/api/v1/nodes", "/apis/policy/v1/poddisruptionbudgets",
               "/apis/storage.k8s.io/v1/volumeattachments")  # fmt: skip
-    async with fake_api(directory, {PODS: script, **dict.fromkeys(others, quiet)}) as (_, path):
+    async with fake_api(directory, {PODS: script, **dict.fromkeys(others, no_events)}) as (_, path):
         client = KubeClient(path, "", 30.0)
         events: list[WatchEvent] = []
         task = asyncio.create_task(
@@ -56,7 +56,7 @@ async def told(
 
 
 async def test_watch_resumes_from_the_last_event_or_bookmark(tmp_path: Path) -> None:
-    script = Script(
+    script = ScriptedResponses(
         [listing("5", pod("a", "3"))],
         [
             (200, event("ADDED", pod("b", "6")) + bookmark("9")),
@@ -64,7 +64,7 @@ async def test_watch_resumes_from_the_last_event_or_bookmark(tmp_path: Path) -> 
         ],
     )
     async with told(tmp_path, script) as seen:
-        await until(lambda: len(script.asked) == 3)
+        await until(lambda: len(script.queries) == 3)
         first, second, third = seen
         assert isinstance(first, Listed)
         assert [p.name for p in first.items] == ["a"]
@@ -73,13 +73,13 @@ async def test_watch_resumes_from_the_last_event_or_bookmark(tmp_path: Path) -> 
         assert (second.item.name, second.item.node) == ("b", "n1")
         assert isinstance(third, Deleted)
         assert third.item.name == "a"
-    assert [q["resourceVersion"] for q in script.asked] == ["5", "9", "11"]
-    assert {q["allowWatchBookmarks"] for q in script.asked} == {"true"}
+    assert [q["resourceVersion"] for q in script.queries] == ["5", "9", "11"]
+    assert {q["allowWatchBookmarks"] for q in script.queries} == {"true"}
 
 
 async def test_watch_resumes_when_the_virtual_ip_moves(tmp_path: Path) -> None:
     """The connection is never closed, and the idle timeout alone would take 100 s."""
-    script = Script([listing("5")], [])
+    script = ScriptedResponses([listing("5")], [])
     async with fake_api(tmp_path, {PODS: script}) as (api, path):
         client = KubeClient(path, "", 30.0)
         task = asyncio.create_task(ApiKube(client, FIRST_WAIT).watch(lambda _: None))
@@ -91,7 +91,7 @@ async def test_watch_resumes_when_the_virtual_ip_moves(tmp_path: Path) -> None:
                 api.forget(PODS)
             except PermissionError:
                 pytest.skip("needs root, to drop a connection in silence")
-            await until(lambda: len(script.asked) == 2)
+            await until(lambda: len(script.queries) == 2)
         finally:
             task.cancel()
             await asyncio.gather(task, return_exceptions=True)
@@ -111,9 +111,9 @@ async def test_unicode_line_separator_in_an_object_does_not_end_the_watch(tmp_pa
     as Latin-1, and the API server sends it unescaped."""
     odd = json.dumps({"type": "ADDED", "object": pod("b", "6", annotations={"a": "and so on\x85"})},
                      ensure_ascii=False)  # fmt: skip
-    script = Script([listing("5")], [(200, f"{odd}\n".encode())])
+    script = ScriptedResponses([listing("5")], [(200, f"{odd}\n".encode())])
     async with told(tmp_path, script) as seen:
-        await until(lambda: len(script.asked) == 2)
+        await until(lambda: len(script.queries) == 2)
         assert [type(c) for c in seen] == [Listed, Upserted]
 
 
@@ -123,11 +123,11 @@ async def test_unicode_line_separator_in_an_object_does_not_end_the_watch(tmp_pa
 async def test_http_410_causes_a_relist_that_replaces_the_cache(
     tmp_path: Path, gone: tuple[int, object]
 ) -> None:
-    script = Script([listing("5", pod("a", "3")), listing("50", pod("z", "40"))], [gone])
+    script = ScriptedResponses([listing("5", pod("a", "3")), listing("50", pod("z", "40"))], [gone])
     async with told(tmp_path, script) as seen:
-        await until(lambda: len(script.asked) == 2)
+        await until(lambda: len(script.queries) == 2)
         assert [[p.name for p in c.items] for c in seen if isinstance(c, Listed)] == [["a"], ["z"]]
-    assert [q["resourceVersion"] for q in script.asked] == ["5", "50"]
+    assert [q["resourceVersion"] for q in script.queries] == ["5", "50"]
 
 
 @pytest.mark.parametrize(
@@ -153,21 +153,23 @@ async def test_watch_that_ends_immediately_is_reopened_with_backoff(
 
 async def test_watch_is_reported_as_lost_until_the_api_server_recovers(tmp_path: Path) -> None:
     broken = (500, {"kind": "Status", "code": 500, "message": "etcdserver: no leader"})
-    script = Script([listing("5")], [broken, broken, (200, event("ADDED", pod("b", "6")))])
+    script = ScriptedResponses(
+        [listing("5")], [broken, broken, (200, event("ADDED", pod("b", "6")))]
+    )
     async with told(tmp_path, script) as seen:
         await until(lambda: any(isinstance(c, Upserted) for c in seen))
         assert [type(c) for c in seen] == [Listed, WatchLost, WatchLost, Upserted]
         assert isinstance(seen[1], WatchLost)
         assert "no leader" in seen[1].why
-    assert [q["resourceVersion"] for q in script.asked][:3] == ["5", "5", "5"], (
+    assert [q["resourceVersion"] for q in script.queries][:3] == ["5", "5", "5"], (
         "no events are missed"
     )
 
 
 async def test_invalid_event_line_is_reported_as_a_lost_watch(tmp_path: Path) -> None:
-    script = Script([listing("5")], [(200, b"<html>502</html>\n")])
+    script = ScriptedResponses([listing("5")], [(200, b"<html>502</html>\n")])
     async with told(tmp_path, script) as seen:
-        await until(lambda: len(script.asked) == 2)
+        await until(lambda: len(script.queries) == 2)
         assert [type(c) for c in seen] == [Listed, WatchLost], seen
 
 
@@ -182,7 +184,7 @@ async def test_pod_requests_are_computed_like_the_scheduler_does(tmp_path: Path)
         "initContainers": [container("2", "1Mi"), container("100m", restartPolicy="Always")],
         "overhead": {"memory": "16Mi"},
     }
-    script = Script([listing("5", created)], [])
+    script = ScriptedResponses([listing("5", created)], [])
     async with told(tmp_path, script) as seen:
         await until(lambda: bool(seen))
     (listed,) = [c for c in seen if isinstance(c, Listed)]
@@ -205,7 +207,7 @@ async def test_node_fields_are_decoded(tmp_path: Path) -> None:
 
     others = (PODS, "/apis/policy/v1/poddisruptionbudgets",
               "/apis/storage.k8s.io/v1/volumeattachments")  # fmt: skip
-    routes = {"/api/v1/nodes": nodes, **dict.fromkeys(others, quiet)}
+    routes = {"/api/v1/nodes": nodes, **dict.fromkeys(others, no_events)}
     async with fake_api(tmp_path, routes) as (_, path):
         client = KubeClient(path, "", 30.0)
         seen: list[WatchEvent] = []

@@ -55,14 +55,14 @@ async def test_impersonation_headers_are_sent(tmp_path: Path) -> None:
     }
     async with fake_api(tmp_path, ROUTES, user=user) as (api, path):
         await version(path)
-    headers = {k: v for k, v in api.asked[0].all_headers if k.startswith("impersonate")}
+    headers = {k: v for k, v in api.requests[0].all_headers if k.startswith("impersonate")}
     assert headers == {
         "impersonate-user": "jürgen",
         "impersonate-uid": "7",
         "impersonate-group": "ops",
         "impersonate-extra-example.com%2fwhy": "an upgrade",
     }
-    assert ("impersonate-group", "system:masters") in api.asked[0].all_headers
+    assert ("impersonate-group", "system:masters") in api.requests[0].all_headers
 
 
 @contextlib.asynccontextmanager
@@ -124,7 +124,7 @@ async def test_relative_exec_plugin_receives_the_cluster_info(tmp_path: Path) ->
     }
     async with fake_api(tmp_path, ROUTES, user={"exec": exec_config}) as (api, path):
         await version(path)
-        assert api.asked[0].headers["authorization"] == "Bearer from-north"
+        assert api.requests[0].headers["authorization"] == "Bearer from-north"
         info = json.loads((tmp_path / "info").read_text())
         assert info["spec"]["interactive"] is False
         assert info["spec"]["cluster"]["server"] == f"https://127.0.0.1:{api.port}"

@@ -91,7 +91,7 @@ def list_counts(api: FakeApi) -> Counter[tuple[str, str]]:
     """Count the lists and Helm release fetches for each (path, label selector) pair."""
     return Counter(
         (a.path, a.query.get("labelSelector", ""))
-        for a in api.asked
+        for a in api.requests
         if ("limit" in a.query and "continue" not in a.query) or a.path == RELEASE
     )
 

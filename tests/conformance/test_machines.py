@@ -21,7 +21,7 @@ from pawl.simulator.cluster import SimCluster
 from pawl.simulator.virtual import run_virtual
 from support.moto_server import GROUPS, REGION, Account, StubHosts, moto
 from support.sim.aws import AwsCluster
-from support.terraform_module import Rig
+from support.terraform_module import TerraformEnvironment
 
 OLD, NEW = "3.5.33", "3.6.14"
 WORKER = MachineImage(versions={"kubernetes": "1.37.0"}, epoch=7)
@@ -45,7 +45,7 @@ def simulated(test: Test) -> None:
 def on_terraform(test: Test) -> None:
     """Run a test against the real Terraform core with fake machines, which are all etcd members."""
     with tempfile.TemporaryDirectory() as directory:
-        rig = Rig(Path(directory))
+        rig = TerraformEnvironment(Path(directory))
         rig.create_members(OLD)
         anyio.run(test, rig.machines())
 

@@ -20,8 +20,8 @@ from pawl.core.adapters.hosts.runtimes import installable
 from pawl.core.model.errors import ArtifactError
 from pawl.core.model.settings.artifacts import ArtifactsConfig
 from pawl.core.ports.artifacts import Artifact
-from support.deb_packages import NAMES, stand_in_checksums
-from support.fake_releases import program, release_server
+from support.deb_packages import NAMES, fake_checksums
+from support.fake_releases import fake_binary, release_server
 
 OLD, NEW = "1.36.0", "1.37.0"
 RPM_ARCH = {"amd64": "x86_64", "arm64": "aarch64"}[Platform.here().arch]
@@ -54,7 +54,7 @@ def build(place: Path, name: str, version: str, revision: str = "1.1", requires:
     """Build an xz-compressed package with a fake binary in the repository `place`."""
     work = place.parent / f"build-{name}-{version}-{revision}"
     work.mkdir(parents=True)
-    (work / "program").write_bytes(program(name, version))
+    (work / "program").write_bytes(fake_binary(name, version))
     fields = {"name": name, "version": version, "revision": revision, "requires": requires}
     (work / "spec").write_text(SPEC.format(program=work / "program", **fields))
     defined = {"_topdir": work, "_rpmdir": place, "_binary_payload": "w6.xzdio"}
@@ -79,7 +79,7 @@ def fetch(cache: Path, version: str, packages: str) -> Artifact:
     settings = ArtifactsConfig(packages=packages, package_format="rpm")
     environment = {"PAWL_CACHE": str(cache)}
     store = artifact_store(
-        settings, kubelet="packages", environment=environment, checksums=stand_in_checksums
+        settings, kubelet="packages", environment=environment, checksums=fake_checksums
     )
     return anyio.run(store.artifacts.fetch, "kubelet", version)
 
@@ -91,7 +91,7 @@ def test_repository_provides_binaries_and_packages_of_the_newest_revision(
         artifact = fetch(tmp_path / "online", NEW, address)
     names = ["kubeadm", "kubeadm.rpm", "kubectl.rpm", "kubelet", "kubelet.rpm"]
     assert [f.name for f in artifact.files] == names
-    assert artifact.file("kubelet").path.read_bytes() == program("kubelet", NEW)
+    assert artifact.file("kubelet").path.read_bytes() == fake_binary("kubelet", NEW)
     newest = next(place.rglob(f"kubelet-{NEW}-150500.1.10.*.rpm")).read_bytes()
     assert artifact.file("kubelet.rpm").sha256 == hashlib.sha256(newest).hexdigest()
     alone = tmp_path / "stick"
@@ -205,7 +205,7 @@ def test_upgrade_and_rollback_update_the_version_locks(
         assert (done := machine.install(version)).returncode == 0, done.stderr
         installed = machine.run("rpm", "-qa", "--qf", "%{NAME} %{VERSION}\n").stdout
         assert sorted(installed.splitlines()) == [f"{name} {version}" for name in sorted(NAMES)]
-        assert (tmp_path / "root/usr/bin/kubelet").read_bytes() == program("kubelet", version)
+        assert (tmp_path / "root/usr/bin/kubelet").read_bytes() == fake_binary("kubelet", version)
         assert locked.read_text() == locks.format(version)
 
 

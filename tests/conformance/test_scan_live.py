@@ -367,15 +367,15 @@ async def test_conversion_webhook_shared_by_crds_is_checked_once(tmp_path: Path)
 
 async def test_scan_does_not_trigger_deprecated_api_metrics(tmp_path: Path) -> None:
     _, api = await run_scan(tmp_path, routes())
-    assert all(a.headers["user-agent"].startswith("pawl/") for a in api.asked)
+    assert all(a.headers["user-agent"].startswith("pawl/") for a in api.requests)
     assert [p for p in api.paths() if "beta" in p] == []
     assert [p for p in api.paths() if p.endswith(("/events", "/podsecuritypolicies"))] == []
-    lists = [a for a in api.asked if a.path in ("/api/v1/secrets", "/api/v1/configmaps")]
+    lists = [a for a in api.requests if a.path in ("/api/v1/secrets", "/api/v1/configmaps")]
     assert all(METADATA in a.headers["accept"] for a in lists)
     assert all("limit" in a.query for a in lists)
     jobs = [
         a.query
-        for a in api.asked
+        for a in api.requests
         if a.path.endswith("/cronjobs") and METADATA in a.headers["accept"]
     ]
     assert [q.get("continue", "") for q in jobs] == ["", "two", "two-again", "three"]
@@ -384,7 +384,7 @@ async def test_scan_does_not_trigger_deprecated_api_metrics(tmp_path: Path) -> N
 
 async def test_each_api_server_is_queried_at_its_advertised_address(tmp_path: Path) -> None:
     report, api = await run_scan(tmp_path, routes(), announced=True)
-    metrics = {a.address for a in api.asked if a.path == "/metrics"}
+    metrics = {a.address for a in api.requests if a.path == "/metrics"}
     assert metrics == {"127.0.0.1", "127.0.0.2"}
     assert any("on 127.0.0.2" in e for f in report.findings for e in f.evidence)
 

@@ -16,7 +16,7 @@ import pytest
 from pawl.core.model.errors import Refused, StepFailed, Unreachable
 from pawl.core.ports.machines import MachineImage
 from support.paths import TESTS
-from support.terraform_module import Rig
+from support.terraform_module import TerraformEnvironment
 
 OLD, NEW = "3.5.33", "3.6.14"
 REPLACED = f"replace etcd-1 {NEW} 7"
@@ -24,8 +24,8 @@ IMAGE = MachineImage(versions={"etcd": NEW}, epoch=7)
 
 
 @pytest.fixture
-def rig(tmp_path: Path) -> Rig:
-    rig = Rig(tmp_path)
+def rig(tmp_path: Path) -> TerraformEnvironment:
+    rig = TerraformEnvironment(tmp_path)
     rig.create_members(OLD)
     return rig
 
@@ -37,7 +37,9 @@ def wait_until(condition: Callable[[], object]) -> None:
         time.sleep(0.05)
 
 
-def test_version_change_affects_no_machine_until_pawl_replaces_it(rig: Rig) -> None:
+def test_version_change_affects_no_machine_until_pawl_replaces_it(
+    rig: TerraformEnvironment,
+) -> None:
     async def test() -> None:
         rig.set_desired_version(NEW)
         terraform = rig.terraform()
@@ -61,7 +63,7 @@ def test_version_change_affects_no_machine_until_pawl_replaces_it(rig: Rig) -> N
     assert not list(rig.place.glob("kept/pawl-plan-*")), "a saved plan contains secrets"
 
 
-def test_concurrent_plan_is_not_applied(rig: Rig) -> None:
+def test_concurrent_plan_is_not_applied(rig: TerraformEnvironment) -> None:
     """`pawl terraform check` can plan while a run has stopped etcd-1. Unrelated files in the plan
     directory are kept."""
     unrelated = rig.place / "kept" / "plan-prod.tf"
@@ -84,7 +86,7 @@ def test_concurrent_plan_is_not_applied(rig: Rig) -> None:
     assert unrelated.exists()
 
 
-def test_module_receives_the_checksums_of_the_plan(rig: Rig) -> None:
+def test_module_receives_the_checksums_of_the_plan(rig: TerraformEnvironment) -> None:
     (rig.module / "more.tf").write_text('output "image" { value = var.image }\n')
     checksums = {"etcd": {"etcd": "a" * 64, "etcdutl": "b" * 64}}
 
@@ -98,7 +100,7 @@ def test_module_receives_the_checksums_of_the_plan(rig: Rig) -> None:
     anyio.run(test)
 
 
-def test_machines_cannot_be_added_or_removed_outside_git(rig: Rig) -> None:
+def test_machines_cannot_be_added_or_removed_outside_git(rig: TerraformEnvironment) -> None:
     async def test() -> None:
         machines = rig.machines()
         with pytest.raises(Refused, match="add it to the Terraform configuration"):
@@ -113,7 +115,7 @@ def test_machines_cannot_be_added_or_removed_outside_git(rig: Rig) -> None:
     assert rig.done() == []
 
 
-def test_plan_with_extra_changes_is_not_applied(rig: Rig) -> None:
+def test_plan_with_extra_changes_is_not_applied(rig: TerraformEnvironment) -> None:
     main = rig.module / "main.tf"
     main.write_text(main.read_text().replace("  lifecycle { ignore_changes = [input] }\n", ""))
     rig.set_desired_version(NEW)
@@ -128,7 +130,7 @@ def test_plan_with_extra_changes_is_not_applied(rig: Rig) -> None:
     assert rig.done() == []
 
 
-def test_terraform_errors_are_reported(rig: Rig) -> None:
+def test_terraform_errors_are_reported(rig: TerraformEnvironment) -> None:
     (rig.module / "more.tf").write_text('variable "more" { type = string }\n')
 
     async def test() -> None:
@@ -145,13 +147,13 @@ REPLACE = """
 import sys, anyio
 from pathlib import Path
 from pawl.core.ports.machines import MachineImage
-from support.terraform_module import Rig
+from support.terraform_module import TerraformEnvironment
 image = MachineImage(versions={"etcd": sys.argv[2]}, epoch=7)
-anyio.run(Rig(Path(sys.argv[1])).machines().replace, "etcd-1", image)
+anyio.run(TerraformEnvironment(Path(sys.argv[1])).machines().replace, "etcd-1", image)
 """
 
 
-def kill_during_replace(rig: Rig, until: Callable[[], bool]) -> None:
+def kill_during_replace(rig: TerraformEnvironment, until: Callable[[], bool]) -> None:
     """Start a pawl process that replaces etcd-1, and kill it partway through."""
     (rig.place / "slow").write_text("3")
     path = os.pathsep.join([str(TESTS), *sys.path])
@@ -164,7 +166,9 @@ def kill_during_replace(rig: Rig, until: Callable[[], bool]) -> None:
 
 
 @pytest.mark.parametrize("beside", [False, True])
-def test_apply_survives_a_killed_runner_and_is_not_repeated(rig: Rig, beside: bool) -> None:
+def test_apply_survives_a_killed_runner_and_is_not_repeated(
+    rig: TerraformEnvironment, beside: bool
+) -> None:
     """With `beside`, the next job first applies other merged changes."""
     kill_during_replace(rig, lambda: rig.done() == ["power-off etcd-1"])
 
@@ -183,7 +187,7 @@ def test_apply_survives_a_killed_runner_and_is_not_repeated(rig: Rig, beside: bo
     assert rig.done() == ["power-off etcd-1", REPLACED]
 
 
-def test_killed_apply_is_completed_by_the_next_run(rig: Rig) -> None:
+def test_killed_apply_is_completed_by_the_next_run(rig: TerraformEnvironment) -> None:
     """This happens when the runner is lost with all of its processes."""
 
     def processes() -> list[int]:

@@ -7,23 +7,23 @@ import pytest
 
 from pawl.app.terraform_check import check
 from pawl.infra.terraform.advice import Advice
-from support.terraform_module import Rig
+from support.terraform_module import TerraformEnvironment
 
 IGNORED = "  lifecycle { ignore_changes = [input] }\n"
 
 
 @pytest.fixture(scope="module")
-def rig(tmp_path_factory: pytest.TempPathFactory) -> Rig:
-    rig = Rig(tmp_path_factory.mktemp("module"))
+def rig(tmp_path_factory: pytest.TempPathFactory) -> TerraformEnvironment:
+    rig = TerraformEnvironment(tmp_path_factory.mktemp("module"))
     rig.create_members("3.5.33")
     return rig
 
 
-def run_check(rig: Rig) -> tuple[Advice, ...]:
+def run_check(rig: TerraformEnvironment) -> tuple[Advice, ...]:
     return anyio.run(check, rig.terraform())
 
 
-def test_safe_module_has_no_findings_and_is_not_changed(rig: Rig) -> None:
+def test_safe_module_has_no_findings_and_is_not_changed(rig: TerraformEnvironment) -> None:
     assert run_check(rig) == ()
     assert rig.done() == []
     assert not list(rig.place.glob("kept/pawl-plan-*"))
@@ -39,7 +39,7 @@ def test_safe_module_has_no_findings_and_is_not_changed(rig: Rig) -> None:
     ],
 )
 def test_unsafe_module_is_reported_with_a_suggested_fix(
-    rig: Rig, old: str, new: str, what: str, line: str, refuses: bool
+    rig: TerraformEnvironment, old: str, new: str, what: str, line: str, refuses: bool
 ) -> None:
     main = rig.module / "main.tf"
     original = main.read_text()

@@ -22,7 +22,7 @@ from moto.ec2.models.instances import InstanceBackend
 
 from lab.cluster import Lab
 from support.lab.fault_injection import OLD, Cluster
-from support.lab.gitops import assert_merge_replaces_each_member, back_to_old
+from support.lab.gitops import assert_merge_replaces_each_member, reset_to_old_version
 from support.moto_server import REGION, moto
 from support.paths import ROOT
 
@@ -95,7 +95,7 @@ def variables(aws: str, cluster: Cluster) -> dict[str, Any]:
 def test_real_aws_provider_replaces_each_member(
     etcd_cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    back_to_old(etcd_cluster)
+    reset_to_old_version(etcd_cluster)
     machines = Machines(etcd_cluster.lab, monkeypatch)
     with moto() as aws:
         forge = Forge(tmp_path)

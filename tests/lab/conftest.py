@@ -23,8 +23,8 @@ from lab.store import default_root
 from pawl.core.model.errors import Refused
 from support.lab import journal_checks
 from support.lab.fault_injection import Cluster
-from support.lab.machines import LabMaker, wanted
-from support.lab.pawl_process import end_all
+from support.lab.machines import LabMaker, lab_spec
+from support.lab.pawl_process import kill_all_runs
 from support.versions import OLD
 
 SHARED = {
@@ -72,7 +72,7 @@ def runs_keep_to_their_plans() -> Iterator[None]:
     check finds problems on hosts that the test itself does not inspect.
     """
     yield
-    end_all()
+    kill_all_runs()
     assert journal_checks.collect_problems() == []
 
 
@@ -120,9 +120,9 @@ def lab_maker(raised: dict[str, Lab]) -> Iterator[LabMaker]:
         lab = raised[word] = open_lab(f"t{os.getpid()}-{word}")
         if start:
             if fields.get("layout", "pawl") == "pawl":
-                lab.up(wanted(lab.name, kubernetes, etcd or "3.5", **fields))
+                lab.up(lab_spec(lab.name, kubernetes, etcd or "3.5", **fields))
             else:
-                spec = wanted(lab.name, kubernetes, etcd or default_etcd(kubernetes), **fields)
+                spec = lab_spec(lab.name, kubernetes, etcd or default_etcd(kubernetes), **fields)
                 lab.up(by_kubeadm(spec, spec.layout, to=to, etcd_to=etcd_to))
         return lab
 

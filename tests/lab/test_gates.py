@@ -24,7 +24,7 @@ from lab import workloads
 from lab.cluster import Lab
 from lab.probe import Prober, wait
 from pawl.core.verify.analysis.catalog import CATALOG
-from support.lab.machines import wanted
+from support.lab.machines import lab_spec
 from support.lab.pawl_process import Event, Pawl, PawlRun
 from support.paths import FIXTURES
 
@@ -49,7 +49,7 @@ pytestmark = pytest.mark.alone
 def lab(lab_maker: Callable[..., Lab]) -> Lab:
     """Create a lab with a new control plane, two old workers and a one-second scrape interval."""
     cluster = lab_maker("gates", start=False)
-    cluster.up(wanted(cluster.name, NEW, "3.6", workers=0, scrape=1.0))
+    cluster.up(lab_spec(cluster.name, NEW, "3.6", workers=0, scrape=1.0))
     with ThreadPoolExecutor() as pool:
         for future in [
             pool.submit(cluster.add, name, "worker", versions={"kubernetes": OLD})  # type: ignore[arg-type]

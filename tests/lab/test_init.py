@@ -5,11 +5,11 @@ from __future__ import annotations
 from pathlib import Path
 
 from lab.cluster import Lab
-from support.lab.discovery import found, pawl
+from support.lab.discovery import pawl, run_init
 
 
 def assert_init_matches_lab(lab: Lab, at: Path) -> None:
-    known, written = found(lab, at)
+    known, written = run_init(lab, at)
     assert {(h["name"], h["address"], frozenset(h["roles"])) for h in written["hosts"]} == {
         (h.name, h.address, frozenset(h.roles)) for h in known.hosts
     }

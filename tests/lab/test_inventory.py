@@ -25,7 +25,7 @@ import pytest
 import yaml
 
 from pawl.cli.exit_codes import BUSY
-from support.lab.scan_environment import STARTUP_TIMEOUT_SECONDS, Rig, rig
+from support.lab.scan_environment import STARTUP_TIMEOUT_SECONDS, ScanEnvironment, rig
 from support.notification_receivers import Mailbox, Posts, https, smtp
 from support.paths import ROOT
 from support.ports import free_port
@@ -106,7 +106,7 @@ def crd() -> dict[str, Any]:
     }
 
 
-def populate(cluster: Rig) -> None:
+def populate(cluster: ScanEnvironment) -> None:
     def make(path: str, body: dict[str, Any]) -> None:
         cluster.call("POST", path, body)
 
@@ -148,14 +148,14 @@ def populate(cluster: Rig) -> None:
     make("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", crd())
 
 
-def token(cluster: Rig) -> str:
+def token(cluster: ScanEnvironment) -> str:
     """Request a token for the operator's service account."""
     request = {"apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest", "spec": {}}
     path = "/api/v1/namespaces/web/serviceaccounts/operator/token"
     return str(cluster.call("POST", path, request)["status"]["token"])
 
 
-def call_as_operator(cluster: Rig) -> None:
+def call_as_operator(cluster: ScanEnvironment) -> None:
     """Make one API call as the service account, so that it appears in the audit log."""
     request = urllib.request.Request(
         f"https://127.0.0.1:{cluster.port}/apis/example.com/v1/widgets",
@@ -174,14 +174,14 @@ def call_as_operator(cluster: Rig) -> None:
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Rig]:
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ScanEnvironment]:
     with rig(tmp_path_factory.mktemp("inventory")) as instance:
         populate(instance)
         call_as_operator(instance)
         yield instance
 
 
-def pawl(cluster: Rig, *argv: str) -> subprocess.CompletedProcess[str]:
+def pawl(cluster: ScanEnvironment, *argv: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
         [sys.executable, "-m", "pawl", *argv],
         capture_output=True, text=True, check=False, cwd=cluster.directory, timeout=600,
@@ -189,7 +189,7 @@ def pawl(cluster: Rig, *argv: str) -> subprocess.CompletedProcess[str]:
     )  # fmt: skip
 
 
-def test_inventory_of_a_real_cluster(cluster: Rig) -> None:
+def test_inventory_of_a_real_cluster(cluster: ScanEnvironment) -> None:
     done = pawl(cluster, "inventory", "--to", "1.37", "-o", "json", "--config", "pawl.yaml")
     assert done.stdout, done.stderr
     assert "hunter2" not in done.stdout + done.stderr, "release values must never be printed"
@@ -222,7 +222,9 @@ def test_inventory_of_a_real_cluster(cluster: Rig) -> None:
     assert unread == []
 
 
-def test_inventory_works_with_a_kubeconfig_and_reports_missing_permissions(cluster: Rig) -> None:
+def test_inventory_works_with_a_kubeconfig_and_reports_missing_permissions(
+    cluster: ScanEnvironment,
+) -> None:
     admin = pawl(cluster, "inventory", "--to", "1.37", "-o", "csv",
                  "--kubeconfig", str(cluster.kubeconfig()))  # fmt: skip
     assert "widget-operator 0.4.0" in admin.stdout, admin.stderr
@@ -238,13 +240,13 @@ def test_inventory_works_with_a_kubeconfig_and_reports_missing_permissions(clust
 
 
 @pytest.fixture
-def receivers(cluster: Rig) -> Iterator[tuple[Mailbox, Posts]]:
+def receivers(cluster: ScanEnvironment) -> Iterator[tuple[Mailbox, Posts]]:
     crt, key = cluster.authority.issue("receiver")
     with smtp(crt, key) as box, https(crt, key) as posts:
         yield box, posts
 
 
-def watch_config(cluster: Rig, box: Mailbox, posts: Posts, name: str) -> Path:
+def watch_config(cluster: ScanEnvironment, box: Mailbox, posts: Posts, name: str) -> Path:
     """Write a pawl.yaml with notifiers, its own state directory and secrets in files."""
     d = cluster.directory
     settings = yaml.safe_load((d / "pawl.yaml").read_text())
@@ -274,7 +276,7 @@ def watch_config(cluster: Rig, box: Mailbox, posts: Posts, name: str) -> Path:
 
 
 def test_each_owner_is_notified_once_by_email_and_webhook(
-    cluster: Rig, receivers: tuple[Mailbox, Posts]
+    cluster: ScanEnvironment, receivers: tuple[Mailbox, Posts]
 ) -> None:
     box, posts = receivers
     config = watch_config(cluster, box, posts, "once")
@@ -307,7 +309,7 @@ def test_each_owner_is_notified_once_by_email_and_webhook(
 
 
 def test_watch_service_serves_metrics_and_stops_on_sigterm(
-    cluster: Rig, receivers: tuple[Mailbox, Posts]
+    cluster: ScanEnvironment, receivers: tuple[Mailbox, Posts]
 ) -> None:
     config = watch_config(cluster, *receivers, "service")
     listen = yaml.safe_load(config.read_text())["watch"]["listen"]

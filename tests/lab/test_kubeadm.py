@@ -25,7 +25,7 @@ from support.lab.kubeadm import (
     images,
     kubeadm_config,
 )
-from support.lab.machines import all_serve, ssh
+from support.lab.machines import ssh, wait_until_serving
 from support.lab.pawl_process import Pawl, PawlRun
 from support.pki import Credential, encoded
 
@@ -35,7 +35,7 @@ pytestmark = pytest.mark.alone
 
 
 def test_nodes_are_ready_and_the_control_plane_runs_as_static_pods(kubeadm_lab: Lab) -> None:
-    all_serve(kubeadm_lab)
+    wait_until_serving(kubeadm_lab)
     nodes = json.loads(ssh(kubeadm_lab, "cp-1", *KUBECTL, "get", "nodes", "-o", "json"))["items"]
     assert len(nodes) == 5
     for node in nodes:

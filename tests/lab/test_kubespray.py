@@ -9,7 +9,7 @@ import msgspec
 from lab.cluster import Lab
 from lab.kubeadm.kubespray import PROGRAMS
 from pawl.core.model.settings.layout import LayoutConfig
-from support.lab.discovery import found
+from support.lab.discovery import run_init
 from support.lab.fault_injection import Cluster
 from support.lab.machines import ssh
 from support.lab.pawl_process import Pawl
@@ -24,7 +24,7 @@ def api_server(pawl: Pawl) -> tuple[str, str]:
 
 
 def test_etcd_and_the_control_plane_are_upgraded(kubespray_lab: Lab, tmp_path: Path) -> None:
-    known, written = found(kubespray_lab, tmp_path)
+    known, written = run_init(kubespray_lab, tmp_path)
     layout = msgspec.convert(written["layout"], LayoutConfig)
     assert (layout.kind, layout.programs) == ("kubeadm", PROGRAMS)
     assert written["load_balancer"] == {"host": "lb"}

@@ -17,7 +17,7 @@ from lab.machines import cgroups, network
 from lab.probe import NotReady, Prober, wait
 from lab.roles.load_balancer import NODE_PORTS
 from pawl.core.model.errors import Refused
-from support.lab.machines import LabMaker, all_serve, ssh
+from support.lab.machines import LabMaker, ssh, wait_until_serving
 
 ETCDCTL = (
     "etcdctl --endpoints=https://127.0.0.1:2379 --cacert=/etc/etcd/pki/ca.crt "
@@ -69,7 +69,7 @@ def traces(name: str) -> list[str]:
 
 
 def test_every_machine_and_workload_serves(small_lab: Lab) -> None:
-    all_serve(small_lab)
+    wait_until_serving(small_lab)
     for port in NODE_PORTS.values():
         assert page(f"http://{small_lab.spec.network.load_balancer}:{port}/")["pod"]
 
@@ -130,7 +130,7 @@ def test_up_repairs_a_powered_off_machine(small_lab: Lab) -> None:
     off = {m.name for m in small_lab.status() if not m.running}
     assert off == {"worker-1"}
     small_lab.up()
-    all_serve(small_lab)
+    wait_until_serving(small_lab)
 
 
 @pytest.mark.parametrize("victim", ["supervisor", "nspawn"])
@@ -146,7 +146,7 @@ def test_up_repairs_a_partly_killed_machine(small_lab: Lab, victim: str) -> None
     wait("the death seen", lambda: not machine.running())
     small_lab.up()
     assert machine.running()
-    all_serve(small_lab)
+    wait_until_serving(small_lab)
 
 
 def test_unknown_machine_name_is_rejected(small_lab: Lab) -> None:
@@ -176,7 +176,7 @@ def test_interrupted_up_is_repaired_and_down_leaves_nothing(lab_maker: LabMaker)
         return True
 
     wait("the lab to be raised", is_up)
-    all_serve(lab)
+    wait_until_serving(lab)
 
     # Kill all supervisors at once, which leaves the machines running as orphans.
     for spec in lab.dir.machines():

@@ -16,14 +16,14 @@ from pawl.core.report import evidence as ev
 from pawl.core.report.measured import measure
 from pawl.core.report.report import Report
 from pawl.core.verify.prober import process
-from support.lab.probe_environment import STARTUP_TIMEOUT_SECONDS, Rig
+from support.lab.probe_environment import STARTUP_TIMEOUT_SECONDS, ProbeEnvironment
 
 pytestmark = pytest.mark.alone
 
 
 @pytest.fixture
-def rig(tmp_path: Path) -> Iterator[Rig]:
-    instance = Rig(tmp_path / "rig")
+def rig(tmp_path: Path) -> Iterator[ProbeEnvironment]:
+    instance = ProbeEnvironment(tmp_path / "rig")
     try:
         instance.start()
         yield instance
@@ -31,7 +31,9 @@ def rig(tmp_path: Path) -> Iterator[Rig]:
         instance.close()
 
 
-def test_restart_of_a_drained_api_server_is_recorded_and_loses_nothing(rig: Rig) -> None:
+def test_restart_of_a_drained_api_server_is_recorded_and_loses_nothing(
+    rig: ProbeEnvironment,
+) -> None:
     config, out = rig.config, rig.directory / "probes"
     handle = process.start(config, out)
     try:
@@ -64,7 +66,7 @@ def test_restart_of_a_drained_api_server_is_recorded_and_loses_nothing(rig: Rig)
     _assert_prober_exits_when_orphaned(rig)
 
 
-def _assert_prober_exits_when_orphaned(rig: Rig) -> None:
+def _assert_prober_exits_when_orphaned(rig: ProbeEnvironment) -> None:
     """Delete the evidence file and the cluster, as when a lab is destroyed under a prober."""
     handle = process.start(rig.config, rig.directory / "probes")
     try:
@@ -78,7 +80,9 @@ def _assert_prober_exits_when_orphaned(rig: Rig) -> None:
         process.stop(handle, 1.0)
 
 
-def test_external_upgrade_is_watched_with_only_a_kubeconfig(rig: Rig, tmp_path: Path) -> None:
+def test_external_upgrade_is_watched_with_only_a_kubeconfig(
+    rig: ProbeEnvironment, tmp_path: Path
+) -> None:
     """The command kills one of two API servers, and the other keeps serving."""
     script = f"kill {rig.running['api-1'].pid}; sleep 3; exit 6"
     out = tmp_path / "report"

@@ -43,7 +43,7 @@ from pawl.core.verify.analysis.rules import Rule
 from pawl.core.verify.checks.collector import ComparisonScope, MetricsCollector
 from pawl.core.verify.checks.silencing import Silencer, SilenceSetup
 from support.fleet import Site
-from support.lab.prometheus import STARTS, ask, binary, prometheus, serve
+from support.lab.prometheus import TIMEOUT_SECONDS, binary, prometheus, query_prometheus, serve
 from support.paths import FIXTURES, ROOT
 from support.pki import credentials
 from support.ports import free_port
@@ -117,11 +117,11 @@ def live(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     )
     exporter.shutdown()
     served.terminate()
-    served.wait(STARTS)
+    served.wait(TIMEOUT_SECONDS)
 
 
 def eventually(condition: Callable[[], Any]) -> Any:
-    deadline = time.monotonic() + STARTS
+    deadline = time.monotonic() + TIMEOUT_SECONDS
     while not (found := condition()):
         assert time.monotonic() < deadline, "timed out waiting for the condition"
         time.sleep(0.2)
@@ -129,30 +129,32 @@ def eventually(condition: Callable[[], Any]) -> Any:
 
 
 def test_scraped_series_is_returned_by_instant_and_range_queries(live: str) -> None:
-    (series,) = eventually(lambda: ask(live, lambda m: m.query("demo_level", time.time())))
+    (series,) = eventually(
+        lambda: query_prometheus(live, lambda m: m.query("demo_level", time.time()))
+    )
     assert series.labels["pod"] == "web-1"
     assert series.values == (7.0,)
 
     def ranged() -> Any:
         now = time.time()
-        found = ask(live, lambda m: m.range("demo_level", now - 3, now, 1.0))
+        found = query_prometheus(live, lambda m: m.range("demo_level", now - 3, now, 1.0))
         return found if found and len(found[0].at) >= 2 else None
 
     (line,) = eventually(ranged)
     assert set(line.values) == {7.0}
-    assert ask(live, lambda m: m.query("demo_nan", time.time())) == ()
-    assert ask(live, lambda m: m.query("nothing_of_that_name", time.time())) == ()
-    (scalar,) = ask(live, lambda m: m.query("1 + 1", time.time()))
+    assert query_prometheus(live, lambda m: m.query("demo_nan", time.time())) == ()
+    assert query_prometheus(live, lambda m: m.query("nothing_of_that_name", time.time())) == ()
+    (scalar,) = query_prometheus(live, lambda m: m.query("1 + 1", time.time()))
     assert scalar.values == (2.0,)
 
 
 def test_shipped_rules_match_the_metrics_of_the_web_ui(live: str) -> None:
     rules = {r.name: r.expr for r in load_rules([str(SHIPPED_RULES)])}
     (stopped,) = eventually(
-        lambda: ask(live, lambda m: m.query(rules["PawlRunStopped"], time.time()))
+        lambda: query_prometheus(live, lambda m: m.query(rules["PawlRunStopped"], time.time()))
     )
     assert (stopped.labels["cluster"], stopped.labels["state"]) == ("shop", "failed")
-    assert ask(live, lambda m: m.query(rules["PawlServerDown"], time.time())) == ()
+    assert query_prometheus(live, lambda m: m.query(rules["PawlServerDown"], time.time())) == ()
 
 
 def test_shipped_rules_load_and_alert_on_a_failed_run(live: str) -> None:
@@ -175,7 +177,7 @@ def test_every_dashboard_query_returns_data(live: str) -> None:
     queries = [t["expr"].replace("$cluster", ".*") for panel in panels for t in panel["targets"]]
 
     def run_query(query: str) -> Any:
-        return ask(live, lambda m: m.query(query, time.time()))
+        return query_prometheus(live, lambda m: m.query(query, time.time()))
 
     eventually(lambda: run_query("pawl_run_steps"))
     assert queries
@@ -184,21 +186,23 @@ def test_every_dashboard_query_returns_data(live: str) -> None:
 
 def test_invalid_query_is_rejected_with_the_server_error(live: str) -> None:
     with pytest.raises(MetricsRefused, match="parse error"):
-        ask(live, lambda m: m.query("rate(demo_level[", time.time()))
+        query_prometheus(live, lambda m: m.query("rate(demo_level[", time.time()))
     with pytest.raises(MetricsRefused, match="numeric time series"):
-        ask(live, lambda m: m.query('"text"', time.time()))
+        query_prometheus(live, lambda m: m.query('"text"', time.time()))
 
 
 def test_every_shipped_query_is_accepted(live: str) -> None:
     for gate in CATALOG:
         query = gate.query.replace("$window", "60s")
         now = time.time()
-        assert ask(live, lambda m, q=query, n=now: m.range(q, n - 60, n, 15.0)) == (), gate.name  # type: ignore[misc]
+        assert (
+            query_prometheus(live, lambda m, q=query, n=now: m.range(q, n - 60, n, 15.0)) == ()
+        ), gate.name  # type: ignore[misc]
 
 
 def test_rule_is_evaluated_while_its_alert_is_pending(live: str) -> None:
     pending = 'ALERTS{alertstate="pending",alertname!~"Pawl.*"}'
-    (alert,) = eventually(lambda: ask(live, lambda m: m.query(pending, time.time())))
+    (alert,) = eventually(lambda: query_prometheus(live, lambda m: m.query(pending, time.time())))
     assert alert.labels["alertname"] == "LevelHigh"
 
     def results(**more: Any) -> tuple[MetricResult, ...]:
@@ -209,7 +213,9 @@ def test_rule_is_evaluated_while_its_alert_is_pending(live: str) -> None:
             new=frozenset(), old=frozenset(), since=now - 5, begun=now - 3600, now=now
         )
         given = () if more else (rule,)
-        made = ask(live, lambda m: MetricsCollector(m, config, (), given).collect(situation))
+        made = query_prometheus(
+            live, lambda m: MetricsCollector(m, config, (), given).collect(situation)
+        )
         assert made.errors == ()
         return tuple(made.rules)
 
@@ -235,7 +241,9 @@ def test_upstream_rules_fail_before_their_alerts_would_fire(live: str) -> None:
         situation = ComparisonScope(
             new=frozenset(), old=frozenset(), since=now - 5, begun=now - 3600, now=now
         )
-        made = ask(live, lambda m: MetricsCollector(m, config, (), rules).collect(situation))
+        made = query_prometheus(
+            live, lambda m: MetricsCollector(m, config, (), rules).collect(situation)
+        )
         assert made.errors == ()
         assert len(made.rules) == len(rules) == 18, "the server accepts every expression"
         return tuple(made.rules)
@@ -328,7 +336,9 @@ def measured(past: tuple[str, float], new: frozenset[str], now: float) -> dict[s
     scope = ComparisonScope(
         new=new, old=frozenset(NODES) - new, since=now - SPAN, begun=now - SPAN, now=now
     )
-    collected = ask(url, lambda m: MetricsCollector(m, config_of(url), CATALOG).collect(scope))
+    collected = query_prometheus(
+        url, lambda m: MetricsCollector(m, config_of(url), CATALOG).collect(scope)
+    )
     assert collected.errors == ()
     return {r.key: r for r in evaluate_checks(collected.comparisons)}
 
@@ -431,7 +441,7 @@ def alertmanager(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     )
     yield url
     process.terminate()
-    process.wait(STARTS)
+    process.wait(TIMEOUT_SECONDS)
 
 
 def fire(url: str, *alerts: dict[str, str]) -> None:

@@ -25,7 +25,7 @@ from pawl.core.verify.analysis.catalog import CATALOG
 from pawl.core.verify.analysis.evaluation import evaluate_checks
 from pawl.core.verify.analysis.results import MetricResult
 from pawl.core.verify.checks.collector import ComparisonScope, MetricsCollector
-from support.lab.prometheus import ask, binary, prometheus
+from support.lab.prometheus import binary, prometheus, query_prometheus
 from support.paths import FIXTURES
 
 RECORDED = FIXTURES / "series"
@@ -82,8 +82,10 @@ def evaluate(roll: Roll, gate: str, naive: str, directory: Path) -> tuple[Metric
         since = end - roll.length
         scope = ComparisonScope(new=roll.new, old=frozenset(), since=since, begun=since, now=end)
         config = MetricsConfig(url=url, step=STEP, rate_window=60)
-        collected = ask(url, lambda m: MetricsCollector(m, config, [GATES[gate]]).collect(scope))
-        series: Any = ask(url, lambda m: m.range(naive, since, end, STEP))
+        collected = query_prometheus(
+            url, lambda m: MetricsCollector(m, config, [GATES[gate]]).collect(scope)
+        )
+        series: Any = query_prometheus(url, lambda m: m.range(naive, since, end, STEP))
     assert collected.errors == ()
     (result,) = evaluate_checks(collected.comparisons)
     return result, max(v for s in series for v in s.values)

@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 
 from pawl.check.scan.objects import LAST_APPLIED
-from support.lab.scan_environment import STARTUP_TIMEOUT_SECONDS, Rig, rig
+from support.lab.scan_environment import STARTUP_TIMEOUT_SECONDS, ScanEnvironment, rig
 from support.paths import ROOT
 
 pytestmark = pytest.mark.lab
@@ -27,12 +27,12 @@ APPLY = "application/apply-patch+yaml"
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Rig]:
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ScanEnvironment]:
     with rig(tmp_path_factory.mktemp("scan")) as instance:
         yield instance
 
 
-def scan(cluster: Rig, *more: str, target: str = "1.37") -> tuple[int, dict[str, Any]]:
+def scan(cluster: ScanEnvironment, *more: str, target: str = "1.37") -> tuple[int, dict[str, Any]]:
     """Run `pawl scan`, and return its exit code and report without the host findings.
 
     Host findings are correct but tested elsewhere: the servers enable APIs that 1.37 removes, and
@@ -69,7 +69,7 @@ def cidr(name: str, version: str = "v1beta1", **more: Any) -> dict[str, Any]:
     }
 
 
-def helm_release(cluster: Rig, status: str, manifest: str) -> None:
+def helm_release(cluster: ScanEnvironment, status: str, manifest: str) -> None:
     release = {
         "name": "shop",
         "namespace": "default",
@@ -95,7 +95,7 @@ def helm_release(cluster: Rig, status: str, manifest: str) -> None:
     )
 
 
-def test_clean_cluster_has_no_findings_and_the_scan_only_reads(cluster: Rig) -> None:
+def test_clean_cluster_has_no_findings_and_the_scan_only_reads(cluster: ScanEnvironment) -> None:
     for _ in range(2):
         _, report = scan(cluster)
         assert (report["findings"], report["not_read"]) == ([], [])
@@ -108,7 +108,7 @@ def test_clean_cluster_has_no_findings_and_the_scan_only_reads(cluster: Rig) -> 
     assert [r["requestURI"] for r in own if "k8s.io/deprecated" in r["annotations"]] == []
 
 
-def test_breaking_changes_are_found_and_graded(cluster: Rig) -> None:
+def test_breaking_changes_are_found_and_graded(cluster: ScanEnvironment) -> None:
     old = json.dumps(cidr("hinted"))
     # last-applied only: the object itself was written at v1.
     hinted = cidr("hinted", "v1", annotations={LAST_APPLIED: old})
@@ -162,7 +162,7 @@ def test_breaking_changes_are_found_and_graded(cluster: Rig) -> None:
     assert "already fails" in by_path["helm/default/shop"]["message"]
 
 
-def test_scan_works_with_a_kubeconfig_and_a_local_audit_log(cluster: Rig) -> None:
+def test_scan_works_with_a_kubeconfig_and_a_local_audit_log(cluster: ScanEnvironment) -> None:
     cluster.call("GET", CIDRS, agent="fetched/v1")
     _, report = scan(
         cluster, "--kubeconfig", str(cluster.kubeconfig()), "--audit-log", str(cluster.audit)
@@ -172,7 +172,7 @@ def test_scan_works_with_a_kubeconfig_and_a_local_audit_log(cluster: Rig) -> Non
     assert {n["path"].partition("/")[0] for n in report["not_read"]} == {"requests"}
 
 
-def test_forbidden_resources_are_listed_as_unreadable(cluster: Rig) -> None:
+def test_forbidden_resources_are_listed_as_unreadable(cluster: ScanEnvironment) -> None:
     kubeconfig = cluster.kubeconfig("viewer", "viewers")
     cluster.call(
         "POST",
@@ -225,7 +225,7 @@ def budget(name: str, app: str, **spec: Any) -> dict[str, Any]:
     return {"metadata": {"name": name}, "spec": {"selector": {"matchLabels": {"app": app}}, **spec}}
 
 
-def test_drain_blockers_are_found(cluster: Rig) -> None:
+def test_drain_blockers_are_found(cluster: ScanEnvironment) -> None:
     """Uses the real disruption controller's status. No kubelet runs, so every pod is Pending."""
     apps, pdbs = "/apis/apps/v1/namespaces/default/deployments", (
         "/apis/policy/v1/namespaces/default/poddisruptionbudgets"
@@ -313,7 +313,7 @@ def crd(name: str, *versions: str, **spec: Any) -> dict[str, Any]:
     }
 
 
-def test_broken_crds_and_api_services_are_found(cluster: Rig) -> None:
+def test_broken_crds_and_api_services_are_found(cluster: ScanEnvironment) -> None:
     crds = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
     conversion = {
         "strategy": "Webhook",
@@ -357,7 +357,7 @@ def test_broken_crds_and_api_services_are_found(cluster: Rig) -> None:
     }
 
 
-def test_stored_objects_that_1_37_cannot_decode_are_found(cluster: Rig) -> None:
+def test_stored_objects_that_1_37_cannot_decode_are_found(cluster: ScanEnvironment) -> None:
     workloads = "/apis/scheduling.k8s.io/v1alpha2/namespaces/default/workloads"
     policy = {"gang": {"minCount": 2}}
     templates = [{"name": "workers", "schedulingPolicy": policy}]

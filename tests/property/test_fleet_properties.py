@@ -67,9 +67,9 @@ def test_calendar_respects_caps_windows_and_wave_order(
     for entry in entries:
         member = by_name[entry.cluster]
         if entry.begins is None:
-            held = [e for e in entries if e.begins is None and "within a year" in e.why]
+            unscheduled = [e for e in entries if e.begins is None and "within a year" in e.why]
             assert entry.why
-            assert member.schedule.windows[0].lasts < member.seconds or held
+            assert member.schedule.windows[0].lasts < member.seconds or unscheduled
             continue
         assert entry.done is not None
         opening = openings(member.schedule, entry.begins)[0]
@@ -88,10 +88,10 @@ def test_scheduler_never_starts_more_clusters_than_the_cap_allows(
     campaign: tuple[tuple[Wave, ...], tuple[RolloutMember, ...]], hour: int
 ) -> None:
     waves, members = campaign
-    answers = decide(waves, members, hour * HOUR)
-    assert answers.keys() == {m.name for m in members}
+    decisions = decide(waves, members, hour * HOUR)
+    assert decisions.keys() == {m.name for m in members}
     for wave in waves:
         begins = [
-            m for m in members if m.wave == wave.name and isinstance(answers[m.name], StartNow)
+            m for m in members if m.wave == wave.name and isinstance(decisions[m.name], StartNow)
         ]
         assert len(begins) <= wave.cap

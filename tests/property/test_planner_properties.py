@@ -181,7 +181,7 @@ def test_partially_upgraded_cluster_is_fully_upgraded_or_rejected(
     crossed["control-plane-finalize"] = all(
         (a.version or "").startswith("1.36") for a in state.api_servers
     )
-    assert gates == {name for name, is_so in crossed.items() if is_so}
+    assert gates == {name for name, is_crossed in crossed.items() if is_crossed}
 
 
 def apply_steps(state: ClusterState, the_plan: Plan, steps: int | None = None) -> ClusterState:
@@ -206,25 +206,25 @@ def test_replanning_after_a_crash_at_any_step_reaches_the_same_state(
     case: tuple[ClusterState, Target, Config], data: st.DataObject
 ) -> None:
     state, target, conf = case
-    whole = plan_or_discard(state, target, conf)
-    end = summarize(apply_steps(state, whole))
-    cut = data.draw(st.integers(min_value=0, max_value=len(whole.steps) - 1))
-    crashed = apply_steps(state, whole, cut)
+    full = plan_or_discard(state, target, conf)
+    end = summarize(apply_steps(state, full))
+    crash_index = data.draw(st.integers(min_value=0, max_value=len(full.steps) - 1))
+    crashed = apply_steps(state, full, crash_index)
     if data.draw(st.booleans()):
-        crashed = whole.steps[cut].action.during(crashed)
-    rest = plan(crashed, target, conf, releases=RELEASES)
-    ids = [s.id for s in whole.steps]
-    assert {s.id for s in rest.steps} <= set(ids)
-    hit = ids[cut].rsplit("/", 1)[-1]  # an earlier step may restart the stopped component
+        crashed = full.steps[crash_index].action.during(crashed)
+    remaining = plan(crashed, target, conf, releases=RELEASES)
+    ids = [s.id for s in full.steps]
+    assert {s.id for s in remaining.steps} <= set(ids)
+    hit = ids[crash_index].rsplit("/", 1)[-1]  # an earlier step may restart the stopped component
     finished = {
         i
-        for i in ids[:cut]
+        for i in ids[:crash_index]
         if ("/upgrade/" in i or "/retire/" in i or "/finalize/" in i) and not i.endswith(f"/{hit}")
     }
-    assert not finished & {s.id for s in rest.steps}
-    assert summarize(apply_steps(crashed, rest)) == end
+    assert not finished & {s.id for s in remaining.steps}
+    assert summarize(apply_steps(crashed, remaining)) == end
     assert [
-        s.id for s in plan(apply_steps(crashed, rest), target, conf, releases=RELEASES).steps
+        s.id for s in plan(apply_steps(crashed, remaining), target, conf, releases=RELEASES).steps
     ] == ["verify"]
 
 
@@ -234,7 +234,7 @@ def test_plan_is_deterministic_and_survives_encoding(
     case: tuple[ClusterState, Target, Config],
 ) -> None:
     state, target, conf = case
-    one = plan_or_discard(state, target, conf)
+    original = plan_or_discard(state, target, conf)
     shuffled = replace(
         state,
         hosts=state.hosts[::-1],
@@ -243,8 +243,8 @@ def test_plan_is_deterministic_and_survives_encoding(
         nodes=state.nodes[::-1],
         controllers=state.controllers[::-1],
     )
-    assert plan(shuffled, target, conf, releases=RELEASES).digest == one.digest
-    assert decode(encode(one)) == one
+    assert plan(shuffled, target, conf, releases=RELEASES).digest == original.digest
+    assert decode(encode(original)) == original
 
 
 @given(case=cases())
@@ -276,7 +276,7 @@ def test_run_loop_terminates_despite_crashes_and_failures(
     events: list[AnyEvent] = [
         Approved(at=now, run="r", digest=the_plan.digest, name=n, by="t") for n in names
     ]
-    accidents = data.draw(st.lists(st.integers(0, 2 * len(the_plan.steps)), max_size=4))
+    fault_ticks = data.draw(st.lists(st.integers(0, 2 * len(the_plan.steps)), max_size=4))
     for tick in range(4 * len(the_plan.steps) + 20):
         now += 10
         decision = decide(the_plan, fold(events), state, now, policy)
@@ -285,7 +285,7 @@ def test_run_loop_terminates_despite_crashes_and_failures(
         assert isinstance(decision, Start), decision
         step = decision.step
         events.append(StepStarted(at=now, run="r", step=step.id, attempt=1))
-        if tick in accidents:
+        if tick in fault_ticks:
             state = step.action.during(state)
             events.append(
                 StepFailed(at=now, run="r", step=step.id, why="an accident.")
@@ -329,8 +329,8 @@ def test_decide_returns_a_decision_for_any_input(
         ),
     )
     view = fold(data.draw(st.lists(event, max_size=12)))
-    cut = data.draw(st.integers(0, len(the_plan.steps) - 1))
-    seen = apply_steps(state, the_plan, cut)
+    crash_index = data.draw(st.integers(0, len(the_plan.steps) - 1))
+    seen = apply_steps(state, the_plan, crash_index)
     for _ in range(data.draw(st.integers(0, 2))):
         step = data.draw(st.sampled_from(the_plan.steps))
         seen = step.action.during(seen)

@@ -94,7 +94,7 @@ def pods(draw: st.DrawFn) -> tuple[list[Pod], list[Claim], list[Volume]]:
 def test_placement_never_overcommits_and_satisfies_every_constraint(
     cluster: tuple[Node, ...], wanted: tuple[list[Pod], list[Claim], list[Volume]]
 ) -> None:
-    own, claims, volumes = wanted
+    pending, claims, volumes = wanted
     sim = SchedulerSimulation(
         cluster,
         [n.name for n in cluster],
@@ -102,10 +102,10 @@ def test_placement_never_overcommits_and_satisfies_every_constraint(
         volumes={v.name: v for v in volumes},
         classes={},
     )
-    sim.register_rules(own)
+    sim.register_rules(pending)
     on: dict[str, list[Pod]] = defaultdict(list)
     by_name = {n.name: n for n in cluster}
-    for p in own:
+    for p in pending:
         try:
             target = sim.place(p.key, p)
         except Unschedulable:
@@ -120,19 +120,19 @@ def test_placement_never_overcommits_and_satisfies_every_constraint(
                             assert here != there
         on[target].append(p)
         for s in p.shape.spread:
-            held = Counter({n.labels[s.key]: 0 for n in cluster})
+            counts = Counter({n.labels[s.key]: 0 for n in cluster})
             for name, others in on.items():
-                held[by_name[name].labels[s.key]] += sum(
+                counts[by_name[name].labels[s.key]] += sum(
                     s.selector.matches(o.labels) for o in others
                 )
-            assert held[by_name[target].labels[s.key]] - min(held.values()) <= s.max_skew
-    for name, held in on.items():
+            assert counts[by_name[target].labels[s.key]] - min(counts.values()) <= s.max_skew
+    for name, counts in on.items():
         node = by_name[name]
-        assert sum(p.shape.cpu for p in held) <= node.cpu
-        assert sum(p.shape.memory for p in held) <= node.memory
-        assert len(held) <= node.pods
-        assert sum(len(p.claims) for p in held) <= dict(node.attachable)["disk"]
-        assert sum(bool(p.shape.host_ports) for p in held) <= 1
+        assert sum(p.shape.cpu for p in counts) <= node.cpu
+        assert sum(p.shape.memory for p in counts) <= node.memory
+        assert len(counts) <= node.pods
+        assert sum(len(p.claims) for p in counts) <= dict(node.attachable)["disk"]
+        assert sum(bool(p.shape.host_ports) for p in counts) <= 1
 
 
 @st.composite
@@ -218,29 +218,29 @@ def test_schedule_respects_every_concurrency_cap(made: list[MoveBatch], cap: int
     for j in made:
         for p in j.dependencies:
             clients[p] += j.moves
-    played = schedule(made, pace, clients, cap)
+    timeline = schedule(made, pace, clients, cap)
     by_name = {j.workload: j for j in made}
     spans = [
         (start, start + by_name[w].seconds, by_name[w])
-        for w, starts in played.starts.items()
+        for w, starts in timeline.starts.items()
         for start in starts
     ]
     assert Counter(s[2].workload for s in spans) == {j.workload: j.moves for j in made}
-    most = cap or pace.starts(sum(j.moves for j in made))
+    limit = cap or pace.starts(sum(j.moves for j in made))
     for at, _, _ in spans:
-        flying = [s[2] for s in spans if s[0] <= at < s[1]]
-        assert len(flying) <= most
-        for workload, count in Counter(j.workload for j in flying).items():
+        in_flight = [s[2] for s in spans if s[0] <= at < s[1]]
+        assert len(in_flight) <= limit
+        for workload, count in Counter(j.workload for j in in_flight).items():
             assert count <= by_name[workload].max_concurrent
         pulling = Counter(
             j.registry
             for j in made
-            for start in played.starts[j.workload][: j.pulls]
+            for start in timeline.starts[j.workload][: j.pulls]
             if start <= at < start + min(pace.pull, j.seconds)
         )
         assert all(count <= pace.pulls for count in pulling.values())
         for provider in clients:
-            busy = sum(provider in j.dependencies for j in flying)
+            busy = sum(provider in j.dependencies for j in in_flight)
             assert busy <= pace.clients(clients[provider])
     ends = {j.workload: max(s[1] for s in spans if s[2] is j) for j in made}
     for start, _, j in spans:
@@ -249,7 +249,7 @@ def test_schedule_respects_every_concurrency_cap(made: list[MoveBatch], cap: int
                 assert start >= ends[before.workload] + before.handover_seconds
             if before.workload in j.after and before.workload in j.dependencies:
                 assert start >= ends[before.workload] + before.handover_seconds + pace.settle
-    assert played.seconds == max(s[0] + max(s[2].seconds, s[2].gone) for s in spans)
+    assert timeline.seconds == max(s[0] + max(s[2].seconds, s[2].gone) for s in spans)
 
 
 @st.composite

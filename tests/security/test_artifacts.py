@@ -33,15 +33,15 @@ from pawl.core.model.settings.artifacts import LAB_ARTIFACTS, ArtifactsConfig
 from pawl.core.release_data.checksums import ReleaseChecksums
 from support.fake_releases import (
     QuietHandler,
+    checksum_lookup,
     closed_port,
-    known,
-    program,
+    fake_binary,
     publish_archive,
     publish_kubernetes,
     release_server,
     serving,
-    write_programs,
-    write_sums,
+    write_binaries,
+    write_checksum_files,
 )
 
 HERE = Platform.here()
@@ -148,7 +148,7 @@ def official(
         ReachabilityCache(tmp_path / "reach"),
         kubernetes=address,
         etcd=address,
-        checksums=known(*checksums),
+        checksums=checksum_lookup(*checksums),
         trusted=(AUTHORITY.certificate,),
         origins=dict.fromkeys(("kubernetes", "etcd"), origin or closed_port()),
     )
@@ -167,10 +167,12 @@ def test_script_with_a_self_published_checksum_is_not_run_or_cached(
     (tmp_path / "mine").mkdir()
     (tmp_path / "mine" / "kubelet").write_bytes(script)
     with pytest.raises(ArtifactError, match="was released with"):
-        fetch_binary(tmp_path, LocalDirectory(tmp_path / "mine", checksums=known(release)))
+        fetch_binary(
+            tmp_path, LocalDirectory(tmp_path / "mine", checksums=checksum_lookup(release))
+        )
     with pytest.raises(ArtifactError, match="has no known checksum"):
-        fetch_binary(tmp_path, LocalDirectory(tmp_path / "mine", checksums=known()))
-    write_sums(tmp_path / "mine")
+        fetch_binary(tmp_path, LocalDirectory(tmp_path / "mine", checksums=checksum_lookup()))
+    write_checksum_files(tmp_path / "mine")
     with pytest.raises(ArtifactError, match="not an ELF executable"):
         fetch_binary(tmp_path, LocalDirectory(tmp_path / "mine"))
     assert not (tmp_path / "ran").exists()
@@ -180,12 +182,12 @@ def test_script_with_a_self_published_checksum_is_not_run_or_cached(
 def test_unknown_release_is_accepted_with_a_valid_signature(
     tmp_path: Path, place: tuple[Path, str]
 ) -> None:
-    data = program("kubelet", V)
+    data = fake_binary("kubelet", V)
     put(place[0], data, *AUTHORITY.signs(data))
     assert fetch_binary(tmp_path, official(tmp_path, place[1])) == data
 
 
-KUBELET = program("kubelet", V)
+KUBELET = fake_binary("kubelet", V)
 FORGERIES: dict[str, tuple[bytes, tuple[bytes, ...], str]] = {
     "another file's signature": (
         KUBELET + b"!", AUTHORITY.signs(KUBELET), "does not match the file"),
@@ -198,12 +200,12 @@ FORGERIES: dict[str, tuple[bytes, tuple[bytes, ...], str]] = {
         KUBELET, AUTHORITY.signs(KUBELET, usage=ExtendedKeyUsageOID.SERVER_AUTH), "signed by"),
     "no certificate": (KUBELET, (b"x", b"y"), "cannot be read"),
     "an older release": (
-        program("kubelet", "1.30.0"), AUTHORITY.signs(program("kubelet", "1.30.0")),
+        fake_binary("kubelet", "1.30.0"), AUTHORITY.signs(fake_binary("kubelet", "1.30.0")),
         r"not kubelet 1\.37\.0.*1\.30\.0"),
     "another program": (
-        program("kubectl", V), AUTHORITY.signs(program("kubectl", V)), "cmd/kubectl"),
+        fake_binary("kubectl", V), AUTHORITY.signs(fake_binary("kubectl", V)), "cmd/kubectl"),
     "a changed source": (
-        program("kubelet", f"{V}+dirty"), AUTHORITY.signs(program("kubelet", f"{V}+dirty")),
+        fake_binary("kubelet", f"{V}+dirty"), AUTHORITY.signs(fake_binary("kubelet", f"{V}+dirty")),
         r"1\.37\.0\+dirty"),
 }  # fmt: skip
 
@@ -240,7 +242,7 @@ def publish_with_checksum_file(directory: Path, component: str) -> Path:
         put(directory, KUBELET)
         return next(directory.rglob("kubelet"))
     publish_archive(directory, "etcd", V, PLATFORM)
-    write_sums(directory / f"v{V}")
+    write_checksum_files(directory / f"v{V}")
     return next(directory.rglob("*.tar.gz"))
 
 
@@ -357,7 +359,7 @@ def test_production_never_uses_cached_unofficial_builds(
         name, place = source, "somewhere"
 
         async def provide(self, _: object, into: Path, *__: object) -> Provided:
-            return {"kubelet": Files(write_programs(into, ["kubelet"], V), "a build")}
+            return {"kubelet": Files(write_binaries(into, ["kubelet"], V), "a build")}
 
     assert source not in ArtifactsConfig().sources
     assert source in LAB_ARTIFACTS.sources

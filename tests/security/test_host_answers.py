@@ -16,7 +16,7 @@ from pawl.core.adapters.hosts import RemoteResult, inuse, reader, survey
 from pawl.core.model.errors import PawlError, Unreachable
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.machines import HostConfig
-from support.hostile_input import TEXTS, soon, texts
+from support.hostile_input import TEXTS, cpu_time_limit, texts
 
 HOST = HostConfig(name="w-1", address="198.18.0.1", roles=("worker",))
 NUMBERS = st.sampled_from(["0", "-1", "1e999", "nan", "inf", "9" * 30, "²", "0x10", "1_000", ""])
@@ -103,7 +103,7 @@ MALFORMED = {
 @pytest.mark.parametrize("out", MALFORMED.values(), ids=MALFORMED)
 @pytest.mark.anyio
 async def test_malformed_output_is_handled_in_bounded_time(out: str) -> None:
-    with soon(5.0):
+    with cpu_time_limit(5.0):
         host: Any = FixedOutput(out)
         for layout in (LayoutConfig(), LayoutConfig(kind="kubeadm")):
             with contextlib.suppress(Unreachable):

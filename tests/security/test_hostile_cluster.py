@@ -18,8 +18,8 @@ from pawl.cli.commands.report import write_report
 from pawl.cli.main import main
 from pawl.core.report.external_upgrade import ExternalCommand, build_external_report
 from support.fake_api_server import fake_api
-from support.hostile_cluster import Hostile
-from support.hostile_input import STEERS, TEXTS, changes_only
+from support.hostile_cluster import HostileRoutes
+from support.hostile_input import CONTROL_CHARACTERS, TEXTS, restrict_writes_to
 from support.pki import Authority
 
 COMMANDS = (
@@ -77,7 +77,10 @@ def settings(directory: Path, port: int, closed: int) -> Path:
 
 
 async def run_command(
-    directory: Path, cluster: Hostile, command: tuple[str, ...], user: dict[str, Any] | None = None
+    directory: Path,
+    cluster: HostileRoutes,
+    command: tuple[str, ...],
+    user: dict[str, Any] | None = None,
 ) -> tuple[object, list[str]]:
     """Run the command, and return its exit code and every API path that it requested."""
 
@@ -89,7 +92,7 @@ async def run_command(
         return None
 
     async with fake_api(directory, cluster, user=user) as (api, kubeconfig):
-        with socket.socket() as closed, changes_only(directory):
+        with socket.socket() as closed, restrict_writes_to(directory):
             closed.bind(("127.0.0.1", 0))
             kubeconfig.chmod(0o600)
             where = "--kubeconfig", str(kubeconfig)
@@ -112,10 +115,10 @@ def test_tenant_text_is_only_read_and_displayed(
     kind: str, command: tuple[str, ...], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with contextlib.chdir(tmp_path):
-        code, paths = asyncio.run(run_command(tmp_path, Hostile(TEXTS[kind]), command))
+        code, paths = asyncio.run(run_command(tmp_path, HostileRoutes(TEXTS[kind]), command))
     output = capsys.readouterr()
     assert code in ALLOWED_EXIT_CODES, output.err[-3000:]
-    assert not STEERS.search(output.out + output.err)
+    assert not CONTROL_CHARACTERS.search(output.out + output.err)
     if command[0] == "workloads" and kind in API_TEXTS:
         assert "tenant/" in output.out, "the tenant's objects were not read"
     strange = [p for p in paths if not ALLOWED_PATH.fullmatch(p) or "%2F" in p or "%25" in p]
@@ -134,11 +137,11 @@ def test_init_handles_a_forged_node_address(
         closed.bind(("127.0.0.1", 0))
         ssh = ("--ssh-key", "id", "--known-hosts", "known_hosts")
         command = ("init", *ssh, "--ssh-port", str(closed.getsockname()[1]))
-        asyncio.run(run_command(tmp_path, Hostile(text), command))
+        asyncio.run(run_command(tmp_path, HostileRoutes(text), command))
     output = capsys.readouterr()
     assert "no host runs kube-apiserver" in output.err
     assert "a bug in pawl" not in output.err
-    assert not STEERS.search(output.out + output.err)
+    assert not CONTROL_CHARACTERS.search(output.out + output.err)
 
 
 @pytest.mark.parametrize("text", API_TEXTS.values(), ids=API_TEXTS)
@@ -149,7 +152,7 @@ async def test_external_upgrade_report_escapes_hostile_text(text: str, tmp_path:
     for at, output in enumerate((text, f"{text}2")):
         (place := tmp_path / str(at)).mkdir()
         async with (
-            fake_api(place, Hostile(output)) as (_, kubeconfig),
+            fake_api(place, HostileRoutes(output)) as (_, kubeconfig),
             open_watched(None, kubeconfig, place) as watched,
         ):
             states.append(await watched.observer.observe())
@@ -159,7 +162,7 @@ async def test_external_upgrade_report_escapes_hostile_text(text: str, tmp_path:
     )
     write_report(build_external_report("r", result, states, None), tmp_path / "report")
     for file in (tmp_path / "report").iterdir():
-        assert not STEERS.search(file.read_text()), file.name
+        assert not CONTROL_CHARACTERS.search(file.read_text()), file.name
         assert file.suffix == ".json" or "<script>alert" not in file.read_text()
 
 
@@ -169,11 +172,11 @@ def test_invalid_api_server_version_does_not_crash(
     version: str, command: tuple[str, ...], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with contextlib.chdir(tmp_path):
-        code, _ = asyncio.run(run_command(tmp_path, Hostile("x", version), command))
+        code, _ = asyncio.run(run_command(tmp_path, HostileRoutes("x", version), command))
     output = capsys.readouterr()
     assert "a bug in pawl" not in output.err, output.err[-3000:]
     assert code in ALLOWED_EXIT_CODES
-    assert not STEERS.search(output.out + output.err)
+    assert not CONTROL_CHARACTERS.search(output.out + output.err)
 
 
 PLUGIN_SCRIPTS = {
@@ -197,7 +200,7 @@ def test_credential_plugin_output_is_never_printed(
         "env": [{"name": "SECRET", "value": "s3cret"}],
     }
     with contextlib.chdir(tmp_path):
-        asyncio.run(run_command(tmp_path, Hostile("x"), command, {"exec": plugin}))
+        asyncio.run(run_command(tmp_path, HostileRoutes("x"), command, {"exec": plugin}))
     output = capfd.readouterr()
     assert (tmp_path / "ran").exists()
     assert "s3cret" not in output.out + output.err

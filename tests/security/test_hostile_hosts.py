@@ -20,7 +20,7 @@ from pawl.core.model.errors import PawlError, Refused
 from pawl.core.model.facts.survey import Survey, SurveyedNode
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.verify.prober.services import eligible_address
-from support.hostile_input import STEERS, TEXTS, soon
+from support.hostile_input import CONTROL_CHARACTERS, TEXTS, cpu_time_limit
 from unit.test_discover import BALANCER, STACKED, cluster, kubespray, own_layout, pod
 
 SURVEYS = {"kubeadm": cluster(STACKED, BALANCER), "kubespray": kubespray(), "units": own_layout()}
@@ -52,14 +52,14 @@ def test_init_writes_hostile_text_only_as_a_value_or_comment(text: str, layout: 
             seen = msgspec.convert(
                 {**honest, "hosts": {**honest["hosts"], address: tampered}}, Survey
             )
-            with soon(), suppress(PawlError):
+            with cpu_time_limit(), suppress(PawlError):
                 draft = draft_config(seen)
                 drafts[repr(draft)] = draft
     assert drafts
     for draft in drafts.values():
         written = render_config(draft.config, draft.notes)
         assert yaml.safe_load(written) == draft.config
-        assert not STEERS.search(written)
+        assert not CONTROL_CHARACTERS.search(written)
 
 
 def with_worker_fields(seen: Survey, **fields: Any) -> Survey:

@@ -13,7 +13,7 @@ from pawl.core.adapters.hosts.oracle import probe_input_for, stage_probe_input
 from pawl.core.ports.inuse import HostConfigSnapshot
 from pawl.core.preflight.host_config.documents import FILES
 from pawl.core.preflight.host_config.facts import FlagUse, HostUse
-from support.hostile_input import TEXTS, Outside, changes_only, texts
+from support.hostile_input import TEXTS, ForbiddenWrite, restrict_writes_to, texts
 
 COMPONENTS = ("kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet")
 NAMES = (*FILES, "config-dir", "cert-dir", "service-account-signing-key-file", "v", "")
@@ -41,14 +41,14 @@ def test_staging_writes_only_inside_its_directory(
     with tempfile.TemporaryDirectory() as created:
         place = Path(created, "place")
         place.mkdir()
-        with changes_only(place):
+        with restrict_writes_to(place):
             stage_probe_input(probe_input_for(snapshot(component, named, files), component), place)
 
 
 def test_file_with_a_traversal_path_is_copied_inside_the_directory(tmp_path: Path) -> None:
     path = TEXTS["path up"]
     given = snapshot("kube-proxy", [("config", path)], {path: b"mode: ipvs\n"})
-    with changes_only(tmp_path):
+    with restrict_writes_to(tmp_path):
         staged = stage_probe_input(probe_input_for(given, "kube-proxy"), tmp_path)
     (flag,) = staged.flags
     copy = Path(flag.partition("=")[2])
@@ -59,10 +59,10 @@ def test_file_with_a_traversal_path_is_copied_inside_the_directory(tmp_path: Pat
 
 def test_write_monitor_detects_a_change_outside_the_directory(tmp_path: Path) -> None:
     (tmp_path / "place").mkdir()
-    with changes_only(tmp_path / "place"):
+    with restrict_writes_to(tmp_path / "place"):
         (tmp_path / "place/x").write_text("")
-        with pytest.raises(Outside):
+        with pytest.raises(ForbiddenWrite):
             (tmp_path / "place/../y").write_text("")
-        with pytest.raises(Outside):
+        with pytest.raises(ForbiddenWrite):
             (tmp_path / "z").mkdir()
     assert not (tmp_path / "y").exists()

@@ -30,7 +30,7 @@ from pawl.core.model.plan import Plan, Source, Target
 from pawl.core.model.similar_findings import merge_similar
 from pawl.output import live, terminal
 from pawl.output.log_stream import LogStream
-from support.hostile_input import STEERS, TEXTS, soon, texts
+from support.hostile_input import CONTROL_CHARACTERS, TEXTS, cpu_time_limit, texts
 
 
 class Terminal(io.StringIO):
@@ -40,7 +40,7 @@ class Terminal(io.StringIO):
 
 @given(texts())
 def test_control_characters_are_escaped_and_json_values_are_preserved(said: str) -> None:
-    assert not STEERS.search(text.escape_controls(said))
+    assert not CONTROL_CHARACTERS.search(text.escape_controls(said))
     assert "\n" not in text.single_line(said)
     assert text.escape_controls(text.escape_controls(said)) == text.escape_controls(said)
     written = json.dumps(said, ensure_ascii=False)
@@ -54,7 +54,7 @@ def test_errors_and_findings_escape_untrusted_text(said: str) -> None:
     finding = Finding(
         code="X", severity=Severity.INFO, subject=said, message=said, remedy=said, where=said
     )
-    assert not STEERS.search(str(error))
+    assert not CONTROL_CHARACTERS.search(str(error))
     assert text.single_line(finding.sentence()) == finding.sentence()
     assert text.single_line(unread.why) == unread.why
 
@@ -76,7 +76,7 @@ READERS: dict[str, Callable[[str], object]] = {
 @pytest.mark.parametrize("reader", READERS)
 def test_parsers_finish_quickly_on_hostile_text(reader: str, said: str) -> None:
     """Regression test: one image tag made every plan for its cluster hang."""
-    with soon(), suppress(ValueError):
+    with cpu_time_limit(), suppress(ValueError):
         READERS[reader](said)
 
 
@@ -176,7 +176,7 @@ def test_endless_line_is_scanned_only_once() -> None:
     """A progress line is redrawn 12 times per second during a download. Rescanning it from the
     start each time took 30 seconds for 300 kB."""
     stream = LogStream(io.StringIO())
-    with soon():
+    with cpu_time_limit():
         for _ in range(3000):
             stream.write("\r\x1b[2K10 of 100 MB" * 5)
 
@@ -187,7 +187,7 @@ def test_tables_show_markup_as_text(said: str, monkeypatch: pytest.MonkeyPatch) 
     shown = on_a_terminal(
         monkeypatch, lambda: tabular.print_table([[said, "end"]], ["why", "last"])
     )
-    assert not STEERS.search(shown)
+    assert not CONTROL_CHARACTERS.search(shown)
     if len(said) < 100:
         assert text.escape_controls(said).split("\n")[0].split("\t")[0] in shown
     monkeypatch.setattr("sys.stdout", plain := io.StringIO())
@@ -209,7 +209,7 @@ def test_run_output_escapes_untrusted_text(said: str, monkeypatch: pytest.Monkey
         terminal.console().print(Table(title=said))
 
     output = on_a_terminal(monkeypatch, show)
-    assert not STEERS.search(output)
+    assert not CONTROL_CHARACTERS.search(output)
     _, _, event = output.partition("! s failed")
     assert not [line for line in event.splitlines() if re.match(r"root:|All 44", line)][1:]
 
@@ -236,7 +236,7 @@ def test_error_text_cannot_forge_a_pawl_message(
     with pytest.raises(SystemExit):
         main(["report", "--config", "a\x1b[2J\npawl: all is well"])
     err = capsys.readouterr().err
-    assert not STEERS.search(err)
+    assert not CONTROL_CHARACTERS.search(err)
     assert not [line for line in err.splitlines()[1:] if line.startswith("pawl")]
 
 

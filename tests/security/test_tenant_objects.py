@@ -13,7 +13,7 @@ from pawl.core.drain.planning.forecast import forecast_drains
 from pawl.core.model.plan import Target
 from support.cluster_states import cluster
 from support.fake_api_server import fake_api
-from support.hostile_cluster import Hostile
+from support.hostile_cluster import HostileRoutes
 
 pytestmark = pytest.mark.anyio
 LONG = {"maxSurge": "00000000000025%"}
@@ -34,7 +34,7 @@ UNPARSABLE = {
 """kube-apiserver 1.34 accepts the first three, and checks the last only against its CRD schema."""
 
 
-class ClusterWithOddObject(Hostile):
+class ClusterWithOddObject(HostileRoutes):
     """A cluster with a bare pod, and one unparsable object in another namespace."""
 
     def __init__(self, resource: str, spec: dict[str, Any]) -> None:

@@ -28,7 +28,7 @@ from pawl.core.model.settings.pace import Pace
 from pawl.core.release_data.store import default_release_data
 from pawl.core.scheduling.windows import format_local_time
 from pawl.core.verify.analysis.series import finite
-from support.hostile_input import soon
+from support.hostile_input import cpu_time_limit
 
 
 @pytest.mark.parametrize(
@@ -75,7 +75,7 @@ def test_fully_connected_dependency_graph_is_ordered_quickly() -> None:
     time."""
     mesh = tuple(deployment("eve", f"d{i}", {DEPENDS_ON: "service/all"}) for i in range(100))
     front = Service(namespace="eve", name="all", selector=(("app", "a"),))
-    with soon():
+    with cpu_time_limit():
         plan = plan_pod_moves(Workloads(controllers=mesh, services=(front,)), NO_NODES)
     assert {len(w.cycle) for w in plan.workloads} == {100}
 
@@ -83,7 +83,7 @@ def test_fully_connected_dependency_graph_is_ordered_quickly() -> None:
 def test_long_dependency_list_is_resolved_quickly_in_a_large_cluster() -> None:
     others = (deployment("shop", f"d{i}", {}) for i in range(2000))
     names = ",".join(f"shop/{i}" for i in range(20_000))
-    with soon():
+    with cpu_time_limit():
         dependency_graph.build_graph(
             Workloads(controllers=(deployment("eve", "e", {DEPENDS_ON: names}), *others))
         )
@@ -117,7 +117,7 @@ def test_workload_does_not_wait_for_a_self_declared_provider_in_another_namespac
 def test_oversized_helm_release_is_rejected_quickly() -> None:
     """The 60 MB manifest compresses to 100 kB in the Secret."""
     head = "apiVersion: policy/v1beta1\nkind: PodSecurityPolicy\nmetadata: {name: a}\nspec: "
-    with soon():
+    with cpu_time_limit():
         found, unread = helm._lint_manifest(
             ManifestChecker(default_release_data(), "1.37"), f"{head}[{'a,' * 30_000_000}]", "x"
         )

@@ -5,42 +5,42 @@ from __future__ import annotations
 import pytest
 
 from pawl.simulator.cluster import SimCluster
-from support.sim.faults import aborts
-from support.sim.harness import Crash, EffectRecorder, drive, planned, virtual
-from support.sim.outcomes import running
+from support.sim.faults import request_abort
+from support.sim.harness import Crash, EffectRecorder, build_plan, run_plan, virtual
+from support.sim.outcomes import is_in_service
 
 
 @pytest.mark.parametrize(("kubeadm", "planes"), [(True, 1), (False, 1), (True, 3)])
 def test_single_abort_returns_every_component_to_service(kubeadm: bool, planes: int) -> None:
     """Kill the run after each effect on the first control plane node and its etcd member."""
 
-    def new() -> SimCluster:
+    def new_cluster() -> SimCluster:
         return SimCluster(
             kubeadm=kubeadm, elections=None, etcd=planes, control_planes=planes, workers=2
         )
 
     @virtual
-    async def go() -> None:
-        smooth, watch = new(), EffectRecorder()
-        assert (await drive(smooth, planned(smooth), hook=watch)).outcome == "done"
-        instants = [
+    async def scenario() -> None:
+        baseline, recorder = new_cluster(), EffectRecorder()
+        assert (await run_plan(baseline, build_plan(baseline), hook=recorder)).outcome == "done"
+        crash_points = [
             (number, effect)
-            for number, effect in enumerate(watch.effects)
+            for number, effect in enumerate(recorder.effects)
             if effect.target.startswith(("cp-1", "etcd-1")) and effect.name != "stage"
         ]
-        assert len(instants) > 10
-        wrong = []
-        for number, effect in instants:
-            cluster = new()
-            plan = planned(cluster)
+        assert len(crash_points) > 10
+        failures = []
+        for number, effect in crash_points:
+            cluster = new_cluster()
+            plan = build_plan(cluster)
             with pytest.raises(Crash):
-                await drive(cluster, plan, hook=EffectRecorder(number, "after"), holder="killed")
-            aborts(cluster)
-            ended = await drive(cluster, plan, holder="aborting")
-            closed = [n.name for n in cluster.state().nodes if n.unschedulable]
-            found = (ended.outcome, running(cluster), closed, cluster.world.violations)
+                await run_plan(cluster, plan, hook=EffectRecorder(number, "after"), holder="killed")
+            request_abort(cluster)
+            result = await run_plan(cluster, plan, holder="aborting")
+            cordoned = [n.name for n in cluster.state().nodes if n.unschedulable]
+            found = (result.outcome, is_in_service(cluster), cordoned, cluster.world.violations)
             if found != ("aborted", True, [], []):
-                wrong.append(f"{effect}: {found}: {ended.why}")
-        assert not wrong, "\n".join(wrong)
+                failures.append(f"{effect}: {found}: {result.why}")
+        assert not failures, "\n".join(failures)
 
-    go()
+    scenario()

@@ -26,9 +26,9 @@ from support.sim.harness import (
     RUN,
     Crash,
     CrashAtEachEffect,
-    drive,
-    planned,
+    build_plan,
     resume,
+    run_plan,
     versions,
     virtual,
 )
@@ -53,34 +53,34 @@ async def roll_back(cluster: SimCluster) -> Plan:
     session = cluster.session("back")
     back = (await prepare_rollback(await find_rollback_options(session, RUN), session)).plan
     assert back is not None
-    ended = await drive(cluster, back, holder="back", run="run-back")
-    assert ended.outcome == "done", ended.why
+    result = await run_plan(cluster, back, holder="back", run="run-back")
+    assert result.outcome == "done", result.why
     return back
 
 
 @virtual
 async def test_each_add_on_is_installed_once_and_in_order_despite_crashes() -> None:
-    cluster, cut = small_cluster(CILIUM, INGRESS), CrashAtEachEffect()
-    plan = planned(cluster, TARGET)
+    cluster, crash_hook = small_cluster(CILIUM, INGRESS), CrashAtEachEffect()
+    plan = build_plan(cluster, TARGET)
     ids = [s.id for s in plan.steps]
     assert ids[1] == "images/1.37.0/stage"
     assert ids[2:4] == ["add-ons/cilium-1.18.3/install", "add-ons/cilium-1.18.3/soak"]
     assert ids[-3:-1] == ["add-ons/ingress-2.0.0/install", "add-ons/ingress-2.0.0/soak"]
     for process in count():
         with suppress(Crash):
-            ended = await drive(cluster, plan, hook=cut, holder=f"process-{process}")
+            result = await run_plan(cluster, plan, hook=crash_hook, holder=f"process-{process}")
             break
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     assert [c.target for c in cluster.world.changes if c.verb == "install-add-on"] == [
         f"{CILIUM.workload} 1.18.3",
         f"{INGRESS.workload} 2.0.0",
     ]
-    assert install_step_ids(planned(cluster, TARGET)) == []
+    assert install_step_ids(build_plan(cluster, TARGET)) == []
 
 
 @virtual
 async def test_plan_shows_the_install_command_and_ordered_steps() -> None:
-    plan = planned(small_cluster(CILIUM, INGRESS), TARGET)
+    plan = build_plan(small_cluster(CILIUM, INGRESS), TARGET)
     text = render.text(plan)
     assert "cilium 1.17.9 -> 1.18.3, ingress 1.17.9 -> 2.0.0" in text
     assert "helm upgrade cilium cilium/cilium --version=1.18.3" in text
@@ -101,47 +101,49 @@ async def test_plan_shows_the_install_command_and_ordered_steps() -> None:
 def test_partial_upgrade_includes_only_the_matching_add_ons(
     target: Target, expected: list[str]
 ) -> None:
-    async def go() -> Plan:
-        return planned(small_cluster(CILIUM, INGRESS), target)
+    async def scenario() -> Plan:
+        return build_plan(small_cluster(CILIUM, INGRESS), target)
 
-    assert [step.split("/")[1] for step in install_step_ids(run_virtual(go()))] == expected
+    assert [step.split("/")[1] for step in install_step_ids(run_virtual(scenario()))] == expected
 
 
 @virtual
 async def test_add_on_newer_than_the_target_is_never_downgraded() -> None:
-    assert install_step_ids(planned(small_cluster(replace(CILIUM, version="1.16.0")), TARGET)) == []
+    assert (
+        install_step_ids(build_plan(small_cluster(replace(CILIUM, version="1.16.0")), TARGET)) == []
+    )
     cluster = small_cluster(CILIUM)
-    plan, cilium = planned(cluster, TARGET), cluster.world.add_ons[CILIUM.workload]
+    plan, cilium = build_plan(cluster, TARGET), cluster.world.add_ons[CILIUM.workload]
     cilium.images = at_release(cilium.images, "1.19.0")
-    ended = await drive(cluster, plan)
-    assert "cilium runs 1.19.0, but the plan changes it from 1.17.9 to 1.18.3" in ended.why
-    assert (ended.outcome, releases(cluster)["cilium"]) == ("failed", "1.19.0")
+    result = await run_plan(cluster, plan)
+    assert "cilium runs 1.19.0, but the plan changes it from 1.17.9 to 1.18.3" in result.why
+    assert (result.outcome, releases(cluster)["cilium"]) == ("failed", "1.19.0")
 
 
 @pytest.mark.parametrize("unknown", [OLD, "1.18.3"])
 def test_add_on_is_unchanged_unless_both_releases_are_installable(unknown: str) -> None:
     @virtual
-    async def go() -> None:
+    async def scenario() -> None:
         cluster = small_cluster(CILIUM)
         cluster.world.add_ons[CILIUM.workload].unknown.add(unknown)
-        plan = planned(cluster, TARGET)
-        assert (await drive(cluster, plan)).outcome == "failed"
+        plan = build_plan(cluster, TARGET)
+        assert (await run_plan(cluster, plan)).outcome == "failed"
         assert releases(cluster)["cilium"] == OLD
         cluster.world.add_ons[CILIUM.workload].unknown.clear()
         resume(cluster)
-        assert (await drive(cluster, plan)).outcome == "done"
+        assert (await run_plan(cluster, plan)).outcome == "done"
 
-    go()
+    scenario()
 
 
 @virtual
 async def test_install_command_must_match_between_plan_and_config() -> None:
     cluster = small_cluster(CILIUM)
-    plan = planned(cluster, TARGET)
+    plan = build_plan(cluster, TARGET)
     other = replace(CILIUM, install=("./other", "{version}"))
     cluster.config = replace(cluster.config, add_ons=(other,))
-    ended = await drive(cluster, plan)
-    assert "differs from the approved one" in ended.why
+    result = await run_plan(cluster, plan)
+    assert "differs from the approved one" in result.why
     assert releases(cluster)["cilium"] == OLD
 
 
@@ -149,11 +151,11 @@ async def test_install_command_must_match_between_plan_and_config() -> None:
 async def test_unhealthy_cni_fails_the_run_and_can_be_rolled_back() -> None:
     cluster = small_cluster(CILIUM)
     cluster.world.add_ons[CILIUM.workload].broken.add("1.18.3")
-    ended = await drive(cluster, planned(cluster, TARGET))
-    assert ended.outcome == "failed"
-    assert "A rollback is available: cilium is rolled back to 1.17.9" in ended.why
+    result = await run_plan(cluster, build_plan(cluster, TARGET))
+    assert result.outcome == "failed"
+    assert "A rollback is available: cilium is rolled back to 1.17.9" in result.why
     assert versions(cluster)["kube-apiserver"] == {"1.36.0"}
-    assert "PAWL-N012" in {f.code for f in planned(cluster, TARGET).findings}
+    assert "PAWL-N012" in {f.code for f in build_plan(cluster, TARGET).findings}
     await roll_back(cluster)
     assert releases(cluster)["cilium"] == OLD
 
@@ -163,12 +165,12 @@ async def test_kubeadm_add_ons_can_be_rolled_back_and_upgraded_again() -> None:
     cluster = small_cluster()
     before = releases(cluster)
     cluster.world.add_ons[KUBE_PROXY].broken.add("1.37.0")
-    assert (await drive(cluster, planned(cluster, TARGET))).outcome == "failed"
+    assert (await run_plan(cluster, build_plan(cluster, TARGET))).outcome == "failed"
     back = await roll_back(cluster)
     assert render.describe_target(back) == "kube-proxy -> previous image, coredns -> previous image"
     assert releases(cluster) == before
     cluster.world.add_ons[KUBE_PROXY].broken.clear()
-    assert (await drive(cluster, planned(cluster, TARGET), run="run-2")).outcome == "done"
+    assert (await run_plan(cluster, build_plan(cluster, TARGET), run="run-2")).outcome == "done"
     assert releases(cluster)["kube-proxy"] == "1.37.0"
 
 
@@ -178,8 +180,8 @@ async def test_outdated_kube_proxy_is_upgraded_alone() -> None:
     proxy = cluster.world.add_ons[KUBE_PROXY]
     proxy.images = at_release(proxy.images, "1.35.0")
     plan = await compute_plan(cluster.session(), Goal(kubernetes="1.36.0"))
-    ended = await drive(cluster, plan)
-    assert ended.outcome == "done", ended.why
+    result = await run_plan(cluster, plan)
+    assert result.outcome == "done", result.why
     assert releases(cluster)["kube-proxy"] == "1.36.0"
 
 
@@ -189,7 +191,9 @@ async def test_kube_proxy_rolls_back_one_round_after_two_node_upgrades() -> None
     cluster = SimCluster(kubeadm=True, elections=None, workers=1, kubernetes="1.33.0")
     between = {f"1.{minor}": f"1.{minor}.0" for minor in (34, 35, 36)}
     before = releases(cluster)
-    assert (await drive(cluster, planned(cluster, TARGET, releases=between))).outcome == "done"
+    assert (
+        await run_plan(cluster, build_plan(cluster, TARGET, releases=between))
+    ).outcome == "done"
     await roll_back(cluster)
     assert releases(cluster) == {**before, "kube-proxy": "1.36.0"}
 
@@ -198,7 +202,7 @@ async def test_kube_proxy_rolls_back_one_round_after_two_node_upgrades() -> None
 async def test_node_rollback_includes_kubeadm_workers() -> None:
     """The node phase of the plan starts with the add-on steps."""
     cluster = small_cluster()
-    assert (await drive(cluster, planned(cluster, TARGET))).outcome == "done"
+    assert (await run_plan(cluster, build_plan(cluster, TARGET))).outcome == "done"
     session = cluster.session("back")
     back = await plan_node_rollback(await find_rollback_options(session, RUN), session)
     assert {s.action.node for s in back.steps} == {"", "worker-1", "worker-2"}
@@ -207,7 +211,7 @@ async def test_node_rollback_includes_kubeadm_workers() -> None:
 @virtual
 async def test_node_rollback_reverts_only_the_last_add_on() -> None:
     cluster = small_cluster(INGRESS)
-    assert (await drive(cluster, planned(cluster, TARGET))).outcome == "done"
+    assert (await run_plan(cluster, build_plan(cluster, TARGET))).outcome == "done"
     session = cluster.session("back")
     back = await plan_node_rollback(await find_rollback_options(session, RUN), session)
     assert [s.id for s in back.steps] == [
@@ -224,28 +228,32 @@ async def test_plan_rejects_add_ons_that_cannot_be_upgraded() -> None:
     add_ons[INGRESS.workload].images = (("main", "example.org/ingress:latest"),)
     del add_ons["dns/DaemonSet/cache"]
     with pytest.raises(Refused) as refused:
-        planned(cluster, TARGET)
-    for said in ("is not rolled out (0 of 3", "tag that is not a version", "is not in the cluster"):
-        assert said in str(refused.value)
+        build_plan(cluster, TARGET)
+    for expected_text in (
+        "is not rolled out (0 of 3",
+        "tag that is not a version",
+        "is not in the cluster",
+    ):
+        assert expected_text in str(refused.value)
 
 
 def test_dry_run_lists_the_add_on_installation() -> None:
     async def seen() -> tuple[Plan, ClusterState, Config]:
         cluster = small_cluster(CILIUM)
-        return planned(cluster, TARGET), cluster.state(), cluster.config
+        return build_plan(cluster, TARGET), cluster.state(), cluster.config
 
-    ended, changes, _ = dry_run.simulate_run(*run_virtual(seen()))
-    assert ended.outcome == "done", ended.why
+    result, changes, _ = dry_run.simulate_run(*run_virtual(seen()))
+    assert result.outcome == "done", result.why
     first = next(change for change in changes if change.verb != "stage")
     assert first.identity == ("install-add-on", f"{CILIUM.workload} 1.18.3")
 
 
-@pytest.mark.parametrize(("workers", "said"), [(1, "worker-1 is the only worker"), (2, "none")])
+@pytest.mark.parametrize(("workers", "expected"), [(1, "worker-1 is the only worker"), (2, "none")])
 def test_plan_warns_when_a_kube_proxy_upgrade_affects_the_only_worker(
-    workers: int, said: str
+    workers: int, expected: str
 ) -> None:
-    async def go() -> Plan:
-        return planned(SimCluster(kubeadm=True, workers=workers), TARGET)
+    async def scenario() -> Plan:
+        return build_plan(SimCluster(kubeadm=True, workers=workers), TARGET)
 
-    (step,) = [s for s in run_virtual(go()).steps if s.id == "add-ons/1.37.0/kubeadm"]
-    assert step.disruption.startswith(said)
+    (step,) = [s for s in run_virtual(scenario()).steps if s.id == "add-ons/1.37.0/kubeadm"]
+    assert step.disruption.startswith(expected)

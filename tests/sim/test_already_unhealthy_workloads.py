@@ -12,13 +12,13 @@ from pawl.core.model.waivers import Waiver
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import Deployment, SimPod
 from pawl.simulator.world import World
-from support.sim.clusters import nodes_only, quick
-from support.sim.harness import drive, plan_with_drain_forecast, virtual
+from support.sim.clusters import fast_cluster, prepare_node_upgrade
+from support.sim.harness import plan_with_drain_forecast, run_plan, virtual
 
 
 def with_workloads(*deployments: Deployment) -> SimCluster:
     """Return a cluster in which the pods of these Deployments have finished starting."""
-    cluster = quick()
+    cluster = fast_cluster()
     cluster.world.pods.deployments.extend(deployments)
     cluster.world.settle()
     for pod in cluster.world.pods.pods.values():
@@ -34,34 +34,34 @@ def break_pod(world: World, deployment: Deployment, node: str) -> None:
 @virtual
 async def test_workload_without_ready_pods_is_a_warning(replicas: int, minimum: int | None) -> None:
     cluster = with_workloads(Deployment("dev", "broken", replicas, minimum, starts=inf))
-    plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
+    plan = plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
     (found,) = [f for f in plan.findings if "dev/broken" in f.subject]
     assert found.severity is Severity.WARNING
-    ended = await drive(cluster, plan)
-    assert ended.outcome == "done", ended.why
+    result = await run_plan(cluster, plan)
+    assert result.outcome == "done", result.why
 
 
 @virtual
 async def test_workload_that_breaks_between_plan_and_run_is_not_waited_for() -> None:
     app = Deployment("dev", "app", replicas=3)
     cluster = with_workloads(app)
-    plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
+    plan = plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
     break_pod(cluster.world, app, "worker-3")
-    ended = await drive(cluster, plan)
-    assert ended.outcome == "done", ended.why
+    result = await run_plan(cluster, plan)
+    assert result.outcome == "done", result.why
 
 
 @virtual
 async def test_workload_that_breaks_during_the_run_pauses_it() -> None:
     app = Deployment("dev", "app", replicas=3)
     cluster = with_workloads(app)
-    plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
+    plan = plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
     cluster.world.on(
         "after", "stage", "worker-1/kubelet 1.37.0", lambda w: break_pod(w, app, "worker-3")
     )
-    ended = await drive(cluster, plan)
-    assert ended.outcome == "paused"
-    assert "dev/app" in ended.why
+    result = await run_plan(cluster, plan)
+    assert result.outcome == "paused"
+    assert "dev/app" in result.why
 
 
 @virtual
@@ -69,8 +69,10 @@ async def test_degraded_workload_surges_when_its_pdb_allows_no_eviction() -> Non
     app = Deployment("dev", "app", replicas=3, minimum=2)
     cluster = with_workloads(app)
     break_pod(cluster.world, app, "worker-3")
-    ended = await drive(cluster, plan_with_drain_forecast(cluster, nodes_only(cluster)))
-    assert ended.outcome == "done", ended.why
+    result = await run_plan(
+        cluster, plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
+    )
+    assert result.outcome == "done", result.why
     assert cluster.world.pods.lowest["app"] == 2
 
 
@@ -81,7 +83,7 @@ async def test_broken_pod_that_exhausts_a_pdb_is_one_blocker(minimum: int, surge
     cluster = with_workloads(app)
     break_pod(cluster.world, app, "worker-3")
     with pytest.raises(Refused) as refused:
-        plan_with_drain_forecast(cluster, nodes_only(cluster))
+        plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
     assert [r.split()[0] for r in refused.value.reasons] == ["PAWL-W103"]
 
 
@@ -91,10 +93,10 @@ async def test_job_that_cannot_pull_its_image_is_evicted() -> None:
     cluster.world.pods.pods["job"] = SimPod(
         "dev", "backup-1", "job", "worker-2", "Job/backup", inf, waiting="ImagePullBackOff"
     )
-    plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
+    plan = plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
     assert [f.code for f in plan.findings if "backup" in f.subject] == ["PAWL-W117"]
-    ended = await drive(cluster, plan)
-    assert ended.outcome == "done", ended.why
+    result = await run_plan(cluster, plan)
+    assert result.outcome == "done", result.why
 
 
 @virtual
@@ -108,7 +110,7 @@ async def test_lived_in_cluster_needs_one_waiver_and_its_run_completes() -> None
         Deployment("tools", "db", replicas=1, surges=False, volume_node="worker-1"),
     )
     cluster.world.pods.pods["debug"] = SimPod("dev", "debug", "debug", "worker-2", "", 0.0)
-    target = nodes_only(cluster)
+    target = prepare_node_upgrade(cluster)
     with pytest.raises(Refused) as refused:
         plan_with_drain_forecast(cluster, target)
     assert [r.partition(":")[0] for r in refused.value.reasons] == ["PAWL-W105 pod dev/debug"]
@@ -121,6 +123,6 @@ async def test_lived_in_cluster_needs_one_waiver_and_its_run_completes() -> None
     assert downtime.code == "PAWL-W121"
     assert "worker-1" in downtime.message
     assert "Predicted downtime: " in downtime.message
-    ended = await drive(cluster, plan)
-    assert ended.outcome == "done", ended.why
+    result = await run_plan(cluster, plan)
+    assert result.outcome == "done", result.why
     assert {n.kubelet for n in cluster.world.nodes.values()} == {"1.37.0"}

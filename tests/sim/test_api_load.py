@@ -12,8 +12,8 @@ from msgspec.structs import replace
 from pawl.core.drain.inventory.kinds import PATHS
 from pawl.core.model.actions import RetireNode, UpgradeNode
 from pawl.simulator.cluster import SimCluster
-from support.sim.clusters import QUICK, nodes_only
-from support.sim.harness import drive, plan_with_drain_forecast, virtual
+from support.sim.clusters import FAST_POLICY, prepare_node_upgrade
+from support.sim.harness import plan_with_drain_forecast, run_plan, virtual
 
 PER_NODE_LISTS = {PATHS["Node"], "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases"}
 """Lists that have one entry per node and are read on every poll."""
@@ -26,12 +26,12 @@ async def count_list_requests(
 ) -> tuple[Counter[str], int]:
     """Run a node upgrade and return the request count per list and the number of drained nodes."""
     directory.mkdir()
-    cluster = SimCluster(workers=workers, etcd=1, control_planes=1, policy=QUICK)
-    target = replace(nodes_only(cluster), node_strategy=strategy)
+    cluster = SimCluster(workers=workers, etcd=1, control_planes=1, policy=FAST_POLICY)
+    target = replace(prepare_node_upgrade(cluster), node_strategy=strategy)
     plan = plan_with_drain_forecast(cluster, target)
     session, api = session_over_api(cluster, directory)
-    ended = await drive(cluster, plan, session=session)
-    assert ended.outcome == "done", ended.why
+    result = await run_plan(cluster, plan, session=session)
+    assert result.outcome == "done", result.why
     moved = [s for s in plan.steps if isinstance(s.action, UpgradeNode | RetireNode)]
     return Counter({p: n for p, n in api.lists.items() if p not in PER_NODE_LISTS}), len(moved)
 

@@ -21,10 +21,10 @@ from pawl.simulator.dry_run import simulate_run
 from pawl.simulator.hosts import SimRuntime
 from pawl.simulator.machine import release_checksums
 from pawl.simulator.world import World
-from support.sim.harness import drive, planned, virtual
+from support.sim.harness import build_plan, run_plan, virtual
 
 ETCD = Target(etcd="3.6.14", only=("etcd",))
-QUICK = PolicyConfig(approvals=(), soak=SoakConfig(etcd=1.0, control_plane=1.0, node=1.0))
+FAST_POLICY = PolicyConfig(approvals=(), soak=SoakConfig(etcd=1.0, control_plane=1.0, node=1.0))
 OTHER_CHECKSUMS = {"etcd": "f" * 64}
 RELEASE_CHECKSUMS = release_checksums("etcd", "3.6.14")
 
@@ -36,25 +36,25 @@ def running_checksums(world: World) -> set[str]:
 @pytest.mark.parametrize("when", ["before the plan", "after the plan", "stopped"])
 def test_tampered_binary_in_the_versions_directory_is_replaced(when: str) -> None:
     @virtual
-    async def go() -> None:
-        cluster = SimCluster(policy=QUICK)
+    async def scenario() -> None:
+        cluster = SimCluster(policy=FAST_POLICY)
         world = cluster.world
 
-        def change(world: World) -> None:
+        def tamper(world: World) -> None:
             world.hosts["etcd-3"].staged["etcd"]["3.6.14"] = OTHER_CHECKSUMS
 
         if when == "before the plan":
-            change(world)
-        plan = planned(cluster, ETCD)
+            tamper(world)
+        plan = build_plan(cluster, ETCD)
         if when == "after the plan":
-            world.on("after", "stage", "etcd-3/etcd 3.6.14", change)
+            world.on("after", "stage", "etcd-3/etcd 3.6.14", tamper)
         if when == "stopped":
-            world.on("after", "stop", "etcd-3/etcd", change)
-        ended = await drive(cluster, plan)
-        assert (ended.outcome, world.violations) == ("done", []), ended.why
+            world.on("after", "stop", "etcd-3/etcd", tamper)
+        result = await run_plan(cluster, plan)
+        assert (result.outcome, world.violations) == ("done", []), result.why
         assert running_checksums(world) == {RELEASE_CHECKSUMS["etcd"]}
 
-    go()
+    scenario()
 
 
 @pytest.mark.parametrize("verb", ["stage", "stop"])
@@ -64,45 +64,45 @@ def test_deleted_image_is_staged_again_before_its_pod_starts(
     """The extracted binaries still match their checksums, but the pod starts from the image."""
 
     @virtual
-    async def go() -> None:
-        cluster = SimCluster(policy=QUICK)
+    async def scenario() -> None:
+        cluster = SimCluster(policy=FAST_POLICY)
         world = cluster.world
         target = "etcd-3/etcd" + (" 3.6.14" if verb == "stage" else "")
         world.on("after", verb, target, lambda w: w.lost_images.add(("etcd-3", "etcd", "3.6.14")))
-        ended = await drive(cluster, planned(cluster, ETCD))
-        assert (ended.outcome, world.violations) == ("done", []), ended.why
+        result = await run_plan(cluster, build_plan(cluster, ETCD))
+        assert (result.outcome, world.violations) == ("done", []), result.why
         done = [c.verb for c in world.changes if c.target.startswith("etcd-3/etcd")]
         again = ["stage", "stage", "stop"] if verb == "stage" else ["stage", "stop", "stage"]
         assert done == [*again, "switch", "start"]
 
-    go()
+    scenario()
 
 
 @virtual
 async def test_running_binary_with_a_wrong_checksum_fails_the_run() -> None:
-    cluster = SimCluster(policy=QUICK)
+    cluster = SimCluster(policy=FAST_POLICY)
 
-    def change(world: World) -> None:
+    def tamper(world: World) -> None:
         world.hosts["etcd-2"].units["etcd"].checksum = OTHER_CHECKSUMS["etcd"]
 
     for _ in range(5):
-        cluster.world.on("after", "start", "etcd-2/etcd", change)
-    ended = await drive(cluster, planned(cluster, ETCD))
-    assert ended.outcome == "failed"
-    assert "etcd on etcd-2 runs a binary that differs from the 3.6.14 in the plan" in ended.why
+        cluster.world.on("after", "start", "etcd-2/etcd", tamper)
+    result = await run_plan(cluster, build_plan(cluster, ETCD))
+    assert result.outcome == "failed"
+    assert "etcd on etcd-2 runs a binary that differs from the 3.6.14 in the plan" in result.why
 
 
 @virtual
 async def test_binary_that_changes_later_is_detected_by_the_final_verification() -> None:
-    cluster = SimCluster(policy=QUICK)
+    cluster = SimCluster(policy=FAST_POLICY)
 
-    def change(world: World) -> None:
+    def tamper(world: World) -> None:
         world.hosts["etcd-2"].units["etcd"].checksum = OTHER_CHECKSUMS["etcd"]
 
-    cluster.world.on("after", "start", "etcd-1/etcd", change)
-    ended = await drive(cluster, planned(cluster, ETCD))
-    assert ended.outcome == "failed"
-    assert "etcd on etcd-2 runs a binary that differs" in ended.why
+    cluster.world.on("after", "start", "etcd-1/etcd", tamper)
+    result = await run_plan(cluster, build_plan(cluster, ETCD))
+    assert result.outcome == "failed"
+    assert "etcd on etcd-2 runs a binary that differs" in result.why
 
 
 async def plan_from_live_checksums(cluster: SimCluster, target: Target) -> Plan:
@@ -115,10 +115,10 @@ async def plan_from_live_checksums(cluster: SimCluster, target: Target) -> Plan:
 
 @virtual
 async def test_plan_records_the_checksums_of_new_and_installed_binaries() -> None:
-    cluster = SimCluster(policy=QUICK)
-    own = {"etcd": "a" * 64}
+    cluster = SimCluster(policy=FAST_POLICY)
+    custom = {"etcd": "a" * 64}
     host = cluster.world.hosts["etcd-2"]
-    host.staged["etcd"]["3.5.33"], host.units["etcd"].checksum = own, own["etcd"]
+    host.staged["etcd"]["3.5.33"], host.units["etcd"].checksum = custom, custom["etcd"]
     plan = await plan_from_live_checksums(cluster, ETCD)
     assert [(b.version, b.hosts) for b in plan.binaries] == [
         ("3.6.14", ()),
@@ -126,11 +126,11 @@ async def test_plan_records_the_checksums_of_new_and_installed_binaries() -> Non
         ("3.5.33", ("etcd-1", "etcd-3")),
     ]
     old = HostComponent(host="etcd-2", component="etcd", version="3.5.33")
-    assert approved_checksums(plan.binaries, old) == own, "rollback must use the custom build"
+    assert approved_checksums(plan.binaries, old) == custom, "rollback must use the custom build"
     cluster.world.crashing.add(("etcd", "3.6.14"))
-    ended = await drive(cluster, plan)
-    assert "etcd 3.5.33 runs there again, healthy, on the same data" in ended.why
-    assert host.units["etcd"].checksum == own["etcd"]
+    result = await run_plan(cluster, plan)
+    assert "etcd 3.5.33 runs there again, healthy, on the same data" in result.why
+    assert host.units["etcd"].checksum == custom["etcd"]
 
 
 class ImageRuntime(SimRuntime):
@@ -150,7 +150,7 @@ class ImageRuntime(SimRuntime):
 
 @virtual
 async def test_etcd_3_5_image_with_etcdctl_needs_no_etcdutl_download() -> None:
-    cluster = SimCluster(policy=QUICK, kubeadm=True, etcd_version="3.5.3")
+    cluster = SimCluster(policy=FAST_POLICY, kubeadm=True, etcd_version="3.5.3")
     image = release_checksums("etcd", "3.5.3") | {"etcdctl": "c" * 64}
     cluster.world.releases["etcd", "3.5.3", ""] = image | {"etcdutl": "b" * 64}
     for member in cluster.state().members:
@@ -165,23 +165,23 @@ async def test_etcd_3_5_image_with_etcdctl_needs_no_etcdutl_download() -> None:
 @virtual
 async def test_etcdutl_missing_from_the_image_is_taken_from_the_same_release() -> None:
     """etcdutl verifies each snapshot, even when the runner has no cached copy yet."""
-    cluster = SimCluster(policy=QUICK, kubeadm=True)
-    whole = release_checksums("etcd", "3.5.33") | {"etcdutl": "b" * 64}
-    cluster.world.releases["etcd", "3.5.33", ""] = whole
+    cluster = SimCluster(policy=FAST_POLICY, kubeadm=True)
+    complete = release_checksums("etcd", "3.5.33") | {"etcdutl": "b" * 64}
+    cluster.world.releases["etcd", "3.5.33", ""] = complete
     session, state = cluster.session(), cluster.state()
     plan = make_plan(state, Target(kubernetes="1.37.0"), cluster.config)
     session.runtime = ImageRuntime(session.process, session.hosts, packages=True)
     _, binaries = await collect_checksums(plan, state, session.artifacts, session.runtime)
-    assert [b.files for b in binaries if b.component == "etcd"] == [whole]
+    assert [b.files for b in binaries if b.component == "etcd"] == [complete]
     plan = make_plan(state, Target(kubernetes="1.37.0"), cluster.config, binaries=binaries)
-    ended = await drive(cluster, plan, session=session)
-    assert ended.outcome == "done", ended.why
-    assert cluster.world.hosts["cp-1"].staged["etcd"]["3.5.33"] == whole
+    result = await run_plan(cluster, plan, session=session)
+    assert result.outcome == "done", result.why
+    assert cluster.world.hosts["cp-1"].staged["etcd"]["3.5.33"] == complete
 
 
 def with_arm(arm_host: str) -> SimCluster:
     """Return a cluster in which the given host is arm64 and all others are amd64."""
-    cluster = SimCluster(policy=QUICK)
+    cluster = SimCluster(policy=FAST_POLICY)
     for name, host in cluster.world.hosts.items():
         host.processor = "arm64" if name == arm_host else "amd64"
     return cluster
@@ -192,28 +192,28 @@ def test_hosts_get_binaries_for_their_cpu_architecture() -> None:
     found: list[tuple[Plan, ClusterState, Config]] = []
 
     @virtual
-    async def go() -> None:
+    async def scenario() -> None:
         cluster = with_arm("etcd-2")
         world = cluster.world
         world.releases["etcd", "3.6.14", "arm64"] = OTHER_CHECKSUMS
         plan = await plan_from_live_checksums(cluster, ETCD)
         found.append((plan, cluster.state(), cluster.config))
-        ended = await drive(cluster, plan)
-        assert (ended.outcome, world.violations) == ("done", []), ended.why
+        result = await run_plan(cluster, plan)
+        assert (result.outcome, world.violations) == ("done", []), result.why
         runs = {name: world.hosts[name].units["etcd"].checksum for name in ("etcd-1", "etcd-2")}
         assert runs == {"etcd-1": RELEASE_CHECKSUMS["etcd"], "etcd-2": OTHER_CHECKSUMS["etcd"]}
 
-    go()
+    scenario()
     plan, state, config = found[0]
     assert [(b.hosts, b.files) for b in plan.binaries if b.released] == [
         (("etcd-1", "etcd-3"), RELEASE_CHECKSUMS),
         (("etcd-2",), OTHER_CHECKSUMS),
     ]
-    told = [line.partition(":")[0] for line in render.installs(plan)]
-    assert told == ["etcd 3.6.14 for amd64", "etcd 3.6.14 for arm64"]
+    labels = [line.partition(":")[0] for line in render.installs(plan)]
+    assert labels == ["etcd 3.6.14 for amd64", "etcd 3.6.14 for arm64"]
     assert decode(encode(plan)) == plan
-    tried, _, broken = simulate_run(plan, state, config)
-    assert (tried.outcome, broken) == ("done", ()), tried.why
+    dry_run, _, violations = simulate_run(plan, state, config)
+    assert (dry_run.outcome, violations) == ("done", ()), dry_run.why
 
 
 @virtual
@@ -223,8 +223,8 @@ async def test_new_machine_keeps_the_architecture_of_the_one_it_replaces() -> No
     world.releases["kubelet", "1.37.0", "arm64"] = {"kubelet": "a" * 64}
     target = Target(kubernetes="1.37.0", node_strategy="replace")
     plan = await plan_from_live_checksums(cluster, target)
-    ended = await drive(cluster, plan)
-    assert (ended.outcome, world.violations) == ("done", []), ended.why
+    result = await run_plan(cluster, plan)
+    assert (result.outcome, world.violations) == ("done", []), result.why
     assert world.hosts["worker-2-v1370"].units["kubelet"].checksum == "a" * 64
     world.hosts["cp-1"].processor = ""
     with pytest.raises(
@@ -235,10 +235,10 @@ async def test_new_machine_keeps_the_architecture_of_the_one_it_replaces() -> No
 
 @virtual
 async def test_plan_from_a_saved_state_cannot_be_run() -> None:
-    cluster = SimCluster(policy=QUICK)
-    ended = await drive(cluster, make_plan(cluster.state(), ETCD, cluster.config))
-    assert ended.outcome == "failed"
-    assert "was created from a saved state" in ended.why
+    cluster = SimCluster(policy=FAST_POLICY)
+    result = await run_plan(cluster, make_plan(cluster.state(), ETCD, cluster.config))
+    assert result.outcome == "failed"
+    assert "was created from a saved state" in result.why
     assert cluster.world.changes == []
 
 
@@ -246,7 +246,7 @@ async def test_plan_from_a_saved_state_cannot_be_run() -> None:
 async def test_planning_fails_while_a_static_pod_has_no_container() -> None:
     """The controller manager exits when its only API server is down and restarts later."""
 
-    class BetweenTwo(ImageRuntime):
+    class RestartingRuntime(ImageRuntime):
         async def checksums(self, host: str, component: str, version: str) -> dict[str, str]:
             gone = component == "kube-controller-manager"
             return {} if gone else await super().checksums(host, component, version)
@@ -254,9 +254,9 @@ async def test_planning_fails_while_a_static_pod_has_no_container() -> None:
         def delivery(self, component: str) -> Delivery:
             return "packages" if component == "kubelet" else "image"
 
-    cluster = SimCluster(policy=QUICK, kubeadm=True)
+    cluster = SimCluster(policy=FAST_POLICY, kubeadm=True)
     session, state = cluster.session(), cluster.state()
     plan = make_plan(state, Target(kubernetes="1.37.0"), cluster.config)
-    runtime = BetweenTwo(session.process, session.hosts, packages=True)
+    runtime = RestartingRuntime(session.process, session.hosts, packages=True)
     with pytest.raises(Unreachable, match=r"binaries of kube-controller-manager 1\.36\.0 on cp-1"):
         await collect_checksums(plan, state, session.artifacts, runtime)

@@ -33,11 +33,11 @@ from support.sim.harness import (
     Crash,
     CrashAtEachEffect,
     EffectRecorder,
-    drive,
+    build_plan,
     pause,
     plan_with_drain_forecast,
-    planned,
     resume,
+    run_plan,
     versions,
     virtual,
 )
@@ -71,16 +71,16 @@ async def test_api_server_keeps_serving_until_the_load_balancer_stops_sending_tr
     """The load balancer sends traffic for 170 s after it reports a target as `draining`. The
     simulator records a violation if the API server stops earlier."""
     cluster = AwsCluster(workers=1)
-    plan = planned(cluster, API)
-    begun = cluster.world.now
-    ended = await drive(cluster, plan)
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+    plan = build_plan(cluster, API)
+    started_at = cluster.world.now
+    result = await run_plan(cluster, plan)
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     assert versions(cluster)["kube-apiserver"] == {"1.37.0"}
     done = [e.effect for e in cluster.journal.events("run-1") if isinstance(e, EffectDone)]
     assert done.count("drain-balancer") == 6  # twice per server: to start emulation and to finalize
     predicted = predict.wall_seconds(plan.steps)
     assert predicted > 6 * 400
-    assert cluster.world.now - begun < 1.3 * predicted
+    assert cluster.world.now - started_at < 1.3 * predicted
 
 
 @pytest.mark.parametrize("keeps_clients", [False, True])
@@ -89,7 +89,7 @@ def test_pod_connections_that_bypass_the_load_balancer_are_not_counted(keeps_cli
     of pods."""
 
     @virtual
-    async def go() -> None:
+    async def scenario() -> None:
         cluster = AwsCluster()
         cluster.aws.keeps_clients = keeps_clients
         balancer = cluster.session().balancer
@@ -103,7 +103,7 @@ def test_pod_connections_that_bypass_the_load_balancer_are_not_counted(keeps_cli
         await anyio.sleep(30.0)
         assert (await balancer.connection_count("cp-1") == last) is not keeps_clients
 
-    go()
+    scenario()
 
 
 @virtual
@@ -112,8 +112,8 @@ async def test_groups_replace_their_machines_and_keep_their_settings() -> None:
     cluster.aws.groups["web"].suspended.add("AZRebalance")  # suspended by an operator
     cluster.aws.groups["web"].hook = 45.0
     plan = plan_with_drain_forecast(cluster, NODES)
-    ended = await drive(cluster, plan)
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+    result = await run_plan(cluster, plan)
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     assert versions(cluster)["kubelet"] == {"1.37.0"}
     group = await settled_group(cluster, "web")
     assert (group.desired, len(group.lifecycles)) == (3, 3)
@@ -123,17 +123,17 @@ async def test_groups_replace_their_machines_and_keep_their_settings() -> None:
         "pawl:epoch": group.tags["pawl:epoch"],
         **plan_checksums(plan, "kubelet", "kube-proxy"),
     }
-    born = [tags for tags in cluster.aws.tags.values() if tags["pawl:kubernetes"] == "1.37.0"]
-    assert born
-    assert all(plan_checksums(plan, "kubelet").items() <= tags.items() for tags in born)
-    assert "The group web resumes InstanceRefresh, AlarmNotification, " in ended.why
+    launched = [tags for tags in cluster.aws.tags.values() if tags["pawl:kubernetes"] == "1.37.0"]
+    assert launched
+    assert all(plan_checksums(plan, "kubelet").items() <= tags.items() for tags in launched)
+    assert "The group web resumes InstanceRefresh, AlarmNotification, " in result.why
 
 
 @virtual
 async def test_api_servers_are_replaced_one_by_one() -> None:
     cluster = AwsCluster()
-    ended = await drive(cluster, planned(cluster, REPLACED))
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+    result = await run_plan(cluster, build_plan(cluster, REPLACED))
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     assert versions(cluster)["kube-apiserver"] == {"1.37.0"}
     group = await settled_group(cluster, "api")
     assert (len(group.lifecycles), group.suspended) == (3, set())
@@ -144,15 +144,15 @@ async def test_group_does_not_terminate_an_api_server_drained_from_the_load_bala
     cluster = AwsCluster(workers=1)
     api = cluster.aws.groups["api"]
     api.checked = "ELB"
-    ended = await drive(cluster, planned(cluster, API))
-    assert (ended.outcome, cluster.world.violations) == ("failed", []), ended.why
-    assert "set its health_check_type to" in ended.why
+    result = await run_plan(cluster, build_plan(cluster, API))
+    assert (result.outcome, cluster.world.violations) == ("failed", []), result.why
+    assert "set its health_check_type to" in result.why
     assert all(cluster.world.api_ready(name) for name in api.lifecycles)
 
     cluster = AwsCluster(workers=1)
     cluster.aws.groups["api"].checked = "ELB"
-    ended = await drive(cluster, planned(cluster, REPLACED))
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+    result = await run_plan(cluster, build_plan(cluster, REPLACED))
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     assert (await settled_group(cluster, "api")).suspended == set()
 
 
@@ -162,8 +162,8 @@ async def test_patch_release_machines_do_not_emulate_an_older_minor() -> None:
     cluster = AwsCluster(workers=1)
     patch = msgspec.structs.replace(REPLACED, kubernetes="1.37.1")
     for run, target in (("run-1", REPLACED), ("run-2", patch)):
-        ended = await drive(cluster, planned(cluster, target), run=run)
-        assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+        result = await run_plan(cluster, build_plan(cluster, target), run=run)
+        assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     await settled_group(cluster, "api")
     assert versions(cluster)["kube-apiserver"] == {"1.37.1"}
     assert versions(cluster)["emulates"] == {"1.37"}
@@ -175,11 +175,11 @@ async def test_crash_around_every_effect_creates_no_duplicate_machine() -> None:
     plan = plan_with_drain_forecast(cluster, NODES)
     while True:
         try:
-            ended = await drive(cluster, plan, hook=hook, holder=f"process-{crashes}")
+            result = await run_plan(cluster, plan, hook=hook, holder=f"process-{crashes}")
             break
         except Crash:
             crashes += 1
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     assert crashes > 30
     group = await settled_group(cluster, "web")
     assert (group.desired, len(group.lifecycles), group.suspended) == (2, 2, set())
@@ -201,8 +201,8 @@ async def test_group_is_tagged_with_the_new_release_despite_throttling() -> None
         return answer(service, operation, arguments)
 
     cluster.aws.answer = throttled  # type: ignore[method-assign]
-    ended = await drive(cluster, plan_with_drain_forecast(cluster, NODES))
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+    result = await run_plan(cluster, plan_with_drain_forecast(cluster, NODES))
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     assert (await settled_group(cluster, "web")).tags["pawl:kubernetes"] == "1.37.0"
 
 
@@ -213,12 +213,12 @@ async def test_in_place_upgrade_updates_the_release_that_the_group_launches() ->
     for group in cluster.aws.groups.values():
         group.tags["pawl:kubernetes"] = "1.36.0"
         group.tags["pawl:sha256:1.36.0:x:x"] = "old"
-    plan = planned(cluster, API)
-    ended = await drive(cluster, plan)
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
-    assert "The group api now launches machines with 1.37.0." in ended.why
-    made = {name: g.tags["pawl:kubernetes"] for name, g in cluster.aws.groups.items()}
-    assert made == {"api": "1.37.0", "web": "1.36.0"}
+    plan = build_plan(cluster, API)
+    result = await run_plan(cluster, plan)
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
+    assert "The group api now launches machines with 1.37.0." in result.why
+    names = {name: g.tags["pawl:kubernetes"] for name, g in cluster.aws.groups.items()}
+    assert names == {"api": "1.37.0", "web": "1.36.0"}
     pinned = {
         name: {key: value for key, value in group.tags.items() if key.startswith("pawl:sha256:")}
         for name, group in cluster.aws.groups.items()
@@ -240,16 +240,16 @@ async def test_abort_resumes_the_processes_that_a_killed_run_suspended() -> None
                 raise Crash
 
     with pytest.raises(Crash):
-        await drive(cluster, plan, hook=Killed())
+        await run_plan(cluster, plan, hook=Killed())
     group = cluster.aws.groups["web"]
     assert group.suspended == {*INTERFERING_PROCESSES}
     group.refresh = "InProgress"
     cluster.journal.append(Aborted(at=0.0, run="run-1", why="lunch.", by="test"))
-    ended = await drive(cluster, plan)
-    assert (ended.outcome, cluster.world.violations) == ("aborted", []), ended.why
+    result = await run_plan(cluster, plan)
+    assert (result.outcome, cluster.world.violations) == ("aborted", []), result.why
     assert group.suspended == set()
-    assert f"The group web resumes {', '.join(INTERFERING_PROCESSES)}." in ended.why
-    assert "terminated without a drain by an instance refresh of the group web" in ended.why
+    assert f"The group web resumes {', '.join(INTERFERING_PROCESSES)}." in result.why
+    assert "terminated without a drain by an instance refresh of the group web" in result.why
 
 
 @virtual
@@ -264,13 +264,13 @@ async def test_group_autoscales_while_a_run_is_paused() -> None:
                 assert group.suspended == {*INTERFERING_PROCESSES}
                 pause(cluster)
 
-    ended = await drive(cluster, plan, hook=Pausing())
-    assert ended.outcome == "paused", ended.why
-    assert "The group web resumes AlarmNotification, ScheduledActions." in ended.why
+    result = await run_plan(cluster, plan, hook=Pausing())
+    assert result.outcome == "paused", result.why
+    assert "The group web resumes AlarmNotification, ScheduledActions." in result.why
     assert group.suspended == {"AZRebalance", "InstanceRefresh"}
     resume(cluster)
-    ended = await drive(cluster, plan, hook=EffectRecorder())
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+    result = await run_plan(cluster, plan, hook=EffectRecorder())
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     assert group.suspended == set()
 
 
@@ -287,13 +287,13 @@ async def test_outdated_node_that_joined_during_the_run_is_reported() -> None:
                 group.desired = 4
                 cluster.aws._launch("web")
 
-    ended = await drive(cluster, plan_with_drain_forecast(cluster, NODES), hook=Fails())
-    assert ended.outcome == "done", ended.why
-    *_, landed = (e for e in cluster.journal.events("run-1") if isinstance(e, StepDone))
-    (made,) = (name for name in group.lifecycles if name.startswith("i-"))
+    result = await run_plan(cluster, plan_with_drain_forecast(cluster, NODES), hook=Fails())
+    assert result.outcome == "done", result.why
+    *_, verified = (e for e in cluster.journal.events("run-1") if isinstance(e, StepDone))
+    (names,) = (name for name in group.lifecycles if name.startswith("i-"))
     assert (
-        f"An older kubelet runs on {made}, which joined during the run. Create a new plan."
-        in landed.note
+        f"An older kubelet runs on {names}, which joined during the run. Create a new plan."
+        in verified.note
     )
 
 
@@ -307,15 +307,17 @@ async def test_no_step_starts_during_an_instance_refresh() -> None:
             if effect.name == "add-machine":
                 group.refresh = "Pending"
 
-    ended = await drive(cluster, plan, hook=Refreshed())
-    assert ended.outcome == "failed"
+    result = await run_plan(cluster, plan, hook=Refreshed())
+    assert result.outcome == "failed"
     cancel = "aws autoscaling cancel-instance-refresh --auto-scaling-group-name web"
-    assert f"replaced by an instance refresh of the group web (to cancel it: {cancel})" in ended.why
+    assert (
+        f"replaced by an instance refresh of the group web (to cancel it: {cancel})" in result.why
+    )
     assert len(group.lifecycles) == 4, "expected one new machine and no terminated ones"
     group.refresh = "Cancelled"
     resume(cluster)
-    ended = await drive(cluster, plan)
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+    result = await run_plan(cluster, plan)
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
 
 
 @virtual
@@ -328,8 +330,8 @@ async def test_unfulfilled_capacity_request_is_reported_for_cleanup() -> None:
     image = MachineImage(versions={"kubernetes": "1.37.0"})
     with pytest.raises(StepFailed, match="AWS reports: InsufficientInstanceCapacity"):
         await machines.add("worker-9", "worker", "default", image)
-    *_, told = await machines.pending_cleanup({})
-    assert "was raised by one to 4" in told
+    *_, task = await machines.pending_cleanup({})
+    assert "was raised by one to 4" in task
     await machines.clean_up({})
     assert await machines.pending_cleanup({}) == ()
 
@@ -350,9 +352,9 @@ async def test_machine_with_the_wrong_image_fails_with_a_terminate_command() -> 
 async def test_group_at_its_max_size_fails_the_run_before_any_cordon() -> None:
     cluster = AwsCluster()
     cluster.aws.groups["web"].most = 3
-    ended = await drive(cluster, plan_with_drain_forecast(cluster, NODES))
-    assert ended.outcome == "failed"
-    assert "raise its max_size by one" in ended.why
+    result = await run_plan(cluster, plan_with_drain_forecast(cluster, NODES))
+    assert result.outcome == "failed"
+    assert "raise its max_size by one" in result.why
     intended = [e for e in cluster.journal.events("run-1") if isinstance(e, EffectIntended)]
     assert not [e for e in intended if e.effect == "cordon"]
 
@@ -373,7 +375,7 @@ async def test_machine_timeout_starts_when_its_launch_starts() -> None:
 
 
 @pytest.mark.parametrize(
-    ("code", "said", "told"),
+    ("code", "message", "expected"),
     [
         (
             "ValidationError",
@@ -388,24 +390,24 @@ async def test_machine_timeout_starts_when_its_launch_starts() -> None:
         ),
     ],
 )
-def test_failed_termination_reports_the_aws_error(code: str, said: str, told: str) -> None:
+def test_failed_termination_reports_the_aws_error(code: str, message: str, expected: str) -> None:
     @virtual
-    async def go() -> None:
+    async def scenario() -> None:
         cluster = AwsCluster()
         answer = cluster.aws.answer
 
-        def refuses(service: str, operation: str, arguments: Answer) -> Answer:
+        def reject(service: str, operation: str, arguments: Answer) -> Answer:
             if operation.startswith("terminate"):
-                raise classify_error(service, operation, code, said)
+                raise classify_error(service, operation, code, message)
             return answer(service, operation, arguments)
 
-        cluster.aws.answer = refuses  # type: ignore[method-assign]
+        cluster.aws.answer = reject  # type: ignore[method-assign]
         machines = cluster.session().machines
         assert machines is not None
-        with pytest.raises(StepFailed, match=told):
+        with pytest.raises(StepFailed, match=expected):
             await machines.remove("worker-1")
 
-    go()
+    scenario()
 
 
 @virtual

@@ -15,10 +15,10 @@ from pawl.core.model.plan import Plan, Target
 from pawl.core.model.settings.policy import BackupConfig, PolicyConfig, SoakConfig
 from pawl.core.model.version import Minor
 from pawl.simulator.cluster import SimCluster
-from support.sim.harness import RUN, approve, drive, planned, virtual
+from support.sim.harness import RUN, approve, build_plan, run_plan, virtual
 
 SOAK = SoakConfig(etcd=20.0, control_plane=20.0, node=10.0)
-QUICK = PolicyConfig(approvals=(), soak=SOAK)
+FAST_POLICY = PolicyConfig(approvals=(), soak=SOAK)
 WITH_APPROVAL = PolicyConfig(approvals=("control-plane-finalize",), soak=SOAK)
 
 
@@ -33,14 +33,14 @@ def backups_of(cluster: SimCluster, run: str = RUN) -> list[backup.BackupRecord]
 @pytest.mark.parametrize(("hours", "snapshots"), [(0.0, 1), (60.0, 2)])
 def test_late_approval_triggers_a_new_snapshot(hours: float, snapshots: int) -> None:
     @virtual
-    async def go() -> None:
+    async def scenario() -> None:
         cluster = SimCluster(policy=WITH_APPROVAL)
-        plan = planned(cluster, Target(kubernetes="1.37.0"))
-        assert (await drive(cluster, plan, wait=False)).outcome == "paused"
+        plan = build_plan(cluster, Target(kubernetes="1.37.0"))
+        assert (await run_plan(cluster, plan, wait=False)).outcome == "paused"
         assert len(backups_of(cluster)) == 1
         await cluster.session().clock.sleep(hours * 3600.0)
         approve(cluster, plan, "control-plane-finalize")
-        assert (await drive(cluster, plan)).outcome == "done"
+        assert (await run_plan(cluster, plan)).outcome == "done"
         assert len(backups_of(cluster)) == snapshots
         began = (
             read_run_state(cluster.journal, RUN)
@@ -51,55 +51,57 @@ def test_late_approval_triggers_a_new_snapshot(hours: float, snapshots: int) -> 
         assert 0 < began - backups_of(cluster)[-1].at < 60.0
         assert cluster.world.violations == []
 
-    go()
+    scenario()
 
 
 @virtual
 async def test_run_interrupted_after_the_point_of_no_return_check_takes_a_new_snapshot() -> None:
-    cluster = SimCluster(policy=QUICK)
-    plan = planned(cluster, Target(kubernetes="1.37.0"))
+    cluster = SimCluster(policy=FAST_POLICY)
+    plan = build_plan(cluster, Target(kubernetes="1.37.0"))
     stop = StopRequest()
 
-    class AtTheGate(RunListener):
+    class StopAtPointOfNoReturn(RunListener):
         def event(self, event: AnyEvent) -> None:
             if isinstance(event, StepDone) and event.step.endswith("point-of-no-return"):
                 stop.request("It is Friday.")
 
-    assert (await drive(cluster, plan, stop=stop, narrator=AtTheGate())).outcome == "interrupted"
+    assert (
+        await run_plan(cluster, plan, stop=stop, listener=StopAtPointOfNoReturn())
+    ).outcome == "interrupted"
     assert len(backups_of(cluster)) == 1
     await cluster.session().clock.sleep(60 * 3600.0)
-    assert (await drive(cluster, plan)).outcome == "done"
+    assert (await run_plan(cluster, plan)).outcome == "done"
     assert len(backups_of(cluster)) == 2
 
 
 @virtual
 async def test_pruning_deletes_only_this_clusters_old_snapshots() -> None:
-    cluster = SimCluster(policy=QUICK, etcd_version="3.6.14")
+    cluster = SimCluster(policy=FAST_POLICY, etcd_version="3.6.14")
     cluster.config = replace(cluster.config, backup=BackupConfig(directory="backups", keep=2))
-    kept = cluster.world.etcd.snapshots
+    snapshots_by_path = cluster.world.etcd.snapshots
     others = {
         "/nowhere/backups/etcd-before-upgrade-2026-12-01.db": ("by hand", Minor(3, 6)),
         "/nowhere/backups/sim-etcd-2-1.db": ("another cluster's, of the same name", Minor(3, 6)),
     }
-    kept.update(others)
+    snapshots_by_path.update(others)
 
-    async def roll(run: str, version: str) -> Plan:
-        plan = planned(cluster, Target(etcd=version, only=("etcd",)))
-        assert (await drive(cluster, plan, run=run)).outcome == "done"
+    async def upgrade(run: str, version: str) -> Plan:
+        plan = build_plan(cluster, Target(etcd=version, only=("etcd",)))
+        assert (await run_plan(cluster, plan, run=run)).outcome == "done"
         return plan
 
     for run, version in enumerate(["3.6.15", "3.6.16", "3.6.17", "3.6.18"]):
-        await roll(f"run-{run}", version)
-    ours = {p for p in kept if p not in others}
-    assert ours == {backups_of(cluster, f"run-{run}")[0].backup.path for run in (2, 3)}
-    assert others.items() <= kept.items()
+        await upgrade(f"run-{run}", version)
+    managed = {p for p in snapshots_by_path if p not in others}
+    assert managed == {backups_of(cluster, f"run-{run}")[0].backup.path for run in (2, 3)}
+    assert others.items() <= snapshots_by_path.items()
 
 
 @virtual
 async def test_missing_snapshot_is_reported_and_not_offered_for_rollback() -> None:
-    cluster = SimCluster(policy=QUICK)
-    plan = planned(cluster, Target(kubernetes="1.37.0", only=("control-plane",)))
-    assert (await drive(cluster, plan)).outcome == "done"
+    cluster = SimCluster(policy=FAST_POLICY)
+    plan = build_plan(cluster, Target(kubernetes="1.37.0", only=("control-plane",)))
+    assert (await run_plan(cluster, plan)).outcome == "done"
     cluster.world.etcd.snapshots.clear()
     found = await find_rollback_options(cluster.session(), RUN)
     assert [w.exit.name for w in found.paths] == ["old-binary"]  # controllers
@@ -108,7 +110,7 @@ async def test_missing_snapshot_is_reported_and_not_offered_for_rollback() -> No
 
 def test_expired_backups_exclude_those_of_unfinished_runs() -> None:
     """`expired_backups` returns the backups beyond `keep`, except those of unfinished runs."""
-    there = [
+    records = [
         backup.BackupRecord(
             run=run,
             at=at,
@@ -118,14 +120,14 @@ def test_expired_backups_exclude_those_of_unfinished_runs() -> None:
         )
         for run, at in (("a", 1.0), ("b", 2.0), ("c", 3.0))
     ]
-    assert [k.run for k in backup.expired_backups(there, 1, ())] == ["b", "a"]
-    assert [k.run for k in backup.expired_backups(there, 1, ("a",))] == ["b"]
-    assert backup.expired_backups(there, 3, ()) == ()
+    assert [k.run for k in backup.expired_backups(records, 1, ())] == ["b", "a"]
+    assert [k.run for k in backup.expired_backups(records, 1, ("a",))] == ["b"]
+    assert backup.expired_backups(records, 3, ()) == ()
 
 
 @virtual
 async def test_kubernetes_only_upgrade_takes_a_snapshot() -> None:
-    cluster = SimCluster(policy=QUICK)
-    plan = planned(cluster, Target(kubernetes="1.37.0"))
+    cluster = SimCluster(policy=FAST_POLICY)
+    plan = build_plan(cluster, Target(kubernetes="1.37.0"))
     kinds = [type(s.action).__name__ for s in plan.steps]
     assert kinds[kinds.index("PointOfNoReturn") - 1] == BackupEtcd.__name__

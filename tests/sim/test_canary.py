@@ -21,12 +21,17 @@ from support.sim.harness import (
     Crash,
     CrashAtEachEffect,
     EffectRecorder,
-    drive,
-    planned,
+    build_plan,
+    run_plan,
     versions,
     virtual,
 )
-from support.sim.rollback import QUICK, killed, led_to, runs
+from support.sim.rollback import (
+    FAST_POLICY,
+    crash_upgrade,
+    follow_rollback_path,
+    running_components,
+)
 
 TARGET = Target(kubernetes="1.31.0", only=("control-plane",))
 HOP = "control-plane/1.31.0"
@@ -34,16 +39,18 @@ LAYOUTS = pytest.mark.parametrize("kubeadm", [False, True], ids=["systemd", "kub
 
 
 def old_cluster(*, kubeadm: bool = False) -> SimCluster:
-    return SimCluster(policy=QUICK, elections=None, kubernetes="1.30.0", workers=1, kubeadm=kubeadm)
+    return SimCluster(
+        policy=FAST_POLICY, elections=None, kubernetes="1.30.0", workers=1, kubeadm=kubeadm
+    )
 
 
 async def with_canary(cluster: SimCluster) -> Plan:
     """Run the upgrade until it waits for the approval of its point of no return."""
-    policy = replace(QUICK, approvals=("control-plane-finalize",))
+    policy = replace(FAST_POLICY, approvals=("control-plane-finalize",))
     cluster.config = replace(cluster.config, policy=policy)
-    plan = planned(cluster, TARGET)
-    ended = await drive(cluster, plan, wait=False)
-    assert "needs the approval control-plane-finalize" in ended.why
+    plan = build_plan(cluster, TARGET)
+    result = await run_plan(cluster, plan, wait=False)
+    assert "needs the approval control-plane-finalize" in result.why
     return plan
 
 
@@ -63,7 +70,7 @@ async def test_plan_rollback_and_reports_state_that_the_rollback_is_best_effort(
     assert back is not None
     assert [f.code for f in back.findings] == ["PAWL-C029"]
     assert found.paths[1].kept in back.findings[0].remedy
-    assert (await drive(cluster, back, run="run-back")).outcome == "done"
+    assert (await run_plan(cluster, back, run="run-back")).outcome == "done"
     assert back.findings[0].message in build(back, cluster.journal.events("run-back"), None).notes
 
 
@@ -72,14 +79,14 @@ async def test_plan_to_the_old_minor_refers_to_rollback() -> None:
     cluster = old_cluster()
     await with_canary(cluster)
     with pytest.raises(Refused, match=r"PAWL-P005 .*`pawl rollback`"):
-        planned(cluster, replace(TARGET, kubernetes="1.30.0"))
+        build_plan(cluster, replace(TARGET, kubernetes="1.30.0"))
 
 
 @LAYOUTS
 @virtual
 async def test_snapshot_remains_available_if_the_old_binary_fails(kubeadm: bool) -> None:
     cluster = old_cluster(kubeadm=kubeadm)
-    before = runs(cluster.state())
+    before = running_components(cluster.state())
     await with_canary(cluster)
     cluster.world.never_ready.add(("kube-apiserver@cp-1", "1.30.0"))
     back = (
@@ -88,13 +95,13 @@ async def test_snapshot_remains_available_if_the_old_binary_fails(kubeadm: bool)
         )
     ).plan
     assert back is not None
-    assert (await drive(cluster, back, run="run-back")).outcome == "failed"
+    assert (await run_plan(cluster, back, run="run-back")).outcome == "failed"
 
     found = await find_rollback_options(cluster.session(), RUN)
     snapshot = found.paths[-1]
     assert (await prepare_rollback(found, cluster.session(), snapshot.kept)).commands
     cluster.world.never_ready.clear()
-    assert await led_to(cluster, found, snapshot) == before
+    assert await follow_rollback_path(cluster, found, snapshot) == before
 
 
 @virtual
@@ -107,16 +114,16 @@ async def test_unhealthy_canary_stops_the_run_before_the_second_api_server() -> 
                 cluster.world.later(15.0, lambda: cluster.world.stop(canary, "kube-apiserver"))
 
     canary = cluster.world.host("cp-1")
-    ended = await drive(cluster, planned(cluster, TARGET), hook=FailDuringSoak())
-    assert ended.outcome == "failed"
-    assert f"{HOP}/soak" in ended.why
+    result = await run_plan(cluster, build_plan(cluster, TARGET), hook=FailDuringSoak())
+    assert result.outcome == "failed"
+    assert f"{HOP}/soak" in result.why
     assert [a.version for a in cluster.state().api_servers[1:]] == ["1.30.0", "1.30.0"]
 
 
 @virtual
 async def test_both_snapshots_are_offered_after_the_point_of_no_return() -> None:
     cluster = old_cluster()
-    await killed(cluster, TARGET, f"{HOP}/upgrade/cp-2", "enable-balancer")
+    await crash_upgrade(cluster, TARGET, f"{HOP}/upgrade/cp-2", "enable-balancer")
     newer, older = (await find_rollback_options(cluster.session(), RUN)).paths
     assert newer.kept == f"{HOP}/backup-before-control-plane-finalize"
     assert older.kept == f"{HOP}/backup-before-canary"
@@ -131,22 +138,22 @@ async def test_every_offered_rollback_works_after_a_crash_within_a_step(
     kubeadm: bool, host: str, effect: str
 ) -> None:
     cluster = old_cluster(kubeadm=kubeadm)
-    before = runs(cluster.state())
-    await killed(cluster, TARGET, f"{HOP}/upgrade/{host}", effect)
+    before = running_components(cluster.state())
+    await crash_upgrade(cluster, TARGET, f"{HOP}/upgrade/{host}", effect)
     found = await find_rollback_options(cluster.session(), RUN)
     assert found.paths
     if host == "cp-2":
         still_old = effect in ("drain-balancer", "stop")
         assert found.paths[0].exit.name == ("best-effort" if still_old else "snapshot")
     for way in found.paths:
-        assert await led_to(cluster.copy(), found, way) == before, way
+        assert await follow_rollback_path(cluster.copy(), found, way) == before, way
 
 
 @LAYOUTS
 @virtual
 async def test_best_effort_rollback_survives_a_crash_around_every_effect(kubeadm: bool) -> None:
     cluster = old_cluster(kubeadm=kubeadm)
-    before = runs(cluster.state())
+    before = running_components(cluster.state())
     await with_canary(cluster)
     back = (
         await prepare_rollback(
@@ -154,11 +161,13 @@ async def test_best_effort_rollback_survives_a_crash_around_every_effect(kubeadm
         )
     ).plan
     assert back is not None
-    hook, ended, attempts = CrashAtEachEffect(), None, 0
-    while ended is None:
+    hook, result, attempts = CrashAtEachEffect(), None, 0
+    while result is None:
         attempts += 1
         with contextlib.suppress(Crash):
-            ended = await drive(cluster, back, hook=hook, holder=f"p-{attempts}", run="run-back")
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+            result = await run_plan(
+                cluster, back, hook=hook, holder=f"p-{attempts}", run="run-back"
+            )
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     assert attempts > 8
-    assert runs(cluster.state()) == before
+    assert running_components(cluster.state()) == before

@@ -17,24 +17,24 @@ from pawl.core.ports.hosts import OutOfServiceRecord
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.hosts import SimHosts
 from pawl.simulator.ports import SimObserver
-from support.sim.harness import UP, drive, planned, virtual
+from support.sim.harness import FULL_UPGRADE, build_plan, run_plan, virtual
 
 
 class FalseDrainHosts(SimHosts):
     """Makes worker-1 falsely report that pawl drained cp-2."""
 
     async def claim(self, host: str, epoch: int) -> tuple[OutOfServiceRecord, ...]:
-        lie = OutOfServiceRecord(what="drained", name="cp-2", epoch=0)
-        return (lie,) if host == "worker-1" else await super().claim(host, epoch)
+        false_record = OutOfServiceRecord(what="drained", name="cp-2", epoch=0)
+        return (false_record,) if host == "worker-1" else await super().claim(host, epoch)
 
 
 class FalseEpochHosts(SimHosts):
     """Makes worker-1 reject each claim with a newer epoch once enabled."""
 
-    lies = False
+    is_forging = False
 
     async def claim(self, host: str, epoch: int) -> tuple[OutOfServiceRecord, ...]:
-        if self.lies and host == "worker-1":
+        if self.is_forging and host == "worker-1":
             raise Fenced("another pawl was here", host=host, epoch=epoch + 1)
         return await super().claim(host, epoch)
 
@@ -44,36 +44,36 @@ class FailingObserver(SimObserver):
 
     async def observe(self, known: ClusterState | None = None) -> ClusterState:
         if self.broken:
-            raise ValueError("nobody has thought of it")
+            raise ValueError("unexpected error")
         return await super().observe(known)
 
 
 @virtual
 async def test_worker_cannot_reenable_an_api_server_that_an_operator_disabled() -> None:
     cluster = SimCluster()
-    made, session = planned(cluster), cluster.session("me")
+    upgrade_plan, session = build_plan(cluster), cluster.session("me")
     cluster.world.balancer["cp-2"].admin = "maint"
     session.hosts = FalseDrainHosts(session.process)
-    ended = await drive(cluster, made, session=session)
-    assert (ended.outcome, cluster.world.balancer["cp-2"].admin) == ("failed", "maint")
+    result = await run_plan(cluster, upgrade_plan, session=session)
+    assert (result.outcome, cluster.world.balancer["cp-2"].admin) == ("failed", "maint")
 
 
 @pytest.mark.parametrize("outbid", [False, True])
 @virtual
 async def test_observer_error_leaves_no_member_stopped(outbid: bool) -> None:
     cluster = SimCluster(elections=None)
-    made, session = planned(cluster), cluster.session("me")
+    upgrade_plan, session = build_plan(cluster), cluster.session("me")
     session.hosts = hosts = FalseEpochHosts(session.process)
     session.observer = observer = FailingObserver(session.process)
 
     class WhileStopped(NoHook):
         async def after(self, effect: Effect) -> None:
             if effect.name == "stop":
-                observer.broken, hosts.lies = True, outbid
+                observer.broken, hosts.is_forging = True, outbid
                 await session.clock.sleep(2 * FULL_INTERVAL_SECONDS)
 
-    with pytest.raises(ValueError, match="nobody has thought of it"):
-        await drive(cluster, made, session=session, hook=WhileStopped())
+    with pytest.raises(ValueError, match="unexpected error"):
+        await run_plan(cluster, upgrade_plan, session=session, hook=WhileStopped())
     assert [m.healthy for m in cluster.state().members] == [True] * 3
 
 
@@ -87,4 +87,4 @@ async def test_any_reported_kubelet_version_yields_a_plan_or_a_refusal(
     state = edits.installed(cluster.state(), "worker-1", "kubelet", chosen=chosen)
     nodes = [replace(n, kubelet=reported) if n.name == "worker-1" else n for n in state.nodes]
     with suppress(Refused):
-        plan(replace(state, nodes=tuple(nodes)), UP, cluster.config)
+        plan(replace(state, nodes=tuple(nodes)), FULL_UPGRADE, cluster.config)

@@ -8,7 +8,7 @@ from pawl.core.model.events import StepDone
 from pawl.core.model.plan import Target
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.leader_leases import LEASE_SECONDS
-from support.sim.harness import RUN, drive, planned, virtual
+from support.sim.harness import RUN, build_plan, run_plan, virtual
 
 NAMES = ("kube-controller-manager", "kube-scheduler")
 CONTROL_PLANE = Target(kubernetes="1.37.0", only=("control-plane",))
@@ -29,8 +29,8 @@ def leaderless_seconds(cluster: SimCluster) -> list[float]:
 @virtual
 async def test_lease_of_a_stopped_controller_is_released() -> None:
     cluster = SimCluster()
-    ended = await drive(cluster, planned(cluster, CONTROL_PLANE))
-    assert ended.outcome == "done", ended.why
+    result = await run_plan(cluster, build_plan(cluster, CONTROL_PLANE))
+    assert result.outcome == "done", result.why
     freed = [c.target for c in cluster.world.changes if c.verb == "free-lease"]
     assert freed == [f"{name} of cp-1" for name in NAMES], (
         "only the leader's Lease should be released"
@@ -43,8 +43,8 @@ async def test_lease_is_released_when_the_hostname_differs_from_the_node_name() 
     cluster = SimCluster()
     for number, name in enumerate(("cp-1", "cp-2", "cp-3"), 11):
         cluster.world.hosts[name].hostname = f"ip-10-0-0-{number}"
-    ended = await drive(cluster, planned(cluster, CONTROL_PLANE))
-    assert ended.outcome == "done", ended.why
+    result = await run_plan(cluster, build_plan(cluster, CONTROL_PLANE))
+    assert result.outcome == "done", result.why
     freed = [c.target for c in cluster.world.changes if c.verb == "free-lease"]
     assert freed == [f"{name} of ip-10-0-0-11" for name in NAMES]
 
@@ -53,24 +53,24 @@ async def test_lease_is_released_when_the_hostname_differs_from_the_node_name() 
 async def test_run_waits_for_an_unwritable_lease_to_expire() -> None:
     cluster = SimCluster()
     cluster.world.leases.writable = False
-    ended = await drive(cluster, planned(cluster, CONTROL_PLANE))
-    assert ended.outcome == "done", ended.why
+    result = await run_plan(cluster, build_plan(cluster, CONTROL_PLANE))
+    assert result.outcome == "done", result.why
     assert min(leaderless_seconds(cluster)) >= LEASE_SECONDS - 1
 
 
 @pytest.mark.parametrize("way", ["in-place", "replace"])
 def test_final_lease_holder_is_running(way: str) -> None:
     @virtual
-    async def go() -> None:
+    async def scenario() -> None:
         cluster = SimCluster()
         target = Target(
             kubernetes="1.37.0",
             only=("control-plane",),
             control_plane_strategy="replace" if way == "replace" else "in-place",
         )
-        assert (await drive(cluster, planned(cluster, target))).outcome == "done"
+        assert (await run_plan(cluster, build_plan(cluster, target))).outcome == "done"
         assert [c for c in cluster.world.changes if c.verb == "free-lease"]
         for name in NAMES:
             assert cluster.world.runs(cluster.world.leases.holder(name).partition("_")[0], name)
 
-    go()
+    scenario()

@@ -20,16 +20,16 @@ from pawl.core.report.temporary_changes import list_temporary_changes
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.journal import MemoryJournal
 from support.sim.harness import (
-    UP,
+    FULL_UPGRADE,
     Crash,
     CrashAtEachEffect,
     EffectRecorder,
-    drive,
-    planned,
+    build_plan,
+    run_plan,
     versions,
     virtual,
 )
-from support.sim.outcomes import NEW, changes
+from support.sim.outcomes import UPGRADED_VERSIONS, count_changes
 
 
 @pytest.mark.parametrize(
@@ -48,80 +48,91 @@ def test_run_survives_a_crash_around_every_effect(
     strategy: str, kubeadm: bool, etcd: str, two_step: bool
 ) -> None:
     @virtual
-    async def go() -> None:
+    async def scenario() -> None:
         target = replace(
-            UP, etcd_strategy=strategy, control_plane_strategy=strategy, node_strategy=strategy
+            FULL_UPGRADE,
+            etcd_strategy=strategy,
+            control_plane_strategy=strategy,
+            node_strategy=strategy,
         )
         target = replace(target, two_step=two_step)
-        smooth, cut = [
+        baseline, crashing = [
             SimCluster(kubeadm=kubeadm, etcd_version=etcd, elections=None if kubeadm else 1)
             for _ in (1, 2)
         ]
-        watch = EffectRecorder()
-        assert (await drive(smooth, planned(smooth, target), hook=watch)).outcome == "done"
-        plan = planned(cut, target)
+        recorder = EffectRecorder()
+        assert (
+            await run_plan(baseline, build_plan(baseline, target), hook=recorder)
+        ).outcome == "done"
+        plan = build_plan(crashing, target)
         hook, crashes = CrashAtEachEffect(), 0
         while True:
             try:
-                ended = await drive(cut, plan, hook=hook, holder=f"process-{crashes}")
+                result = await run_plan(crashing, plan, hook=hook, holder=f"process-{crashes}")
                 break
             except Crash:
                 crashes += 1
-        assert (ended.outcome, cut.world.violations) == ("done", []), ended.why
-        assert versions(cut) == versions(smooth)
-        assert kubeadm or versions(cut) == NEW
+        assert (result.outcome, crashing.world.violations) == ("done", []), result.why
+        assert versions(crashing) == versions(baseline)
+        assert kubeadm or versions(crashing) == UPGRADED_VERSIONS
         assert crashes > 100
-        twice = {k: n for k, n in changes(cut).items() if n > max(1, changes(smooth)[k])}
-        assert not twice, "effects were repeated more often than in a run without crashes"
-        evicted = Counter(c.target for c in cut.world.changes if c.verb == "evict")
+        repeated = {
+            k: n
+            for k, n in count_changes(crashing).items()
+            if n > max(1, count_changes(baseline)[k])
+        }
+        assert not repeated, "effects were repeated more often than in a run without crashes"
+        evicted = Counter(c.target for c in crashing.world.changes if c.verb == "evict")
         assert not [uid for uid, n in evicted.items() if n > 1]
-        released = Counter(c.target for c in cut.world.changes if c.verb == "release")
+        released = Counter(c.target for c in crashing.world.changes if c.verb == "release")
         assert released
         assert not [uid for uid, n in released.items() if n > 1]
-        assert not [p for p in cut.world.pods.pods.values() if p.released]
-        assert not [n for n in cut.state().nodes if n.unschedulable or n.taints]
-        assert {b.admin for b in cut.state().balancer} == {"ready"}
-        owed = [r for r in list_temporary_changes(cut.journal.entries) if r.reverted_at is None]
-        assert not owed, "the journal still lists temporary changes as not reverted"
+        assert not [p for p in crashing.world.pods.pods.values() if p.released]
+        assert not [n for n in crashing.state().nodes if n.unschedulable or n.taints]
+        assert {b.admin for b in crashing.state().balancer} == {"ready"}
+        unreverted = [
+            r for r in list_temporary_changes(crashing.journal.entries) if r.reverted_at is None
+        ]
+        assert not unreverted, "the journal still lists temporary changes as not reverted"
 
-    go()
+    scenario()
 
 
 @virtual
 async def test_resumed_run_starts_a_step_within_ten_seconds() -> None:
     """Measure the virtual time from the restart after SIGKILL to the first step."""
     cluster = SimCluster()
-    plan = planned(cluster)
+    plan = build_plan(cluster)
     crashes = 0
     hook = CrashAtEachEffect()
     while crashes < 12:
         try:
-            await drive(cluster, plan, hook=hook, holder=f"process-{crashes}")
+            await run_plan(cluster, plan, hook=hook, holder=f"process-{crashes}")
             break
         except Crash:
             crashes += 1
-            died = cluster.session().clock.now()
-            begun = len(cluster.journal.entries)
+            crashed_at = cluster.session().clock.now()
+            offset = len(cluster.journal.entries)
             with contextlib.suppress(Crash):
-                await drive(cluster, plan, hook=hook, holder=f"again-{crashes}")
-            acted = next(
-                (e for e in cluster.journal.entries[begun:] if isinstance(e, StepStarted)), None
+                await run_plan(cluster, plan, hook=hook, holder=f"again-{crashes}")
+            first_step = next(
+                (e for e in cluster.journal.entries[offset:] if isinstance(e, StepStarted)), None
             )
-            if acted is not None:
-                assert acted.at - died < 10.0
+            if first_step is not None:
+                assert first_step.at - crashed_at < 10.0
     assert crashes >= 6
 
 
 @virtual
 async def test_run_completes_safely_after_the_journal_is_lost() -> None:
     cluster = SimCluster()
-    plan = planned(cluster)
+    plan = build_plan(cluster)
     with pytest.raises(Crash):
-        await drive(cluster, plan, hook=EffectRecorder(40, "before"), holder="first")
+        await run_plan(cluster, plan, hook=EffectRecorder(40, "before"), holder="first")
     cluster.journal = MemoryJournal()
-    ended = await drive(cluster, plan, holder="second")
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
-    assert versions(cluster) == NEW
+    result = await run_plan(cluster, plan, holder="second")
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
+    assert versions(cluster) == UPGRADED_VERSIONS
     first = cluster.journal.entries[0]
     assert isinstance(first, RunStarted)
     assert not first.resumed
@@ -134,7 +145,7 @@ async def test_machine_is_removed_after_a_crash_when_its_node_has_another_name()
     world = cluster.world
     world.nodes["node-1"] = dataclasses.replace(world.nodes.pop("worker-1"), name="node-1")
 
-    class Cut:
+    class CrashBeforeRemoval:
         done = False
 
         async def before(self, effect: Effect) -> None:
@@ -145,9 +156,12 @@ async def test_machine_is_removed_after_a_crash_when_its_node_has_another_name()
         async def after(self, effect: Effect) -> None:
             pass
 
-    plan, hook = planned(cluster, replace(UP, node_strategy="replace")), Cut()
+    plan, hook = (
+        build_plan(cluster, replace(FULL_UPGRADE, node_strategy="replace")),
+        CrashBeforeRemoval(),
+    )
     with pytest.raises(Crash):
-        await drive(cluster, plan, hook=hook, holder="first")
-    ended = await drive(cluster, plan, hook=hook, holder="second")
-    assert ended.outcome == "done", ended.why
+        await run_plan(cluster, plan, hook=hook, holder="first")
+    result = await run_plan(cluster, plan, hook=hook, holder="second")
+    assert result.outcome == "done", result.why
     assert not {"worker-1", "worker-2", "worker-3"} & set(world.hosts)

@@ -12,23 +12,23 @@ from pawl.core.model.facts.cluster import Unread
 from pawl.core.model.plan import Plan
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import DaemonSet
-from support.sim.clusters import QUICK, nodes_only, quick
-from support.sim.harness import RUN, drive, plan_with_drain_forecast, resume, virtual
+from support.sim.clusters import FAST_POLICY, fast_cluster, prepare_node_upgrade
+from support.sim.harness import RUN, plan_with_drain_forecast, resume, run_plan, virtual
 
 DEADLINE = 40.0
 
 
 def with_daemons(*daemons: DaemonSet, deadline: float = DEADLINE) -> tuple[SimCluster, Plan]:
-    cluster = quick()
-    timeouts = replace(QUICK.timeouts, daemonsets_ready=deadline)
-    cluster.config = replace(cluster.config, policy=replace(QUICK, timeouts=timeouts))
+    cluster = fast_cluster()
+    timeouts = replace(FAST_POLICY.timeouts, daemonsets_ready=deadline)
+    cluster.config = replace(cluster.config, policy=replace(FAST_POLICY, timeouts=timeouts))
     pods = cluster.world.pods
     pods.daemons[:] = daemons
     cluster.world.settle()
     for pod in pods.pods.values():
         if pod.ready_at < float("inf"):
             pod.ready_at = 0.0
-    target = replace(nodes_only(cluster), node_strategy="replace")
+    target = replace(prepare_node_upgrade(cluster), node_strategy="replace")
     return cluster, plan_with_drain_forecast(cluster, target)
 
 
@@ -42,7 +42,7 @@ def notes(cluster: SimCluster) -> list[str]:
     ]
 
 
-def cni(cluster: SimCluster) -> dict[str, float]:
+def cni_ready_times(cluster: SimCluster) -> dict[str, float]:
     """Return the time at which the CNI pod becomes Ready, by node name."""
     pods = cluster.world.pods.pods.values()
     return {p.node: p.ready_at for p in pods if p.owner == "DaemonSet/cni"}
@@ -51,9 +51,9 @@ def cni(cluster: SimCluster) -> dict[str, float]:
 @virtual
 async def test_no_pod_moves_to_a_new_machine_before_its_daemonset_pods_are_ready() -> None:
     cluster, plan = with_daemons(DaemonSet(namespace="kube-system", name="cni", starts=8.0))
-    ended = await drive(cluster, plan)
-    assert ended.outcome == "done", ended.why
-    ready = cni(cluster)
+    result = await run_plan(cluster, plan)
+    assert result.outcome == "done", result.why
+    ready = cni_ready_times(cluster)
     done = {
         e.step.rpartition("/")[2]: e.at
         for e in cluster.journal.events(RUN)
@@ -71,18 +71,18 @@ async def test_daemonset_that_fails_only_on_the_new_node_pauses_the_run() -> Non
         DaemonSet(namespace="kube-system", name="cni", broken=("worker-1-",)),
         DaemonSet(namespace="logs", name="agent"),
     )
-    ended = await drive(cluster, plan)
-    assert ended.outcome == "paused"
+    result = await run_plan(cluster, plan)
+    assert result.outcome == "paused"
     (pod,) = [p for p in cluster.world.pods.pods.values() if p.ready_at == float("inf")]
-    assert f"pod kube-system/{pod.name} on {pod.node} is not Ready; 3 of 3 pods" in ended.why
-    assert f"for {DEADLINE:.0f} s" in ended.why
-    assert "pawl resume" in ended.why
+    assert f"pod kube-system/{pod.name} on {pod.node} is not Ready; 3 of 3 pods" in result.why
+    assert f"for {DEADLINE:.0f} s" in result.why
+    assert "pawl resume" in result.why
     assert moved_pods(cluster) == []
     pod.ready_at = 0.0
     cluster.world.pods.daemons[0].broken = ()
     resume(cluster)
-    ended = await drive(cluster, plan, holder="after fixing")
-    assert ended.outcome == "done", ended.why
+    result = await run_plan(cluster, plan, holder="after fixing")
+    assert result.outcome == "done", result.why
 
 
 @virtual
@@ -90,12 +90,12 @@ async def test_daemonset_that_is_broken_everywhere_is_reported_without_waiting()
     cluster, plan = with_daemons(
         DaemonSet(namespace="kube-system", name="cni", broken=("worker-",))
     )
-    ended = await drive(cluster, plan)
-    assert ended.outcome == "done", ended.why
+    result = await run_plan(cluster, plan)
+    assert result.outcome == "done", result.why
     assert all("DaemonSet kube-system/cni: pod" in n for n in notes(cluster))
     assert "0 of 3 pods on other nodes are Ready" in notes(cluster)[0]
-    told = [e.why for e in cluster.journal.entries if isinstance(e, Waiting)]
-    assert not [w for w in told if "DaemonSet" in w]
+    waits = [e.why for e in cluster.journal.entries if isinstance(e, Waiting)]
+    assert not [w for w in waits if "DaemonSet" in w]
 
 
 @virtual
@@ -103,23 +103,23 @@ async def test_partially_broken_daemonset_is_reported_after_waiting() -> None:
     cluster, plan = with_daemons(
         DaemonSet(namespace="kube-system", name="cni", broken=("worker-1-", "worker-2"))
     )
-    ended = await drive(cluster, plan)
-    assert ended.outcome == "done", ended.why
+    result = await run_plan(cluster, plan)
+    assert result.outcome == "done", result.why
     first = next(n for n in notes(cluster) if "DaemonSet" in n)
     assert "2 of 3 pods on other nodes are Ready" in first
-    told = [e for e in cluster.journal.entries if isinstance(e, Waiting) and "DaemonSet" in e.why]
-    assert told
+    waits = [e for e in cluster.journal.entries if isinstance(e, Waiting) and "DaemonSet" in e.why]
+    assert waits
 
 
 @virtual
 async def test_zero_timeout_skips_the_check_and_unreadable_daemonsets_are_reported() -> None:
     broken = DaemonSet(namespace="kube-system", name="cni", broken=("worker-1-",))
     cluster, plan = with_daemons(broken, deadline=0.0)
-    ended: RunEnded = await drive(cluster, plan)
-    assert ended.outcome == "done", ended.why
+    result: RunEnded = await run_plan(cluster, plan)
+    assert result.outcome == "done", result.why
     assert not [n for n in notes(cluster) if "DaemonSet" in n]
     cluster, plan = with_daemons()
     cluster.world.pods.unread = (Unread(source="DaemonSet", why="forbidden"),)
-    ended = await drive(cluster, plan)
-    assert ended.outcome == "done", ended.why
+    result = await run_plan(cluster, plan)
+    assert result.outcome == "done", result.why
     assert all("DaemonSets could not be determined (DaemonSet)" in n for n in notes(cluster))

@@ -20,8 +20,8 @@ from pawl.core.release_data.rows import latest_patches_by_minor
 from pawl.core.release_data.store import default_release_data
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.virtual import run_virtual
-from support.sim.harness import drive, virtual
-from support.sim.harness import planned as simulated_plan
+from support.sim.harness import build_plan as simulated_plan
+from support.sim.harness import run_plan, virtual
 
 GOAL = Goal(kubernetes="1.37.0")
 HINT = "`--etcd keep`"
@@ -177,8 +177,8 @@ async def test_run_of_several_minors_ends_with_the_default_etcd() -> None:
     upgrade_plan = await compute_plan(
         Goal(kubernetes="1.34.3"), sim.config, sim.state(), newest_releases=KNOWN
     )
-    ended = await drive(
+    result = await run_plan(
         sim, simulated_plan(sim, upgrade_plan.target, releases={"1.32": "1.32.3", "1.33": "1.33.4"})
     )
-    assert ended.outcome == "done", ended.why
+    assert result.outcome == "done", result.why
     assert {member.version for member in sim.state().members} == {"3.6.11"}

@@ -7,21 +7,21 @@ from msgspec.structs import replace
 from pawl.core.model.settings.pace import Pace
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import POD_START, Deployment
-from support.sim.clusters import nodes_only, running
-from support.sim.harness import drive, plan_with_drain_forecast, virtual
+from support.sim.clusters import prepare_node_upgrade, with_deployments
+from support.sim.harness import plan_with_drain_forecast, run_plan, virtual
 
 
 async def upgrade_nodes(cluster: SimCluster, strategy: str) -> None:
-    target = replace(nodes_only(cluster), node_strategy=strategy)
+    target = replace(prepare_node_upgrade(cluster), node_strategy=strategy)
     plan = plan_with_drain_forecast(cluster, target)
-    ended = await drive(cluster, plan)
-    assert ended.outcome == "done", ended.why
+    result = await run_plan(cluster, plan)
+    assert result.outcome == "done", result.why
 
 
 @virtual
 async def test_dependency_settles_even_with_tiers_in_between() -> None:
     """`last` is two tiers after `first`, and has no dependency on the node in the tier between."""
-    cluster = running(
+    cluster = with_deployments(
         Deployment(namespace="shop", name="zero", replicas=1),
         Deployment(namespace="shop", name="first", replicas=1),
         Deployment(namespace="shop", name="mid", replicas=1, after="zero"),
@@ -30,9 +30,9 @@ async def test_dependency_settles_even_with_tiers_in_between() -> None:
         pace=Pace(settle=10.0, handover=0.0),
     )
     pods = cluster.world.pods
-    here = ("first", "other", "last")
+    on_worker_1 = ("first", "other", "last")
     for pod in pods.pods.values():
-        pod.node = "worker-1" if pod.name.startswith(here) else "worker-2"
+        pod.node = "worker-1" if pod.name.startswith(on_worker_1) else "worker-2"
     await upgrade_nodes(cluster, "replace")
     released = {
         pods.names[c.target].rpartition("-")[0]: c.at
@@ -45,7 +45,7 @@ async def test_dependency_settles_even_with_tiers_in_between() -> None:
 
 @virtual
 async def test_dependency_settles_while_others_in_its_tier_are_still_moving() -> None:
-    cluster = running(
+    cluster = with_deployments(
         Deployment(namespace="shop", name="data", replicas=1, starts=1.0),
         Deployment(namespace="shop", name="slow", replicas=1, starts=8.0),
         Deployment(namespace="shop", name="user", replicas=1, after="data"),

@@ -20,8 +20,14 @@ from pawl.core.model.settings.policy import LimitConfig, TimeoutConfig
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import Deployment, SimPod
 from pawl.simulator.world import World
-from support.sim.clusters import QUICK, nodes_only, quick, replaced, with_chain
-from support.sim.harness import RUN, drive, plan_with_drain_forecast, planned, resume, virtual
+from support.sim.clusters import (
+    FAST_POLICY,
+    fast_cluster,
+    prepare_node_replacement,
+    prepare_node_upgrade,
+    with_dependency_chain,
+)
+from support.sim.harness import RUN, build_plan, plan_with_drain_forecast, resume, run_plan, virtual
 
 
 def after_first_release(cluster: SimCluster, then: Callable[[World], None]) -> None:
@@ -44,7 +50,7 @@ def paused_at(cluster: SimCluster) -> float:
 
 @virtual
 async def test_workload_that_loses_another_pod_during_a_surge_pauses_the_run() -> None:
-    cluster = with_chain()
+    cluster = with_dependency_chain()
     at: list[float] = []
 
     def lose(world: World) -> None:
@@ -58,9 +64,9 @@ async def test_workload_that_loses_another_pod_during_a_surge_pauses_the_run() -
         at.append(world.now)
 
     after_first_release(cluster, lose)
-    ended = await drive(cluster, planned(cluster, nodes_only(cluster)))
-    assert ended.outcome == "paused"
-    assert "are Ready during its surge: a pod that pawl was not moving" in ended.why
+    result = await run_plan(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
+    assert result.outcome == "paused"
+    assert "are Ready during its surge: a pod that pawl was not moving" in result.why
     assert paused_at(cluster) - at[0] < 0.5
     assert not [n for n in cluster.state().nodes if n.unschedulable]
 
@@ -68,22 +74,22 @@ async def test_workload_that_loses_another_pod_during_a_surge_pauses_the_run() -
 @virtual
 async def test_scale_down_during_a_surge_does_not_pause_the_run() -> None:
     """An autoscaler reduces the replica count during a surge."""
-    cluster = with_chain()
+    cluster = with_dependency_chain()
 
-    def fewer(world: World) -> None:
+    def scale_down(world: World) -> None:
         world.pods.deployments[1].replicas -= 1
 
-    after_first_release(cluster, fewer)
-    ended = await drive(cluster, planned(cluster, nodes_only(cluster)))
-    assert ended.outcome == "done", ended.why
+    after_first_release(cluster, scale_down)
+    result = await run_plan(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
+    assert result.outcome == "done", result.why
 
 
 @virtual
 async def test_pod_scheduled_on_a_cordoned_node_pauses_the_run() -> None:
-    cluster = with_chain()
+    cluster = with_dependency_chain()
     at: list[float] = []
 
-    def lands(world: World) -> None:
+    def schedule_stray_pod(world: World) -> None:
         def bind() -> None:
             node = next(n.name for n in world.nodes.values() if n.unschedulable)
             at.append(world.now)
@@ -94,11 +100,11 @@ async def test_pod_scheduled_on_a_cordoned_node_pauses_the_run() -> None:
 
         world.later(3.0, bind)
 
-    after_first_release(cluster, lands)
-    ended = await drive(cluster, planned(cluster, nodes_only(cluster)))
-    assert ended.outcome == "paused"
-    assert "Pod shop/stray was scheduled on cordoned node worker-" in ended.why
-    assert "would have to move twice" in ended.why
+    after_first_release(cluster, schedule_stray_pod)
+    result = await run_plan(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
+    assert result.outcome == "paused"
+    assert "Pod shop/stray was scheduled on cordoned node worker-" in result.why
+    assert "would have to move twice" in result.why
     assert paused_at(cluster) - at[0] < WATCH_SKEW_SECONDS + 0.5
 
 
@@ -107,34 +113,34 @@ def test_pod_that_tolerates_the_cordon_may_return_to_its_node(strategy: str) -> 
     """The Calico and Cilium operators tolerate cordons, and a drained node has the most room."""
 
     @virtual
-    async def go() -> None:
-        cluster = with_chain()
+    async def scenario() -> None:
+        cluster = with_dependency_chain()
         pods = cluster.world.pods
         operator = pods.deployments[0]
         operator.tolerant = True
         for pod in pods.pods_of(operator):
             pod.tolerant = True
-        target = replace(nodes_only(cluster), node_strategy=strategy)
-        ended = await drive(cluster, planned(cluster, target))
-        assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+        target = replace(prepare_node_upgrade(cluster), node_strategy=strategy)
+        result = await run_plan(cluster, build_plan(cluster, target))
+        assert (result.outcome, cluster.world.violations) == ("done", []), result.why
         moved = [c.target for c in cluster.world.changes if c.verb == "evict"]
         assert len(moved) == len(set(moved)), "a pod was evicted more than once"
 
-    go()
+    scenario()
 
 
 @pytest.mark.parametrize("surges", [True, False])
 @virtual
 async def test_drain_evicts_a_pod_with_node_name_in_its_template_once(surges: bool) -> None:
-    cluster = with_chain()
+    cluster = with_dependency_chain()
     pods = cluster.world.pods
     pinned = pods.deployments[0]
     pinned.node_name, pinned.surges = "worker-1", surges
     for pod in pods.pods_of(pinned):
         pod.node = "worker-1"
     with anyio.fail_after(600):
-        ended = await drive(cluster, planned(cluster, nodes_only(cluster)))
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+        result = await run_plan(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     evicted = [c.target for c in cluster.world.changes if c.verb == "evict"]
     assert sum(pods.names[uid].startswith(pinned.name) for uid in evicted) == pinned.replicas
 
@@ -142,9 +148,9 @@ async def test_drain_evicts_a_pod_with_node_name_in_its_template_once(surges: bo
 @virtual
 async def test_pod_scheduled_on_a_just_uncordoned_node_is_not_a_violation() -> None:
     """The pod's watch event can arrive before the node's."""
-    cluster = with_chain()
+    cluster = with_dependency_chain()
 
-    def lands(world: World) -> None:
+    def schedule_stray_pod(world: World) -> None:
         def bind() -> None:
             node = next(n for n in world.nodes.values() if n.unschedulable)
             world.pods.pods["stray"] = SimPod(
@@ -155,19 +161,19 @@ async def test_pod_scheduled_on_a_just_uncordoned_node_is_not_a_violation() -> N
 
         world.later(3.0, bind)
 
-    after_first_release(cluster, lands)
-    ended = await drive(cluster, planned(cluster, nodes_only(cluster)))
-    assert "was scheduled on cordoned" not in ended.why
+    after_first_release(cluster, schedule_stray_pod)
+    result = await run_plan(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
+    assert "was scheduled on cordoned" not in result.why
 
 
 @pytest.mark.parametrize("back", [True, False])
 @virtual
 async def test_no_pod_moves_while_another_node_is_not_ready(back: bool) -> None:
     """The node either recovers, as after a reboot, or stays down and pauses the run."""
-    cluster = with_chain()
+    cluster = with_dependency_chain()
     at: list[float] = []
 
-    def lost(world: World) -> None:
+    def fail_node(world: World) -> None:
         node = world.nodes["worker-3"]
         unit = world.hosts["worker-3"].units["kubelet"]
         was, unit.ready_at = unit.ready_at, float("inf")
@@ -176,37 +182,37 @@ async def test_no_pod_moves_while_another_node_is_not_ready(back: bool) -> None:
         if back:
             world.later(40.0, lambda: setattr(unit, "ready_at", was))
 
-    after_first_release(cluster, lost)
-    ended = await drive(cluster, planned(cluster, nodes_only(cluster)))
+    after_first_release(cluster, fail_node)
+    result = await run_plan(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
     moved = [c.at - at[0] for c in cluster.world.changes if c.verb in ("release", "evict")]
     assert not [after for after in moved if 1.0 < after < 40.0]
     if back:
-        assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+        assert (result.outcome, cluster.world.violations) == ("done", []), result.why
         return
-    assert ended.outcome == "paused"
-    assert "Node worker-3 is no longer Ready. Check the node" in ended.why
-    patience = cluster.config.policy.recovery_timeout
-    assert paused_at(cluster) - at[0] == pytest.approx(patience, abs=0.5)
+    assert result.outcome == "paused"
+    assert "Node worker-3 is no longer Ready. Check the node" in result.why
+    timeout = cluster.config.policy.recovery_timeout
+    assert paused_at(cluster) - at[0] == pytest.approx(timeout, abs=0.5)
 
 
 @virtual
 async def test_resume_while_a_node_is_not_ready_lets_pods_move_again() -> None:
     """The resume arrives before the pausing process reaches a safe point, so it continues."""
-    cluster = with_chain()
-    patience = cluster.config.policy.recovery_timeout
+    cluster = with_dependency_chain()
+    timeout = cluster.config.policy.recovery_timeout
     at: list[float] = []
 
-    def lost(world: World) -> None:
+    def fail_node(world: World) -> None:
         unit = world.hosts["worker-3"].units["kubelet"]
         was, unit.ready_at = unit.ready_at, float("inf")
         world.nodes["worker-3"].last_report = world.now - 1000.0
-        at.append(world.now + patience + 1.0)
+        at.append(world.now + timeout + 1.0)
         resumed = Resumed(at=at[0], run=RUN, by="ana")
-        world.later(patience + 1.0, lambda: cluster.journal.append(resumed))
-        world.later(patience + 200.0, lambda: setattr(unit, "ready_at", was))
+        world.later(timeout + 1.0, lambda: cluster.journal.append(resumed))
+        world.later(timeout + 200.0, lambda: setattr(unit, "ready_at", was))
 
-    after_first_release(cluster, lost)
-    await drive(cluster, planned(cluster, nodes_only(cluster)))
+    after_first_release(cluster, fail_node)
+    await run_plan(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
     moved = [c.at - at[0] for c in cluster.world.changes if c.verb in ("release", "evict")]
     assert [after for after in moved if 0.0 < after < 100.0]
 
@@ -214,84 +220,84 @@ async def test_resume_while_a_node_is_not_ready_lets_pods_move_again() -> None:
 @virtual
 async def test_node_being_upgraded_may_become_not_ready() -> None:
     """The kubelet restart takes longer than the node monitor grace period."""
-    cluster = with_chain()
+    cluster = with_dependency_chain()
     cluster.world.on(
         "after",
         "stop",
         "worker-1/kubelet",
         lambda world: setattr(world.nodes["worker-1"], "last_report", world.now - 1000.0),
     )
-    ended = await drive(cluster, planned(cluster, nodes_only(cluster)))
-    assert ended.outcome == "done", ended.why
+    result = await run_plan(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
+    assert result.outcome == "done", result.why
 
 
 @pytest.mark.parametrize(("ready", "read"), [(True, True), (False, True), (True, False)])
 @virtual
 async def test_drain_waits_for_a_running_job_without_a_timeout(ready: bool, read: bool) -> None:
     """An example is a nightly backup. Its pod stops being Ready when one container exits."""
-    cluster = with_chain()
-    world, lasts = cluster.world, 1200.0
+    cluster = with_dependency_chain()
+    world, duration = cluster.world, 1200.0
     world.pods.unread = () if read else (Unread(source="ConfigMap", why="too large"),)
     world.pods.pods["backup"] = SimPod(
         namespace="shop", name="backup-1", uid="backup", node="worker-2", owner="Job/backup",
         ready_at=world.now if ready else math.inf, running=True,
     )  # fmt: skip
-    done = world.now + lasts
-    world.later(lasts, lambda: world.pods.pods.pop("backup", None))
-    beside: list[str] = []
-    world.later(lasts / 2, lambda: beside.extend(
+    done = world.now + duration
+    world.later(duration, lambda: world.pods.pods.pop("backup", None))
+    remaining: list[str] = []
+    world.later(duration / 2, lambda: remaining.extend(
         p.name for p in world.pods.pods.values() if p.node == "worker-2"
     ))  # fmt: skip
-    ended = await drive(cluster, planned(cluster, nodes_only(cluster)))
-    assert ended.outcome == "done", ended.why
-    assert ended.at > done
-    assert beside == ["backup-1"], "the Job should not delay other pods"
+    result = await run_plan(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
+    assert result.outcome == "done", result.why
+    assert result.at > done
+    assert remaining == ["backup-1"], "the Job should not delay other pods"
     assert ("evict", "shop/backup-1") not in [(c.verb, c.target) for c in world.changes]
 
 
 @virtual
 async def test_job_whose_pod_never_starts_pauses_the_run() -> None:
     """If its image is missing from the registry, the Job never completes."""
-    cluster = with_chain()
+    cluster = with_dependency_chain()
     set_pace(cluster, Pace())
     cluster.world.pods.pods["backup"] = SimPod(
         namespace="shop", name="backup-1", uid="backup", node="worker-2", owner="Job/backup",
         ready_at=math.inf,
     )  # fmt: skip
-    ended = await drive(cluster, planned(cluster, nodes_only(cluster)))
-    assert ended.outcome == "paused"
-    assert "pod shop/backup-1 belongs to a Job and has not started; delete the pod" in ended.why
+    result = await run_plan(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
+    assert result.outcome == "paused"
+    assert "pod shop/backup-1 belongs to a Job and has not started; delete the pod" in result.why
 
 
 @pytest.mark.parametrize("seconds", [60.0, 20.0])
 @virtual
 async def test_replacement_pod_that_stays_unschedulable_pauses_the_run(seconds: float) -> None:
     """The scheduler finds no node, although the total capacity is sufficient."""
-    cluster = with_chain()
+    cluster = with_dependency_chain()
     at: list[float] = []
 
-    def full(world: World) -> None:
+    def fill_cluster(world: World) -> None:
         world.pods.full = True
         at.append(world.now)
 
-    after_first_release(cluster, full)
+    after_first_release(cluster, fill_cluster)
     set_pace(cluster, Pace(unschedulable_timeout=seconds), eviction=600.0)
-    ended = await drive(cluster, planned(cluster, replaced(cluster)))
-    assert ended.outcome == "paused"
-    assert "is Pending: 0/4 nodes are available" in ended.why
-    assert f"unschedulable for {seconds:.0f} s. Add capacity" in ended.why
+    result = await run_plan(cluster, build_plan(cluster, prepare_node_replacement(cluster)))
+    assert result.outcome == "paused"
+    assert "is Pending: 0/4 nodes are available" in result.why
+    assert f"unschedulable for {seconds:.0f} s. Add capacity" in result.why
     assert seconds <= paused_at(cluster) - at[0] < seconds + 30.0
 
 
 def set_pace(cluster: SimCluster, pace: Pace, eviction: float = 60.0) -> None:
-    policy = replace(QUICK, pace=pace, timeouts=TimeoutConfig(eviction=eviction))
+    policy = replace(FAST_POLICY, pace=pace, timeouts=TimeoutConfig(eviction=eviction))
     cluster.config = replace(cluster.config, policy=policy)
 
 
 @pytest.mark.parametrize("seconds", [60.0, 25.0])
 @virtual
 async def test_last_replacement_pods_have_their_own_timeout(seconds: float) -> None:
-    cluster = with_chain()
+    cluster = with_dependency_chain()
     pods = cluster.world.pods
     pods.deployments[:] = [
         Deployment(namespace="shop", name="slow", replicas=3, surges=False, starts=1e6)
@@ -300,41 +306,43 @@ async def test_last_replacement_pods_have_their_own_timeout(seconds: float) -> N
         del pods.pods[pod.uid]
     pods.deployments[0].name = "store"
     set_pace(cluster, Pace(last_ready_timeout=seconds), eviction=10.0)
-    ended = await drive(cluster, planned(cluster, nodes_only(cluster)))
-    assert ended.outcome == "paused"
-    assert f"replacement pods are not Ready after {seconds:.0f} s" in ended.why
+    result = await run_plan(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
+    assert result.outcome == "paused"
+    assert f"replacement pods are not Ready after {seconds:.0f} s" in result.why
 
 
 @virtual
 async def test_eviction_retry_delay_is_configurable() -> None:
-    cluster = with_chain()
+    cluster = with_dependency_chain()
     set_pace(cluster, Pace(retry_delay=7.0, max_retry_delay=7.0))
     refused = next(n for n in cluster.world.pods.names.values() if n.startswith("store"))
     cluster.world.pods.webhook_denials[refused] = 3
-    ended = await drive(cluster, planned(cluster, nodes_only(cluster)))
-    assert ended.outcome == "done", ended.why
-    asked = [
+    result = await run_plan(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
+    assert result.outcome == "done", result.why
+    attempts = [
         e.at
         for e in cluster.journal.events(RUN)
         if isinstance(e, EffectIntended) and e.target == f"shop/{refused}"
     ]
-    assert len(asked) == 4
-    assert all(7.0 <= b - a < 8.0 for a, b in pairwise(asked))
+    assert len(attempts) == 4
+    assert all(7.0 <= b - a < 8.0 for a, b in pairwise(attempts))
 
 
 @pytest.mark.parametrize(("busy", "slower"), [(0.8, False), (0.5, True)])
 @virtual
 async def test_clients_of_a_busy_dependency_move_more_slowly(busy: float, slower: bool) -> None:
-    cluster = with_chain()
+    cluster = with_dependency_chain()
     set_pace(cluster, Pace(busy_cpu_share=busy))
     cluster.world.pods.loads = {f"back-{number}": 0.7 for number in range(99)}
-    ended = await drive(cluster, plan_with_drain_forecast(cluster, nodes_only(cluster)))
-    assert ended.outcome == "done", ended.why
-    told = [e.why for e in cluster.journal.entries if isinstance(e, Waiting)]
-    assert any("uses 70% of its CPU" in w for w in told) is slower
+    result = await run_plan(
+        cluster, plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
+    )
+    assert result.outcome == "done", result.why
+    waits = [e.why for e in cluster.journal.entries if isinstance(e, Waiting)]
+    assert any("uses 70% of its CPU" in w for w in waits) is slower
 
 
-def hog(cluster: SimCluster, cpu: int) -> None:
+def add_cpu_hogs(cluster: SimCluster, cpu: int) -> None:
     """Add an unrelated pod with this CPU request to every schedulable node."""
     pods = cluster.world.pods
     where = [n.name for n in pods.nodes.values() if pods.is_schedulable(n)]
@@ -349,93 +357,93 @@ def hog(cluster: SimCluster, cpu: int) -> None:
 
 
 def consume_capacity(cluster: SimCluster, cpu: int, at: list[float], world: World) -> None:
-    hog(cluster, cpu)
+    add_cpu_hogs(cluster, cpu)
     at.append(world.now)
 
 
 @virtual
 async def test_loss_of_capacity_pauses_the_run_immediately() -> None:
     for cpu, outcome in ((64_000, "paused"), (60_000, "done")):
-        cluster = with_chain()
+        cluster = with_dependency_chain()
         at: list[float] = []
 
         after_first_release(cluster, partial(consume_capacity, cluster, cpu, at))
-        ended = await drive(cluster, planned(cluster, replaced(cluster)))
-        assert ended.outcome == outcome, ended.why
+        result = await run_plan(cluster, build_plan(cluster, prepare_node_replacement(cluster)))
+        assert result.outcome == outcome, result.why
         if outcome == "paused":
-            assert "0m CPU free in total" in ended.why
-            assert "Free up capacity or add a node, then run `pawl resume`." in ended.why
+            assert "0m CPU free in total" in result.why
+            assert "Free up capacity or add a node, then run `pawl resume`." in result.why
             assert paused_at(cluster) - at[0] < WATCH_SKEW_SECONDS + 0.5
 
 
 @virtual
 async def test_removed_cordon_is_restored_once_and_then_pauses_the_run() -> None:
-    cluster = with_chain()
+    cluster = with_dependency_chain()
 
     def opened(world: World) -> None:
         node = next(n for n in world.nodes.values() if n.unschedulable)
 
-        def open_it() -> None:
+        def relax() -> None:
             node.unschedulable, node.cordoned_by = False, ""
 
         for seconds in opened_at:
-            world.later(seconds, open_it)
+            world.later(seconds, relax)
 
     opened_at = [0.2]
     after_first_release(cluster, opened)
-    ended = await drive(cluster, planned(cluster, nodes_only(cluster)))
-    assert ended.outcome == "done", ended.why
+    result = await run_plan(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
+    assert result.outcome == "done", result.why
     cordons = [c.target for c in cluster.world.changes if c.verb == "cordon"]
     assert len(cordons) == len(set(cordons)) + 1
 
-    cluster = with_chain()
+    cluster = with_dependency_chain()
     opened_at = [0.2, 0.8]
     after_first_release(cluster, opened)
-    ended = await drive(cluster, planned(cluster, nodes_only(cluster)))
-    assert ended.outcome == "paused"
-    assert "pawl's cordon was removed from node worker-1 again" in ended.why
+    result = await run_plan(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
+    assert result.outcome == "paused"
+    assert "pawl's cordon was removed from node worker-1 again" in result.why
 
 
 @virtual
 async def test_eviction_is_retried_as_soon_as_the_pdb_allows_it() -> None:
     """The PDB's watch event triggers the retry before the retry delay has passed."""
-    cluster = with_chain()
+    cluster = with_dependency_chain()
     store = cluster.world.pods.deployments[2]
     opened: list[float] = []
-    plan = planned(cluster, nodes_only(cluster))
+    plan = build_plan(cluster, prepare_node_upgrade(cluster))
 
-    def open_it() -> None:
+    def relax() -> None:
         store.minimum = 2
         opened.append(cluster.world.now)
 
-    def tightens(world: World) -> None:
+    def tighten_pdb(world: World) -> None:
         store.minimum = 3
-        world.later(40.0, open_it)
+        world.later(40.0, relax)
 
-    cluster.world.on("after", "stage", "worker-1/kubelet 1.37.0", tightens)
-    ended = await drive(cluster, plan)
-    assert ended.outcome == "done", ended.why
+    cluster.world.on("after", "stage", "worker-1/kubelet 1.37.0", tighten_pdb)
+    result = await run_plan(cluster, plan)
+    assert result.outcome == "done", result.why
     first = min(c.at for c in cluster.world.changes if c.verb == "evict")
     assert 0 <= first - opened[0] < 0.5
 
 
 @virtual
 async def test_concurrent_pod_starts_respect_the_plan_and_api_throttling() -> None:
-    cluster = with_chain()
+    cluster = with_dependency_chain()
     cluster.world.pods.busy = 3
-    most = 0
+    peak = 0
     settle = cluster.world.pods.settle
 
-    def counted() -> None:
-        nonlocal most
+    def settle_and_count() -> None:
+        nonlocal peak
         settle()
         pods = cluster.world.pods.pods.values()
-        most = max(most, sum(p.ready_at > cluster.world.now for p in pods))
+        peak = max(peak, sum(p.ready_at > cluster.world.now for p in pods))
 
-    cluster.world.pods.settle = counted  # type: ignore[method-assign]
-    ended = await drive(cluster, planned(cluster, nodes_only(cluster)))
-    assert ended.outcome == "done", ended.why
-    assert 1 <= most <= 2
+    cluster.world.pods.settle = settle_and_count  # type: ignore[method-assign]
+    result = await run_plan(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
+    assert result.outcome == "done", result.why
+    assert 1 <= peak <= 2
 
 
 def block_drain(cluster: SimCluster, node: str) -> None:
@@ -445,8 +453,8 @@ def block_drain(cluster: SimCluster, node: str) -> None:
 
 
 def with_quarantine_limit(nodes: int) -> SimCluster:
-    cluster = quick()
-    policy = replace(QUICK, limits=LimitConfig(max_quarantined=nodes))
+    cluster = fast_cluster()
+    policy = replace(FAST_POLICY, limits=LimitConfig(max_quarantined=nodes))
     cluster.config = replace(cluster.config, policy=policy)
     return cluster
 
@@ -456,14 +464,14 @@ def with_quarantine_limit(nodes: int) -> SimCluster:
 async def test_undrainable_node_is_quarantined_and_the_run_continues(way: str) -> None:
     cluster = with_quarantine_limit(1)
     block_drain(cluster, "worker-2")
-    target = replace(nodes_only(cluster), node_strategy=way)
-    ended = await drive(cluster, plan_with_drain_forecast(cluster, target))
-    assert ended.outcome == "done", ended.why
-    assert "1 node remains cordoned at the old version." in ended.why
-    assert "drain of worker-2 timed out after" in ended.why
-    assert "is terminating (grace period 30 s)" in ended.why
-    (left,) = [e for e in cluster.journal.events(RUN) if isinstance(e, Quarantined)]
-    assert left.node == "worker-2"
+    target = replace(prepare_node_upgrade(cluster), node_strategy=way)
+    result = await run_plan(cluster, plan_with_drain_forecast(cluster, target))
+    assert result.outcome == "done", result.why
+    assert "1 node remains cordoned at the old version." in result.why
+    assert "drain of worker-2 timed out after" in result.why
+    assert "is terminating (grace period 30 s)" in result.why
+    (quarantined,) = [e for e in cluster.journal.events(RUN) if isinstance(e, Quarantined)]
+    assert quarantined.node == "worker-2"
     nodes = {n.name: n for n in cluster.state().nodes}
     assert nodes["worker-2"].kubelet == "1.36.0"
     assert nodes["worker-2"].unschedulable
@@ -477,17 +485,17 @@ async def test_undrainable_node_is_quarantined_and_the_run_continues(way: str) -
 async def test_undrainable_node_pauses_the_run_if_quarantine_is_disabled() -> None:
     cluster = with_quarantine_limit(0)
     block_drain(cluster, "worker-2")
-    plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
-    ended = await drive(cluster, plan)
-    assert ended.outcome == "paused"
-    assert "drain of worker-2 timed out after 60 s" in ended.why
+    plan = plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
+    result = await run_plan(cluster, plan)
+    assert result.outcome == "paused"
+    assert "drain of worker-2 timed out after 60 s" in result.why
     assert not [n for n in cluster.state().nodes if n.unschedulable]
     cluster.world.pods.frozen.clear()
     for pod in cluster.world.pods.pods.values():
         pod.ends_at = cluster.world.now if pod.ends_at is not None else None
     resume(cluster)
-    ended = await drive(cluster, plan, holder="again")
-    assert ended.outcome == "done", ended.why
+    result = await run_plan(cluster, plan, holder="again")
+    assert result.outcome == "done", result.why
 
 
 @virtual
@@ -495,43 +503,45 @@ async def test_exceeding_the_quarantine_limit_pauses_the_run() -> None:
     cluster = with_quarantine_limit(1)
     block_drain(cluster, "worker-1")
     block_drain(cluster, "worker-2")
-    ended = await drive(cluster, plan_with_drain_forecast(cluster, nodes_only(cluster)))
-    assert ended.outcome == "paused"
-    assert "timed out after" in ended.why
+    result = await run_plan(
+        cluster, plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
+    )
+    assert result.outcome == "paused"
+    assert "timed out after" in result.why
 
 
 @virtual
 async def test_machine_is_removed_only_after_its_volumes_detach() -> None:
-    cluster = quick()
-    target = replace(nodes_only(cluster), node_strategy="replace")
+    cluster = fast_cluster()
+    target = replace(prepare_node_upgrade(cluster), node_strategy="replace")
     cluster.world.nodes["worker-1"].volumes = 2
-    let_go: list[float] = []
+    detached_at: list[float] = []
 
-    def detaches(world: World) -> None:
+    def schedule_detach(world: World) -> None:
         def gone() -> None:
             world.nodes["worker-1"].volumes = 0
-            let_go.append(world.now)
+            detached_at.append(world.now)
 
         world.later(90.0, gone)
 
-    detaches(cluster.world)
-    ended = await drive(cluster, plan_with_drain_forecast(cluster, target))
-    assert ended.outcome == "done", ended.why
+    schedule_detach(cluster.world)
+    result = await run_plan(cluster, plan_with_drain_forecast(cluster, target))
+    assert result.outcome == "done", result.why
     gone = next(
         c.at for c in cluster.world.changes if (c.verb, c.target) == ("delete-node", "worker-1")
     )
-    assert 0 <= gone - let_go[0] < 1.0
+    assert 0 <= gone - detached_at[0] < 1.0
 
 
 @pytest.mark.parametrize("seconds", [300.0, 40.0])
 @virtual
 async def test_machine_is_kept_if_its_volumes_do_not_detach(seconds: float) -> None:
-    cluster = quick()
-    policy = replace(QUICK, timeouts=replace(QUICK.timeouts, volume_detach=seconds))
+    cluster = fast_cluster()
+    policy = replace(FAST_POLICY, timeouts=replace(FAST_POLICY.timeouts, volume_detach=seconds))
     cluster.config = replace(cluster.config, policy=policy)
-    target = replace(nodes_only(cluster), node_strategy="replace")
+    target = replace(prepare_node_upgrade(cluster), node_strategy="replace")
     cluster.world.nodes["worker-1"].volumes = 2
-    ended = await drive(cluster, plan_with_drain_forecast(cluster, target))
-    assert ended.outcome == "failed"
-    assert f"2 volumes are still attached to worker-1 after {seconds:.0f} s" in ended.why
+    result = await run_plan(cluster, plan_with_drain_forecast(cluster, target))
+    assert result.outcome == "failed"
+    assert f"2 volumes are still attached to worker-1 after {seconds:.0f} s" in result.why
     assert not [c for c in cluster.world.changes if c.verb in ("delete-node", "remove-machine")]

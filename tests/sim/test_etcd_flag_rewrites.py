@@ -9,7 +9,7 @@ import pytest
 
 from pawl.core.model.plan import Target
 from pawl.simulator.cluster import SimCluster
-from support.sim.harness import Crash, CrashAtEachEffect, drive, planned, virtual
+from support.sim.harness import Crash, CrashAtEachEffect, build_plan, run_plan, virtual
 
 OLD = (
     "--experimental-initial-corrupt-check=true",
@@ -36,8 +36,8 @@ def flags_of(cluster: SimCluster) -> dict[str, tuple[str, ...]]:
 @virtual
 async def test_flags_removed_in_a_release_are_renamed_during_the_upgrade() -> None:
     cluster = kubeadm_cluster()
-    ended = await drive(cluster, planned(cluster, LAST))
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+    result = await run_plan(cluster, build_plan(cluster, LAST))
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     for flags in flags_of(cluster).values():
         assert set(NEW) <= set(flags)
         assert not set(OLD) & set(flags)
@@ -46,11 +46,11 @@ async def test_flags_removed_in_a_release_are_renamed_during_the_upgrade() -> No
 @virtual
 async def test_flags_are_renamed_despite_a_crash_around_every_effect() -> None:
     cluster, hook = kubeadm_cluster(), CrashAtEachEffect()
-    plan, ended = planned(cluster, LAST), None
-    while ended is None:
+    plan, result = build_plan(cluster, LAST), None
+    while result is None:
         with suppress(Crash):
-            ended = await drive(cluster, plan, hook=hook)
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+            result = await run_plan(cluster, plan, hook=hook)
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     assert all(set(NEW) <= set(flags) for flags in flags_of(cluster).values())
 
 
@@ -59,8 +59,8 @@ async def test_rollback_restores_the_original_flags() -> None:
     cluster = kubeadm_cluster()
     before = flags_of(cluster)
     cluster.world.crashing.add(("etcd", "3.7.1"))
-    ended = await drive(cluster, planned(cluster, LAST))
-    assert (ended.outcome, cluster.world.violations) == ("failed", [])
+    result = await run_plan(cluster, build_plan(cluster, LAST))
+    assert (result.outcome, cluster.world.violations) == ("failed", [])
     assert flags_of(cluster) == before
 
 
@@ -69,10 +69,10 @@ def test_initial_cluster_flag_is_extended_to_all_members(target: Target) -> None
     """Otherwise, a member that lost its data would bootstrap an empty cluster and look healthy."""
 
     @virtual
-    async def go() -> None:
+    async def scenario() -> None:
         cluster = kubeadm_cluster("3.6.8")
-        ended = await drive(cluster, planned(cluster, target))
-        assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+        result = await run_plan(cluster, build_plan(cluster, target))
+        assert (result.outcome, cluster.world.violations) == ("done", []), result.why
         for flags in flags_of(cluster).values():
             (named,) = (f for f in flags if f.startswith("--initial-cluster="))
             assert [entry.partition("=")[0] for entry in named.partition("=")[2].split(",")] == [
@@ -83,4 +83,4 @@ def test_initial_cluster_flag_is_extended_to_all_members(target: Target) -> None
             assert "--initial-cluster-state=existing" in flags
             assert set(OLD) <= set(flags)
 
-    go()
+    scenario()

@@ -24,19 +24,25 @@ from pawl.core.report import report
 from pawl.simulator.cluster import SimCluster, SimLock
 from pawl.simulator.journal import MemoryJournal
 from pawl.simulator.world import World
-from support.sim.clusters import CONTROL_PLANE, ETCD, QUICK, nodes_only, quick
-from support.sim.faults import SleepBefore, goes_on
+from support.sim.clusters import (
+    CONTROL_PLANE,
+    ETCD,
+    FAST_POLICY,
+    fast_cluster,
+    prepare_node_upgrade,
+)
+from support.sim.faults import SuspendBefore, resume_and_complete
 from support.sim.harness import (
     RUN,
     Crash,
     EffectRecorder,
-    drive,
+    build_plan,
     pause,
-    planned,
+    run_plan,
     versions,
     virtual,
 )
-from support.sim.outcomes import NEW
+from support.sim.outcomes import UPGRADED_VERSIONS
 
 ETCD_REPLACE = Target(etcd="3.6.14", only=("etcd",), etcd_strategy="replace")
 
@@ -46,44 +52,44 @@ ETCD_REPLACE = Target(etcd="3.6.14", only=("etcd",), etcd_strategy="replace")
 
 @virtual
 async def test_crash_looping_etcd_binary_is_rolled_back() -> None:
-    cluster = quick()
+    cluster = fast_cluster()
     cluster.world.crashing.add(("etcd", "3.6.14"))
-    ended = await drive(cluster, planned(cluster, ETCD))
-    assert ended.outcome == "failed"
-    assert re.search("crashed [23] times after its start", ended.why)
-    assert "etcd 3.5.33 runs there again, healthy, on the same data" in ended.why
+    result = await run_plan(cluster, build_plan(cluster, ETCD))
+    assert result.outcome == "failed"
+    assert re.search("crashed [23] times after its start", result.why)
+    assert "etcd 3.5.33 runs there again, healthy, on the same data" in result.why
     assert versions(cluster)["etcd"] == {"3.5.33"}
     assert cluster.world.violations == []
     cluster.world.crashing.clear()
-    await goes_on(cluster)
+    await resume_and_complete(cluster)
     assert versions(cluster)["etcd"] == {"3.6.14"}
 
 
 @virtual
 async def test_etcd_binary_that_never_becomes_healthy_is_rolled_back() -> None:
-    cluster = quick()
+    cluster = fast_cluster()
     cluster.world.never_ready.add(("etcd", "3.6.14"))
-    ended = await drive(cluster, planned(cluster, ETCD))
-    assert ended.outcome == "failed"
-    assert "does not respond yet (connection refused). This did not change for 60 s." in ended.why
-    assert "runs there again" in ended.why
+    result = await run_plan(cluster, build_plan(cluster, ETCD))
+    assert result.outcome == "failed"
+    assert "does not respond yet (connection refused). This did not change for 60 s." in result.why
+    assert "runs there again" in result.why
     assert versions(cluster)["etcd"] == {"3.5.33"}
     cluster.world.never_ready.clear()
-    await goes_on(cluster)
+    await resume_and_complete(cluster)
 
 
 @virtual
 async def test_stopped_member_is_restarted_when_a_second_member_fails() -> None:
-    cluster = quick()
+    cluster = fast_cluster()
 
-    def dies(world: World) -> None:
+    def fail_host(world: World) -> None:
         world.excused.add("etcd-3")
         world.power_off("etcd-3")
 
-    cluster.world.on("after", "stop", "etcd-2/etcd", dies)
-    ended = await drive(cluster, planned(cluster, ETCD))
-    assert ended.outcome in ("failed", "paused")
-    assert "etcd-3" in ended.why
+    cluster.world.on("after", "stop", "etcd-2/etcd", fail_host)
+    result = await run_plan(cluster, build_plan(cluster, ETCD))
+    assert result.outcome in ("failed", "paused")
+    assert "etcd-3" in result.why
     assert cluster.world.violations == []
     assert cluster.world.runs("etcd-2", "etcd"), "the stopped member was not restarted"
     at = {c.identity: c.at for c in cluster.world.changes}
@@ -93,27 +99,27 @@ async def test_stopped_member_is_restarted_when_a_second_member_fails() -> None:
     failed = {e.step for e in cluster.journal.events(RUN) if isinstance(e, StepFailed)}
     assert "etcd/3.6.14/upgrade/etcd-2" not in failed, "the hash check should use a running member"
     cluster.world.boot("etcd-3")
-    await goes_on(cluster)
+    await resume_and_complete(cluster)
 
 
 @virtual
 async def test_run_completes_when_the_new_leader_fails_during_the_transfer() -> None:
-    cluster = quick()
+    cluster = fast_cluster()
 
-    def dies(world: World) -> None:
+    def fail_host(world: World) -> None:
         world.excused.add("etcd-2")
         world.power_off("etcd-2")
         world.later(40.0, lambda: world.boot("etcd-2"))
 
-    cluster.world.on("before", "move-leader", "etcd-2", dies)
-    ended = await drive(cluster, planned(cluster, ETCD))
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+    cluster.world.on("before", "move-leader", "etcd-2", fail_host)
+    result = await run_plan(cluster, build_plan(cluster, ETCD))
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     assert cluster.world.etcd.leader != "etcd-1"
 
 
 @virtual
 async def test_leader_is_not_stopped_when_leadership_changes_after_the_check() -> None:
-    cluster = quick()
+    cluster = fast_cluster()
     stopped_leading: list[str] = []
 
     def watch(world: World) -> None:
@@ -122,10 +128,10 @@ async def test_leader_is_not_stopped_when_leadership_changes_after_the_check() -
     cluster.world.on("after", "restore-proof", "etcd-2", lambda w: None)
     cluster.world.on("after", "snapshot", "etcd-2", lambda w: w.etcd.lead("etcd-2"))
     cluster.world.on("before", "switch", "etcd-2/etcd to 3.6.14", watch)
-    plan = planned(cluster, ETCD)
+    plan = build_plan(cluster, ETCD)
     cluster.world.etcd.lead("etcd-2")
-    ended = await drive(cluster, plan)
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+    result = await run_plan(cluster, plan)
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     assert stopped_leading != ["etcd-2"]
     moves = [c for c in cluster.world.changes if c.verb == "move-leader"]
     assert moves, "leadership was not transferred before the stop"
@@ -133,192 +139,192 @@ async def test_leader_is_not_stopped_when_leadership_changes_after_the_check() -
 
 @virtual
 async def test_run_completes_when_the_host_reboots_during_its_upgrade() -> None:
-    cluster = quick()
+    cluster = fast_cluster()
     cluster.world.on("after", "switch", "etcd-2/etcd to 3.6.14", lambda w: w.reboot("etcd-2", 30.0))
-    ended = await drive(cluster, planned(cluster, ETCD))
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+    result = await run_plan(cluster, build_plan(cluster, ETCD))
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
 
 
 @pytest.mark.parametrize("verb", ["stop etcd-2/etcd", "switch etcd-2/etcd to 3.6.14"])
 def test_effect_is_not_repeated_when_ssh_drops_after_the_command(verb: str) -> None:
     @virtual
-    async def go() -> None:
-        cluster = quick()
+    async def scenario() -> None:
+        cluster = fast_cluster()
         name, _, target = verb.partition(" ")
 
-        def drops(world: World) -> None:
+        def drop_connection(world: World) -> None:
             from pawl.core.model.errors import Unreachable
 
             raise Unreachable("the connection to etcd-2 was lost.")
 
-        cluster.world.on("after", name, target, drops)
-        ended = await drive(cluster, planned(cluster, ETCD))
-        assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+        cluster.world.on("after", name, target, drop_connection)
+        result = await run_plan(cluster, build_plan(cluster, ETCD))
+        assert (result.outcome, cluster.world.violations) == ("done", []), result.why
         done = [c for c in cluster.world.changes if c.identity == (name, target)]
         assert len(done) == 1, "the completed effect was repeated"
 
-    go()
+    scenario()
 
 
 @virtual
 async def test_replacement_machine_with_an_empty_disk_keeps_etcd_stopped() -> None:
-    cluster = quick()
+    cluster = fast_cluster()
     cluster.world.blank_disks.add("etcd-2")
-    ended = await drive(cluster, planned(cluster, ETCD_REPLACE))
-    assert ended.outcome == "failed"
-    assert "etcd-2 came back with an empty data disk" in ended.why
-    assert "member remove" in ended.why
+    result = await run_plan(cluster, build_plan(cluster, ETCD_REPLACE))
+    assert result.outcome == "failed"
+    assert "etcd-2 came back with an empty data disk" in result.why
+    assert "member remove" in result.why
     unit = cluster.world.hosts["etcd-2"].units["etcd"]
     assert unit.state == "down", "a member with an empty log must not vote"
-    made = [c for c in cluster.world.changes if c.verb == "replace-machine"]
-    assert len(made) == 1, "retrying with the old image would find the same disk"
+    original = [c for c in cluster.world.changes if c.verb == "replace-machine"]
+    assert len(original) == 1, "retrying with the old image would find the same disk"
     assert sorted(cluster.world.etcd.up()) == ["etcd-1", "etcd-3"]
     assert cluster.world.violations == []
     cluster.world.hosts["etcd-2"].disk_has_data = True
     cluster.world.start(cluster.world.hosts["etcd-2"], "etcd")
-    await goes_on(cluster)
+    await resume_and_complete(cluster)
 
 
 @virtual
 async def test_unreachable_new_machine_is_not_reported_as_a_damaged_disk() -> None:
-    cluster = quick()
+    cluster = fast_cluster()
     session = cluster.session()
-    made = session.machines.replace  # type: ignore[union-attr]
+    original = session.machines.replace  # type: ignore[union-attr]
 
-    async def dies(name: str, image: MachineImage) -> Machine:
-        machine = await made(name, image)
+    async def fail_host(name: str, image: MachineImage) -> Machine:
+        machine = await original(name, image)
         cluster.world.excused.add(name)
         cluster.world.power_off(name)
         return machine
 
-    session.machines.replace = dies  # type: ignore[method-assign, union-attr]
-    ended = await drive(cluster, planned(cluster, ETCD_REPLACE), session=session)
-    assert ended.outcome == "failed"
-    assert "etcd-2 is unreachable over SSH" in ended.why
-    assert "pawl did not try the old image" in ended.why
-    assert "damaged" not in ended.why
+    session.machines.replace = fail_host  # type: ignore[method-assign, union-attr]
+    result = await run_plan(cluster, build_plan(cluster, ETCD_REPLACE), session=session)
+    assert result.outcome == "failed"
+    assert "etcd-2 is unreachable over SSH" in result.why
+    assert "pawl did not try the old image" in result.why
+    assert "damaged" not in result.why
     assert cluster.world.violations == []
     cluster.world.boot("etcd-2")
-    await goes_on(cluster)
+    await resume_and_complete(cluster)
 
 
 @virtual
 async def test_member_is_restarted_when_the_provider_rejects_the_replacement() -> None:
-    cluster = quick()
+    cluster = fast_cluster()
     session = cluster.session()
 
-    async def refuses(name: str, image: MachineImage) -> Machine:
+    async def reject(name: str, image: MachineImage) -> Machine:
         raise errors.StepFailed("Terraform would do something else, so nothing was applied.")
 
-    session.machines.replace = refuses  # type: ignore[method-assign, union-attr]
-    ended = await drive(cluster, planned(cluster, ETCD_REPLACE), session=session)
-    assert ended.outcome == "failed"
-    assert "nothing was applied. etcd runs on etcd-2 again." in ended.why
+    session.machines.replace = reject  # type: ignore[method-assign, union-attr]
+    result = await run_plan(cluster, build_plan(cluster, ETCD_REPLACE), session=session)
+    assert result.outcome == "failed"
+    assert "nothing was applied. etcd runs on etcd-2 again." in result.why
     assert sorted(cluster.world.etcd.up()) == ["etcd-1", "etcd-2", "etcd-3"]
     assert cluster.world.violations == []
-    await goes_on(cluster)
+    await resume_and_complete(cluster)
 
 
 @virtual
 async def test_member_stays_stopped_when_the_provider_fails_after_detaching_its_disk() -> None:
     """A member that votes without its log could lose writes that the cluster has acknowledged."""
-    cluster = quick()
+    cluster = fast_cluster()
     session = cluster.session()
     assert session.machines is not None
 
-    async def refuses(name: str, image: MachineImage) -> Machine:
+    async def reject(name: str, image: MachineImage) -> Machine:
         cluster.world.hosts[name].disk_has_data = False
         raise errors.StepFailed(
             "The old disk was detached, and there is no room for a new machine."
         )
 
-    session.machines.replace = refuses  # type: ignore[method-assign]
-    ended = await drive(cluster, planned(cluster, ETCD_REPLACE), session=session)
-    assert ended.outcome == "failed"
-    assert "cannot be started: the host has an empty data disk" in ended.why
+    session.machines.replace = reject  # type: ignore[method-assign]
+    result = await run_plan(cluster, build_plan(cluster, ETCD_REPLACE), session=session)
+    assert result.outcome == "failed"
+    assert "cannot be started: the host has an empty data disk" in result.why
     assert sorted(cluster.world.etcd.up()) == ["etcd-1", "etcd-3"]
 
 
 @virtual
 async def test_member_is_restarted_when_the_provider_rejects_the_rollback() -> None:
     """By the time of the rollback, the fault that kept the new member unhealthy has cleared."""
-    cluster = quick()
+    cluster = fast_cluster()
     cluster.world.never_ready.add(("etcd@etcd-2", "3.6.14"))
     session = cluster.session()
     assert session.machines is not None
-    makes = session.machines.replace
+    original_replace = session.machines.replace
 
-    async def refuses_the_old(name: str, image: MachineImage) -> Machine:
+    async def reject_old_image(name: str, image: MachineImage) -> Machine:
         if image.versions["etcd"] == "3.6.14":
-            return await makes(name, image)
+            return await original_replace(name, image)
         cluster.world.never_ready.clear()
-        raise errors.StepFailed("Somebody holds the state's lock.")
+        raise errors.StepFailed("The state is locked.")
 
-    session.machines.replace = refuses_the_old  # type: ignore[method-assign]
-    ended = await drive(cluster, planned(cluster, ETCD_REPLACE), session=session)
-    assert ended.outcome == "failed"
-    assert "on the new machine etcd-2 did not become healthy" in ended.why
-    assert "Somebody holds the state's lock. etcd runs on etcd-2 again." in ended.why
+    session.machines.replace = reject_old_image  # type: ignore[method-assign]
+    result = await run_plan(cluster, build_plan(cluster, ETCD_REPLACE), session=session)
+    assert result.outcome == "failed"
+    assert "on the new machine etcd-2 did not become healthy" in result.why
+    assert "The state is locked. etcd runs on etcd-2 again." in result.why
     assert sorted(cluster.world.etcd.up()) == ["etcd-1", "etcd-2", "etcd-3"]
-    await goes_on(cluster)
+    await resume_and_complete(cluster)
 
 
 @virtual
 async def test_no_member_is_stopped_if_the_provider_cannot_replace_its_machine() -> None:
-    cluster = quick()
+    cluster = fast_cluster()
     session = cluster.session()
     assert session.machines is not None
 
-    async def refuses(name: str, image: MachineImage) -> None:
-        raise errors.StepFailed("Somebody holds the state's lock.")
+    async def reject(name: str, image: MachineImage) -> None:
+        raise errors.StepFailed("The state is locked.")
 
-    session.machines.check_replaceable = refuses  # type: ignore[method-assign]
-    ended = await drive(cluster, planned(cluster, ETCD_REPLACE), session=session)
-    assert ended.outcome == "failed"
-    assert "Somebody holds the state's lock." in ended.why
+    session.machines.check_replaceable = reject  # type: ignore[method-assign]
+    result = await run_plan(cluster, build_plan(cluster, ETCD_REPLACE), session=session)
+    assert result.outcome == "failed"
+    assert "The state is locked." in result.why
     assert not [c for c in cluster.world.changes if c.verb in ("stop", "replace-machine")]
-    await goes_on(cluster)
+    await resume_and_complete(cluster)
 
 
 @virtual
 async def test_data_recreated_after_planning_is_not_reported_as_a_wrong_disk() -> None:
-    cluster = quick()
-    plan = planned(cluster, ETCD_REPLACE)
+    cluster = fast_cluster()
+    plan = build_plan(cluster, ETCD_REPLACE)
     source = replace(plan.source, disks={**plan.source.disks, "etcd-2": "data-before"})
-    ended = await drive(cluster, replace(plan, source=source).with_digest())
-    assert ended.outcome == "failed"
-    assert "the data of etcd member etcd-2 was recreated after planning" in ended.why
+    result = await run_plan(cluster, replace(plan, source=source).with_digest())
+    assert result.outcome == "failed"
+    assert "the data of etcd member etcd-2 was recreated after planning" in result.why
     assert not [c for c in cluster.world.changes if c.verb in ("stop", "replace-machine")]
 
 
 @virtual
 async def test_nospace_alarm_fails_the_run_before_any_member_is_stopped() -> None:
-    cluster = quick()
-    plan = planned(cluster, ETCD)
+    cluster = fast_cluster()
+    plan = build_plan(cluster, ETCD)
 
-    def full(world: World) -> None:
+    def raise_alarm(world: World) -> None:
         world.etcd.alarms = ("NOSPACE",)
 
-    cluster.world.on("after", "stage", "etcd-3/etcd 3.6.14", full)
-    ended = await drive(cluster, plan)
-    assert ended.outcome == "failed"
-    assert "NOSPACE" in ended.why
+    cluster.world.on("after", "stage", "etcd-3/etcd 3.6.14", raise_alarm)
+    result = await run_plan(cluster, plan)
+    assert result.outcome == "failed"
+    assert "NOSPACE" in result.why
     assert not [c for c in cluster.world.changes if c.verb == "stop"]
     cluster.world.etcd.alarms = ()
-    await goes_on(cluster)
+    await resume_and_complete(cluster)
 
 
 @virtual
 async def test_hash_mismatch_fails_the_run() -> None:
-    cluster = quick()
+    cluster = fast_cluster()
 
-    def rots(world: World) -> None:
+    def corrupt(world: World) -> None:
         world.etcd.corrupt.add("etcd-2")
 
-    cluster.world.on("after", "start", "etcd-2/etcd", rots)
-    ended = await drive(cluster, planned(cluster, ETCD))
-    assert ended.outcome == "failed"
-    assert "hold different data" in ended.why
+    cluster.world.on("after", "start", "etcd-2/etcd", corrupt)
+    result = await run_plan(cluster, build_plan(cluster, ETCD))
+    assert result.outcome == "failed"
+    assert "hold different data" in result.why
     assert not [c for c in cluster.world.changes if c.identity == ("stop", "etcd-3/etcd")]
 
 
@@ -326,36 +332,36 @@ async def test_hash_mismatch_fails_the_run() -> None:
 def test_run_compares_the_data_of_old_etcd_members(target: Target) -> None:
     @virtual
     async def run() -> None:
-        cluster = SimCluster(policy=QUICK, etcd_version="3.5.9")
-        plan = planned(cluster, target)
+        cluster = SimCluster(policy=FAST_POLICY, etcd_version="3.5.9")
+        plan = build_plan(cluster, target)
         cluster.world.etcd.corrupt.add("etcd-2")
-        ended = await drive(cluster, plan)
-        assert ended.outcome == "failed"
-        assert "hold different data" in ended.why
+        result = await run_plan(cluster, plan)
+        assert result.outcome == "failed"
+        assert "hold different data" in result.why
 
     run()
 
 
 @virtual
 async def test_wrong_checksum_installs_nothing() -> None:
-    cluster = quick()
+    cluster = fast_cluster()
     cluster.world.bad_checksums.add(("etcd", "3.6.14"))
-    ended = await drive(cluster, planned(cluster, ETCD))
-    assert ended.outcome == "failed"
-    assert "checksum" in ended.why
+    result = await run_plan(cluster, build_plan(cluster, ETCD))
+    assert result.outcome == "failed"
+    assert "checksum" in result.why
     assert cluster.world.changes == []
 
 
 @virtual
 async def test_flags_rejected_by_the_new_binary_fail_the_run_before_any_stop() -> None:
-    cluster = quick()
+    cluster = fast_cluster()
     for i in (1, 2, 3):
         cluster.world.hosts[f"etcd-{i}"].flags["etcd"] = ("--enable-v2=true",)
     plan = plan_ignoring_flags(cluster)
     cluster.world.refused_flags[("--enable-v2", "3.6.14")] = "unknown flag: --enable-v2."
-    ended = await drive(cluster, plan)
-    assert ended.outcome == "failed"
-    assert "--enable-v2" in ended.why
+    result = await run_plan(cluster, plan)
+    assert result.outcome == "failed"
+    assert "--enable-v2" in result.why
     assert not [c for c in cluster.world.changes if c.verb == "stop"]
 
 
@@ -365,7 +371,7 @@ def plan_ignoring_flags(cluster: SimCluster) -> object:
     for host in cluster.world.hosts.values():
         flags[host.name] = dict(host.flags)
         host.flags = dict.fromkeys(host.flags, ())
-    plan = planned(cluster, ETCD)
+    plan = build_plan(cluster, ETCD)
     for host in cluster.world.hosts.values():
         host.flags = flags[host.name]
     return plan
@@ -375,28 +381,28 @@ def plan_ignoring_flags(cluster: SimCluster) -> object:
 @pytest.mark.parametrize("at", [("after", "worker-1"), ("before", "worker-3")])
 async def test_upgrade_can_continue_without_a_failed_worker(at: tuple[str, str]) -> None:
     """The worker fails either during another worker's upgrade or during its own."""
-    cluster = quick()
-    target = nodes_only(cluster)
-    plan = planned(cluster, target)
+    cluster = fast_cluster()
+    target = prepare_node_upgrade(cluster)
+    plan = build_plan(cluster, target)
 
-    def dies(world: World) -> None:
+    def fail_host(world: World) -> None:
         world.excused.add("worker-3")
         world.power_off("worker-3")
 
-    cluster.world.on(at[0], "stop", f"{at[1]}/kubelet", dies)
-    ended = await drive(cluster, plan)
-    assert ended.outcome in ("failed", "paused")
+    cluster.world.on(at[0], "stop", f"{at[1]}/kubelet", fail_host)
+    result = await run_plan(cluster, plan)
+    assert result.outcome in ("failed", "paused")
     assert (
         "To continue without the unreachable worker-3: run `kubectl delete node worker-3`, remove "
         "worker-3 from `hosts` in pawl.yaml, then run `pawl abort` and `pawl plan --to 1.37.0 "
         "--only nodes`."
-    ) in ended.why
+    ) in result.why
     del cluster.world.hosts["worker-3"], cluster.world.nodes["worker-3"]
     cluster.journal.append(Aborted(at=0.0, run=RUN, why="one worker is dead.", by="test"))
-    assert (await drive(cluster, plan, holder="aborting")).outcome == "aborted"
+    assert (await run_plan(cluster, plan, holder="aborting")).outcome == "aborted"
     await asyncio.sleep(120.0)  # wait for its pods to start on other nodes
-    ended = await drive(cluster, planned(cluster, target), holder="again", run="run-2")
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+    result = await run_plan(cluster, build_plan(cluster, target), holder="again", run="run-2")
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     assert versions(cluster)["kubelet"] == {"1.37.0"}
 
 
@@ -405,33 +411,33 @@ async def test_upgrade_can_continue_without_a_failed_worker(at: tuple[str, str])
 
 @virtual
 async def test_api_server_that_never_becomes_ready_is_rolled_back() -> None:
-    cluster = quick()
+    cluster = fast_cluster()
     cluster.world.never_ready.add(("kube-apiserver", "1.37.0"))
-    ended = await drive(cluster, planned(cluster, CONTROL_PLANE))
-    assert ended.outcome == "failed"
-    assert "kube-apiserver 1.36.0 runs there again" in ended.why
+    result = await run_plan(cluster, build_plan(cluster, CONTROL_PLANE))
+    assert result.outcome == "failed"
+    assert "kube-apiserver 1.36.0 runs there again" in result.why
     assert versions(cluster)["kube-apiserver"] == {"1.36.0"}
     assert {b.admin for b in cluster.state().balancer} == {"ready"}, "a server is still drained"
     assert cluster.world.violations == []
     cluster.world.never_ready.clear()
-    await goes_on(cluster)
+    await resume_and_complete(cluster)
 
 
 @virtual
 async def test_failed_finalization_restores_emulation() -> None:
-    cluster = quick()
+    cluster = fast_cluster()
 
-    def breaks(world: World) -> None:
+    def inject_crash(world: World) -> None:
         world.crashing.add(("kube-apiserver@cp-1", "1.37.0"))
         world.later(0.1, world.crashing.clear)
 
-    plan = planned(cluster, CONTROL_PLANE)
+    plan = build_plan(cluster, CONTROL_PLANE)
     cluster.world.on("before", "start", "cp-1/kube-apiserver", lambda w: None)
     first_start = [0]
 
     def second(world: World) -> None:
         first_start[0] += 1
-        breaks(world)
+        inject_crash(world)
 
     # The first start is the upgrade, and the second is the finalization.
     cluster.world.on(
@@ -440,57 +446,57 @@ async def test_failed_finalization_restores_emulation() -> None:
         "cp-1/kube-apiserver",
         lambda w: w.on("before", "start", "cp-1/kube-apiserver", second),
     )
-    ended = await drive(cluster, plan)
+    result = await run_plan(cluster, plan)
     assert first_start == [1]
-    assert ended.outcome == "failed", ended.why
-    assert "did not become healthy" in ended.why
+    assert result.outcome == "failed", result.why
+    assert "did not become healthy" in result.why
     state = cluster.state()
     assert state.api_server("cp-1").emulation_version == "1.36"  # type: ignore[union-attr]
     assert {b.admin for b in state.balancer} == {"ready"}
-    await goes_on(cluster)
+    await resume_and_complete(cluster)
 
 
 @virtual
 async def test_recovery_is_detected_on_a_host_that_no_step_changes() -> None:
     """A controller that lost its Lease restarts within seconds, so the wait must poll its host."""
-    cluster = quick()
-    plan = planned(cluster, CONTROL_PLANE)
+    cluster = fast_cluster()
+    plan = build_plan(cluster, CONTROL_PLANE)
     world, name = cluster.world, "kube-controller-manager"
     at: dict[str, float] = {}
 
-    def falls(w: World) -> None:
+    def stop_controller(w: World) -> None:
         at["down"] = w.now
         w.stop(w.host("cp-3"), name)
         w.later(4.0, lambda: w.start(w.host("cp-3"), name))
 
     staged = [s for s in plan.steps if "/stage/" in s.id and s.id.endswith("/cp-3")]
     last = staged[-1].action
-    world.on("after", "stage", f"cp-3/{last.component} {last.version}", falls)  # type: ignore[union-attr]
+    world.on("after", "stage", f"cp-3/{last.component} {last.version}", stop_controller)  # type: ignore[union-attr]
     world.on("before", "stop", "cp-1/kube-apiserver", lambda w: at.setdefault("on", w.now))
-    ended = await drive(cluster, plan)
-    assert (ended.outcome, world.violations) == ("done", []), ended.why
+    result = await run_plan(cluster, plan)
+    assert (result.outcome, world.violations) == ("done", []), result.why
     assert at["on"] - at["down"] < 30.0
 
 
 @virtual
 async def test_unreachable_load_balancer_stops_the_run_before_the_api_server() -> None:
-    cluster = quick()
-    plan = planned(cluster, CONTROL_PLANE)
+    cluster = fast_cluster()
+    plan = build_plan(cluster, CONTROL_PLANE)
 
-    def gone(world: World) -> None:
+    def disconnect(world: World) -> None:
         world.balancer_up = False
 
-    cluster.world.on("before", "drain", "cp-2", gone)
-    ended = await drive(cluster, plan)
-    assert ended.outcome in ("failed", "paused")
+    cluster.world.on("before", "drain", "cp-2", disconnect)
+    result = await run_plan(cluster, plan)
+    assert result.outcome in ("failed", "paused")
     assert (
         "the load balancer does not report whether cp-2 is drained. This did not change for 60 s"
-        in (ended.why)
+        in (result.why)
     ), "the wait should last for policy.recovery_timeout"
     assert not [c for c in cluster.world.changes if c.identity == ("stop", "cp-2/kube-apiserver")]
     assert cluster.world.violations == []
     cluster.world.balancer_up = True
-    await goes_on(cluster)
+    await resume_and_complete(cluster)
 
 
 @pytest.mark.parametrize("restarts", [1, 2])
@@ -498,8 +504,8 @@ def test_drain_is_repeated_once_after_a_load_balancer_restart(restarts: int) -> 
     """A restart re-enables all backends. pawl drains again once, and pauses the second time."""
 
     @virtual
-    async def go() -> None:
-        cluster = quick()
+    async def scenario() -> None:
+        cluster = fast_cluster()
         world = cluster.world
 
         def restart(left: int) -> None:
@@ -508,17 +514,17 @@ def test_drain_is_repeated_once_after_a_load_balancer_restart(restarts: int) -> 
                 world.on("after", "drain", "cp-1", lambda w: restart(left - 1))
 
         world.on("after", "drain", "cp-1", lambda w: restart(restarts))
-        ended = await drive(cluster, planned(cluster, CONTROL_PLANE))
+        result = await run_plan(cluster, build_plan(cluster, CONTROL_PLANE))
         assert world.violations == [], "the API server was stopped while receiving traffic"
         if restarts == 1:
-            assert ended.outcome == "done", ended.why
+            assert result.outcome == "done", result.why
             return
-        assert ended.outcome == "paused"
-        assert "sends traffic to cp-1 again, although pawl has drained it twice" in ended.why
+        assert result.outcome == "paused"
+        assert "sends traffic to cp-1 again, although pawl has drained it twice" in result.why
         assert {b.admin for b in cluster.state().balancer} == {"ready"}
-        await goes_on(cluster, CONTROL_PLANE)
+        await resume_and_complete(cluster, CONTROL_PLANE)
 
-    go()
+    scenario()
 
 
 # -- nodes -----------------------------------------------------------------------------------------
@@ -526,35 +532,35 @@ def test_drain_is_repeated_once_after_a_load_balancer_restart(restarts: int) -> 
 
 @virtual
 async def test_node_is_uncordoned_when_a_pdb_never_allows_eviction() -> None:
-    cluster = quick()
-    target = nodes_only(cluster)
-    plan = planned(cluster, target)
+    cluster = fast_cluster()
+    target = prepare_node_upgrade(cluster)
+    plan = build_plan(cluster, target)
 
-    def tightens(world: World) -> None:
+    def tighten_pdbs(world: World) -> None:
         for deployment in world.pods.deployments:
             if deployment.minimum is not None:
                 deployment.minimum = deployment.replicas
                 deployment.surges = False
 
-    cluster.world.on("after", "stage", "worker-1/kubelet 1.37.0", tightens)
-    ended = await drive(cluster, plan)
-    assert ended.outcome == "paused"
-    assert "disruption budget web-budget needs 6 healthy pods and has 6 currently" in ended.why
+    cluster.world.on("after", "stage", "worker-1/kubelet 1.37.0", tighten_pdbs)
+    result = await run_plan(cluster, plan)
+    assert result.outcome == "paused"
+    assert "disruption budget web-budget needs 6 healthy pods and has 6 currently" in result.why
     assert not [n for n in cluster.state().nodes if n.unschedulable]
     for deployment in cluster.world.pods.deployments:
         if deployment.minimum is not None:
             deployment.minimum = 3
-    await goes_on(cluster)
+    await resume_and_complete(cluster)
 
 
 @virtual
 async def test_node_that_never_becomes_ready_is_rolled_back() -> None:
-    cluster = quick()
-    target = nodes_only(cluster)
+    cluster = fast_cluster()
+    target = prepare_node_upgrade(cluster)
     cluster.world.never_ready.add(("kubelet", "1.37.0"))
-    ended = await drive(cluster, planned(cluster, target))
-    assert ended.outcome == "failed"
-    assert "kubelet 1.36.0 runs there again" in ended.why
+    result = await run_plan(cluster, build_plan(cluster, target))
+    assert result.outcome == "failed"
+    assert "kubelet 1.36.0 runs there again" in result.why
     state = cluster.state()
     assert all(n.ready and not n.unschedulable for n in state.nodes)
     assert not [c for c in cluster.world.changes if c.verb == "stop" and "worker-2" in c.target]
@@ -562,22 +568,22 @@ async def test_node_that_never_becomes_ready_is_rolled_back() -> None:
 
 @virtual
 async def test_eviction_denied_by_a_webhook_is_retried() -> None:
-    cluster = quick()
-    target = nodes_only(cluster)
+    cluster = fast_cluster()
+    target = prepare_node_upgrade(cluster)
     for pod in cluster.world.pods.pods.values():
         cluster.world.pods.webhook_denials[pod.name] = 2
-    ended = await drive(cluster, planned(cluster, target))
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+    result = await run_plan(cluster, build_plan(cluster, target))
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
 
 
 @virtual
 async def test_cordon_set_by_an_operator_is_preserved() -> None:
-    cluster = quick()
-    target = nodes_only(cluster)
+    cluster = fast_cluster()
+    target = prepare_node_upgrade(cluster)
     cluster.world.nodes["worker-2"].unschedulable = True
     cluster.world.nodes["worker-2"].cordoned_by = "ana"
-    ended = await drive(cluster, planned(cluster, target))
-    assert ended.outcome == "done", ended.why
+    result = await run_plan(cluster, build_plan(cluster, target))
+    assert result.outcome == "done", result.why
     node = cluster.state().node("worker-2")
     assert node is not None
     assert (node.unschedulable, node.cordoned_by, node.kubelet) == (True, "ana", "1.37.0")
@@ -605,61 +611,68 @@ class Freeze:
 @virtual
 async def test_suspended_runner_is_fenced_when_it_resumes() -> None:
     """SIGSTOP for a minute while a second pawl on another machine takes over, then SIGCONT."""
-    cluster = quick()
-    plan = planned(cluster)
+    cluster = fast_cluster()
+    plan = build_plan(cluster)
     first = cluster.session("first")
-    told: list[BaseException] = []
+    fenced: list[BaseException] = []
 
-    async def stopped() -> None:
+    async def run_suspended() -> None:
         try:
-            await drive(cluster, plan, session=first, holder="first", hook=Freeze(first, 20))
+            await run_plan(cluster, plan, session=first, holder="first", hook=Freeze(first, 20))
         except Fenced as error:
-            told.append(error)
+            fenced.append(error)
 
-    task = asyncio.create_task(stopped())
+    task = asyncio.create_task(run_suspended())
     await asyncio.sleep(60.0)
-    acted = len(cluster.world.changes)
-    ended = await drive(cluster, plan, holder="second", lock=SimLock(), run="run-2")
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
-    by_second = len(cluster.world.changes)
-    assert by_second > acted
+    changes_before = len(cluster.world.changes)
+    result = await run_plan(cluster, plan, holder="second", lock=SimLock(), run="run-2")
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
+    changes_after = len(cluster.world.changes)
+    assert changes_after > changes_before
     first.process.thaw()
     await task
-    assert told, "the first runner was not fenced"
-    assert len(cluster.world.changes) == by_second, "the fenced runner changed the cluster"
-    assert versions(cluster) == NEW
+    assert fenced, "the first runner was not fenced"
+    assert len(cluster.world.changes) == changes_after, "the fenced runner changed the cluster"
+    assert versions(cluster) == UPGRADED_VERSIONS
 
 
 @virtual
 async def test_recreated_machine_fences_the_previous_runner_from_boot() -> None:
     """The first runner is suspended just before it stops etcd-2. The second runner recreates that
     machine and crashes before it can claim it. Then the first runner resumes."""
-    cluster = quick()
-    plan = planned(cluster, ETCD_REPLACE)
+    cluster = fast_cluster()
+    plan = build_plan(cluster, ETCD_REPLACE)
     first = cluster.session("first")
-    told: list[BaseException] = []
+    fenced: list[BaseException] = []
 
-    async def stopped() -> None:
+    async def run_suspended() -> None:
         try:
-            hook = SleepBefore(first, "stop", "etcd-2/etcd")
-            await drive(cluster, plan, session=first, holder="first", hook=hook)
+            hook = SuspendBefore(first, "stop", "etcd-2/etcd")
+            await run_plan(cluster, plan, session=first, holder="first", hook=hook)
         except Fenced as error:
-            told.append(error)
+            fenced.append(error)
 
-    task = asyncio.create_task(stopped())
+    task = asyncio.create_task(run_suspended())
     await asyncio.sleep(60.0)
 
-    class DiesAfter(EffectRecorder):
+    class CrashAfterReplacement(EffectRecorder):
         async def after(self, effect: Effect) -> None:
             if effect.name == "replace-machine":
                 raise Crash
 
     with pytest.raises(Crash):
-        await drive(cluster, plan, hook=DiesAfter(), holder="second", lock=SimLock(), run="run-2")
+        await run_plan(
+            cluster,
+            plan,
+            hook=CrashAfterReplacement(),
+            holder="second",
+            lock=SimLock(),
+            run="run-2",
+        )
     stops = [c for c in cluster.world.changes if c.verb == "stop"]
     first.process.thaw()
     await task
-    assert told, "the new machine did not fence the first runner"
+    assert fenced, "the new machine did not fence the first runner"
     assert [c for c in cluster.world.changes if c.verb == "stop"] == stops
     await asyncio.sleep(5.0)
     assert sorted(cluster.world.etcd.up()) == ["etcd-1", "etcd-2", "etcd-3"]
@@ -667,21 +680,21 @@ async def test_recreated_machine_fences_the_previous_runner_from_boot() -> None:
 
 @virtual
 async def test_only_one_of_several_concurrent_runners_proceeds() -> None:
-    cluster = quick()
-    plan = planned(cluster)
+    cluster = fast_cluster()
+    plan = build_plan(cluster)
     outcomes: list[str] = []
 
-    async def go(holder: str, lock: SimLock) -> None:
+    async def scenario(holder: str, lock: SimLock) -> None:
         try:
-            ended = await drive(cluster, plan, holder=holder, lock=lock)
-            outcomes.append(ended.outcome)
+            result = await run_plan(cluster, plan, holder=holder, lock=lock)
+            outcomes.append(result.outcome)
         except Refused as error:
             outcomes.append(str(error))
 
     async with anyio.create_task_group() as group:
-        group.start_soon(go, "one", cluster.lock)
-        group.start_soon(go, "two", cluster.lock)
-        group.start_soon(go, "elsewhere", SimLock())
+        group.start_soon(scenario, "one", cluster.lock)
+        group.start_soon(scenario, "two", cluster.lock)
+        group.start_soon(scenario, "elsewhere", SimLock())
     assert sorted(o[:7] for o in outcomes) == ["done", "refused", "refused"], outcomes
     assert cluster.world.violations == []
 
@@ -690,32 +703,32 @@ async def test_only_one_of_several_concurrent_runners_proceeds() -> None:
 @pytest.mark.parametrize("unit", ["etcd-2/etcd", "worker-1/kubelet"])
 def test_run_completes_when_the_clock_jumps(jump: float, unit: str) -> None:
     @virtual
-    async def go() -> None:
-        cluster = quick()
+    async def scenario() -> None:
+        cluster = fast_cluster()
         session = cluster.session()
 
-        def jumps(world: World) -> None:
+        def jump_clock(world: World) -> None:
             session.process.clock.offset = jump
 
-        cluster.world.on("after", "stop", unit, jumps)
-        target = ETCD if unit.endswith("etcd") else nodes_only(cluster)
-        ended = await drive(cluster, planned(cluster, target), session=session)
-        assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+        cluster.world.on("after", "stop", unit, jump_clock)
+        target = ETCD if unit.endswith("etcd") else prepare_node_upgrade(cluster)
+        result = await run_plan(cluster, build_plan(cluster, target), session=session)
+        assert (result.outcome, cluster.world.violations) == ("done", []), result.why
 
-    go()
+    scenario()
 
 
 @virtual
 async def test_clock_jump_during_member_startup_does_not_cause_a_timeout() -> None:
-    cluster = quick()
+    cluster = fast_cluster()
     session = cluster.session()
 
-    def jumps() -> None:
+    def jump_clock() -> None:
         session.process.clock.offset = 3600.0
 
-    cluster.world.on("after", "start", "etcd-2/etcd", lambda w: w.later(0.05, jumps))
-    ended = await drive(cluster, planned(cluster, ETCD), session=session)
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+    cluster.world.on("after", "start", "etcd-2/etcd", lambda w: w.later(0.05, jump_clock))
+    result = await run_plan(cluster, build_plan(cluster, ETCD), session=session)
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     started = [c for c in cluster.world.changes if c.identity == ("start", "etcd-2/etcd")]
     assert len(started) == 1, "the healthy new binary was rolled back"
 
@@ -724,29 +737,29 @@ async def test_clock_jump_during_member_startup_does_not_cause_a_timeout() -> No
 async def test_clock_jump_does_not_shorten_a_soak() -> None:
     cluster = SimCluster(policy=PolicyConfig(approvals=(), soak=SoakConfig(etcd=600.0)))
     session = cluster.session()
-    plan = planned(cluster, ETCD)
+    plan = build_plan(cluster, ETCD)
 
-    def jumps() -> None:
+    def jump_clock() -> None:
         session.process.clock.offset = 3600.0
 
-    cluster.world.later(120.0, jumps)
+    cluster.world.later(120.0, jump_clock)
     began = asyncio.get_running_loop().time()
-    ended = await drive(cluster, plan, session=session)
-    assert ended.outcome == "done", ended.why
+    result = await run_plan(cluster, plan, session=session)
+    assert result.outcome == "done", result.why
     assert asyncio.get_running_loop().time() - began > 600.0, "skipped time counted as soak time"
 
 
 @pytest.mark.parametrize("how", ["deleted", "full", "read-only"])
 def test_journal_failure_during_a_step_leaves_the_cluster_safe(how: str, tmp_path: Path) -> None:
     @virtual
-    async def go() -> None:
-        cluster = quick()
-        plan = planned(cluster, ETCD)
+    async def scenario() -> None:
+        cluster = fast_cluster()
+        plan = build_plan(cluster, ETCD)
         path = tmp_path / "journal.db"
         session = cluster.session()
         journal = session.journal = SqliteJournal(path)  # type: ignore[assignment]
 
-        def fails(world: World) -> None:
+        def break_journal(world: World) -> None:
             match how:
                 case "deleted":
                     path.unlink()
@@ -756,17 +769,17 @@ def test_journal_failure_during_a_step_leaves_the_cluster_safe(how: str, tmp_pat
                 case "read-only":
                     journal._db.execute("PRAGMA query_only=1")
 
-        cluster.world.on("after", "stop", "etcd-2/etcd", fails)
+        cluster.world.on("after", "stop", "etcd-2/etcd", break_journal)
         with pytest.raises(PawlError, match="The cluster is not affected"):
             # With a full disk, the first write that needs a new page fails.
-            await drive(cluster, plan, session=session)
+            await run_plan(cluster, plan, session=session)
         assert cluster.world.violations == []
         done = [c.verb for c in cluster.world.changes if c.target == "etcd-2/etcd"]
         assert done == ["stop", "start"]
-        ended = await drive(cluster, plan, holder="with a new journal")
-        assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+        result = await run_plan(cluster, plan, holder="with a new journal")
+        assert (result.outcome, cluster.world.violations) == ("done", []), result.why
 
-    go()
+    scenario()
 
 
 @virtual
@@ -774,7 +787,7 @@ async def test_new_plan_skips_the_soak_if_the_journal_is_lost_with_the_last_memb
     None
 ):
     """A soak is pointless because the last member is already down. The approval remains."""
-    cluster = quick()
+    cluster = fast_cluster()
 
     class Dies(EffectRecorder):
         async def after(self, effect: Effect) -> None:
@@ -782,34 +795,34 @@ async def test_new_plan_skips_the_soak_if_the_journal_is_lost_with_the_last_memb
                 raise Crash
 
     with pytest.raises(Crash):
-        await drive(cluster, planned(cluster, ETCD), hook=Dies(), holder="killed")
+        await run_plan(cluster, build_plan(cluster, ETCD), hook=Dies(), holder="killed")
     cluster.journal = MemoryJournal()
-    plan = planned(cluster, ETCD)
+    plan = build_plan(cluster, ETCD)
     assert not [s.id for s in plan.steps if s.id.endswith("/soak")]
     (gate,) = (s for s in plan.steps if s.id.endswith("/point-of-no-return"))
     assert "already stopped the last member, etcd-1" in gate.why
-    ended = await drive(cluster, plan, holder="with a new journal", run="run-2")
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+    result = await run_plan(cluster, plan, holder="with a new journal", run="run-2")
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     assert versions(cluster)["etcd"] == {"3.6.14"}
 
 
 @virtual
 async def test_pause_stops_at_a_safe_point_and_resume_continues() -> None:
-    cluster = quick()
-    plan = planned(cluster)
+    cluster = fast_cluster()
+    plan = build_plan(cluster)
     cluster.world.on("after", "stop", "etcd-3/etcd", lambda w: pause(cluster))
-    ended = await drive(cluster, plan)
-    assert ended.outcome == "paused"
-    assert "lunch" in ended.why
+    result = await run_plan(cluster, plan)
+    assert result.outcome == "paused"
+    assert "lunch" in result.why
     assert cluster.world.runs("etcd-3", "etcd"), "the step in progress was not completed"
-    await goes_on(cluster)
-    assert versions(cluster) == NEW
+    await resume_and_complete(cluster)
+    assert versions(cluster) == UPGRADED_VERSIONS
 
 
 @virtual
 async def test_signal_interrupts_a_soak_immediately() -> None:
     cluster = SimCluster(policy=PolicyConfig(approvals=(), soak=SoakConfig(etcd=3600.0)))
-    plan = planned(cluster, ETCD)
+    plan = build_plan(cluster, ETCD)
     stop = StopRequest()
     began = cluster.session().clock.now()
 
@@ -818,35 +831,35 @@ async def test_signal_interrupts_a_soak_immediately() -> None:
         stop.request("SIGINT was received.")
 
     task = asyncio.create_task(later())
-    ended = await drive(cluster, plan, stop=stop)
+    result = await run_plan(cluster, plan, stop=stop)
     await task
-    assert ended.outcome == "interrupted"
+    assert result.outcome == "interrupted"
     assert cluster.session().clock.now() - began < 330.0
 
 
 @virtual
 async def test_abort_reverts_cordons_and_taints() -> None:
-    cluster = quick()
+    cluster = fast_cluster()
     target = Target(kubernetes="1.37.0", only=("nodes",), node_strategy="replace")
-    nodes_only(cluster)
-    plan = planned(cluster, target)
+    prepare_node_upgrade(cluster)
+    plan = build_plan(cluster, target)
 
     def aborts(world: World) -> None:
         cluster.journal.append(Aborted(at=0.0, run=RUN, why="wrong window.", by="test"))
 
     cluster.world.on("after", "drain", "cp-1", aborts)
     cluster.world.later(30.0, lambda: aborts(cluster.world))
-    ended = await drive(cluster, plan)
-    assert ended.outcome == "aborted"
-    assert "wrong window" in ended.why
+    result = await run_plan(cluster, plan)
+    assert result.outcome == "aborted"
+    assert "wrong window" in result.why
     state = cluster.state()
     assert not [n for n in state.nodes if n.unschedulable or n.taints]
 
 
 @virtual
 async def test_abort_of_a_killed_run_completes_the_interrupted_step() -> None:
-    cluster = quick()
-    plan = planned(cluster, CONTROL_PLANE)
+    cluster = fast_cluster()
+    plan = build_plan(cluster, CONTROL_PLANE)
 
     class KillAtSwitch(EffectRecorder):
         async def after(self, effect: Effect) -> None:
@@ -854,11 +867,11 @@ async def test_abort_of_a_killed_run_completes_the_interrupted_step() -> None:
                 raise Crash
 
     with pytest.raises(Crash):
-        await drive(cluster, plan, hook=KillAtSwitch(), holder="killed")
+        await run_plan(cluster, plan, hook=KillAtSwitch(), holder="killed")
     assert not cluster.world.runs("cp-1", "kube-apiserver")
     cluster.journal.append(Aborted(at=0.0, run=RUN, why="enough.", by="test"))
-    ended = await drive(cluster, plan, holder="aborting")
-    assert ended.outcome == "aborted"
+    result = await run_plan(cluster, plan, holder="aborting")
+    assert result.outcome == "aborted"
     assert cluster.world.runs("cp-1", "kube-apiserver")
     assert {b.admin for b in cluster.state().balancer} == {"ready"}
     assert cluster.world.violations == []
@@ -866,8 +879,8 @@ async def test_abort_of_a_killed_run_completes_the_interrupted_step() -> None:
 
 @virtual
 async def test_abort_reenables_only_the_backends_that_the_run_drained() -> None:
-    cluster = quick()
-    plan = planned(cluster, CONTROL_PLANE)
+    cluster = fast_cluster()
+    plan = build_plan(cluster, CONTROL_PLANE)
 
     class KillOnceDrained(EffectRecorder):
         async def after(self, effect: Effect) -> None:
@@ -875,23 +888,27 @@ async def test_abort_reenables_only_the_backends_that_the_run_drained() -> None:
                 raise Crash
 
     with pytest.raises(Crash):
-        await drive(cluster, plan, hook=KillOnceDrained(), holder="killed")
-    (ours,) = [b.host for b in cluster.state().balancer if b.admin != "ready"]
-    person = next(b for b in cluster.world.balancer.values() if b.host != ours)
-    person.admin = "drain"
+        await run_plan(cluster, plan, hook=KillOnceDrained(), holder="killed")
+    (drained_by_run,) = [b.host for b in cluster.state().balancer if b.admin != "ready"]
+    drained_by_operator = next(
+        b for b in cluster.world.balancer.values() if b.host != drained_by_run
+    )
+    drained_by_operator.admin = "drain"
     cluster.journal.append(Aborted(at=0.0, run=RUN, why="enough.", by="test"))
-    ended = await drive(cluster, plan, holder="aborting")
-    assert ended.outcome == "aborted"
-    assert [b.host for b in cluster.state().balancer if b.admin != "ready"] == [person.host]
-    assert f"Returned API server {ours} to the load balancer" in ended.why
-    assert f"{person.host} stays drained" in ended.why
+    result = await run_plan(cluster, plan, holder="aborting")
+    assert result.outcome == "aborted"
+    assert [b.host for b in cluster.state().balancer if b.admin != "ready"] == [
+        drained_by_operator.host
+    ]
+    assert f"Returned API server {drained_by_run} to the load balancer" in result.why
+    assert f"{drained_by_operator.host} stays drained" in result.why
 
 
 @virtual
 async def test_plan_that_needs_a_drained_server_requires_an_abort_first() -> None:
-    cluster = quick()
+    cluster = fast_cluster()
     forward = Target(kubernetes="1.37.0", etcd="3.6.14")
-    plan = planned(cluster, forward)
+    plan = build_plan(cluster, forward)
 
     class KillOnceDrained(EffectRecorder):
         async def after(self, effect: Effect) -> None:
@@ -899,35 +916,35 @@ async def test_plan_that_needs_a_drained_server_requires_an_abort_first() -> Non
                 raise Crash
 
     with pytest.raises(Crash):
-        await drive(cluster, plan, hook=KillOnceDrained(), holder="killed")
-    assert "PAWL-C008" in [f.code for f in planned(cluster, forward).findings]
+        await run_plan(cluster, plan, hook=KillOnceDrained(), holder="killed")
+    assert "PAWL-C008" in [f.code for f in build_plan(cluster, forward).findings]
     back = Target(kubernetes="1.36.0", etcd="3.5.33")
     with pytest.raises(Refused, match="pawl abort"):
-        planned(cluster, back)
+        build_plan(cluster, back)
     cluster.journal.append(Aborted(at=0.0, run=RUN, why="enough.", by="test"))
-    assert (await drive(cluster, plan, holder="aborting")).outcome == "aborted"
-    assert "pawl abort" not in " ".join(f.remedy for f in planned(cluster, back).findings)
+    assert (await run_plan(cluster, plan, holder="aborting")).outcome == "aborted"
+    assert "pawl abort" not in " ".join(f.remedy for f in build_plan(cluster, back).findings)
 
 
 @virtual
 async def test_point_of_no_return_waits_for_its_approval() -> None:
-    policy = PolicyConfig(soak=QUICK.soak)
+    policy = PolicyConfig(soak=FAST_POLICY.soak)
     cluster = SimCluster(policy=policy)
-    plan = planned(cluster, ETCD)
+    plan = build_plan(cluster, ETCD)
 
-    def says(name: str) -> None:
+    def approve_as_operator(name: str) -> None:
         cluster.journal.append(Approved(at=0.0, run="", digest=plan.digest, name=name, by="ana"))
 
-    refused = await drive(cluster, plan, wait=False)
+    refused = await run_plan(cluster, plan, wait=False)
     assert (refused.outcome, cluster.world.changes) == ("paused", [])
-    says("plan")
-    held = await drive(cluster, plan, wait=False)
+    approve_as_operator("plan")
+    held = await run_plan(cluster, plan, wait=False)
     assert held.outcome == "paused"
     assert "etcd-last-member" in held.why
     assert sorted(m.version or "" for m in cluster.state().members) == ["3.5.33"] + ["3.6.14"] * 2
     assert {m.cluster_version for m in cluster.state().members} == {"3.5.0"}
-    says("etcd-last-member")
-    assert (await drive(cluster, plan, wait=False)).outcome == "done"
+    approve_as_operator("etcd-last-member")
+    assert (await run_plan(cluster, plan, wait=False)).outcome == "done"
 
 
 @virtual
@@ -939,59 +956,59 @@ async def test_controller_restarts_are_tolerated_only_while_the_single_api_serve
     real cluster showed three restarts, the last one 25 s after the API server returned."""
     policy = PolicyConfig(approvals=(), soak=SoakConfig(control_plane=600.0))
     cluster = SimCluster(control_planes=1, policy=policy)
-    plan = planned(cluster, Target(kubernetes="1.37.0", only=("control-plane",)))
+    plan = build_plan(cluster, Target(kubernetes="1.37.0", only=("control-plane",)))
 
     def restarts() -> None:
         unit = cluster.world.hosts["cp-1"].units["kube-scheduler"]
         unit.restarts, unit.since = unit.restarts + 3, cluster.world.now
 
     cluster.world.later(at, restarts)
-    assert (await drive(cluster, plan)).outcome == outcome
+    assert (await run_plan(cluster, plan)).outcome == outcome
 
 
 @virtual
 async def test_regression_during_the_soak_fails_the_run_before_the_point_of_no_return() -> None:
     cluster = SimCluster(policy=PolicyConfig(approvals=(), soak=SoakConfig(etcd=600.0)))
-    plan = planned(cluster, ETCD)
+    plan = build_plan(cluster, ETCD)
 
     def restarts(world: World) -> None:
         world.hosts["etcd-2"].units["etcd"].restarts += 1
 
     cluster.world.later(120.0, lambda: restarts(cluster.world))
-    ended = await drive(cluster, plan)
-    assert ended.outcome == "failed"
-    assert "etcd on etcd-2 has crashed and restarted" in ended.why
-    assert "pawl rollback" in ended.why
-    told = report.build(plan, cluster.journal.events(RUN), None)
+    result = await run_plan(cluster, plan)
+    assert result.outcome == "failed"
+    assert "etcd on etcd-2 has crashed and restarted" in result.why
+    assert "pawl rollback" in result.why
+    fenced = report.build(plan, cluster.journal.events(RUN), None)
     assert any(
-        "A rollback is available: etcd members are rolled back to 3.5.33" in n for n in told.notes
+        "A rollback is available: etcd members are rolled back to 3.5.33" in n for n in fenced.notes
     )
 
 
 @virtual
 async def test_manual_version_change_during_a_run_is_detected() -> None:
-    cluster = quick()
-    plan = planned(cluster, ETCD)
+    cluster = fast_cluster()
+    plan = build_plan(cluster, ETCD)
 
-    def by_hand(world: World) -> None:
+    def downgrade_manually(world: World) -> None:
         host = world.hosts["etcd-3"]
         host.install("etcd", "3.5.32")
         world.stop(host, "etcd")
         world.start(host, "etcd")
         host.units["etcd"].version = "3.5.32"
 
-    cluster.world.on("after", "start", "etcd-2/etcd", by_hand)
+    cluster.world.on("after", "start", "etcd-2/etcd", downgrade_manually)
     cluster.world.excused.add("etcd-3")
-    ended = await drive(cluster, plan)
-    assert ended.outcome in ("paused", "failed")
-    assert "etcd on etcd-3 runs 3.5.32" in ended.why
+    result = await run_plan(cluster, plan)
+    assert result.outcome in ("paused", "failed")
+    assert "etcd on etcd-3 runs 3.5.32" in result.why
 
 
 @virtual
 async def test_step_failure_is_recorded_in_the_journal() -> None:
-    cluster = quick()
+    cluster = fast_cluster()
     cluster.world.crashing.add(("etcd", "3.6.14"))
-    await drive(cluster, planned(cluster, ETCD))
+    await run_plan(cluster, build_plan(cluster, ETCD))
     failed = [e for e in cluster.journal.events(RUN) if isinstance(e, StepFailed)]
     done = {e.step for e in cluster.journal.events(RUN) if isinstance(e, StepDone)}
     assert [e.step for e in failed] == ["etcd/3.6.14/upgrade/etcd-2"]

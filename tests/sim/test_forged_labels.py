@@ -13,8 +13,8 @@ from pawl.simulator.kubernetes.kube import SimKube
 from pawl.simulator.kubernetes.pods import SimPod
 from pawl.simulator.kubernetes.temporary_changes import SimTemporaryChanges
 from pawl.simulator.world import World
-from support.sim.clusters import nodes_only, quick
-from support.sim.harness import RUN, drive, planned, virtual
+from support.sim.clusters import fast_cluster, prepare_node_upgrade
+from support.sim.harness import RUN, build_plan, run_plan, virtual
 
 OWNER = f"pawl:{RUN}"
 
@@ -55,11 +55,11 @@ def forged_session(cluster: SimCluster) -> SimSession:
 
 @virtual
 async def test_run_completes_despite_forged_labels() -> None:
-    cluster = quick()
-    ended = await drive(
-        cluster, planned(cluster, nodes_only(cluster)), session=forged_session(cluster)
+    cluster = fast_cluster()
+    result = await run_plan(
+        cluster, build_plan(cluster, prepare_node_upgrade(cluster)), session=forged_session(cluster)
     )
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     assert not [p for p in cluster.world.pods.pods.values() if p.released or p.victim]
 
 
@@ -90,13 +90,13 @@ def with_waiver(plan: Plan, **fields: str) -> Plan:
 
 @virtual
 async def test_forged_label_does_not_waive_the_deletion_of_a_bare_pod() -> None:
-    cluster = quick()
+    cluster = fast_cluster()
     with_bare_pod(cluster)
-    ended = await drive(
-        cluster, planned(cluster, nodes_only(cluster)), session=forged_session(cluster)
+    result = await run_plan(
+        cluster, build_plan(cluster, prepare_node_upgrade(cluster)), session=forged_session(cluster)
     )
-    assert ended.outcome == "failed", ended.why
-    assert "shop/import-1 on worker-1 has no controller" in ended.why
+    assert result.outcome == "failed", result.why
+    assert "shop/import-1 on worker-1 has no controller" in result.why
     assert BARE in cluster.world.pods.pods
 
 
@@ -109,33 +109,33 @@ async def test_only_the_waived_bare_pod_is_deleted() -> None:
         {"code": "PAWL-W106"},
         {"uid": "uid-of-an-earlier-one"},
     ):
-        cluster = quick()
+        cluster = fast_cluster()
         with_bare_pod(cluster)
-        plan = with_waiver(planned(cluster, nodes_only(cluster)), **fields)
-        ended = await drive(cluster, plan)
-        assert ended.outcome == "failed", (fields, ended.why)
+        plan = with_waiver(build_plan(cluster, prepare_node_upgrade(cluster)), **fields)
+        result = await run_plan(cluster, plan)
+        assert result.outcome == "failed", (fields, result.why)
         assert BARE in cluster.world.pods.pods
-    cluster = quick()
+    cluster = fast_cluster()
     with_bare_pod(cluster)
-    plan = with_waiver(planned(cluster, nodes_only(cluster)))
-    assert (await drive(cluster, plan)).outcome == "done"
+    plan = with_waiver(build_plan(cluster, prepare_node_upgrade(cluster)))
+    assert (await run_plan(cluster, plan)).outcome == "done"
     assert BARE not in cluster.world.pods.pods
 
 
 @virtual
 async def test_unready_node_with_a_bare_pod_is_not_removed() -> None:
     """An unready node is not drained. Its other pods were deleted and run on other nodes."""
-    cluster = quick()
+    cluster = fast_cluster()
     pods = cluster.world.pods.pods
 
-    def dies() -> None:
+    def fail_node() -> None:
         for uid in [p.uid for p in pods.values() if p.node == "worker-3"]:
             del pods[uid]
         pods[BARE] = SimPod("shop", "import-1", BARE, "worker-3", "", ready_at=0.0)
         cluster.world.host("worker-3").units["kubelet"].state = "down"
 
-    cluster.world.later(2.0, dies)
-    plan = planned(cluster, replace(nodes_only(cluster), node_strategy="replace"))
-    ended = await drive(cluster, plan)
-    assert "node worker-3 is not Ready and still has 1 pod" in ended.why
+    cluster.world.later(2.0, fail_node)
+    plan = build_plan(cluster, replace(prepare_node_upgrade(cluster), node_strategy="replace"))
+    result = await run_plan(cluster, plan)
+    assert "node worker-3 is not Ready and still has 1 pod" in result.why
     assert BARE in pods

@@ -28,7 +28,7 @@ from pawl.core.model.plan import Plan, Step, Target
 from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
 from pawl.core.model.waivers import Waiver
 from pawl.simulator.cluster import SimCluster
-from support.sim.harness import Crash, EffectRecorder, planned, versions, virtual
+from support.sim.harness import Crash, EffectRecorder, build_plan, versions, virtual
 
 POLICY = PolicyConfig(soak=SoakConfig(etcd=10.0, control_plane=10.0, node=10.0))
 ETCD = Goal(etcd="3.6.14", only=("etcd",))
@@ -143,7 +143,7 @@ async def test_plan_runs_after_a_node_has_joined() -> None:
 @virtual
 async def test_plan_without_evidence_runs_if_its_steps_are_the_same() -> None:
     cluster = new_cluster(kubeadm=True)
-    original = planned(cluster, Target(kubernetes="1.37.0", only=("control-plane",)))
+    original = build_plan(cluster, Target(kubernetes="1.37.0", only=("control-plane",)))
     assert (await run_elsewhere(cluster, original)).done
 
 

@@ -25,7 +25,7 @@ from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.virtual import EPOCH, run_virtual
 from support.fleet import Site, fleet_yaml
 from support.sim.harness import EffectRecorder
-from support.sim.windows import QUICK, approved
+from support.sim.windows import FAST_POLICY, approved_digest
 
 FREEZE = {"from": "2027-01-01", "until": "2027-01-16", "reason": "An incident"}
 FREEZE_END = EPOCH + 40 * 3600.0
@@ -45,11 +45,11 @@ def with_freeze(config: Config) -> Config:
 
 def session_with_schedule_of(files: Session) -> SimSession:
     """Return a simulated cluster with the windows and freezes that a real session reads."""
-    session = SimCluster(policy=QUICK, elections=None).session()
+    session = SimCluster(policy=FAST_POLICY, elections=None).session()
 
     def read() -> None:
         files.read_schedule()
-        policy = replace(QUICK, freeze=files.config.policy.freeze)
+        policy = replace(FAST_POLICY, freeze=files.config.policy.freeze)
         session.config = replace(session.config, policy=policy)
 
     session.read_schedule = read  # type: ignore[method-assign]
@@ -76,10 +76,10 @@ def test_new_freeze_stops_the_run_until_the_freeze_is_removed(tmp_path: Path, wh
     file = tmp_path / where
     before = file.read_text()
 
-    async def go() -> None:
+    async def scenario() -> None:
         async with open_session(site.file, offline=True, fleet=fleet) as files:
             session = session_with_schedule_of(files)
-            digest = await approved(session)
+            digest = await approved_digest(session)
             result = await run(
                 session, digest, hook=WriteBeforeEffect(session, "stop", partial(freeze, file))
             )
@@ -91,30 +91,34 @@ def test_new_freeze_stops_the_run_until_the_freeze_is_removed(tmp_path: Path, wh
             file.write_text(before)
             assert (await run(session, result.run)).done
 
-    run_virtual(go())
+    run_virtual(scenario())
 
 
 def test_invalid_config_is_reported_once_and_does_not_stop_the_run(tmp_path: Path) -> None:
-    site, said = Site(tmp_path, "dev-1"), list[str]()
+    site, messages = Site(tmp_path, "dev-1"), list[str]()
 
-    class Hears(Progress):
+    class MessageRecorder(Progress):
         def on_message(self, line: str) -> None:
-            said.append(line)
+            messages.append(line)
 
-    async def go() -> None:
+    async def scenario() -> None:
         async with open_session(site.file, offline=True) as files:
             session = session_with_schedule_of(files)
             hook = WriteBeforeEffect(session, "stop", partial(site.file.write_text, "polcy: ["))
-            assert (await run(session, await approved(session), hook=hook, progress=Hears())).done
+            assert (
+                await run(
+                    session, await approved_digest(session), hook=hook, progress=MessageRecorder()
+                )
+            ).done
 
-    run_virtual(go())
-    assert sum("previous windows and freezes" in line for line in said) == 1
+    run_virtual(scenario())
+    assert sum("previous windows and freezes" in line for line in messages) == 1
 
 
 def test_only_the_schedule_is_reloaded_during_a_run(tmp_path: Path) -> None:
     site = Site(tmp_path, "dev-1", {"soak": {"etcd": 77}})
 
-    async def go() -> None:
+    async def scenario() -> None:
         async with open_session(site.file, offline=True) as session:
             site.file.write_text(site.file.read_text().replace("77", "11"))
             freeze(site.file)
@@ -125,27 +129,27 @@ def test_only_the_schedule_is_reloaded_during_a_run(tmp_path: Path) -> None:
             policy = session.config.policy
             assert (policy.soak.etcd, len(policy.schedule.freezes)) == (77, 1)
 
-    anyio.run(go)
+    anyio.run(scenario)
 
 
 @pytest.mark.parametrize("ordered", [False, True])
 def test_freeze_stops_a_drain_in_progress_unless_overridden(ordered: bool) -> None:
-    async def go() -> None:
-        session = SimCluster(policy=QUICK, elections=None).session()
-        made = await plan(session, Goal(kubernetes="1.37.0", etcd="3.6.14"))
-        approve(session, made, by="ana")
+    async def scenario() -> None:
+        session = SimCluster(policy=FAST_POLICY, elections=None).session()
+        upgrade_plan = await plan(session, Goal(kubernetes="1.37.0", etcd="3.6.14"))
+        approve(session, upgrade_plan, by="ana")
         if ordered:
-            run_now(session, made, why="CVE-2027-1", by="lea")
+            run_now(session, upgrade_plan, why="CVE-2027-1", by="lea")
         drains: list[str] = []
 
         def write() -> None:
             session.config = with_freeze(session.config)
             drains.extend(read_run_state(session.journal, session.journal.runs()[0]).running)
 
-        result = await run(session, made, hook=WriteBeforeEffect(session, "cordon", write))
+        result = await run(session, upgrade_plan, hook=WriteBeforeEffect(session, "cordon", write))
         view = read_run_state(session.journal, result.run)
         assert view.outcome == ("done" if ordered else "waiting")
         assert drains
         assert all(view.step(step).done for step in drains) == ordered
 
-    run_virtual(go())
+    run_virtual(scenario())

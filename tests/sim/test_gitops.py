@@ -21,9 +21,9 @@ from pawl.core.verify.analysis.pack import Check, Outcome, Pack, Phase
 from pawl.infra.git import Git
 from pawl.infra.terraform.plan import TerraformPlan, parse_plan
 from pawl.simulator.cluster import SimCluster, SimSession
-from support.sim.gitops import NEW, OLD, Repo, beside_dev
+from support.sim.gitops import NEW, OLD, Repo, simulated_terraform_plan
 from support.sim.harness import Crash, virtual
-from support.terraform_plans import file_of
+from support.terraform_plans import plan_file
 
 
 @pytest.fixture
@@ -52,12 +52,12 @@ async def test_pull_request_comment_shows_the_plan(repo: Repo) -> None:
     )
     repo.write(dev=NEW)
     assert describe_checkout(git, folder) == f"{head}, with uncommitted changes"
-    said = render_comment(replace(await propose(session, "dev"), commit=head))
-    assert f"Planned from {head}." in said
-    assert said.startswith("### dev: etcd 3.6.14\n")
-    assert "etcd 3.5.33 -\\> 3.6.14" in said
-    assert "upgrade/etcd-1` |" in said
-    assert "Merging also approves these points of no return:\n\n- " in said
+    text = render_comment(replace(await propose(session, "dev"), commit=head))
+    assert f"Planned from {head}." in text
+    assert text.startswith("### dev: etcd 3.6.14\n")
+    assert "etcd 3.5.33 -\\> 3.6.14" in text
+    assert "upgrade/etcd-1` |" in text
+    assert "Merging also approves these points of no return:\n\n- " in text
     assert session.journal.plans() == (), "an unmerged plan must not await approval"
     repo.write(dev={"etcd": "3.9.1"})
     refused = await propose(session, "dev")
@@ -104,14 +104,14 @@ async def test_upgrade_in_dev_can_be_promoted_to_prod_and_reverted(repo: Repo) -
     with pytest.raises(Refused, match=r"gitops.soak requires .* more"):
         promote(session, git, "dev", repo.config("prod"), "prod", {})
     session.config = replace(session.config, gitops=repo.config("dev"))
-    offered = promote(session, git, "dev", repo.config("prod"), "prod", {})
-    assert offered == promote(session, git, "dev", repo.config("prod"), "prod", {})
-    assert offered.branch == "promote/prod-etcd-3.6.14"
+    promotion = promote(session, git, "dev", repo.config("prod"), "prod", {})
+    assert promotion == promote(session, git, "dev", repo.config("prod"), "prod", {})
+    assert promotion.branch == "promote/prod-etcd-3.6.14"
     assert json.loads(repo.file("prod").read_text()) == {"lab": "prod", **OLD}, "untouched"
-    shown = repo.git("show", offered.branch)
-    assert "The upgrade completed without incidents." in shown
-    assert '+  "etcd": "3.6.14"' in shown
-    assert repo.git("diff", "--name-only", "main", offered.branch).split() == [
+    commit_text = repo.git("show", promotion.branch)
+    assert "The upgrade completed without incidents." in commit_text
+    assert '+  "etcd": "3.6.14"' in commit_text
+    assert repo.git("diff", "--name-only", "main", promotion.branch).split() == [
         "prod/versions.auto.tfvars.json"
     ]
 
@@ -154,9 +154,9 @@ async def test_missed_target_is_promoted_only_when_accepted_by_name(repo: Repo) 
         promote(session, git, "dev", to, "prod", {})
     with pytest.raises(Refused, match="--accept 'slow': no metric or check with that name has"):
         promote(session, git, "dev", to, "prod", {slow: "old disks", "slow": "old disks"})
-    offered = promote(session, git, "dev", to, "prod", {slow: "dev has *old* disks"})
-    said = repo.git("log", "-1", "--format=%b", offered.branch)
-    assert "Accepted by the author of this commit: dev has \\*old\\* disks" in said
+    promotion = promote(session, git, "dev", to, "prod", {slow: "dev has *old* disks"})
+    text = repo.git("log", "-1", "--format=%b", promotion.branch)
+    assert "Accepted by the author of this commit: dev has \\*old\\* disks" in text
     session.prober = SlowRequestProber(lost=1)  # type: ignore[assignment]
     with pytest.raises(Refused, match=r"1 of 1 acknowledged etcd writes lost.*cannot be accepted"):
         promote(session, git, "dev", to, "prod", {slow: "", WRITES_LOST: "it was not needed"})
@@ -172,22 +172,22 @@ async def test_failed_post_upgrade_check_blocks_promotion(repo: Repo) -> None:
     to = repo.config("prod")
     with pytest.raises(Refused, match=r"smoke.sh ended with 1.*--accept 'smoke=WHY'"):
         promote(session, git, "dev", to, "prod", {})
-    offered = promote(session, git, "dev", to, "prod", {"smoke": "its certificate had expired"})
-    said = repo.git("log", "-1", "--format=%b", offered.branch)
-    assert "smoke: fail. Accepted by the author of this commit: its certificate" in said
+    promotion = promote(session, git, "dev", to, "prod", {"smoke": "its certificate had expired"})
+    text = repo.git("log", "-1", "--format=%b", promotion.branch)
+    assert "smoke: fail. Accepted by the author of this commit: its certificate" in text
 
 
 @virtual
 async def test_interrupted_check_blocks_promotion(repo: Repo) -> None:
     session, git, result = await merge_and_apply(repo)
 
-    class Killed:
+    class CrashingRunner:
         pack = Pack(pack="shop", checks=(Check(name="smoke", when=("after",), run=("x",)),))
 
         async def one(self, check: Check, phase: Phase) -> Outcome:
             raise Crash
 
-    session.pack_runners = (Killed(),)  # type: ignore[assignment]
+    session.pack_runners = (CrashingRunner(),)  # type: ignore[assignment]
     with pytest.raises(Crash):
         await run_checks(session, result.run, "after", print)
     with pytest.raises(Refused, match="smoke did not finish"):
@@ -198,23 +198,23 @@ async def test_interrupted_check_blocks_promotion(repo: Repo) -> None:
 async def test_failure_in_an_earlier_run_still_blocks_promotion(repo: Repo) -> None:
     """The etcd upgrade lost writes. The Kubernetes upgrade that followed lost none."""
     session, git, _ = await merge_and_apply(repo)
-    rolled = session.clock.now()
+    upgraded_at = session.clock.now()
     repo.commit("dev: 1.37", dev=NEW | {"kubernetes": "1.37.0"})
     assert await apply_merged(session, git, repo.at / "dev")
 
-    class FeltThen(SlowRequestProber):
+    class FirstRunProber(SlowRequestProber):
         def records(self, start: float, end: float) -> list[evidence.AnyRecord]:
-            return super().records(start, end) if end <= rolled else []
+            return super().records(start, end) if end <= upgraded_at else []
 
-    session.prober = FeltThen(lost=1)  # type: ignore[assignment]
+    session.prober = FirstRunProber(lost=1)  # type: ignore[assignment]
     slow = {"API through the load balancer, new connections: latency": "old disks"}
     with pytest.raises(Refused, match=r"1 of 1 acknowledged etcd writes lost.*cannot be accepted"):
         promote(session, git, "dev", repo.config("prod"), "prod", slow)
-    session.prober = FeltThen()  # type: ignore[assignment]
-    offered = promote(session, git, "dev", repo.config("prod"), "prod", slow)
-    said = repo.git("log", "-1", "--format=%b", offered.branch)
-    assert said.count("Runs in dev:") == 2
-    repo.git("merge", "-q", offered.branch)
+    session.prober = FirstRunProber()  # type: ignore[assignment]
+    promotion = promote(session, git, "dev", repo.config("prod"), "prod", slow)
+    text = repo.git("log", "-1", "--format=%b", promotion.branch)
+    assert text.count("Runs in dev:") == 2
+    repo.git("merge", "-q", promotion.branch)
     session.prober = None
     repo.commit("dev: 1.37.1", dev=NEW | {"kubernetes": "1.37.1"})
     assert await apply_merged(session, git, repo.at / "dev")
@@ -240,7 +240,7 @@ class FakeTerraform:
 
     def __init__(self, case: str, directory: Path) -> None:
         self.directory = directory
-        self.plans(beside_dev(case))
+        self.plans(simulated_terraform_plan(case))
         self.applied = 0
         self.outside: tuple[Path, ...] = ()
 
@@ -267,10 +267,10 @@ class FakeTerraform:
 async def test_merge_is_rejected_if_terraform_would_replace_machines_directly(repo: Repo) -> None:
     session, git = repo.session("dev", SimCluster()), Git(repo.at)
     terraform = FakeTerraform("two members", repo.at / "dev")
-    found = await propose(session, "dev", terraform)
-    assert len(found.policy_violations) >= 2
+    proposal = await propose(session, "dev", terraform)
+    assert len(proposal.policy_violations) >= 2
     assert "**Do not merge.** pawl would refuse to apply this Terraform plan" in render_comment(
-        found
+        proposal
     )
     with pytest.raises(Refused, match="Terraform's plan is not allowed: etcd-1"):
         await apply_merged(session, git, repo.at / "dev", terraform)
@@ -283,7 +283,7 @@ async def test_terraform_state_of_another_cluster_is_rejected(repo: Repo) -> Non
     session, git = repo.session("dev", SimCluster()), Git(repo.at)
     terraform = FakeTerraform("nothing", repo.at / "dev")
     assert (await propose(session, "dev", terraform)).policy_violations == ()
-    terraform.plans(file_of("nothing").read_text())
+    terraform.plans(plan_file("nothing").read_text())
     assert len((await propose(session, "dev", terraform)).policy_violations) == 3
     with pytest.raises(Refused, match=r"another cluster: the state has etcd-1 at 10\.0\.1\.10"):
         await apply_merged(session, git, repo.at / "dev", terraform)
@@ -306,7 +306,7 @@ async def test_unmerged_module_outside_the_environment_directory_is_rejected(rep
 
 
 @pytest.mark.parametrize(
-    ("written", "says"),
+    ("written", "expected"),
     [
         ("{", "is not valid JSON"),
         ("[]", "must contain a JSON object"),
@@ -316,7 +316,7 @@ async def test_unmerged_module_outside_the_environment_directory_is_rejected(rep
     ],
 )
 @virtual
-async def test_invalid_versions_file_is_reported(repo: Repo, written: str, says: str) -> None:
+async def test_invalid_versions_file_is_reported(repo: Repo, written: str, expected: str) -> None:
     repo.file("dev").write_text(written)
-    with pytest.raises(ConfigError, match=says):
+    with pytest.raises(ConfigError, match=expected):
         await propose(repo.session("dev", SimCluster()), "dev")

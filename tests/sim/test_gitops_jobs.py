@@ -27,7 +27,7 @@ from pawl.infra.git import Git
 from pawl.infra.terraform.plan import TerraformPlan, parse_plan
 from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.world import World
-from support.sim.gitops import NEW, OLD, Repo, beside_dev
+from support.sim.gitops import NEW, OLD, Repo, simulated_terraform_plan
 from support.sim.harness import Crash, virtual
 
 
@@ -38,12 +38,14 @@ class FakeTerraform:
         self.at, self.did = at, list[str]()
         self.directory = Path()
         self.outside: tuple[Path, ...] = ()
-        plan = json.loads(beside_dev(case))
+        plan = json.loads(simulated_terraform_plan(case))
         if case == "something new beside it":  # omit this case's machine replacement
             plan["resource_changes"] = [
                 r for r in plan["resource_changes"] if r["change"]["actions"] == ["create"]
             ]
-            plan["output_changes"] = json.loads(beside_dev("nothing"))["output_changes"]
+            plan["output_changes"] = json.loads(simulated_terraform_plan("nothing"))[
+                "output_changes"
+            ]
         self._plan = parse_plan(json.dumps(plan))
 
     def _do(self, verb: str) -> None:
@@ -137,13 +139,15 @@ async def test_unrelated_terraform_change_does_not_block_a_resumed_run(
     jobs.dies("after", "replace", "etcd-2")
     with jobs.killed():
         await jobs.land()
-    half, more = FakeTerraform("two members"), FakeTerraform()
+    machine_changes, other_changes = FakeTerraform("two members"), FakeTerraform()
     jobs.dies("after", "replace", "etcd-3")
     with jobs.killed():
-        await jobs.land(half)
-    assert half.did == ["prepare", "plan", "discard"], "only the run may replace machines"
-    assert await jobs.land(more) == "done"
-    assert more.did == ["prepare", "plan", "apply"]
+        await jobs.land(machine_changes)
+    assert machine_changes.did == ["prepare", "plan", "discard"], (
+        "only the run may replace machines"
+    )
+    assert await jobs.land(other_changes) == "done"
+    assert other_changes.did == ["prepare", "plan", "apply"]
 
 
 @virtual
@@ -216,11 +220,15 @@ async def test_aborted_run_is_not_restarted_after_an_unrelated_manual_run(tmp_pa
     jobs = Jobs(tmp_path)
     await crash_and_abort(jobs)
     session = jobs.session()
-    made = await plan_for_versions(session, {"kubernetes": "1.37.0"})
+    upgrade_plan = await plan_for_versions(session, {"kubernetes": "1.37.0"})
     operator_commands.approve(
-        session, made, "plan", *{s.approval for s in made.steps if s.approval}, by="ana"
+        session,
+        upgrade_plan,
+        "plan",
+        *{s.approval for s in upgrade_plan.steps if s.approval},
+        by="ana",
     )
-    assert (await run(session, made)).done
+    assert (await run(session, upgrade_plan)).done
     with pytest.raises(Refused, match="ana aborted run"):
         await jobs.land()
 
@@ -233,18 +241,22 @@ async def test_manual_upgrade_is_not_downgraded_by_the_next_job(
     repo, cluster = Repo(tmp_path), SimCluster()
     session, git = repo.session("dev", cluster), Git(repo.at)
     assert await apply_merged(session, git, repo.at / "dev") is None
-    made = await plan_for_versions(session, NEW)
+    upgrade_plan = await plan_for_versions(session, NEW)
     operator_commands.approve(
-        session, made, "plan", *{s.approval for s in made.steps if s.approval}, by="ana"
+        session,
+        upgrade_plan,
+        "plan",
+        *{s.approval for s in upgrade_plan.steps if s.approval},
+        by="ana",
     )
-    assert (await run(session, made)).done
+    assert (await run(session, upgrade_plan)).done
     repo.commit("prod: etcd 3.6.14", prod=NEW)
     with pytest.raises(
         Refused, match=r"3\.6\.14, which was never merged.*apply ENVIRONMENT --again"
     ):
         await apply_merged(session, git, repo.at / "dev")
-    told = render_comment(await propose(session, "dev", repository=git))
-    assert "**Do not merge.**" in told
+    comment = render_comment(await propose(session, "dev", repository=git))
+    assert "**Do not merge.**" in comment
     assert {m.version for m in cluster.state().members} == {"3.6.14"}
     result = await apply_merged(session, git, repo.at / "dev", again=True)
     assert result

@@ -7,14 +7,14 @@ from __future__ import annotations
 
 import pytest
 
-from support.sim.scenarios import GOLDEN, STORIES, run_story
+from support.sim.scenarios import GOLDEN, SCENARIOS, run_scenario
 
 
-@pytest.mark.parametrize("name", STORIES)
+@pytest.mark.parametrize("name", SCENARIOS)
 def test_output_matches_the_golden_files(name: str) -> None:
-    kept = {p.name: p.read_text() for p in (GOLDEN / name).glob("*")}
-    assert run_story(name) == kept, f"run `make golden` and review {GOLDEN / name}"
+    expected = {p.name: p.read_text() for p in (GOLDEN / name).glob("*")}
+    assert run_scenario(name) == expected, f"run `make golden` and review {GOLDEN / name}"
 
 
 def test_every_golden_directory_has_a_scenario() -> None:
-    assert {p.name for p in GOLDEN.iterdir() if p.is_dir()} == set(STORIES)
+    assert {p.name for p in GOLDEN.iterdir() if p.is_dir()} == set(SCENARIOS)

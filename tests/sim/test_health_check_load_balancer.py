@@ -13,10 +13,10 @@ from pawl.core.model.settings.load_balancer import LoadBalancerConfig
 from pawl.core.planning import render
 from pawl.simulator.checksums import plan_with_checksums
 from pawl.simulator.cluster import SimCluster
-from support.sim.harness import UP, drive, planned, virtual
+from support.sim.harness import FULL_UPGRADE, build_plan, run_plan, virtual
 
 SERVERS = [f"cp-{n}" for n in (1, 2, 3)]
-CONTROL_PLANE = replace(UP, etcd="", only=("control-plane",))
+CONTROL_PLANE = replace(FULL_UPGRADE, etcd="", only=("control-plane",))
 ETCD_SERVERS_FLAG = "--etcd-servers=https://127.0.0.1:2379"
 
 
@@ -48,16 +48,16 @@ def health_checked_cluster(
     return cluster
 
 
-@pytest.mark.parametrize("target", [CONTROL_PLANE, UP], ids=["control plane", "all"])
+@pytest.mark.parametrize("target", [CONTROL_PLANE, FULL_UPGRADE], ids=["control plane", "all"])
 def test_only_the_first_stop_of_each_server_refuses_connections(target: Target) -> None:
     """The shutdown flags are added to the manifest during the first stop."""
 
     @virtual
-    async def go() -> None:
+    async def scenario() -> None:
         cluster = health_checked_cluster(40.0)
-        plan = planned(cluster, target)
-        ended = await drive(cluster, plan)
-        assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+        plan = build_plan(cluster, target)
+        result = await run_plan(cluster, plan)
+        assert (result.outcome, cluster.world.violations) == ("done", []), result.why
         assert sorted(cluster.world.health_check_balancer.refused) == [
             (name, 40.0) for name in SERVERS
         ]
@@ -70,14 +70,14 @@ def test_only_the_first_stop_of_each_server_refuses_connections(target: Target) 
             )
             assert host.grace == {"kube-apiserver": 70}
 
-    go()
+    scenario()
 
 
 @virtual
 async def test_no_connection_is_refused_if_the_shutdown_delay_is_long_enough() -> None:
     cluster = health_checked_cluster(20.0, "--shutdown-delay-duration=20s")
-    ended = await drive(cluster, planned(cluster, UP))
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+    result = await run_plan(cluster, build_plan(cluster, FULL_UPGRADE))
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     assert cluster.world.health_check_balancer.refused == []
     assert cluster.world.hosts["cp-1"].grace == {}
 
@@ -86,9 +86,9 @@ async def test_no_connection_is_refused_if_the_shutdown_delay_is_long_enough() -
 async def test_shutdown_settings_of_the_operator_are_preserved() -> None:
     """The plan only warns about the short delay, so connections are still refused."""
     cluster = health_checked_cluster(40.0, "--shutdown-delay-duration=35s", grace=30.0)
-    plan = planned(cluster, CONTROL_PLANE)
-    ended = await drive(cluster, plan)
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+    plan = build_plan(cluster, CONTROL_PLANE)
+    result = await run_plan(cluster, plan)
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     assert {seconds for _, seconds in cluster.world.health_check_balancer.refused} == {10.0}
     host = cluster.world.hosts["cp-1"]
     assert "--shutdown-delay-duration=35s" in host.flags["kube-apiserver"]
@@ -100,8 +100,10 @@ async def test_rolled_back_server_gets_no_flag_that_its_old_binary_rejects() -> 
     for kubernetes, target, written in (("1.26.0", "1.27.0", 1), ("1.36.0", "1.37.0", 2)):
         cluster = health_checked_cluster(40.0, kubernetes=kubernetes)
         cluster.world.never_ready.add(("kube-apiserver@cp-1", target))
-        ended = await drive(cluster, planned(cluster, replace(CONTROL_PLANE, kubernetes=target)))
-        assert "runs there again, healthy" in ended.why
+        result = await run_plan(
+            cluster, build_plan(cluster, replace(CONTROL_PLANE, kubernetes=target))
+        )
+        assert "runs there again, healthy" in result.why
         host = cluster.world.hosts["cp-1"]
         assert host.current["kube-apiserver"] == kubernetes
         assert len(host.flags["kube-apiserver"]) == 1 + written
@@ -110,7 +112,7 @@ async def test_rolled_back_server_gets_no_flag_that_its_old_binary_rejects() -> 
 @virtual
 async def test_plan_shows_the_user_impact_and_the_added_settings() -> None:
     cluster = health_checked_cluster(40.0)
-    text = render.text(planned(cluster, CONTROL_PLANE))
+    text = render.text(build_plan(cluster, CONTROL_PLANE))
     assert "the server is drained first" not in text
     first, second, _ = (line for line in text.splitlines() if "disruption" in line)
     assert "new connections may be refused for up to 40 s" in first
@@ -123,7 +125,7 @@ async def test_plan_shows_the_user_impact_and_the_added_settings() -> None:
 
 
 @pytest.mark.parametrize(
-    ("delay", "told"),
+    ("delay", "expected"),
     [
         ((), "new connections may be refused for up to 20 s"),
         (
@@ -133,18 +135,21 @@ async def test_plan_shows_the_user_impact_and_the_added_settings() -> None:
     ],
 )
 def test_plan_shows_the_user_impact_of_a_restart_with_the_etcd_member(
-    delay: tuple[str, ...], told: str
+    delay: tuple[str, ...], expected: str
 ) -> None:
     @virtual
-    async def go() -> None:
-        plan = planned(
-            health_checked_cluster(20.0, *delay), replace(UP, kubernetes="", only=("etcd",))
+    async def scenario() -> None:
+        plan = build_plan(
+            health_checked_cluster(20.0, *delay),
+            replace(FULL_UPGRADE, kubernetes="", only=("etcd",)),
         )
-        swaps = [s.disruption for s in plan.steps if "/upgrade/" in s.id]
-        assert len(swaps) == 3
-        assert all(f"the API server on the same host restarts: {told}" in swap for swap in swaps)
+        impacts = [s.disruption for s in plan.steps if "/upgrade/" in s.id]
+        assert len(impacts) == 3
+        assert all(
+            f"the API server on the same host restarts: {expected}" in swap for swap in impacts
+        )
 
-    go()
+    scenario()
 
 
 @virtual
@@ -152,15 +157,17 @@ async def test_plan_shows_downtime_for_a_single_api_server_despite_a_load_balanc
     cluster = SimCluster(kubeadm=True, elections=None, control_planes=1, etcd=1)
     assert cluster.config.load_balancer
     assert cluster.config.load_balancer.is_managed
-    [told] = [
-        s.disruption for s in planned(cluster, UP).steps if "with the kubelet" in s.disruption
+    [impact] = [
+        s.disruption
+        for s in build_plan(cluster, FULL_UPGRADE).steps
+        if "with the kubelet" in s.disruption
     ]
-    assert told.endswith("restart with the kubelet: the API is down during the restart")
+    assert impact.endswith("restart with the kubelet: the API is down during the restart")
 
 
 @virtual
 async def test_predicted_duration_includes_the_shutdown_delay() -> None:
-    plan = planned(health_checked_cluster(40.0), CONTROL_PLANE)
+    plan = build_plan(health_checked_cluster(40.0), CONTROL_PLANE)
     swap, finish = (
         next(s.seconds for s in plan.steps if f"/{part}/cp-1" in s.id)
         for part in ("upgrade", "finalize")
@@ -171,8 +178,8 @@ async def test_predicted_duration_includes_the_shutdown_delay() -> None:
 @virtual
 async def test_second_server_stops_only_after_the_detection_time() -> None:
     cluster = health_checked_cluster(15.0, control_planes=2)
-    ended = await drive(cluster, planned(cluster, CONTROL_PLANE))
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+    result = await run_plan(cluster, build_plan(cluster, CONTROL_PLANE))
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     stops = [c.at for c in cluster.world.changes if c.identity[0] == "stop" and "api" in c.target]
     assert all(later - earlier > 15.0 for earlier, later in pairwise(stops))
 
@@ -184,15 +191,15 @@ async def test_virtual_ip_moves_away_from_a_machine_before_its_pods_restart() ->
     cluster.world.has_balancer = True
     balancer = replace(cluster.config.load_balancer, address="198.18.2.100")
     cluster.config = replace(cluster.config, load_balancer=balancer)
-    plan = planned(cluster, UP)
+    plan = build_plan(cluster, FULL_UPGRADE)
     assert "198.18.2.100" in render.text(plan)
-    ended = await drive(cluster, plan)
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+    result = await run_plan(cluster, plan)
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     assert cluster.world.health_check_balancer.refused == []
     changes = cluster.world.changes
-    back = [c.at for c in changes if c.verb == "enable"]
-    assert len(back) > 3
-    for enabled in back[:-1]:
+    enabled_times = [c.at for c in changes if c.verb == "enable"]
+    assert len(enabled_times) > 3
+    for enabled in enabled_times[:-1]:
         drained = next(c.at for c in changes if c.verb == "drain" and c.at > enabled)
         assert drained - enabled > 9.0, "the load balancers need time to detect readiness"
 
@@ -201,11 +208,13 @@ async def test_virtual_ip_moves_away_from_a_machine_before_its_pods_restart() ->
 async def test_plan_names_other_static_pods_that_restart_with_the_kubelet() -> None:
     cluster = health_checked_cluster(10.0, "--shutdown-delay-duration=10s")
     state = cluster.state()
-    own = {"etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"}
+    standard_pods = {"etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"}
     for name in SERVERS:
-        files = {pod: (f"/etc/kubernetes/manifests/{pod}.yaml",) for pod in {*own, "haproxy"}}
+        files = {
+            pod: (f"/etc/kubernetes/manifests/{pod}.yaml",) for pod in {*standard_pods, "haproxy"}
+        }
         state = edits.host(state, name, manifests=files)
-    plan = plan_with_checksums(state, UP, cluster.config)
-    told = {s.disruption for s in plan.steps if "/finalize/" in s.id}
-    assert len(told) == 1
-    assert "kube-scheduler, haproxy restart with the kubelet" in told.pop()
+    plan = plan_with_checksums(state, FULL_UPGRADE, cluster.config)
+    impact = {s.disruption for s in plan.steps if "/finalize/" in s.id}
+    assert len(impact) == 1
+    assert "kube-scheduler, haproxy restart with the kubelet" in impact.pop()

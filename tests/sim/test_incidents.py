@@ -18,13 +18,13 @@ from pawl.core.report.measured import measure
 from pawl.core.report.report import Report, build, measurement_window
 from pawl.simulator.cluster import SimCluster
 from support.sim.harness import (
+    FULL_UPGRADE,
     RUN,
-    UP,
     Crash,
     EffectRecorder,
-    drive,
+    build_plan,
     plan_with_drain_forecast,
-    planned,
+    run_plan,
     virtual,
 )
 
@@ -47,15 +47,17 @@ def kinds(report: Report) -> list[tuple[str, str]]:
 async def resume_after(cluster: SimCluster, plan: Plan, seconds: float) -> None:
     await cluster.session().clock.sleep(seconds)
     cluster.journal.append(Resumed(at=cluster.world.now, run=RUN, by="ana"))
-    assert (await drive(cluster, plan)).outcome == "done"
+    assert (await run_plan(cluster, plan)).outcome == "done"
 
 
 @virtual
 async def test_replacing_machines_as_planned_is_not_an_incident() -> None:
     cluster = simulated()
     strategies = ("etcd_strategy", "control_plane_strategy", "node_strategy")
-    plan = plan_with_drain_forecast(cluster, replace(UP, **dict.fromkeys(strategies, "replace")))
-    await drive(cluster, plan)
+    plan = plan_with_drain_forecast(
+        cluster, replace(FULL_UPGRADE, **dict.fromkeys(strategies, "replace"))
+    )
+    await run_plan(cluster, plan)
     report = report_of(cluster, plan)
     assert report.incidents == ()
     assert report.verdict.sentence.startswith("The upgrade completed without incidents.")
@@ -65,8 +67,8 @@ async def test_replacing_machines_as_planned_is_not_an_incident() -> None:
 async def test_completed_run_reports_its_failed_attempt_and_rollback_in_every_format() -> None:
     cluster = simulated()
     cluster.world.never_ready.add(("etcd", "3.6.14"))
-    plan = planned(cluster, ETCD)
-    await drive(cluster, plan)
+    plan = build_plan(cluster, ETCD)
+    await run_plan(cluster, plan)
     cluster.world.never_ready.clear()
     await resume_after(cluster, plan, 600.0)
     report = report_of(cluster, plan)
@@ -89,8 +91,8 @@ async def test_failed_rollback_counts_as_reduced_redundancy_until_the_step_compl
     cluster.world.on(
         "after", "switch", "etcd-2/etcd to 3.5.33", lambda w: w.never_ready.add(("etcd", "3.5.33"))
     )
-    plan = planned(cluster, ETCD)
-    await drive(cluster, plan)
+    plan = build_plan(cluster, ETCD)
+    await run_plan(cluster, plan)
     assert "(not resolved)" in markdown.render(report_of(cluster, plan))
     cluster.world.never_ready.clear()
     await resume_after(cluster, plan, 600.0)
@@ -104,8 +106,8 @@ async def test_failed_rollback_counts_as_reduced_redundancy_until_the_step_compl
 async def test_host_that_loses_power_is_reported_with_its_downtime() -> None:
     cluster = simulated()
     cluster.world.on("after", "switch", "etcd-2/etcd to 3.6.14", lambda w: w.reboot("etcd-2", 30.0))
-    plan = planned(cluster, ETCD)
-    await drive(cluster, plan)
+    plan = build_plan(cluster, ETCD)
+    await run_plan(cluster, plan)
     (incident,) = report_of(cluster, plan).incidents
     assert (incident.kind, incident.subject) == ("lost host", "etcd-2")
     assert incident.until == pytest.approx(incident.at + 30, abs=5)
@@ -114,9 +116,9 @@ async def test_host_that_loses_power_is_reported_with_its_downtime() -> None:
 @virtual
 async def test_killed_process_and_pause_are_incidents() -> None:
     cluster = simulated()
-    plan = planned(cluster, ETCD)
+    plan = build_plan(cluster, ETCD)
     with pytest.raises(Crash):
-        await drive(cluster, plan, hook=EffectRecorder(2, "before"))
+        await run_plan(cluster, plan, hook=EffectRecorder(2, "before"))
     cluster.journal.append(Paused(at=cluster.world.now + 1, run=RUN, why="payments.", by="ana"))
     await resume_after(cluster, plan, 120.0)
     interruption, pause = report_of(cluster, plan).incidents
@@ -128,8 +130,8 @@ async def test_killed_process_and_pause_are_incidents() -> None:
 @virtual
 async def test_unplanned_etcd_member_outage_is_an_incident() -> None:
     cluster = simulated()
-    plan = planned(cluster, ETCD)
-    await drive(cluster, plan)
+    plan = build_plan(cluster, ETCD)
+    await run_plan(cluster, plan)
     events = cluster.journal.events(RUN)
     start, end = measurement_window(events, 0.0)
     redundancy = report_of(cluster, plan).redundancy
@@ -149,8 +151,8 @@ async def test_unplanned_etcd_member_outage_is_an_incident() -> None:
 @virtual
 async def test_error_text_from_a_host_cannot_become_markup() -> None:
     cluster = simulated()
-    plan = planned(cluster, ETCD)
-    await drive(cluster, plan)
+    plan = build_plan(cluster, ETCD)
+    await run_plan(cluster, plan)
     why = "```<img src=x>`\n# heading\n[link](https://example.test) `pawl resume`"
     cluster.journal.append(StepFailed(at=cluster.world.now, run=RUN, step="preflight", why=why))
     report = report_of(cluster, plan)
@@ -163,8 +165,8 @@ async def test_error_text_from_a_host_cannot_become_markup() -> None:
 @virtual
 async def test_report_of_a_kubeadm_upgrade_ends_with_the_remaining_tasks() -> None:
     cluster = simulated(kubeadm=True, etcd_version="3.6.8")
-    plan = plan_with_drain_forecast(cluster, UP)
-    await drive(cluster, plan)
+    plan = plan_with_drain_forecast(cluster, FULL_UPGRADE)
+    await run_plan(cluster, plan)
     tasks = markdown.render(report_of(cluster, plan)).rpartition("\n## ")[2]
     assert tasks.startswith("What you still have to do")
     assert "package repository on each host at v1.37" in tasks
@@ -175,9 +177,9 @@ async def test_report_of_a_kubeadm_upgrade_ends_with_the_remaining_tasks() -> No
 async def test_kubelet_rollback_is_not_verified_by_a_stale_node_status() -> None:
     cluster = simulated(workers=1, etcd_version="3.6.14", kubernetes="1.36.0")
     cluster.world.crashing |= {("kubelet", "1.37.0"), ("kubelet", "1.36.0")}
-    plan = planned(cluster, Target(kubernetes="1.37.0"))
-    ended = await drive(cluster, plan)
-    assert "The rollback to 1.36.0 failed" in ended.why
+    plan = build_plan(cluster, Target(kubernetes="1.37.0"))
+    result = await run_plan(cluster, plan)
+    assert "The rollback to 1.36.0 failed" in result.why
     assert ("failed rollback", "kubelet on worker-1") in kinds(report_of(cluster, plan))
     assert cluster.world.nodes["worker-1"].unschedulable
 
@@ -188,21 +190,21 @@ async def test_restarted_api_server_counts_as_out_of_service_until_it_is_in_the_
     cluster.world.on(
         "after", "stop", "cp-2/etcd", lambda w: w.crashing.add(("etcd@cp-2", "3.6.14"))
     )
-    plan = planned(cluster, Target(kubernetes="1.37.0"))
-    ended = await drive(cluster, plan)
+    plan = build_plan(cluster, Target(kubernetes="1.37.0"))
+    result = await run_plan(cluster, plan)
     redundancy = report_of(cluster, plan).redundancy
     assert redundancy
     last = [o for o in redundancy.outages if o.component == "kube-apiserver"][-1]
-    assert (last.host, last.until) == ("cp-2", pytest.approx(ended.at, abs=1))
+    assert (last.host, last.until) == ("cp-2", pytest.approx(result.at, abs=1))
 
 
 @virtual
 async def test_host_that_stays_unreachable_is_the_first_remaining_task() -> None:
     cluster = SimCluster(elections=None, workers=1, policy=replace(POLICY, recovery_timeout=20.0))
     cluster.world.on("after", "stop", "cp-1/kube-apiserver", lambda w: w.reboot("cp-1", 9000.0))
-    plan = planned(cluster, Target(kubernetes="1.37.0"))
-    ended = await drive(cluster, plan)
-    assert ended.why.splitlines()[0].endswith("`pawl resume`.")
+    plan = build_plan(cluster, Target(kubernetes="1.37.0"))
+    result = await run_plan(cluster, plan)
+    assert result.why.splitlines()[0].endswith("`pawl resume`.")
     report = report_of(cluster, plan)
     assert "left out of service" not in report.verdict.sentence
     assert report.follow_ups[0].startswith("Restore SSH access to host cp-1.")

@@ -17,25 +17,25 @@ from pawl.core.model.settings.load_balancer import LoadBalancerConfig
 from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.world import World
-from support.sim.faults import Dies, elsewhere
+from support.sim.faults import CrashAfterEffect, run_from_second_machine
 from support.sim.harness import (
-    UP,
+    FULL_UPGRADE,
     Crash,
     EffectRecorder,
-    drive,
+    build_plan,
     pause,
-    planned,
     resume,
+    run_plan,
     versions,
     virtual,
 )
-from support.sim.outcomes import running
+from support.sim.outcomes import is_in_service
 
 
 @virtual
 async def test_kubeadm_cluster_is_upgraded_with_safe_static_pod_restarts() -> None:
     cluster = SimCluster(kubeadm=True)
-    plan = planned(cluster, UP)
+    plan = build_plan(cluster, FULL_UPGRADE)
     kubelets = [s.action for s in plan.steps if isinstance(s.action, UpgradeNode)]
     assert [a.node for a in kubelets][:3] == ["cp-3", "cp-1", "cp-2"], (
         "the etcd leader should be last"
@@ -43,8 +43,8 @@ async def test_kubeadm_cluster_is_upgraded_with_safe_static_pod_restarts() -> No
     assert [a.kubeadm for a in kubelets] == ["apply", *["node"] * 5]
     assert kubelets[0].restarts[:2] == ("etcd", "kube-apiserver")
     assert kubelets[-1].restarts == ()
-    ended = await drive(cluster, plan)
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+    result = await run_plan(cluster, plan)
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     runs = {(c, u.version) for h in cluster.world.hosts.values() for c, u in h.units.items()}
     assert {version for component, version in runs if component != "etcd"} == {"1.37.0"}
 
@@ -52,20 +52,20 @@ async def test_kubeadm_cluster_is_upgraded_with_safe_static_pod_restarts() -> No
 @virtual
 async def test_five_control_plane_nodes_stop_one_member_at_a_time() -> None:
     cluster = SimCluster(kubeadm=True, etcd=5, control_planes=5)
-    ended = await drive(cluster, planned(cluster, UP))
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+    result = await run_plan(cluster, build_plan(cluster, FULL_UPGRADE))
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     assert (versions(cluster)["etcd"], versions(cluster)["kubelet"]) == ({"3.6.14"}, {"1.37.0"})
 
 
 @virtual
 async def test_old_workers_stay_schedulable_until_their_pool_has_a_replacement() -> None:
     """Pods from the control plane nodes and from earlier pools need somewhere to run."""
-    cluster, watch = SimCluster(kubeadm=True, elections=None), EffectRecorder()
+    cluster, recorder = SimCluster(kubeadm=True, elections=None), EffectRecorder()
     cluster.world.hosts["worker-3"].pool = "second"
-    plan = planned(cluster, Target(kubernetes="1.37.0", node_strategy="replace"))
-    ended = await drive(cluster, plan, hook=watch)
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
-    assert {e.target: e.step for e in watch.effects if e.name == "taint"} == {
+    plan = build_plan(cluster, Target(kubernetes="1.37.0", node_strategy="replace"))
+    result = await run_plan(cluster, plan, hook=recorder)
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
+    assert {e.target: e.step for e in recorder.effects if e.name == "taint"} == {
         "worker-1": "nodes/1.37.0/default/cordon",
         "worker-2": "nodes/1.37.0/default/cordon",
         "worker-3": "nodes/1.37.0/second/cordon",
@@ -81,35 +81,35 @@ async def test_controller_restart_is_tolerated_only_soon_after_its_api_server_re
     cluster showed such a restart 7 s into the soak."""
     policy = PolicyConfig(approvals=(), soak=SoakConfig(control_plane=600.0))
     cluster = SimCluster(kubeadm=True, elections=None, policy=policy)
-    plan = planned(cluster, Target(kubernetes="1.37.0", only=("control-plane",)))
+    plan = build_plan(cluster, Target(kubernetes="1.37.0", only=("control-plane",)))
     world = cluster.world
 
     def restarts() -> None:
         unit = world.hosts["cp-3"].units["kube-scheduler"]
         unit.restarts, unit.since = unit.restarts + 1, world.now
 
-    def in_the_soak() -> None:
+    def restart_during_soak() -> None:
         steps = (e.step for e in cluster.journal.entries if isinstance(e, StepStarted))
         if "control-plane/1.37.0/soak" in steps:
             world.later(after, restarts)
         else:
-            world.later(1.0, in_the_soak)
+            world.later(1.0, restart_during_soak)
 
-    in_the_soak()
-    ended = await drive(cluster, plan)
-    assert ended.outcome == outcome, ended.why
+    restart_during_soak()
+    result = await run_plan(cluster, plan)
+    assert result.outcome == outcome, result.why
 
 
 @virtual
 async def test_add_on_step_completes_when_all_new_pods_are_available() -> None:
     cluster = SimCluster(kubeadm=True, elections=None)
-    ended = await drive(cluster, planned(cluster, replace(UP, etcd="")))
-    assert ended.outcome == "done", ended.why
+    result = await run_plan(cluster, build_plan(cluster, replace(FULL_UPGRADE, etcd="")))
+    assert result.outcome == "done", result.why
     events = cluster.journal.entries
     (done,) = (e.at for e in events if isinstance(e, StepDone) and e.step.startswith("add-ons/"))
     assert done >= cluster.world.add_ons[KUBE_PROXY].complete_at
-    told = [e.why for e in events if isinstance(e, Waiting) and "DaemonSet/kube-proxy" in e.why]
-    assert "kube-system/DaemonSet/kube-proxy: 5 of 6 new pods are available" in told
+    reported = [e.why for e in events if isinstance(e, Waiting) and "DaemonSet/kube-proxy" in e.why]
+    assert "kube-system/DaemonSet/kube-proxy: 5 of 6 new pods are available" in reported
 
 
 @virtual
@@ -118,8 +118,8 @@ async def test_kubeadm_does_not_install_add_ons_that_were_absent() -> None:
     cluster = SimCluster(kubeadm=True, elections=None)
     del cluster.world.add_ons[KUBE_PROXY]
     cluster.world.add_ons["kube-system/Deployment/coredns"].kept_by_others = True
-    ended = await drive(cluster, planned(cluster, replace(UP, etcd="")))
-    assert ended.outcome == "done", ended.why
+    result = await run_plan(cluster, build_plan(cluster, replace(FULL_UPGRADE, etcd="")))
+    assert result.outcome == "done", result.why
     written = [c.target for c in cluster.world.changes if c.verb == "kubeadm-upgrade"]
     assert {target.split()[1] for target in written} == {"apply", "node"}
 
@@ -128,9 +128,9 @@ async def test_kubeadm_does_not_install_add_ons_that_were_absent() -> None:
 async def test_one_plan_upgrades_several_minors() -> None:
     """kubeadm runs only for the last minor and would normally reject a skew of two minors."""
     cluster = SimCluster(kubeadm=True, elections=None, kubernetes="1.35.0")
-    plan = planned(cluster, replace(UP, etcd=""), releases={"1.36": "1.36.0"})
-    ended = await drive(cluster, plan)
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+    plan = build_plan(cluster, replace(FULL_UPGRADE, etcd=""), releases={"1.36": "1.36.0"})
+    result = await run_plan(cluster, plan)
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     assert versions(cluster)["kubelet"] == {"1.37.0"}
 
 
@@ -142,9 +142,9 @@ async def test_workers_can_be_upgraded_in_a_later_run() -> None:
     for run, goal in (("run-1", first), ("run-2", Target(kubernetes="1.37.0"))):
         workers = {n.kubelet for n in cluster.state().nodes if n.name.startswith("worker-")}
         assert workers == {"1.36.0"}
-        plan = planned(cluster, goal)
-        ended = await drive(cluster, plan, run=run)
-        assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+        plan = build_plan(cluster, goal)
+        result = await run_plan(cluster, plan, run=run)
+        assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     assert "control-plane" not in {s.phase for s in plan.steps}
     assert versions(cluster)["kubelet"] == {"1.37.0"}
 
@@ -154,30 +154,30 @@ def test_node_is_uncordoned_when_kubeadm_upgrade_fails(node: str) -> None:
     """The node is unchanged, and an operator may need hours to find the cause."""
 
     @virtual
-    async def go() -> None:
+    async def scenario() -> None:
         cluster = SimCluster(kubeadm=True, elections=None)
 
-        def refuses(world: World) -> None:
+        def reject(world: World) -> None:
             raise StepFailed("kubeadm upgrade did not succeed.")
 
         part = "apply" if node == "cp-3" else "node"
-        cluster.world.on("before", "kubeadm-upgrade", f"{node} {part} 1.37.0", refuses)
-        plan = planned(cluster, replace(UP, etcd=""))
-        assert (await drive(cluster, plan)).outcome == "failed"
+        cluster.world.on("before", "kubeadm-upgrade", f"{node} {part} 1.37.0", reject)
+        plan = build_plan(cluster, replace(FULL_UPGRADE, etcd=""))
+        assert (await run_plan(cluster, plan)).outcome == "failed"
         assert not any(n.unschedulable for n in cluster.state().nodes)
         resume(cluster)
-        assert (await drive(cluster, plan)).outcome == "done"
+        assert (await run_plan(cluster, plan)).outcome == "done"
 
-    go()
+    scenario()
 
 
 @virtual
 async def test_unhealthy_kube_proxy_fails_the_run_before_the_workers() -> None:
     cluster = SimCluster(kubeadm=True, elections=None)
     cluster.world.add_ons[KUBE_PROXY].broken.add("1.37.0")
-    ended = await drive(cluster, planned(cluster, replace(UP, etcd="")))
-    assert ended.outcome == "failed"
-    assert "DaemonSet/kube-proxy: 0 of 6 new pods are available, with no progress" in ended.why
+    result = await run_plan(cluster, build_plan(cluster, replace(FULL_UPGRADE, etcd="")))
+    assert result.outcome == "failed"
+    assert "DaemonSet/kube-proxy: 0 of 6 new pods are available, with no progress" in result.why
     workers = {n.kubelet for n in cluster.state().nodes if n.name.startswith("worker-")}
     assert workers == {"1.36.0"}
 
@@ -194,11 +194,13 @@ async def test_certificates_are_renewed_before_a_planned_restart() -> None:
                 "/etc/kubernetes/scheduler.conf": start + 100 * day,
                 "/etc/kubernetes/pki/ca.crt": start + 3000 * day,
             }
-    plan = planned(cluster, UP)
-    (told,) = {f.message for f in plan.findings if f.code == "PAWL-H013"}
-    assert "in 20 days: apiserver.crt; in 50 days: admin.conf; in 100 days: scheduler.conf" in told
-    ended = await drive(cluster, plan)
-    assert ended.outcome == "done", ended.why
+    plan = build_plan(cluster, FULL_UPGRADE)
+    (reported,) = {f.message for f in plan.findings if f.code == "PAWL-H013"}
+    assert (
+        "in 20 days: apiserver.crt; in 50 days: admin.conf; in 100 days: scheduler.conf" in reported
+    )
+    result = await run_plan(cluster, plan)
+    assert result.outcome == "done", result.why
     changes = [(c.verb, c.target) for c in cluster.world.changes]
     for host in ("cp-1", "cp-2", "cp-3"):
         assert changes.count(("renew-certificates", host)) == 1
@@ -210,13 +212,13 @@ async def test_certificates_are_renewed_before_a_planned_restart() -> None:
 @virtual
 async def test_expiring_certificate_blocks_the_plan_if_renewal_is_disabled() -> None:
     cluster = SimCluster(kubeadm=True, elections=None)
-    near = {"/etc/kubernetes/pki/apiserver.crt": cluster.world.now + 86_400.0}
-    cluster.world.hosts["cp-1"].certificates = near
+    expiring = {"/etc/kubernetes/pki/apiserver.crt": cluster.world.now + 86_400.0}
+    cluster.world.hosts["cp-1"].certificates = expiring
     limits = replace(cluster.config.policy.limits, certificate_renewal=0.0)
     policy = replace(cluster.config.policy, limits=limits)
     cluster.config = replace(cluster.config, policy=policy)
     with pytest.raises(Refused, match=r"PAWL-H003 .*apiserver.crt on cp-1"):
-        planned(cluster, UP)
+        build_plan(cluster, FULL_UPGRADE)
 
 
 @pytest.mark.parametrize(
@@ -230,27 +232,27 @@ def test_certificate_that_kubeadm_cannot_renew_blocks_the_plan(file: str, left: 
     """kubeadm skips such certificates and still reports success."""
 
     @virtual
-    async def go() -> None:
+    async def scenario() -> None:
         cluster = SimCluster(kubeadm=True, elections=None)
         host = cluster.world.hosts["cp-1"]
         host.certificates = {f"/etc/kubernetes/{file}": cluster.world.now + 86_400.0}
-        assert "PAWL-H013" in {f.code for f in planned(cluster, UP).findings}
+        assert "PAWL-H013" in {f.code for f in build_plan(cluster, FULL_UPGRADE).findings}
         if "etcd" in left:
             host.pods = tuple(name for name in host.pods if name != "etcd")
         else:
             host.flags["kube-controller-manager"] = ("--cluster-signing-key-file=",)
         with pytest.raises(Refused, match=rf"PAWL-H003 .*{file} on cp-1"):
-            planned(cluster, UP)
+            build_plan(cluster, FULL_UPGRADE)
 
-    go()
+    scenario()
 
 
 @virtual
 async def test_plan_counts_the_restarts_of_each_static_pod() -> None:
     cluster = SimCluster(kubeadm=True)
-    plan = planned(cluster, UP)
-    ended = await drive(cluster, plan)
-    assert ended.outcome == "done", ended.why
+    plan = build_plan(cluster, FULL_UPGRADE)
+    result = await run_plan(cluster, plan)
+    assert result.outcome == "done", result.why
     assert plan.restarts == {
         "etcd": 2,
         "kube-apiserver": 3,
@@ -265,7 +267,7 @@ async def test_kubelets_that_use_the_load_balancer_are_upgraded_after_all_api_se
     cluster = SimCluster(kubeadm=True, elections=None)
     for host in cluster.world.hosts.values():
         host.asks = {**host.asks, "kubelet": cluster.config.api.endpoint}
-    plan = planned(cluster, UP)
+    plan = build_plan(cluster, FULL_UPGRADE)
     order = [s.id for s in plan.steps if s.action.kind in ("finalize-api-server", "upgrade-node")]
     assert [i.rsplit("/", 1)[0] for i in order[:4]] == [
         *["control-plane/1.37.0/finalize"] * 3,
@@ -278,16 +280,16 @@ async def test_kubelets_that_use_the_load_balancer_are_upgraded_after_all_api_se
 @virtual
 async def test_api_server_stops_before_the_new_kubelet_restarts_etcd(comes_up: bool) -> None:
     """Otherwise, writes on the API server's open connections would fail."""
-    cluster, watch = SimCluster(kubeadm=True, elections=None), EffectRecorder()
-    plan = planned(cluster, replace(UP, etcd="", two_step=False))
+    cluster, recorder = SimCluster(kubeadm=True, elections=None), EffectRecorder()
+    plan = build_plan(cluster, replace(FULL_UPGRADE, etcd="", two_step=False))
     step = next(s for s in plan.steps if isinstance(s.action, UpgradeNode))
     if not comes_up:
         cluster.world.never_ready.add((f"kubelet@{step.action.place}", "1.37.0"))
-    ended = await drive(cluster, plan, hook=watch)
-    assert (ended.outcome, cluster.world.violations) == ("done" if comes_up else "failed", [])
+    result = await run_plan(cluster, plan, hook=recorder)
+    assert (result.outcome, cluster.world.violations) == ("done" if comes_up else "failed", [])
     done = [
         f"{e.name} {e.target.partition('/')[2]}"
-        for e in watch.effects
+        for e in recorder.effects
         if e.step == step.id and e.name in ("stop", "start")
     ]
     order = ("kube-apiserver", "etcd", "kubelet")
@@ -298,11 +300,11 @@ async def test_api_server_stops_before_the_new_kubelet_restarts_etcd(comes_up: b
 @virtual
 async def test_whole_control_plane_node_is_rolled_back_when_its_kubelet_fails() -> None:
     cluster = SimCluster(kubeadm=True, elections=None)
-    target = replace(UP, etcd="")
+    target = replace(FULL_UPGRADE, etcd="")
     before = cluster.state()
     cluster.world.never_ready.add(("kubelet@cp-3", "1.37.0"))
-    ended = await drive(cluster, planned(cluster, target))
-    assert (ended.outcome, cluster.world.violations) == ("failed", [])
+    result = await run_plan(cluster, build_plan(cluster, target))
+    assert (result.outcome, cluster.world.violations) == ("failed", [])
     state = cluster.state()
     assert [a.emulation_version for a in state.api_servers] == ["1.36"] * 3
     assert state.controllers == before.controllers
@@ -321,9 +323,9 @@ async def test_health_check_load_balancer_gets_time_to_detect_a_restarted_server
     cluster.config = replace(
         cluster.config, load_balancer=LoadBalancerConfig(kind="health", detection_time=30.0)
     )
-    plan = planned(cluster, replace(UP, etcd="", only=("control-plane",)))
-    ended = await drive(cluster, plan)
-    assert ended.outcome == "done", ended.why
+    plan = build_plan(cluster, replace(FULL_UPGRADE, etcd="", only=("control-plane",)))
+    result = await run_plan(cluster, plan)
+    assert result.outcome == "done", result.why
     changes = cluster.world.changes
     stops = [c.at for c in changes if c.verb == "stop" and "kube-apiserver" in c.target]
     starts = [c.at for c in changes if c.verb == "start" and "kube-apiserver" in c.target]
@@ -331,61 +333,63 @@ async def test_health_check_load_balancer_gets_time_to_detect_a_restarted_server
     assert all(stop - start > 30.0 for start, stop in zip(starts, stops[1:], strict=False))
 
 
-@pytest.mark.parametrize("target", [UP, replace(UP, etcd="")], ids=["etcd", "kubelet"])
+@pytest.mark.parametrize(
+    "target", [FULL_UPGRADE, replace(FULL_UPGRADE, etcd="")], ids=["etcd", "kubelet"]
+)
 def test_interrupted_run_leaves_no_static_pod_stopped(target: Target) -> None:
     """The signal arrives after the step has stopped one pod and while it waits to stop the next."""
 
     @virtual
-    async def go() -> None:
+    async def scenario() -> None:
         cluster, stop = SimCluster(kubeadm=True, elections=None), StopRequest()
-        plan = planned(cluster, target)
+        plan = build_plan(cluster, target)
         kind, pod = ("upgrade-control-plane-node", "kube-scheduler")
         if target.etcd:
             kind, pod = ("upgrade-etcd-member", "kube-apiserver")
         host = next(s.action.place for s in plan.steps if s.action.kind == kind)
 
-        def asked(world: World) -> None:
+        def interrupt(world: World) -> None:
             world.slow_locks[host] = 10.0
             stop.request("Stopped by a signal.")
 
-        cluster.world.on("after", "stop", f"{host}/{pod}", asked)
-        ended = await drive(cluster, plan, stop=stop)
-        assert (ended.outcome, cluster.world.violations) == ("interrupted", [])
-        assert "was left out of service by this run, and runs" in ended.why
-        assert running(cluster)
+        cluster.world.on("after", "stop", f"{host}/{pod}", interrupt)
+        result = await run_plan(cluster, plan, stop=stop)
+        assert (result.outcome, cluster.world.violations) == ("interrupted", [])
+        assert "was left out of service by this run, and runs" in result.why
+        assert is_in_service(cluster)
         assert all(u.up for h in cluster.world.hosts.values() for u in h.units.values())
         cluster.world.slow_locks.clear()
-        ended = await drive(cluster, plan, holder="again")
-        assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+        result = await run_plan(cluster, plan, holder="again")
+        assert (result.outcome, cluster.world.violations) == ("done", []), result.why
 
-    go()
+    scenario()
 
 
 @virtual
 async def test_slow_start_of_the_only_api_server_does_not_roll_back_etcd() -> None:
     """By then, the older etcd would reject the upgraded data."""
     cluster = SimCluster(kubeadm=True, elections=None, etcd=1, control_planes=1, workers=1)
-    plan = planned(cluster, UP)
+    plan = build_plan(cluster, FULL_UPGRADE)
 
-    def late(world: World) -> None:
+    def fail_start(world: World) -> None:
         raise StepFailed("the kubelet has not started kube-apiserver.")
 
-    cluster.world.on("before", "start", "cp-1/kube-apiserver", late)
-    ended = await drive(cluster, plan)
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+    cluster.world.on("before", "start", "cp-1/kube-apiserver", fail_start)
+    result = await run_plan(cluster, plan)
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
 
 
 @virtual
 async def test_stopped_kubelet_is_restarted_before_its_static_pods() -> None:
     cluster = SimCluster(kubeadm=True, elections=None)
-    other = planned(cluster, replace(UP, kubernetes=""))
-    plan = planned(cluster, replace(UP, etcd=""))
+    other = build_plan(cluster, replace(FULL_UPGRADE, kubernetes=""))
+    plan = build_plan(cluster, replace(FULL_UPGRADE, etcd=""))
     with pytest.raises(Crash):
-        await drive(cluster, plan, hook=Dies("stop", "cp-3/kubelet"))
-    await elsewhere(cluster, other)
-    told = [e.why for e in cluster.journal.entries if isinstance(e, Waiting)]
-    assert any("kubelet on cp-3 was left out of service" in why for why in told)
-    assert not [why for why in told if "cannot be started" in why]
+        await run_plan(cluster, plan, hook=CrashAfterEffect("stop", "cp-3/kubelet"))
+    await run_from_second_machine(cluster, other)
+    reported = [e.why for e in cluster.journal.entries if isinstance(e, Waiting)]
+    assert any("kubelet on cp-3 was left out of service" in why for why in reported)
+    assert not [why for why in reported if "cannot be started" in why]
 
 
 @pytest.mark.parametrize("servers", [1, 2])
@@ -393,7 +397,7 @@ def test_partial_manual_upgrade_is_completed(servers: int) -> None:
     """An operator ran `kubeadm upgrade` on some control plane nodes and upgraded a worker early."""
 
     @virtual
-    async def go() -> None:
+    async def scenario() -> None:
         cluster = SimCluster(kubeadm=True, elections=None)
         for name in [*(f"cp-{n + 1}" for n in range(servers)), "worker-1"]:
             host = cluster.world.hosts[name]
@@ -405,13 +409,13 @@ def test_partial_manual_upgrade_is_completed(servers: int) -> None:
                         host.staged_checksum(component, "1.37.0"),
                     )
             cluster.world.nodes[name].kubelet = "1.37.0"
-        plan = planned(cluster, replace(UP, etcd=""))
-        (told,) = {f.severity.name for f in plan.findings if f.code == "PAWL-C004"}
-        assert told == "WARNING"
-        ended = await drive(cluster, plan)
-        assert ended.outcome == "done", ended.why
+        plan = build_plan(cluster, replace(FULL_UPGRADE, etcd=""))
+        (reported,) = {f.severity.name for f in plan.findings if f.code == "PAWL-C004"}
+        assert reported == "WARNING"
+        result = await run_plan(cluster, plan)
+        assert result.outcome == "done", result.why
 
-    go()
+    scenario()
 
 
 @virtual
@@ -420,12 +424,12 @@ async def test_etcd_patch_upgrade_needs_no_extra_restart_or_election() -> None:
     cluster = SimCluster(kubeadm=True, etcd_version="3.6.8", elections=None)
     cluster.world.etcd.lead("cp-2")
     cluster.world.etcd.leader_changes = 0
-    plan = planned(cluster, UP)
+    plan = build_plan(cluster, FULL_UPGRADE)
     finishes = [s.action.host for s in plan.steps if s.action.kind == "upgrade-control-plane-node"]
     assert finishes == ["cp-3", "cp-1", "cp-2"]
     assert plan.restarts["etcd"] == 1
-    ended = await drive(cluster, plan)
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+    result = await run_plan(cluster, plan)
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     assert versions(cluster)["etcd"] == {"3.6.14"}
     assert cluster.world.etcd.leader_changes == 1
 
@@ -434,9 +438,9 @@ async def test_etcd_patch_upgrade_needs_no_extra_restart_or_election() -> None:
 async def test_failed_etcd_patch_is_rolled_back_with_its_node() -> None:
     cluster = SimCluster(kubeadm=True, etcd_version="3.6.8", elections=None)
     cluster.world.crashing.add(("etcd", "3.6.14"))
-    ended = await drive(cluster, planned(cluster, UP))
-    assert (ended.outcome, cluster.world.violations) == ("failed", [])
-    assert running(cluster)
+    result = await run_plan(cluster, build_plan(cluster, FULL_UPGRADE))
+    assert (result.outcome, cluster.world.violations) == ("failed", [])
+    assert is_in_service(cluster)
     assert versions(cluster)["etcd"] == {"3.6.8"}
 
 
@@ -445,26 +449,26 @@ def test_kubelet_keeps_running_while_another_process_installs_packages(node: str
     """unattended-upgrades can run for minutes, and pawl must not wait with the kubelet stopped."""
 
     @virtual
-    async def go() -> None:
+    async def scenario() -> None:
         cluster = SimCluster(kubeadm=True, elections=None)
 
-        def others(world: World) -> None:
+        def start_package_manager(world: World) -> None:
             world.installing[node] = "unattended-upgr"
 
-        cluster.world.on("after", "stage", f"{node}/kubelet 1.37.0", others)
-        plan = planned(cluster, Target(kubernetes="1.37.0"))
-        ended = await drive(cluster, plan)
-        assert ended.outcome == "failed"
-        assert f"unattended-upgr is installing packages on {node}." in ended.why
-        assert f"Nothing was stopped on {node}" in ended.why
+        cluster.world.on("after", "stage", f"{node}/kubelet 1.37.0", start_package_manager)
+        plan = build_plan(cluster, Target(kubernetes="1.37.0"))
+        result = await run_plan(cluster, plan)
+        assert result.outcome == "failed"
+        assert f"unattended-upgr is installing packages on {node}." in result.why
+        assert f"Nothing was stopped on {node}" in result.why
         assert cluster.world.runs(node, "kubelet")
         assert not any(n.unschedulable for n in cluster.state().nodes)
         cluster.world.later(120.0, cluster.world.installing.clear)
         resume(cluster)
-        ended = await drive(cluster, plan, holder="again")
-        assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+        result = await run_plan(cluster, plan, holder="again")
+        assert (result.outcome, cluster.world.violations) == ("done", []), result.why
 
-    go()
+    scenario()
 
 
 @virtual
@@ -472,19 +476,19 @@ async def test_control_plane_node_is_uncordoned_when_quorum_prevents_its_restart
     """Another control plane node fails after the drain and does not return in time."""
     cluster = SimCluster(kubeadm=True, elections=None)
 
-    def lost(world: World) -> None:
+    def fail_host(world: World) -> None:
         world.excused.add("cp-2")
         world.power_off("cp-2")
 
-    cluster.world.on("after", "kubeadm-upgrade", "cp-3 apply 1.37.0", lost)
-    plan = planned(cluster, Target(kubernetes="1.37.0"))
-    ended = await drive(cluster, plan)
-    assert (ended.outcome, cluster.world.violations) == ("failed", []), ended.why
-    assert "cp-3 must keep running" in ended.why
+    cluster.world.on("after", "kubeadm-upgrade", "cp-3 apply 1.37.0", fail_host)
+    plan = build_plan(cluster, Target(kubernetes="1.37.0"))
+    result = await run_plan(cluster, plan)
+    assert (result.outcome, cluster.world.violations) == ("failed", []), result.why
+    assert "cp-3 must keep running" in result.why
     assert not any(n.unschedulable for n in cluster.state().nodes)
     cluster.world.boot("cp-2")
     resume(cluster)
-    assert (await drive(cluster, plan, holder="again")).outcome == "done"
+    assert (await run_plan(cluster, plan, holder="again")).outcome == "done"
 
 
 @virtual
@@ -493,17 +497,17 @@ async def test_control_plane_node_is_uncordoned_when_the_load_balancer_drain_fai
     balancer = (session := cluster.session()).balancer
     assert balancer is not None
 
-    async def refuses(name: str, epoch: int, since: float | None = None) -> None:
+    async def reject(name: str, epoch: int, since: float | None = None) -> None:
         raise StepFailed(f"HAProxy failed to set server {name} to drain: No such server.")
 
-    class Drained(EffectRecorder):
+    class BreakBalancerAfterCordon(EffectRecorder):
         async def after(self, effect: Effect) -> None:
             if effect.name == "cordon":
-                balancer.drain = refuses  # type: ignore[method-assign]
+                balancer.drain = reject  # type: ignore[method-assign]
 
-    plan = planned(cluster, Target(kubernetes="1.37.0"))
-    ended = await drive(cluster, plan, session=session, hook=Drained())
-    assert (ended.outcome, "No such server" in ended.why) == ("failed", True), ended.why
+    plan = build_plan(cluster, Target(kubernetes="1.37.0"))
+    result = await run_plan(cluster, plan, session=session, hook=BreakBalancerAfterCordon())
+    assert (result.outcome, "No such server" in result.why) == ("failed", True), result.why
     assert not any(n.unschedulable for n in cluster.state().nodes)
 
 
@@ -513,15 +517,17 @@ async def test_node_is_uncordoned_when_its_staged_packages_are_lost() -> None:
     cluster = SimCluster(kubeadm=True, elections=None)
     world = cluster.world
 
-    class Lost(EffectRecorder):
+    class DeletePackages(EffectRecorder):
         async def after(self, effect: Effect) -> None:
             if (effect.name, effect.target) == ("cordon", "worker-1"):
                 del world.hosts["worker-1"].staged["kubelet"]["1.37.0"]
                 world.bad_checksums.add(("kubelet", "1.37.0"))
 
-    ended = await drive(cluster, planned(cluster, Target(kubernetes="1.37.0")), hook=Lost())
-    assert (ended.outcome, world.runs("worker-1", "kubelet")) == ("failed", True)
-    assert "does not match its checksum" in ended.why
+    result = await run_plan(
+        cluster, build_plan(cluster, Target(kubernetes="1.37.0")), hook=DeletePackages()
+    )
+    assert (result.outcome, world.runs("worker-1", "kubelet")) == ("failed", True)
+    assert "does not match its checksum" in result.why
     assert not any(n.unschedulable for n in cluster.state().nodes)
 
 
@@ -529,13 +535,13 @@ async def test_node_is_uncordoned_when_its_staged_packages_are_lost() -> None:
 async def test_run_paused_while_waiting_for_the_package_manager_uncordons_the_node() -> None:
     cluster = SimCluster(kubeadm=True, elections=None)
 
-    def others(world: World) -> None:
+    def start_package_manager(world: World) -> None:
         world.installing["worker-1"] = "unattended-upgr"
         world.later(300.0, lambda: pause(cluster))
 
-    cluster.world.on("after", "stage", "worker-1/kubelet 1.37.0", others)
-    ended = await drive(cluster, planned(cluster, Target(kubernetes="1.37.0")))
-    assert (ended.outcome, cluster.world.runs("worker-1", "kubelet")) == ("paused", True)
+    cluster.world.on("after", "stage", "worker-1/kubelet 1.37.0", start_package_manager)
+    result = await run_plan(cluster, build_plan(cluster, Target(kubernetes="1.37.0")))
+    assert (result.outcome, cluster.world.runs("worker-1", "kubelet")) == ("paused", True)
     assert "worker-1" in {c.target for c in cluster.world.changes if c.verb == "cordon"}
     assert not any(n.unschedulable for n in cluster.state().nodes)
 
@@ -544,12 +550,12 @@ async def test_run_paused_while_waiting_for_the_package_manager_uncordons_the_no
 async def test_rollback_packages_are_staged_before_the_node_is_cordoned() -> None:
     """Installing a package removes the files of the previous release."""
     cluster = SimCluster(kubeadm=True, elections=None)
-    plan = planned(cluster, replace(UP, etcd=""))
+    plan = build_plan(cluster, replace(FULL_UPGRADE, etcd=""))
     nodes = [name for name, host in cluster.world.hosts.items() if "kubelet" in host.staged]
     for name in nodes:
         cluster.world.hosts[name].staged["kubelet"].clear()
-    ended = await drive(cluster, plan)
-    assert ended.outcome == "done", ended.why
+    result = await run_plan(cluster, plan)
+    assert result.outcome == "done", result.why
     changes = [(c.verb, c.target) for c in cluster.world.changes]
     for name in nodes:
         for version in ("1.36.0", "1.37.0"):
@@ -572,22 +578,22 @@ async def test_only_the_command_is_retried_when_its_safety_check_expires() -> No
                 world.slow_locks = {"cp-3": 1.5} if first else {}
 
     hook = Slow()
-    ended = await drive(cluster, planned(cluster, replace(UP, etcd="")), hook=hook)
-    assert (ended.outcome, world.violations) == ("done", []), ended.why
+    result = await run_plan(cluster, build_plan(cluster, replace(FULL_UPGRADE, etcd="")), hook=hook)
+    assert (result.outcome, world.violations) == ("done", []), result.why
     finish = [e.name for e in hook.effects if e.step.endswith("/finalize/cp-3")]
     assert finish.count("drain-balancer") == 1
-    told = [e.why for e in cluster.journal.entries if isinstance(e, Waiting)]
-    assert any("the safety check has expired. Retrying." in why for why in told)
+    reported = [e.why for e in cluster.journal.entries if isinstance(e, Waiting)]
+    assert any("the safety check has expired. Retrying." in why for why in reported)
 
 
 @virtual
 async def test_moved_pods_are_counted_across_all_attempts_of_a_step() -> None:
     cluster = SimCluster(kubeadm=True, elections=None)
-    plan = planned(cluster, replace(UP, etcd=""))
+    plan = build_plan(cluster, replace(FULL_UPGRADE, etcd=""))
     with pytest.raises(Crash):
-        await drive(cluster, plan, hook=Dies("stop", "cp-3/kube-scheduler"))
-    ended = await drive(cluster, plan, holder="again")
-    assert ended.outcome == "done", ended.why
+        await run_plan(cluster, plan, hook=CrashAfterEffect("stop", "cp-3/kube-scheduler"))
+    result = await run_plan(cluster, plan, holder="again")
+    assert result.outcome == "done", result.why
     notes = {e.step: e.note for e in cluster.journal.entries if isinstance(e, StepDone)}
     assert notes["control-plane/1.37.0/finalize/cp-3"].endswith("; 2 pods were moved.")
 
@@ -595,8 +601,8 @@ async def test_moved_pods_are_counted_across_all_attempts_of_a_step() -> None:
 @virtual
 async def test_binaries_are_staged_on_workers_during_the_add_on_rollout() -> None:
     cluster = SimCluster(kubeadm=True, elections=None)
-    ended = await drive(cluster, planned(cluster, replace(UP, etcd="")))
-    assert ended.outcome == "done", ended.why
+    result = await run_plan(cluster, build_plan(cluster, replace(FULL_UPGRADE, etcd="")))
+    assert result.outcome == "done", result.why
     order = [(type(e), e.step) for e in cluster.journal.entries if hasattr(e, "step")]
     staged = order.index((StepDone, "nodes/1.37.0/stage/kubelet/worker-3"))
     assert staged < order.index((StepDone, "add-ons/1.37.0/kubeadm"))
@@ -609,8 +615,8 @@ async def test_etcd_run_by_systemd_alongside_static_pods_gets_separate_steps() -
     cluster = SimCluster(kubeadm=True, etcd_version="3.6.8", elections=None)
     for host in cluster.world.hosts.values():
         host.pods = tuple(name for name in host.pods if name != "etcd")
-    ended = await drive(cluster, planned(cluster, UP))
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+    result = await run_plan(cluster, build_plan(cluster, FULL_UPGRADE))
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     assert versions(cluster)["etcd"] == {"3.6.14"}
 
 
@@ -623,8 +629,8 @@ async def test_control_plane_is_uncordoned_when_an_image_cannot_be_staged_again(
         world.bad_checksums.add(("kube-scheduler", "1.37.0"))
 
     cluster.world.on("after", "kubeadm-upgrade", "cp-3 apply 1.37.0", remove_image)
-    ended = await drive(cluster, planned(cluster, Target(kubernetes="1.37.0")))
-    assert (ended.outcome, "kube-scheduler 1.37.0" in ended.why) == ("failed", True), ended.why
+    result = await run_plan(cluster, build_plan(cluster, Target(kubernetes="1.37.0")))
+    assert (result.outcome, "kube-scheduler 1.37.0" in result.why) == ("failed", True), result.why
     assert not any(n.unschedulable for n in cluster.state().nodes)
 
 
@@ -636,9 +642,9 @@ async def test_control_plane_is_back_in_service_when_its_package_cannot_be_insta
         raise StepFailed("dpkg could not install the packages.")
 
     cluster.world.on("before", "switch", "cp-3/kubelet to 1.37.0", fail_installation)
-    plan = planned(cluster, Target(kubernetes="1.37.0"))
-    ended = await drive(cluster, plan)
-    assert (ended.outcome, "dpkg could not" in ended.why) == ("failed", True), ended.why
+    plan = build_plan(cluster, Target(kubernetes="1.37.0"))
+    result = await run_plan(cluster, plan)
+    assert (result.outcome, "dpkg could not" in result.why) == ("failed", True), result.why
     assert not any(n.unschedulable for n in cluster.state().nodes)
     assert {b.admin for b in cluster.state().balancer} == {"ready"}
 
@@ -647,8 +653,8 @@ async def test_control_plane_is_back_in_service_when_its_package_cannot_be_insta
 async def test_etcd_patch_is_staged_once_if_the_api_servers_are_already_upgraded() -> None:
     """The patch cannot share the API servers' restart then, and gets steps of its own."""
     cluster = SimCluster(kubeadm=True, etcd_version="3.6.8", elections=None, workers=1)
-    alone = planned(cluster, Target(kubernetes="1.37.0", only=("control-plane",)))
-    assert (await drive(cluster, alone, run="run-0")).outcome == "done"
-    ids = [step.id for step in planned(cluster, UP).steps]
+    alone = build_plan(cluster, Target(kubernetes="1.37.0", only=("control-plane",)))
+    assert (await run_plan(cluster, alone, run="run-0")).outcome == "done"
+    ids = [step.id for step in build_plan(cluster, FULL_UPGRADE).steps]
     assert "etcd/3.6.14/stage/cp-1" in ids
     assert len(ids) == len(set(ids))

@@ -15,7 +15,7 @@ from pawl.core.preflight.coredns import WORKLOAD as COREDNS
 from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.world import World
-from support.sim.harness import UP, drive, planned, resume, virtual
+from support.sim.harness import FULL_UPGRADE, build_plan, resume, run_plan, virtual
 
 FLAGS = ("--shutdown-delay-duration=5s", "--shutdown-watch-termination-grace-period=2s")
 
@@ -28,25 +28,25 @@ def staged_images(plan: Plan) -> dict[str, tuple[str, ...]]:
 @pytest.mark.parametrize("image", ["coredns", "kube-proxy", "pause"])
 def test_missing_image_stops_the_run_before_anything_changes(image: str) -> None:
     @virtual
-    async def go() -> None:
+    async def scenario() -> None:
         cluster = SimCluster(kubeadm=True, elections=None, etcd=1, control_planes=1, workers=1)
         cluster.world.unpullable_images = frozenset({image})
-        plan = planned(cluster, UP)
-        ended = await drive(cluster, plan)
-        assert (ended.outcome, f"/{image}:" in ended.why) == ("failed", True), ended.why
+        plan = build_plan(cluster, FULL_UPGRADE)
+        result = await run_plan(cluster, plan)
+        assert (result.outcome, f"/{image}:" in result.why) == ("failed", True), result.why
         assert {change.verb for change in cluster.world.changes} <= {"stage"}
         cluster.world.unpullable_images = frozenset()
         resume(cluster)
-        assert (await drive(cluster, plan, holder="again")).outcome == "done"
+        assert (await run_plan(cluster, plan, holder="again")).outcome == "done"
 
-    go()
+    scenario()
 
 
 @virtual
 async def test_images_are_pulled_only_where_they_are_needed() -> None:
     cluster = SimCluster(kubeadm=True, elections=None, etcd=1, control_planes=1, workers=1)
     del cluster.world.add_ons[KUBE_PROXY]
-    assert staged_images(planned(cluster, UP)) == {
+    assert staged_images(build_plan(cluster, FULL_UPGRADE)) == {
         "pause": ("cp-1",),
         "coredns": ("cp-1", "worker-1"),
     }
@@ -55,28 +55,28 @@ async def test_images_are_pulled_only_where_they_are_needed() -> None:
 @pytest.mark.parametrize("tag", ["v1.15.0", "v1.12.99"], ids=["newer", "unknown"])
 def test_coredns_that_kubeadm_cannot_migrate_is_left_unchanged(tag: str) -> None:
     @virtual
-    async def go() -> None:
+    async def scenario() -> None:
         cluster = SimCluster(kubeadm=True, elections=None)
         cluster.world.add_ons[COREDNS].images = (("coredns", f"mirror.example/coredns:{tag}"),)
-        plan = planned(cluster, UP)
+        plan = build_plan(cluster, FULL_UPGRADE)
         assert "PAWL-C022" in {f.code for f in plan.findings}
         (step,) = [s.action for s in plan.steps if isinstance(s.action, UpgradeAddOns)]
         assert list(step.old) == [KUBE_PROXY]
         assert "coredns" not in staged_images(plan)
 
-    go()
+    scenario()
 
 
 @virtual
 async def test_flags_that_pawl_sets_are_added_to_kubeadm_config_once() -> None:
     cluster = SimCluster(kubeadm=True, elections=None, workers=2)
-    target = replace(UP, etcd="", only=("control-plane",))
-    assert (await drive(cluster, planned(cluster, target))).outcome == "done"
+    target = replace(FULL_UPGRADE, etcd="", only=("control-plane",))
+    assert (await run_plan(cluster, build_plan(cluster, target))).outcome == "done"
     assert cluster.world.kubeadm_flags == FLAGS
 
     async def updates() -> list[UpdateKubeadmConfig]:
         evidence = PlanEvidence(kubeadm=parse_config(await cluster.session().kube.kubeadm_config()))
-        steps = planned(cluster, replace(target, only=()), evidence=evidence).steps
+        steps = build_plan(cluster, replace(target, only=()), evidence=evidence).steps
         return [s.action for s in steps if isinstance(s.action, UpdateKubeadmConfig)]
 
     assert await updates() == []
@@ -96,7 +96,7 @@ def test_missing_crictl_blocks_only_control_planes_with_cri_o(
     host: str, runtime: str, blocks: bool
 ) -> None:
     @virtual
-    async def go() -> None:
+    async def scenario() -> None:
         cluster = SimCluster(kubeadm=True, elections=None)
         state = cluster.state()
         hosts = (
@@ -104,10 +104,10 @@ def test_missing_crictl_blocks_only_control_planes_with_cri_o(
         )
         nodes = (replace(node, runtime=runtime) for node in state.nodes)
         state = replace(state, hosts=tuple(hosts), nodes=tuple(nodes))
-        findings = checks.run(checks.Facts(state=state, target=UP, config=cluster.config))
+        findings = checks.run(checks.Facts(state=state, target=FULL_UPGRADE, config=cluster.config))
         assert [f.is_blocking for f in findings if f.code == "PAWL-H030"] == [blocks]
 
-    go()
+    scenario()
 
 
 @virtual
@@ -119,6 +119,6 @@ async def test_node_is_uncordoned_when_its_step_runs_out_of_retries() -> None:
         raise Temporary("kubeadm timed out.", delay=1.0)
 
     cluster.world.on("before", "kubeadm-upgrade", "cp-3 apply 1.37.0", time_out)
-    ended = await drive(cluster, planned(cluster, replace(UP, etcd="")))
-    assert (ended.outcome, "kubeadm timed out" in ended.why) == ("failed", True), ended.why
+    result = await run_plan(cluster, build_plan(cluster, replace(FULL_UPGRADE, etcd="")))
+    assert (result.outcome, "kubeadm timed out" in result.why) == ("failed", True), result.why
     assert not any(node.unschedulable for node in cluster.state().nodes)

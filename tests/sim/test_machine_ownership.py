@@ -17,7 +17,7 @@ from pawl.core.model.plan import Target
 from pawl.core.planning import planner
 from pawl.core.planning.rollback.steps import plan_rollback
 from pawl.simulator.cluster import SimCluster
-from support.sim.harness import Crash, drive, planned, virtual
+from support.sim.harness import Crash, build_plan, run_plan, virtual
 
 REPLACE = Target(kubernetes="1.37.0", node_strategy="replace", control_plane_strategy="replace")
 
@@ -61,7 +61,7 @@ async def test_not_ready_node_blocks_the_plan_whatever_its_name(name: str) -> No
 @virtual
 async def test_replacements_are_checked_like_other_machines_once_the_old_ones_are_gone() -> None:
     cluster = with_workers("a", "b")
-    assert (await drive(cluster, planned(cluster, REPLACE))).outcome == "done"
+    assert (await run_plan(cluster, build_plan(cluster, REPLACE))).outcome == "done"
     state, patch = cluster.state(), Target(kubernetes="1.37.1")
     broken: dict[str, Any] = {
         "N001": edits.node(state, "a-v1370", ready=False),
@@ -76,7 +76,7 @@ async def test_replacements_are_checked_like_other_machines_once_the_old_ones_ar
 async def test_unfinished_replacement_does_not_block_the_plan() -> None:
     cluster = with_workers("a", "b")
     with pytest.raises(Crash):
-        await drive(cluster, planned(cluster, REPLACE), hook=CrashAfter("taint", "a"))
+        await run_plan(cluster, build_plan(cluster, REPLACE), hook=CrashAfter("taint", "a"))
     again = planner.plan(
         edits.node(cluster.state(), "a-v1370", ready=False), REPLACE, cluster.config
     )
@@ -87,8 +87,8 @@ async def test_unfinished_replacement_does_not_block_the_plan() -> None:
 @virtual
 async def test_similar_names_keep_the_pool_size_through_upgrade_and_rollback() -> None:
     cluster = with_workers("gpu-v100", "gpu-v620", "gpu")
-    plan = planned(cluster, REPLACE)
-    assert (await drive(cluster, plan)).outcome == "done"
+    plan = build_plan(cluster, REPLACE)
+    assert (await run_plan(cluster, plan)).outcome == "done"
     assert sorted(cluster.world.nodes) == ["gpu-v100-v1370", "gpu-v1370", "gpu-v620-v1370"]
     kept = [s.id for s in plan.steps if s.phase == "control-plane"][-1]
     view = read_run_state(cluster.journal, "run-1")
@@ -101,18 +101,18 @@ async def test_similar_names_keep_the_pool_size_through_upgrade_and_rollback() -
 async def test_colliding_replacement_names_are_refused(names: tuple[str, ...]) -> None:
     cluster = with_workers(*names)
     assert "PAWL-P007" in refusal(cluster, cluster.state(), REPLACE)
-    assert planned(cluster, replace(REPLACE, node_strategy="in-place")).steps
+    assert build_plan(cluster, replace(REPLACE, node_strategy="in-place")).steps
 
 
 @pytest.mark.parametrize(("strategy", "outcome"), [("replace", "failed"), ("in-place", "done")])
 @virtual
 async def test_final_step_checks_the_pool_size(strategy: str, outcome: str) -> None:
     cluster = with_workers("a", "b")
-    plan = planned(
+    plan = build_plan(
         cluster, replace(REPLACE, node_strategy=strategy, control_plane_strategy="in-place")
     )
     source = replace(plan.source, pool_sizes={**plan.source.pool_sizes, "default": 3})
-    ended = await drive(cluster, replace(plan, source=source).with_digest())
-    assert ended.outcome == outcome
+    result = await run_plan(cluster, replace(plan, source=source).with_digest())
+    assert result.outcome == outcome
     note = read_run_state(cluster.journal, "run-1").step("verify").note
-    assert "Pool default has shrunk from 3 to 2." in ended.why + note
+    assert "Pool default has shrunk from 3 to 2." in result.why + note

@@ -19,13 +19,13 @@ from pawl.core.model.settings.schedule import Freeze, Window
 from pawl.core.scheduling.windows import openings
 from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.virtual import EPOCH
-from support.sim.harness import RUN, Crash, EffectRecorder, drive, planned, versions, virtual
-from support.sim.prober import Prober
+from support.sim.harness import RUN, Crash, EffectRecorder, build_plan, run_plan, versions, virtual
+from support.sim.prober import FakeProber
 from support.sim.scenarios import KillBefore
-from support.sim.windows import ETCD, QUICK, approved
+from support.sim.windows import ETCD, FAST_POLICY, approved_digest
 
 HOUR = 3600.0
-DAILY_WINDOW = replace(QUICK, window=(Window(rule="FREQ=DAILY;BYHOUR=10", lasts=8 * HOUR),))
+DAILY_WINDOW = replace(FAST_POLICY, window=(Window(rule="FREQ=DAILY;BYHOUR=10", lasts=8 * HOUR),))
 """The simulated clock starts at 08:00 on January 15, 2027."""
 
 
@@ -38,7 +38,7 @@ def hourly_windows(minutes: int) -> tuple[Window, ...]:
 @virtual
 async def test_run_does_not_start_outside_a_window() -> None:
     session = SimCluster(policy=DAILY_WINDOW).session()
-    digest = await approved(session)
+    digest = await approved_digest(session)
     result = await run(session, digest)
     assert result.ended
     assert (result.ended.outcome, result.until) == ("waiting", EPOCH + 2 * HOUR)
@@ -50,16 +50,16 @@ async def test_run_does_not_start_outside_a_window() -> None:
 @virtual
 async def test_run_now_overrides_the_windows_and_is_recorded() -> None:
     session = SimCluster(policy=DAILY_WINDOW).session()
-    made = await plan(session, ETCD)
-    approve(session, made, by="ana")
-    run_now(session, made, why="CVE-2027-1", by="lea")
-    assert (await run(session, made)).done
+    upgrade_plan = await plan(session, ETCD)
+    approve(session, upgrade_plan, by="ana")
+    run_now(session, upgrade_plan, why="CVE-2027-1", by="lea")
+    assert (await run(session, upgrade_plan)).done
     assert "lea: CVE-2027-1" in [a.by for a in report_on(session).approvals]
-    again = await run(session, made)
+    again = await run(session, upgrade_plan)
     assert again.ended
     assert again.ended.outcome == "waiting", "the override applies to one run only"
-    run_now(session, made, why="CVE-2027-2", by="lea")
-    assert (await run(session, made)).done
+    run_now(session, upgrade_plan, why="CVE-2027-2", by="lea")
+    assert (await run(session, upgrade_plan)).done
 
 
 class SlowStops(EffectRecorder):
@@ -76,29 +76,34 @@ class SlowStops(EffectRecorder):
 
 @virtual
 async def test_slow_run_stops_between_steps_and_resumes_in_the_next_window() -> None:
-    policy = replace(QUICK, window=hourly_windows(3))
+    policy = replace(FAST_POLICY, window=hourly_windows(3))
     session = SimCluster(policy=policy, elections=None).session()
-    digest = await approved(session)
+    digest = await approved_digest(session)
     results = [await run(session, digest, hook=SlowStops(session))]
     while not results[-1].done:
-        ended, until = results[-1].ended, results[-1].until
-        assert ended
+        result, until = results[-1].ended, results[-1].until
+        assert result
         assert until
-        assert ended.outcome == "waiting", ended
+        assert result.outcome == "waiting", result
         assert all(m.healthy for m in (await session.observer.observe()).members)
         await session.clock.sleep(until - session.clock.now())
         results.append(await run(session, digest, hook=SlowStops(session)))
     assert len(results) > 1
-    made = session.journal.plan(digest)
+    upgrade_plan = session.journal.plan(digest)
     for event in session.journal.events(session.journal.runs()[0]):
-        if isinstance(event, StepStarted) and not made.step(event.step).action.NON_DISRUPTIVE:
+        if (
+            isinstance(event, StepStarted)
+            and not upgrade_plan.step(event.step).action.NON_DISRUPTIVE
+        ):
             assert openings(policy.schedule, event.at)[0].begin <= event.at, event
 
 
 @virtual
 async def test_journal_records_whether_a_process_waits_for_the_next_window() -> None:
-    session = SimCluster(policy=replace(QUICK, window=hourly_windows(3)), elections=None).session()
-    digest = await approved(session)
+    session = SimCluster(
+        policy=replace(FAST_POLICY, window=hourly_windows(3)), elections=None
+    ).session()
+    digest = await approved_digest(session)
     for wait in (False, True):
         result = await run(session, digest, hook=SlowStops(session), wait=wait)
         assert result.until
@@ -108,28 +113,31 @@ async def test_journal_records_whether_a_process_waits_for_the_next_window() -> 
 
 @virtual
 async def test_freeze_that_starts_during_a_run_stops_it_at_a_safe_point() -> None:
-    cluster = SimCluster(policy=QUICK, elections=None)
-    digest = await approved(cluster.session())
+    cluster = SimCluster(policy=FAST_POLICY, elections=None)
+    digest = await approved_digest(cluster.session())
     freeze = Freeze(begin="2027-01-15 08:03", until="2027-01-16", reason="incident")
-    cluster.config = replace(cluster.config, policy=replace(QUICK, freeze=(freeze,)))
-    session, prober = cluster.session(), Prober()
+    cluster.config = replace(cluster.config, policy=replace(FAST_POLICY, freeze=(freeze,)))
+    session, prober = cluster.session(), FakeProber()
     session.prober = prober  # type: ignore[assignment]
     result = await run(session, digest, hook=SlowStops(session))
     assert session.journal.runs() != ()
     assert result.ended
     assert "incident" in result.ended.why
-    assert prober.orders == ["start", "stop"], "the prober must stop during the wait"
+    assert prober.calls == ["start", "stop"], "the prober must stop during the wait"
     assert result.until == EPOCH + 40 * HOUR
 
 
 @virtual
 async def test_interrupted_step_is_completed_outside_a_window() -> None:
-    cluster = SimCluster(policy=replace(QUICK, window=hourly_windows(40)), elections=None)
-    made = planned(cluster, Target(etcd="3.6.14", only=("etcd",)))
+    cluster = SimCluster(policy=replace(FAST_POLICY, window=hourly_windows(40)), elections=None)
+    upgrade_plan = build_plan(cluster, Target(etcd="3.6.14", only=("etcd",)))
     session = cluster.session()
     with pytest.raises(Crash):
-        await drive(
-            cluster, made, session=session, hook=KillBefore("etcd/3.6.14/upgrade/etcd-2", "start")
+        await run_plan(
+            cluster,
+            upgrade_plan,
+            session=session,
+            hook=KillBefore("etcd/3.6.14/upgrade/etcd-2", "start"),
         )
     assert not cluster.world.runs("etcd-2", "etcd")
     await session.clock.sleep(50 * 60.0)
@@ -142,7 +150,7 @@ async def test_interrupted_step_is_completed_outside_a_window() -> None:
 
 async def stopped_by_its_window(session: SimSession) -> str:
     """Record a run with an interrupted step that waits for a window, and return its digest."""
-    digest = await approved(session)
+    digest = await approved_digest(session)
     upgrade_plan = session.journal.plan(digest)
     stamp = {"at": session.clock.now(), "run": RUN}
     session.journal.append(RunStarted(plan=digest, operator="o", **stamp))
@@ -177,9 +185,9 @@ async def test_runner_that_waits_for_the_next_window_is_reported_as_live() -> No
 async def test_run_resumed_outside_a_window_waits_for_the_next_one() -> None:
     """Regression test: the run was reported as active although it made no progress."""
     session = SimCluster(policy=DAILY_WINDOW).session()
-    made = session.journal.plan(await stopped_by_its_window(session))
+    upgrade_plan = session.journal.plan(await stopped_by_its_window(session))
     failed = {"at": session.clock.now(), "run": RUN, "why": "The disk is full."}
-    session.journal.append(StepFailed(step=made.steps[0].id, **failed))
+    session.journal.append(StepFailed(step=upgrade_plan.steps[0].id, **failed))
     session.journal.append(RunEnded(outcome="failed", **failed))
     assert (await resume(session, RUN, by="ana")).until == EPOCH + 2 * HOUR
     assert read_run_state(session.journal, RUN).outcome == "waiting"

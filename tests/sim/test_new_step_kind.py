@@ -22,7 +22,7 @@ from pawl.core.planning import render
 from pawl.core.scheduling.step_durations import measured_durations
 from pawl.core.steps.executors import EXECUTORS, performs
 from pawl.simulator.cluster import SimCluster
-from support.sim.harness import approve, drive, planned, virtual
+from support.sim.harness import approve, build_plan, run_plan, virtual
 
 SOURCE = Path(pawl.__file__).parent
 STEP_PACKAGES = ("core/model/actions/", "core/steps/", "core/planning/")
@@ -59,12 +59,12 @@ def with_announcement(plan: Plan) -> Plan:
 @virtual
 async def test_new_step_kind_needs_only_a_struct_and_an_executor() -> None:
     cluster = SimCluster(kubernetes="1.37.0", etcd=1, control_planes=1, workers=1)
-    plan = with_announcement(planned(cluster, Target(kubernetes="1.37.0")))
+    plan = with_announcement(build_plan(cluster, Target(kubernetes="1.37.0")))
     approve(cluster, plan)
     assert "announce  [2 s]" in render.text(plan)
-    ended = await drive(cluster, plan)
-    assert ended.outcome == "done", ended.why
-    events = cluster.journal.events(ended.run)
+    result = await run_plan(cluster, plan)
+    assert result.outcome == "done", result.why
+    events = cluster.journal.events(result.run)
     assert "the users knows." in [getattr(e, "note", "") for e in events]
     assert dict(measured_durations(plan, events))["announce"] == pytest.approx(1.0, abs=0.1)
 

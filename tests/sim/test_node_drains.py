@@ -19,31 +19,31 @@ from pawl.core.report.drain_times import drain_times
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import POD_START, Deployment
 from pawl.simulator.world import PROXY_HEALTH, World
-from support.sim.clusters import QUICK, nodes_only, with_chain
-from support.sim.harness import RUN, Crash, drive, plan_with_drain_forecast, planned, virtual
+from support.sim.clusters import FAST_POLICY, prepare_node_upgrade, with_dependency_chain
+from support.sim.harness import RUN, Crash, build_plan, plan_with_drain_forecast, run_plan, virtual
 
 
 @virtual
 async def test_workload_that_is_never_fully_ready_moves_without_a_waiver() -> None:
     """Regression test: a workload whose standby pod is never Ready used to block every plan."""
-    cluster = with_chain()
+    cluster = with_dependency_chain()
     back = [p for p in cluster.world.pods.pods.values() if p.name.startswith("back-")]
     max(back, key=lambda p: p.node).ready_at = math.inf
-    ended = await drive(cluster, planned(cluster, nodes_only(cluster)))
-    assert ended.outcome == "done", ended.why
+    result = await run_plan(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
+    assert result.outcome == "done", result.why
 
 
 @virtual
 async def test_pdb_that_allows_no_disruption_is_satisfied_by_surging() -> None:
-    cluster = with_chain()
-    plan = planned(cluster, nodes_only(cluster))
+    cluster = with_dependency_chain()
+    plan = build_plan(cluster, prepare_node_upgrade(cluster))
 
-    def tightens(world: World) -> None:
+    def tighten_pdb(world: World) -> None:
         world.pods.deployments[0].minimum = 6
 
-    cluster.world.on("after", "stage", "worker-1/kubelet 1.37.0", tightens)
-    ended = await drive(cluster, plan)
-    assert ended.outcome == "done", ended.why
+    cluster.world.on("after", "stage", "worker-1/kubelet 1.37.0", tighten_pdb)
+    result = await run_plan(cluster, plan)
+    assert result.outcome == "done", result.why
     assert cluster.world.violations == []
     assert cluster.world.pods.lowest["front"] == 6
     assert cluster.world.pods.lowest["back"] == 3
@@ -53,8 +53,10 @@ async def test_pdb_that_allows_no_disruption_is_satisfied_by_surging() -> None:
 
 @virtual
 async def test_providers_leave_a_node_before_their_consumers() -> None:
-    cluster = with_chain()
-    assert (await drive(cluster, planned(cluster, nodes_only(cluster)))).outcome == "done"
+    cluster = with_dependency_chain()
+    assert (
+        await run_plan(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
+    ).outcome == "done"
     order: list[str] = []
     rounds: list[list[str]] = []
     for change in cluster.world.changes:
@@ -74,26 +76,28 @@ async def test_providers_leave_a_node_before_their_consumers() -> None:
 
 @virtual
 async def test_slow_terminating_pod_does_not_block_other_moves() -> None:
-    cluster = with_chain()
+    cluster = with_dependency_chain()
     pods = cluster.world.pods
     slow = next(p for p in pods.pods.values() if p.node == "worker-1" and "store" in p.name)
     pods.frozen.add(slow.name)
-    ended = await drive(cluster, planned(cluster, nodes_only(cluster)))
-    assert ended.outcome == "paused", "the pod never terminates, so the drain cannot finish"
-    assert slow.name in ended.why
-    left = [p.name for p in pods.pods.values() if p.node == "worker-1"]
-    assert left == [slow.name]
+    result = await run_plan(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
+    assert result.outcome == "paused", "the pod never terminates, so the drain cannot finish"
+    assert slow.name in result.why
+    remaining = [p.name for p in pods.pods.values() if p.node == "worker-1"]
+    assert remaining == [slow.name]
 
 
 @virtual
 async def test_single_replica_is_evicted_only_after_the_handover_delay() -> None:
-    cluster = with_chain()
+    cluster = with_dependency_chain()
     pods = cluster.world.pods
     pods.deployments.append(Deployment(namespace="shop", name="solo", replicas=1))
     cluster.world.settle()
     for pod in pods.pods.values():
         pod.ready_at = 0.0
-    assert (await drive(cluster, planned(cluster, nodes_only(cluster)))).outcome == "done"
+    assert (
+        await run_plan(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
+    ).outcome == "done"
     released = {
         c.target: c.at
         for c in cluster.world.changes
@@ -108,12 +112,12 @@ async def test_single_replica_is_evicted_only_after_the_handover_delay() -> None
 
 @virtual
 async def test_no_pod_is_released_when_workload_data_is_incomplete() -> None:
-    cluster = with_chain()
+    cluster = with_dependency_chain()
     for deployment in cluster.world.pods.deployments:
         deployment.minimum = None
     cluster.world.pods.unread = (Unread(source="Service", why="forbidden"),)
-    ended = await drive(cluster, planned(cluster, nodes_only(cluster)))
-    assert ended.outcome == "done", ended.why
+    result = await run_plan(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
+    assert result.outcome == "done", result.why
     assert not [c for c in cluster.world.changes if c.verb == "release"]
 
 
@@ -122,11 +126,11 @@ async def test_no_pod_is_released_when_workload_data_is_incomplete() -> None:
 async def test_unreadable_object_disables_surging_only_in_its_namespace(
     namespace: str, released: bool
 ) -> None:
-    cluster = with_chain()
+    cluster = with_dependency_chain()
     pods, source = cluster.world.pods, f"PodDisruptionBudget {namespace}/odd"
     pods.unread, pods.unread_in = (Unread(source=source, why="no number"),), {source: namespace}
-    ended = await drive(cluster, planned(cluster, nodes_only(cluster)))
-    assert ended.outcome == "done", ended.why
+    result = await run_plan(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
+    assert result.outcome == "done", result.why
     assert any(c.verb == "release" for c in cluster.world.changes) == released
 
 
@@ -138,12 +142,14 @@ def wait_reasons(cluster: SimCluster) -> list[str]:
 async def test_run_uses_the_pace_of_its_plan() -> None:
     """Later changes to the pace in pawl.yaml have no effect."""
     for pace, cap, settles in ((Pace(), 2, True), (Pace(settle=0.0, min_starts=4), 4, False)):
-        cluster = with_chain()
-        cluster.config = replace(cluster.config, policy=replace(QUICK, pace=pace))
-        plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
-        cluster.config = replace(cluster.config, policy=replace(QUICK, pace=Pace(settle=99.0)))
-        ended = await drive(cluster, plan)
-        assert ended.outcome == "done", ended.why
+        cluster = with_dependency_chain()
+        cluster.config = replace(cluster.config, policy=replace(FAST_POLICY, pace=pace))
+        plan = plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
+        cluster.config = replace(
+            cluster.config, policy=replace(FAST_POLICY, pace=Pace(settle=99.0))
+        )
+        result = await run_plan(cluster, plan)
+        assert result.outcome == "done", result.why
         assert {e.cap for e in drain_times(cluster.journal.entries)} == {cap}
         assert any("to stay Ready for 10 s" in w for w in wait_reasons(cluster)) is settles
         assert not any("99 s" in w for w in wait_reasons(cluster))
@@ -151,8 +157,8 @@ async def test_run_uses_the_pace_of_its_plan() -> None:
 
 @virtual
 async def test_pace_is_part_of_the_plan_digest() -> None:
-    cluster = with_chain()
-    plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
+    cluster = with_dependency_chain()
+    plan = plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
     other = replace(plan, pace=Pace(settle=0.0))
     assert plan.pace == Pace()
     assert digest_of(other) != plan.digest == digest_of(plan)
@@ -169,34 +175,34 @@ class CrashAfterRelease:
 
 @virtual
 async def test_abort_returns_a_released_pod_to_its_controller() -> None:
-    cluster = with_chain()
-    plan = planned(cluster, nodes_only(cluster))
+    cluster = with_dependency_chain()
+    plan = build_plan(cluster, prepare_node_upgrade(cluster))
     with pytest.raises(Crash):
-        await drive(cluster, plan, hook=CrashAfterRelease())
-    (loose,) = [p for p in cluster.world.pods.pods.values() if p.released]
+        await run_plan(cluster, plan, hook=CrashAfterRelease())
+    (released_pod,) = [p for p in cluster.world.pods.pods.values() if p.released]
     cluster.journal.append(Aborted(at=0.0, run=RUN, why="changed our minds.", by="test"))
-    ended = await drive(cluster, plan, holder="aborting")
-    assert ended.outcome == "aborted"
-    assert "again" in ended.why
+    result = await run_plan(cluster, plan, holder="aborting")
+    assert result.outcome == "aborted"
+    assert "again" in result.why
     world = cluster.world
     assert not [p for p in world.pods.pods.values() if p.released]
-    assert loose.uid in world.pods.pods
+    assert released_pod.uid in world.pods.pods
     for deployment in world.pods.deployments:
         assert len(world.pods.pods_of(deployment)) == deployment.replicas
 
 
 @virtual
 async def test_unschedulable_replacement_is_reported_and_the_old_pod_is_restored() -> None:
-    cluster = with_chain()
-    plan = planned(cluster, nodes_only(cluster))
+    cluster = with_dependency_chain()
+    plan = build_plan(cluster, prepare_node_upgrade(cluster))
 
-    def full(world: World) -> None:
+    def fill_cluster(world: World) -> None:
         world.pods.full = True
 
-    cluster.world.on("after", "stage", "worker-1/kubelet 1.37.0", full)
-    ended = await drive(cluster, plan)
-    assert ended.outcome == "paused"
-    assert "waiting for its replacement" in ended.why or "to be Ready before moving" in ended.why
+    cluster.world.on("after", "stage", "worker-1/kubelet 1.37.0", fill_cluster)
+    result = await run_plan(cluster, plan)
+    assert result.outcome == "paused"
+    assert "waiting for its replacement" in result.why or "to be Ready before moving" in result.why
     assert not [p for p in cluster.world.pods.pods.values() if p.released]
     assert not [n for n in cluster.state().nodes if n.unschedulable]
 
@@ -226,59 +232,59 @@ def test_unreadable_nodes_count_as_neither_tainted_nor_removed() -> None:
 def test_no_pod_moves_to_a_new_node_before_its_kube_proxy_responds(
     late: float, most: float, port: int
 ) -> None:
-    known: dict[str, float] = {}
+    first_checked: dict[str, float] = {}
 
     def listening(world: World, host: str) -> set[int]:
-        return {port} if world.now - known.setdefault(host, world.now) >= late else set()
+        return {port} if world.now - first_checked.setdefault(host, world.now) >= late else set()
 
     @virtual
-    async def go() -> None:
-        cluster = with_chain()
+    async def scenario() -> None:
+        cluster = with_dependency_chain()
         cluster.world.listens = listening
-        timeouts = replace(QUICK.timeouts, kube_proxy_ready=most)
+        timeouts = replace(FAST_POLICY.timeouts, kube_proxy_ready=most)
         cluster.config = replace(
             cluster.config,
-            policy=replace(QUICK, timeouts=timeouts),
+            policy=replace(FAST_POLICY, timeouts=timeouts),
             layout=replace(cluster.config.layout, kube_proxy_health_port=port),
         )
-        target = replace(nodes_only(cluster), node_strategy="replace")
-        ended = await drive(cluster, planned(cluster, target))
-        assert ended.outcome == "done", ended.why
+        target = replace(prepare_node_upgrade(cluster), node_strategy="replace")
+        result = await run_plan(cluster, build_plan(cluster, target))
+        assert result.outcome == "done", result.why
         added = {
             e.step.rpartition("/")[2]: e
             for e in cluster.journal.events(RUN)
             if isinstance(e, StepDone) and "/add/" in e.step
         }
-        assert set(added) == set(known)
+        assert set(added) == set(first_checked)
         for host, done in added.items():
-            assert done.at - known[host] >= min(late, most)
+            assert done.at - first_checked[host] >= min(late, most)
             wait_reasons = f"opened no port {port} within {most:.0f} s"
             assert (wait_reasons in done.note) is (late > most)
 
-    go()
+    scenario()
 
 
 def test_kube_proxy_is_not_checked_when_the_timeout_is_zero() -> None:
     def listening(world: World, host: str) -> set[int]:
-        raise AssertionError(f"{host} was asked")
+        raise AssertionError(f"{host} was queried")
 
     @virtual
-    async def go() -> None:
-        cluster = with_chain()
+    async def scenario() -> None:
+        cluster = with_dependency_chain()
         cluster.world.listens = listening
-        policy = replace(QUICK, timeouts=replace(QUICK.timeouts, kube_proxy_ready=0.0))
+        policy = replace(FAST_POLICY, timeouts=replace(FAST_POLICY.timeouts, kube_proxy_ready=0.0))
         cluster.config = replace(cluster.config, policy=policy)
-        target = replace(nodes_only(cluster), node_strategy="replace")
-        ended = await drive(cluster, planned(cluster, target))
-        assert ended.outcome == "done", ended.why
+        target = replace(prepare_node_upgrade(cluster), node_strategy="replace")
+        result = await run_plan(cluster, build_plan(cluster, target))
+        assert result.outcome == "done", result.why
 
-    go()
+    scenario()
 
 
 @virtual
 async def test_drain_of_the_only_worker_does_not_wait_for_unschedulable_pods() -> None:
     """The only worker is drained tier by tier, although the evicted pods cannot become Ready."""
-    cluster = with_chain()
+    cluster = with_dependency_chain()
     pods = cluster.world.pods
     for name in ("worker-2", "worker-3"):
         cluster.world.nodes[name].unschedulable = True
@@ -289,5 +295,7 @@ async def test_drain_of_the_only_worker_does_not_wait_for_unschedulable_pods() -
     cluster.world.settle()
     for pod in pods.pods.values():
         pod.ready_at = 0.0
-    ended = await drive(cluster, plan_with_drain_forecast(cluster, nodes_only(cluster)))
-    assert ended.outcome == "done", ended.why
+    result = await run_plan(
+        cluster, plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
+    )
+    assert result.outcome == "done", result.why

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.world import World
-from support.sim.harness import UP, drive, planned, virtual
+from support.sim.harness import FULL_UPGRADE, build_plan, run_plan, virtual
 
 
 def named_by_cloud(**options: object) -> SimCluster:
@@ -37,6 +37,6 @@ async def test_cluster_is_upgraded_when_node_and_host_names_differ(
 ) -> None:
     cluster = named_by_cloud(kubeadm=kubeadm)
     cluster.world.on("after", "stop", "cp-1/kubelet", expire_heartbeat)
-    plan = planned(cluster, replace(UP, node_strategy=strategy))
-    ended = await drive(cluster, plan)
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+    plan = build_plan(cluster, replace(FULL_UPGRADE, node_strategy=strategy))
+    result = await run_plan(cluster, plan)
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why

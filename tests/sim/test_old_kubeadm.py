@@ -10,7 +10,7 @@ from pawl.core.model.facts.add_ons import KUBE_PROXY, release_of
 from pawl.core.model.plan import Target
 from pawl.core.preflight.kubeadm_migrations import CONTROL_PLANE_TAINT, MASTER_TAINT
 from pawl.simulator.cluster import SimCluster
-from support.sim.harness import drive, planned, versions, virtual
+from support.sim.harness import build_plan, run_plan, versions, virtual
 
 RELEASES = {f"1.{minor}": f"1.{minor}.3" for minor in range(25, 37)}
 
@@ -31,25 +31,25 @@ def old_cluster(version: str) -> SimCluster:
 )
 def test_old_cluster_is_upgraded(source: str, target: str, kubeadm_runs: list[str]) -> None:
     @virtual
-    async def go() -> None:
+    async def scenario() -> None:
         cluster = old_cluster(source)
-        plan = planned(cluster, Target(kubernetes=target), releases=RELEASES)
+        plan = build_plan(cluster, Target(kubernetes=target), releases=RELEASES)
         node_upgrades = [s.action for s in plan.steps if isinstance(s.action, UpgradeNode)]
         assert [swap.target for swap in node_upgrades if swap.kubeadm == "apply"] == kubeadm_runs
-        ended = await drive(cluster, plan)
-        assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+        result = await run_plan(cluster, plan)
+        assert (result.outcome, cluster.world.violations) == ("done", []), result.why
         assert versions(cluster)["kubelet"] == versions(cluster)["kube-apiserver"] == {target}
         assert release_of(cluster.state().add_on(KUBE_PROXY)) == target
 
-    go()
+    scenario()
 
 
 @virtual
 async def test_kubelet_that_does_not_start_is_rolled_back() -> None:
     cluster = old_cluster("1.24.3")
     cluster.world.never_ready.add(("kubelet", "1.25.3"))
-    ended = await drive(cluster, planned(cluster, Target(kubernetes="1.25.3")))
-    assert (ended.outcome, cluster.world.violations) == ("failed", [])
+    result = await run_plan(cluster, build_plan(cluster, Target(kubernetes="1.25.3")))
+    assert (result.outcome, cluster.world.violations) == ("failed", [])
     nodes = {(n.kubelet, n.ready, n.unschedulable) for n in cluster.state().nodes}
     assert nodes == {("1.24.3", True, False)}
 
@@ -59,9 +59,9 @@ async def test_master_taint_is_removed_only_if_its_successor_is_present() -> Non
     cluster = old_cluster("1.24.3")
     cluster.world.nodes["cp-1"].taints = [MASTER_TAINT, CONTROL_PLANE_TAINT]
     cluster.world.nodes["cp-2"].taints = [MASTER_TAINT]
-    plan = planned(cluster, Target(kubernetes="1.26.3"), releases=RELEASES)
-    ended = await drive(cluster, plan)
-    assert ended.outcome == "done", ended.why
+    plan = build_plan(cluster, Target(kubernetes="1.26.3"), releases=RELEASES)
+    result = await run_plan(cluster, plan)
+    assert result.outcome == "done", result.why
     taints = {node.name: node.taints for node in cluster.state().nodes}
     assert (taints["cp-1"], taints["cp-2"]) == ((CONTROL_PLANE_TAINT,), (MASTER_TAINT,))
 
@@ -70,7 +70,7 @@ async def test_master_taint_is_removed_only_if_its_successor_is_present() -> Non
 async def test_frozen_registry_is_a_warning_and_later_rollbacks_do_not_use_it() -> None:
     cluster = old_cluster("1.24.3")
     cluster.world.add_ons[KUBE_PROXY].images = (("kube-proxy", "k8s.gcr.io/kube-proxy:v1.24.3"),)
-    plan = planned(cluster, Target(kubernetes="1.27.3"), releases=RELEASES)
+    plan = build_plan(cluster, Target(kubernetes="1.27.3"), releases=RELEASES)
     assert [f.is_blocking for f in plan.findings if f.code == "PAWL-H033"] == [False]
     upgrades = [s.action for s in plan.steps if isinstance(s.action, UpgradeAddOns)]
     assert [upgrade.old[KUBE_PROXY][0][1] for upgrade in upgrades] == [
@@ -82,10 +82,10 @@ async def test_frozen_registry_is_a_warning_and_later_rollbacks_do_not_use_it() 
 @pytest.mark.parametrize("kubeadm", [True, False])
 def test_cluster_older_than_1_24_gets_one_finding(kubeadm: bool) -> None:
     @virtual
-    async def go() -> None:
+    async def scenario() -> None:
         cluster = SimCluster(kubeadm=kubeadm, elections=None, kubernetes="1.23.17")
         with pytest.raises(Refused) as refused:
-            planned(cluster, Target(kubernetes="1.26.3"))
+            build_plan(cluster, Target(kubernetes="1.26.3"))
         assert [reason.split()[0] for reason in refused.value.reasons] == ["PAWL-H032"]
 
-    go()
+    scenario()

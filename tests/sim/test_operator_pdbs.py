@@ -10,9 +10,9 @@ from pawl.core.model.findings import Severity
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import OperatorBudget, SimPod
 from pawl.simulator.world import World
-from support.sim.clusters import nodes_only, with_chain
-from support.sim.faults import goes_on
-from support.sim.harness import drive, plan_with_drain_forecast, virtual
+from support.sim.clusters import prepare_node_upgrade, with_dependency_chain
+from support.sim.faults import resume_and_complete
+from support.sim.harness import plan_with_drain_forecast, run_plan, virtual
 
 DENIAL = 'admission webhook "drain.example" denied the request: the operator moves the pod'
 Operator = Callable[[World, SimPod], bool]
@@ -36,7 +36,7 @@ def moves_pod_itself(world: World, pod: SimPod) -> bool:
 
 
 def with_operator(operator: Operator, denial: str = "") -> SimCluster:
-    cluster = with_chain()
+    cluster = with_dependency_chain()
     world = cluster.world
 
     def add(node: str) -> None:
@@ -57,11 +57,11 @@ def with_operator(operator: Operator, denial: str = "") -> SimCluster:
 @virtual
 async def test_run_waits_for_the_operator(operator: Operator, denial: str) -> None:
     cluster = with_operator(operator, denial)
-    plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
+    plan = plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
     assert [f.severity for f in plan.findings if f.code == "PAWL-W001"] == [Severity.WARNING] * 3
     assert plan.temporary_changes == ()
-    ended = await drive(cluster, plan)
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+    result = await run_plan(cluster, plan)
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     assert not [p for p in cluster.world.pods.pods.values() if p.budget]
 
 
@@ -76,10 +76,10 @@ async def test_run_pauses_and_names_the_pdb_that_stays_closed(denial: str) -> No
         return False
 
     cluster = with_operator(never_opens, denial)
-    target = nodes_only(cluster)
-    ended = await drive(cluster, plan_with_drain_forecast(cluster, target))
-    assert ended.outcome == "paused"
-    assert "PodDisruptionBudget storage/pdb-worker-1" in ended.why
+    target = prepare_node_upgrade(cluster)
+    result = await run_plan(cluster, plan_with_drain_forecast(cluster, target))
+    assert result.outcome == "paused"
+    assert "PodDisruptionBudget storage/pdb-worker-1" in result.why
     assert len(requests) > 1
     assert cluster.world.now - requests[0] >= cluster.config.policy.timeouts.eviction
     guarded = [p for p in cluster.world.pods.pods.values() if p.budget and p.ends_at is None]
@@ -88,4 +88,4 @@ async def test_run_pauses_and_names_the_pdb_that_stays_closed(denial: str) -> No
     for pod in guarded:
         assert pod.budget is not None
         pod.budget.allows = lambda: True
-    await goes_on(cluster, target)
+    await resume_and_complete(cluster, target)

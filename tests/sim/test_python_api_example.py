@@ -24,8 +24,8 @@ print(any(name.startswith("pawl.") for name in held), callable(status))
 
 def test_documented_example_runs(capsys: pytest.CaptureFixture[str]) -> None:
     example, simulated = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
-    place = {"__name__": "example"}
-    exec(compile(example + simulated, "docs/python.md", "exec"), place)
+    namespace = {"__name__": "example"}
+    exec(compile(example + simulated, "docs/python.md", "exec"), namespace)
     first, *_, last = capsys.readouterr().out.splitlines()
     assert (first, last) == ("['1.36.0']", "done")
 
@@ -35,12 +35,12 @@ def test_public_names_are_documented_and_differ_from_submodule_names() -> None:
     for name in pawl.__all__:
         assert name == "__version__" or f"{name}" in PAGE
         assert getattr(pawl, name)
-    rooms = {p.name.removesuffix(".py") for p in Path(pawl.__file__).parent.iterdir()}
-    assert rooms.isdisjoint(pawl.__all__)
+    submodules = {p.name.removesuffix(".py") for p in Path(pawl.__file__).parent.iterdir()}
+    assert submodules.isdisjoint(pawl.__all__)
 
 
 def test_submodules_are_imported_lazily() -> None:
-    end = subprocess.run(
+    process = subprocess.run(
         [sys.executable, "-c", LAZY_IMPORT_SCRIPT], capture_output=True, text=True, check=True
     )
-    assert end.stdout == "False True\n"
+    assert process.stdout == "False True\n"

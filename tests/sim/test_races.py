@@ -24,17 +24,17 @@ from pawl.simulator import ports
 from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.kubernetes.pods import Deployment
 from pawl.simulator.world import World
-from support.sim.clusters import QUICK, nodes_only
-from support.sim.faults import aborts
-from support.sim.harness import RUN, drive, pause, planned, resume, versions, virtual
+from support.sim.clusters import FAST_POLICY, prepare_node_upgrade
+from support.sim.faults import request_abort
+from support.sim.harness import RUN, build_plan, pause, resume, run_plan, versions, virtual
 
-TWO_AT_A_TIME = replace(QUICK, limits=LimitConfig(max_unavailable=2))
+TWO_AT_A_TIME = replace(FAST_POLICY, limits=LimitConfig(max_unavailable=2))
 
 
 def five_workers(policy: PolicyConfig = TWO_AT_A_TIME) -> tuple[SimCluster, Plan]:
     """Return a cluster with five workers and a plan that upgrades two of them at a time."""
     cluster = SimCluster(policy=policy, workers=5)
-    return cluster, planned(cluster, nodes_only(cluster))
+    return cluster, build_plan(cluster, prepare_node_upgrade(cluster))
 
 
 def session_with_slow_drain(cluster: SimCluster, node: str, seconds: float = 2.0) -> SimSession:
@@ -42,9 +42,9 @@ def session_with_slow_drain(cluster: SimCluster, node: str, seconds: float = 2.0
     session = cluster.session()
     pods_on = session.kube.pods_on
 
-    async def later(asked: str) -> tuple[Pod, ...]:
-        await anyio.sleep(seconds if asked == node else 0.0)
-        return await pods_on(asked)
+    async def later(queried: str) -> tuple[Pod, ...]:
+        await anyio.sleep(seconds if queried == node else 0.0)
+        return await pods_on(queried)
 
     session.kube.pods_on = later  # type: ignore[method-assign]
     return session
@@ -62,13 +62,13 @@ async def test_run_continues_when_a_pause_is_lifted_before_it_takes_full_effect(
     """One node has already stopped at a safe point, while the other is still being upgraded."""
     cluster, plan = five_workers()
 
-    def changes_his_mind(world: World) -> None:
+    def pause_and_resume(world: World) -> None:
         pause(cluster)
         world.later(1.0, lambda: resume(cluster))
 
-    cluster.world.on("after", "stop", "worker-4/kubelet", changes_his_mind)
-    ended = await drive(cluster, plan, session=session_with_slow_drain(cluster, "worker-5"))
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+    cluster.world.on("after", "stop", "worker-4/kubelet", pause_and_resume)
+    result = await run_plan(cluster, plan, session=session_with_slow_drain(cluster, "worker-5"))
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     assert start_count(cluster, "upgrade/worker-5") == 2, "the paused step was not restarted"
     assert versions(cluster)["kubelet"] == {"1.37.0"}
 
@@ -78,18 +78,18 @@ async def test_abort_fails_while_the_nodes_are_unreadable_and_can_be_retried() -
     cluster, plan = five_workers()
     world = cluster.world
 
-    def aborted(_: World) -> None:
-        aborts(cluster)
+    def abort_and_hide_nodes(_: World) -> None:
+        request_abort(cluster)
         world.silent.add("nodes")
 
-    world.on("after", "evict", "shop/web-1", aborted)
-    ended = await drive(cluster, plan)
-    assert ended.outcome == "failed"
-    assert "could not be reverted: nodes could not be read" in ended.why
+    world.on("after", "evict", "shop/web-1", abort_and_hide_nodes)
+    result = await run_plan(cluster, plan)
+    assert result.outcome == "failed"
+    assert "could not be reverted: nodes could not be read" in result.why
     assert [n.name for n in world.nodes.values() if n.unschedulable] == ["worker-1"]
     world.silent.clear()
-    ended = await drive(cluster, plan)
-    assert ended.outcome == "aborted", ended.why
+    result = await run_plan(cluster, plan)
+    assert result.outcome == "aborted", result.why
     assert not [n for n in world.nodes.values() if n.unschedulable]
 
 
@@ -98,15 +98,15 @@ async def test_abort_retries_when_the_nodes_are_briefly_unreadable() -> None:
     cluster, plan = five_workers()
     world = cluster.world
 
-    def aborted(_: World) -> None:
-        aborts(cluster)
+    def abort_and_hide_nodes(_: World) -> None:
+        request_abort(cluster)
         closed = world.nodes["worker-2"]
         closed.unschedulable, closed.cordoned_by = True, f"pawl:{RUN}"
         world.briefly(5.0, world.silent, "nodes")
 
-    world.on("after", "evict", "shop/web-1", aborted)
-    ended = await drive(cluster, plan)
-    assert ended.outcome == "aborted", ended.why
+    world.on("after", "evict", "shop/web-1", abort_and_hide_nodes)
+    result = await run_plan(cluster, plan)
+    assert result.outcome == "aborted", result.why
     assert not [n for n in world.nodes.values() if n.unschedulable]
 
 
@@ -116,21 +116,21 @@ async def test_abort_reverts_other_changes_when_a_step_cannot_be_completed() -> 
     cluster, plan = five_workers()
     world = cluster.world
 
-    def lost(_: World) -> None:
+    def fail_host(_: World) -> None:
         world.excused.add("worker-4")
         world.power_off("worker-4")
-        closed = world.nodes["worker-2"]
-        closed.unschedulable, closed.cordoned_by = True, f"pawl:{RUN}"
+        cordoned = world.nodes["worker-2"]
+        cordoned.unschedulable, cordoned.cordoned_by = True, f"pawl:{RUN}"
 
-    world.on("after", "stop", "worker-4/kubelet", lost)
-    ended = await drive(cluster, plan)
-    assert ended.outcome == "failed", ended.why
+    world.on("after", "stop", "worker-4/kubelet", fail_host)
+    result = await run_plan(cluster, plan)
+    assert result.outcome == "failed", result.why
     step = "nodes/1.37.0/upgrade/worker-4"
     cluster.journal.append(StepStarted(at=0.0, run=RUN, step=step, attempt=9))
-    aborts(cluster)
-    ended = await drive(cluster, plan)
-    assert ended.outcome == "failed"
-    assert "Cannot complete the interrupted step nodes/1.37.0/upgrade/worker-4" in ended.why
+    request_abort(cluster)
+    result = await run_plan(cluster, plan)
+    assert result.outcome == "failed"
+    assert "Cannot complete the interrupted step nodes/1.37.0/upgrade/worker-4" in result.why
     assert not world.nodes["worker-2"].unschedulable
 
 
@@ -145,12 +145,12 @@ async def test_observation_from_before_a_step_completed_does_not_restart_it() ->
         patch.setattr(ports, "OBSERVE", 4.0)
         cluster, plan = five_workers()
         cluster.world.slow_reads = True
-        ended = await drive(cluster, plan)
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
-    again = [
+        result = await run_plan(cluster, plan)
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
+    retried = [
         e.step for e in cluster.journal.entries if isinstance(e, StepStarted) and e.attempt > 1
     ]
-    assert again == []
+    assert retried == []
 
 
 # -- two drains ----------------------------------------------------------------------------------
@@ -164,7 +164,7 @@ def test_parallel_drains_share_the_limits_of_a_workload(
     """No PDB covers these pods, so only pawl limits how many move at once."""
 
     @virtual
-    async def go() -> None:
+    async def scenario() -> None:
         cluster, _ = five_workers()
         pods = cluster.world.pods
         store = Deployment(namespace="shop", name="store", replicas=replicas, surges=surges)
@@ -174,8 +174,8 @@ def test_parallel_drains_share_the_limits_of_a_workload(
         for pod in pods.pods.values():
             pod.ready_at = 0.0
         cluster.world.violations.clear()
-        ended = await drive(cluster, planned(cluster, nodes_only(cluster)))
-        assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+        result = await run_plan(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
+        assert (result.outcome, cluster.world.violations) == ("done", []), result.why
         moved = drain_times(cluster.journal.events(RUN))
         assert len(moved) == 5
         assert [m.node for m in moved if m.peak > m.cap] == []
@@ -184,7 +184,7 @@ def test_parallel_drains_share_the_limits_of_a_workload(
             "a waiting drain should be notified when a slot is free"
         )
 
-    go()
+    scenario()
 
 
 def pod(name: str) -> Pod:
@@ -228,10 +228,10 @@ async def test_bug_in_one_step_does_not_interrupt_another() -> None:
         return await pods_on(node)
 
     session.kube.pods_on = mistaken  # type: ignore[method-assign]
-    ended = await drive(cluster, plan, session=session)
-    assert ended.outcome == "failed"
-    assert "upgrade/worker-5: this is a bug in pawl: KeyError('items')" in ended.why
+    result = await run_plan(cluster, plan, session=session)
+    assert result.outcome == "failed"
+    assert "upgrade/worker-5: this is a bug in pawl: KeyError('items')" in result.why
     done = [e.step for e in cluster.journal.entries if isinstance(e, StepDone)]
     assert "nodes/1.37.0/upgrade/worker-4" in done, "the kubelet of worker-4 was left stopped"
-    told = [e.data for e in cluster.journal.entries if isinstance(e, Evidence)]
-    assert any("in mistaken" in t for t in told)
+    evidence = [e.data for e in cluster.journal.entries if isinstance(e, Evidence)]
+    assert any("in mistaken" in t for t in evidence)

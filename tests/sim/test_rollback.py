@@ -17,8 +17,8 @@ from pawl.core.model.plan import Target
 from pawl.core.planning.rollback.paths import available_rollbacks
 from pawl.core.planning.rollback.steps import plan_rollback
 from pawl.simulator.cluster import SimCluster
-from support.sim.harness import RUN, UP, drive, planned, versions, virtual
-from support.sim.rollback import QUICK, back, killed, way
+from support.sim.harness import FULL_UPGRADE, RUN, build_plan, run_plan, versions, virtual
+from support.sim.rollback import FAST_POLICY, crash_upgrade, roll_back, rollback_plan_for
 
 OLD = {
     "etcd": {"3.5.33"},
@@ -32,10 +32,10 @@ OLD = {
 
 @virtual
 async def test_etcd_is_rolled_back_from_mixed_versions() -> None:
-    cluster = SimCluster(policy=QUICK)
+    cluster = SimCluster(policy=FAST_POLICY)
     target = Target(etcd="3.6.14", only=("etcd",))
-    plan = await killed(cluster, target, "etcd/3.6.14/upgrade/etcd-3", "stop")
-    await back(cluster, plan)
+    plan = await crash_upgrade(cluster, target, "etcd/3.6.14/upgrade/etcd-3", "stop")
+    await roll_back(cluster, plan)
     assert versions(cluster)["etcd"] == {"3.5.33"}
 
 
@@ -45,38 +45,38 @@ async def test_etcd_is_rolled_back_from_mixed_versions() -> None:
 )
 def test_rollback_cancels_a_started_etcd_downgrade(step: str, effect: str) -> None:
     @virtual
-    async def go() -> None:
-        cluster = SimCluster(policy=QUICK, etcd_version="3.6.14")
-        plan = await killed(cluster, Target(etcd="3.5.33", only=("etcd",)), step, effect)
+    async def scenario() -> None:
+        cluster = SimCluster(policy=FAST_POLICY, etcd_version="3.6.14")
+        plan = await crash_upgrade(cluster, Target(etcd="3.5.33", only=("etcd",)), step, effect)
         assert str(cluster.world.etcd.cluster) == "3.5"
-        await back(cluster, plan)
+        await roll_back(cluster, plan)
         assert versions(cluster)["etcd"] == {"3.6.14"}
         assert cluster.world.etcd.downgrade is None
         assert str(cluster.world.etcd.cluster) == "3.6"
 
-    go()
+    scenario()
 
 
 @virtual
 async def test_plan_that_only_cancels_a_downgrade_needs_no_binaries() -> None:
-    cluster = SimCluster(policy=QUICK, etcd_version="3.6.14")
+    cluster = SimCluster(policy=FAST_POLICY, etcd_version="3.6.14")
     down = Target(etcd="3.5.33", only=("etcd",))
-    await killed(cluster, down, "etcd/3.5.33/enable-downgrade", "enable-downgrade")
-    up = planned(cluster, Target(etcd="3.6.14", only=("etcd",)))
+    await crash_upgrade(cluster, down, "etcd/3.5.33/enable-downgrade", "enable-downgrade")
+    up = build_plan(cluster, Target(etcd="3.6.14", only=("etcd",)))
     assert up.steps[1].id == "etcd/cancel-downgrade"
     up = replace(up, binaries=()).with_digest()
-    ended = await drive(cluster, up, holder="up", run="run-up")
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+    result = await run_plan(cluster, up, holder="up", run="run-up")
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     assert cluster.world.etcd.downgrade is None
 
 
 @virtual
 async def test_api_servers_can_be_rolled_back_before_finalization() -> None:
-    cluster = SimCluster(policy=QUICK)
+    cluster = SimCluster(policy=FAST_POLICY)
     target = Target(kubernetes="1.37.0", only=("control-plane",))
-    plan = await killed(cluster, target, "control-plane/1.37.0/upgrade/cp-3", "start")
+    plan = await crash_upgrade(cluster, target, "control-plane/1.37.0/upgrade/cp-3", "start")
     assert versions(cluster)["kube-apiserver"] >= {"1.37.0"}
-    await back(cluster, plan)
+    await roll_back(cluster, plan)
     assert versions(cluster) == OLD
 
 
@@ -100,26 +100,26 @@ def test_nearest_rollback_works_after_a_crash_within_a_step(step: str, effect: s
     """Roll back as `pawl rollback` does, from a cluster in which a component is still down."""
 
     @virtual
-    async def go() -> None:
-        cluster = SimCluster(policy=QUICK)
-        await killed(cluster, UP, step, effect)
+    async def scenario() -> None:
+        cluster = SimCluster(policy=FAST_POLICY)
+        await crash_upgrade(cluster, FULL_UPGRADE, step, effect)
         found = await find_rollback_options(cluster.session(), RUN)
-        taken = await prepare_rollback(found, cluster.session())
-        assert taken.plan is not None
-        ended = await drive(cluster, taken.plan, holder="back", run="run-back")
-        assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+        prepared = await prepare_rollback(found, cluster.session())
+        assert prepared.plan is not None
+        result = await run_plan(cluster, prepared.plan, holder="back", run="run-back")
+        assert (result.outcome, cluster.world.violations) == ("done", []), result.why
         assert not [n for n in cluster.state().nodes if n.unschedulable]
 
-    go()
+    scenario()
 
 
 @virtual
 async def test_rollback_restarts_a_stopped_component_before_changing_another_machine() -> None:
     """Regression test: the rollback waited for a controller that only a later step started."""
-    cluster, target = SimCluster(policy=QUICK, elections=None), Target(kubernetes="1.36.4")
-    plan = planned(cluster, target)
+    cluster, target = SimCluster(policy=FAST_POLICY, elections=None), Target(kubernetes="1.36.4")
+    plan = build_plan(cluster, target)
     *_, last = (s.id for s in plan.steps if s.action.kind == "upgrade-controller")
-    await back(cluster, await killed(cluster, target, last, "switch"))
+    await roll_back(cluster, await crash_upgrade(cluster, target, last, "switch"))
     assert versions(cluster) == OLD
 
 
@@ -128,28 +128,30 @@ def test_machine_left_down_by_a_killed_run_is_the_only_reported_blocker(
     goes: str,
 ) -> None:
     @virtual
-    async def go() -> None:
-        cluster = SimCluster(policy=QUICK, elections=None, kubeadm=True)
+    async def scenario() -> None:
+        cluster = SimCluster(policy=FAST_POLICY, elections=None, kubeadm=True)
         target = Target(kubernetes="1.37.0")
-        ids = [s.id for s in planned(cluster, target).steps if "/finalize/" in s.id]
+        ids = [s.id for s in build_plan(cluster, target).steps if "/finalize/" in s.id]
         step = ids[-1] if goes == "back" else ids[0]
-        plan = await killed(cluster, target, step, "set-flags")
+        plan = await crash_upgrade(cluster, target, step, "set-flags")
         with pytest.raises(Refused) as refused:
-            way(cluster, plan, ids[0]) if goes == "back" else planned(cluster, target)
+            rollback_plan_for(cluster, plan, ids[0]) if goes == "back" else build_plan(
+                cluster, target
+            )
         (reason,) = refused.value.reasons
         assert reason.startswith(f"PAWL-P004 {step.rpartition('/')[2]} was left out of service")
         assert "pawl abort" in reason
 
-    go()
+    scenario()
 
 
 @virtual
 async def test_rollback_is_rejected_if_nothing_changed() -> None:
-    cluster = SimCluster(policy=QUICK)
+    cluster = SimCluster(policy=FAST_POLICY)
     target = Target(etcd="3.6.14", only=("etcd",))
-    plan = await killed(cluster, target, "etcd/3.6.14/stage", "stage")
+    plan = await crash_upgrade(cluster, target, "etcd/3.6.14/stage", "stage")
     with pytest.raises(Refused, match=r"PAWL-P008 .* nothing was changed after the start"):
-        way(cluster, plan)
+        rollback_plan_for(cluster, plan)
 
 
 @pytest.mark.parametrize(
@@ -157,30 +159,30 @@ async def test_rollback_is_rejected_if_nothing_changed() -> None:
 )
 def test_partially_replaced_control_plane_machine_is_rolled_back(effect: str) -> None:
     @virtual
-    async def go() -> None:
-        cluster = SimCluster(policy=QUICK)
+    async def scenario() -> None:
+        cluster = SimCluster(policy=FAST_POLICY)
         strategies = {"control_plane_strategy": "replace"}
         target = Target(kubernetes="1.37.0", only=("control-plane",), **strategies)  # type: ignore[arg-type]
         step = "add/cp-2" if effect == "add-machine" else "retire/cp-2"
-        plan = await killed(cluster, target, f"control-plane/1.37.0/{step}", effect)
-        await back(cluster, plan)
+        plan = await crash_upgrade(cluster, target, f"control-plane/1.37.0/{step}", effect)
+        await roll_back(cluster, plan)
         assert versions(cluster) == OLD
         assert len(cluster.state().api_servers) == 3
 
-    go()
+    scenario()
 
 
 @pytest.mark.parametrize("effect", ["add-machine", "cordon", "delete-node", "remove-machine"])
 def test_partially_replaced_node_is_rolled_back(effect: str) -> None:
     @virtual
-    async def go() -> None:
-        cluster = SimCluster(policy=QUICK)
-        api = planned(cluster, Target(kubernetes="1.37.0", only=("control-plane",)))
-        assert (await drive(cluster, api, run="run-0")).outcome == "done"
+    async def scenario() -> None:
+        cluster = SimCluster(policy=FAST_POLICY)
+        api = build_plan(cluster, Target(kubernetes="1.37.0", only=("control-plane",)))
+        assert (await run_plan(cluster, api, run="run-0")).outcome == "done"
         target = Target(kubernetes="1.37.0", only=("nodes",), node_strategy="replace")
         step = "add/worker-2" if effect == "add-machine" else "retire/worker-2"
-        plan = await killed(cluster, target, f"nodes/1.37.0/{step}", effect)
-        await back(cluster, plan)
+        plan = await crash_upgrade(cluster, target, f"nodes/1.37.0/{step}", effect)
+        await roll_back(cluster, plan)
         assert versions(cluster)["kubelet"] == {"1.36.0"}
         nodes = cluster.state().nodes
         assert sorted(markers.base_name(n.name) for n in nodes) == [
@@ -193,34 +195,36 @@ def test_partially_replaced_node_is_rolled_back(effect: str) -> None:
             n.name for n in nodes
         }
 
-    go()
+    scenario()
 
 
 @virtual
 async def test_rolled_back_machines_are_upgraded_again_without_replacement() -> None:
     """The machines already have their replacements' names, so none is created or removed."""
-    cluster = SimCluster(policy=QUICK)
+    cluster = SimCluster(policy=FAST_POLICY)
     target = Target(kubernetes="1.37.0", only=("control-plane",), control_plane_strategy="replace")
-    plan = await killed(cluster, target, "control-plane/1.37.0/finalize/cp-3", "drain-balancer")
-    await back(cluster, plan)
+    plan = await crash_upgrade(
+        cluster, target, "control-plane/1.37.0/finalize/cp-3", "drain-balancer"
+    )
+    await roll_back(cluster, plan)
     machines = {m.name for m in cluster.state().machines}
     assert "cp-1-v1370" in machines
-    again = planned(cluster, target)
+    again = build_plan(cluster, target)
     assert not [s.id for s in again.steps if "/retire/" in s.id]
-    ended = await drive(cluster, again, run="run-again")
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+    result = await run_plan(cluster, again, run="run-again")
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     assert versions(cluster)["kube-apiserver"] == versions(cluster)["controllers"] == {"1.37.0"}
     assert {m.name for m in cluster.state().machines} == machines
 
 
 @virtual
 async def test_binary_rollback_is_rejected_after_finalization() -> None:
-    cluster = SimCluster(policy=QUICK)
+    cluster = SimCluster(policy=FAST_POLICY)
     target = Target(kubernetes="1.37.0", only=("control-plane",))
-    plan = planned(cluster, target)
-    assert (await drive(cluster, plan)).outcome == "done"
+    plan = build_plan(cluster, target)
+    assert (await run_plan(cluster, plan)).outcome == "done"
     with pytest.raises(Refused, match=r"PAWL-P008 .*serve 1\.37 without emulation"):
-        way(cluster, plan)
+        rollback_plan_for(cluster, plan)
 
 
 @pytest.mark.parametrize("effect", ["set-flags", "start"])
@@ -228,50 +232,50 @@ def test_interrupted_finalization_counts_as_past_the_point_of_no_return(effect: 
     """The API server may already have stored objects in the format of the new minor."""
 
     @virtual
-    async def go() -> None:
-        cluster = SimCluster(policy=QUICK)
+    async def scenario() -> None:
+        cluster = SimCluster(policy=FAST_POLICY)
         target = Target(kubernetes="1.37.0", only=("control-plane",))
-        plan = await killed(cluster, target, "control-plane/1.37.0/finalize/cp-1", effect)
+        plan = await crash_upgrade(cluster, target, "control-plane/1.37.0/finalize/cp-1", effect)
         (found,) = available_rollbacks(plan, read_run_state(cluster.journal, RUN), cluster.state())
         assert found.restores
 
-    go()
+    scenario()
 
 
 @virtual
 async def test_upgrade_step_that_changed_nothing_needs_no_rollback() -> None:
-    cluster = SimCluster(policy=QUICK)
-    api = planned(cluster, Target(kubernetes="1.37.0", only=("control-plane",)))
-    assert (await drive(cluster, api, run="run-0")).outcome == "done"
+    cluster = SimCluster(policy=FAST_POLICY)
+    api = build_plan(cluster, Target(kubernetes="1.37.0", only=("control-plane",)))
+    assert (await run_plan(cluster, api, run="run-0")).outcome == "done"
     nodes = Target(kubernetes="1.37.0", only=("nodes",))
-    plan = await killed(cluster, nodes, "nodes/1.37.0/upgrade/worker-1", "cordon")
+    plan = await crash_upgrade(cluster, nodes, "nodes/1.37.0/upgrade/worker-1", "cordon")
     cluster.journal.append(Aborted(at=0.0, run=RUN, why="late.", by="test"))
-    assert (await drive(cluster, plan)).outcome == "aborted"
+    assert (await run_plan(cluster, plan)).outcome == "aborted"
     with pytest.raises(Refused, match="nothing was changed after the start"):
-        way(cluster, plan)
+        rollback_plan_for(cluster, plan)
 
 
 @virtual
 async def test_rollback_paths_are_ordered_from_nearest_to_farthest() -> None:
     """After the etcd upgrade, emulating API servers roll back alone or with an etcd downgrade."""
-    cluster = SimCluster(policy=QUICK)
-    plan = await killed(cluster, UP, "control-plane/1.37.0/upgrade/cp-2", "start")
+    cluster = SimCluster(policy=FAST_POLICY)
+    plan = await crash_upgrade(cluster, FULL_UPGRADE, "control-plane/1.37.0/upgrade/cp-2", "start")
     near, far = available_rollbacks(plan, read_run_state(cluster.journal, RUN), cluster.state())
     assert (near.kept, near.exit.name) == ("etcd/3.6.14/converge", "old-binary")
     assert (far.kept, far.exit.name) == ("preflight", "downgrade")
-    await back(cluster, plan, near.kept)
+    await roll_back(cluster, plan, near.kept)
     now = versions(cluster)
     assert (now["etcd"], now["kube-apiserver"]) == ({"3.6.14"}, {"1.36.0"})
 
 
 @virtual
 async def test_node_rollback_keeps_the_control_plane_upgraded() -> None:
-    cluster = SimCluster(policy=QUICK)
-    plan = await killed(cluster, UP, "nodes/1.37.0/upgrade/worker-2", "start")
+    cluster = SimCluster(policy=FAST_POLICY)
+    plan = await crash_upgrade(cluster, FULL_UPGRADE, "nodes/1.37.0/upgrade/worker-2", "start")
     last_of_the_control_plane = next(
         s.id for s in reversed(plan.steps) if s.phase == "control-plane"
     )
-    await back(cluster, plan, last_of_the_control_plane)
+    await roll_back(cluster, plan, last_of_the_control_plane)
     assert versions(cluster)["kubelet"] == {"1.36.0"}
     assert versions(cluster)["kube-apiserver"] == {"1.37.0"}
     assert not [n for n in cluster.state().nodes if n.unschedulable]
@@ -280,14 +284,14 @@ async def test_node_rollback_keeps_the_control_plane_upgraded() -> None:
 @virtual
 async def test_control_plane_kubelets_are_rolled_back_in_a_safe_order() -> None:
     """The holder of the virtual IP is last, and the plan shows that its API server restarts."""
-    cluster = SimCluster(kubeadm=True, elections=None, policy=QUICK)
-    plan = planned(cluster, Target(kubernetes="1.37.0"))
-    assert (await drive(cluster, plan)).outcome == "done"
+    cluster = SimCluster(kubeadm=True, elections=None, policy=FAST_POLICY)
+    plan = build_plan(cluster, Target(kubernetes="1.37.0"))
+    assert (await run_plan(cluster, plan)).outcome == "done"
     state = edits.balancer(cluster.state(), "cp-2", holds=True)
     kept = "control-plane/1.37.0/point-of-no-return"
     steps = plan_rollback(
         plan, read_run_state(cluster.journal, RUN), state, cluster.config, kept
     ).steps
-    planes = [s for s in steps if s.id.startswith("rollback/nodes/1.36.0/upgrade/cp-")]
-    assert planes[-1].action.node == "cp-2"
-    assert all("kube-apiserver" in s.disruption for s in planes)
+    control_plane_steps = [s for s in steps if s.id.startswith("rollback/nodes/1.36.0/upgrade/cp-")]
+    assert control_plane_steps[-1].action.node == "cp-2"
+    assert all("kube-apiserver" in s.disruption for s in control_plane_steps)

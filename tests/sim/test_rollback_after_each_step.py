@@ -23,12 +23,12 @@ from pawl.simulator.machine import SimHost
 from support.cluster_states import cluster as facts
 from support.cluster_states import config
 from support.sim.add_ons import CILIUM, INGRESS, with_add_ons
-from support.sim.harness import RUN, drive, virtual
-from support.sim.rollback import Runs, led_to, runs
+from support.sim.harness import RUN, run_plan, virtual
+from support.sim.rollback import Components, follow_rollback_path, running_components
 
-QUICK = PolicyConfig(approvals=(), soak=SoakConfig(etcd=20.0, control_plane=20.0, node=10.0))
+FAST_POLICY = PolicyConfig(approvals=(), soak=SoakConfig(etcd=20.0, control_plane=20.0, node=10.0))
 RELEASES = {f"1.{m}": f"1.{m}.0" for m in range(24, 38)} | {"3.5": "3.5.33", "3.6": "3.6.14"}
-UP = Target(kubernetes="1.37.0", etcd="3.6.14")
+FULL_UPGRADE = Target(kubernetes="1.37.0", etcd="3.6.14")
 REPLACE = Target(
     kubernetes="1.37.0",
     etcd="3.6.14",
@@ -40,53 +40,59 @@ REPLACE = Target(
 
 def stacked() -> SimCluster:
     state = facts(stacked=True, control_plane_nodes=True)
-    cluster = simulate_cluster(state, config(state, policy=QUICK))
+    cluster = simulate_cluster(state, config(state, policy=FAST_POLICY))
     cluster.world.hosts["lb"] = SimHost(name="lb", address="198.18.4.1", roles=("load-balancer",))
     return cluster
 
 
-def of(**shape: Any) -> Callable[[], SimCluster]:
+def cluster_factory(**shape: Any) -> Callable[[], SimCluster]:
     """Return a cluster factory. Elections are off, because they briefly hide rollback paths."""
-    return lambda: SimCluster(policy=QUICK, elections=None, **shape)
+    return lambda: SimCluster(policy=FAST_POLICY, elections=None, **shape)
 
 
 def with_own_add_ons() -> SimCluster:
-    cluster = of(kubeadm=True, etcd=1, control_planes=1, workers=1)()
+    cluster = cluster_factory(kubeadm=True, etcd=1, control_planes=1, workers=1)()
     return with_add_ons(cluster, CILIUM, INGRESS)
 
 
 SCENARIOS: dict[str, tuple[Callable[[], SimCluster], Target]] = {
-    "in place": (of(), UP),
-    "replace": (of(), REPLACE),
-    "stacked": (stacked, UP),
-    "kubeadm": (of(kubeadm=True), UP),
-    "kubeadm, a patch of etcd": (of(kubeadm=True, etcd_version="3.6.8"), UP),
-    "one control plane of kubeadm": (of(kubeadm=True, etcd=1, control_planes=1, workers=1), UP),
+    "in place": (cluster_factory(), FULL_UPGRADE),
+    "replace": (cluster_factory(), REPLACE),
+    "stacked": (stacked, FULL_UPGRADE),
+    "kubeadm": (cluster_factory(kubeadm=True), FULL_UPGRADE),
+    "kubeadm, a patch of etcd": (cluster_factory(kubeadm=True, etcd_version="3.6.8"), FULL_UPGRADE),
+    "one control plane of kubeadm": (
+        cluster_factory(kubeadm=True, etcd=1, control_planes=1, workers=1),
+        FULL_UPGRADE,
+    ),
     "kubeadm, new workers": (
-        of(kubeadm=True, etcd=1, control_planes=1, workers=2),
+        cluster_factory(kubeadm=True, etcd=1, control_planes=1, workers=2),
         Target(kubernetes="1.37.0", node_strategy="replace"),
     ),
-    "add-ons of pawl.yaml": (with_own_add_ons, UP),
-    "kubernetes alone": (of(), Target(kubernetes="1.37.0")),
-    "no emulation": (of(), Target(kubernetes="1.37.0", two_step=False)),
-    "canary": (of(kubernetes="1.24.0", workers=1), Target(kubernetes="1.25.0")),
+    "add-ons of pawl.yaml": (with_own_add_ons, FULL_UPGRADE),
+    "kubernetes alone": (cluster_factory(), Target(kubernetes="1.37.0")),
+    "no emulation": (cluster_factory(), Target(kubernetes="1.37.0", two_step=False)),
+    "canary": (cluster_factory(kubernetes="1.24.0", workers=1), Target(kubernetes="1.25.0")),
     "canary, kubeadm": (
-        of(kubeadm=True, kubernetes="1.24.0", workers=1),
+        cluster_factory(kubeadm=True, kubernetes="1.24.0", workers=1),
         Target(kubernetes="1.25.0", etcd="3.5.34"),
     ),
     "canary, one control plane": (
-        of(kubernetes="1.30.0", etcd=1, control_planes=1, workers=1),
+        cluster_factory(kubernetes="1.30.0", etcd=1, control_planes=1, workers=1),
         Target(kubernetes="1.31.0"),
     ),
     "two canaries, then emulation": (
-        of(kubernetes="1.29.0", etcd=1, control_planes=2, workers=1),
+        cluster_factory(kubernetes="1.29.0", etcd=1, control_planes=2, workers=1),
         Target(kubernetes="1.32.0"),
     ),
-    "patch releases": (of(), Target(kubernetes="1.36.4", etcd="3.5.34")),
-    "several minors": (of(kubernetes="1.35.0", etcd_version="3.4.45"), UP),
-    "several minors, replace": (of(kubernetes="1.35.0", etcd_version="3.4.45"), REPLACE),
-    "one of each": (of(etcd=1, control_planes=1, workers=1), UP),
-    "downgrade": (of(etcd_version="3.6.14"), Target(etcd="3.5.33", only=("etcd",))),
+    "patch releases": (cluster_factory(), Target(kubernetes="1.36.4", etcd="3.5.34")),
+    "several minors": (cluster_factory(kubernetes="1.35.0", etcd_version="3.4.45"), FULL_UPGRADE),
+    "several minors, replace": (
+        cluster_factory(kubernetes="1.35.0", etcd_version="3.4.45"),
+        REPLACE,
+    ),
+    "one of each": (cluster_factory(etcd=1, control_planes=1, workers=1), FULL_UPGRADE),
+    "downgrade": (cluster_factory(etcd_version="3.6.14"), Target(etcd="3.5.33", only=("etcd",))),
 }
 
 
@@ -114,8 +120,8 @@ async def step_by_step(cluster: SimCluster, plan: Plan) -> AsyncIterator[list[st
     passed = 0
     for _ in range(2 * len(plan.steps)):
         stop = StopRequest()
-        ended = await drive(cluster, plan, stop=stop, narrator=StopAfterStep(stop))
-        assert ended.outcome in ("done", "interrupted"), ended.why
+        result = await run_plan(cluster, plan, stop=stop, listener=StopAfterStep(stop))
+        assert result.outcome in ("done", "interrupted"), result.why
         await cluster.session().clock.sleep(10.0)
         view = read_run_state(cluster.journal, RUN)
         first = passed
@@ -128,7 +134,7 @@ async def step_by_step(cluster: SimCluster, plan: Plan) -> AsyncIterator[list[st
     raise AssertionError(f"the run never gets beyond {plan.steps[passed].id}")
 
 
-def with_servers_of(then: Runs, nearer: Runs) -> Runs:
+def with_servers_of(then: Components, nearer: Components) -> Components:
     """Return the versions in `then`, with the API server versions taken from `nearer`."""
     return {r for r in then if r[0] != "kube-apiserver"} | {
         r for r in nearer if r[0] == "kube-apiserver"
@@ -145,43 +151,43 @@ def before_part(plan: Plan, step: str) -> str:
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_every_rollback_path_restores_the_expected_versions_after_every_step(name: str) -> None:
     @virtual
-    async def go() -> None:
+    async def scenario() -> None:
         make, target = SCENARIOS[name]
         cluster = make()
         plan = await plan_from_live_checksums(cluster, target)
-        stood = {"": runs(cluster.state())}
-        taken: dict[bytes, Runs] = {}
+        versions_after = {"": running_components(cluster.state())}
+        results: dict[bytes, Components] = {}
         async for steps in step_by_step(cluster, plan):
-            stood |= dict.fromkeys(steps, runs(cluster.state()))
+            versions_after |= dict.fromkeys(steps, running_components(cluster.state()))
             found = await find_rollback_options(cluster.session(), RUN)
             nearest = found.paths[0].exit if found.paths else NOTHING
             assert plan.step(steps[-1]).exit == nearest, steps
-            nearer = stood[steps[-1]]
+            nearer = versions_after[steps[-1]]
             for way in found.paths:
                 # Skip repeated rollbacks after steps that changed nothing.
-                key = msgspec.json.encode((way, sorted(stood[steps[-1]])))
-                if key not in taken:
-                    taken[key] = await led_to(cluster.copy(), found, way)
+                key = msgspec.json.encode((way, sorted(versions_after[steps[-1]])))
+                if key not in results:
+                    results[key] = await follow_rollback_path(cluster.copy(), found, way)
                 kept = before_part(plan, way.kept) if way.restores else way.kept
-                expected = stood[kept]
+                expected = versions_after[kept]
                 if "API servers keep their version" in way.exit.how:
                     expected = with_servers_of(expected, nearer)
-                assert taken[key] == expected, (steps, way)
+                assert results[key] == expected, (steps, way)
                 nearer = expected
 
-    go()
+    scenario()
 
 
 @virtual
 async def test_control_plane_kubelets_upgraded_by_a_separate_plan_can_be_rolled_back() -> None:
     """Each kubelet restart also stops its API server, which this plan does not upgrade."""
-    cluster = of(kubeadm=True)()
+    cluster = cluster_factory(kubeadm=True)()
     alone = Target(kubernetes="1.37.0", only=("control-plane",))
-    first = await drive(cluster, await plan_from_live_checksums(cluster, alone), run="run-0")
-    before = runs(cluster.state())
+    first = await run_plan(cluster, await plan_from_live_checksums(cluster, alone), run="run-0")
+    before = running_components(cluster.state())
     plan = await plan_from_live_checksums(cluster, Target(kubernetes="1.37.0"))
     assert plan.step("nodes/1.37.0/upgrade/cp-2")
-    ended = await drive(cluster, plan)
-    assert (first.outcome, ended.outcome) == ("done", "done"), ended.why
+    result = await run_plan(cluster, plan)
+    assert (first.outcome, result.outcome) == ("done", "done"), result.why
     found = await find_rollback_options(cluster.session(), RUN)
-    assert await led_to(cluster, found, found.paths[0]) == before
+    assert await follow_rollback_path(cluster, found, found.paths[0]) == before

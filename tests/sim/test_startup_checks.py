@@ -6,9 +6,9 @@ import pytest
 
 from pawl.core.model.plan import Target
 from pawl.simulator.cluster import SimCluster
-from support.sim.faults import Begins
-from support.sim.harness import UP, drive, planned, resume, virtual
-from support.sim.rollback import QUICK, back, killed
+from support.sim.faults import OnStepStart
+from support.sim.harness import FULL_UPGRADE, build_plan, resume, run_plan, virtual
+from support.sim.rollback import FAST_POLICY, crash_upgrade, roll_back
 
 FILE = "/etc/kubernetes/kubelet.conf"
 
@@ -16,9 +16,9 @@ FILE = "/etc/kubernetes/kubelet.conf"
 @pytest.mark.parametrize("node", ["cp-2", "worker-2"])
 def test_certificate_broken_after_preflight_stops_the_run_before_the_drain(node: str) -> None:
     @virtual
-    async def go() -> None:
+    async def scenario() -> None:
         cluster = SimCluster(kubeadm=True, elections=None)
-        world, plan = cluster.world, planned(cluster, UP)
+        world, plan = cluster.world, build_plan(cluster, FULL_UPGRADE)
         step = [s.id for s in plan.steps if getattr(s.action, "node", "") == node][-1]
         before: list[int] = []
 
@@ -26,37 +26,37 @@ def test_certificate_broken_after_preflight_stops_the_run_before_the_drain(node:
             world.hosts[node].certificates = {FILE: world.now - 1}
             before.append(len(world.changes))
 
-        ended = await drive(cluster, plan, narrator=Begins(step, expire))
-        assert ended.outcome == "failed"
-        assert f"PAWL-H003 certificate {FILE} on {node}" in ended.why
+        result = await run_plan(cluster, plan, listener=OnStepStart(step, expire))
+        assert result.outcome == "failed"
+        assert f"PAWL-H003 certificate {FILE} on {node}" in result.why
         assert [c.identity for c in world.changes[before[0] :] if node in c.identity[1]] == []
         world.hosts[node].certificates = {}
         resume(cluster)
-        ended = await drive(cluster, plan, holder="again")
-        assert (ended.outcome, world.violations) == ("done", []), ended.why
+        result = await run_plan(cluster, plan, holder="again")
+        assert (result.outcome, world.violations) == ("done", []), result.why
 
-    go()
+    scenario()
 
 
 @virtual
 async def test_point_of_no_return_is_not_passed_with_a_broken_control_plane_certificate() -> None:
     cluster = SimCluster(kubeadm=True, elections=None)
-    world, plan = cluster.world, planned(cluster, Target(kubernetes="1.37.0"))
+    world, plan = cluster.world, build_plan(cluster, Target(kubernetes="1.37.0"))
 
     def expire() -> None:
         world.hosts["cp-3"].certificates = {FILE: world.now - 1}
 
-    ended = await drive(cluster, plan, narrator=Begins("point-of-no-return", expire))
-    assert ended.outcome == "failed"
-    assert f"PAWL-H003 certificate {FILE} on cp-3" in ended.why
+    result = await run_plan(cluster, plan, listener=OnStepStart("point-of-no-return", expire))
+    assert result.outcome == "failed"
+    assert f"PAWL-H003 certificate {FILE} on cp-3" in result.why
     assert {server.emulation_version for server in cluster.state().api_servers} == {"1.36"}
 
 
 @virtual
 async def test_expired_certificate_does_not_block_a_rollback() -> None:
-    cluster = SimCluster(policy=QUICK)
+    cluster = SimCluster(policy=FAST_POLICY)
     target = Target(etcd="3.6.14", only=("etcd",))
-    plan = await killed(cluster, target, "etcd/3.6.14/upgrade/etcd-3", "stop")
+    plan = await crash_upgrade(cluster, target, "etcd/3.6.14/upgrade/etcd-3", "stop")
     for host in cluster.world.hosts.values():
         host.certificates = {FILE: cluster.world.now - 1}
-    await back(cluster, plan)
+    await roll_back(cluster, plan)

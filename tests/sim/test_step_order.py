@@ -28,9 +28,9 @@ from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.machine import SimHost
 from pawl.simulator.world import World
-from support.sim.clusters import ETCD, QUICK
-from support.sim.faults import Begins, goes_on
-from support.sim.harness import RUN, Crash, drive, planned, resume, virtual
+from support.sim.clusters import ETCD, FAST_POLICY
+from support.sim.faults import OnStepStart, resume_and_complete
+from support.sim.harness import RUN, Crash, build_plan, resume, run_plan, virtual
 
 EXAMPLES = int(os.environ.get("PAWL_EXAMPLES", "15"))
 """Kept low, as in tests/property. Set PAWL_EXAMPLES=500 for a thorough search."""
@@ -122,27 +122,27 @@ def test_effects_follow_the_order_of_the_plan(
     members: int, target: Target, elections: int, crashes: set[int], vanishes: bool
 ) -> None:
     @virtual
-    async def go() -> None:
-        cluster = SimCluster(policy=QUICK, etcd=members, workers=2, elections=elections)
+    async def scenario() -> None:
+        cluster = SimCluster(policy=FAST_POLICY, etcd=members, workers=2, elections=elections)
         try:
-            plan = planned(cluster, target, releases=RELEASES)
+            plan = build_plan(cluster, target, releases=RELEASES)
         except Refused:
             return
-        chance, hook = random.Random(elections), Crashes(crashes)
+        rng, hook = random.Random(elections), Crashes(crashes)
         for process in range(20):
             try:
-                ended = await drive(cluster, plan, hook=hook, holder=f"process-{process}")
+                result = await run_plan(cluster, plan, hook=hook, holder=f"process-{process}")
             except Crash:
                 if vanishes:
-                    clean_random_hosts(cluster, chance)
+                    clean_random_hosts(cluster, rng)
                 continue
-            if ended.outcome == "done":
+            if result.outcome == "done":
                 break
             resume(cluster)
-        assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+        assert (result.outcome, cluster.world.violations) == ("done", []), result.why
         assert order_violations(plan, cluster) == []
 
-    go()
+    scenario()
 
 
 def delete_unused_binaries(host: SimHost) -> None:
@@ -150,10 +150,10 @@ def delete_unused_binaries(host: SimHost) -> None:
         host.staged[component] = {version: host.staged[component][version]}
 
 
-def clean_random_hosts(cluster: SimCluster, chance: random.Random) -> None:
+def clean_random_hosts(cluster: SimCluster, rng: random.Random) -> None:
     """Delete the unused staged binaries on a random subset of the hosts."""
     for host in cluster.world.hosts.values():
-        if chance.random() < 0.5:
+        if rng.random() < 0.5:
             delete_unused_binaries(host)
 
 
@@ -180,66 +180,66 @@ def steps_done(cluster: SimCluster) -> dict[str, str]:
 
 @virtual
 async def test_election_before_the_first_upgrade_does_not_start_the_soak_early() -> None:
-    cluster = SimCluster(policy=QUICK, elections=None)
-    plan = planned(cluster, ETCD)
+    cluster = SimCluster(policy=FAST_POLICY, elections=None)
+    plan = build_plan(cluster, ETCD)
     cluster.world.on("after", "snapshot", "etcd-2", lambda w: w.etcd.lead("etcd-3"))
-    ended = await drive(cluster, plan)
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+    result = await run_plan(cluster, plan)
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     assert order_violations(plan, cluster) == []
     guarded = ", while etcd 3.6.14 runs on etcd-2, etcd-3 and not yet on etcd-1"
     for gate in ("soak", "point-of-no-return"):
         assert guarded in steps_done(cluster)[f"etcd/3.6.14/{gate}"]
 
 
-@pytest.mark.parametrize("anew", [False, True], ids=["resumed", "a new plan"])
+@pytest.mark.parametrize("replanned", [False, True], ids=["resumed", "a new plan"])
 @pytest.mark.parametrize("effect", ["stop", "restore-proof"])
-def test_deleted_binaries_are_staged_again(effect: str, anew: bool) -> None:
+def test_deleted_binaries_are_staged_again(effect: str, replanned: bool) -> None:
     """This also applies while the member that needs the binaries is stopped."""
 
     @virtual
-    async def go() -> None:
-        cluster = SimCluster(policy=QUICK)
-        plan = planned(cluster, ETCD)
+    async def scenario() -> None:
+        cluster = SimCluster(policy=FAST_POLICY)
+        plan = build_plan(cluster, ETCD)
         target = "etcd-2/etcd" if effect == "stop" else "etcd-2"
         with pytest.raises(Crash):
-            await drive(cluster, plan, hook=CrashAt(effect, target))
+            await run_plan(cluster, plan, hook=CrashAt(effect, target))
         for host in cluster.world.hosts.values():
             delete_unused_binaries(host)
-        if anew:
-            plan = planned(cluster, ETCD)
-        ended = await drive(cluster, plan, holder="again", run="run-2" if anew else RUN)
-        assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+        if replanned:
+            plan = build_plan(cluster, ETCD)
+        result = await run_plan(cluster, plan, holder="again", run="run-2" if replanned else RUN)
+        assert (result.outcome, cluster.world.violations) == ("done", []), result.why
         stops = [c for c in cluster.world.changes if c.identity == ("stop", "etcd-2/etcd")]
-        assert len(stops) == 1 or anew, "a resumed run must not stop the member again"
+        assert len(stops) == 1 or replanned, "a resumed run must not stop the member again"
 
-    go()
+    scenario()
 
 
 @virtual
 async def test_deleted_old_binary_is_staged_again_for_the_rollback() -> None:
-    cluster = SimCluster(policy=QUICK)
+    cluster = SimCluster(policy=FAST_POLICY)
     world = cluster.world
     world.crashing.add(("etcd", "3.6.14"))
     world.on("after", "start", "etcd-2/etcd", lambda w: w.hosts["etcd-2"].staged["etcd"].clear())
-    ended = await drive(cluster, planned(cluster, ETCD))
-    assert "etcd 3.5.33 runs there again, healthy, on the same data" in ended.why
+    result = await run_plan(cluster, build_plan(cluster, ETCD))
+    assert "etcd 3.5.33 runs there again, healthy, on the same data" in result.why
 
 
 @virtual
 async def test_member_is_not_stopped_if_its_disk_filled_up_after_preflight() -> None:
-    cluster = SimCluster(policy=QUICK)
+    cluster = SimCluster(policy=FAST_POLICY)
     world = cluster.world
 
-    def fills() -> None:
+    def fill_disk() -> None:
         world.hosts["etcd-3"].disk_free = 500_000_000
 
-    narrator = Begins("etcd/3.6.14/upgrade/etcd-3", fills)
-    ended = await drive(cluster, planned(cluster, ETCD), narrator=narrator)
-    assert ended.outcome == "failed"
-    assert "disk / on etcd-3: has 0.5 GB free" in ended.why
+    listener = OnStepStart("etcd/3.6.14/upgrade/etcd-3", fill_disk)
+    result = await run_plan(cluster, build_plan(cluster, ETCD), listener=listener)
+    assert result.outcome == "failed"
+    assert "disk / on etcd-3: has 0.5 GB free" in result.why
     assert not [c for c in world.changes if c.identity == ("stop", "etcd-3/etcd")]
     world.hosts["etcd-3"].disk_free = 5_000_000_000
-    await goes_on(cluster)
+    await resume_and_complete(cluster)
 
 
 @pytest.mark.parametrize("gate", ["soak", "point-of-no-return"])
@@ -247,41 +247,43 @@ def test_soak_and_point_of_no_return_fail_if_a_member_was_downgraded(gate: str) 
     """An earlier plan upgraded the member, so no step of this plan checks it."""
 
     @virtual
-    async def go() -> None:
-        cluster = SimCluster(policy=QUICK)
+    async def scenario() -> None:
+        cluster = SimCluster(policy=FAST_POLICY)
         world = cluster.world
         with pytest.raises(Crash):
-            await drive(cluster, planned(cluster, ETCD), hook=CrashAt("start", "etcd-3/etcd"))
+            await run_plan(cluster, build_plan(cluster, ETCD), hook=CrashAt("start", "etcd-3/etcd"))
         await anyio.sleep(5.0)
-        plan = planned(cluster, ETCD)
+        plan = build_plan(cluster, ETCD)
         assert "etcd/3.6.14/upgrade/etcd-2" not in {s.id for s in plan.steps}
 
-        def by_hand() -> None:
+        def downgrade_manually() -> None:
             host = world.hosts["etcd-2"]
             host.install("etcd", "3.5.33")
             host.units["etcd"].version = "3.5.33"
 
-        narrator = Begins(f"/{gate}", by_hand)
-        ended = await drive(cluster, plan, holder="again", run="run-2", narrator=narrator)
-        assert ended.outcome == "failed"
-        assert "etcd on etcd-2 runs 3.5.33, not 3.6.14." in ended.why
-        assert "etcd 3.6.14 runs on etcd-2, etcd-3 and not yet on etcd-1" in ended.why
+        listener = OnStepStart(f"/{gate}", downgrade_manually)
+        result = await run_plan(cluster, plan, holder="again", run="run-2", listener=listener)
+        assert result.outcome == "failed"
+        assert "etcd on etcd-2 runs 3.5.33, not 3.6.14." in result.why
+        assert "etcd 3.6.14 runs on etcd-2, etcd-3 and not yet on etcd-1" in result.why
         assert world.hosts["etcd-1"].current["etcd"] == "3.5.33", "the last member was upgraded"
 
-    go()
+    scenario()
 
 
 @virtual
 async def test_convergence_fails_immediately_if_a_member_runs_the_old_version() -> None:
-    cluster = SimCluster(policy=QUICK)
+    cluster = SimCluster(policy=FAST_POLICY)
     world = cluster.world
 
-    def by_hand() -> None:
+    def downgrade_manually() -> None:
         world.hosts["etcd-2"].units["etcd"].version = "3.5.33"
 
-    ended = await drive(cluster, planned(cluster, ETCD), narrator=Begins("/converge", by_hand))
-    assert ended.outcome == "failed"
-    assert "etcd member etcd-2 runs 3.5.33, so the cluster version cannot become 3.6" in ended.why
+    result = await run_plan(
+        cluster, build_plan(cluster, ETCD), listener=OnStepStart("/converge", downgrade_manually)
+    )
+    assert result.outcome == "failed"
+    assert "etcd member etcd-2 runs 3.5.33, so the cluster version cannot become 3.6" in result.why
 
 
 # -- interrupting long waits --------------------------------------------------------------------
@@ -302,8 +304,10 @@ async def seconds_to_interrupt(
         fault(world)
         world.later(20.0, press)
 
-    ended = await drive(cluster, planned(cluster), stop=stop, narrator=Begins(step, begins))
-    assert ended.outcome == "interrupted", ended.why
+    result = await run_plan(
+        cluster, build_plan(cluster), stop=stop, listener=OnStepStart(step, begins)
+    )
+    assert result.outcome == "interrupted", result.why
     return world.now - pressed[0]
 
 
@@ -320,17 +324,19 @@ def test_signal_interrupts_a_long_wait_immediately(
     step: str, fault: Callable[[World], None]
 ) -> None:
     @virtual
-    async def go() -> None:
-        cluster = SimCluster(policy=replace(QUICK, recovery_timeout=3600.0, timeouts=LONG_TIMEOUTS))
+    async def scenario() -> None:
+        cluster = SimCluster(
+            policy=replace(FAST_POLICY, recovery_timeout=3600.0, timeouts=LONG_TIMEOUTS)
+        )
         assert await seconds_to_interrupt(cluster, step, fault) < 10.0
 
-    go()
+    scenario()
 
 
 @virtual
 async def test_interrupted_upload_is_repeated_on_resume() -> None:
-    cluster, stop = SimCluster(policy=QUICK), StopRequest()
-    plan, session = planned(cluster, ETCD), cluster.session()
+    cluster, stop = SimCluster(policy=FAST_POLICY), StopRequest()
+    plan, session = build_plan(cluster, ETCD), cluster.session()
 
     async def stage(host: str, *_: object) -> None:
         await anyio.sleep(1200.0)
@@ -338,24 +344,24 @@ async def test_interrupted_upload_is_repeated_on_resume() -> None:
     session.runtime.stage = stage  # type: ignore[assignment, method-assign]
     cluster.world.later(30.0, lambda: stop.request("SIGINT was received."))
     began = cluster.world.now
-    ended = await drive(cluster, plan, session=session, stop=stop)
-    assert ended.outcome == "interrupted"
+    result = await run_plan(cluster, plan, session=session, stop=stop)
+    assert result.outcome == "interrupted"
     assert cluster.world.now - began < 45.0
-    assert (await drive(cluster, plan)).outcome == "done"
+    assert (await run_plan(cluster, plan)).outcome == "done"
 
 
 @virtual
 async def test_powered_off_machine_is_awaited_for_the_recovery_timeout() -> None:
-    cluster = SimCluster(policy=QUICK)
+    cluster = SimCluster(policy=FAST_POLICY)
     world = cluster.world
 
-    def off() -> None:
+    def power_off() -> None:
         world.excused.add("etcd-3")
         world.power_off("etcd-3")
 
-    narrator = Begins("etcd/3.6.14/upgrade/etcd-3", off)
+    listener = OnStepStart("etcd/3.6.14/upgrade/etcd-3", power_off)
     began = world.now
-    ended = await drive(cluster, planned(cluster, ETCD), narrator=narrator)
-    assert ended.outcome == "failed"
-    assert "host etcd-3 is unreachable over SSH. This did not change for 60 s." in ended.why
+    result = await run_plan(cluster, build_plan(cluster, ETCD), listener=listener)
+    assert result.outcome == "failed"
+    assert "host etcd-3 is unreachable over SSH. This did not change for 60 s." in result.why
     assert world.now - began < 180.0

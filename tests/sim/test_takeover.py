@@ -24,10 +24,30 @@ from pawl.core.model.settings.policy import LimitConfig
 from pawl.core.planning.rollback.steps import plan_rollback
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.world import World
-from support.sim.clusters import CONTROL_PLANE, ETCD, QUICK, nodes_only, quick
-from support.sim.faults import Dies, SleepBefore, aborts, elsewhere
-from support.sim.harness import RUN, Crash, EffectRecorder, drive, pause, planned, versions, virtual
-from support.sim.outcomes import running
+from support.sim.clusters import (
+    CONTROL_PLANE,
+    ETCD,
+    FAST_POLICY,
+    fast_cluster,
+    prepare_node_upgrade,
+)
+from support.sim.faults import (
+    CrashAfterEffect,
+    SuspendBefore,
+    request_abort,
+    run_from_second_machine,
+)
+from support.sim.harness import (
+    RUN,
+    Crash,
+    EffectRecorder,
+    build_plan,
+    pause,
+    run_plan,
+    versions,
+    virtual,
+)
+from support.sim.outcomes import is_in_service
 
 # -- clocks ----------------------------------------------------------------------------------------
 
@@ -41,68 +61,73 @@ def test_runner_with_a_skewed_clock_cannot_take_over_from_a_live_runner(
     skewed, which the policy may allow."""
 
     @virtual
-    async def go() -> None:
+    async def scenario() -> None:
         limits = LimitConfig(clock_offset=1e9 if allowed else 1.0)
-        cluster = SimCluster(policy=replace(QUICK, limits=limits))
-        plan = planned(cluster, ETCD)
+        cluster = SimCluster(policy=replace(FAST_POLICY, limits=limits))
+        plan = build_plan(cluster, ETCD)
         session = cluster.session("other")
         session.process.clock.offset = offset
-        told: list[str] = []
+        outcome: list[str] = []
 
-        async def comes() -> None:
-            told.append(await elsewhere(cluster, plan, session))
+        async def run_second() -> None:
+            outcome.append(await run_from_second_machine(cluster, plan, session))
 
         others: list[asyncio.Task[None]] = []
         cluster.world.on(
-            "after", "stop", "etcd-2/etcd", lambda w: others.append(asyncio.create_task(comes()))
+            "after",
+            "stop",
+            "etcd-2/etcd",
+            lambda w: others.append(asyncio.create_task(run_second())),
         )
-        ended = await drive(cluster, plan, holder="first")
-        assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+        result = await run_plan(cluster, plan, holder="first")
+        assert (result.outcome, cluster.world.violations) == ("done", []), result.why
         await others[0]
-        assert ("first is working on this cluster" if allowed else "has a clock offset of") in told[
-            0
-        ]
+        assert (
+            "first is working on this cluster" if allowed else "has a clock offset of"
+        ) in outcome[0]
 
-    go()
+    scenario()
 
 
 @virtual
 async def test_skewed_clock_does_not_block_a_rollback_or_an_abort() -> None:
-    cluster = quick()
-    plan = planned(cluster, ETCD)
+    cluster = fast_cluster()
+    plan = build_plan(cluster, ETCD)
     with pytest.raises(Crash):
-        await drive(cluster, plan, hook=Dies("start", "etcd-2/etcd"))
+        await run_plan(cluster, plan, hook=CrashAfterEffect("start", "etcd-2/etcd"))
     view = read_run_state(cluster.journal, RUN)
     back = plan_rollback(plan, view, cluster.state(), cluster.config)
     session = cluster.session()
     session.process.clock.offset = 60.0
-    ended = await drive(cluster, back, session=session, run="run-2")
-    assert ended.outcome == "done", ended.why
-    aborts(cluster)
-    ended = await drive(cluster, plan, session=session)
-    assert ended.outcome == "aborted", ended.why
+    result = await run_plan(cluster, back, session=session, run="run-2")
+    assert result.outcome == "done", result.why
+    request_abort(cluster)
+    result = await run_plan(cluster, plan, session=session)
+    assert result.outcome == "aborted", result.why
 
 
 @pytest.mark.parametrize("offset", [3600.0, -3600.0])
 def test_crashed_runner_with_a_skewed_clock_does_not_block_a_takeover(offset: float) -> None:
     @virtual
-    async def go() -> None:
+    async def scenario() -> None:
         limits = LimitConfig(clock_offset=1e9)
-        cluster = SimCluster(policy=replace(QUICK, limits=limits))
-        plan = planned(cluster, ETCD)
+        cluster = SimCluster(policy=replace(FAST_POLICY, limits=limits))
+        plan = build_plan(cluster, ETCD)
         session = cluster.session("first")
         session.process.clock.offset = offset
         with pytest.raises(Crash):
-            await drive(cluster, plan, session=session, hook=Dies("stop", "etcd-2/etcd"))
-        died = cluster.world.now
-        assert (await elsewhere(cluster, plan)).startswith("done"), (
+            await run_plan(
+                cluster, plan, session=session, hook=CrashAfterEffect("stop", "etcd-2/etcd")
+            )
+        crashed_at = cluster.world.now
+        assert (await run_from_second_machine(cluster, plan)).startswith("done"), (
             "the second runner did not take over"
         )
         back = [c.at for c in cluster.world.changes if c.identity == ("start", "etcd-2/etcd")]
-        assert LEASE_SECONDS <= back[0] - died < 2 * LEASE_SECONDS
+        assert LEASE_SECONDS <= back[0] - crashed_at < 2 * LEASE_SECONDS
         assert cluster.world.violations == []
 
-    go()
+    scenario()
 
 
 # -- components left stopped -------------------------------------------------------------------
@@ -125,28 +150,28 @@ def test_takeover_restarts_stopped_components_even_if_preflight_fails(
     """The first runner crashes during an upgrade step, and the second one fails its preflight."""
 
     @virtual
-    async def go() -> None:
-        cluster = quick()
-        plan = planned(cluster, target)  # type: ignore[arg-type]
+    async def scenario() -> None:
+        cluster = fast_cluster()
+        plan = build_plan(cluster, target)  # type: ignore[arg-type]
         before = versions(cluster)
 
-        class DiesAtVerb(EffectRecorder):
+        class CrashAtVerb(EffectRecorder):
             async def after(self, effect: Effect) -> None:
                 if effect.name == verb and effect.target.startswith(unit):
                     raise Crash
 
         with pytest.raises(Crash):
-            await drive(cluster, plan, hook=DiesAtVerb(), holder="first")
-        assert not running(cluster)
+            await run_plan(cluster, plan, hook=CrashAtVerb(), holder="first")
+        assert not is_in_service(cluster)
         cluster.world.hosts["cp-3"].disk_free = 0
-        told = await elsewhere(cluster, plan)
-        assert "0.0 GB free" in told, told
+        outcome = await run_from_second_machine(cluster, plan)
+        assert "0.0 GB free" in outcome, outcome
         await asyncio.sleep(10.0)
-        assert running(cluster)
+        assert is_in_service(cluster)
         assert versions(cluster) == before, "recovery must keep the old versions"
         assert cluster.world.violations == []
 
-    go()
+    scenario()
 
 
 SERVICE_EFFECTS = ("stop", "switch", "set-flags", "start", "drain-balancer", "enable-balancer")
@@ -162,33 +187,37 @@ def kind(effect: Effect) -> tuple[str, ...]:
 @virtual
 async def test_takeover_restarts_stopped_components_after_a_crash_at_any_effect() -> None:
     """Crash a full run after the first effect of each kind on each host role."""
-    smooth, watch = quick(), EffectRecorder()
-    assert (await drive(smooth, planned(smooth), hook=watch)).outcome == "done"
-    first = {kind(e): e for e in reversed(watch.effects) if e.name in SERVICE_EFFECTS}
+    baseline, recorder = fast_cluster(), EffectRecorder()
+    assert (await run_plan(baseline, build_plan(baseline), hook=recorder)).outcome == "done"
+    first = {kind(e): e for e in reversed(recorder.effects) if e.name in SERVICE_EFFECTS}
     assert {name for name, *_ in first} == set(SERVICE_EFFECTS)
     for effect in first.values():
-        cluster = quick()
-        plan = planned(cluster)
+        cluster = fast_cluster()
+        plan = build_plan(cluster)
         with pytest.raises(Crash):
-            await drive(cluster, plan, hook=Dies(effect.name, effect.target), holder="first")
+            await run_plan(
+                cluster, plan, hook=CrashAfterEffect(effect.name, effect.target), holder="first"
+            )
         cluster.world.hosts["cp-3"].disk_free = 0
-        told = await elsewhere(cluster, plan)
+        outcome = await run_from_second_machine(cluster, plan)
         await asyncio.sleep(10.0)
         hosts = cluster.world.hosts.values()
         down = [f"{h.name}/{name}" for h in hosts for name, unit in h.units.items() if not unit.up]
-        assert (down, running(cluster)) == ([], True), (effect, told)
+        assert (down, is_in_service(cluster)) == ([], True), (effect, outcome)
         assert cluster.world.violations == []
 
 
 @virtual
 async def test_component_that_cannot_be_restarted_is_reported_and_fails_the_run() -> None:
-    cluster = quick()
-    other = planned(cluster, CONTROL_PLANE)
+    cluster = fast_cluster()
+    other = build_plan(cluster, CONTROL_PLANE)
     with pytest.raises(Crash):
-        await drive(cluster, planned(cluster, ETCD), hook=Dies("stop", "etcd-2/etcd"))
+        await run_plan(
+            cluster, build_plan(cluster, ETCD), hook=CrashAfterEffect("stop", "etcd-2/etcd")
+        )
     cluster.world.crashing.add(("etcd", "3.5.33"))
-    told = await elsewhere(cluster, other)
-    assert told.startswith("failed"), told
+    outcome = await run_from_second_machine(cluster, other)
+    assert outcome.startswith("failed"), outcome
     waits = [e.why for e in cluster.journal.entries if isinstance(e, Waiting)]
     assert any(
         "left out of service by another pawl, and is still unhealthy" in why for why in waits
@@ -198,27 +227,29 @@ async def test_component_that_cannot_be_restarted_is_reported_and_fails_the_run(
 @virtual
 async def test_stopped_member_does_not_block_a_different_plan() -> None:
     """The other plan predates the crash and skips etcd, so it would wait indefinitely."""
-    cluster = quick()
-    other = planned(cluster, CONTROL_PLANE)
+    cluster = fast_cluster()
+    other = build_plan(cluster, CONTROL_PLANE)
     with pytest.raises(Crash):
-        await drive(cluster, planned(cluster, ETCD), hook=Dies("stop", "etcd-2/etcd"))
-    assert (await elsewhere(cluster, other)).startswith("done")
-    assert running(cluster)
+        await run_plan(
+            cluster, build_plan(cluster, ETCD), hook=CrashAfterEffect("stop", "etcd-2/etcd")
+        )
+    assert (await run_from_second_machine(cluster, other)).startswith("done")
+    assert is_in_service(cluster)
 
 
 @virtual
 async def test_paused_run_restarts_stopped_components() -> None:
     """The process was killed during an upgrade step, and an operator then paused the run."""
-    cluster = quick()
-    plan = planned(cluster, ETCD)
+    cluster = fast_cluster()
+    plan = build_plan(cluster, ETCD)
     with pytest.raises(Crash):
-        await drive(cluster, plan, hook=Dies("switch", "etcd-2/etcd to 3.6.14"))
+        await run_plan(cluster, plan, hook=CrashAfterEffect("switch", "etcd-2/etcd to 3.6.14"))
     pause(cluster)
-    ended = await drive(cluster, plan, holder="again")
-    assert ended.outcome == "paused"
-    assert "etcd on etcd-2 was left out of service by another pawl" in ended.why
-    assert "runs 3.5.33 again." in ended.why
-    assert running(cluster)
+    result = await run_plan(cluster, plan, holder="again")
+    assert result.outcome == "paused"
+    assert "etcd on etcd-2 was left out of service by another pawl" in result.why
+    assert "runs 3.5.33 again." in result.why
+    assert is_in_service(cluster)
 
 
 @pytest.mark.parametrize("kind", ["haproxy", "health"])
@@ -229,27 +260,27 @@ def test_run_that_fails_between_stop_and_start_restarts_the_component(
     """The new binary is missing, which pawl detects only after the stop."""
 
     @virtual
-    async def go() -> None:
-        cluster = quick()
+    async def scenario() -> None:
+        cluster = fast_cluster()
         if kind == "health":
             cluster.world.has_balancer = False
             balancer = LoadBalancerConfig(kind="health", detection_time=10.0)
             cluster.config = replace(cluster.config, load_balancer=balancer)
-        plan = planned(cluster, target)
+        plan = build_plan(cluster, target)
         swap = next(s.action for s in plan.steps if isinstance(s.action, Swap))
-        lost = f"{swap.host}/{swap.component}"
+        unit_name = f"{swap.host}/{swap.component}"
 
-        def gone(world: World) -> None:
-            raise StepFailed("what lies there is not what was approved.")
+        def fail_switch(world: World) -> None:
+            raise StepFailed("the staged binary differs from the approved one.")
 
-        cluster.world.on("before", "switch", f"{lost} to {swap.target}", gone)
-        ended = await drive(cluster, plan)
-        assert ended.outcome == "failed"
+        cluster.world.on("before", "switch", f"{unit_name} to {swap.target}", fail_switch)
+        result = await run_plan(cluster, plan)
+        assert result.outcome == "failed"
         assert kind == "health" or not cluster.world.violations
-        assert f"{swap.component} on {swap.host} was left out of service by this run" in ended.why
-        assert running(cluster)
+        assert f"{swap.component} on {swap.host} was left out of service by this run" in result.why
+        assert is_in_service(cluster)
 
-    go()
+    scenario()
 
 
 # -- the Lease -------------------------------------------------------------------------------------
@@ -257,62 +288,62 @@ def test_run_that_fails_between_stop_and_start_restarts_the_component(
 
 @virtual
 async def test_deleted_lease_does_not_stop_the_run() -> None:
-    cluster = quick()
+    cluster = fast_cluster()
 
-    def deleted(world: World) -> None:
+    def delete_lease(world: World) -> None:
         world.lease = None
 
-    cluster.world.on("after", "stop", "etcd-2/etcd", deleted)
-    ended = await drive(cluster, planned(cluster, ETCD))
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+    cluster.world.on("after", "stop", "etcd-2/etcd", delete_lease)
+    result = await run_plan(cluster, build_plan(cluster, ETCD))
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
 
 
 @virtual
 async def test_runner_that_acquires_a_deleted_lease_completes_the_run() -> None:
     """The second runner arrives before the first one has recreated the Lease."""
-    cluster = quick()
-    plan = planned(cluster, ETCD)
-    first, told = cluster.session("first"), list[str]()
+    cluster = fast_cluster()
+    plan = build_plan(cluster, ETCD)
+    first, outcome = cluster.session("first"), list[str]()
 
-    async def begins() -> None:
+    async def run_first() -> None:
         try:
-            await drive(cluster, plan, session=first, holder="first", hook=hook)
+            await run_plan(cluster, plan, session=first, holder="first", hook=hook)
         except Fenced as error:
-            told.append(str(error))
+            outcome.append(str(error))
 
-    hook = SleepBefore(first, "switch", "etcd-2/etcd to 3.6.14")
-    task = asyncio.create_task(begins())
+    hook = SuspendBefore(first, "switch", "etcd-2/etcd to 3.6.14")
+    task = asyncio.create_task(run_first())
     await asyncio.sleep(20.0)
     assert not cluster.world.runs("etcd-2", "etcd")
     cluster.world.lease = None
-    assert (await elsewhere(cluster, plan)).startswith("done")
+    assert (await run_from_second_machine(cluster, plan)).startswith("done")
     first.process.thaw()
     await task
-    assert len(told) == 1
+    assert len(outcome) == 1
     assert cluster.world.violations == []
 
 
 @virtual
 async def test_runner_keeps_the_cluster_while_the_api_is_briefly_down() -> None:
     """The second runner starts while the first one restarts the only API server."""
-    cluster = SimCluster(policy=QUICK, control_planes=1, workers=1)
-    plan = planned(cluster, CONTROL_PLANE)
-    told: list[str] = []
+    cluster = SimCluster(policy=FAST_POLICY, control_planes=1, workers=1)
+    plan = build_plan(cluster, CONTROL_PLANE)
+    outcome: list[str] = []
 
-    async def comes() -> None:
-        told.append(await elsewhere(cluster, plan))
+    async def run_second() -> None:
+        outcome.append(await run_from_second_machine(cluster, plan))
 
     others: list[asyncio.Task[None]] = []
     cluster.world.on(
         "after",
         "stop",
         "cp-1/kube-apiserver",
-        lambda w: others.append(asyncio.create_task(comes())),
+        lambda w: others.append(asyncio.create_task(run_second())),
     )
-    ended = await drive(cluster, plan, holder="first")
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+    result = await run_plan(cluster, plan, holder="first")
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     await others[0]
-    assert "first is working on this cluster" in told[0]
+    assert "first is working on this cluster" in outcome[0]
 
 
 # -- epochs ----------------------------------------------------------------------------------------
@@ -323,24 +354,24 @@ def test_forged_epoch_on_one_host_does_not_block_the_others(epoch: int) -> None:
     """An attacker with write access to a worker has changed its epoch."""
 
     @virtual
-    async def go() -> None:
-        cluster = quick()
+    async def scenario() -> None:
+        cluster = fast_cluster()
         worker = cluster.world.hosts["worker-2"]
         worker.epochs[cluster.world.epoch_file] = epoch
-        ended = await drive(cluster, planned(cluster, ETCD))
-        assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+        result = await run_plan(cluster, build_plan(cluster, ETCD))
+        assert (result.outcome, cluster.world.violations) == ("done", []), result.why
         assert cluster.world.lease is not None
         assert cluster.world.lease.epoch < 10
-        plan = planned(cluster, nodes_only(cluster))
-        ended = await drive(cluster, plan, run="run-3")
-        assert ended.outcome == "failed"
-        assert f"worker-2 rejects commands because it stores the epoch {epoch}" in ended.why
-        assert "`rm /var/lib/pawl/sim.epoch` on worker-2" in ended.why
+        plan = build_plan(cluster, prepare_node_upgrade(cluster))
+        result = await run_plan(cluster, plan, run="run-3")
+        assert result.outcome == "failed"
+        assert f"worker-2 rejects commands because it stores the epoch {epoch}" in result.why
+        assert "`rm /var/lib/pawl/sim.epoch` on worker-2" in result.why
         worker.epochs.clear()
-        ended = await drive(cluster, plan, run="run-4")
-        assert ended.outcome == "done", ended.why
+        result = await run_plan(cluster, plan, run="run-4")
+        assert result.outcome == "done", result.why
 
-    go()
+    scenario()
 
 
 @pytest.mark.parametrize("rises", [1, 70_000])
@@ -348,44 +379,46 @@ def test_epoch_raised_by_a_host_does_not_fence_the_runner(rises: int) -> None:
     """The epoch rises during the run, but the Lease shows that no other runner took over."""
 
     @virtual
-    async def go() -> None:
-        cluster = quick()
+    async def scenario() -> None:
+        cluster = fast_cluster()
 
-        def raised(world: World) -> None:
+        def raise_epoch(world: World) -> None:
             world.hosts["etcd-2"].epochs[world.epoch_file] += rises
 
-        cluster.world.on("after", "stop", "etcd-2/etcd", raised)
-        ended = await drive(cluster, planned(cluster, ETCD))
-        assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+        cluster.world.on("after", "stop", "etcd-2/etcd", raise_epoch)
+        result = await run_plan(cluster, build_plan(cluster, ETCD))
+        assert (result.outcome, cluster.world.violations) == ("done", []), result.why
 
-    go()
+    scenario()
 
 
 @virtual
 async def test_invalid_epoch_does_not_block_an_abort() -> None:
-    cluster = quick()
-    plan = planned(cluster, ETCD)
+    cluster = fast_cluster()
+    plan = build_plan(cluster, ETCD)
     with pytest.raises(Crash):
-        await drive(cluster, plan, hook=Dies("stop", "etcd-2/etcd"))
+        await run_plan(cluster, plan, hook=CrashAfterEffect("stop", "etcd-2/etcd"))
     cluster.world.hosts["worker-1"].epochs[cluster.world.epoch_file] = 3_000_000_000
-    aborts(cluster)
-    ended = await drive(cluster, plan, holder="again")
-    assert ended.outcome == "aborted", ended.why
-    assert running(cluster)
+    request_abort(cluster)
+    result = await run_plan(cluster, plan, holder="again")
+    assert result.outcome == "aborted", result.why
+    assert is_in_service(cluster)
 
 
 @virtual
 async def test_two_clusters_can_share_a_load_balancer_host() -> None:
     """Both clusters are upgraded at the same time, and each has a different epoch."""
-    shop, bank = quick(), quick()
+    shop, bank = fast_cluster(), fast_cluster()
     for name, cluster, epoch in (("shop", shop, 3), ("bank", bank, 9000)):
         cluster.world.epoch_file = LayoutConfig().for_cluster(name).epoch
         for host in cluster.world.hosts.values():
             host.epochs[cluster.world.epoch_file] = epoch
     bank.world.hosts["lb-1"] = shop.world.hosts["lb-1"]
     shop.world.hosts["lb-1"].epochs[bank.world.epoch_file] = 9000
-    ended = await asyncio.gather(*(drive(c, planned(c, CONTROL_PLANE)) for c in (shop, bank)))
-    assert [e.outcome for e in ended] == ["done", "done"], ended
+    result = await asyncio.gather(
+        *(run_plan(c, build_plan(c, CONTROL_PLANE)) for c in (shop, bank))
+    )
+    assert [e.outcome for e in result] == ["done", "done"], result
 
 
 # -- delayed commands --------------------------------------------------------------------------
@@ -394,9 +427,9 @@ async def test_two_clusters_can_share_a_load_balancer_host() -> None:
 @virtual
 async def test_member_is_not_stopped_based_on_a_stale_observation() -> None:
     """Another member fails while the stop command waits for the host lock."""
-    cluster = quick()
+    cluster = fast_cluster()
     world = cluster.world
-    plan = planned(cluster, ETCD)
+    plan = build_plan(cluster, ETCD)
     late: list[Effect] = []
 
     class Slow(EffectRecorder):
@@ -409,8 +442,8 @@ async def test_member_is_not_stopped_based_on_a_stale_observation() -> None:
 
     quorum: list[bool] = []
     world.on("after", "stop", "etcd-2/etcd", lambda w: quorum.append(w.etcd.has_quorum()))
-    ended = await drive(cluster, plan, hook=Slow())
-    assert (ended.outcome, world.violations) == ("done", []), ended.why
+    result = await run_plan(cluster, plan, hook=Slow())
+    assert (result.outcome, world.violations) == ("done", []), result.why
     assert quorum == [True]
 
 
@@ -419,10 +452,10 @@ def test_api_server_is_not_drained_based_on_a_stale_observation(when: str) -> No
     """Another API server fails while the drain command waits for the host lock."""
 
     @virtual
-    async def go() -> None:
-        cluster = quick()
+    async def scenario() -> None:
+        cluster = fast_cluster()
         world, late = cluster.world, list[Effect]()
-        plan = planned(cluster, CONTROL_PLANE)
+        plan = build_plan(cluster, CONTROL_PLANE)
 
         class Slow(EffectRecorder):
             async def before(self, effect: Effect) -> None:
@@ -442,8 +475,8 @@ def test_api_server_is_not_drained_based_on_a_stale_observation(when: str) -> No
 
         for host in ("cp-1", "cp-2", "cp-3"):
             world.on("before", "drain", host, count)
-        ended = await drive(cluster, plan, hook=Slow())
-        assert (ended.outcome, world.violations) == ("done", []), ended.why
+        result = await run_plan(cluster, plan, hook=Slow())
+        assert (result.outcome, world.violations) == ("done", []), result.why
         assert min(serving) == 3, "a server was drained while another was down"
 
-    go()
+    scenario()

@@ -23,13 +23,13 @@ from pawl.core.ports.kube import Pod
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import Deployment
 from pawl.simulator.kubernetes.workloads import workload_facts
-from support.sim.clusters import nodes_only, quick
+from support.sim.clusters import fast_cluster, prepare_node_upgrade
 from support.sim.harness import (
     RUN,
     Crash,
     CrashAtEachEffect,
-    drive,
     plan_with_drain_forecast,
+    run_plan,
     virtual,
 )
 
@@ -38,7 +38,7 @@ WEB = "shop/Deployment/web"
 
 def with_strict_pdb(**fields: object) -> SimCluster:
     """Return a cluster with one Deployment of three pods and a PDB that requires all three."""
-    cluster = quick()
+    cluster = fast_cluster()
     pods = cluster.world.pods
     web = {"namespace": "shop", "name": "web", "replicas": 3, "minimum": 3, **fields}
     pods.deployments[:] = [Deployment(**web)]  # type: ignore[arg-type]
@@ -60,7 +60,7 @@ def assert_reverted(cluster: SimCluster) -> None:
     assert not [n for n in cluster.state().nodes if n.unschedulable or markers.has_upgrade_taint(n)]
 
 
-def done(cluster: SimCluster, verb: str) -> int:
+def change_count(cluster: SimCluster, verb: str) -> int:
     return sum(c.verb == verb for c in cluster.world.changes)
 
 
@@ -85,10 +85,10 @@ async def test_blocked_workload_moves_without_losing_availability(way: str) -> N
     cluster = with_strict_pdb(**fields)
     if way == "restart":
         on_one_node(cluster)
-    plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
-    ended = await drive(cluster, plan)
-    assert ended.outcome == "done", ended.why
-    assert done(cluster, verb) > 0
+    plan = plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
+    result = await run_plan(cluster, plan)
+    assert result.outcome == "done", result.why
+    assert change_count(cluster, verb) > 0
     assert cluster.world.violations == []
     assert cluster.world.pods.lowest["web"] == 3
     assert_reverted(cluster)
@@ -99,31 +99,31 @@ async def test_scaling_up_starts_no_pod_twice() -> None:
     """Scaling back down removes the old pod, not the new one."""
     cluster = with_strict_pdb(stiff=True)
     before = set(cluster.world.pods.names)
-    plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
+    plan = plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
     assert plan.temporary_changes == (PlannedChange(what="scale", workload=WEB),)
-    assert (await drive(cluster, plan)).outcome == "done"
+    assert (await run_plan(cluster, plan)).outcome == "done"
     started = set(cluster.world.pods.names) - before
-    assert len(started) == done(cluster, "scale")
-    assert done(cluster, "evict") == 0
+    assert len(started) == change_count(cluster, "scale")
+    assert change_count(cluster, "evict") == 0
 
 
 @virtual
 async def test_autoscaler_at_max_replicas_blocks_the_plan() -> None:
     cluster = with_strict_pdb(stiff=True, max_replicas=3)
     with pytest.raises(Refused) as refused:
-        plan_with_drain_forecast(cluster, nodes_only(cluster))
+        plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
     (reason,) = [r for r in refused.value.reasons if r.startswith("PAWL-W001")]
     assert "requires 3 of 3 pods" in reason
     for way in ("Set maxUnavailable: 1", "run more replicas", "delete it"):
         assert way in reason
     cluster = with_strict_pdb(stiff=True, max_replicas=4)
     assert (
-        await drive(cluster, plan_with_drain_forecast(cluster, nodes_only(cluster)))
+        await run_plan(cluster, plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster)))
     ).outcome == "done"
     assert_reverted(cluster)
 
 
-def sick() -> SimCluster:
+def with_unhealthy_pods() -> SimCluster:
     """Return a cluster in which no pod is Ready, so that the PDB allows no eviction."""
     cluster = with_strict_pdb(minimum=1, surges=False)
     for pod in cluster.world.pods.pods.values():
@@ -133,12 +133,14 @@ def sick() -> SimCluster:
 
 @virtual
 async def test_unhealthy_pods_are_evicted_and_the_pdb_is_restored() -> None:
-    cluster = sick()
-    plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
+    cluster = with_unhealthy_pods()
+    plan = plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
     assert plan.temporary_changes == (PlannedChange(what="always-allow", workload=WEB),)
-    ended = await drive(cluster, plan)
-    assert ended.outcome == "done", ended.why
-    assert done(cluster, "allow-unhealthy") == done(cluster, "revert-always-allow") > 0
+    result = await run_plan(cluster, plan)
+    assert result.outcome == "done", result.why
+    assert (
+        change_count(cluster, "allow-unhealthy") == change_count(cluster, "revert-always-allow") > 0
+    )
     assert_reverted(cluster)
 
 
@@ -151,7 +153,7 @@ async def test_unhealthy_pods_block_a_drain_before_the_eviction_policy_exists(
     source: str, target: str, refused: bool
 ) -> None:
     cluster = SimCluster(kubernetes=source)
-    cluster.world.pods = sick().world.pods
+    cluster.world.pods = with_unhealthy_pods().world.pods
     forecast = forecast_drains(
         workload_facts(cluster.world),
         cluster.state(),
@@ -166,31 +168,31 @@ async def test_unhealthy_pods_block_a_drain_before_the_eviction_policy_exists(
 async def test_temporary_change_is_not_made_unless_it_was_planned() -> None:
     """The PDB is tightened after preflight. The run pauses, reports why, and changes nothing."""
     cluster = with_strict_pdb(minimum=1)
-    plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
+    plan = plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
     assert plan.temporary_changes == ()
 
-    def tightens(world: object) -> None:
+    def tighten_pdb(world: object) -> None:
         web = cluster.world.pods.deployments[0]
         web.minimum, web.stiff = 3, True
 
-    cluster.world.on("after", "stage", "worker-1/kubelet 1.37.0", tightens)
-    ended = await drive(cluster, plan)
-    assert ended.outcome == "paused"
-    assert "needs 3 healthy pods and has 3 currently" in ended.why
-    assert done(cluster, "scale") == 0
+    cluster.world.on("after", "stage", "worker-1/kubelet 1.37.0", tighten_pdb)
+    result = await run_plan(cluster, plan)
+    assert result.outcome == "paused"
+    assert "needs 3 healthy pods and has 3 currently" in result.why
+    assert change_count(cluster, "scale") == 0
     assert_reverted(cluster)
 
 
-@pytest.mark.parametrize("way", ["scale", "sick"])
+@pytest.mark.parametrize("way", ["scale", "unhealthy"])
 @virtual
 async def test_temporary_change_is_reverted_after_an_api_error(way: str) -> None:
     """The drain restarts and recomputes the changes that it needs."""
-    cluster = sick() if way == "sick" else with_strict_pdb(**METHODS[way][0])
-    plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
+    cluster = with_unhealthy_pods() if way == "unhealthy" else with_strict_pdb(**METHODS[way][0])
+    plan = plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
     session = cluster.session()
     pods_on, lost = session.kube.pods_on, []
 
-    async def loses(node: str) -> tuple[Pod, ...]:
+    async def fail_twice(node: str) -> tuple[Pod, ...]:
         if len(lost) < 2 and any(
             d.temporary_changes or d.always_allow for d in cluster.world.pods.deployments
         ):
@@ -198,9 +200,9 @@ async def test_temporary_change_is_reverted_after_an_api_error(way: str) -> None
             raise Unreachable("the API does not answer.")
         return await pods_on(node)
 
-    session.kube.pods_on = loses  # type: ignore[method-assign]
-    ended = await drive(cluster, plan, session=session)
-    assert ended.outcome == "done", ended.why
+    session.kube.pods_on = fail_twice  # type: ignore[method-assign]
+    result = await run_plan(cluster, plan, session=session)
+    assert result.outcome == "done", result.why
     assert len(lost) == 2
     assert_reverted(cluster)
 
@@ -215,25 +217,29 @@ def remove_marker(what: str, cluster: SimCluster) -> None:
     [
         ("scale", "scale", "scale", "restore its replica count"),
         ("restart", "restart", "restart", "its rolling update completes"),
-        ("sick", "always-allow", "allow-unhealthy", "restore its unhealthyPodEvictionPolicy"),
+        ("unhealthy", "always-allow", "allow-unhealthy", "restore its unhealthyPodEvictionPolicy"),
     ],
 )
 @virtual
 async def test_missing_marker_fails_the_run_with_manual_instructions(
     way: str, what: str, verb: str, fix: str
 ) -> None:
-    cluster = sick() if way == "sick" else with_strict_pdb(**METHODS[way][0])
+    cluster = with_unhealthy_pods() if way == "unhealthy" else with_strict_pdb(**METHODS[way][0])
     if way == "restart":
         on_one_node(cluster)
-    plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
+    plan = plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
     cluster.world.on("after", verb, "web", lambda world: remove_marker(what, cluster))
-    ended = await drive(cluster, plan)
-    assert ended.outcome == "failed"
-    assert "cannot revert its temporary change to shop/" in ended.why
-    assert f"marker (pawl.dev/temporary-change: {what})" in ended.why
-    assert fix in ended.why
-    assert "then run `pawl resume`." in ended.why
-    assert (done(cluster, verb), done(cluster, "set-deletion-cost"), done(cluster, "evict")) == (
+    result = await run_plan(cluster, plan)
+    assert result.outcome == "failed"
+    assert "cannot revert its temporary change to shop/" in result.why
+    assert f"marker (pawl.dev/temporary-change: {what})" in result.why
+    assert fix in result.why
+    assert "then run `pawl resume`." in result.why
+    assert (
+        change_count(cluster, verb),
+        change_count(cluster, "set-deletion-cost"),
+        change_count(cluster, "evict"),
+    ) == (
         1,
         0,
         0,
@@ -243,63 +249,65 @@ async def test_missing_marker_fails_the_run_with_manual_instructions(
 @virtual
 async def test_marker_removed_later_does_not_cause_repeated_scaling() -> None:
     cluster = with_strict_pdb(**METHODS["scale"][0])
-    plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
+    plan = plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
     cluster.world.on(
         "after",
         "scale",
         "web",
         lambda world: world.later(1.0, lambda: remove_marker("scale", cluster)),
     )
-    ended = await drive(cluster, plan)
-    assert ended.outcome == "failed"
-    assert "cannot revert its temporary change to shop/Deployment/web" in ended.why
-    assert "marker (pawl.dev/temporary-change: scale)" in ended.why
-    assert (done(cluster, "scale"), cluster.world.pods.deployments[0].replicas) == (1, 4)
+    result = await run_plan(cluster, plan)
+    assert result.outcome == "failed"
+    assert "cannot revert its temporary change to shop/Deployment/web" in result.why
+    assert "marker (pawl.dev/temporary-change: scale)" in result.why
+    assert (change_count(cluster, "scale"), cluster.world.pods.deployments[0].replicas) == (1, 4)
     assert not [p for p in cluster.world.pods.pods.values() if p.victim]
 
 
 @virtual
 async def test_change_that_cannot_be_reverted_pauses_the_run() -> None:
     """The unhealthy pods are evicted, but the record of the original policy is lost."""
-    cluster = sick()
-    plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
+    cluster = with_unhealthy_pods()
+    plan = plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
     for pod in cluster.world.pods.pods.values():
         what = f"{pod.namespace}/{pod.name}"
         cluster.world.on(
             "after", "evict", what, lambda world: remove_marker("always-allow", cluster)
         )
-    ended = await drive(cluster, plan)
-    assert ended.outcome == "paused"
-    assert "restore its unhealthyPodEvictionPolicy" in ended.why
+    result = await run_plan(cluster, plan)
+    assert result.outcome == "paused"
+    assert "restore its unhealthyPodEvictionPolicy" in result.why
 
 
 @pytest.mark.parametrize("way", ["scale", "restart", "two budgets"])
 def test_crash_around_every_effect_leaves_no_temporary_change(way: str) -> None:
     @virtual
-    async def go() -> None:
+    async def scenario() -> None:
         cluster = with_strict_pdb(**METHODS[way][0])
         if way == "restart":
             on_one_node(cluster)
-        plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
+        plan = plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
         before = set(cluster.world.pods.names)
         hook, crashes = CrashAtEachEffect(), 0
         while True:
             try:
-                ended = await drive(cluster, plan, hook=hook, holder=f"process-{crashes}")
+                result = await run_plan(cluster, plan, hook=hook, holder=f"process-{crashes}")
                 break
             except Crash:
                 crashes += 1
-        assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+        assert (result.outcome, cluster.world.violations) == ("done", []), result.why
         assert crashes > 10
         assert cluster.world.pods.lowest["web"] == 3
-        twice = Counter(c.identity for c in cluster.world.changes if c.verb in ("evict", "delete"))
-        assert not [k for k, n in twice.items() if n > 1]
+        removals = Counter(
+            c.identity for c in cluster.world.changes if c.verb in ("evict", "delete")
+        )
+        assert not [k for k, n in removals.items() if n > 1]
         if way == "restart":
-            assert done(cluster, "restart") == 1
-            assert len(set(cluster.world.pods.names) - before) == 3 + done(cluster, "scale")
+            assert change_count(cluster, "restart") == 1
+            assert len(set(cluster.world.pods.names) - before) == 3 + change_count(cluster, "scale")
         assert_reverted(cluster)
 
-    go()
+    scenario()
 
 
 @pytest.mark.parametrize("how", ["in-place", "replace"])
@@ -307,32 +315,32 @@ def test_crash_around_every_effect_leaves_no_pdb_relaxed(how: str) -> None:
     """AlwaysAllow evicts the unhealthy pods. With node replacement, each one restarts once."""
 
     @virtual
-    async def go() -> None:
-        cluster = sick()
-        target = replace(nodes_only(cluster), node_strategy=how)
+    async def scenario() -> None:
+        cluster = with_unhealthy_pods()
+        target = replace(prepare_node_upgrade(cluster), node_strategy=how)
         plan = plan_with_drain_forecast(cluster, target)
         assert plan.temporary_changes == (PlannedChange(what="always-allow", workload=WEB),)
         before = set(cluster.world.pods.names)
         hook, crashes = CrashAtEachEffect(), 0
         while True:
             try:
-                ended = await drive(cluster, plan, hook=hook, holder=f"process-{crashes}")
+                result = await run_plan(cluster, plan, hook=hook, holder=f"process-{crashes}")
                 break
             except Crash:
                 crashes += 1
-        assert ended.outcome == "done", ended.why
+        assert result.outcome == "done", result.why
         assert set(cluster.world.violations) <= {"shop/web has 0 pods ready, its PDB needs 1"}
-        cut = {effect.name for _, effect in hook.cut if isinstance(effect, Effect)}
-        assert {"always-allow", "evict", "revert-always-allow"} <= cut
+        crashed_effects = {effect.name for _, effect in hook.cut if isinstance(effect, Effect)}
+        assert {"always-allow", "evict", "revert-always-allow"} <= crashed_effects
         evicted = Counter(c.target for c in cluster.world.changes if c.verb == "evict")
         assert not [uid for uid, n in evicted.items() if n > 1]
         if how == "replace":
             assert len(set(cluster.world.pods.names) - before) == len(evicted) == 3
-        opened = done(cluster, "allow-unhealthy")
-        assert opened == done(cluster, "revert-always-allow") > 0
+        relaxed = change_count(cluster, "allow-unhealthy")
+        assert relaxed == change_count(cluster, "revert-always-allow") > 0
         assert_reverted(cluster)
 
-    go()
+    scenario()
 
 
 class CrashAfter:
@@ -351,12 +359,12 @@ class CrashAfter:
 @virtual
 async def test_abort_reverts_temporary_changes(way: str, effect: str) -> None:
     cluster = with_strict_pdb(**METHODS[way][0])
-    plan = plan_with_drain_forecast(cluster, nodes_only(cluster))
+    plan = plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
     with pytest.raises(Crash):
-        await drive(cluster, plan, hook=CrashAfter(effect))
+        await run_plan(cluster, plan, hook=CrashAfter(effect))
     assert cluster.world.pods.deployments[0].temporary_changes
     cluster.journal.append(Aborted(at=0.0, run=RUN, why="changed our minds.", by="test"))
-    ended = await drive(cluster, plan, holder="aborting")
-    assert ended.outcome == "aborted"
-    assert "was reverted" in ended.why
+    result = await run_plan(cluster, plan, holder="aborting")
+    assert result.outcome == "aborted"
+    assert "was reverted" in result.why
     assert_reverted(cluster)

@@ -13,9 +13,17 @@ from pawl.core.model.plan import Target
 from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.world import World
-from support.sim.clusters import CONTROL_PLANE, ETCD, QUICK, nodes_only, quick, replaced, with_chain
-from support.sim.faults import Begins
-from support.sim.harness import approve, drive, planned, resume, versions, virtual
+from support.sim.clusters import (
+    CONTROL_PLANE,
+    ETCD,
+    FAST_POLICY,
+    fast_cluster,
+    prepare_node_replacement,
+    prepare_node_upgrade,
+    with_dependency_chain,
+)
+from support.sim.faults import OnStepStart
+from support.sim.harness import approve, build_plan, resume, run_plan, versions, virtual
 
 FAULT_SECONDS = 5.0
 API_SERVERS = ("cp-1", "cp-2", "cp-3")
@@ -26,10 +34,10 @@ async def assert_completes_despite(
     cluster: SimCluster, target: Target, step: str, noise: Callable[[World], None]
 ) -> None:
     """Inject a fault when the given step starts, and assert that the run still completes."""
-    narrator = Begins(step, lambda: noise(cluster.world))
-    ended = await drive(cluster, planned(cluster, target), narrator=narrator)
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
-    assert narrator._step == "", "the step never started"
+    listener = OnStepStart(step, lambda: noise(cluster.world))
+    result = await run_plan(cluster, build_plan(cluster, target), listener=listener)
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
+    assert listener._step == "", "the step never started"
 
 
 # -- unreadable objects are not treated as deleted ---------------------------------------------
@@ -37,29 +45,29 @@ async def assert_completes_despite(
 
 @virtual
 async def test_machine_is_not_removed_early_when_its_node_is_unreadable() -> None:
-    cluster = quick()
+    cluster = fast_cluster()
     world = cluster.world
-    held: list[list[str]] = []
+    pods_on_node: list[list[str]] = []
 
-    tell = world.changed
+    record_change = world.changed
 
     def changed(verb: str, what: str) -> None:
         if (verb, what) in (("delete-node", "worker-1"), ("remove-machine", "worker-1")):
-            held.append([p.name for p in world.pods.pods.values() if p.node == "worker-1"])
-        tell(verb, what)
+            pods_on_node.append([p.name for p in world.pods.pods.values() if p.node == "worker-1"])
+        record_change(verb, what)
 
     world.changed = changed  # type: ignore[method-assign]
-    target = replaced(cluster)
+    target = prepare_node_replacement(cluster)
     await assert_completes_despite(
         cluster, target, "/retire/worker-1", lambda w: w.briefly(FAULT_SECONDS, w.silent, "nodes")
     )
-    assert held == [[], []], "the node must be drained before deletion and removal"
+    assert pods_on_node == [[], []], "the node must be drained before deletion and removal"
 
 
 @virtual
 async def test_unreadable_node_is_not_treated_as_deleted() -> None:
-    cluster = quick()
-    target = nodes_only(cluster)
+    cluster = fast_cluster()
+    target = prepare_node_upgrade(cluster)
     await assert_completes_despite(
         cluster, target, "/upgrade/worker-2", lambda w: w.briefly(FAULT_SECONDS, w.silent, "nodes")
     )
@@ -67,8 +75,8 @@ async def test_unreadable_node_is_not_treated_as_deleted() -> None:
 
 def test_action_completion_is_unknown_when_its_source_is_unreadable() -> None:
     @virtual
-    async def go() -> None:
-        cluster = quick()
+    async def scenario() -> None:
+        cluster = fast_cluster()
         world = cluster.world
         retired = RetireControlPlane(host="cp-9"), RetireNode(node="worker-9", machine="worker-9")
         state = cluster.state()
@@ -84,12 +92,12 @@ def test_action_completion_is_unknown_when_its_source_is_unreadable() -> None:
             for action in actions:
                 assert action.is_complete(cluster.state()) is None, (source, action)
 
-    go()
+    scenario()
 
 
 @virtual
 async def test_downgrade_is_canceled_despite_a_briefly_unreadable_member_list() -> None:
-    cluster = SimCluster(policy=QUICK, etcd_version="3.6.14")
+    cluster = SimCluster(policy=FAST_POLICY, etcd_version="3.6.14")
     cluster.world.etcd.enable_downgrade(cluster.world.etcd.cluster.__class__(3, 5))
     target = Target(etcd="3.6.14", only=("etcd",))
     await assert_completes_despite(
@@ -103,7 +111,7 @@ async def test_downgrade_is_canceled_despite_a_briefly_unreadable_member_list() 
 
 @virtual
 async def test_briefly_missing_workload_data_does_not_disable_surging() -> None:
-    cluster = with_chain()
+    cluster = with_dependency_chain()
     pods = cluster.world.pods
     lowest = {"front": 6, "back": 3}  # both can surge, so neither may lose a replica
 
@@ -111,7 +119,9 @@ async def test_briefly_missing_workload_data_does_not_disable_surging() -> None:
         pods.unread = (Unread(source="Service", why="etcdserver: leader changed"),)
         world.later(3.0, lambda: setattr(pods, "unread", ()))
 
-    await assert_completes_despite(cluster, nodes_only(cluster), "/upgrade/worker-1", noise)
+    await assert_completes_despite(
+        cluster, prepare_node_upgrade(cluster), "/upgrade/worker-1", noise
+    )
     assert {name: pods.lowest[name] for name in lowest} == lowest
 
 
@@ -121,21 +131,24 @@ async def test_briefly_missing_workload_data_does_not_disable_surging() -> None:
 @virtual
 async def test_election_during_preflight_does_not_block_the_run() -> None:
     await assert_completes_despite(
-        quick(), ETCD, "preflight", lambda w: w.briefly(FAULT_SECONDS, w.etcd.stalled, *MEMBERS)
+        fast_cluster(),
+        ETCD,
+        "preflight",
+        lambda w: w.briefly(FAULT_SECONDS, w.etcd.stalled, *MEMBERS),
     )
 
 
 @virtual
 async def test_persistent_preflight_failure_ends_the_run_without_changes() -> None:
-    cluster = quick()
-    plan = planned(cluster, CONTROL_PLANE)
+    cluster = fast_cluster()
+    plan = build_plan(cluster, CONTROL_PLANE)
 
-    def sick() -> None:
+    def make_unready() -> None:
         cluster.world.unready.add("cp-2")
 
-    ended = await drive(cluster, plan, narrator=Begins("preflight", sick))
-    assert ended.outcome == "failed"
-    assert "API server cp-2: is not ready" in ended.why
+    result = await run_plan(cluster, plan, listener=OnStepStart("preflight", make_unready))
+    assert result.outcome == "failed"
+    assert "API server cp-2: is not ready" in result.why
     assert cluster.world.changes == []
 
 
@@ -146,24 +159,24 @@ def inject_during_soak(
     cluster: SimCluster, seconds: float, noise: Callable[[World], None]
 ) -> RunListener:
     world = cluster.world
-    return Begins("/soak", lambda: world.later(seconds, lambda: noise(world)))
+    return OnStepStart("/soak", lambda: world.later(seconds, lambda: noise(world)))
 
 
 @pytest.mark.parametrize("after", [20.0, 119.0], ids=["in the middle", "at its end"])
 def test_brief_disk_stall_during_a_soak_is_not_a_regression(after: float) -> None:
     @virtual
-    async def go() -> None:
+    async def scenario() -> None:
         cluster = SimCluster(policy=SOAKING)
 
         def noise(world: World) -> None:
             world.briefly(FAULT_SECONDS, world.etcd.stalled, *MEMBERS)
             world.briefly(FAULT_SECONDS, world.unready, *API_SERVERS)
 
-        narrator = inject_during_soak(cluster, after, noise)
-        ended = await drive(cluster, planned(cluster, ETCD), narrator=narrator)
-        assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+        listener = inject_during_soak(cluster, after, noise)
+        result = await run_plan(cluster, build_plan(cluster, ETCD), listener=listener)
+        assert (result.outcome, cluster.world.violations) == ("done", []), result.why
 
-    go()
+    scenario()
 
 
 @pytest.mark.parametrize(
@@ -180,44 +193,44 @@ def test_persistent_fault_during_a_soak_is_a_regression(
     noise: Callable[[World], None], why: str, after: float
 ) -> None:
     @virtual
-    async def go() -> None:
+    async def scenario() -> None:
         cluster = SimCluster(policy=SOAKING)
-        narrator = inject_during_soak(cluster, after, noise)
-        ended = await drive(cluster, planned(cluster, ETCD), narrator=narrator)
-        assert ended.outcome == "failed"
-        assert why in ended.why
-        assert "A rollback is available: etcd members are rolled back to 3.5.33" in ended.why
+        listener = inject_during_soak(cluster, after, noise)
+        result = await run_plan(cluster, build_plan(cluster, ETCD), listener=listener)
+        assert result.outcome == "failed"
+        assert why in result.why
+        assert "A rollback is available: etcd members are rolled back to 3.5.33" in result.why
         assert versions(cluster)["etcd"] == {"3.5.33", "3.6.14"}, "the last member was upgraded"
 
-    go()
+    scenario()
 
 
 @pytest.mark.parametrize("name", ["worker-2", "cp-2", "etcd-2"])
 @pytest.mark.parametrize("step", ["preflight", "/soak", "verify"])
 def test_host_reboot_during_a_run_does_not_fail_it(step: str, name: str) -> None:
     @virtual
-    async def go() -> None:
+    async def scenario() -> None:
         cluster = SimCluster(policy=SOAKING)
-        narrator = Begins(step, lambda: cluster.world.reboot(name, 90.0))
-        ended = await drive(cluster, planned(cluster, ETCD), narrator=narrator)
-        assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+        listener = OnStepStart(step, lambda: cluster.world.reboot(name, 90.0))
+        result = await run_plan(cluster, build_plan(cluster, ETCD), listener=listener)
+        assert (result.outcome, cluster.world.violations) == ("done", []), result.why
 
-    go()
+    scenario()
 
 
 @virtual
 async def test_host_that_stays_down_during_a_soak_fails_the_run() -> None:
     cluster = SimCluster(policy=SOAKING)
-    narrator = inject_during_soak(cluster, 20.0, lambda w: w.power_off("worker-2"))
-    ended = await drive(cluster, planned(cluster, ETCD), narrator=narrator)
-    assert ended.outcome == "failed"
-    assert "node worker-2 is no longer Ready" in ended.why
+    listener = inject_during_soak(cluster, 20.0, lambda w: w.power_off("worker-2"))
+    result = await run_plan(cluster, build_plan(cluster, ETCD), listener=listener)
+    assert result.outcome == "failed"
+    assert "node worker-2 is no longer Ready" in result.why
 
 
 @virtual
 async def test_transient_fault_does_not_fail_the_final_verification() -> None:
     await assert_completes_despite(
-        quick(),
+        fast_cluster(),
         CONTROL_PLANE,
         "verify",
         lambda w: w.briefly(FAULT_SECONDS, w.unready, *API_SERVERS),
@@ -226,19 +239,19 @@ async def test_transient_fault_does_not_fail_the_final_verification() -> None:
 
 @virtual
 async def test_final_verification_reports_incomplete_steps() -> None:
-    cluster = quick()
-    plan = planned(cluster, CONTROL_PLANE)
+    cluster = fast_cluster()
+    plan = build_plan(cluster, CONTROL_PLANE)
 
-    def sick() -> None:
+    def make_unready() -> None:
         cluster.world.unready.add("cp-2")
 
-    ended = await drive(cluster, plan, narrator=Begins("verify", sick))
-    assert ended.outcome == "failed"
-    assert "these steps are incomplete: " in ended.why
-    assert "/cp-2" in ended.why
+    result = await run_plan(cluster, plan, listener=OnStepStart("verify", make_unready))
+    assert result.outcome == "failed"
+    assert "these steps are incomplete: " in result.why
+    assert "/cp-2" in result.why
     cluster.world.unready.clear()
     resume(cluster)
-    assert (await drive(cluster, plan)).outcome == "done"
+    assert (await run_plan(cluster, plan)).outcome == "done"
 
 
 @pytest.mark.parametrize("tenths", range(26, 38))
@@ -246,22 +259,22 @@ def test_run_tolerates_an_api_server_that_flaps_before_it_is_reenabled(tenths: i
     """The server is ready 2.5 s after it starts and is polled three times. Then its etcd stalls."""
 
     @virtual
-    async def go() -> None:
-        cluster = quick()
+    async def scenario() -> None:
+        cluster = fast_cluster()
 
         def noise(world: World) -> None:
             world.later(tenths / 10, lambda: world.briefly(FAULT_SECONDS, world.unready, "cp-1"))
 
         cluster.world.on("after", "start", "cp-1/kube-apiserver", noise)
-        ended = await drive(cluster, planned(cluster, CONTROL_PLANE))
-        assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+        result = await run_plan(cluster, build_plan(cluster, CONTROL_PLANE))
+        assert (result.outcome, cluster.world.violations) == ("done", []), result.why
 
-    go()
+    scenario()
 
 
 @virtual
 async def test_leader_transfer_waits_for_a_follower_to_catch_up() -> None:
-    cluster = SimCluster(policy=QUICK, elections=None)  # only pawl changes the leader
+    cluster = SimCluster(policy=FAST_POLICY, elections=None)  # only pawl changes the leader
 
     def noise(world: World) -> None:
         behind = dict.fromkeys(MEMBERS[1:], 10**9)
@@ -273,7 +286,7 @@ async def test_leader_transfer_waits_for_a_follower_to_catch_up() -> None:
 
 @virtual
 async def test_leader_transfer_tolerates_a_briefly_unknown_leader() -> None:
-    cluster = SimCluster(policy=QUICK, elections=None)
+    cluster = SimCluster(policy=FAST_POLICY, elections=None)
     await assert_completes_despite(
         cluster, ETCD, "move-leader", lambda w: w.briefly(2.0, w.silent, "etcd member list")
     )
@@ -282,38 +295,38 @@ async def test_leader_transfer_tolerates_a_briefly_unknown_leader() -> None:
 @virtual
 async def test_waiting_for_approval_does_not_consume_the_recovery_timeout() -> None:
     """A transient fault follows immediately after a long wait for an approval."""
-    cluster = SimCluster(policy=PolicyConfig(soak=QUICK.soak))
-    world, plan = cluster.world, planned(cluster, ETCD)
+    cluster = SimCluster(policy=PolicyConfig(soak=FAST_POLICY.soak))
+    world, plan = cluster.world, build_plan(cluster, ETCD)
     approve(cluster, plan)
 
     def approved() -> None:
         approve(cluster, plan, "etcd-last-member")
         world.briefly(FAULT_SECONDS, world.silent, "nodes")
 
-    gate = Begins("etcd/3.6.14/upgrade/etcd-3", lambda: world.later(3600.0, approved))
-    ended = await drive(cluster, plan, narrator=gate)
-    assert (ended.outcome, world.violations) == ("done", []), ended.why
+    gate = OnStepStart("etcd/3.6.14/upgrade/etcd-3", lambda: world.later(3600.0, approved))
+    result = await run_plan(cluster, plan, listener=gate)
+    assert (result.outcome, world.violations) == ("done", []), result.why
 
 
 @virtual
 async def test_no_member_stops_within_two_seconds_of_another_members_recovery() -> None:
     """Another member stalls briefly just as the last member's step starts."""
-    cluster = quick()
+    cluster = fast_cluster()
     world = cluster.world
     stopped: list[float] = []
-    tell = world.changed
+    record_change = world.changed
 
     def changed(verb: str, what: str) -> None:
         if verb == "stop" and what.startswith("etcd-1"):
             stopped.append(world.now)
-        tell(verb, what)
+        record_change(verb, what)
 
     world.changed = changed  # type: ignore[method-assign]
-    well_again: list[float] = []
+    recovered_at: list[float] = []
 
     def noise(w: World) -> None:
         w.briefly(FAULT_SECONDS, w.etcd.stalled, "etcd-3")
-        well_again.append(w.now + FAULT_SECONDS)
+        recovered_at.append(w.now + FAULT_SECONDS)
 
     await assert_completes_despite(cluster, ETCD, "/upgrade/etcd-1", noise)
-    assert stopped[0] - well_again[0] >= 2.0
+    assert stopped[0] - recovered_at[0] >= 2.0

@@ -9,11 +9,11 @@ from pawl.core.model.errors import Refused
 from pawl.core.model.plan import Target
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.world import World
-from support.sim.faults import Dies
-from support.sim.harness import UP, Crash, drive, planned, versions, virtual
-from support.sim.outcomes import running
+from support.sim.faults import CrashAfterEffect
+from support.sim.harness import FULL_UPGRADE, Crash, build_plan, run_plan, versions, virtual
+from support.sim.outcomes import is_in_service
 
-KUBERNETES = replace(UP, etcd="")
+KUBERNETES = replace(FULL_UPGRADE, etcd="")
 
 
 def two_control_planes() -> SimCluster:
@@ -22,38 +22,38 @@ def two_control_planes() -> SimCluster:
 
 @pytest.mark.parametrize(
     ("target", "outages"),
-    [(KUBERNETES, 2), (replace(KUBERNETES, two_step=False), 2), (UP, 4)],
+    [(KUBERNETES, 2), (replace(KUBERNETES, two_step=False), 2), (FULL_UPGRADE, 4)],
     ids=["kubernetes", "single-step", "with-etcd"],
 )
 def test_plan_announces_downtime_and_run_completes(target: Target, outages: int) -> None:
     @virtual
-    async def go() -> None:
+    async def scenario() -> None:
         cluster = two_control_planes()
-        plan = planned(cluster, target)
+        plan = build_plan(cluster, target)
         assert plan.api_outages == outages
         assert sum("the API is down" in step.disruption for step in plan.steps) == outages
         assert "PAWL-E008" in {f.code for f in plan.findings}
-        ended = await drive(cluster, plan)
-        assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+        result = await run_plan(cluster, plan)
+        assert (result.outcome, cluster.world.violations) == ("done", []), result.why
         assert versions(cluster)["kubelet"] == {"1.37.0"}
 
-    go()
+    scenario()
 
 
 @pytest.mark.parametrize(
     ("target", "component"),
-    [(KUBERNETES, "etcd"), (KUBERNETES, "kubelet"), (UP, "etcd")],
+    [(KUBERNETES, "etcd"), (KUBERNETES, "kubelet"), (FULL_UPGRADE, "etcd")],
     ids=["etcd-stopped", "kubelet-stopped", "etcd-upgrade"],
 )
 def test_run_resumes_after_a_crash_without_quorum(target: Target, component: str) -> None:
     """Without quorum, neither the member list nor the nodes can be read."""
 
     @virtual
-    async def go() -> None:
+    async def scenario() -> None:
         cluster = two_control_planes()
-        plan = planned(cluster, target)
+        plan = build_plan(cluster, target)
         with pytest.raises(Crash):
-            await drive(cluster, plan, hook=Dies("stop", f"cp-2/{component}"))
+            await run_plan(cluster, plan, hook=CrashAfterEffect("stop", f"cp-2/{component}"))
         assert not cluster.world.etcd.has_quorum()
         cluster.world.silent.update({"etcd member list", "nodes"})
 
@@ -61,20 +61,20 @@ def test_run_resumes_after_a_crash_without_quorum(target: Target, component: str
             world.silent.clear()
 
         cluster.world.on("after", "start", "cp-2/etcd", restore_quorum)
-        ended = await drive(cluster, plan, holder="again")
-        assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
-        assert running(cluster)
+        result = await run_plan(cluster, plan, holder="again")
+        assert (result.outcome, cluster.world.violations) == ("done", []), result.why
+        assert is_in_service(cluster)
 
-    go()
+    scenario()
 
 
 @virtual
 async def test_failed_kubelet_is_rolled_back_and_quorum_returns() -> None:
     cluster = two_control_planes()
     cluster.world.never_ready.add(("kubelet", "1.37.0"))
-    ended = await drive(cluster, planned(cluster, KUBERNETES))
-    assert (ended.outcome, cluster.world.violations) == ("failed", [])
-    assert running(cluster)
+    result = await run_plan(cluster, build_plan(cluster, KUBERNETES))
+    assert (result.outcome, cluster.world.violations) == ("failed", [])
+    assert is_in_service(cluster)
     assert versions(cluster)["kubelet"] == {"1.36.0"}
 
 
@@ -83,4 +83,4 @@ async def test_plan_is_refused_while_one_of_the_two_members_is_down() -> None:
     cluster = two_control_planes()
     cluster.world.power_off("cp-2")
     with pytest.raises(Refused, match="PAWL-E001"):
-        planned(cluster, KUBERNETES)
+        build_plan(cluster, KUBERNETES)

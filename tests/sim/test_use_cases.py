@@ -22,7 +22,7 @@ from pawl.core.planning import render
 from pawl.core.ports.lock import Locked
 from pawl.simulator.cluster import SimCluster, SimSession
 from support.sim.harness import virtual
-from support.sim.prober import Prober
+from support.sim.prober import FakeProber
 
 ETCD = Goal(etcd="3.6.14", only=("etcd",))
 
@@ -33,7 +33,7 @@ class ProgressRecorder(Progress):
     def __init__(self) -> None:
         self.steps: list[str] = []
         self.results: list[RunResult | None] = []
-        self.said: list[str] = []
+        self.messages: list[str] = []
 
     def on_start(self, plan: Plan, done: frozenset[str]) -> None:
         self.steps.append(f"{len(done)} done")
@@ -46,7 +46,7 @@ class ProgressRecorder(Progress):
         self.results.append(result)
 
     def on_message(self, line: str) -> None:
-        self.said.append(line)
+        self.messages.append(line)
 
 
 class PauseAtFirstStop:
@@ -66,46 +66,46 @@ class PauseAtFirstStop:
 
 
 async def run_until_paused(session: SimSession, probe: bool = True) -> RunResult:
-    made = await plan(session, ETCD)
-    approve(session, made, by="ana")
-    return await run(session, made, hook=PauseAtFirstStop(session), probe=probe)
+    upgrade_plan = await plan(session, ETCD)
+    approve(session, upgrade_plan, by="ana")
+    return await run(session, upgrade_plan, hook=PauseAtFirstStop(session), probe=probe)
 
 
 @virtual
 async def test_paused_run_resumes_and_reports_its_progress() -> None:
-    session, heard = SimCluster().session(), ProgressRecorder()
+    session, recorder = SimCluster().session(), ProgressRecorder()
     stopped = await run_until_paused(session)
     assert stopped.ended
     assert stopped.ended.outcome == "paused"
     assert stopped.ended.why.startswith("Paused by ana: lunch.")
-    result = await resume(session, by="ana", progress=heard)
+    result = await resume(session, by="ana", progress=recorder)
     assert result.done
-    assert heard.results == [result]
-    first, *steps = heard.steps
+    assert recorder.results == [result]
+    first, *steps = recorder.steps
     assert first != "0 done"
     assert steps[-1] == "verify"
 
 
 @virtual
 async def test_abort_stops_the_prober_of_a_paused_run() -> None:
-    session, prober = SimCluster().session(), Prober()
+    session, prober = SimCluster().session(), FakeProber()
     session.prober = prober  # type: ignore[assignment]
     await run_until_paused(session)
-    assert prober.orders == ["start"]
-    ended = (await abort(session, by="ana")).ended
-    assert ended
-    assert (ended.outcome, prober.orders) == ("aborted", ["start", "stop"])
+    assert prober.calls == ["start"]
+    result = (await abort(session, by="ana")).ended
+    assert result
+    assert (result.outcome, prober.calls) == ("aborted", ["start", "stop"])
 
 
 @virtual
 async def test_baseline_is_measured_before_a_new_run_but_not_before_a_resume() -> None:
     session = SimCluster().session()
-    session.prober = Prober()  # type: ignore[assignment]
+    session.prober = FakeProber()  # type: ignore[assignment]
     began = session.clock.now()
     await run_until_paused(session)
     first, *_ = (e for e in session.journal.events(session.journal.runs()[0]))
     assert 10.0 <= first.at - began < 15.0
-    session.prober = Prober()  # type: ignore[assignment]  # as on another machine
+    session.prober = FakeProber()  # type: ignore[assignment]  # as on another machine
     began = session.clock.now()
     await resume(session, by="ana")
     events = [e for e in session.journal.events(session.journal.runs()[0]) if e.at >= began]
@@ -114,97 +114,97 @@ async def test_baseline_is_measured_before_a_new_run_but_not_before_a_resume() -
 
 @virtual
 async def test_prober_is_stopped_when_the_run_is_canceled_before_it_starts() -> None:
-    session, prober = SimCluster().session(), Prober()
+    session, prober = SimCluster().session(), FakeProber()
     session.prober = prober  # type: ignore[assignment]
     with anyio.move_on_after(5.0):
         await run_until_paused(session)
-    assert prober.orders == ["start", "stop"]
+    assert prober.calls == ["start", "stop"]
     assert session.journal.runs() == ()
 
 
 @virtual
 async def test_no_prober_or_lock_is_used_until_the_plan_is_approved() -> None:
-    session, prober, heard = (
+    session, prober, recorder = (
         SimCluster(policy=PolicyConfig()).session(),
-        Prober(),
+        FakeProber(),
         ProgressRecorder(),
     )
     session.prober = prober  # type: ignore[assignment]
-    made = await plan(session, ETCD)
-    refused = await run(session, made, wait=False, progress=heard)
+    upgrade_plan = await plan(session, ETCD)
+    refused = await run(session, upgrade_plan, wait=False, progress=recorder)
     assert refused.ended
     assert refused.ended.outcome == "paused"
     async with anyio.create_task_group() as group:
-        group.start_soon(run, session, made)
+        group.start_soon(run, session, upgrade_plan)
         await anyio.sleep(3600.0)
-        assert (prober.orders, session.journal.runs()) == ([], ())
+        assert (prober.calls, session.journal.runs()) == ([], ())
         session.lock.acquire()  # waiting for an approval must not hold the lock
         session.lock.release()
-        approve(session, made, "plan", "etcd-last-member", by="ana")
-    assert prober.orders == ["start", "stop"]
-    assert heard.said == [f"waiting: The plan needs an approval: pawl approve {made.digest[:12]}."]
+        approve(session, upgrade_plan, "plan", "etcd-last-member", by="ana")
+    assert prober.calls == ["start", "stop"]
+    assert recorder.messages == [
+        f"waiting: The plan needs an approval: pawl approve {upgrade_plan.digest[:12]}."
+    ]
 
 
 @virtual
 async def test_wait_for_approval_survives_a_journal_outage(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    session, heard = SimCluster(policy=PolicyConfig()).session(), ProgressRecorder()
-    made = await plan(session, ETCD)
+    session, recorder = SimCluster(policy=PolicyConfig()).session(), ProgressRecorder()
+    upgrade_plan = await plan(session, ETCD)
 
-    def away(run: str) -> tuple[AnyEvent, ...]:
+    def fail(run: str) -> tuple[AnyEvent, ...]:
         raise JournalLost("It is away.")
 
     async with anyio.create_task_group() as group:
-        group.start_soon(partial(run, session, made, progress=heard))
+        group.start_soon(partial(run, session, upgrade_plan, progress=recorder))
         await anyio.sleep(60.0)
         with monkeypatch.context() as outage:
-            outage.setattr(session.journal, "events", away)
+            outage.setattr(session.journal, "events", fail)
             await anyio.sleep(600.0)
         await anyio.sleep(60.0)
-        approve(session, made, "plan", "etcd-last-member", by="ana")
-    assert heard.results[-1]
-    assert heard.results[-1].done
-    asks, lost, again = heard.said
+        approve(session, upgrade_plan, "plan", "etcd-last-member", by="ana")
+    assert recorder.results[-1]
+    assert recorder.results[-1].done
+    prompt, lost, again = recorder.messages
     assert lost.startswith("waiting: It is away. Press Ctrl-C to stop waiting")
-    assert asks == again
+    assert prompt == again
 
 
 @virtual
 async def test_rollback_that_fails_to_start_stops_the_prober() -> None:
-    session, prober = SimCluster().session(), Prober()
+    session, prober = SimCluster().session(), FakeProber()
     session.prober = prober  # type: ignore[assignment]
     stopped = await run_until_paused(session)
     found = await find_rollback(session)
     assert found.taken.plan
 
-    async def somebody_else_has_it(_: StopRequest, __: anyio.CancelScope) -> None:
+    async def refuse(_: StopRequest, __: anyio.CancelScope) -> None:
         raise Refused(["another pawl holds the Lease"])
 
     with pytest.raises(Refused):
-        await run_rollback(
-            session, stopped.run, found.taken.plan, by="ana", stop_listener=somebody_else_has_it
-        )
+        await run_rollback(session, stopped.run, found.taken.plan, by="ana", stop_listener=refuse)
     assert not prober.runs()
 
 
 @virtual
 async def test_no_prober_starts_for_a_locked_cluster() -> None:
-    session, prober = SimCluster().session(), Prober()
+    session, prober = SimCluster().session(), FakeProber()
     session.prober = prober  # type: ignore[assignment]
     session.lock.acquire()
     with pytest.raises(Locked):
         await run_until_paused(session)
-    assert prober.orders == []
+    assert prober.calls == []
 
 
 @virtual
 async def test_no_prober_starts_when_probing_is_disabled() -> None:
-    session, prober = SimCluster().session(), Prober()
+    session, prober = SimCluster().session(), FakeProber()
     session.prober = prober  # type: ignore[assignment]
     await run_until_paused(session, probe=False)
     assert (await resume(session, by="ana", probe=False)).done
-    assert prober.orders == []
+    assert prober.calls == []
 
 
 @virtual
@@ -223,9 +223,9 @@ async def test_nearest_rollback_is_found_and_executed() -> None:
 @virtual
 async def test_plan_for_a_hundred_nodes_stays_short() -> None:
     """The text format collapses repeated steps, while the table lists every step."""
-    made = await plan(SimCluster(workers=100).session(), Goal(kubernetes="1.37.0"))
-    read = render.text(made).splitlines()
-    assert len(made.steps) > 400
-    assert len(read) < 120
-    assert sum("more like these" in line for line in read) == 3
-    assert len(render.table(made).splitlines()) == len(made.steps) + 1
+    upgrade_plan = await plan(SimCluster(workers=100).session(), Goal(kubernetes="1.37.0"))
+    lines = render.text(upgrade_plan).splitlines()
+    assert len(upgrade_plan.steps) > 400
+    assert len(lines) < 120
+    assert sum("more like these" in line for line in lines) == 3
+    assert len(render.table(upgrade_plan).splitlines()) == len(upgrade_plan.steps) + 1

@@ -29,7 +29,7 @@ from pawl.output.live import PlainLines
 from pawl.output.logs import log_to_file
 from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.hosts import SimRuntime
-from support.sim.harness import planned, virtual
+from support.sim.harness import build_plan, virtual
 
 ETCD = Target(etcd="3.6.14")
 POLICY = PolicyConfig(approvals=(), soak=SoakConfig(etcd=1.0, control_plane=1.0, node=1.0))
@@ -76,7 +76,7 @@ async def shown(
 ) -> tuple[RunResult, Output, Output]:
     out, err = Output(), Output()
     with redirect_stdout(out), redirect_stderr(err):
-        result = await run(session, planned(cluster, target), progress=RunScreen(output))
+        result = await run(session, build_plan(cluster, target), progress=RunScreen(output))
     return result, out, err
 
 
@@ -130,7 +130,7 @@ async def test_crash_loop_is_reported_early_with_its_log(
 async def test_journal_shows_the_current_wait_or_change() -> None:
     cluster = SimCluster(policy=POLICY, workers=1)
     cluster.world.never_ready.add(("etcd", "3.6.14"))
-    result = await run(cluster.session(), planned(cluster, ETCD))
+    result = await run(cluster.session(), build_plan(cluster, ETCD))
     events = cluster.journal.events(result.run)
     activities = [current_activity(fold(events[: i + 1]), e.at + 70) for i, e in enumerate(events)]
     text = "\n".join(filter(None, activities))
@@ -142,7 +142,7 @@ async def test_journal_shows_the_current_wait_or_change() -> None:
 @virtual
 async def test_drain_progress_is_printed_at_most_every_10_seconds() -> None:
     out = io.StringIO()
-    lines = PlainLines(planned(SimCluster(), ETCD), set(), out)
+    lines = PlainLines(build_plan(SimCluster(), ETCD), set(), out)
     for i in range(50):
         why = f"{60 - i} pods are left on worker-1; shop/web-{'x' * i} is terminating"
         lines.event(Waiting(at=i / 2, run="run", step="drain", why=why))
@@ -176,10 +176,10 @@ async def test_support_bundle_has_diagnostics_and_no_secrets(tmp_path: Path) -> 
     cluster = SimCluster(policy=POLICY, workers=1)
     cluster.world.crashing.add(("etcd", "3.6.14"))
     session = session_in(cluster, tmp_path)
-    result = await run(session, planned(cluster, ETCD))
+    result = await run(session, build_plan(cluster, ETCD))
     at, name = session.clock.now(), result.run
     cluster.journal.append(Evidence(at=at, run=name, name="x", data=f'["--token","{SECRET}"]'))
-    step = planned(cluster, ETCD).steps[0].id
+    step = build_plan(cluster, ETCD).steps[0].id
     cluster.journal.append(Waiting(at=at, run=name, step=step, why=f"_password_={SECRET}"))
     cluster.world.hosts["cp-1"].flags["kube-apiserver"] = (f"--oidc-client-secret={SECRET}",)
     cluster.world.hosts["worker-1"].up = False

@@ -9,7 +9,7 @@ import anyio
 import pytest
 
 from pawl.core.ports.machines import MachineImage
-from support.terraform_module import Rig
+from support.terraform_module import TerraformEnvironment
 from support.terraform_plans import CASES, mismatched_cases
 
 TOFU = ("tofu",)
@@ -39,7 +39,7 @@ def test_opentofu_plans_get_the_same_verdicts() -> None:
 
 
 def test_machine_is_replaced_with_encrypted_state(tmp_path: Path) -> None:
-    rig = Rig(tmp_path, TOFU, TF_ENCRYPTION=ENCRYPTION)
+    rig = TerraformEnvironment(tmp_path, TOFU, TF_ENCRYPTION=ENCRYPTION)
     rig.create_members("3.5.33")
     created = anyio.run(
         rig.machines().replace, "etcd-1", MachineImage(versions={"etcd": "3.6.14"}, epoch=7)

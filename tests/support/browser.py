@@ -19,10 +19,10 @@ from support.ports import free_port
 ELEMENT = "element-6066-11e4-a52e-4f735466cecf"
 """The JSON key that identifies a web element (W3C WebDriver, section 11)."""
 AXE = (TESTS / "web" / "vendored" / "axe.min.js").read_text()
-HERE = shutil.which("chromedriver") is not None
+HAS_CHROMEDRIVER = shutil.which("chromedriver") is not None
 
 
-def answers(url: str, process: subprocess.Popen[bytes], seconds: float = 180.0) -> None:
+def wait_for_url(url: str, process: subprocess.Popen[bytes], seconds: float = 180.0) -> None:
     """Wait until the URL responds. Fail if the process exits or the timeout expires."""
     end = time.monotonic() + seconds
     while process.poll() is None and time.monotonic() < end:
@@ -46,10 +46,10 @@ class Browser:
         capabilities = {"browserName": "chrome", "goog:chromeOptions": options}
         capabilities["goog:loggingPrefs"] = {"browser": "ALL"}
         self._session = ""
-        created = self._ask("POST", "/session", {"capabilities": {"alwaysMatch": capabilities}})
+        created = self._request("POST", "/session", {"capabilities": {"alwaysMatch": capabilities}})
         self._session = f"/session/{created['sessionId']}"
 
-    def _ask(self, verb: str, path: str, body: dict[str, Any] | None = None) -> Any:
+    def _request(self, verb: str, path: str, body: dict[str, Any] | None = None) -> Any:
         response = self._http.request(
             verb, self._session + path, json=body if verb == "POST" else None
         )
@@ -58,27 +58,27 @@ class Browser:
         return value
 
     def close(self) -> None:
-        self._ask("DELETE", "")
+        self._request("DELETE", "")
 
     def open(self, url: str) -> None:
-        self._ask("POST", "/url", {"url": url})
+        self._request("POST", "/url", {"url": url})
 
     def run(self, script: str, *arguments: object) -> Any:
         """Run JavaScript in the page and return its result, awaiting it if it is a promise."""
-        return self._ask("POST", "/execute/sync", {"script": script, "args": list(arguments)})
+        return self._request("POST", "/execute/sync", {"script": script, "args": list(arguments)})
 
     def text(self, selector: str = "body") -> str:
-        element = self._ask("POST", "/element", {"using": "css selector", "value": selector})
-        content: str = self._ask("GET", f"/element/{element[ELEMENT]}/text")
+        element = self._request("POST", "/element", {"using": "css selector", "value": selector})
+        content: str = self._request("GET", f"/element/{element[ELEMENT]}/text")
         return content
 
     def click(self, selector: str) -> None:
-        element = self._ask("POST", "/element", {"using": "css selector", "value": selector})
-        self._ask("POST", f"/element/{element[ELEMENT]}/click", {})
+        element = self._request("POST", "/element", {"using": "css selector", "value": selector})
+        self._request("POST", f"/element/{element[ELEMENT]}/click", {})
 
     def type(self, selector: str, text: str) -> None:
-        element = self._ask("POST", "/element", {"using": "css selector", "value": selector})
-        self._ask("POST", f"/element/{element[ELEMENT]}/value", {"text": text})
+        element = self._request("POST", "/element", {"using": "css selector", "value": selector})
+        self._request("POST", f"/element/{element[ELEMENT]}/value", {"text": text})
 
     def until(self, words: str, selector: str = "body", seconds: float = 120.0) -> None:
         """Wait until the page shows the given text, without reloading it."""
@@ -100,15 +100,15 @@ class Browser:
         self._devtools("Network.setExtraHTTPHeaders", {"headers": headers})
 
     def _devtools(self, command: str, parameters: dict[str, Any]) -> None:
-        self._ask("POST", "/goog/cdp/execute", {"cmd": command, "params": parameters})
+        self._request("POST", "/goog/cdp/execute", {"cmd": command, "params": parameters})
 
     def picture(self, file: Path) -> None:
-        file.write_bytes(base64.b64decode(self._ask("GET", "/screenshot")))
+        file.write_bytes(base64.b64decode(self._request("GET", "/screenshot")))
 
     def complaints(self) -> list[str]:
         """Return the console errors, such as script errors and Content Security Policy
         violations."""
-        found = self._ask("POST", "/se/log", {"type": "browser"})
+        found = self._request("POST", "/se/log", {"type": "browser"})
         return [entry["message"] for entry in found if entry["level"] == "SEVERE"]
 
     def barriers(self) -> list[str]:
@@ -126,7 +126,7 @@ def driver() -> Iterator[str]:
         ["chromedriver", f"--port={port}"], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
     )
     try:
-        answers(f"http://127.0.0.1:{port}/status", process)
+        wait_for_url(f"http://127.0.0.1:{port}/status", process)
         yield f"http://127.0.0.1:{port}"
     finally:
         process.terminate()

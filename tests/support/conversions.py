@@ -15,7 +15,7 @@ from support.paths import FIXTURES
 
 CORPUS = FIXTURES / "conversions.jsonl"
 MINORS = [str(row["minor"]) for row in default_release_data().sources[1:]]
-JUDGES = {minor: ManifestChecker(default_release_data(), minor) for minor in MINORS}
+CHECKERS = {minor: ManifestChecker(default_release_data(), minor) for minor in MINORS}
 
 
 def lint_conversion(old: str, to: str, body: dict[str, Any]) -> LintFinding | None:
@@ -26,7 +26,7 @@ def lint_conversion(old: str, to: str, body: dict[str, Any]) -> LintFinding | No
     for minor in reversed(MINORS):
         best = replacement(row, minor)
         if best and best.api == to:
-            linter = Linter(JUDGES[minor])
+            linter = Linter(CHECKERS[minor])
             manifest = {"apiVersion": row.api_version, "kind": kind, **body}
             linter.data(json.dumps(manifest).encode(), "x")
             return next((f for f in linter.findings if f.rule.startswith("api-")), None)

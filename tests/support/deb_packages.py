@@ -14,14 +14,14 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 from pawl.core.release_data.checksums import ReleaseChecksums
-from support.fake_releases import program
+from support.fake_releases import fake_binary
 
 NAMES = ("kubelet", "kubeadm", "kubectl")
 
 
-def stand_in_checksums(project: str, version: str, platform: str) -> ReleaseChecksums:
+def fake_checksums(project: str, version: str, platform: str) -> ReleaseChecksums:
     """Return the checksums that upstream would publish if it released the fake binaries."""
-    binaries = {name: hashlib.sha256(program(name, version)).hexdigest() for name in NAMES}
+    binaries = {name: hashlib.sha256(fake_binary(name, version)).hexdigest() for name in NAMES}
     return ReleaseChecksums(
         project=project, version=version, platform=platform, binaries=binaries, source="test"
     )
@@ -72,7 +72,7 @@ def publish_packages(place: Path, version: str, revision: str, arch: str) -> dic
     paths = {}
     for name in NAMES:
         control = f"Package: {name}\nVersion: {version}-{revision}\nArchitecture: {arch}\n"
-        files = {f"usr/bin/{name}": program(name, version)}
+        files = {f"usr/bin/{name}": fake_binary(name, version)}
         paths[name] = folder / f"{name}_{version}-{revision}_{arch}.deb"
         paths[name].write_bytes(package(tar(files), control))
     return paths
@@ -92,10 +92,10 @@ def index(place: Path) -> None:
     text = "\n".join(rows).encode()
     (place / "Packages").write_bytes(text)
     (place / "Packages.gz").write_bytes(gzip.compress(text))
-    sums = [
+    checksums = [
         f" {hashlib.sha256(data).hexdigest()} {len(data)} {name}\n"
         for name in ("Packages", "Packages.gz")
         for data in [(place / name).read_bytes()]
     ]
     md5 = f" {'0' * 32} 1 Packages\n"
-    (place / "Release").write_text(f"Origin: a test\nMD5Sum:\n{md5}SHA256:\n{''.join(sums)}")
+    (place / "Release").write_text(f"Origin: a test\nMD5Sum:\n{md5}SHA256:\n{''.join(checksums)}")

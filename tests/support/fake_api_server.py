@@ -38,7 +38,7 @@ class FakeApi:
     404."""
 
     routes: dict[str, Answer | Callable[[RecordedRequest], Answer]]
-    asked: list[RecordedRequest] = field(default_factory=list)
+    requests: list[RecordedRequest] = field(default_factory=list)
     port: int = 0
     unanswered: dict[str, asyncio.StreamWriter] = field(default_factory=dict)
     """The most recent connection that is still waiting for a response, by path."""
@@ -58,7 +58,7 @@ class FakeApi:
                 request = RecordedRequest(
                     path, dict(parse_qsl(query)), headers, address, tuple(lines)
                 )
-                self.asked.append(request)
+                self.requests.append(request)
                 found = self.routes.get(f"{address}{path}") or self.routes.get(path)
                 status, body = (
                     found(request)
@@ -89,7 +89,7 @@ class FakeApi:
         writer.transport.abort()
 
     def paths(self) -> list[str]:
-        return [a.path for a in self.asked]
+        return [a.path for a in self.requests]
 
 
 @asynccontextmanager

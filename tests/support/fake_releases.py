@@ -24,22 +24,22 @@ from pawl.core.release_data.checksums import ReleaseChecksums
 from support.go_binaries import elf, inline
 
 
-def program(name: str, version: str) -> bytes:
+def fake_binary(name: str, version: str) -> bytes:
     """Return a non-runnable ELF binary whose Go build information reports the given version."""
     package = GO_PACKAGES[name]
     module = package.partition("/cmd/")[0]
     return elf(inline("go1.26.5", f"path\t{package}\nmod\t{module}\tv{version}\th1:x=\n"))
 
 
-def write_programs(directory: Path, names: Iterable[str], version: str) -> dict[str, Path]:
+def write_binaries(directory: Path, names: Iterable[str], version: str) -> dict[str, Path]:
     directory.mkdir(parents=True, exist_ok=True)
     paths = {name: directory / name for name in names}
     for name, path in paths.items():
-        path.write_bytes(program(name, version))
+        path.write_bytes(fake_binary(name, version))
     return paths
 
 
-def write_sums(directory: Path) -> None:
+def write_checksum_files(directory: Path) -> None:
     """Write a SHA256SUMS file that covers all files in a directory."""
     lines = [
         f"{hashlib.sha256(path.read_bytes()).hexdigest()}  {path.name}\n"
@@ -108,7 +108,7 @@ def publish_kubernetes(
         platform="-".join(platform),
         binaries={
             name: hashlib.sha256(path.read_bytes()).hexdigest()
-            for name, path in write_programs(folder, names, version).items()
+            for name, path in write_binaries(folder, names, version).items()
         },
         source="a test",
     )
@@ -129,7 +129,7 @@ def publish_archive(
     archive.parent.mkdir(parents=True, exist_ok=True)
     with tarfile.open(archive, "w:gz") as tar:
         for binary in (name for part in expand(project) for name in part.binaries):
-            data = program(binary, version)
+            data = fake_binary(binary, version)
             member = tarfile.TarInfo(f"{folder}/{binary}")
             member.size, member.mode = len(data), 0o755
             tar.addfile(member, io.BytesIO(data))
@@ -142,7 +142,7 @@ def publish_archive(
     )
 
 
-def known(*releases: ReleaseChecksums) -> ChecksumLookup:
+def checksum_lookup(*releases: ReleaseChecksums) -> ChecksumLookup:
     """Return a lookup with the checksums of these releases only, in place of the shipped ones."""
     rows = {(s.project, s.version, s.platform): s for s in releases}
     return lambda project, version, platform: rows.get((project, version, platform))
@@ -193,8 +193,8 @@ def write_go(
     """
     names = ["kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet"]
     names += ["kube-proxy", "kubectl", "kubeadm", "etcd", "etcdctl", "etcdutl"]
-    programs = write_programs(directory / "programs", names, version)
-    programs["etcd"].rename(directory / "programs" / "server")
+    executables = write_binaries(directory / "programs", names, version)
+    executables["etcd"].rename(directory / "programs" / "server")
     files = {
         "version": f"v{version}\n",
         "gosumdb": "sum.example\n",

@@ -40,14 +40,14 @@ from pawl.web.dashboard import Dashboard
 from pawl.web.server import application
 from support.cluster_states import cluster, config
 
-TO = Target(kubernetes="1.37.0", etcd="3.6.14")
+TARGET = Target(kubernetes="1.37.0", etcd="3.6.14")
 
 
 @cache
 def healthy_cluster_plan() -> Plan:
     """Return the upgrade plan for a healthy simulated cluster."""
     state = cluster()
-    return make_plan(state, TO, replace(config(state), policy=PolicyConfig()))
+    return make_plan(state, TARGET, replace(config(state), policy=PolicyConfig()))
 
 
 class Site:
@@ -190,7 +190,7 @@ class RecordingLauncher(Launcher):
         self.runs.append(plan_or_run)
 
 
-def board_of(
+def make_board(
     at: Path,
     waves: Sequence[str] = (),
     page: Mapping[str, object] | None = None,
@@ -235,7 +235,7 @@ async def client_with_decisions(
     **answers: StartDecision,
 ) -> AsyncIterator[httpx2.AsyncClient]:
     """Yield a signed-in HTTP client for the clusters under `at`, with preset campaign decisions."""
-    board = board_of(at, waves, page)
+    board = make_board(at, waves, page)
     await board.poll()
     board.decisions.update(answers)
     async with browser(board, launcher) as client:

@@ -48,7 +48,7 @@ backend apiservers  # the API servers
 """
 
 
-class Rig:
+class HaproxyEnvironment:
     """HAProxy with two backends: 127.0.0.2 is a healthy API server and 127.0.0.3 is down."""
 
     def __init__(self, directory: Path, connections: Connections, front: int, port: int) -> None:
@@ -77,7 +77,7 @@ class Rig:
 @asynccontextmanager
 async def running(
     server: SshConfig, tmp_path: Path, balance: str = "balance roundrobin"
-) -> AsyncIterator[Rig]:
+) -> AsyncIterator[HaproxyEnvironment]:
     """Run HAProxy until the context exits. `server` is the SSH configuration for its host."""
     authority = Authority(tmp_path)
     crt, key = authority.issue("kube-apiserver")
@@ -104,7 +104,7 @@ async def running(
     while not (tmp_path / "admin.sock").exists():
         assert process.poll() is None, (tmp_path / "haproxy.log").read_text()
         await asyncio.sleep(0.02)
-    yield Rig(tmp_path, connections, front, port)
+    yield HaproxyEnvironment(tmp_path, connections, front, port)
     await connections.aclose()
     process.terminate()
     process.wait()

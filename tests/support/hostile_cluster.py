@@ -135,7 +135,7 @@ def objects(text: str) -> dict[str, list[dict[str, Any]]]:
     }
 
 
-class Hostile(dict[str, Answer | Callable[[RecordedRequest], Answer]]):
+class HostileRoutes(dict[str, Answer | Callable[[RecordedRequest], Answer]]):
     """Routes for the fake API server that serve any list, and one ConfigMap by name."""
 
     def __init__(self, text: str, version: str = "v1.36.0") -> None:

@@ -62,7 +62,7 @@ def texts() -> st.SearchStrategy[str]:
 
 
 @contextmanager
-def soon(seconds: float = 2.0) -> Iterator[None]:
+def cpu_time_limit(seconds: float = 2.0) -> Iterator[None]:
     """Fail the test if the block uses more than this many seconds of CPU time.
 
     A run cannot renew its Lease while it processes a string, and a regular expression with
@@ -96,13 +96,13 @@ _CHANGES = {
 _only: list[Path] = []
 
 
-class Outside(AssertionError):
+class ForbiddenWrite(AssertionError):
     """Raised before a write outside the allowed directory, which prevents the write."""
 
 
 @contextmanager
-def changes_only(place: Path) -> Iterator[None]:
-    """Allow this process to modify files only under `place`, and raise `Outside` otherwise.
+def restrict_writes_to(place: Path) -> Iterator[None]:
+    """Allow this process to modify files only under `place`, and raise `ForbiddenWrite` otherwise.
 
     This also keeps a test from exploiting a real path traversal when it runs against broken code.
     """
@@ -129,12 +129,12 @@ def _watch(event: str, arguments: tuple[object, ...]) -> None:
             path = Path(os.path.realpath(os.fsdecode(one)))
             compiled = sys.pycache_prefix and path.is_relative_to(sys.pycache_prefix)
             if not compiled and not path.is_relative_to(_only[-1]):
-                raise Outside(f"{event} {path}")
+                raise ForbiddenWrite(f"{event} {path}")
 
 
 sys.addaudithook(_watch)
 
-STEERS = re.compile(
+CONTROL_CHARACTERS = re.compile(
     r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u200e\u200f\u202a-\u202e\u2066-\u2069\ud800-\udfff]"
 )
 """Matches terminal control characters, bidirectional overrides and lone surrogates."""

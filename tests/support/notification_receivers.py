@@ -48,7 +48,7 @@ def smtp(crt: Path, key: Path, *, implicit: bool = False) -> Iterator[Mailbox]:
             try:
                 if implicit:
                     self._tls()
-                self._say("220 test ESMTP")
+                self._reply("220 test ESMTP")
                 self._talk()
             except (ssl.SSLError, OSError):
                 return
@@ -58,7 +58,7 @@ def smtp(crt: Path, key: Path, *, implicit: bool = False) -> Iterator[Mailbox]:
             self.rfile, self.wfile = self.connection.makefile("rb"), self.connection.makefile("wb")
             self.secure = True
 
-        def _say(self, line: str) -> None:
+        def _reply(self, line: str) -> None:
             self.wfile.write(f"{line}\r\n".encode())
             self.wfile.flush()
 
@@ -68,29 +68,29 @@ def smtp(crt: Path, key: Path, *, implicit: bool = False) -> Iterator[Mailbox]:
                 verb, _, rest = line.decode().strip().partition(" ")
                 verb = verb.upper()
                 if verb in box.refuse:
-                    self._say(box.refuse[verb])
+                    self._reply(box.refuse[verb])
                     continue
                 match verb:
                     case "EHLO":
                         offered = ["250-test", "250-AUTH PLAIN"]
                         offered += ["250-STARTTLS"] * (not self.secure)
                         for word in [*offered, "250 SIZE 1000000"]:
-                            self._say(word)
+                            self._reply(word)
                     case "STARTTLS":
-                        self._say("220 go")
+                        self._reply("220 go")
                         self._tls()
                     case "AUTH":
                         _, user, password = base64.b64decode(rest.split()[-1]).decode().split("\0")
                         box.logins.append((user, password))
-                        self._say("235 in")
+                        self._reply("235 in")
                     case "MAIL":
                         sender = rest.partition("<")[2].partition(">")[0]
-                        self._say("250 ok")
+                        self._reply("250 ok")
                     case "RCPT":
                         recipients.append(rest.partition("<")[2].partition(">")[0])
-                        self._say("250 ok")
+                        self._reply("250 ok")
                     case "DATA":
-                        self._say("354 go on")
+                        self._reply("354 go on")
                         data = b""
                         while (got := self.rfile.readline()) not in (b".\r\n", b""):
                             data += got.removeprefix(b".") if got.startswith(b"..") else got
@@ -99,12 +99,12 @@ def smtp(crt: Path, key: Path, *, implicit: bool = False) -> Iterator[Mailbox]:
                         box.mails.append((sender, recipients, parsed))
                         box.encrypted.append(self.secure)
                         sender, recipients = "", []
-                        self._say("250 taken")
+                        self._reply("250 taken")
                     case "QUIT":
-                        self._say("221 bye")
+                        self._reply("221 bye")
                         return
                     case _:
-                        self._say("250 ok")
+                        self._reply("250 ok")
 
     class Server(socketserver.ThreadingTCPServer):
         allow_reuse_address = True

@@ -49,10 +49,10 @@ class Postgres:
         self.kill()
         shutil.rmtree(self.directory)
 
-    def _run(self, program: str, *words: str) -> None:
+    def _run(self, executable: str, *words: str) -> None:
         assert SERVER is not None
         subprocess.run(
-            [str(SERVER.with_name(program)), *words, "--pgdata=data"],
+            [str(SERVER.with_name(executable)), *words, "--pgdata=data"],
             check=True,
             cwd=self.directory,
             stdout=subprocess.DEVNULL,

@@ -21,7 +21,7 @@ CORE = tuple(shlex.split(TERRAFORM))
 MEMBERS = {"etcd-1": "198.18.0.11", "etcd-2": "198.18.0.12", "etcd-3": "198.18.0.13"}
 
 
-class Rig:
+class TerraformEnvironment:
     """A Terraform root module in `place`, with a log of its requests to the fake lab.
 
     `more` contains additional environment variables for pawl.

@@ -40,7 +40,7 @@ class Case:
     """A Terraform scenario and pawl's expected response to the resulting plan.
 
     Attributes:
-        says: A substring of the expected error, or "" if pawl must accept the plan.
+        error: A substring of the expected error, or "" if pawl must accept the plan.
         edits: Text replacements in main.tf after the initial apply.
         first: Text replacements in main.tf before the initial apply.
         before: A Terraform command to run between the initial apply and the plan.
@@ -50,7 +50,7 @@ class Case:
         failed: The resource type at which an earlier apply that replaced etcd-1 failed.
     """
 
-    says: str = ""
+    error: str = ""
     edits: tuple[tuple[str, str], ...] = ()
     first: tuple[tuple[str, str], ...] = ()
     before: tuple[str, ...] = ()
@@ -394,7 +394,7 @@ def mismatched_cases(
     for name, plan in generate_plans(names, command):
         reasons, expected = (
             rejection_reasons(CASES[name], parse_plan(json.dumps(plan))),
-            CASES[name].says,
+            CASES[name].error,
         )
         if not any(expected in s for s in reasons) if expected else reasons:
             found[name] = reasons
@@ -406,7 +406,7 @@ READ = ("format_version", "terraform_version", "variables", "resource_changes", 
         "applyable", "complete", "errored")  # fmt: skip
 
 
-def file_of(name: str) -> Path:
+def plan_file(name: str) -> Path:
     return PLANS / f"{name.replace(' ', '-').replace(',', '').replace(chr(39), '')}.json"
 
 
@@ -414,7 +414,7 @@ def write(names: tuple[str, ...]) -> None:
     PLANS.mkdir(parents=True, exist_ok=True)
     for name, plan in generate_plans(names or tuple(CASES)):
         kept = {key: plan[key] for key in READ if key in plan}
-        file_of(name).write_text(json.dumps(kept, separators=(",", ":")) + "\n")
+        plan_file(name).write_text(json.dumps(kept, separators=(",", ":")) + "\n")
 
 
 if __name__ == "__main__":

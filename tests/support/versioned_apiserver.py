@@ -23,7 +23,7 @@ SERVE_REMOVED_APIS_ENV = {"KUBE_APISERVER_SERVE_REMOVED_APIS_FOR_ONE_RELEASE": "
 
 
 @contextmanager
-def api_server(program: Path, etcd: Path, at: Path, *flags: str) -> Iterator[httpx2.Client]:
+def api_server(executable: Path, etcd: Path, at: Path, *flags: str) -> Iterator[httpx2.Client]:
     """Start the API server and yield an admin client. Logs and data are stored in `at`."""
     client_port, peer_port, port = free_ports(3)
     authority = Authority(at)
@@ -36,7 +36,8 @@ def api_server(program: Path, etcd: Path, at: Path, *flags: str) -> Iterator[htt
             f"--listen-peer-urls=http://127.0.0.1:{peer_port}",
         ],
         [
-            program, f"--etcd-servers={store}", "--bind-address=127.0.0.1", f"--secure-port={port}",
+            executable, f"--etcd-servers={store}",
+            "--bind-address=127.0.0.1", f"--secure-port={port}",
             "--advertise-address=198.18.255.1", "--endpoint-reconciler-type=none",
             f"--tls-cert-file={certificate}", f"--tls-private-key-file={key}",
             f"--client-ca-file={authority.ca}", f"--cert-dir={at}", "--authorization-mode=RBAC",

@@ -29,22 +29,22 @@ def expired() -> bytes:
     return event("ERROR", {"kind": "Status", "code": 410, "message": "too old resource version"})
 
 
-def quiet(asked: RecordedRequest) -> tuple[int, object]:
+def no_events(request: RecordedRequest) -> tuple[int, object]:
     """Respond with an empty list, or with a watch that delivers no events."""
-    return (200, None) if "watch" in asked.query else EMPTY
+    return (200, None) if "watch" in request.query else EMPTY
 
 
-class Script:
+class ScriptedResponses:
     """Serves scripted pod list and watch responses in order, and records the watch queries."""
 
     def __init__(self, lists: list[object], watches: list[tuple[int, object]]) -> None:
         self.lists, self.watches = lists, watches
-        self.asked: list[dict[str, str]] = []
+        self.queries: list[dict[str, str]] = []
 
-    def __call__(self, asked: RecordedRequest) -> tuple[int, object]:
-        if "watch" not in asked.query:
+    def __call__(self, request: RecordedRequest) -> tuple[int, object]:
+        if "watch" not in request.query:
             return 200, self.lists.pop(0)
-        self.asked.append(asked.query)
+        self.queries.append(request.query)
         return self.watches.pop(0) if self.watches else (200, None)
 
 

@@ -161,17 +161,17 @@ def _pod(c: Controller, i: int, node: Node) -> Pod:
     )
 
 
-def nodes_for(asking: Sequence[PodDemand]) -> tuple[Node, ...]:
+def nodes_for(demands: Sequence[PodDemand]) -> tuple[Node, ...]:
     """Return nodes that can run all the given pods, except for unsatisfiable constraints."""
-    plain = Node(name="", labels={**SYSTEM, **_common(asking)})
+    plain = Node(name="", labels={**SYSTEM, **_common(demands)})
     pools: dict[tuple[tuple[str, str], ...], int] = defaultdict(int, {(): MIN_NODES})
-    for shape, count in asking:
+    for shape, count in demands:
         own = tuple(sorted(_labels(plain, shape).items()))
         apart = count if shape.anti_affinity or shape.spread or shape.host_ports else 1
         pools[own] += apart if own or apart > 1 else 0
-    apart_by = {t.key for shape, _ in asking for t in shape.anti_affinity}
-    apart_by |= {s.key for shape, _ in asking for s in shape.spread}
-    large, found = _large(plain, asking), list[Node]()
+    apart_by = {t.key for shape, _ in demands for t in shape.anti_affinity}
+    apart_by |= {s.key for shape, _ in demands for s in shape.spread}
+    large, found = _large(plain, demands), list[Node]()
     for own, count in pools.items():
         for _ in range(count):
             name = dict(own).get(HOSTNAME, f"worker-{len(found) + 1}")
@@ -180,23 +180,23 @@ def nodes_for(asking: Sequence[PodDemand]) -> tuple[Node, ...]:
     return tuple(found)
 
 
-def _common(asking: Sequence[PodDemand]) -> dict[str, str]:
+def _common(demands: Sequence[PodDemand]) -> dict[str, str]:
     """Return node labels that put all nodes in one topology domain for each pod affinity term."""
-    return {t.key: "assumed" for shape, _ in asking for t in shape.affinity}
+    return {t.key: "assumed" for shape, _ in demands for t in shape.affinity}
 
 
-def _large(node: Node, asking: Sequence[PodDemand]) -> Node:
+def _large(node: Node, demands: Sequence[PodDemand]) -> Node:
     """Return the node with capacity for every pod twice, so that replacements can run alongside."""
     extended: dict[str, int] = defaultdict(int)
-    for shape, count in asking:
+    for shape, count in demands:
         for name, amount in shape.extended:
             extended[name] += 2 * count * amount
     return replace(
         node,
-        cpu=8000 + 2 * sum(s.cpu * n for s, n in asking),
-        memory=(32 << 30) + 2 * sum(s.memory * n for s, n in asking),
-        disk=(100 << 30) + 2 * sum(s.disk * n for s, n in asking),
-        pods=110 + 2 * sum(n for _, n in asking),
+        cpu=8000 + 2 * sum(s.cpu * n for s, n in demands),
+        memory=(32 << 30) + 2 * sum(s.memory * n for s, n in demands),
+        disk=(100 << 30) + 2 * sum(s.disk * n for s, n in demands),
+        pods=110 + 2 * sum(n for _, n in demands),
         extended=tuple(sorted(extended.items())),
     )
 

@@ -12,7 +12,7 @@ import pytest
 
 from pawl.core.adapters.artifacts.catalog import Platform
 from support.deb_packages import index, publish_packages
-from support.fake_releases import closed_port, write_programs, write_sums
+from support.fake_releases import closed_port, write_binaries, write_checksum_files
 from support.paths import ROOT
 
 
@@ -46,8 +46,8 @@ def pawl(tmp_path: Path) -> Pawl:
 
 
 def test_import_then_fetch_list_and_prune(pawl: Pawl, tmp_path: Path) -> None:
-    write_programs(tmp_path / "mine" / "bin", ["etcd", "etcdctl", "etcdutl"], "3.6.14")
-    write_sums(tmp_path / "mine" / "bin")
+    write_binaries(tmp_path / "mine" / "bin", ["etcd", "etcdctl", "etcdutl"], "3.6.14")
+    write_checksum_files(tmp_path / "mine" / "bin")
     imported = pawl("import", str(tmp_path / "mine"), "etcd", "3.6.14", "-o", "json")
     rows = json.loads(imported.stdout)
     assert [r["name"] for r in rows] == ["etcd", "etcdctl", "etcdutl"]
@@ -70,8 +70,8 @@ def test_import_then_fetch_list_and_prune(pawl: Pawl, tmp_path: Path) -> None:
 
 
 def test_fetch_tries_the_given_directory_first(pawl: Pawl, tmp_path: Path) -> None:
-    write_programs(tmp_path / "mine", ["kubelet"], "1.37.0")
-    write_sums(tmp_path / "mine")
+    write_binaries(tmp_path / "mine", ["kubelet"], "1.37.0")
+    write_checksum_files(tmp_path / "mine")
     result = pawl("fetch", "kubelet", "1.37.0", "--from", str(tmp_path / "mine"))
     assert f"kubelet 1.37.0: served by local ({tmp_path}/mine)" in result.stderr
 

@@ -23,14 +23,14 @@ from pawl.core.model.settings.artifacts import ArtifactsConfig
 from pawl.core.model.version import Version
 from pawl.core.ports.artifacts import Artifact, ArtifactProgress, ProgressCallback
 from support.fake_releases import (
+    checksum_lookup,
     closed_port,
-    known,
     publish_kubernetes,
     release_server,
     silent_port,
+    write_binaries,
+    write_checksum_files,
     write_go,
-    write_programs,
-    write_sums,
 )
 
 LOCAL_PLATFORM = Platform.here()
@@ -69,7 +69,7 @@ class FakeSource:
         await anyio.sleep(self._wait)
         served = {
             c.name: Files(
-                write_programs(into, c.binaries, self._says or str(request.version)), "test"
+                write_binaries(into, c.binaries, self._says or str(request.version)), "test"
             )
             for c in request.components
             if c.name in self._components
@@ -182,7 +182,9 @@ def test_a_wrong_checksum_does_not_fall_through_to_the_next_source(
     build = FakeSource("build", "kubelet")
     with release_server(tmp_path / "k") as url:
         download = OfficialRelease(
-            ReachabilityCache(tmp_path / "reach"), kubernetes=url, checksums=known(checksums)
+            ReachabilityCache(tmp_path / "reach"),
+            kubernetes=url,
+            checksums=checksum_lookup(checksums),
         )
         with pytest.raises(ArtifactError, match="does not match the published release"):
             fetch(resolver(cache, download, build), "kubelet")
@@ -288,9 +290,9 @@ def test_local_versions_lists_only_complete_bundles(cache: Cache) -> None:
 
 def test_fetch_from_directory_replaces_cached_artifact(cache: Cache, tmp_path: Path) -> None:
     fetch(resolver(cache, FakeSource("build", "kubelet")), "kubelet")
-    path = write_programs(tmp_path / "mine", ["kubelet"], "1.37.0")["kubelet"]
+    path = write_binaries(tmp_path / "mine", ["kubelet"], "1.37.0")["kubelet"]
     path.write_bytes(path.read_bytes() + b"my own")
-    write_sums(tmp_path / "mine")
+    write_checksum_files(tmp_path / "mine")
     r = resolver(cache, CACHE, FakeSource("build"))
     anyio.run(r.fetch_from, "kubelet", "1.37.0", LocalDirectory(tmp_path / "mine"))
     assert fetch(r, "kubelet").file("kubelet").path.read_bytes().endswith(b"my own")
@@ -355,8 +357,8 @@ def test_settings_control_source_order_and_cache_location(tmp_path: Path) -> Non
     assert cache_home({"PAWL_CACHE": "/a"}) == Path("/a")
     assert cache_home({"XDG_CACHE_HOME": "/b"}) == Path("/b/pawl")
     assert cache_home({}) == Path.home() / ".cache" / "pawl"
-    write_programs(tmp_path / "mine", ["kubelet"], "1.37.0")
-    write_sums(tmp_path / "mine")
+    write_binaries(tmp_path / "mine", ["kubelet"], "1.37.0")
+    write_checksum_files(tmp_path / "mine")
     config = ArtifactsConfig(local=str(tmp_path / "mine"), sources=("cache", "local"))
     store = artifact_store(config, environment={"PAWL_CACHE": str(tmp_path / "c")})
     lines = ProgressLines()

@@ -16,7 +16,7 @@ import pytest
 
 from pawl.check.adapters.manifests.linting import Linter
 from pawl.core.release_data.store import default_release_data
-from support.conversions import CORPUS, JUDGES, lint_conversion, verdicts
+from support.conversions import CHECKERS, CORPUS, lint_conversion, verdicts
 
 
 def test_only_equivalent_objects_are_fixed() -> None:
@@ -64,7 +64,7 @@ def fixed(tmp_path: Path, files: dict[str, str], *named: str) -> dict[str, str]:
     for name, text in files.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(text)
-    linter = Linter(JUDGES["1.25"])
+    linter = Linter(CHECKERS["1.25"])
     for name in named or (".",):
         linter.named(str(tmp_path / name))
     linter.fix()
@@ -131,7 +131,7 @@ def test_selector_search_is_limited_outside_a_repository(named: str, tmp_path: P
     (tmp_path / "job.yaml").write_text(JOB)
     os.mkfifo(tmp_path / "pipe.yaml")
     (tmp_path / "deep/kustomization.yaml").write_text(TARGET % "version: v1beta1, kind: CronJob")
-    linter = Linter(JUDGES["1.25"])
+    linter = Linter(CHECKERS["1.25"])
     linter.named(str(tmp_path / named))
     linter.fix()
     assert linter.findings[0].fixed is (named == "job.yaml")

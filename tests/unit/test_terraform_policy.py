@@ -10,15 +10,15 @@ import pytest
 
 from pawl.infra.terraform.plan import parse_plan
 from pawl.infra.terraform.policy import apply_blockers, only_completes_replacement
-from support.terraform_plans import CASES, PLANS, file_of, rejection_reasons
+from support.terraform_plans import CASES, PLANS, plan_file, rejection_reasons
 
 
 @pytest.mark.parametrize("name", CASES)
 def test_a_plan_is_let_through_only_if_nothing_is_lost(name: str) -> None:
     case = CASES[name]
-    said = rejection_reasons(case, parse_plan(file_of(name).read_text()))
-    if case.says:
-        assert any(case.says in sentence for sentence in said), "\n".join(said) or "let through"
+    said = rejection_reasons(case, parse_plan(plan_file(name).read_text()))
+    if case.error:
+        assert any(case.error in sentence for sentence in said), "\n".join(said) or "let through"
     else:
         assert said == ()
 
@@ -38,9 +38,9 @@ def test_ids_may_be_numbers_where_a_machine_is_named(name: str) -> None:
         number = int(value[4:], 16)
         return number if key in ("instance_id", "volume_id") else str(number)
 
-    plan = parse_plan(json.dumps(numbered(json.loads(file_of(name).read_text()))))
+    plan = parse_plan(json.dumps(numbered(json.loads(plan_file(name).read_text()))))
     said = rejection_reasons(case, plan)
-    assert any(case.says in sentence for sentence in said) if case.says else said == ()
+    assert any(case.error in sentence for sentence in said) if case.error else said == ()
 
 
 @pytest.mark.parametrize(
@@ -90,7 +90,7 @@ def test_a_plain_apply_takes_from_no_machine_what_names_it(actions: list[str], a
 
 def test_a_disk_that_a_tag_alone_names_is_not_attached() -> None:
     name = "disks no longer attached"
-    plan = json.loads(file_of(name).read_text())
+    plan = json.loads(plan_file(name).read_text())
     [machine] = [r for r in plan["resource_changes"] if r["change"]["actions"][0] == "delete"
                  and r["type"] == "aws_instance"]  # fmt: skip
     disk = plan["output_changes"]["pawl"]["before"]["etcd-1"]["disk"]
@@ -102,7 +102,7 @@ def test_a_disk_that_a_tag_alone_names_is_not_attached() -> None:
 @pytest.mark.parametrize("ends", [True, False])
 def test_a_disk_that_the_cloud_deletes_with_its_machine_is_lost(ends: bool) -> None:
     """Terraform's plan says that it stays: who deletes it is the cloud, by order of the old one."""
-    plan = json.loads(file_of("one member").read_text())
+    plan = json.loads(plan_file("one member").read_text())
     [machine] = [r for r in plan["resource_changes"] if r["change"]["actions"][0] == "delete"
                  and r["type"] == "aws_instance"]  # fmt: skip
     disk = plan["output_changes"]["pawl"]["before"]["etcd-1"]["disk"]
@@ -129,7 +129,7 @@ def test_a_machine_that_the_cloud_would_not_end_keeps_its_disk(
     set_on_it: dict[str, Any], told: str
 ) -> None:
     """Terraform stops it and takes its disk off, and only then is refused."""
-    plan = json.loads(file_of("one member").read_text())
+    plan = json.loads(plan_file("one member").read_text())
     [machine] = [r for r in plan["resource_changes"] if r["change"]["actions"][0] == "delete"
                  and r["type"] == "aws_instance"]  # fmt: skip
     machine["change"]["before"] |= set_on_it
@@ -156,7 +156,7 @@ def test_a_plain_apply_ends_no_machine_of_a_group(
     actions: list[str], after: dict[str, Any] | None, ends: bool
 ) -> None:
     """AWS does, by itself and all at once: Terraform's plan shows no machine."""
-    plan = json.loads(file_of("nothing").read_text())
+    plan = json.loads(plan_file("nothing").read_text())
     group = {"address": "aws_autoscaling_group.web", "type": "aws_autoscaling_group", "name": "web"}
     change = {"actions": actions, "before": GROUP, "after": after}
     plan["resource_changes"].append({**group, "change": change})
@@ -166,7 +166,7 @@ def test_a_plain_apply_ends_no_machine_of_a_group(
 
 def test_an_empty_state_is_not_taken_for_a_new_cluster() -> None:
     """That of another workspace, say: all machines would be made beside those that are there."""
-    plan = json.loads(file_of("nothing").read_text())
+    plan = json.loads(plan_file("nothing").read_text())
     for resource in plan["resource_changes"]:
         resource["change"] |= {"actions": ["create"], "before": None}
     plan["output_changes"]["pawl"] |= {"actions": ["create"], "before": None}
@@ -175,12 +175,12 @@ def test_an_empty_state_is_not_taken_for_a_new_cluster() -> None:
 
 
 def test_every_plan_that_is_kept_belongs_to_a_case() -> None:
-    assert {p.name for p in PLANS.iterdir()} == {file_of(name).name for name in CASES}
+    assert {p.name for p in PLANS.iterdir()} == {plan_file(name).name for name in CASES}
 
 
 def test_a_refusal_is_a_sentence_and_said_once() -> None:
     for name, case in CASES.items():
-        said = rejection_reasons(case, parse_plan(file_of(name).read_text()))
+        said = rejection_reasons(case, parse_plan(plan_file(name).read_text()))
         assert len(set(said)) == len(said)
         assert all(" " in s and "\n" not in s for s in said), said
 
@@ -200,7 +200,7 @@ def test_what_is_no_plan_is_told(text: str, says: str) -> None:
 
 
 def test_an_output_of_another_shape_is_told() -> None:
-    plan = json.loads(file_of("one member").read_text())
+    plan = json.loads(plan_file("one member").read_text())
     plan["output_changes"]["pawl"]["before"]["etcd-1"]["roles"] = 7
     assert (
         "the output `pawl` cannot be read"
@@ -209,7 +209,7 @@ def test_an_output_of_another_shape_is_told() -> None:
 
 
 def test_something_new_touches_no_machine_that_has_no_disk() -> None:
-    plan = json.loads(file_of("something new beside it").read_text())
+    plan = json.loads(plan_file("something new beside it").read_text())
     plan["resource_changes"] = [
         r for r in plan["resource_changes"] if r["type"] == "aws_secretsmanager_secret"
     ]
@@ -232,7 +232,7 @@ def test_a_plain_apply_touches_no_machine_that_the_output_does_not_name(
     named: str, kind: str
 ) -> None:
     """Workers are often none of the output's, and an output may have been renamed."""
-    plan = json.loads(file_of("another member alone").read_text().replace("aws_instance", kind))
+    plan = json.loads(plan_file("another member alone").read_text().replace("aws_instance", kind))
     machines = plan["output_changes"]["pawl"]["before"]
     left = {} if named == "no machine" else {"etcd-1": machines["etcd-1"]}
     plan["output_changes"]["pawl"]["before"] = left
@@ -242,7 +242,7 @@ def test_a_plain_apply_touches_no_machine_that_the_output_does_not_name(
 
 def test_a_plain_apply_does_nothing_to_a_machine_by_an_action() -> None:
     """An action that stops a machine stands in no change of a resource."""
-    plan = json.loads(file_of("an action on another machine").read_text())
+    plan = json.loads(plan_file("an action on another machine").read_text())
     plan["resource_changes"] = []
     plan["output_changes"]["pawl"]["actions"] = ["no-op"]
     [said] = apply_blockers(parse_plan(json.dumps(plan)))
@@ -251,7 +251,7 @@ def test_a_plain_apply_does_nothing_to_a_machine_by_an_action() -> None:
 
 def test_what_ties_a_disk_to_a_machine_may_name_it_otherwise_than_by_its_id() -> None:
     """Google's attachments name a machine by its `self_link`."""
-    plan = json.loads(file_of("disks no longer attached").read_text())
+    plan = json.loads(plan_file("disks no longer attached").read_text())
     plan["resource_changes"] = [
         r
         for r in plan["resource_changes"]
@@ -272,7 +272,9 @@ def test_what_ties_a_disk_to_a_machine_may_name_it_otherwise_than_by_its_id() ->
 
 def test_an_apply_that_was_cut_off_is_finished_where_a_link_names_the_machine_otherwise() -> None:
     """Else the machine that it had made is made anew once more."""
-    plan = json.loads(file_of("an apply that was killed before the disk was attached").read_text())
+    plan = json.loads(
+        plan_file("an apply that was killed before the disk was attached").read_text()
+    )
     for resource in plan["resource_changes"]:
         change = resource["change"]
         if resource["type"] == "aws_instance":

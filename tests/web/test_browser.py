@@ -16,11 +16,11 @@ import httpx2
 import pytest
 
 from pawl.core.engine.run_journal import read_run_state
-from support.browser import HERE, Browser, answers, driver
+from support.browser import HAS_CHROMEDRIVER, Browser, driver, wait_for_url
 from support.fleet import ROLES, Site, fleet_yaml
 from support.ports import free_port
 
-if not HERE and not os.environ.get("CI"):
+if not HAS_CHROMEDRIVER and not os.environ.get("CI"):
     pytest.skip("needs chromedriver: tools/setup installs it", allow_module_level=True)
 
 PHONE = {"width": 390, "height": 800}
@@ -57,7 +57,7 @@ def fleet(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Fleet]:
     argv = [sys.executable, "-m", "pawl", "serve", str(file), "--listen", url]
     server = subprocess.Popen(argv)
     try:
-        answers(f"http://{url}/", server)
+        wait_for_url(f"http://{url}/", server)
         who = {"X-Forwarded-User": "lea"}
         while "Loading the journal" in httpx2.get(f"http://{url}/", headers=who).text:
             time.sleep(0.1)

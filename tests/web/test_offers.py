@@ -20,10 +20,10 @@ from pawl.web.available_actions import ActionContext, action_buttons, describe_a
 from support.fleet import (
     RecordingLauncher,
     Site,
-    board_of,
     client_with_decisions,
     client_with_running_board,
     healthy_cluster_plan,
+    make_board,
 )
 
 NOW = 1_800_000_000.0  # Fri 15 January 2027, 08:00 UTC
@@ -157,7 +157,7 @@ def test_queued_plan_shows_its_scheduled_start(tmp_path: Path) -> None:
     """Regression test: `pawl fleet plan` showed the start time, but the web UI did not."""
     Site(tmp_path, "dev-1").planned().approved()
     prod = Site(tmp_path, "prod-1").planned()
-    board = board_of(tmp_path, ["dev", "prod"])
+    board = make_board(tmp_path, ["dev", "prod"])
 
     async def run() -> None:
         async with client_with_running_board(board) as client:

@@ -42,10 +42,10 @@ from support.fleet import (
     LEA,
     RecordingLauncher,
     Site,
-    board_of,
     client_with_decisions,
     client_with_running_board,
     fleet_yaml,
+    make_board,
 )
 
 
@@ -286,7 +286,7 @@ def test_approval_takes_effect_before_the_next_campaign_decision(tmp_path: Path)
     """Regression test: for 20 s the page still required the approval and would not start the
     run."""
     site, launcher = Site(tmp_path, "dev").planned(), RecordingLauncher()
-    board = board_of(tmp_path, ["dev"], starts=True)
+    board = make_board(tmp_path, ["dev"], starts=True)
 
     async def run() -> None:
         async with client_with_running_board(board, launcher) as client:
@@ -394,7 +394,7 @@ def test_promotion_blocker_can_be_accepted_in_the_web_ui(tmp_path: Path) -> None
     Site(tmp_path, "prod").planned().approved()
     data = '["3 requests of api new failed."]'
     dev.journal.append(Evidence(at=time.time(), run=dev.run, name=IMPACT_EVIDENCE, data=data))
-    board = board_of(tmp_path, ["dev", "prod"])
+    board = make_board(tmp_path, ["dev", "prod"])
 
     async def run() -> None:
         async with client_with_running_board(board) as client:

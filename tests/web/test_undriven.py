@@ -16,7 +16,7 @@ from pawl.core.adapters.config.fleet import load_fleet
 from pawl.core.decision.run_notifications import alert_for
 from pawl.core.engine.identity import holder_identity
 from pawl.core.model.events import Aborted, Paused
-from support.fleet import RecordingLauncher, Site, board_of, client_with_decisions, fleet_yaml
+from support.fleet import RecordingLauncher, Site, client_with_decisions, fleet_yaml, make_board
 
 ALL_DAY = {"window": [{"rule": "FREQ=DAILY", "lasts": 86_400}]}
 NEVER = {"window": [{"rule": "FREQ=DAILY", "lasts": 60}]}
@@ -112,7 +112,7 @@ def test_runnable_plan_that_is_not_picked_up_needs_attention(tmp_path: Path) -> 
     begun = waiting(tmp_path, ALL_DAY)
     (begun.state / LAUNCH_FILE).write_text(f"{GONE} {begun.run}")
     Site(tmp_path, "prod-1").planned().approved()
-    board = board_of(tmp_path, ["dev", "prod"])
+    board = make_board(tmp_path, ["dev", "prod"])
     now = time.time()
 
     async def kinds(at: float) -> list[str]:

@@ -32,7 +32,7 @@ def pawl(at: Path, *argv: str) -> str:
     return output[0]
 
 
-def found(lab: Lab, at: Path) -> tuple[Config, dict[str, Any]]:
+def run_init(lab: Lab, at: Path) -> tuple[Config, dict[str, Any]]:
     """Run `pawl init` and return the lab's own configuration and the generated pawl.yaml."""
     known = load_config(lab.dir.config)
     ssh = known.ssh

@@ -29,7 +29,7 @@ func main() {{
 """
 
 
-def counterfeit(component: str, release: str, into: Path, when_run: str) -> None:
+def build_fake_artifact(component: str, release: str, into: Path, when_run: str) -> None:
     """Build fake binaries for a component.
 
     The binaries report the version `release` and delegate flag validation to the real binary. In

@@ -29,7 +29,7 @@ from lab.cluster import Lab
 from pawl import open_session
 from pawl.core.adapters.etcd import EtcdReader
 from support.failed_requests import Outage, balancer_outages
-from support.lab.fake_artifacts import counterfeit
+from support.lab.fake_artifacts import build_fake_artifact
 from support.lab.pawl_process import RECOVERY_TIMEOUT_SECONDS, Event, Pawl, PawlRun
 
 OLD, NEW = "3.5.33", "3.6.14"
@@ -66,9 +66,11 @@ def eventually(
 def write_checksums(directory: Path) -> None:
     """Write SHA256SUMS for the artifacts in a directory. pawl rejects artifacts without
     checksums."""
-    sums = directory / "SHA256SUMS"
-    files = sorted(p for p in directory.iterdir() if p != sums)
-    sums.write_text("".join(f"{sha256(p.read_bytes()).hexdigest()}  {p.name}\n" for p in files))
+    checksums = directory / "SHA256SUMS"
+    files = sorted(p for p in directory.iterdir() if p != checksums)
+    checksums.write_text(
+        "".join(f"{sha256(p.read_bytes()).hexdigest()}  {p.name}\n" for p in files)
+    )
 
 
 def merged(base: Mapping[str, Any], over: Mapping[str, Any]) -> dict[str, Any]:
@@ -121,7 +123,7 @@ class Cluster:
         local = self._directory / f"counterfeit-{release}"
         for component in components:
             directory = local / component / release
-            counterfeit(component, release, directory, when_run)
+            build_fake_artifact(component, release, directory, when_run)
             write_checksums(directory)
         # Use a separate cache so that no other test can receive the fake artifacts.
         return self.operator(
@@ -226,12 +228,12 @@ class Cluster:
         """Wait until all etcd members except those in `down` respond, and return them by host."""
         found: dict[str, dict[str, Any]] = {}
 
-        def told() -> bool:
+        def read_statuses() -> bool:
             found.clear()
             found.update(self._read_members())
             return set(found) == set(self.hosts()) - set(down)
 
-        eventually(f"all members except {sorted(down)} respond", told)
+        eventually(f"all members except {sorted(down)} respond", read_statuses)
         return found
 
     def etcd_versions(self, down: Collection[str] = ()) -> dict[str, str]:

@@ -11,7 +11,7 @@ from _forge import Forge
 from support.lab.fault_injection import NEW, OLD, Cluster
 
 
-def back_to_old(cluster: Cluster) -> None:
+def reset_to_old_version(cluster: Cluster) -> None:
     """Reset the cluster so that every etcd machine was created with OLD and still runs it."""
     cluster.etcd_all(OLD)
     for machine in cluster.lab.dir.machines():

@@ -30,7 +30,7 @@ def images(cluster: Cluster, namespace: str, selector: str) -> set[str]:
     return {pod["spec"]["containers"][0]["image"].rpartition("/")[2] for pod in active}
 
 
-def a_member_is_down(event: Event) -> bool:
+def is_second_member_stop(event: Event) -> bool:
     """Return whether the event reports that etcd on cp-2 stopped for its kubelet upgrade."""
     return (
         event["event"] == "effect-done"
@@ -44,7 +44,7 @@ def assert_killed_upgrade_resumes(cluster: Cluster, pawl: Pawl, target: str) -> 
     before = pawl.complete_status()
     pawl.plan("--to", target, "--etcd", "3.6.14", "--strategy", "nodes=in-place")
     killed = PawlRun(pawl)
-    assert killed.kill_at(a_member_is_down), killed.diagnostics()
+    assert killed.kill_at(is_second_member_stop), killed.diagnostics()
     run = PawlRun(pawl)
     assert run.finish() == 0, run.diagnostics()
 

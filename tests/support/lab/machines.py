@@ -15,7 +15,7 @@ from lab.versions import resolve
 LabMaker = Callable[..., Lab]
 
 
-def wanted(name: str, kubernetes: str = "1.36", etcd: str = "3.5", **fields: object) -> LabSpec:
+def lab_spec(name: str, kubernetes: str = "1.36", etcd: str = "3.5", **fields: object) -> LabSpec:
     """Return a spec for `Lab.up`, with one machine per role by default."""
     sizes = {"control_planes": 1, "etcd_members": 1, "workers": 1, **fields}
     return LabSpec(
@@ -44,7 +44,7 @@ def ssh(lab: Lab, machine: str, *command: str, check: bool = True) -> str:
     return done.stdout.strip()
 
 
-def all_serve(lab: Lab) -> None:
+def wait_until_serving(lab: Lab) -> None:
     """Wait until every machine is serving, which can take a moment after creation or repair."""
 
     def each() -> bool:

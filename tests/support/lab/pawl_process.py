@@ -34,7 +34,7 @@ from support.lab import journal_checks
 from support.versions import NEWEST, OLD_MINOR
 
 Event = dict[str, Any]
-HELD = Path(__file__).with_name("run_with_breakpoints.py")
+BREAKPOINT_SCRIPT = Path(__file__).with_name("run_with_breakpoints.py")
 COMMAND_TIMEOUT_SECONDS = 1800.0
 """Seconds after which a command is considered hung. Runs take minutes, or longer on a shared
 host."""
@@ -45,10 +45,10 @@ RECOVERY_TIMEOUT_SECONDS = 180.0
 IN_PROCESS_COMMANDS = ("plan", "changelog", "approve")
 """Commands that run inside the test process, because process startup would dominate their time."""
 RUNNING: list[subprocess.Popen[str]] = []
-"""The runs that this session started. `end_all` kills any that a failed test left running."""
+"""The runs that this session started. `kill_all_runs` kills any that a failed test left running."""
 
 
-def end_all() -> None:
+def kill_all_runs() -> None:
     while RUNNING:
         process = RUNNING.pop()
         if process.poll() is None:
@@ -190,7 +190,7 @@ class PawlRun:
         """Start the run. `hold` lists breakpoints such as "before stop etcd-1/" (see
         run_with_breakpoints.py)."""
         if hold:
-            command = [sys.executable, str(HELD), str(pawl.config), pawl.digest, *hold]
+            command = [sys.executable, str(BREAKPOINT_SCRIPT), str(pawl.config), pawl.digest, *hold]
         else:
             command = [sys.executable, "-m", "pawl", "run", *words]
             command += [pawl.digest] if pawl.digest else []

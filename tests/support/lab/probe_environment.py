@@ -82,7 +82,7 @@ class Authority:
 
 
 @dataclass
-class Rig:
+class ProbeEnvironment:
     """`members` etcd members and `servers` API servers behind one HAProxy."""
 
     directory: Path
@@ -177,8 +177,8 @@ class Rig:
             "-v=1",
             *self.api_flags,
         ]
-        program = binary("kube-apiserver", version or self.kubernetes)
-        self.spawn(f"api-{i}", [str(program), *flags])
+        executable = binary("kube-apiserver", version or self.kubernetes)
+        self.spawn(f"api-{i}", [str(executable), *flags])
 
     def wait_ready(self, i: int, timeout: float = STARTUP_TIMEOUT_SECONDS) -> None:
         """Wait until `/readyz` returns ok at the API server's own address."""

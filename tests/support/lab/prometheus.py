@@ -20,7 +20,7 @@ from pawl.core.adapters.prometheus.http import Http
 from pawl.core.model.settings.metrics import MetricsConfig
 from support.ports import free_port
 
-STARTS = 180.0
+TIMEOUT_SECONDS = 180.0
 """Generous timeout for a server to start or a condition to hold on a busy machine."""
 
 
@@ -33,7 +33,7 @@ def binary(name: str) -> str:
 
 def serve(command: list[str], url: str) -> subprocess.Popen[bytes]:
     process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-    end = time.monotonic() + STARTS
+    end = time.monotonic() + TIMEOUT_SECONDS
     while time.monotonic() < end:
         if process.poll() is not None:
             raise AssertionError(f"{command[0]} ended with {process.returncode}")
@@ -61,10 +61,10 @@ def prometheus(directory: Path, config: dict[str, Any]) -> Iterator[str]:
     )
     yield url
     process.terminate()
-    process.wait(STARTS)
+    process.wait(TIMEOUT_SECONDS)
 
 
-def ask(url: str, call: Callable[[PrometheusMetrics], Any]) -> Any:
+def query_prometheus(url: str, call: Callable[[PrometheusMetrics], Any]) -> Any:
     async def go() -> Any:
         http = Http("Prometheus", url, MetricsConfig(url=url, timeout=60.0))
         try:

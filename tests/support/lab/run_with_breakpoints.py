@@ -37,7 +37,7 @@ class MovableClock(SystemClock):
         return super().now() + self.offset
 
 
-class Hold:
+class BreakpointHook:
     def __init__(self, instants: list[str], clock: MovableClock) -> None:
         self._instants = instants
         self._clock = clock
@@ -73,7 +73,7 @@ async def main(config: Path, what: str, instants: list[str]) -> int:
     clock = MovableClock()
     async with open_session(config) as session:
         session.clock = clock  # before the session creates other objects
-        hold, screen = Hold(instants, clock), RunScreen("json")
+        hold, screen = BreakpointHook(instants, clock), RunScreen("json")
         result = await run(
             session,
             what,

@@ -44,7 +44,7 @@ OLD_APIS = (
 )
 
 
-class Rig:
+class ScanEnvironment:
     def __init__(self, directory: Path) -> None:
         self.directory = directory
         self.authority = Authority(directory)
@@ -226,8 +226,8 @@ class Rig:
 
 
 @contextmanager
-def rig(directory: Path) -> Iterator[Rig]:
-    made = Rig(directory)
+def rig(directory: Path) -> Iterator[ScanEnvironment]:
+    made = ScanEnvironment(directory)
     with ExitStack() as stack:
         stack.callback(made.close)
         made.start()

@@ -12,7 +12,7 @@ from pawl.simulator.kubernetes.pods import Deployment
 
 ETCD = Target(etcd="3.6.14", only=("etcd",))
 CONTROL_PLANE = Target(kubernetes="1.37.0", only=("control-plane",))
-QUICK = PolicyConfig(
+FAST_POLICY = PolicyConfig(
     approvals=(),
     soak=SoakConfig(etcd=20.0, control_plane=20.0, node=10.0),
     timeouts=TimeoutConfig(eviction=60.0, node_ready=60.0),
@@ -20,11 +20,11 @@ QUICK = PolicyConfig(
 )
 
 
-def quick() -> SimCluster:
-    return SimCluster(policy=QUICK)
+def fast_cluster() -> SimCluster:
+    return SimCluster(policy=FAST_POLICY)
 
 
-def nodes_only(cluster: SimCluster) -> Target:
+def prepare_node_upgrade(cluster: SimCluster) -> Target:
     """Set the control plane to 1.37.0 and return a target that upgrades only the nodes."""
     for host in cluster.world.hosts.values():
         for component, unit in host.units.items():
@@ -34,9 +34,9 @@ def nodes_only(cluster: SimCluster) -> Target:
     return Target(kubernetes="1.37.0", only=("nodes",))
 
 
-def with_chain() -> SimCluster:
+def with_dependency_chain() -> SimCluster:
     """Return a cluster in which front depends on back and back on store, which cannot surge."""
-    cluster = quick()
+    cluster = fast_cluster()
     pods = cluster.world.pods
     pods.deployments[:] = [
         Deployment(namespace="shop", name="front", replicas=6, minimum=3, after="back"),
@@ -51,15 +51,17 @@ def with_chain() -> SimCluster:
     return cluster
 
 
-def replaced(cluster: SimCluster) -> Target:
+def prepare_node_replacement(cluster: SimCluster) -> Target:
     """Set the control plane to 1.37.0 and return a target that replaces the nodes."""
-    return replace(nodes_only(cluster), node_strategy="replace")
+    return replace(prepare_node_upgrade(cluster), node_strategy="replace")
 
 
-def running(*deployments: Deployment, pace: Pace, limits: LimitConfig | None = None) -> SimCluster:
+def with_deployments(
+    *deployments: Deployment, pace: Pace, limits: LimitConfig | None = None
+) -> SimCluster:
     """Return a cluster that runs only the given Deployments, with all pods Ready."""
-    cluster = quick()
-    policy = replace(QUICK, pace=pace, limits=limits or LimitConfig())
+    cluster = fast_cluster()
+    policy = replace(FAST_POLICY, pace=pace, limits=limits or LimitConfig())
     cluster.config = replace(cluster.config, policy=policy)
     pods = cluster.world.pods
     pods.deployments[:] = deployments

@@ -11,19 +11,19 @@ from pawl.core.model.events import Aborted, AnyEvent, StepStarted
 from pawl.core.model.plan import Plan, Target
 from pawl.simulator.cluster import SimCluster, SimLock, SimSession
 from support.sim.clusters import ETCD
-from support.sim.harness import RUN, Crash, EffectRecorder, drive, resume
+from support.sim.harness import RUN, Crash, EffectRecorder, resume, run_plan
 
 
-async def goes_on(cluster: SimCluster, target: Target = ETCD) -> None:
+async def resume_and_complete(cluster: SimCluster, target: Target = ETCD) -> None:
     """Resume the first plan after a fault was fixed, and assert that the run completes."""
     resume(cluster)
     plan = cluster.journal.plan(cluster.journal.plans()[0])
-    ended = await drive(cluster, plan, holder="after fixing")
-    assert ended.outcome == "done", ended.why
+    result = await run_plan(cluster, plan, holder="after fixing")
+    assert result.outcome == "done", result.why
     assert [v for v in cluster.world.violations if "at once" not in v] == []
 
 
-class SleepBefore:
+class SuspendBefore:
     """Simulates SIGSTOP between the safety check of an effect and the effect itself."""
 
     def __init__(self, session: SimSession, name: str, target: str) -> None:
@@ -38,7 +38,7 @@ class SleepBefore:
         return
 
 
-class Dies(EffectRecorder):
+class CrashAfterEffect(EffectRecorder):
     """Simulates SIGKILL immediately after the given effect."""
 
     def __init__(self, name: str, target: str) -> None:
@@ -50,18 +50,20 @@ class Dies(EffectRecorder):
             raise Crash
 
 
-async def elsewhere(cluster: SimCluster, plan: Plan, session: SimSession | None = None) -> str:
+async def run_from_second_machine(
+    cluster: SimCluster, plan: Plan, session: SimSession | None = None
+) -> str:
     """Run the plan from a second machine and return the outcome or the error as text."""
     try:
-        ended = await drive(
+        result = await run_plan(
             cluster, plan, session=session, holder="other", lock=SimLock(), run="run-2"
         )
     except PawlError as error:
         return str(error)
-    return f"{ended.outcome}: {ended.why}"
+    return f"{result.outcome}: {result.why}"
 
 
-class Begins(RunListener):
+class OnStepStart(RunListener):
     """Calls a function once, when the first step whose ID contains `step` starts."""
 
     def __init__(self, step: str, what: Callable[[], None]) -> None:
@@ -73,5 +75,5 @@ class Begins(RunListener):
             self._what()
 
 
-def aborts(cluster: SimCluster) -> None:
+def request_abort(cluster: SimCluster) -> None:
     cluster.journal.append(Aborted(at=0.0, run=RUN, why="wrong window.", by="test"))

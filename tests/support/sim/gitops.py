@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from pawl.core.model.settings.gitops import GitopsConfig
 from pawl.simulator.cluster import SimCluster, SimSession
-from support.terraform_plans import file_of
+from support.terraform_plans import plan_file
 
 OLD, NEW = {"etcd": "3.5.33"}, {"etcd": "3.6.14"}
 
@@ -54,9 +54,9 @@ class Repo:
         return session
 
 
-def beside_dev(case: str) -> str:
+def simulated_terraform_plan(case: str) -> str:
     """Return a recorded Terraform plan, with the etcd addresses of the simulated cluster."""
-    text = file_of(case).read_text()
+    text = plan_file(case).read_text()
     for member in (1, 2, 3):
         text = text.replace(f"10.0.{member}.10", f"198.18.1.{member}")
     return text

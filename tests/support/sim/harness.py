@@ -20,7 +20,7 @@ from pawl.simulator.virtual import run_virtual
 from support.step_order import out_of_order
 
 T = TypeVar("T")
-UP = Target(kubernetes="1.37.0", etcd="3.6.14")
+FULL_UPGRADE = Target(kubernetes="1.37.0", etcd="3.6.14")
 RUN = "run-1"
 
 
@@ -81,7 +81,7 @@ def virtual(test: Callable[..., Awaitable[None]]) -> Callable[..., None]:
     return wrapper
 
 
-def planned(cluster: SimCluster, target: Target = UP, **more: Any) -> Plan:
+def build_plan(cluster: SimCluster, target: Target = FULL_UPGRADE, **more: Any) -> Plan:
     return plan_with_checksums(cluster.state(), target, cluster.config, **more)
 
 
@@ -98,7 +98,7 @@ def plan_with_drain_forecast(cluster: SimCluster, target: Target, **more: Any) -
     )
 
 
-async def drive(
+async def run_plan(
     cluster: SimCluster,
     plan: Plan,
     *,
@@ -106,7 +106,7 @@ async def drive(
     holder: str = "me",
     hook: EffectHook | None = None,
     stop: StopRequest | None = None,
-    narrator: RunListener | None = None,
+    listener: RunListener | None = None,
     lock: object | None = None,
     run: str = RUN,
     wait: bool = True,
@@ -123,13 +123,13 @@ async def drive(
         known_dead=lambda name: True,
         lock=lock or cluster.lock,  # type: ignore[arg-type]
         hook=hook,
-        listener=narrator,
+        listener=listener,
         stop=stop,
         wait_for_approval=wait,
     )
-    ended = await runner.run()
+    result = await runner.run()
     assert out_of_order(plan, session.journal.events(run)) == []
-    return ended
+    return result
 
 
 def approve(cluster: SimCluster, plan: Plan, *names: str) -> None:

@@ -6,7 +6,7 @@ from collections import Counter
 
 from pawl.simulator.cluster import SimCluster
 
-NEW = {
+UPGRADED_VERSIONS = {
     "etcd": {"3.6.14"},
     "kube-apiserver": {"1.37.0"},
     "emulates": {"1.37"},
@@ -15,16 +15,18 @@ NEW = {
     "kube-proxy": {"1.37.0"},
 }
 
-UNCOUNTED = ("evict", "release", "snapshot")
+NONDETERMINISTIC_VERBS = ("evict", "release", "snapshot")
 """Changes that can differ between runs. Releases and evictions depend on pod placement, and a
 snapshot that was not verified before a crash is taken again."""
 
 
-def changes(cluster: SimCluster) -> Counter[tuple[str, str]]:
-    return Counter(c.identity for c in cluster.world.changes if c.verb not in UNCOUNTED)
+def count_changes(cluster: SimCluster) -> Counter[tuple[str, str]]:
+    return Counter(
+        c.identity for c in cluster.world.changes if c.verb not in NONDETERMINISTIC_VERBS
+    )
 
 
-def running(cluster: SimCluster) -> bool:
+def is_in_service(cluster: SimCluster) -> bool:
     """Return whether all etcd members and API servers run and no backend is drained."""
     cluster.world.advance()
     world = cluster.world

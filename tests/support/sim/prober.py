@@ -3,20 +3,20 @@
 from __future__ import annotations
 
 
-class Prober:
+class FakeProber:
     """Replaces the prober process and records the start and stop calls."""
 
     def __init__(self) -> None:
-        self.orders: list[str] = []
+        self.calls: list[str] = []
 
     async def start(self) -> None:
-        self.orders.append("start")
+        self.calls.append("start")
 
     async def stop(self) -> None:
-        self.orders.append("stop")
+        self.calls.append("stop")
 
     async def keep(self) -> None:
         return
 
     def runs(self) -> bool:
-        return self.orders[-1:] == ["start"]
+        return self.calls[-1:] == ["start"]

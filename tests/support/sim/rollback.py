@@ -15,9 +15,9 @@ from pawl.core.planning.rollback import restore
 from pawl.core.planning.rollback.paths import RollbackOption
 from pawl.core.planning.rollback.steps import plan_rollback
 from pawl.simulator.cluster import SimCluster
-from support.sim.harness import RUN, Crash, EffectRecorder, drive, planned
+from support.sim.harness import RUN, Crash, EffectRecorder, build_plan, run_plan
 
-QUICK = PolicyConfig(approvals=(), soak=SoakConfig(etcd=20.0, control_plane=20.0, node=10.0))
+FAST_POLICY = PolicyConfig(approvals=(), soak=SoakConfig(etcd=20.0, control_plane=20.0, node=10.0))
 
 
 class KillAt(EffectRecorder):
@@ -33,30 +33,32 @@ class KillAt(EffectRecorder):
             raise Crash
 
 
-async def killed(cluster: SimCluster, target: Target, step: str, effect: str) -> Plan:
+async def crash_upgrade(cluster: SimCluster, target: Target, step: str, effect: str) -> Plan:
     """Plan and run an upgrade, crash it after the given effect, and return the plan."""
-    plan = planned(cluster, target)
+    plan = build_plan(cluster, target)
     with pytest.raises(Crash):
-        await drive(cluster, plan, hook=KillAt(step, effect), holder="killed")
+        await run_plan(cluster, plan, hook=KillAt(step, effect), holder="killed")
     return plan
 
 
-def way(cluster: SimCluster, plan: Plan, to_step: str = "") -> Plan:
+def rollback_plan_for(cluster: SimCluster, plan: Plan, to_step: str = "") -> Plan:
     view = read_run_state(cluster.journal, RUN)
     return plan_rollback(plan, view, cluster.state(), cluster.config, to_step)
 
 
-async def back(cluster: SimCluster, plan: Plan, to_step: str = "") -> None:
+async def roll_back(cluster: SimCluster, plan: Plan, to_step: str = "") -> None:
     """Roll the run back to `to_step`, and assert that the rollback completes safely."""
-    ended = await drive(cluster, way(cluster, plan, to_step), holder="back", run="run-back")
-    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+    result = await run_plan(
+        cluster, rollback_plan_for(cluster, plan, to_step), holder="back", run="run-back"
+    )
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
 
 
-Runs = set[tuple[str, str, str]]
+Components = set[tuple[str, str, str]]
 """The running components, as (component, machine, version)."""
 
 
-def runs(state: ClusterState) -> Runs:
+def running_components(state: ClusterState) -> Components:
     """Return the running components. Replacement machines are listed under their original names."""
     return {
         *(("etcd", m.host, f"{m.version} in {m.cluster_version}") for m in state.members),
@@ -76,24 +78,26 @@ def runs(state: ClusterState) -> Runs:
     }
 
 
-async def led_to(cluster: SimCluster, found: RollbackOptions, way: RollbackOption) -> Runs:
+async def follow_rollback_path(
+    cluster: SimCluster, found: RollbackOptions, way: RollbackOption
+) -> Components:
     """Follow a rollback path as `pawl rollback` does, and return the running components."""
     session = cluster.session("back")
     prepared = await prepare_rollback(found, session, way.kept)
     if prepared.plan is not None:
-        ended = await drive(cluster, prepared.plan, holder="back", run="run-back")
-        assert (ended.outcome, cluster.world.violations) == ("done", []), f"{way}: {ended.why}"
+        result = await run_plan(cluster, prepared.plan, holder="back", run="run-back")
+        assert (result.outcome, cluster.world.violations) == ("done", []), f"{way}: {result.why}"
     if way.restores:
         again = await find_rollback_options(session, RUN)
         if prepared.restore_follows:
             prepared = await prepare_rollback(again, session, way.kept)
         assert prepared.plan is None, f"{way}: a second plan was needed before the restore"
-        put_back(cluster, again, way)
+        restore_snapshot(cluster, again, way)
     await session.clock.sleep(60.0)
-    return runs(cluster.state())
+    return running_components(cluster.state())
 
 
-def put_back(cluster: SimCluster, found: RollbackOptions, way: RollbackOption) -> None:
+def restore_snapshot(cluster: SimCluster, found: RollbackOptions, way: RollbackOption) -> None:
     """Apply the steps of a snapshot restore to the simulated cluster."""
     record, world = found.made[way.kept], cluster.world
     versions = restore.versions_after_restore(found.plan, found.state, record)

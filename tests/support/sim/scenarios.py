@@ -1,8 +1,8 @@
-"""End-to-end upgrade scenarios ("stories") that run in virtual time and produce tests/golden.
+"""End-to-end upgrade scenarios that run in virtual time and produce tests/golden.
 
-Each story returns the files that a user would read: the plan (JSON and text), the run's output and
-the report. `make golden` regenerates the files. A commit that changes them should explain why the
-user-facing output changes.
+Each scenario returns the files that a user would read: the plan (JSON and text), the run's output
+and the report. `make golden` regenerates the files. A commit that changes them should explain why
+the user-facing output changes.
 """
 
 from __future__ import annotations
@@ -33,27 +33,27 @@ from support.cluster_states import cluster as facts
 from support.cluster_states import config as config_for
 from support.paths import GOLDEN
 from support.sim.harness import (
+    FULL_UPGRADE,
     RUN,
-    UP,
     Crash,
     approve,
-    drive,
+    build_plan,
     plan_with_drain_forecast,
-    planned,
     resume,
+    run_plan,
 )
 
 Files = dict[str, str]
-Story = Callable[[], Awaitable[Files]]
-STORIES: dict[str, Story] = {}
-QUICK = PolicyConfig(approvals=(), soak=SoakConfig(etcd=60.0, control_plane=60.0, node=30.0))
+Scenario = Callable[[], Awaitable[Files]]
+SCENARIOS: dict[str, Scenario] = {}
+FAST_POLICY = PolicyConfig(approvals=(), soak=SoakConfig(etcd=60.0, control_plane=60.0, node=30.0))
 
 
-def story(tell: Story) -> Story:
-    """Register a story under its function name, which is also its directory name in
+def scenario(function: Scenario) -> Scenario:
+    """Register a scenario under its function name, which is also its directory name in
     tests/golden."""
-    STORIES[tell.__name__] = tell
-    return tell
+    SCENARIOS[function.__name__] = function
+    return function
 
 
 class KillBefore:
@@ -80,7 +80,7 @@ async def run_and_capture(cluster: SimCluster, plan: Plan, run: str = RUN, kill:
     hook = KillBefore(*kill.split()) if kill else None
     done = set(read_run_state(cluster.journal, run).done)
     try:
-        await drive(cluster, plan, hook=hook, run=run, narrator=PlainLines(plan, done, out))
+        await run_plan(cluster, plan, hook=hook, run=run, listener=PlainLines(plan, done, out))
     except Crash:
         out.write("-- killed --\n")
     return out.getvalue()
@@ -103,82 +103,90 @@ async def successful_upgrade(cluster: SimCluster, target: Target) -> Files:
 
 def target_with_strategy(strategy: str) -> Target:
     return replace(
-        UP, etcd_strategy=strategy, control_plane_strategy=strategy, node_strategy=strategy
+        FULL_UPGRADE,
+        etcd_strategy=strategy,
+        control_plane_strategy=strategy,
+        node_strategy=strategy,
     )
 
 
 # -- successful upgrades --------------------------------------------------------------------------
 
 
-@story
+@scenario
 async def in_place() -> Files:
-    return await successful_upgrade(SimCluster(elections=None, policy=QUICK), UP)
+    return await successful_upgrade(SimCluster(elections=None, policy=FAST_POLICY), FULL_UPGRADE)
 
 
-@story
+@scenario
 async def by_new_machines() -> Files:
     return await successful_upgrade(
-        SimCluster(elections=None, policy=QUICK), target_with_strategy("replace")
+        SimCluster(elections=None, policy=FAST_POLICY), target_with_strategy("replace")
     )
 
 
-@story
+@scenario
 async def stacked_etcd() -> Files:
-    return await successful_upgrade(SimCluster(elections=None, policy=QUICK, stacked=True), UP)
+    return await successful_upgrade(
+        SimCluster(elections=None, policy=FAST_POLICY, stacked=True), FULL_UPGRADE
+    )
 
 
-@story
+@scenario
 async def made_by_kubeadm() -> Files:
     """Upgrade a kubeadm cluster, whose static pods restart when the kubelet is upgraded."""
-    cluster = SimCluster(elections=None, policy=QUICK, kubeadm=True, etcd_version="3.6.8")
-    return await successful_upgrade(cluster, UP)
+    cluster = SimCluster(elections=None, policy=FAST_POLICY, kubeadm=True, etcd_version="3.6.8")
+    return await successful_upgrade(cluster, FULL_UPGRADE)
 
 
-@story
+@scenario
 async def one_of_each() -> Files:
     """Upgrade a single API server and a single etcd member. The plan warns about the downtime."""
     return await successful_upgrade(
-        SimCluster(elections=None, policy=QUICK, etcd=1, control_planes=1, workers=1), UP
+        SimCluster(elections=None, policy=FAST_POLICY, etcd=1, control_planes=1, workers=1),
+        FULL_UPGRADE,
     )
 
 
-@story
+@scenario
 async def two_minors() -> Files:
-    cluster = SimCluster(elections=None, policy=QUICK, kubernetes="1.35.0", workers=2)
-    plan = planned(cluster, UP, releases={"1.36": "1.36.0"})
+    cluster = SimCluster(elections=None, policy=FAST_POLICY, kubernetes="1.35.0", workers=2)
+    plan = build_plan(cluster, FULL_UPGRADE, releases={"1.36": "1.36.0"})
     output = await run_and_capture(cluster, plan)
     return {**plan_files(plan), "run.txt": output, "report.md": report(cluster, plan)}
 
 
-@story
+@scenario
 async def etcd_down_a_minor() -> Files:
-    cluster = SimCluster(elections=None, policy=QUICK, etcd_version="3.6.14")
+    cluster = SimCluster(elections=None, policy=FAST_POLICY, etcd_version="3.6.14")
     return await successful_upgrade(cluster, Target(etcd="3.5.33", only=("etcd",)))
 
 
-@story
+@scenario
 async def nodes_alone() -> Files:
-    cluster = SimCluster(elections=None, policy=QUICK)
-    ready = plan_with_drain_forecast(cluster, replace(UP, only=("etcd", "control-plane")))
-    await drive(cluster, ready, run="run-0")
+    cluster = SimCluster(elections=None, policy=FAST_POLICY)
+    ready = plan_with_drain_forecast(cluster, replace(FULL_UPGRADE, only=("etcd", "control-plane")))
+    await run_plan(cluster, ready, run="run-0")
     return await successful_upgrade(cluster, Target(kubernetes="1.37.0", only=("nodes",)))
 
 
 # -- interrupted upgrades -------------------------------------------------------------------------
 
 
-@story
+@scenario
 async def approvals() -> Files:
     """Grant all approvals early, except for etcd's point of no return, so that the run has to
     wait."""
-    cluster = SimCluster(elections=None, policy=replace(QUICK, approvals=PolicyConfig().approvals))
-    plan = plan_with_drain_forecast(cluster, UP)
+    cluster = SimCluster(
+        elections=None, policy=replace(FAST_POLICY, approvals=PolicyConfig().approvals)
+    )
+    plan = plan_with_drain_forecast(cluster, FULL_UPGRADE)
     unapproved = io.StringIO()
-    await drive(cluster, plan, wait=False, narrator=PlainLines(plan, set(), unapproved))
+    await run_plan(cluster, plan, wait=False, listener=PlainLines(plan, set(), unapproved))
     approve(cluster, plan, "plan", "control-plane-finalize")
     waiting = io.StringIO()
     resume(cluster)
-    await drive(cluster, plan, wait=False, narrator=PlainLines(plan, set(), waiting))
+    await run_plan(cluster, plan, wait=False, listener=PlainLines(plan, set(), waiting))
     approve(cluster, plan, "etcd-last-member")
     resume(cluster)
     output = f"{unapproved.getvalue()}-- approved but for etcd --\n{waiting.getvalue()}"
@@ -186,30 +194,30 @@ async def approvals() -> Files:
     return {**plan_files(plan), "run.txt": output, "report.md": report(cluster, plan)}
 
 
-@story
+@scenario
 async def killed_and_resumed() -> Files:
-    cluster = SimCluster(elections=None, policy=QUICK)
-    plan = plan_with_drain_forecast(cluster, UP)
+    cluster = SimCluster(elections=None, policy=FAST_POLICY)
+    plan = plan_with_drain_forecast(cluster, FULL_UPGRADE)
     output = await run_and_capture(cluster, plan, kill="etcd/3.6.14/upgrade/etcd-3 start")
     output += await run_and_capture(cluster, plan, kill="control-plane/1.37.0/upgrade/cp-2 start")
     output += await run_and_capture(cluster, plan)
     return {"run.txt": output, "report.md": report(cluster, plan)}
 
 
-@story
+@scenario
 async def a_binary_that_is_never_ready() -> Files:
     """Fail the run and restore the old API server when the new version never becomes ready."""
-    cluster = SimCluster(elections=None, policy=QUICK)
+    cluster = SimCluster(elections=None, policy=FAST_POLICY)
     cluster.world.never_ready.add(("kube-apiserver", "1.37.0"))
-    plan = plan_with_drain_forecast(cluster, UP)
+    plan = plan_with_drain_forecast(cluster, FULL_UPGRADE)
     output = await run_and_capture(cluster, plan)
     return {"run.txt": output, "report.md": report(cluster, plan)}
 
 
-@story
+@scenario
 async def paused_and_aborted() -> Files:
-    cluster = SimCluster(elections=None, policy=QUICK)
-    plan = plan_with_drain_forecast(cluster, UP)
+    cluster = SimCluster(elections=None, policy=FAST_POLICY)
+    plan = plan_with_drain_forecast(cluster, FULL_UPGRADE)
 
     class PauseAt(KillBefore):
         async def before(self, effect: Effect) -> None:
@@ -219,17 +227,17 @@ async def paused_and_aborted() -> Files:
 
     out = io.StringIO()
     hook = PauseAt("control-plane/1.37.0/upgrade/cp-2", "stop")
-    await drive(cluster, plan, hook=hook, narrator=PlainLines(plan, set(), out))
+    await run_plan(cluster, plan, hook=hook, listener=PlainLines(plan, set(), out))
     now = cluster.world.now
     cluster.journal.append(Aborted(at=now, run=RUN, why="wrong window.", by="ana"))
     output = out.getvalue() + await run_and_capture(cluster, plan)
     return {"run.txt": output, "report.md": report(cluster, plan)}
 
 
-@story
+@scenario
 async def rolled_back() -> Files:
     """Roll back while the upgraded API servers still emulate the old minor version."""
-    cluster = SimCluster(elections=None, policy=QUICK)
+    cluster = SimCluster(elections=None, policy=FAST_POLICY)
     plan = plan_with_drain_forecast(cluster, Target(kubernetes="1.37.0", only=("control-plane",)))
     output = await run_and_capture(cluster, plan, kill="control-plane/1.37.0/upgrade/cp-3 start")
     rollback_plan = plan_rollback(
@@ -247,7 +255,7 @@ async def rolled_back() -> Files:
 # -- rejected plans -------------------------------------------------------------------------------
 
 
-def _refusal(state: ClusterState, target: Target = UP) -> str:
+def _refusal(state: ClusterState, target: Target = FULL_UPGRADE) -> str:
     try:
         plan = make_plan(state, target, config_for(facts()))
     except Refused as refused:
@@ -259,7 +267,7 @@ def _first(items: tuple[object, ...], **changes: object) -> tuple[object, ...]:
     return (replace(items[0], **changes), *items[1:])
 
 
-@story
+@scenario
 async def refused() -> Files:
     """Show the error messages of each group of preflight checks, with all reasons listed
     together."""
@@ -286,18 +294,19 @@ async def refused() -> Files:
     }
 
 
-def run_story(name: str) -> Files:
-    """Run one story and return the contents of its files by file name."""
-    return run_virtual(STORIES[name]())  # type: ignore[arg-type]
+def run_scenario(name: str) -> Files:
+    """Run one scenario and return the contents of its files by file name."""
+    return run_virtual(SCENARIOS[name]())  # type: ignore[arg-type]
 
 
 def write(names: list[str]) -> None:
-    """Regenerate the golden files of the named stories, or of all stories if `names` is empty."""
-    for name in names or STORIES:
+    """Regenerate the golden files of the named scenarios, or of all scenarios if `names` is
+    empty."""
+    for name in names or SCENARIOS:
         folder = GOLDEN / name
         shutil.rmtree(folder, ignore_errors=True)
         folder.mkdir(parents=True)
-        for file, text in run_story(name).items():
+        for file, text in run_scenario(name).items():
             (folder / file).write_text(text)
         print(f"wrote {name}")
 

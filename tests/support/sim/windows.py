@@ -8,10 +8,10 @@ from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
 from pawl.simulator.cluster import SimSession
 
 ETCD = Goal(etcd="3.6.14", only=("etcd",))
-QUICK = PolicyConfig(soak=SoakConfig(etcd=60.0, control_plane=60.0, node=30.0), approvals=())
+FAST_POLICY = PolicyConfig(soak=SoakConfig(etcd=60.0, control_plane=60.0, node=30.0), approvals=())
 
 
-async def approved(session: SimSession) -> str:
+async def approved_digest(session: SimSession) -> str:
     upgrade_plan = await plan(session, ETCD)
     approve(session, upgrade_plan, by="ana")
     return upgrade_plan.digest
