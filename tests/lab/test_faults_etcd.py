@@ -109,7 +109,7 @@ def test_transferee_fails_during_the_leader_transfer(etcd_cluster: Cluster) -> N
     cluster.lab.power_off(dead)
     run.go()
     try:
-        waits = f"/soak waits: host {dead} could not be read"
+        waits = f"/soak is waiting: host {dead} could not be read"
         run.until(lambda e: e["event"] == "waiting" and waits in e["why"])
         first, *others = run.done("move-leader")
         assert first == f"{leader} to {dead}"

@@ -232,7 +232,7 @@ def test_breaking_changes_are_found_before_the_first_step(
         details
     )
     assert has_reason("PAWL-U006", "networking.k8s.io/v1beta1"), details
-    assert has_reason("PAWL-S001", "ServiceCIDR", "extra", "ci applied it"), details
+    assert has_reason("PAWL-S001", "ServiceCIDR", "extra", "ci applied the object"), details
     assert has_reason("PAWL-S001", "velero-server/v1.9"), details
     assert has_reason("PAWL-S017", "etcd/workloads.scheduling.k8s.io", "default/gang"), details
     assert has_reason(

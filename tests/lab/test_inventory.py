@@ -218,7 +218,7 @@ def test_inventory_of_a_real_cluster(cluster: ScanEnvironment) -> None:
     assert ("PAWL-A008", "Deployment web/operator") in codes
     assert any(c["user"] == "admin" for c in found["outside"])
     assert not any(c["agent"].startswith("pawl/") for c in found["outside"])
-    unread = [u for u in found["unread"] if "programs" not in u["source"]]
+    unread = [u for u in found["unread"] if "binaries of pods" not in u["source"]]
     assert unread == []
 
 
