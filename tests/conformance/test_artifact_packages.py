@@ -198,10 +198,10 @@ class Signer:
         argv += ["--pinentry-mode", "loopback", *arguments]
         subprocess.run(argv, check=True, capture_output=True, timeout=60)
 
-    def signs(self, place: Path, *, beside: bool = False, text_mode: bool = False) -> None:
+    def signs(self, place: Path, *, detached: bool = False, text_mode: bool = False) -> None:
         """Write `InRelease`, or the detached signature `Release.gpg`."""
         release = str(place / "Release")
-        if beside:
+        if detached:
             mode = "--textmode" if text_mode else "--no-textmode"
             self._gpg(mode, "--armor", "--output", f"{release}.gpg", "--detach-sign", release)
         else:
@@ -222,12 +222,12 @@ def signers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Signer, 
         signer.leaves()
 
 
-@pytest.mark.parametrize("beside", [False, True])
+@pytest.mark.parametrize("detached", [False, True])
 def test_repository_signature_is_verified(
-    place: Path, tmp_path: Path, signers: tuple[Signer, Signer], beside: bool
+    place: Path, tmp_path: Path, signers: tuple[Signer, Signer], detached: bool
 ) -> None:
     owner, other = signers
-    owner.signs(place, beside=beside)
+    owner.signs(place, detached=detached)
     with release_server(place) as address:
         with pytest.raises(ArtifactError, match="gpgv failed"):
             fetch(tmp_path, packages=address, packages_key=str(other.text))
@@ -259,9 +259,9 @@ def test_modified_signed_index_is_rejected(
             fetch(tmp_path, packages=str(place), packages_key=str(signers[0].text))
 
 
-@pytest.mark.parametrize("beside", ["nothing", "a whole message", "its signature"])
+@pytest.mark.parametrize("sidecar", ["nothing", "a whole message", "its signature"])
 def test_release_file_that_embeds_a_signed_message_is_rejected(
-    place: Path, tmp_path: Path, signers: tuple[Signer, Signer], beside: str
+    place: Path, tmp_path: Path, signers: tuple[Signer, Signer], sidecar: str
 ) -> None:
     """gpgv finds a valid signature in the file, but the signature covers different content."""
     signers[0].signs(place)
@@ -269,7 +269,7 @@ def test_release_file_that_embeds_a_signed_message_is_rejected(
     (place / "InRelease").unlink()
     other = (place / "Release").read_text().replace("Origin: a", "Origin: no")
     signature = signed[signed.index("-----BEGIN PGP SIGNATURE") :]
-    put = {"nothing": "", "a whole message": signed, "its signature": signature}[beside]
+    put = {"nothing": "", "a whole message": signed, "its signature": signature}[sidecar]
     (place / "Release.gpg").write_text(put)
     for text in (other, f"{other}{signed}"):
         (place / "Release").write_text(text)
@@ -286,7 +286,7 @@ def test_release_file_that_embeds_a_signed_message_is_rejected(
 def test_text_that_a_signature_may_not_cover_is_rejected(
     place: Path, tmp_path: Path, signers: tuple[Signer, Signer], detached: bool, padding: bytes
 ) -> None:
-    signers[0].signs(place, beside=detached, text_mode=True)
+    signers[0].signs(place, detached=detached, text_mode=True)
     file = place / ("Release" if detached else "InRelease")
     forged = b"\nSHA256:" + padding + b" " + b"0" * 64 + b" 1 Packages.gz\n"
     file.write_bytes(file.read_bytes().replace(b"\nSHA256:\n", forged))
@@ -322,7 +322,7 @@ def test_valid_until_is_honored(
 ) -> None:
     release = place / "Release"
     release.write_text(f"Valid-Until: {date}\n{release.read_text()}")
-    signers[0].signs(place, beside=detached)
+    signers[0].signs(place, detached=detached)
     with pytest.raises(ArtifactError, match=error) if error else nullcontext():
         fetch(tmp_path, packages=str(place), packages_key=str(signers[0].text))
 
@@ -386,7 +386,7 @@ def test_packages_built_by_dpkg_are_read(tmp_path: Path, packed: str) -> None:
         (tree / "usr" / "bin" / "another").symlink_to(name)
         (tree / "DEBIAN" / "control").write_text(
             f"Package: {name}\nVersion: {V}-1.1\nArchitecture: {ARCH}\n"
-            "Maintainer: a test <test@example.org>\nDescription: a stand-in\n"
+            "Maintainer: a test <test@example.org>\nDescription: a fake package\n"
         )
         argv = ["dpkg-deb", f"-Z{packed}", "--build", str(tree), str(directory)]
         subprocess.run(argv, check=True, capture_output=True, timeout=60)

@@ -43,7 +43,7 @@ class Rig:
     patience: float
     """Seconds to wait for a command to take effect."""
 
-    async def stands(self, *states: str) -> None:
+    async def wait_for_state(self, *states: str) -> None:
         """Wait until the server is in one of these states."""
         with anyio.fail_after(self.patience):
             while True:
@@ -139,16 +139,16 @@ def test_drain_and_enable_are_idempotent(
     balanced: Callable[[Test], None],
 ) -> None:
     async def test(rig: Rig) -> None:
-        await rig.stands("ready")
+        await rig.wait_for_state("ready")
         before = await rig.balancer.connection_count(NAME)
         for _ in range(2):
             await rig.balancer.drain(NAME, 1)
-            await rig.stands("drain", "maint")
+            await rig.wait_for_state("drain", "maint")
         after = await rig.balancer.connection_count(NAME)
         assert before is None or (after is not None and after >= before)
         for _ in range(2):
             await rig.balancer.enable(NAME, 1)
-            await rig.stands("ready")
+            await rig.wait_for_state("ready")
 
     balanced(test)
 
@@ -156,10 +156,10 @@ def test_drain_and_enable_are_idempotent(
 def test_runner_with_an_older_epoch_changes_nothing(balanced: Callable[[Test], None]) -> None:
     async def test(rig: Rig) -> None:
         await rig.balancer.drain(NAME, 5)
-        await rig.stands("drain", "maint")
+        await rig.wait_for_state("drain", "maint")
         with pytest.raises(Fenced):
             await rig.balancer.enable(NAME, 4)
-        await rig.stands("drain", "maint")
+        await rig.wait_for_state("drain", "maint")
 
     balanced(test)
 

@@ -36,15 +36,17 @@ def value_for(flag: str) -> str:
 
 
 @pytest.fixture(scope="module")
-def programs(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
+def etcd_binaries(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
     directory = tmp_path_factory.mktemp("etcd")
     return {v: binaries("etcd", v, directory / v) / "etcd" for v in (BEFORE, BOTH)}
 
 
 @pytest.fixture(scope="module")
-def dropped(programs: dict[str, Path]) -> dict[str, str]:
+def dropped(etcd_binaries: dict[str, Path]) -> dict[str, str]:
     """Map each flag that 3.7 removes to its replacement, according to the help text of 3.6."""
-    result = subprocess.run([programs[BOTH], "--help"], capture_output=True, text=True, check=True)
+    result = subprocess.run(
+        [etcd_binaries[BOTH], "--help"], capture_output=True, text=True, check=True
+    )
     found = dict(_DROPPED.findall(result.stdout + result.stderr))
     assert len(found) > 20
     return found
@@ -61,13 +63,13 @@ def flag_errors(binary: Path, flags: tuple[str, ...]) -> tuple[str, ...]:
 
 
 def test_flags_of_3_4_that_3_5_rejects_have_rules(
-    programs: dict[str, Path], tmp_path: Path
+    etcd_binaries: dict[str, Path], tmp_path: Path
 ) -> None:
     def listed(binary: Path) -> set[str]:
         result = subprocess.run([binary, "--help"], capture_output=True, text=True, check=True)
         return set(re.findall(r"^  (--[\w-]+)", result.stdout + result.stderr, re.MULTILINE))
 
-    old, new = binaries("etcd", "3.4.16", tmp_path) / "etcd", programs[BEFORE]
+    old, new = binaries("etcd", "3.4.16", tmp_path) / "etcd", etcd_binaries[BEFORE]
     removed = (*(listed(old) - listed(new)), "--logger=capnslog")
     assert len(etcd.dropped_flags(removed, Version.parse(BEFORE))) == len(removed) > 1
     assert flag_errors(old, ("--logger=capnslog",)) == ()
@@ -85,26 +87,26 @@ def test_removed_flags_map_to_the_replacements_that_etcd_documents(dropped: dict
 
 @pytest.mark.full
 def test_each_release_accepts_its_translated_flags(
-    programs: dict[str, Path], dropped: dict[str, str], tmp_path: Path
+    etcd_binaries: dict[str, Path], dropped: dict[str, str], tmp_path: Path
 ) -> None:
-    programs = programs | {AFTER: binaries("etcd", AFTER, tmp_path) / "etcd"}
+    etcd_binaries = etcd_binaries | {AFTER: binaries("etcd", AFTER, tmp_path) / "etcd"}
     old = tuple(f"{flag}={value_for(flag)}" for flag in dropped)
-    assert flag_errors(programs[AFTER], old)
+    assert flag_errors(etcd_binaries[AFTER], old)
     new = etcd_flags.for_version(AFTER, old)
-    assert not flag_errors(programs[AFTER], new)
-    assert not flag_errors(programs[BOTH], new)
-    assert not flag_errors(programs[BOTH], old)
+    assert not flag_errors(etcd_binaries[AFTER], new)
+    assert not flag_errors(etcd_binaries[BOTH], new)
+    assert not flag_errors(etcd_binaries[BOTH], old)
     again = etcd_flags.for_version(BEFORE, new)
     assert sorted(again) == sorted(old)
-    assert not flag_errors(programs[BEFORE], tuple(f for f in again if ONLY_NEW not in f))
+    assert not flag_errors(etcd_binaries[BEFORE], tuple(f for f in again if ONLY_NEW not in f))
 
 
 class Member:
     """One of three etcd members on loopback. The `flags` of `runs` describe the cluster."""
 
-    def __init__(self, program: Path, at: Path, name: str, ports: tuple[int, int]) -> None:
+    def __init__(self, binary: Path, at: Path, name: str, ports: tuple[int, int]) -> None:
         client, peer = (f"http://127.0.0.1:{port}" for port in ports)
-        self.program, self.client = program, client
+        self.binary, self.client = binary, client
         self.data, self.fact = (
             at / name,
             EtcdMember(name=name, host=name, member_id="", client_url=client, peer_urls=(peer,)),
@@ -122,7 +124,7 @@ class Member:
 
     @contextmanager
     def runs(self, flags: tuple[str, ...]) -> Iterator[subprocess.Popen[bytes]]:
-        argv = [self.program, *self.own, *flags]
+        argv = [self.binary, *self.own, *flags]
         with subprocess.Popen(
             argv, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
         ) as process:
@@ -139,7 +141,7 @@ class Member:
         self._etcdctl("put", key, "")
 
     def _etcdctl(self, *words: str) -> str:
-        argv = [self.program.with_name("etcdctl"), "--endpoints", self.client]
+        argv = [self.binary.with_name("etcdctl"), "--endpoints", self.client]
         argv += ["--command-timeout=2s", *words]
         return subprocess.run(argv, capture_output=True, text=True, check=True).stdout
 
@@ -158,13 +160,13 @@ def wait_for_keys(member: Member, process: subprocess.Popen[bytes]) -> str | Non
 
 
 def test_member_without_data_does_not_bootstrap_a_new_cluster(
-    programs: dict[str, Path], tmp_path: Path
+    etcd_binaries: dict[str, Path], tmp_path: Path
 ) -> None:
     """The member exits on the leader's first message, or it replicates the data if there has been a
     new election."""
     ports = free_ports(6)
     first, second, third = members = [
-        Member(programs[BOTH], tmp_path, f"m{n}", (ports[2 * n], ports[2 * n + 1]))
+        Member(etcd_binaries[BOTH], tmp_path, f"m{n}", (ports[2 * n], ports[2 * n + 1]))
         for n in range(3)
     ]
     all_members = etcd_flags.with_all_members([m.fact for m in members], third.alone)

@@ -209,7 +209,7 @@ async def test_component_left_stopped_by_a_runner_restarts_with_its_previous_rel
 
 
 @pytest.mark.parametrize(
-    "why", ["for good", "it runs again", "the host was started anew", "its record is damaged"]
+    "why", ["permanently", "it runs again", "the host rebooted", "its record is damaged"]
 )
 async def test_component_is_not_reported_as_left_stopped(
     hosts: SshHosts,
@@ -219,13 +219,13 @@ async def test_component_is_not_reported_as_left_stopped(
     systemd: Systemd,
     why: str,
 ) -> None:
-    restart_release = None if why == "for good" else release("etcd", "3.5.33", b"e")
+    restart_release = None if why == "permanently" else release("etcd", "3.5.33", b"e")
     systemd.set_state("running", etcd="inactive")
     await runtime.stop("h1", "etcd", 1, 5, restart_release=restart_release)
     if why == "it runs again":
         systemd.set_state("running", etcd="active")
     for record in Path(f"{layout.epoch}.stopped").glob("*/record"):
-        if why == "the host was started anew":
+        if why == "the host rebooted":
             record.write_text(
                 "5\nanother boot\n/opt/pawl/etcd\n3.5.33\n/etc/etcd.env\netcd.service\n"
             )

@@ -49,7 +49,7 @@ def workload(name: str, uid: str, node: str = "node-1") -> WorkloadFact:
     return WorkloadFact(kind="Deployment", namespace="web", name=name, pods=((uid, node),))
 
 
-@pytest.mark.skipif(GO is None, reason="no Go program on this machine")
+@pytest.mark.skipif(GO is None, reason="no Go binary on this machine")
 async def test_binary_of_a_pod_is_found_by_its_cgroup(
     connections: Connections, tmp_path: Path
 ) -> None:
@@ -95,7 +95,7 @@ async def test_binary_path_with_a_newline_cannot_forge_another_process(
     assert binary.path.isprintable()
 
 
-@pytest.mark.skipif(GO is None, reason="no Go program on this machine")
+@pytest.mark.skipif(GO is None, reason="no Go binary on this machine")
 async def test_pod_cannot_impersonate_or_crowd_out_another_pod(
     connections: Connections, tmp_path: Path
 ) -> None:

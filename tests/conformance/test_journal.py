@@ -52,7 +52,7 @@ def test_events_are_returned_in_write_order_for_each_run(fresh: Callable[[], Jou
         journal.append(event)
     assert journal.events("a") == (first, last)
     assert journal.events("b") == (other,)
-    assert journal.events("nobody") == ()
+    assert journal.events("unknown") == ()
 
 
 def test_evidence_is_found_by_name_across_runs(fresh: Callable[[], Journal]) -> None:
@@ -104,7 +104,7 @@ def test_first_and_last_events_are_read_without_the_rest(fresh: Callable[[], Jou
         journal.append(StepDone(at=1.0, run="b", step="s"))
     assert journal.first_and_last("a", 2) == (events[0], *events[-2:])
     assert journal.first_and_last("a", 9) == tuple(events)
-    assert journal.first_and_last("nobody", 2) == ()
+    assert journal.first_and_last("unknown", 2) == ()
 
 
 def test_runs_are_listed_newest_first_without_approvals(fresh: Callable[[], Journal]) -> None:

@@ -50,7 +50,7 @@ async def shell_pid(connections: Connections) -> int:
 async def test_all_queries_run_as_root_in_one_shell(connections: Connections) -> None:
     first = await shell_pid(connections)
     assert (await connections.query("h1", ["id", "-u"], timeout=20)).out == "0\n"
-    assert (await connections.query("h1", ["no-such-program"], timeout=20)).code == 127
+    assert (await connections.query("h1", ["no-such-command"], timeout=20)).code == 127
     assert (await connections.query("h1", ["sh"], timeout=20, stdin="cd /tmp; exit 3")).code == 3
     assert await shell_pid(connections) == first
 

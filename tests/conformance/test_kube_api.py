@@ -317,7 +317,7 @@ async def test_add_ons_are_read_and_their_images_are_updated(
     first = {"name": "c", "image": "proxy:v1.37.0", "args": ["--kept"]}
     template = {
         "metadata": {"labels": labels},
-        "spec": {"containers": [first, {"name": "beside", "image": "logs:1"}]},
+        "spec": {"containers": [first, {"name": "sidecar", "image": "logs:1"}]},
     }
     spec = {"selector": {"matchLabels": labels}, "template": template}
     apps = "/apis/apps/v1/namespaces/kube-system"
@@ -327,7 +327,7 @@ async def test_add_ons_are_read_and_their_images_are_updated(
     dns = {"metadata": {"name": "coredns", "labels": kept}, "spec": spec}
     await client.send("POST", f"{apps}/deployments", dns, IgnoredResponse)
 
-    old = (("c", "proxy:v1.36.0"), ("beside", "logs:1"))
+    old = (("c", "proxy:v1.36.0"), ("sidecar", "logs:1"))
     await add_ons.set_images(KUBE_PROXY, old)
     seen = (await KubeReader(client, tuple(KUBEADM_ADD_ONS)).read(())).add_ons
     assert seen == tuple([await add_ons.read(workload) for workload in KUBEADM_ADD_ONS])

@@ -33,7 +33,7 @@ pytestmark = pytest.mark.anyio
 
 
 @asynccontextmanager
-async def told(
+async def watch_pods(
     directory: Path, script: Callable[[RecordedRequest], tuple[int, object]]
 ) -> AsyncIterator[list[WatchEvent]]:
     """Watch pods for the duration of the block, and yield the list that collects their events."""
@@ -63,7 +63,7 @@ async def test_watch_resumes_from_the_last_event_or_bookmark(tmp_path: Path) -> 
             (200, event("DELETED", pod("a", "11"))),
         ],
     )
-    async with told(tmp_path, script) as seen:
+    async with watch_pods(tmp_path, script) as seen:
         await until(lambda: len(script.queries) == 3)
         first, second, third = seen
         assert isinstance(first, Listed)
@@ -112,7 +112,7 @@ async def test_unicode_line_separator_in_an_object_does_not_end_the_watch(tmp_pa
     odd = json.dumps({"type": "ADDED", "object": pod("b", "6", annotations={"a": "and so on\x85"})},
                      ensure_ascii=False)  # fmt: skip
     script = ScriptedResponses([listing("5")], [(200, f"{odd}\n".encode())])
-    async with told(tmp_path, script) as seen:
+    async with watch_pods(tmp_path, script) as seen:
         await until(lambda: len(script.queries) == 2)
         assert [type(c) for c in seen] == [Listed, Upserted]
 
@@ -124,7 +124,7 @@ async def test_http_410_causes_a_relist_that_replaces_the_cache(
     tmp_path: Path, gone: tuple[int, object]
 ) -> None:
     script = ScriptedResponses([listing("5", pod("a", "3")), listing("50", pod("z", "40"))], [gone])
-    async with told(tmp_path, script) as seen:
+    async with watch_pods(tmp_path, script) as seen:
         await until(lambda: len(script.queries) == 2)
         assert [[p.name for p in c.items] for c in seen if isinstance(c, Listed)] == [["a"], ["z"]]
     assert [q["resourceVersion"] for q in script.queries] == ["5", "50"]
@@ -144,7 +144,7 @@ async def test_watch_that_ends_immediately_is_reopened_with_backoff(
         requests.append(request.query.get("watch", ""))
         return answer if "watch" in request.query else EMPTY
 
-    async with told(tmp_path, pods) as seen:
+    async with watch_pods(tmp_path, pods) as seen:
         await until(lambda: len(requests) >= 2)
         await asyncio.sleep(1.0)
         assert any(isinstance(c, WatchLost) for c in seen)
@@ -156,7 +156,7 @@ async def test_watch_is_reported_as_lost_until_the_api_server_recovers(tmp_path:
     script = ScriptedResponses(
         [listing("5")], [broken, broken, (200, event("ADDED", pod("b", "6")))]
     )
-    async with told(tmp_path, script) as seen:
+    async with watch_pods(tmp_path, script) as seen:
         await until(lambda: any(isinstance(c, Upserted) for c in seen))
         assert [type(c) for c in seen] == [Listed, WatchLost, WatchLost, Upserted]
         assert isinstance(seen[1], WatchLost)
@@ -168,7 +168,7 @@ async def test_watch_is_reported_as_lost_until_the_api_server_recovers(tmp_path:
 
 async def test_invalid_event_line_is_reported_as_a_lost_watch(tmp_path: Path) -> None:
     script = ScriptedResponses([listing("5")], [(200, b"<html>502</html>\n")])
-    async with told(tmp_path, script) as seen:
+    async with watch_pods(tmp_path, script) as seen:
         await until(lambda: len(script.queries) == 2)
         assert [type(c) for c in seen] == [Listed, WatchLost], seen
 
@@ -185,7 +185,7 @@ async def test_pod_requests_are_computed_like_the_scheduler_does(tmp_path: Path)
         "overhead": {"memory": "16Mi"},
     }
     script = ScriptedResponses([listing("5", created)], [])
-    async with told(tmp_path, script) as seen:
+    async with watch_pods(tmp_path, script) as seen:
         await until(lambda: bool(seen))
     (listed,) = [c for c in seen if isinstance(c, Listed)]
     (found,) = listed.items

@@ -80,9 +80,9 @@ class Cluster(dict[str, Answer]):
         return None
 
     @staticmethod
-    def _page(asked: RecordedRequest) -> Answer:
-        resource = asked.path.rpartition("/")[2]
-        more = resource == "pods" and "continue" not in asked.query
+    def _page(request: RecordedRequest) -> Answer:
+        resource = request.path.rpartition("/")[2]
+        more = resource == "pods" and "continue" not in request.query
         items = OBJECTS.get(resource, [])
         return 200, {"metadata": {"continue": "more"} if more else {}, "items": items}
 

@@ -164,7 +164,7 @@ def test_long_range_is_queried_in_chunks_and_merged(server: Server) -> None:
 
 
 @pytest.mark.parametrize(
-    ("status", "body", "error", "said"),
+    ("status", "body", "error", "message"),
     [
         (400, {"status": "error", "errorType": "bad_data", "error": "parse error"},
          MetricsRefused, "parse error"),
@@ -187,10 +187,10 @@ def test_long_range_is_queried_in_chunks_and_merged(server: Server) -> None:
     ],
 )  # fmt: skip
 def test_error_and_partial_responses_are_rejected(
-    server: Server, status: int, body: Any, error: type[Exception], said: str
+    server: Server, status: int, body: Any, error: type[Exception], message: str
 ) -> None:
     server.answer = lambda *_: (status, body)
-    with pytest.raises(error, match=said):
+    with pytest.raises(error, match=message):
         call_api(server.url, lambda m: m.query("up", 0.0))
 
 

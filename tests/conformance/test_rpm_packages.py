@@ -39,7 +39,7 @@ License: none
 %description
 A test.
 %install
-install -D -m 0755 {program} %{{buildroot}}/usr/bin/{name}
+install -D -m 0755 {binary} %{{buildroot}}/usr/bin/{name}
 %files
 /usr/bin/{name}
 """
@@ -56,7 +56,7 @@ def build(place: Path, name: str, version: str, revision: str = "1.1", requires:
     work.mkdir(parents=True)
     (work / "program").write_bytes(fake_binary(name, version))
     fields = {"name": name, "version": version, "revision": revision, "requires": requires}
-    (work / "spec").write_text(SPEC.format(program=work / "program", **fields))
+    (work / "spec").write_text(SPEC.format(binary=work / "binary", **fields))
     defined = {"_topdir": work, "_rpmdir": place, "_binary_payload": "w6.xzdio"}
     options = [word for key, value in defined.items() for word in ("--define", f"{key} {value}")]
     command = ["rpmbuild", "-bb", f"--target={RPM_ARCH}-linux", *options, str(work / "spec")]

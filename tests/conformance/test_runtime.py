@@ -308,7 +308,7 @@ def test_container_runtime_is_queried_only_when_its_state_may_have_changed(
     manifests = tmp_path / "manifests"
     kubelet(server, manifests, OLD)
     crictl = Path(server.key).parent / "sshd-bin/crictl"
-    call_log = tmp_path / "asked"
+    call_log = tmp_path / "calls"
     crictl.write_text(crictl.read_text().replace("\n", f'\necho "$1" >>{call_log}\n', 1))
     h1 = HostConfig(name="h1", address="127.0.0.1", roles=("etcd",))
     layout = LayoutConfig(kind="kubeadm", manifests=str(manifests), epoch=str(tmp_path / "epoch"))

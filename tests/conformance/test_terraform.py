@@ -165,15 +165,15 @@ def kill_during_replace(rig: TerraformEnvironment, until: Callable[[], bool]) ->
     pawl.wait()
 
 
-@pytest.mark.parametrize("beside", [False, True])
+@pytest.mark.parametrize("other_changes", [False, True])
 def test_apply_survives_a_killed_runner_and_is_not_repeated(
-    rig: TerraformEnvironment, beside: bool
+    rig: TerraformEnvironment, other_changes: bool
 ) -> None:
-    """With `beside`, the next job first applies other merged changes."""
+    """With `other_changes`, the next job first applies other merged changes."""
     kill_during_replace(rig, lambda: rig.done() == ["power-off etcd-1"])
 
     async def test() -> None:
-        if beside:
+        if other_changes:
             terraform = rig.terraform()
             await terraform.plan()
             await terraform.apply()

@@ -25,8 +25,8 @@ from support.postgres import Postgres
 
 @contextmanager
 def worker(fleet: Path) -> Iterator[subprocess.Popen[bytes]]:
-    """Run a worker until the block ends. Its output goes to the file `told` next to fleet.yaml."""
-    with fleet.with_name("told").open("a") as log:
+    """Run a worker until the block ends, with its output in worker.log next to fleet.yaml."""
+    with fleet.with_name("worker.log").open("a") as log:
         process = subprocess.Popen([sys.executable, _simfleet.__file__, str(fleet)], stdout=log)
     try:
         yield process
@@ -87,7 +87,7 @@ def test_suspended_worker_leaves_its_runs_to_the_worker_that_took_over(
     import psycopg
 
     fleet = _simfleet.make(tmp_path, postgres.url, {"eu": (3, 2)})
-    others, log = sessions(postgres), tmp_path / "told"
+    others, log = sessions(postgres), tmp_path / "worker.log"
     with worker(fleet) as sleeper:
         until(lambda: changed(tmp_path), sleeper)
         sleeper.send_signal(signal.SIGSTOP)

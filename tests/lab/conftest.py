@@ -103,7 +103,7 @@ def lab_maker(raised: dict[str, Lab]) -> Iterator[LabMaker]:
         pytest.skip(str(refused))
     for name in _orphaned_labs():
         open_lab(name).down()
-    standing = os.environ.get("PAWL_TEST_LAB", "")
+    existing = os.environ.get("PAWL_TEST_LAB", "")
 
     def make(
         word: str,
@@ -115,8 +115,8 @@ def lab_maker(raised: dict[str, Lab]) -> Iterator[LabMaker]:
         start: bool = True,
         **fields: object,
     ) -> Lab:
-        if standing:
-            return open_lab(standing)
+        if existing:
+            return open_lab(existing)
         lab = raised[word] = open_lab(f"t{os.getpid()}-{word}")
         if start:
             if fields.get("layout", "pawl") == "pawl":

@@ -118,7 +118,7 @@ def test_powered_off_node_is_restarted(small_lab: Lab) -> None:
     assert running is False
     assert small_lab.machine(name).running()
     # Until the kubelet is back, the API server reports the old pod status.
-    wait("redis anew", lambda: bool(ready_redis(small_lab) - before), 300)
+    wait("a new redis container", lambda: bool(ready_redis(small_lab) - before), 300)
     small_lab.up()  # Returns when every machine is serving again.
 
 

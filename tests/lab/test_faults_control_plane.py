@@ -135,16 +135,16 @@ def written(api: Callable[..., Any]) -> dict[str, dict[str, Any]]:
     """Create objects of several kinds, including a new CRD, and return them by path."""
     group, plural = "faults.pawl.dev", "marks"
     objects = {
-        "/api/v1/namespaces/pawl-lab/configmaps/meanwhile": {
+        "/api/v1/namespaces/pawl-lab/configmaps/during-upgrade": {
             "apiVersion": "v1",
             "kind": "ConfigMap",
-            "metadata": {"name": "meanwhile", "namespace": "pawl-lab"},
+            "metadata": {"name": "during-upgrade", "namespace": "pawl-lab"},
             "data": {"written": f"by {NEW} as {OLD_MINOR}"},
         },
-        "/api/v1/namespaces/pawl-lab/secrets/meanwhile": {
+        "/api/v1/namespaces/pawl-lab/secrets/during-upgrade": {
             "apiVersion": "v1",
             "kind": "Secret",
-            "metadata": {"name": "meanwhile", "namespace": "pawl-lab"},
+            "metadata": {"name": "during-upgrade", "namespace": "pawl-lab"},
             "data": {"key": "dmFsdWU="},
         },
         f"/apis/apiextensions.k8s.io/v1/customresourcedefinitions/{plural}.{group}": {
@@ -206,9 +206,9 @@ def test_two_step_control_plane_rollback_keeps_all_writes(
             kept = {k: v for k, v in body.items() if k in ("data", "spec") and "group" not in v}
             assert {k: read[k] for k in kept} == kept, path
         assert set(listed) <= set(list_all_objects(api, host))
-    api("PATCH", "/api/v1/namespaces/pawl-lab/configmaps/meanwhile", {
+    api("PATCH", "/api/v1/namespaces/pawl-lab/configmaps/during-upgrade", {
         "apiVersion": "v1", "kind": "ConfigMap",
-        "metadata": {"name": "meanwhile", "namespace": "pawl-lab"},
+        "metadata": {"name": "during-upgrade", "namespace": "pawl-lab"},
         "data": {"written": f"by {OLD} again"},
     })  # fmt: skip
 
@@ -233,7 +233,7 @@ def spread_out(api: Callable[..., Any]) -> dict[str, Any]:
             nodes_used.update(p["spec"].get("nodeName", "") for p in objects)
             return len(pods) == len(objects) == 3 and all(ready(p) for p in objects)
 
-        eventually("web runs anew", moved)
+        eventually("the web pods are recreated", moved)
         if len(nodes_used - {""}) == 2:
             return web
         assert turn < 5, "web never runs on both workers"

@@ -99,7 +99,7 @@ def hold_before_leader_transfer(cluster: Cluster) -> tuple[PawlRun, str, str]:
         if event is not None:
             run.go()
         assert run.finish() == 0, run.diagnostics()
-    raise AssertionError("three times the leadership moved by itself")
+    raise AssertionError("an election moved the leader in all three attempts")
 
 
 def test_transferee_fails_during_the_leader_transfer(etcd_cluster: Cluster) -> None:

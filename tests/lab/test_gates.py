@@ -245,7 +245,7 @@ def test_healthy_run_with_packs_completes_without_alerts(
         assert [r["against"] for r in edge if r["verdict"] == "pass"] in ([], ["old nodes"])
         return any(r["verdict"] == "pass" and min(r["samples"]) >= 8 for r in edge)
 
-    wait("the new node's pod to be judged beside the old one's", edge_passes, 120)
+    wait("the check to compare the new and old nodes", edge_passes, 120)
     run.go()
     assert run.finish(240) == 0, run.diagnostics()
     assert kubelets(pawl) == dict.fromkeys(WORKERS, NEW)

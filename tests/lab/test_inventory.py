@@ -229,7 +229,7 @@ def test_inventory_works_with_a_kubeconfig_and_reports_missing_permissions(
                  "--kubeconfig", str(cluster.kubeconfig()))  # fmt: skip
     assert "widget-operator 0.4.0" in admin.stdout, admin.stderr
     restricted = pawl(cluster, "inventory", "--to", "1.37", "-o", "json",
-                "--kubeconfig", str(cluster.kubeconfig("eve", "nobody")))  # fmt: skip
+                "--kubeconfig", str(cluster.kubeconfig("eve", "unprivileged")))  # fmt: skip
     assert restricted.returncode == 3, restricted.stderr
     sources = {u["source"] for u in json.loads(restricted.stdout)["unread"]}
     assert {"Deployment", "roles", "role bindings", "custom resource definitions"} <= sources

@@ -150,8 +150,8 @@ def test_up_repairs_a_partly_killed_machine(small_lab: Lab, victim: str) -> None
 
 
 def test_unknown_machine_name_is_rejected(small_lab: Lab) -> None:
-    with pytest.raises(Refused, match="has no machine 'nobody'"):
-        small_lab.machine("nobody")
+    with pytest.raises(Refused, match="has no machine 'missing'"):
+        small_lab.machine("missing")
 
 
 def test_interrupted_up_is_repaired_and_down_leaves_nothing(lab_maker: LabMaker) -> None:

@@ -46,7 +46,7 @@ SCHEDULER = b"kind: KubeSchedulerConfiguration\napiVersion: kubescheduler.config
 def _held() -> None:
     held = asyncio.run(artifact_store(LAB_ARTIFACTS).resolver.local_versions("kubernetes"))
     if Version.parse(VERSION) not in held:
-        pytest.skip(f"Kubernetes {VERSION} is not in the artefact cache")
+        pytest.skip(f"Kubernetes {VERSION} is not in the artifact cache")
 
 
 def snapshot(component: str, *flags: str, host: str = "cp-1", **files: bytes) -> HostConfigSnapshot:

@@ -484,7 +484,7 @@ def test_silence_is_created_renewed_and_expires(alertmanager: str) -> None:
     (active,) = with_silences(alertmanager, lambda s: s.active("pawl:test"))
     assert active.id == longer.id
     assert active.ends == pytest.approx(now + 600, abs=1.5)
-    assert with_silences(alertmanager, lambda s: s.active("somebody else")) == ()
+    assert with_silences(alertmanager, lambda s: s.active("another user")) == ()
     # Stop renewing the silence, as if pawl had crashed.
     with_silences(alertmanager, lambda s: s.upsert(replace(longer, ends=time.time() + 8)))
     eventually(lambda: state_of(alertmanager, "Lapses") == "active")

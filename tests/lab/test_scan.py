@@ -140,7 +140,7 @@ def test_breaking_changes_are_found_and_graded(cluster: ScanEnvironment) -> None
     )
     # One client appears in the audit log, and the other only in the second server's metrics.
     cluster.call("GET", CIDRS, agent="velero-server/v1.9")
-    cluster.call("GET", CLASSES, agent="somebody/v1", address="127.0.0.2")
+    cluster.call("GET", CLASSES, agent="other-client/v1", address="127.0.0.2")
 
     code, report = scan(cluster)
     assert code == 2
@@ -319,7 +319,7 @@ def test_broken_crds_and_api_services_are_found(cluster: ScanEnvironment) -> Non
         "strategy": "Webhook",
         "webhook": {
             "conversionReviewVersions": ["v1"],
-            "clientConfig": {"service": {"namespace": "default", "name": "nobody"}},
+            "clientConfig": {"service": {"namespace": "default", "name": "missing"}},
         },
     }
     cluster.call("POST", crds, crd("widget", "v1beta1", "v1"))
@@ -339,7 +339,7 @@ def test_broken_crds_and_api_services_are_found(cluster: ScanEnvironment) -> Non
             "groupPriorityMinimum": 100,
             "versionPriority": 100,
             "insecureSkipTLSVerify": True,
-            "service": {"namespace": "default", "name": "nobody"},
+            "service": {"namespace": "default", "name": "missing"},
         },
     }
     cluster.call("POST", services, aggregated)

@@ -46,10 +46,10 @@ class Machine:
 
     @contextmanager
     def works(self, *clusters: str) -> Iterator[subprocess.Popen[bytes]]:
-        """Run a worker for these clusters. Its output goes to the file `told`."""
+        """Run a worker for these clusters. Its output goes to the file `worker.log`."""
         argv = [sys.executable, "-m", "pawl", "fleet", "work", *clusters, "-f", str(self.fleet)]
         named = ["unshare", "--uts", "sh", "-c", 'hostname "$0" && exec "$@"', self.name]
-        with (self.at / "told").open("a") as log:
+        with (self.at / "worker.log").open("a") as log:
             worker = subprocess.Popen([*named, *argv], stdout=log, stderr=log)
         try:
             yield worker

@@ -191,7 +191,7 @@ KUBELET = fake_binary("kubelet", V)
 FORGERIES: dict[str, tuple[bytes, tuple[bytes, ...], str]] = {
     "another file's signature": (
         KUBELET + b"!", AUTHORITY.signs(KUBELET), "does not match the file"),
-    "somebody else": (
+    "another identity": (
         KUBELET, AUTHORITY.signs(KUBELET, identity="eve@example.com"), "signed by eve@example.com"),
     "the same name at another issuer": (
         KUBELET, AUTHORITY.signs(KUBELET, issuer="https://example.com"), "signed by"),
@@ -210,11 +210,11 @@ FORGERIES: dict[str, tuple[bytes, tuple[bytes, ...], str]] = {
 }  # fmt: skip
 
 
-@pytest.mark.parametrize("lie", FORGERIES)
+@pytest.mark.parametrize("forgery", FORGERIES)
 def test_mismatched_signature_fails_the_fetch(
-    lie: str, tmp_path: Path, place: tuple[Path, str]
+    forgery: str, tmp_path: Path, place: tuple[Path, str]
 ) -> None:
-    data, proof, why = FORGERIES[lie]
+    data, proof, why = FORGERIES[forgery]
     put(place[0], data, *proof)
     with pytest.raises(ArtifactError, match=why):
         fetch_binary(tmp_path, official(tmp_path, place[1]))

@@ -75,7 +75,7 @@ def test_binary_started_by_root_runs_unprivileged(place: Path) -> None:
 
 
 @confined
-@pytest.mark.skipif(os.geteuid() != 0, reason="its own files lie open to an ordinary user")
+@pytest.mark.skipif(os.geteuid() != 0, reason="a non-root user can always enter it")
 def test_inaccessible_directory_is_reported_as_a_start_failure(tmp_path: Path) -> None:
     tmp_path.chmod(0o700)
     done = run(tmp_path, "echo begun")

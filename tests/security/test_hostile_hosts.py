@@ -109,7 +109,7 @@ def test_prober_connects_to_nodes_only_by_ip_address(text: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("told", "found"),
+    ("addresses", "found"),
     [
         ({"a": "10.0.0.1", "b": "10.0.0.2"}, {"a": "w-1", "b": "w-2"}),
         ({"w-1": "10.0.0.2", "b": "10.0.0.2"}, {"w-1": "w-1", "b": "w-2"}),
@@ -120,12 +120,12 @@ def test_prober_connects_to_nodes_only_by_ip_address(text: str) -> None:
     ],
 )
 def test_node_cannot_claim_another_host_by_its_address(
-    told: dict[str, str], found: dict[str, str]
+    addresses: dict[str, str], found: dict[str, str]
 ) -> None:
     hosts = [HostConfig(name=f"w-{n}", address=f"10.0.0.{n}", roles=("worker",)) for n in (1, 2)]
     hosts += [
         HostConfig(name="etcd", address="10.0.0.3", roles=("etcd",)),
         HostConfig(name="cp", address="10.0.0.4", roles=("control-plane",)),
     ]
-    nodes = msgspec.convert([node(*each) for each in told.items()], list[NodePart])
+    nodes = msgspec.convert([node(*each) for each in addresses.items()], list[NodePart])
     assert hosts_of(nodes, hosts) == found

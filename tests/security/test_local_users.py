@@ -14,7 +14,7 @@ from pawl.core.adapters.hosts.ssh import GUARD, INSTALLING
 HOLD_LOCK = """
 import fcntl, os, sys
 lock = open(sys.argv[1], "w")
-open("/proc/self/comm", "w").write("somebody")
+open("/proc/self/comm", "w").write("lock-holder")
 os.setuid(int(sys.argv[2]))
 fcntl.lockf(lock, fcntl.LOCK_EX)
 print(flush=True)
@@ -22,7 +22,7 @@ sys.stdin.read()
 """
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="needs root, to become somebody else")
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root, to switch users")
 @pytest.mark.parametrize(("user", "installs"), [(0, True), (65534, False)])
 def test_only_a_lock_held_by_root_counts_as_a_package_manager(
     tmp_path: Path, user: int, installs: bool
@@ -36,7 +36,7 @@ def test_only_a_lock_held_by_root_counts_as_a_package_manager(
             ["sh", "-c", INSTALLING], capture_output=True, text=True, check=True
         )
         process.communicate()
-    assert ("somebody" in result.stdout.splitlines()) is installs
+    assert ("lock-holder" in result.stdout.splitlines()) is installs
 
 
 def test_only_root_can_take_the_guard_lock(tmp_path: Path) -> None:

@@ -19,8 +19,8 @@ PLAN = plan(STATE := cluster(), Target(kubernetes="1.37.0"), config(STATE))
 SSH = """#!/bin/sh
 for last; do :; done
 eval "set -- $last"
-for word; do printf '%s\\0' "$word" >>{said}; done
-printf '\\n' >>{said}
+for word; do printf '%s\\0' "$word" >>{log}; done
+printf '\\n' >>{log}
 """
 """A fake ssh that splits the remote command as the login shell would."""
 
@@ -50,12 +50,12 @@ def test_hostile_name_is_passed_as_an_argument_and_not_executed(tmp_path: Path) 
     versions = restore.versions_after_restore(PLAN, state, record)
     script = restore.script(state, config(state), record, versions, ["true"])
     (tmp_path / "restore.sh").write_text(script)
-    (tmp_path / "ssh").write_text(SSH.format(said=tmp_path / "said"))
+    (tmp_path / "ssh").write_text(SSH.format(log=tmp_path / "log"))
     (tmp_path / "ssh").chmod(0o755)
     path = f"{tmp_path}:{os.environ['PATH']}"
     subprocess.run(["sh", tmp_path / "restore.sh"], check=True, env={"PATH": path})
     assert not bait.exists()
-    commands = [tuple(o.split("\0")) for o in (tmp_path / "said").read_text().split("\0\n")]
+    commands = [tuple(o.split("\0")) for o in (tmp_path / "log").read_text().split("\0\n")]
     restores = [words for words in commands if "restore" in words]
     assert len(restores) == 3
     assert f"--name={evil}" in restores[0]

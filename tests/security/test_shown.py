@@ -39,20 +39,25 @@ class Terminal(io.StringIO):
 
 
 @given(texts())
-def test_control_characters_are_escaped_and_json_values_are_preserved(said: str) -> None:
-    assert not CONTROL_CHARACTERS.search(text.escape_controls(said))
-    assert "\n" not in text.single_line(said)
-    assert text.escape_controls(text.escape_controls(said)) == text.escape_controls(said)
-    written = json.dumps(said, ensure_ascii=False)
-    assert json.loads(text.escape_controls(written)) == said
+def test_control_characters_are_escaped_and_json_values_are_preserved(untrusted: str) -> None:
+    assert not CONTROL_CHARACTERS.search(text.escape_controls(untrusted))
+    assert "\n" not in text.single_line(untrusted)
+    assert text.escape_controls(text.escape_controls(untrusted)) == text.escape_controls(untrusted)
+    written = json.dumps(untrusted, ensure_ascii=False)
+    assert json.loads(text.escape_controls(written)) == untrusted
 
 
 @given(texts())
-def test_errors_and_findings_escape_untrusted_text(said: str) -> None:
-    error = StepFailed(f"host w-1 refuses: {said}")
-    unread = Unread(source=said, why=said)
+def test_errors_and_findings_escape_untrusted_text(untrusted: str) -> None:
+    error = StepFailed(f"host w-1 refuses: {untrusted}")
+    unread = Unread(source=untrusted, why=untrusted)
     finding = Finding(
-        code="X", severity=Severity.INFO, subject=said, message=said, remedy=said, where=said
+        code="X",
+        severity=Severity.INFO,
+        subject=untrusted,
+        message=untrusted,
+        remedy=untrusted,
+        where=untrusted,
     )
     assert not CONTROL_CHARACTERS.search(str(error))
     assert text.single_line(finding.sentence()) == finding.sentence()
@@ -63,21 +68,23 @@ READERS: dict[str, Callable[[str], object]] = {
     "line": text.single_line,
     "markdown": text.markdown,
     "code": text.code,
-    "findings that are alike": lambda said: merge_similar([("pod a", said), ("pod b", said)]),
+    "findings that are alike": lambda untrusted: merge_similar(
+        [("pod a", untrusted), ("pod b", untrusted)]
+    ),
     "image": images.parse,
     "image of a component": version_of,
     "quantity": quantity.parse,
-    "names of Services": lambda said: list(ServiceIndex(()).named(said, "shop")),
+    "names of Services": lambda untrusted: list(ServiceIndex(()).named(untrusted, "shop")),
     "complaint of a binary": flagcheck.strip_environment_errors,
 }
 
 
-@pytest.mark.parametrize("said", TEXTS.values(), ids=TEXTS)
+@pytest.mark.parametrize("untrusted", TEXTS.values(), ids=TEXTS)
 @pytest.mark.parametrize("reader", READERS)
-def test_parsers_finish_quickly_on_hostile_text(reader: str, said: str) -> None:
+def test_parsers_finish_quickly_on_hostile_text(reader: str, untrusted: str) -> None:
     """Regression test: one image tag made every plan for its cluster hang."""
     with cpu_time_limit(), suppress(ValueError):
-        READERS[reader](said)
+        READERS[reader](untrusted)
 
 
 class _ParsedHtml(HTMLParser):
@@ -94,21 +101,21 @@ class _ParsedHtml(HTMLParser):
 
 
 @given(texts())
-def test_html_escaping_preserves_the_text_and_adds_no_tags(said: str) -> None:
+def test_html_escaping_preserves_the_text_and_adds_no_tags(untrusted: str) -> None:
     page = _ParsedHtml()
-    page.feed(f'<p title="{text.html(said)}">{text.html(said)}</p>')
+    page.feed(f'<p title="{text.html(untrusted)}">{text.html(untrusted)}</p>')
     page.close()
     assert page.tags == ["p"]
-    assert page.data == text.escape_controls(said)
+    assert page.data == text.escape_controls(untrusted)
 
 
-@pytest.mark.parametrize("said", TEXTS.values(), ids=TEXTS)
-def test_markdown_escaping_adds_no_links_images_or_tags(said: str) -> None:
-    for escaped in (text.markdown(said), text.code(said)):
+@pytest.mark.parametrize("untrusted", TEXTS.values(), ids=TEXTS)
+def test_markdown_escaping_adds_no_links_images_or_tags(untrusted: str) -> None:
+    for escaped in (text.markdown(untrusted), text.code(untrusted)):
         assert "\n" not in escaped
         assert not re.search(r"(?<!\\)\|", escaped), "the text must stay in its table cell"
-    assert not re.search(r"(?<!\\)(\\\\)*[\[<`]", text.markdown(said))
-    assert text.code(said).count("`") == 2
+    assert not re.search(r"(?<!\\)(\\\\)*[\[<`]", text.markdown(untrusted))
+    assert text.code(untrusted).count("`") == 2
 
 
 def test_markdown_escapes_mentions() -> None:
@@ -137,39 +144,39 @@ CI_COMMANDS = (
 """Lines that GitHub Actions, Azure Pipelines and TeamCity interpret as commands in a job log."""
 
 
-@pytest.mark.parametrize("said", CI_COMMANDS)
+@pytest.mark.parametrize("untrusted", CI_COMMANDS)
 @pytest.mark.parametrize("columns", ["14", "200"])
 def test_output_never_contains_a_ci_command(
-    said: str, columns: str, monkeypatch: pytest.MonkeyPatch
+    untrusted: str, columns: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Covers `print` with whole and partial lines, JSON documents and tables that wrap."""
     monkeypatch.setattr("sys.stdout", log := io.StringIO())
     monkeypatch.setenv("COLUMNS", columns)
     with terminal.safe_output():
-        print(said)
-        print(*said, sep="")
-        print("xxxxxxxxxxxxx", said, "::")
-        tabular.emit([Unread(source=said, why=said)], ["source"], "table")
-        tabular.emit([Unread(source=said, why=said)], ["source"], "json")
-        terminal.console().print(f"xxxxxxxxxxxxx {said}")
-        terminal.console().print(Table(said, box=None, pad_edge=False))
+        print(untrusted)
+        print(*untrusted, sep="")
+        print("xxxxxxxxxxxxx", untrusted, "::")
+        tabular.emit([Unread(source=untrusted, why=untrusted)], ["source"], "table")
+        tabular.emit([Unread(source=untrusted, why=untrusted)], ["source"], "json")
+        terminal.console().print(f"xxxxxxxxxxxxx {untrusted}")
+        terminal.console().print(Table(untrusted, box=None, pad_edge=False))
     assert not re.search(r"##\w*\[|^\s*::[a-z-]+( .*)?::", log.getvalue(), re.MULTILINE)
     document = re.search(r"^\[\n.*^\]\n", log.getvalue(), re.MULTILINE | re.DOTALL)
     assert document
-    assert json.loads(document[0])[0]["source"] == text.single_line(said)
+    assert json.loads(document[0])[0]["source"] == text.single_line(untrusted)
 
 
 @pytest.mark.parametrize(
-    "said",
+    "untrusted",
     ["::1 is up", "::", "::ffff:198.18.0.7", "  ::/0", "a::b", "x ::c::", "## [x](y)", "#[x]"],
 )
 def test_text_that_only_resembles_a_ci_command_is_unchanged(
-    said: str, monkeypatch: pytest.MonkeyPatch
+    untrusted: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("sys.stdout", log := io.StringIO())
     with terminal.safe_output():
-        print(f"{said}\n{said}\n", end="")
-    assert log.getvalue() == f"{said}\n{said}\n"
+        print(f"{untrusted}\n{untrusted}\n", end="")
+    assert log.getvalue() == f"{untrusted}\n{untrusted}\n"
 
 
 def test_endless_line_is_scanned_only_once() -> None:
@@ -181,32 +188,32 @@ def test_endless_line_is_scanned_only_once() -> None:
             stream.write("\r\x1b[2K10 of 100 MB" * 5)
 
 
-@pytest.mark.parametrize("said", TEXTS.values(), ids=TEXTS)
-def test_tables_show_markup_as_text(said: str, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("untrusted", TEXTS.values(), ids=TEXTS)
+def test_tables_show_markup_as_text(untrusted: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The journal is append-only, so one such cell broke `pawl runs` permanently."""
     shown = on_a_terminal(
-        monkeypatch, lambda: tabular.print_table([[said, "end"]], ["why", "last"])
+        monkeypatch, lambda: tabular.print_table([[untrusted, "end"]], ["why", "last"])
     )
     assert not CONTROL_CHARACTERS.search(shown)
-    if len(said) < 100:
-        assert text.escape_controls(said).split("\n")[0].split("\t")[0] in shown
+    if len(untrusted) < 100:
+        assert text.escape_controls(untrusted).split("\n")[0].split("\t")[0] in shown
     monkeypatch.setattr("sys.stdout", plain := io.StringIO())
-    tabular.print_table([[said, "end"]], ["why", "last"])
+    tabular.print_table([[untrusted, "end"]], ["why", "last"])
     assert len(plain.getvalue().splitlines()) == 2
 
 
-@pytest.mark.parametrize("said", TEXTS.values(), ids=TEXTS)
-def test_run_output_escapes_untrusted_text(said: str, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("untrusted", TEXTS.values(), ids=TEXTS)
+def test_run_output_escapes_untrusted_text(untrusted: str, monkeypatch: pytest.MonkeyPatch) -> None:
     plan = Plan(
         cluster="c", target=Target(), source=Source(taken_at=0.0, fingerprint="", versions={})
     )
 
     def show() -> None:
-        print(said)
+        print(untrusted)
         screen = live.screen_for("lines", plan, set())
-        screen.event(RunStarted(at=0.0, run="r", plan="", operator=said))
-        screen.event(Failed(at=0.0, run="r", step="s", why=f"refused: {said}"))
-        terminal.console().print(Table(title=said))
+        screen.event(RunStarted(at=0.0, run="r", plan="", operator=untrusted))
+        screen.event(Failed(at=0.0, run="r", step="s", why=f"refused: {untrusted}"))
+        terminal.console().print(Table(title=untrusted))
 
     output = on_a_terminal(monkeypatch, show)
     assert not CONTROL_CHARACTERS.search(output)

@@ -97,11 +97,11 @@ def test_workload_does_not_wait_for_a_self_declared_provider_in_another_namespac
     """While a provider has a pod that is not Ready, none of its clients move on any node."""
     web = deployment("shop", "web", {TRACKING: "shop:web"})
     first = {TRACKING: "shop:x", SYNC_WAVE: "-1"} if claim == "sync wave" else {}
-    unhealthy = deployment(namespace, "sick", first, app="sick")
+    unhealthy = deployment(namespace, "unhealthy", first, app="unhealthy")
     from_all = NetworkPolicy(
         namespace=namespace,
         name="p",
-        subject=Selector(labels=(("app", "sick"),)),
+        subject=Selector(labels=(("app", "unhealthy"),)),
         ingress=(Peer(pods=Selector(labels=(("app", "a"),)), namespaces=Selector()),),
     )
     facts = Workloads(

@@ -86,7 +86,7 @@ def test_api_version_differences_are_reproducible() -> None:
 
 def test_fix_applies_only_to_objects_that_convert_unchanged() -> None:
     """This is the same check as the fast test, with ten times as many objects."""
-    objects = conversions.ask(sources.LAST_MINOR, "objects", "60", *CONVERSIONS)
+    objects = conversions.query(sources.LAST_MINOR, "objects", "60", *CONVERSIONS)
     fixed = 0
     for old, to, same, finding in verdicts(objects):
         assert same or not finding.fixable, (old, to, finding)

@@ -55,7 +55,7 @@ def situation(view: RunState, *, alive: bool = False, **more: object) -> ActionC
 
 
 @pytest.mark.parametrize(
-    ("of", "orders", "said"),
+    ("of", "orders", "expected"),
     [
         (situation(RunState()), [], ""),
         (situation(APPROVED), ["run"], "The run starts immediately, done by about 09:00 UTC."),
@@ -104,15 +104,15 @@ def situation(view: RunState, *, alive: bool = False, **more: object) -> ActionC
     ],
 )
 def test_available_actions_describe_their_effect(
-    of: ActionContext, orders: list[str], said: str
+    of: ActionContext, orders: list[str], expected: str
 ) -> None:
     found = action_buttons(of)
     assert [o.action for o in found] == orders
-    assert said in (found[0].description if found else "")
+    assert expected in (found[0].description if found else "")
 
 
 @pytest.mark.parametrize(
-    ("launched", "decision", "starts", "said"),
+    ("launched", "decision", "starts", "expected"),
     [
         (
             True,
@@ -134,10 +134,10 @@ def test_available_actions_describe_their_effect(
     ],
 )
 def test_approval_describes_what_it_starts(
-    launched: bool, decision: StartDecision | None, starts: bool, said: str
+    launched: bool, decision: StartDecision | None, starts: bool, expected: str
 ) -> None:
     of = situation(RunState(), launched=launched, decision=decision, starts_runs=starts)
-    assert said in describe_approval(of)
+    assert expected in describe_approval(of)
 
 
 def test_approver_sees_when_the_window_closes() -> None:

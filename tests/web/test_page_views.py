@@ -62,13 +62,21 @@ def test_clusters_that_need_attention_are_listed_first_with_a_reason(tmp_path: P
     june = {"window": [{"rule": "FREQ=YEARLY;BYMONTH=6;BYMONTHDAY=1", "lasts": 36000}]}
     far = time.gmtime().tm_mon != 6
     Site(tmp_path, "f-waits", june).planned().approved()
-    unapproved = Site(tmp_path, "g-asks").planned()
+    unapproved = Site(tmp_path, "g-unapproved").planned()
 
     async def run() -> None:
         async with client_with_decisions(tmp_path, RecordingLauncher()) as client:
             page = (await client.get("/")).text
             named = re.findall(r'<a href="/cluster/([^"]+)">', page)
-            order = ["e-failed", "d-cut-off", "g-asks", "c-works", "f-waits", "a-idle", "b-done"]
+            order = [
+                "e-failed",
+                "d-cut-off",
+                "g-unapproved",
+                "c-works",
+                "f-waits",
+                "a-idle",
+                "b-done",
+            ]
             assert named == order
             for words in (
                 f"The plan needs an approval: pawl approve --config {unapproved.file} "
@@ -307,16 +315,16 @@ def test_approval_takes_effect_before_the_next_campaign_decision(tmp_path: Path)
 SUGGESTED = re.compile(r"\bpawl (?:approve|resume|rollback|run|report|abort)\b[^<]{0,12}")
 
 
-@pytest.mark.parametrize("stands", ["approval", "stopped", "failed", "waits"])
-def test_suggested_commands_include_the_config_path(tmp_path: Path, stands: str) -> None:
+@pytest.mark.parametrize("state", ["approval", "stopped", "failed", "waits"])
+def test_suggested_commands_include_the_config_path(tmp_path: Path, state: str) -> None:
     site = Site(tmp_path, "shop").planned()
-    if stands != "approval":
+    if state != "approval":
         site.approved()
-    if stands == "stopped":
+    if state == "stopped":
         site.with_started_run(3, alive=False).with_wait_reason(
             "etcd-last-member is missing: pawl approve 4f2a91."
         )
-    if stands == "failed":
+    if state == "failed":
         site.with_started_run(3).ended("failed", "The disk is full: pawl resume.")
 
     async def run() -> None:
@@ -410,7 +418,7 @@ def test_promotion_blocker_can_be_accepted_in_the_web_ui(tmp_path: Path) -> None
             form = {
                 "plan": dev.plan.digest,
                 "name": dev.run,
-                "reason": "The balancer was made anew.",
+                "reason": "The balancer was recreated.",
             }
             responses = [
                 await client.post("/cluster/dev/approve", data=data, headers=headers)
@@ -421,7 +429,7 @@ def test_promotion_blocker_can_be_accepted_in_the_web_ui(tmp_path: Path) -> None
 
     anyio.run(run)
     given = [e for e in dev.journal.events("") if isinstance(e, Approved) and e.name == dev.run]
-    assert [(e.by, e.why) for e in given] == [("lea", "The balancer was made anew.")]
+    assert [(e.by, e.why) for e in given] == [("lea", "The balancer was recreated.")]
 
 
 def test_streams_are_limited_per_user_and_need_a_known_cluster(tmp_path: Path) -> None:

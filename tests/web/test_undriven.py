@@ -46,12 +46,12 @@ def test_waiting_run_without_a_runner_needs_attention(
 
     async def run() -> None:
         async with open_tracked_clusters(fleet) as clusters:
-            stands = clusters[0].status
-            assert stands.kind == "stopped"
-            assert f"pawl run --config {site.file} {site.run}" in stands.why
-            assert alert_for(stands, clusters[0].view)
+            cluster_status = clusters[0].status
+            assert cluster_status.kind == "stopped"
+            assert f"pawl run --config {site.file} {site.run}" in cluster_status.why
+            assert alert_for(cluster_status, clusters[0].view)
             [member] = await rollout_members(fleet, clusters)
-            assert (member.failed, member.is_active) == (stands.why, False)
+            assert (member.failed, member.is_active) == (cluster_status.why, False)
 
     anyio.run(run)
 

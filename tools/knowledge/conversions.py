@@ -72,7 +72,7 @@ def program(minor: int) -> Path:
     return place
 
 
-def ask(minor: int, *words: str) -> Iterator[Row]:
+def query(minor: int, *words: str) -> Iterator[Row]:
     """Run the converter in a mode on "OLD=NEW" pairs of group/version/Kind and return its
     output."""
 
@@ -110,7 +110,7 @@ def differences(minor: int, wanted: list[str]) -> dict[str, Row]:
     """
     return {
         f"{row['from']}={row['to']}": {"minor": minor, "differences": row["differences"]}
-        for row in ask(minor, "differences", *wanted)
+        for row in query(minor, "differences", *wanted)
     }
 
 
@@ -126,7 +126,7 @@ def objects(known: dict[str, Row], count: int) -> Iterator[Row]:
     """Generate random objects for each API pair, with their upstream conversions (`objects.go`)."""
     for minor in SCHEMES:
         held = [pair for pair, row in known.items() if row["minor"] == minor]
-        yield from ask(minor, "objects", str(count), *held)
+        yield from query(minor, "objects", str(count), *held)
 
 
 def corpus(known: dict[str, Row]) -> bytes:
