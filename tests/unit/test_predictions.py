@@ -1,4 +1,4 @@
-"""What earlier steps teach about later ones: in other runs of the cluster, and in this one."""
+"""Predicting step durations from earlier runs and from earlier steps of the current run."""
 
 from __future__ import annotations
 
@@ -28,8 +28,8 @@ BUSY = [s for s in PLAN.steps if not isinstance(s.action, Soak)]
 NODE = UpgradeNode(node="w-1", source="1.36.0", target="1.37.0")
 
 
-def one_by_one(factor: float) -> Iterable[AnyEvent]:
-    """Every step after the other, each `factor` times as long as predicted; soaks as long."""
+def sequential_events(factor: float) -> Iterable[AnyEvent]:
+    """Yield sequential step events that take `factor` times their prediction, except for soaks."""
     now = 0.0
     for step in PLAN.steps:
         yield StepStarted(at=now, run="r", step=step.id, attempt=1)
@@ -41,7 +41,7 @@ def one_by_one(factor: float) -> Iterable[AnyEvent]:
 
 
 @given(TIMES, st.lists(TIMES, min_size=1, max_size=MAX_SAMPLES))
-def test_a_prediction_lies_between_pawls_number_and_what_was_seen(
+def test_prediction_is_between_the_default_and_the_observations(
     shipped: float, times: list[float]
 ) -> None:
     found = blend_duration(shipped, times)
@@ -49,29 +49,29 @@ def test_a_prediction_lies_between_pawls_number_and_what_was_seen(
 
 
 @given(TIMES, TIMES, st.integers(3, MAX_SAMPLES))
-def test_one_odd_step_changes_nothing(shipped: float, usual: float, steps: int) -> None:
+def test_single_outlier_has_no_effect(shipped: float, usual: float, steps: int) -> None:
     assert blend_duration(shipped, [usual] * steps) == blend_duration(
         shipped, [1e9] + [usual] * (steps - 1)
     )
 
 
 @given(TIMES, TIMES)
-def test_many_steps_outweigh_pawls_number(shipped: float, usual: float) -> None:
+def test_many_observations_outweigh_the_default(shipped: float, usual: float) -> None:
     few, many = (abs(blend_duration(shipped, [usual] * n) - usual) for n in (1, MAX_SAMPLES))
     assert many <= few + 1e-6
     assert many <= 0.1 * abs(shipped - usual) + 1e-6
 
 
-def test_nothing_seen_is_pawls_number() -> None:
+def test_default_is_used_without_observations() -> None:
     assert blend_duration(13.0, ()) == 13.0
 
 
 @pytest.mark.parametrize(("seconds", "told"), [(127.3, 130.0), (7.04, 7.0), (0.0, 0.0)])
-def test_a_learned_number_has_two_digits(seconds: float, told: float) -> None:
+def test_learned_duration_has_two_significant_digits(seconds: float, told: float) -> None:
     assert rounded(seconds) == told
 
 
-def test_the_latest_steps_count_and_no_more_than_so_many() -> None:
+def test_history_keeps_a_limited_number_of_recent_steps() -> None:
     step = BUSY[0]
 
     def run(seconds: float) -> list[AnyEvent]:
@@ -84,8 +84,8 @@ def test_the_latest_steps_count_and_no_more_than_so_many() -> None:
     assert found == {step.action.kind: tuple(float(n) for n in range(1, MAX_SAMPLES + 1))}
 
 
-def test_a_kubelet_that_restarts_an_api_server_teaches_nothing_of_workers() -> None:
-    """Three of them had a worker predicted at 6 min 10 s, which took 40 s."""
+def test_control_plane_node_durations_are_not_used_for_workers() -> None:
+    """Regression test: three such nodes caused a prediction of 6 min 10 s for a 40 s worker."""
     plane = replace(NODE, restarts=("kube-apiserver",))
     assert plane.rollout_seconds(cluster()) > NODE.rollout_seconds(cluster())
     plan = replace(PLAN, steps=(replace(BUSY[0], action=plane),))
@@ -97,7 +97,7 @@ def test_a_kubelet_that_restarts_an_api_server_teaches_nothing_of_workers() -> N
     assert [predict_step_seconds(a, {}, {}, seen)[1] for a in (plane, NODE)] == ["runs", "table"]
 
 
-def test_the_time_while_no_process_was_there_counts_for_no_step() -> None:
+def test_time_without_a_running_process_is_not_measured() -> None:
     first, second = BUSY[0].id, BUSY[1].id
     events = (
         StepStarted(at=0, run="r", step=first, attempt=1),
@@ -120,7 +120,7 @@ def test_a_node_with_more_pods_is_predicted_to_take_longer() -> None:
     assert predict_step_seconds(NODE, {}, pods, {}) == (60.0 + NODE.SECONDS_WITHOUT_DRAIN, "pods")
 
 
-def test_each_kind_is_predicted_without_any_experience() -> None:
+def test_every_step_kind_is_predicted_without_history() -> None:
     assert {k.SECONDS for k in KINDS.values() if k is not Soak} >= {NODE.SECONDS}
     assert predict_step_seconds(NODE, {}, {}, {}) == (NODE.SECONDS, "table")
 
@@ -128,10 +128,10 @@ def test_each_kind_is_predicted_without_any_experience() -> None:
 # -- this run --------------------------------------------------------------------------------------
 
 
-def test_a_run_that_goes_as_predicted_has_its_predictions_left() -> None:
+def test_remaining_time_matches_predictions_for_an_on_schedule_run() -> None:
     remaining = RemainingTime(PLAN, set())
     assert remaining.seconds(0.0) == pytest.approx(wall_seconds(PLAN.steps))
-    for event in one_by_one(1.0):
+    for event in sequential_events(1.0):
         remaining.event(event)
         left = wall_seconds(PLAN.steps, remaining.done)
         if isinstance(event, StepDone):
@@ -140,9 +140,9 @@ def test_a_run_that_goes_as_predicted_has_its_predictions_left() -> None:
 
 
 @pytest.mark.parametrize("factor", [0.3, 2.1, 5.0])
-def test_a_slow_machine_is_noticed_in_the_first_half(factor: float) -> None:
+def test_estimate_adapts_to_the_actual_pace_in_the_first_half(factor: float) -> None:
     remaining = RemainingTime(PLAN, set())
-    events = list(one_by_one(factor))
+    events = list(sequential_events(factor))
     for event in events[: len(events) // 2]:
         remaining.event(event)
     left = [s for s in PLAN.steps if s.id not in remaining.done]

@@ -1,4 +1,4 @@
-"""The prober deletes its namespace only where a prober has made it."""
+"""The prober deletes its namespace only if a prober created it."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from pawl.core.verify.prober.transport import HttpRequest, HttpResponse
 
 
 class Server(ApiClient):
-    """Answers as an API server that has this namespace, and notes what is deleted."""
+    """A fake API server that has the namespace and records deletions."""
 
     def __init__(self, labels: dict[str, str]) -> None:
         self.labels = labels
@@ -45,7 +45,7 @@ class Server(ApiClient):
     ],
     ids=["its own", "somebody else's"],
 )
-def test_only_a_namespace_of_the_prober_s_own_goes(
+def test_only_a_namespace_created_by_the_prober_is_deleted(
     labels: dict[str, str], deleted: tuple[str, Any]
 ) -> None:
     server = Server(labels)

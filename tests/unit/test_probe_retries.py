@@ -1,4 +1,4 @@
-"""The prober tries again exactly where client-go does."""
+"""The prober retries in exactly the cases in which client-go does."""
 
 from __future__ import annotations
 
@@ -28,11 +28,13 @@ from pawl.simulator.virtual import run_virtual
         ("GET", DialFailed("refused"), None),
     ],
 )
-def test_failures(method: str, failure: AttemptFailed, expected: Retry | None) -> None:
+def test_failed_attempts_are_retried_like_client_go(
+    method: str, failure: AttemptFailed, expected: Retry | None
+) -> None:
     assert after_failure(method, failure, 0) == expected
 
 
-def test_only_429_and_5xx_with_whole_seconds_are_repeated() -> None:
+def test_only_429_and_5xx_with_retry_after_are_retried() -> None:
     assert after_response(HttpResponse(429, {"retry-after": "5"}, b"")) == Retry(
         "retry-after-429", 5.0
     )
@@ -40,7 +42,7 @@ def test_only_429_and_5xx_with_whole_seconds_are_repeated() -> None:
     assert after_response(HttpResponse(404, {"retry-after": "1"}, b"")) is None
 
 
-def test_goaway_is_taken_out_of_the_stream_wherever_the_segments_are_cut() -> None:
+def test_goaway_frame_is_extracted_at_any_segment_boundary() -> None:
     goaway = b"\x00\x00\x08\x07\x00\x00\x00\x00\x00" + (5).to_bytes(4, "big") + b"\0\0\0\0"
     ping = b"\x00\x00\x08\x06\x00\x00\x00\x00\x00" + b"12345678"
     data = ping + goaway + ping
@@ -51,8 +53,8 @@ def test_goaway_is_taken_out_of_the_stream_wherever_the_segments_are_cut() -> No
         assert first[1] + last[1] == [5]
 
 
-class Wire(asyncio.Transport):
-    """Takes all that is written."""
+class FakeTransport(asyncio.Transport):
+    """A transport that discards everything written to it."""
 
     aborted = False
 
@@ -67,22 +69,20 @@ class Wire(asyncio.Transport):
 
 
 @pytest.mark.parametrize(("answers", "lasts"), [(False, 45.0), (True, 60.0)])
-def test_a_connection_to_a_machine_that_is_gone_is_given_up_as_client_go_does(
-    answers: bool, lasts: float
-) -> None:
+def test_dead_connection_is_dropped_like_client_go(answers: bool, lasts: float) -> None:
     settings = b"\0\0\0\x04\0\0\0\0\0"
 
-    async def ask() -> float:
-        loop, wire, connection = asyncio.get_running_loop(), Wire(), Http2Connection("x")
+    async def time_request() -> float:
+        loop, wire, connection = asyncio.get_running_loop(), FakeTransport(), Http2Connection("x")
         connection.connection_made(wire)
         if answers:
             loop.call_later(31.0, connection.data_received, settings)
-        began = loop.time()
+        started = loop.time()
         try:
             async with asyncio.timeout(60.0):
                 await connection.request(HttpRequest("GET", "/"))
         except (ConnectionLost, TimeoutError):
             assert wire.aborted is connection._closed is not answers
-        return loop.time() - began
+        return loop.time() - started
 
-    assert run_virtual(ask()) == pytest.approx(lasts)
+    assert run_virtual(time_request()) == pytest.approx(lasts)

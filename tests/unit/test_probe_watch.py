@@ -1,4 +1,4 @@
-"""The prober's watch is opened again soon, and does not hammer a server that goes on refusing."""
+"""The prober reopens its watch quickly and backs off if the server keeps refusing it."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ from pawl.core.verify.prober.transport import DialFailed, HttpRequest, HttpRespo
 from pawl.simulator.virtual import run_virtual
 
 
-class Refused(Pool):
-    """Every dial fails at once; notes when."""
+class RefusingPool(Pool):
+    """A pool whose dials fail immediately. It records the time of each."""
 
     def __init__(self) -> None:
         super().__init__(ApiAccess("198.18.0.1", 6443, "", ssl.create_default_context()))
@@ -31,8 +31,8 @@ class Refused(Pool):
         raise DialFailed("certificate not accepted")
 
 
-class Expired(Http2Connection):
-    """Says of each version that it is too old."""
+class ExpiredConnection(Http2Connection):
+    """A connection that rejects every resource version as too old."""
 
     def __init__(self) -> None: ...
 
@@ -40,15 +40,15 @@ class Expired(Http2Connection):
         yield HttpResponse(410, {}, b"")
 
 
-class Expires(Refused):
+class ExpiringPool(RefusingPool):
     async def get(self) -> Http2Connection:
         self.dialled.append(asyncio.get_running_loop().time())
-        assert len(self.dialled) < 1000, "it is asked without a pause"
-        return Expired()
+        assert len(self.dialled) < 1000, "the watch retries without a delay"
+        return ExpiredConnection()
 
 
-class Lists(ApiClient):
-    """Answers a list, so that there is a version to watch from."""
+class ListingClient(ApiClient):
+    """A client that returns a list, which provides a resource version to watch from."""
 
     async def request(
         self, op: str, request: HttpRequest, expect: tuple[int, ...] = (200, 201)
@@ -57,12 +57,12 @@ class Lists(ApiClient):
         return RequestOutcome(Request(at=0.0, lane="api", op=op, ms=1.0, status=200), answer)
 
 
-@pytest.mark.parametrize("kind", [Refused, Expires])
-def test_a_server_that_goes_on_refusing_is_asked_once_a_second(
-    kind: type[Refused], tmp_path: Path
+@pytest.mark.parametrize("kind", [RefusingPool, ExpiringPool])
+def test_refusing_server_is_retried_once_per_second(
+    kind: type[RefusingPool], tmp_path: Path
 ) -> None:
     pool, sink = kind(), Sink(tmp_path / "evidence")
-    client = Lists(pool, "api", fresh=False, deadline=5.0)
+    client = ListingClient(pool, "api", fresh=False, deadline=5.0)
 
     async def a_minute() -> None:
         watching = asyncio.create_task(Watch(pool, sink, WatchTracker(sink), client).run())
@@ -76,8 +76,8 @@ def test_a_server_that_goes_on_refusing_is_asked_once_a_second(
     assert len(pool.dialled) < 70
 
 
-class Apologises(Http2Connection):
-    """A load balancer that has no server, and says so with status 200."""
+class ErrorPageConnection(Http2Connection):
+    """A load balancer without backends that serves an error page with status 200."""
 
     def __init__(self) -> None: ...
 
@@ -85,13 +85,14 @@ class Apologises(Http2Connection):
         return HttpResponse(200, {}, b"<h1>Back soon</h1>")
 
 
-def test_a_load_balancer_s_own_page_is_no_answer_of_the_api() -> None:
-    class Behind(Refused):
+def test_load_balancer_error_page_is_not_an_api_response() -> None:
+    class Behind(RefusingPool):
         async def get(self) -> Http2Connection:
-            return Apologises()
+            return ErrorPageConnection()
 
     client = ApiClient(Behind(), "api", fresh=False, deadline=5.0)
     outcome = asyncio.run(client.request("get", HttpRequest("GET", "/api/v1/nodes")))
     assert outcome.record.error == "status 200, but the body is not a Kubernetes object"
-    removed = asyncio.run(remove_namespace(client))  # with a traceback the evidence had no end
+    # an exception here left the records unterminated
+    removed = asyncio.run(remove_namespace(client))
     assert removed.record.error == outcome.record.error

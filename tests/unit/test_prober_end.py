@@ -1,4 +1,4 @@
-"""The prober knows its cluster as pawl has read it, and ends by itself when that is gone."""
+"""The prober uses the same configuration as pawl and exits when the cluster is gone."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from pawl.core.verify.prober.prober import Prober
 from pawl.core.verify.prober.sink import Sink
 from support.pki import credentials
 
-NOBODY = """\
+UNREACHABLE_CONFIG = """\
 cluster: gone
 hosts: [{name: cp-1, address: 127.0.0.1, roles: [control-plane, etcd]}]
 ssh: {key: key, known_hosts: known_hosts}
@@ -32,10 +32,10 @@ probes: {give_up: 2, deadline: 1}
 """
 
 
-def test_a_prober_of_a_cluster_that_is_gone_ends(tmp_path: Path) -> None:
+def test_prober_exits_when_the_cluster_stops_responding(tmp_path: Path) -> None:
     credentials(tmp_path)
     out = tmp_path / "evidence.jsonl"
-    config = msgspec.yaml.decode(NOBODY.replace("DIR", str(tmp_path)), type=Config)
+    config = msgspec.yaml.decode(UNREACHABLE_CONFIG.replace("DIR", str(tmp_path)), type=Config)
     anyio.run(Prober(config, Sink(out)).run)
     records = [msgspec.json.decode(line, type=AnyRecord) for line in out.read_bytes().splitlines()]
     last = records[-1]
@@ -43,12 +43,12 @@ def test_a_prober_of_a_cluster_that_is_gone_ends(tmp_path: Path) -> None:
     assert last.why == "the cluster has not responded for 2 s"
 
 
-def test_the_status_of_a_prober_sums_up_what_it_has_written(
+def test_prober_status_summarizes_its_records(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     credentials(tmp_path)
     file = tmp_path / "pawl.yaml"
-    file.write_text(NOBODY.replace("DIR", str(tmp_path)))
+    file.write_text(UNREACHABLE_CONFIG.replace("DIR", str(tmp_path)))
     out = process.directory(Path(load_config(file, offline=True).state))
     out.mkdir(parents=True)
     records = [
@@ -61,28 +61,30 @@ def test_the_status_of_a_prober_sums_up_what_it_has_written(
     handle = process.Handle(pid=os.getpid(), started=started, file=str(out / "probe-1.ndjson"))
     (out / process.PID_FILE).write_bytes(msgspec.json.encode(handle))
     assert probe.status(output="json", config=file) == 0
-    told = json.loads(capsys.readouterr().out)
-    assert (told["seconds"], told["requests"], told["requests_failed"]) == (60, 2, 1)
-    assert told["requests_slowest_ms"] == 9.0
+    status = json.loads(capsys.readouterr().out)
+    assert (status["seconds"], status["requests"], status["requests_failed"]) == (60, 2, 1)
+    assert status["requests_slowest_ms"] == 9.0
     later = msgspec.structs.replace(records[0], at=time.time() + 3600.0)
     (out / "probe-1.ndjson").write_bytes(msgspec.json.encode(later))
-    assert probe.status(output="json", config=file) == 0, "the clock was set back meanwhile"
+    assert probe.status(output="json", config=file) == 0, (
+        "status must tolerate a clock that was set back"
+    )
 
 
-def test_a_prober_takes_every_pawl_yaml_that_pawl_takes(
+def test_prober_accepts_every_config_that_pawl_accepts(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Days without quotes, and "~", which is no directory beside pawl.yaml."""
+    """Covers unquoted dates and "~", which must not be resolved relative to pawl.yaml."""
     monkeypatch.setenv("HOME", str(tmp_path))
     file = tmp_path / "cluster" / "pawl.yaml"
     file.parent.mkdir()
     freeze = "policy: {freeze: [{from: 2027-12-20, until: 2028-01-05, reason: holidays}]}\n"
-    file.write_text(NOBODY.replace("DIR", "~") + freeze)
+    file.write_text(UNREACHABLE_CONFIG.replace("DIR", "~") + freeze)
     own = load_config(file, offline=True)
     with_fleets = msgspec.structs.replace(
         own, policy=Fleet(clusters=()).effective_policy(own.policy)
     )
-    for config in (own, with_fleets):  # none of the runs that a fleet began could be measured
+    for config in (own, with_fleets):  # the prober used to fail for every run that a fleet started
         with pytest.raises(PawlError, match=f"No such file.*{tmp_path}/kubeconfig") as ended:
             process.start(config, tmp_path / "probes")
-        assert "within" not in str(ended.value), "it ended at once"
+        assert "within" not in str(ended.value), "it must exit immediately rather than time out"

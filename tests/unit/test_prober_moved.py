@@ -1,4 +1,4 @@
-"""The prober of an upgrade ends when another machine goes on with it, and not before."""
+"""The prober exits when another runner takes over the upgrade, and not earlier."""
 
 from __future__ import annotations
 
@@ -20,8 +20,7 @@ HERE, AFTER_IT, ELSEWHERE = "one/boot/1/7/70", "one/boot/1/8/80", "two/boot/1/7/
 
 
 class Leases(ApiClient):
-    """Answers with one Lease after the other: its holder and epoch, or None while the API is
-    silent."""
+    """Returns each Lease in turn as (holder, epoch). None simulates an unresponsive API server."""
 
     def __init__(self, *leases: tuple[str, int] | None) -> None:
         self.left = list(leases)
@@ -48,7 +47,7 @@ class Leases(ApiClient):
     ],
     ids=["adopted here", "waits for who was there before", "killed before it began", "at once"],
 )
-def test_it_ends_when_another_machine_has_taken_the_lease_since(
+def test_prober_exits_after_another_runner_takes_the_lease(
     before: list[tuple[str, int] | None],
 ) -> None:
     client, here = Leases(*before, (ELSEWHERE, 3), (HERE, 4)), asyncio.Event()
@@ -57,10 +56,10 @@ def test_it_ends_when_another_machine_has_taken_the_lease_since(
     assert here.is_set() == any(lease and lease[0].startswith("one/") for lease in before)
 
 
-def test_what_another_prober_writes_is_neither_missed_nor_its_own(tmp_path: Path) -> None:
+def test_writes_of_another_prober_are_recognized(tmp_path: Path) -> None:
     ledger = WatchTracker(Sink(tmp_path / "evidence"), "3fa9c1")
     ledger.record_write("3fa9c1-api-new-0-1", "7")
     ledger.record_event("3fa9c1-api-new-0-1", "7")
     assert ledger.is_only_prober()
     ledger.record_event("77ab01-api-new-0-1", "8")
-    assert not ledger.is_only_prober(), "the namespace is the other's too"
+    assert not ledger.is_only_prober(), "the namespace is shared with the other prober"

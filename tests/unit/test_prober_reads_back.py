@@ -1,4 +1,4 @@
-"""The prober looks for each write that etcd has acknowledged, and leaves none behind."""
+"""The prober verifies every write that etcd acknowledged, and then deletes its keys."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ from pawl.core.verify.prober.sink import Sink
 RUN = "upgrade-1-2-3"
 
 
-class Held(Gateway):
-    """A member of etcd that is a dict; `most` is how many keys one deletion had at most."""
+class FakeMember(Gateway):
+    """A dict-backed etcd member. `most` is the largest number of keys in a single deletion."""
 
     def __init__(self, keys: dict[str, str]) -> None:
         super().__init__("198.18.0.1", 2379, ssl.create_default_context())
@@ -32,23 +32,23 @@ class Held(Gateway):
         return {"header": {"revision": "7"}, "kvs": pairs}
 
 
-def test_each_acknowledged_write_is_looked_for_and_all_are_removed_page_by_page(
+def test_acknowledged_writes_are_verified_and_deleted_in_pages(
     tmp_path: Path,
 ) -> None:
     acked = [bytearray([1]) * (2 * PAGE_SIZE + 1), bytearray([1]) * PAGE_SIZE]
-    acked[1][5] = 0  # it had failed, and may be there or not
+    acked[1][5] = 0  # this write failed, so its key may or may not exist
     keys = {key_of(RUN, w, n): value_of(RUN, w, n) for w in (0, 1) for n in range(len(acked[w]))}
     keys[key_of(RUN, 1, PAGE_SIZE)] = "was on its way at the end"
     del keys[key_of(RUN, 1, 5)], keys[key_of(RUN, 0, PAGE_SIZE)]
     keys[key_of(RUN, 0, 2 * PAGE_SIZE)] = "another"
-    member = Held(keys | {f"{PREFIX}another/0/0": "stays"})
+    member = FakeMember(keys | {f"{PREFIX}another/0/0": "stays"})
     sink = Sink(tmp_path / "evidence")
     asyncio.run(read_back([("a", member)], RUN, acked, sink))
     sink.close()
-    [told] = parse((tmp_path / "evidence").read_bytes().splitlines())
-    assert isinstance(told, ReadBack)
-    assert (told.acked, told.lost, told.wrong) == (3 * PAGE_SIZE, 1, 1)
-    assert told.first_lost == key_of(RUN, 0, PAGE_SIZE)
+    [result] = parse((tmp_path / "evidence").read_bytes().splitlines())
+    assert isinstance(result, ReadBack)
+    assert (result.acked, result.lost, result.wrong) == (3 * PAGE_SIZE, 1, 1)
+    assert result.first_lost == key_of(RUN, 0, PAGE_SIZE)
     rows = [(writer, 0, len(own)) for writer, own in enumerate(acked)]
     assert asyncio.run(try_delete_keys([("a", member)], RUN, rows)) is None
     assert member.keys == {f"{PREFIX}another/0/0": "stays"}

@@ -1,4 +1,4 @@
-"""A program that pawl interrupts is ended with all processes that it has started."""
+"""When pawl interrupts a command, all of the command's child processes are stopped too."""
 
 from __future__ import annotations
 
@@ -19,16 +19,16 @@ Start = Callable[[Path, float], Awaitable[object]]
 DEAF = "sh -c 'trap \"\" INT TERM; echo $$ >child; exec sleep 600' &"
 
 
-def terraform(program: Path, grace: float) -> Awaitable[object]:
-    config = TerraformConfig(directory=str(program.parent), command=(str(program),))
-    return Terraform(config, program.parent / "kept", {"PATH": os.defpath}, grace).prepare()
+def terraform(binary: Path, grace: float) -> Awaitable[object]:
+    config = TerraformConfig(directory=str(binary.parent), command=(str(binary),))
+    return Terraform(config, binary.parent / "kept", {"PATH": os.defpath}, grace).prepare()
 
 
-def go(program: Path, grace: float) -> Awaitable[object]:
-    return Go(str(program), program.parent, {"PATH": os.defpath}, grace).run("build")
+def go(binary: Path, grace: float) -> Awaitable[object]:
+    return Go(str(binary), binary.parent, {"PATH": os.defpath}, grace).run("build")
 
 
-def lives(pid: int) -> bool:
+def is_alive(pid: int) -> bool:
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2][0] not in "ZX"
     except OSError:
@@ -36,12 +36,12 @@ def lives(pid: int) -> bool:
 
 
 async def interrupt(start: Start, directory: Path, script: str, grace: float) -> int:
-    """Interrupt a script once it has written the file `child`; return the number in that."""
-    program, child = directory / "program", directory / "child"
-    program.write_text(f"#!/bin/sh\ncd {directory}\n{script}\n")
-    program.chmod(0o755)
+    """Interrupt a script after it writes the file `child`, and return the PID in that file."""
+    binary, child = directory / "program", directory / "child"
+    binary.write_text(f"#!/bin/sh\ncd {directory}\n{script}\n")
+    binary.chmod(0o755)
     async with anyio.create_task_group() as group:
-        group.start_soon(start, program, grace)
+        group.start_soon(start, binary, grace)
         while not (child.exists() and child.read_text()):
             await anyio.sleep(0.05)
         await anyio.sleep(0.1)
@@ -56,7 +56,7 @@ async def test_a_child_that_ignores_the_signal_is_killed(
 ) -> None:
     child = await interrupt(start, tmp_path, f"{DEAF}\n{then}", grace=0.2)
     for _ in range(100):
-        if not lives(child):
+        if not is_alive(child):
             return
         await anyio.sleep(0.05)
     os.kill(child, signal.SIGKILL)
@@ -64,7 +64,7 @@ async def test_a_child_that_ignores_the_signal_is_killed(
 
 
 @pytest.mark.parametrize(("start", "name"), [(terraform, "INT"), (go, "TERM")])
-async def test_a_program_gets_its_own_signal_and_time_to_end(
+async def test_command_gets_its_expected_signal_and_a_grace_period(
     tmp_path: Path, start: Start, name: str
 ) -> None:
     script = f"trap 'sleep 0.3; touch saved; exit' {name}; echo $$ >child; sleep 600"

@@ -1,4 +1,4 @@
-"""Queries that are narrowed to some series: each selector of them, and nothing else."""
+"""Adding label matchers to every selector of a PromQL query."""
 
 from __future__ import annotations
 
@@ -28,10 +28,10 @@ from pawl.core.verify.analysis.promql import add_matchers
         ('f(x, "a", "$1 b", ".*")', 'f(x{cluster="a"}, "a", "$1 b", ".*")'),
     ],
 )  # fmt: skip
-def test_each_selector_is_narrowed_and_nothing_else(query: str, asked: str) -> None:
+def test_matchers_are_added_to_selectors_only(query: str, asked: str) -> None:
     assert add_matchers(query, {"cluster": "a"}) == asked
 
 
-def test_a_value_stays_a_value() -> None:
+def test_label_value_is_escaped() -> None:
     assert add_matchers("up", {"cluster": 'a"} or up{x="'}) == 'up{cluster="a\\"} or up{x=\\""}'
     assert add_matchers("up", {}) == "up"

@@ -1,4 +1,4 @@
-"""A rule that stood in earlier readings need not be waited for again."""
+"""A condition that held in earlier observations does not have to be waited for again."""
 
 from __future__ import annotations
 
@@ -12,9 +12,11 @@ from pawl.core.preflight.quorum import stop_blocker
 from support.cluster_states import cluster
 
 ETCD = frozenset({"etcd"})
-WELL = cluster()
-SICK = replace(WELL, members=(replace(WELL.members[0], healthy=False), *WELL.members[1:]))
-UNREAD = replace(WELL, members=())
+HEALTHY = cluster()
+UNHEALTHY = replace(
+    HEALTHY, members=(replace(HEALTHY.members[0], healthy=False), *HEALTHY.members[1:])
+)
+UNREAD = replace(HEALTHY, members=())
 
 
 def why(state: ClusterState) -> str:
@@ -25,25 +27,25 @@ def why(state: ClusterState) -> str:
     ("readings", "since"),
     [
         ([], None),
-        ([WELL], 0.0),
-        ([WELL, WELL, WELL], 0.0),
-        ([WELL, SICK, WELL, WELL], 2.0),
-        ([WELL, UNREAD, WELL], 2.0),
-        ([WELL, WELL, SICK], None),
+        ([HEALTHY], 0.0),
+        ([HEALTHY, HEALTHY, HEALTHY], 0.0),
+        ([HEALTHY, UNHEALTHY, HEALTHY, HEALTHY], 2.0),
+        ([HEALTHY, UNREAD, HEALTHY], 2.0),
+        ([HEALTHY, HEALTHY, UNHEALTHY], None),
     ],
 )
-def test_it_stands_since_the_last_reading_that_said_otherwise(
+def test_condition_holds_since_the_last_contrary_observation(
     readings: list[ClusterState], since: float | None
 ) -> None:
-    kept = ObservationHistory()
+    history = ObservationHistory()
     for at, state in enumerate(readings):
-        kept.note(float(at), ALL_PARTS, state)
-    assert kept.satisfied_since(why, ETCD) == since
+        history.note(float(at), ALL_PARTS, state)
+    assert history.satisfied_since(why, ETCD) == since
 
 
-def test_a_reading_without_etcd_tells_nothing_of_it() -> None:
-    kept = ObservationHistory()
-    kept.note(0.0, frozenset({"api"}), WELL)
-    kept.note(1.0, ETCD, WELL)
-    kept.note(2.0, frozenset({"api"}), SICK)
-    assert kept.satisfied_since(why, ETCD) == 1.0
+def test_observation_without_etcd_is_ignored_for_etcd_conditions() -> None:
+    history = ObservationHistory()
+    history.note(0.0, frozenset({"api"}), HEALTHY)
+    history.note(1.0, ETCD, HEALTHY)
+    history.note(2.0, frozenset({"api"}), UNHEALTHY)
+    assert history.satisfied_since(why, ETCD) == 1.0

@@ -1,4 +1,4 @@
-"""Urgent notes: the shipped table, how far it reaches, and the notes that facts alone decide."""
+"""Urgent release notes: the shipped table, its coverage, and notes that facts can decide."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def test_minor_upgrade_skips_notes_of_later_patches_of_the_running_minor() -> No
     assert (143214,) not in [i.prs for i in notes("1.36.0", "1.37.0")]
 
 
-def test_how_far_the_table_reaches_is_told() -> None:
+def test_table_coverage_is_reported() -> None:
     def reach(since: str, to: str) -> tuple[tuple[str, ...], tuple[str, ...]]:
         found = urgent(TABLES, Version.parse(since), Version.parse(to))
         return found.missing, found.newer
@@ -65,8 +65,8 @@ def test_how_far_the_table_reaches_is_told() -> None:
     assert reach("1.36.0", "1.39.0") == (("1.38", "1.39"), ())
 
 
-def whole(*changes: tuple[str, dict[str, object]], **of_all: object) -> Facts:
-    """A cluster whose hosts were all read; `changes` are (host, fields of its use)."""
+def complete_facts(*changes: tuple[str, dict[str, object]], **of_all: object) -> Facts:
+    """Return facts for a fully read cluster. `changes` are (host, HostUse fields) pairs."""
     state = cluster()
     uses = []
     for host in state.hosts:
@@ -111,27 +111,27 @@ def variable(value: str) -> dict[str, object]:
 
 
 APPLIES: list[tuple[int, Facts]] = [
-    (139956, whole(("worker-1", {"selinux": "permissive"}))),
-    (138572, whole(("cp-2", flag("--runtime-config=scheduling.k8s.io/v1alpha2=true",
+    (139956, complete_facts(("worker-1", {"selinux": "permissive"}))),
+    (138572, complete_facts(("cp-2", flag("--runtime-config=scheduling.k8s.io/v1alpha2=true",
                                  "kube-apiserver")))),
-    (138572, whole(("cp-1", flag("--runtime-config=api/alpha=true", "kube-apiserver")))),
-    (117119, whole(("worker-2", setting("eventRecordQPS", "0")))),
-    (117119, whole(("worker-2", flag("--event-qps=0")))),
-    (122082, whole(("worker-1", flag("--keep-terminated-pod-volumes=true")))),
-    (126108, whole(("cp-1", flag("--feature-gates=RecoverVolumeExpansionFailure=true",
+    (138572, complete_facts(("cp-1", flag("--runtime-config=api/alpha=true", "kube-apiserver")))),
+    (117119, complete_facts(("worker-2", setting("eventRecordQPS", "0")))),
+    (117119, complete_facts(("worker-2", flag("--event-qps=0")))),
+    (122082, complete_facts(("worker-1", flag("--keep-terminated-pod-volumes=true")))),
+    (126108, complete_facts(("cp-1", flag("--feature-gates=RecoverVolumeExpansionFailure=true",
                                  "kube-apiserver")))),
-    (126108, whole(("worker-1", setting("featureGates.RecoverVolumeExpansionFailure", "true")))),
-    (133779, whole(("worker-1", flag("--pod-infra-container-image=pause:3.10")))),
-    (136423, whole(("cp-1", flag("--flex-volume-plugin-dir=/opt", "kube-controller-manager")))),
-    (130401, whole(("worker-1", variable("")))),
-    (131411, whole(*(("cp-1", flag(f"--{name}=/pki/ca.crt", "kube-apiserver"))
+    (126108, complete_facts(("worker-1", setting("featureGates.RecoverVolumeExpansionFailure", "true")))),
+    (133779, complete_facts(("worker-1", flag("--pod-infra-container-image=pause:3.10")))),
+    (136423, complete_facts(("cp-1", flag("--flex-volume-plugin-dir=/opt", "kube-controller-manager")))),
+    (130401, complete_facts(("worker-1", variable("")))),
+    (131411, complete_facts(*(("cp-1", flag(f"--{name}=/pki/ca.crt", "kube-apiserver"))
                      for name in ("client-ca-file", "requestheader-client-ca-file")))),
-    (136478, whole(("cp-1", flag("--audit-log-path=/var/log/audit.log", "kube-apiserver")))),
+    (136478, complete_facts(("cp-1", flag("--audit-log-path=/var/log/audit.log", "kube-apiserver")))),
 ]  # fmt: skip
 
 
 @pytest.mark.parametrize(("pr", "facts"), APPLIES, ids=[str(pr) for pr, _ in APPLIES])
-def test_a_note_applies_with_the_place_as_evidence(pr: int, facts: Facts) -> None:
+def test_note_applies_with_its_location_as_evidence(pr: int, facts: Facts) -> None:
     verdict, evidence = evaluate_note(item(pr), facts, TABLES)
     assert verdict == "applies"
     assert evidence
@@ -139,21 +139,21 @@ def test_a_note_applies_with_the_place_as_evidence(pr: int, facts: Facts) -> Non
 
 @pytest.mark.parametrize("pr", sorted(RULES))
 def test_a_note_does_not_apply_where_facts_rule_it_out(pr: int) -> None:
-    verdict, evidence = evaluate_note(item(pr), whole(), TABLES)
+    verdict, evidence = evaluate_note(item(pr), complete_facts(), TABLES)
     assert verdict == "does not apply"
     assert len(evidence) == 1
 
 
 @pytest.mark.parametrize("pr", sorted(RULES))
-def test_what_was_not_read_decides_nothing(pr: int) -> None:
-    person: Verdict = "needs a person"
-    unread = whole(unread=(Unread(source="/x", why="permission denied"),))
-    blind = Facts(unread.state, None, unread.in_use, ApiFacts())
-    assert decide(item(pr), blind) is None
+def test_incomplete_facts_decide_nothing(pr: int) -> None:
+    manual_review: Verdict = "needs a person"
+    unread = complete_facts(unread=(Unread(source="/x", why="permission denied"),))
+    incomplete = Facts(unread.state, None, unread.in_use, ApiFacts())
+    assert decide(item(pr), incomplete) is None
     assert decide(item(pr), Facts(cluster())) is None
-    assert evaluate_note(item(pr), Facts(cluster()), TABLES)[0] == person
+    assert evaluate_note(item(pr), Facts(cluster()), TABLES)[0] == manual_review
     # One host that was not read at all.
-    facts = whole()
+    facts = complete_facts()
     short = Facts(facts.state, None, (facts.in_use or ())[1:], ApiFacts())
     assert decide(item(pr), short) is None
 
@@ -162,12 +162,12 @@ def test_what_was_not_read_decides_nothing(pr: int) -> None:
     ("last", "verdict"), [(2**32 - 2, "does not apply"), (2**32 - 1, "applies")]
 )
 def test_id_range_note_applies_only_to_an_unmappable_range(last: int, verdict: str) -> None:
-    decision = RULES[143214](whole(last_subordinate_id=last))
+    decision = RULES[143214](complete_facts(last_subordinate_id=last))
     assert decision is not None
     assert decision[0] == verdict
 
 
-def test_who_may_read_logs_is_named() -> None:
+def test_subjects_that_can_read_node_logs_are_listed() -> None:
     api = ApiFacts(log_readers=("Group system:masters", "User ana"))
     verdict, evidence = evaluate_note(item(139837), Facts(cluster(), api=api), TABLES)
     assert (verdict, evidence) == ("applies", ("User ana may read nodes/log",))
@@ -182,14 +182,20 @@ def test_who_may_read_logs_is_named() -> None:
         ("worker-1", setting("authorization.mode", "AlwaysAllow")),
     ],
 )
-def test_who_may_read_logs_is_not_told_by_rbac_alone(host: str, fields: dict[str, object]) -> None:
-    assert evaluate_note(item(139837), whole((host, fields)), TABLES)[0] == "needs a person"
+def test_log_access_needs_manual_review_with_non_rbac_authorizers(
+    host: str, fields: dict[str, object]
+) -> None:
+    assert (
+        evaluate_note(item(139837), complete_facts((host, fields)), TABLES)[0] == "needs a person"
+    )
     plain = flag("--authorization-mode=Node,RBAC", "kube-apiserver")
-    assert evaluate_note(item(139837), whole(("cp-1", plain)), TABLES)[0] == "does not apply"
+    assert (
+        evaluate_note(item(139837), complete_facts(("cp-1", plain)), TABLES)[0] == "does not apply"
+    )
 
 
-def test_cgroup_v1_and_devices_apply() -> None:
-    facts = whole()
+def test_cgroup_v1_and_dynamic_resource_notes_apply() -> None:
+    facts = complete_facts()
     assert facts.state is not None
     old = tuple(replace(h, cgroup_version=1) for h in facts.state.hosts)
     v1 = Facts(replace(facts.state, hosts=old), None, facts.in_use)
@@ -198,15 +204,15 @@ def test_cgroup_v1_and_devices_apply() -> None:
     assert evaluate_note(item(134947), devices, TABLES)[0] == "applies"
 
 
-def test_a_variable_of_kube_proxy_is_looked_for_in_its_daemon_set() -> None:
+def test_kube_proxy_variable_is_looked_up_in_its_daemonset() -> None:
     def verdict(*proxies: HostUse, read: bool = True) -> Verdict:
         api = ApiFacts(proxies=proxies if read else None)
-        return evaluate_note(item(130401), Facts(whole().state, None, whole().in_use, api), TABLES)[
-            0
-        ]
+        return evaluate_note(
+            item(130401), Facts(complete_facts().state, None, complete_facts().in_use, api), TABLES
+        )[0]
 
     daemons = HostUse(host="DaemonSet kube-system/kube-proxy")
-    assert verdict(daemons) == "does not apply", "an ordinary cluster of kubeadm is not held up"
+    assert verdict(daemons) == "does not apply", "a standard kubeadm cluster must not be blocked"
     assert verdict(replace(daemons, **variable(""))) == "applies"
     assert verdict(read=False) == "needs a person"
 
@@ -216,7 +222,7 @@ def test_unmodified_kubeadm_cluster_needs_no_acknowledgement(minor: int) -> None
     pause = FlagUse(
         component="kubelet", flag="--pod-infra-container-image=pause:3.10", path=kubeadm_flags.FILE
     )
-    facts = with_static_pods(whole(("worker-1", {"flags": (pause,)})))
+    facts = with_static_pods(complete_facts(("worker-1", {"flags": (pause,)})))
     verdicts = evaluate_notes(notes(f"1.{minor - 1}.0", f"1.{minor}.0"), facts, TABLES)
     assert verdicts
     assert [v.item.id for v in verdicts if v.blocks] == []
@@ -238,8 +244,8 @@ def unreviewed(text: str) -> ReleaseNote:
 
 def test_kubeadm_note_is_ruled_out_only_for_api_servers_that_are_units() -> None:
     note = unreviewed("kubeadm: the upgrade removes a label from control plane nodes.")
-    assert evaluate_note(note, whole(), TABLES)[0] == "does not apply"
-    assert evaluate_note(note, with_static_pods(whole()), TABLES)[0] == "needs a person"
+    assert evaluate_note(note, complete_facts(), TABLES)[0] == "does not apply"
+    assert evaluate_note(note, with_static_pods(complete_facts()), TABLES)[0] == "needs a person"
 
 
 @pytest.mark.parametrize(
@@ -254,7 +260,7 @@ def test_kubeadm_note_is_ruled_out_only_for_api_servers_that_are_units() -> None
     ],
 )
 def test_unreviewed_note_blocks_unless_it_addresses_only_others(text: str, blocks: bool) -> None:
-    facts = whole()
+    facts = complete_facts()
     assert facts.state
     nodes = tuple(replace(n, os_image="Debian GNU/Linux 12") for n in facts.state.nodes)
     linux = Facts(replace(facts.state, nodes=nodes), None, facts.in_use, facts.api)
@@ -262,7 +268,7 @@ def test_unreviewed_note_blocks_unless_it_addresses_only_others(text: str, block
 
 
 def test_cgroup_v1_notes_leave_the_finding_to_the_preflight_check() -> None:
-    facts = whole()
+    facts = complete_facts()
     assert facts.state
     hosts = tuple(replace(host, cgroup_version=1) for host in facts.state.hosts)
     old = Facts(replace(facts.state, hosts=hosts), None, facts.in_use, facts.api)
@@ -291,7 +297,7 @@ def test_static_pod_note_applies_when_a_manifest_references_an_api_object(
     (pod,) = from_yaml(f"kind: Pod\nspec: {spec}\n".encode())
     references = tuple(api_references(pod, "/manifests/agent.yaml"))
     verdict, evidence = evaluate_note(
-        item(131837), whole(("cp-1", {"api_references": references})), TABLES
+        item(131837), complete_facts(("cp-1", {"api_references": references})), TABLES
     )
     assert verdict == ("applies" if field else "does not apply")
     if field:

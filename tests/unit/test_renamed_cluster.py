@@ -1,4 +1,4 @@
-"""A cluster is given another name while a run of it is not over, whose journal stays as it was."""
+"""Renaming a cluster while its journal contains an unfinished run."""
 
 from __future__ import annotations
 
@@ -21,8 +21,8 @@ def renamed(site: Site, name: str = "dev-one") -> None:
     site.file.write_text(site.file.read_text().replace(f"cluster: {site.name}", f"cluster: {name}"))
 
 
-def test_a_renamed_cluster_whose_run_has_failed_still_holds_its_wave(tmp_path: Path) -> None:
-    """ "Nothing planned", the page said of it, and the wave went on."""
+def test_renamed_cluster_with_a_failed_run_still_blocks_its_wave(tmp_path: Path) -> None:
+    """Regression test: the web UI showed "Nothing planned" and the wave continued."""
     site = Site(tmp_path, "dev-1").planned().approved().with_started_run(10, alive=False)
     site.ended("failed", "The disk is full.")
     Site(tmp_path, "dev-2").planned().approved()
@@ -31,40 +31,40 @@ def test_a_renamed_cluster_whose_run_has_failed_still_holds_its_wave(tmp_path: P
 
     async def go() -> None:
         async with open_tracked_clusters(fleet) as clusters:
-            stands = clusters[0].status
-            assert (clusters[0].name, stands.kind) == ("dev-1", "stopped")
+            status = clusters[0].status
+            assert (clusters[0].name, status.kind) == ("dev-1", "stopped")
             assert (
                 "named dev-1, and its run run-dev-1 is unfinished; change the name back to dev-1"
-                in stands.why
+                in status.why
             )
-            answer = decide(fleet.waves, await rollout_members(fleet, clusters), time.time())[
+            decision = decide(fleet.waves, await rollout_members(fleet, clusters), time.time())[
                 "dev-2"
             ]
-            assert isinstance(answer, Wait)
-            assert "dev-1 has stopped and blocks dev" in answer.why
+            assert isinstance(decision, Wait)
+            assert "dev-1 has stopped and blocks dev" in decision.why
 
     anyio.run(go)
 
 
-def test_a_name_may_change_once_the_run_is_over(tmp_path: Path) -> None:
-    over = Site(tmp_path, "dev-1").with_completed_run()
-    renamed(over)
-    assert load_config(over.file, offline=True).cluster == "dev-one"
+def test_cluster_may_be_renamed_after_its_run_ends(tmp_path: Path) -> None:
+    finished = Site(tmp_path, "dev-1").with_completed_run()
+    renamed(finished)
+    assert load_config(finished.file, offline=True).cluster == "dev-one"
     site = Site(tmp_path, "dev-2").planned().approved().with_started_run(3)
     renamed(site)
     with pytest.raises(ConfigError, match="its run run-dev-2 is unfinished"):
         load_config(site.file, offline=True)
 
 
-def test_several_clusters_in_one_folder_are_not_taken_for_one(tmp_path: Path) -> None:
+def test_clusters_in_one_folder_are_not_treated_as_a_rename(tmp_path: Path) -> None:
     site = Site(tmp_path, "dev-1").planned().approved().with_started_run(3)
-    beside = site.at / "dev-2.yaml"
-    beside.write_text(site.file.read_text().replace("cluster: dev-1", "cluster: dev-2"))
-    assert load_config(beside, offline=True).cluster == "dev-2"
+    sibling = site.at / "dev-2.yaml"
+    sibling.write_text(site.file.read_text().replace("cluster: dev-1", "cluster: dev-2"))
+    assert load_config(sibling, offline=True).cluster == "dev-2"
 
 
-def test_a_folder_that_was_copied_with_its_journal_is_told(tmp_path: Path) -> None:
-    """ "`dev-1` is also the name in dev-1/pawl.yaml", the fleet said of a file with `dev-2`."""
+def test_folder_copied_with_its_journal_is_reported(tmp_path: Path) -> None:
+    """Regression test: the fleet reported a duplicate `dev-1` for a file that contained `dev-2`."""
     site = Site(tmp_path, "dev-1").planned().approved().with_started_run(3)
     copytree(site.at, tmp_path / "dev-2")
     copy = tmp_path / "dev-2/pawl.yaml"

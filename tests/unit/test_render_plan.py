@@ -1,4 +1,4 @@
-"""A plan as text: everything a person must know before approving it stands there."""
+"""The text form of a plan contains everything that an operator needs before approving it."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ from support.sample_plan import PLAN
         (7265, "2 h 1 min"),
     ],
 )
-def test_durations(seconds: float, text: str) -> None:
+def test_durations_are_formatted(seconds: float, text: str) -> None:
     assert format_duration(seconds) == text
 
 
-def test_the_text_holds_every_step_finding_gate_and_the_digest() -> None:
+def test_text_contains_every_step_finding_approval_and_the_digest() -> None:
     text = render.text(PLAN)
     for step in PLAN.steps:
         assert step.id in text
@@ -44,17 +44,17 @@ def test_steps_that_run_together_count_once() -> None:
     at_once = [sum(b <= begin < e for b, e in uploads) for begin, _ in uploads]
     assert max(at_once) == predict.MAX_CONCURRENT_UPLOADS
     alone = sum(s.seconds for s in PLAN.steps)
-    spared = sum(e - b for b, e in uploads) - predict.busy_seconds(uploads)
-    assert predict.wall_seconds(PLAN.steps) <= alone - spared + 0.001
+    saved = sum(e - b for b, e in uploads) - predict.busy_seconds(uploads)
+    assert predict.wall_seconds(PLAN.steps) <= alone - saved + 0.001
 
 
-def test_what_is_done_and_what_was_spent_shortens_what_is_left() -> None:
+def test_completed_steps_and_elapsed_time_reduce_the_remaining_time() -> None:
     first, second = PLAN.steps[0], PLAN.steps[1]
-    whole = predict.wall_seconds(PLAN.steps)
+    total = predict.wall_seconds(PLAN.steps)
     left = predict.schedule(PLAN.steps, done={first.id}, spent={second.id: second.seconds / 2})
     assert first.id not in left
     assert left[second.id] == (0.0, second.seconds / 2)
-    assert max(end for _, end in left.values()) < whole
+    assert max(end for _, end in left.values()) < total
 
 
 def test_the_table_has_a_line_for_each_step() -> None:

@@ -1,4 +1,4 @@
-"""The report of a small run: what it says, and what it must not say."""
+"""The report of a small run: what it claims and what it must not claim."""
 
 from __future__ import annotations
 
@@ -57,15 +57,15 @@ def run(*, ends: bool = True) -> list[e.AnyEvent]:
     return found
 
 
-def test_waiting_for_a_person_is_not_the_phase_s_time() -> None:
+def test_approval_wait_is_not_counted_as_phase_time() -> None:
     report = model.build(PLAN, run(), None)
     etcd = next(p for p in report.phases if p.name == "etcd")
     assert (etcd.predicted, etcd.actual, etcd.waited) == (4.0, 4.0, 10.0)
     assert [(r.what, r.reverted_at) for r in report.ledger] == [("stop", 113.0)]
 
 
-def test_a_run_that_was_left_at_an_approval_waited_and_did_not_gain_time() -> None:
-    """The clock of what must be measured stops with the last step, a moment before the wait."""
+def test_run_stopped_at_an_approval_has_no_negative_wait_time() -> None:
+    """The measured interval ends with the last step, just before the wait begins."""
     events = [event for event in run(ends=False) if event.at < 111.0]
     waited = [msgspec.structs.replace(w, at=101.2) for w in events if isinstance(w, e.Waiting)]
     events = [event for event in events if not isinstance(event, e.Waiting)]
@@ -74,16 +74,16 @@ def test_a_run_that_was_left_at_an_approval_waited_and_did_not_gain_time() -> No
     assert report.goal == "etcd 3.6.14"
 
 
-def test_without_a_prober_nothing_is_proved_and_nothing_is_zero() -> None:
+def test_indicators_are_unmeasured_without_a_prober() -> None:
     report = model.build(PLAN, run(), None)
     assert report.outcome == "done"
     assert report.verdict.good is None
     assert "No prober was running" in report.verdict.sentence
-    judged = [f for f in report.figures if f.name != "changes not reverted"]
-    assert {f.value for f in judged} == {"not measured"}
+    indicators = [f for f in report.figures if f.name != "changes not reverted"]
+    assert {f.value for f in indicators} == {"not measured"}
 
 
-def test_a_failed_request_is_the_verdict() -> None:
+def test_failed_request_determines_the_verdict() -> None:
     ticks = [ev.Tick(at=100.0 + i, control_ms=1, loop_ms=1, cpu=i / 10) for i in range(16)]
     bad = ev.Request(at=112.0, lane="api new", op="get", ms=50.0, status=0, error="reset <x>")
     report = model.build(PLAN, run(), measure([*ticks, bad], 100.0, 115.0))
@@ -91,8 +91,8 @@ def test_a_failed_request_is_the_verdict() -> None:
     assert "1 of 1 requests failed" in report.verdict.sentence
 
 
-def test_a_run_in_which_nobody_wrote_to_etcd_tells_of_no_loss() -> None:
-    """As over `ssh.forward`, when the prober of an earlier run has read back what it wrote."""
+def test_run_without_etcd_writes_reports_no_loss() -> None:
+    """This happens with `ssh.forward`, where only an earlier run's prober wrote and read back."""
     earlier: list[ev.AnyRecord] = [
         ev.MemberStatus(at=50.0, host="a", member_id="a", version="3.6.8", leader_id="a", term=2),
         ev.EtcdWrite(at=51.0, writer=0, seq=0, ms=2.0, revision=7, endpoint="a"),
@@ -104,7 +104,8 @@ def test_a_run_in_which_nobody_wrote_to_etcd_tells_of_no_loss() -> None:
 
 
 def _measured(before: float, during: float, *, lead: float = 60.0) -> model.Report:
-    """A run whose lanes took `before` ms at the worst until it began, and then `during` ms."""
+    """Return the report of a run with a latency of `before` ms at baseline and `during` ms
+    after."""
     first = int(100.0 - lead)
     records: list[ev.AnyRecord] = []
     for second in range(first, 116):
@@ -119,14 +120,14 @@ def _measured(before: float, during: float, *, lead: float = 60.0) -> model.Repo
     )
 
 
-def test_what_was_slow_before_is_not_the_upgrade_s_fault() -> None:
+def test_baseline_latency_is_not_attributed_to_the_upgrade() -> None:
     report = _measured(before=1500.0, during=1550.0)
     latency = [f for f in report.figures if f.name.endswith("latency")]
     assert [(f.ok, f.target) for f in latency] == [(True, "p99 ≤ 2,500 ms, ≤ 5 over 3.5 s")] * 2
     assert not report.verdict.broken
 
 
-def test_a_service_that_failed_before_is_neither_the_upgrade_s_fault_nor_a_proof() -> None:
+def test_service_that_already_failed_is_inconclusive() -> None:
     def report(before: str, during: str) -> model.Report:
         records: list[ev.AnyRecord] = []
         for second in range(40, 116):
@@ -142,17 +143,21 @@ def test_a_service_that_failed_before_is_neither_the_upgrade_s_fault_nor_a_proof
             PLAN, events, measure(records, 112.0, 115.0, baseline=model.baseline_interval(events))
         )
 
-    was_so = report("status 404", "status 404")
-    assert was_so.verdict.broken == ()
-    assert was_so.verdict.good is None
-    assert "not everything was measured: acknowledged etcd writes lost" in was_so.verdict.sentence
+    already_failing = report("status 404", "status 404")
+    assert already_failing.verdict.broken == ()
+    assert already_failing.verdict.good is None
+    assert (
+        "not everything was measured: acknowledged etcd writes lost"
+        in already_failing.verdict.sentence
+    )
     assert any(
-        "3 of 3 requests failed, before the run 70 of 70" in f.description for f in was_so.figures
+        "3 of 3 requests failed, before the run 70 of 70" in f.description
+        for f in already_failing.figures
     )
     assert "service web: 3 of 3 requests failed" in report("", "status 503").verdict.broken
 
 
-def test_a_gate_that_failed_is_no_proof_that_users_noticed_nothing() -> None:
+def test_failed_metric_check_makes_the_verdict_inconclusive() -> None:
     fail = MetricEvaluation(
         at=114.0, since=110.0, verdict="fail", why="http 5xx of shop/web is 5 %."
     )
@@ -213,7 +218,7 @@ def test_retried_requests_are_shown_next_to_failed_ones() -> None:
 
 
 def test_failed_requests_are_listed_with_the_delay_of_the_prober() -> None:
-    """The prober was busy while they were refused in a moment, and not during the slowest one."""
+    """The prober was delayed during the refused requests, but not during the slowest one."""
     records: list[ev.AnyRecord] = [
         ev.Tick(at=100.0 + i, control_ms=5 if i < 5 else 1, loop_ms=1, cpu=0) for i in range(16)
     ]
@@ -226,24 +231,24 @@ def test_failed_requests_are_listed_with_the_delay_of_the_prober() -> None:
     assert "| 600.0 ms | 600.0 ms | none |" in text
 
 
-def test_without_a_time_before_the_limit_is_counted_from_nothing() -> None:
+def test_latency_limit_assumes_zero_without_a_baseline() -> None:
     report = _measured(before=1500.0, during=1550.0, lead=2.0)
     assert "the 99th percentile was 1,550 ms" in report.verdict.sentence
 
 
-def test_an_earlier_run_is_no_measure_of_a_quiet_cluster() -> None:
+def test_baseline_excludes_an_earlier_run() -> None:
     assert model.baseline_interval(run()) == ev.Interval(0.0, 112.0)
     assert model.baseline_interval(run(), earlier=90.0) == ev.Interval(90.0, 112.0)
 
 
-def test_a_killed_run_is_not_called_done_and_owes_what_it_stopped() -> None:
+def test_killed_run_is_unfinished_and_lists_unreverted_changes() -> None:
     report = model.build(PLAN, run(ends=False), None)
     assert report.outcome == "not finished"
     assert [(r.target, r.reverted_at) for r in report.ledger] == [("etcd-1/etcd", None)]
     assert report.verdict.good is False
 
 
-def test_what_the_next_process_revived_was_given_back() -> None:
+def test_component_restarted_by_the_next_process_counts_as_reverted() -> None:
     again = e.EffectDone(
         at=140.0, run="run-1", step="left-out", effect="revive", target="etcd-1/etcd"
     )
@@ -251,8 +256,8 @@ def test_what_the_next_process_revived_was_given_back() -> None:
     assert [(r.by, r.reverted_at) for r in report.ledger] == [("revive", 140.0)]
 
 
-def test_what_was_given_back_as_its_process_died_counts_once_its_step_is_done() -> None:
-    """The next process finds the member running, and has nothing to start."""
+def test_unjournaled_revert_counts_once_its_step_is_done() -> None:
+    """The process died while starting the member, so the next process finds it running."""
     start = e.EffectIntended(
         at=113.0, run="run-1", step="upgrade", effect="start", target="etcd-1/etcd"
     )
@@ -266,7 +271,7 @@ def test_what_was_given_back_as_its_process_died_counts_once_its_step_is_done() 
     assert [r.reverted_at for r in report.ledger] == [None]
 
 
-def test_all_three_formats_hold_the_sentence_and_the_page_fetches_nothing() -> None:
+def test_all_formats_contain_the_verdict_and_html_is_self_contained() -> None:
     report = model.build(PLAN, run(), None)
     page, text = html.render(report), markdown.render(report)
     assert report.verdict.sentence in text
@@ -277,24 +282,24 @@ def test_all_three_formats_hold_the_sentence_and_the_page_fetches_nothing() -> N
     assert again == report
 
 
-def test_the_picture_alone_is_a_whole_document_that_fetches_nothing() -> None:
-    picture = ElementTree.fromstring(html.svg(model.build(PLAN, run(), None)))
-    assert picture.tag == "{http://www.w3.org/2000/svg}svg"
-    style = picture.findtext("{http://www.w3.org/2000/svg}style") or ""
+def test_svg_is_a_self_contained_document() -> None:
+    svg = ElementTree.fromstring(html.svg(model.build(PLAN, run(), None)))
+    assert svg.tag == "{http://www.w3.org/2000/svg}svg"
+    style = svg.findtext("{http://www.w3.org/2000/svg}style") or ""
     assert "--card" in style
     assert "url(" not in style
-    assert "href" not in ElementTree.tostring(picture, encoding="unicode")
+    assert "href" not in ElementTree.tostring(svg, encoding="unicode")
 
 
-def test_every_rule_of_the_style_is_closed() -> None:
-    """Browsers take all that follows an open rule for a part of it, and draw it in black."""
+def test_every_css_rule_is_closed() -> None:
+    """Browsers treat everything after an unclosed rule as part of it, and draw the chart black."""
     page = html.render(model.build(PLAN, run(), None))
     style = page.partition("<style>")[2].partition("</style>")[0]
     assert style.count("{") == style.count("}") > 0
 
 
-def test_times_are_told_with_their_zone_and_another_day_by_its_date() -> None:
-    """A run that waits for its window at night goes on the day after."""
+def test_times_include_the_zone_and_the_date_when_it_changes() -> None:
+    """A run that waits for a nightly window continues on the next day."""
     seen = run()
     evening = 1798063080.0  # 2026-12-23 21:58 UTC
     moved = [msgspec.structs.replace(x, at=evening + i * 1800.0) for i, x in enumerate(seen)]

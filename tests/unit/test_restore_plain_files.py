@@ -1,4 +1,4 @@
-"""Where a unit starts a plain file, a snapshot comes back with the program of then in its place."""
+"""The restore script reinstates the binary or image that was running at snapshot time."""
 
 from __future__ import annotations
 
@@ -20,19 +20,19 @@ from pawl.core.preflight.host_config.etcd import Launch, resolve
 from support.cluster_states import cluster, config
 
 
-def test_the_program_of_then_takes_the_place_of_the_file(tmp_path: Path) -> None:
-    then, file = tmp_path / "opt/etcd/3.5.33/etcd", tmp_path / "bin/etcd"
-    for path, text in ((then, "old"), (file, "new")):
+def test_plain_file_is_replaced_by_the_snapshot_time_binary(tmp_path: Path) -> None:
+    original, file = tmp_path / "opt/etcd/3.5.33/etcd", tmp_path / "bin/etcd"
+    for path, text in ((original, "old"), (file, "new")):
         path.parent.mkdir(parents=True)
         path.write_text(text)
     state = cluster(members=1)
-    program = BinaryConfig(file=str(file), flags="/etc/etcd.env", variable="ETCD_")
-    layout = LayoutConfig(kind="kubeadm", root=f"{tmp_path}/opt", programs={"etcd": program})
+    binary_config = BinaryConfig(file=str(file), flags="/etc/etcd.env", variable="ETCD_")
+    layout = LayoutConfig(kind="kubeadm", root=f"{tmp_path}/opt", programs={"etcd": binary_config})
     backup = Backup(step="", path="/b", sha256="0", size=1, revision=1, etcd="3.5.33", proof="")
     versions = {("etcd", m.host): "3.5.33" for m in state.members}
     made = BackupRecord(run="r", at=0.0, backup=backup)
-    told = restore.script(state, replace(config(state), layout=layout), made, versions)
-    (line,) = (line for line in told.splitlines() if restore.PLACE[:7] in line)
+    script = restore.script(state, replace(config(state), layout=layout), made, versions)
+    (line,) = (line for line in script.splitlines() if restore.PLACE[:7] in line)
     remote = line.split(" ", 2)[2].removesuffix(" </dev/null")
     subprocess.run(["sh", "-c", 'sh -c "$1"', "sh", _unquoted(remote)], check=True)
     assert (file.read_text(), file.stat().st_mode & 0o777) == ("old", 0o755)
@@ -48,17 +48,17 @@ def test_the_program_of_then_takes_the_place_of_the_file(tmp_path: Path) -> None
         "quay.io/coreos/etcd:v3.6.14",
     ],
 )
-def test_a_static_pod_gets_the_image_of_then(tmp_path: Path, image: str) -> None:
-    """Its tag keeps the form that it has here."""
+def test_static_pod_gets_the_snapshot_time_image(tmp_path: Path, image: str) -> None:
+    """The tag keeps its existing format."""
     manifest = tmp_path / "etcd.yaml"
     text = "    image: {}\n    name: etcd\n"
     manifest.write_text(text.format(image))
     manifest.chmod(0o600)
     layout = LayoutConfig(kind="kubeadm", manifests=str(tmp_path))
     subprocess.run(pods.command("select", "etcd", "3.5.33", layout), check=True)
-    then = image_of(image.strip('"'), "3.5.33")
+    original = image_of(image.strip('"'), "3.5.33")
     assert (manifest.read_text(), manifest.stat().st_mode & 0o777) == (
-        text.format(f'"{then}"' if '"' in image else then),
+        text.format(f'"{original}"' if '"' in image else original),
         0o600,
     )
     assert list(tmp_path.iterdir()) == [manifest]
@@ -68,11 +68,11 @@ def test_a_static_pod_gets_the_image_of_then(tmp_path: Path, image: str) -> None
 def test_a_static_pod_has_stopped_only_once_its_containers_are_gone(
     tmp_path: Path, answers: bool
 ) -> None:
-    """Where crictl fails, etcd's data was once moved aside while it ran."""
+    """Regression test: when crictl failed, the etcd data was moved while etcd was still running."""
     manifests, crictl = tmp_path / "manifests", tmp_path / "crictl"
     manifests.mkdir()
     (manifests / "etcd.yaml").touch()
-    left = tmp_path / "left"  # a container that ends at the second look
+    left = tmp_path / "left"  # a container that exits at the second poll
     left.touch()
     runs = f"! test -e {left} || {{ echo id; test -e {manifests}/etcd.yaml || rm {left}; }}"
     crictl.write_text(f"#!/bin/sh\n{runs if answers else 'exit 1'}\n")
@@ -122,7 +122,7 @@ def test_script_restores_into_the_host_directory_of_a_static_pod() -> None:
 
 
 def _unquoted(word: str) -> str:
-    """What ssh is given of a word that is quoted for this machine's shell."""
+    """Return the argument that ssh receives after the local shell removes the quoting."""
     return subprocess.run(
         ["sh", "-c", f"printf %s {word}"], check=True, capture_output=True, text=True
     ).stdout

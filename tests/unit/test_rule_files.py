@@ -1,4 +1,4 @@
-"""Rule files as projects ship them: etcd's mixin, and kube-state-metrics' own."""
+"""Loading real Prometheus rule files: the etcd mixin and the kube-state-metrics rules."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ from support.paths import FIXTURES
 RULES = FIXTURES / "rules"
 
 
-def test_rules_of_upstream_are_loaded_whole() -> None:
+def test_upstream_rules_are_loaded_completely() -> None:
     rules = load_rules([str(p) for p in sorted(RULES.glob("*.yaml"))])
     found = {r.name: r for r in rules}
-    assert (len(rules), len(found)) == (18, 16), "two alerts come as a warning and as critical"
+    assert (len(rules), len(found)) == (18, 16), "two alerts exist as both warning and critical"
     assert found["etcdMembersDown"].hold == 600.0
     assert found["etcdMembersDown"].summary == "etcd cluster members are down"
     assert "etcd_network_peer_sent_failures_total" in found["etcdMembersDown"].expr
@@ -24,15 +24,16 @@ def test_rules_of_upstream_are_loaded_whole() -> None:
     assert found["KubeStateMetricsWatchErrors"].labels == {"severity": "critical"}
 
 
-def test_an_alert_that_an_upgrade_may_raise_is_left_out() -> None:
+def test_alerts_expected_during_an_upgrade_are_excluded() -> None:
     path = [str(RULES / "etcd-mixin.yaml")]
     names = [r.name for r in load_rules(path, expected=("etcdMembersDown",))]
     assert len(names) == 13
     assert "etcdMembersDown" not in names
 
 
-def test_a_rule_is_read_as_prometheus_reads_it(tmp_path: Path) -> None:
-    """A plain word is text, whatever YAML 1.1 makes of it; what is wrong is told with its line."""
+def test_rule_is_parsed_like_prometheus_does(tmp_path: Path) -> None:
+    """Plain scalars are strings regardless of YAML 1.1 rules, and errors include the line
+    number."""
     file = tmp_path / "own.yaml"
     file.write_text(
         "x: &x {team: yes}\ny: &x {team: no, since: 2026-02-20}\ngroups:\n- name: g\n  rules:\n"
@@ -45,10 +46,10 @@ def test_a_rule_is_read_as_prometheus_reads_it(tmp_path: Path) -> None:
     (tmp_path / "bad.yaml").write_text("groups: [")
     with pytest.raises(ConfigError) as caught:
         load_rules([str(file), str(tmp_path / "bad.yaml"), str(tmp_path / "gone.yaml")])
-    told = caught.value.problems
-    assert told[:2] == (
+    problems = caught.value.problems
+    assert problems[:2] == (
         "own.yaml:3: the rule A has no `expr`",
         "own.yaml:4: the rule B: '${HOLD}' is not a duration such as 15m",
     )
-    assert "bad.yaml:" in told[2]
-    assert "No such file" in told[3]
+    assert "bad.yaml:" in problems[2]
+    assert "No such file" in problems[3]

@@ -1,4 +1,4 @@
-"""`pawl run` on one machine needs none of the packages of the fleet and the page."""
+"""A single-cluster `pawl run` needs none of the fleet or web UI dependencies."""
 
 from __future__ import annotations
 
@@ -25,8 +25,8 @@ finally:
 """
 
 
-def test_a_run_imports_no_package_of_the_fleet_or_the_page(tmp_path: Path) -> None:
-    """It goes as far as it can without a cluster: the engine asks, and nobody answers."""
+def test_run_imports_no_fleet_or_web_ui_packages(tmp_path: Path) -> None:
+    """The run gets as far as it can without a cluster: the engine's first observation fails."""
     site = Site(tmp_path, "shop").planned().approved()
     credentials(site.at)
     settings = yaml.safe_load(site.file.read_text().replace("198.18.0.", "127.0.0."))
@@ -40,7 +40,9 @@ def test_a_run_imports_no_package_of_the_fleet_or_the_page(tmp_path: Path) -> No
 
     anyio.run(mark_as_planned_here)
     argv = [sys.executable, "-c", RUNS, "run", "--no-wait", "--no-probe", "-c", str(site.file)]
-    ran = subprocess.run(argv, capture_output=True, text=True, timeout=600)
-    imported = set(ran.stdout.splitlines()[-1].split())
-    assert {"pawl.core.engine.runner", "pawl.core.adapters.observer.live"} <= imported, ran.stderr
+    result = subprocess.run(argv, capture_output=True, text=True, timeout=600)
+    imported = set(result.stdout.splitlines()[-1].split())
+    assert {"pawl.core.engine.runner", "pawl.core.adapters.observer.live"} <= imported, (
+        result.stderr
+    )
     assert not EXTRAS & imported

@@ -1,4 +1,4 @@
-"""The verbs of a run over a journal on disk: what is over stays over, and what goes on is named."""
+"""Run commands against a journal on disk: finished runs are final, and next commands are shown."""
 
 from __future__ import annotations
 
@@ -58,8 +58,8 @@ from support.cluster_states import cluster, config
 from support.pki import CONFIG, credentials
 
 
-class Desk:
-    """A pawl.yaml with a journal beside it, and the command as a shell would start it."""
+class Workspace:
+    """A pawl.yaml with its journal, and a helper that invokes the CLI."""
 
     def __init__(self, at: Path, capsys: pytest.CaptureFixture[str]) -> None:
         credentials(at)
@@ -78,22 +78,24 @@ class Desk:
             self.journal.append(RunEnded(at=1e9 + 60, run=run, outcome=outcome, why=why))
 
     def pawl(self, *argv: str) -> tuple[int, str, str]:
-        with pytest.raises(SystemExit) as ended:
+        with pytest.raises(SystemExit) as exited:
             main([*argv])
-        said = self._capsys.readouterr()
-        return int(ended.value.code or 0), said.out, said.err
+        captured = self._capsys.readouterr()
+        return int(exited.value.code or 0), captured.out, captured.err
 
 
 @pytest.fixture
 def desk(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
-) -> Desk:
+) -> Workspace:
     monkeypatch.setenv("PAWL_CONFIG", str(tmp_path / "pawl.yaml"))
-    return Desk(tmp_path, capsys)
+    return Workspace(tmp_path, capsys)
 
 
-def test_an_order_under_sudo_is_that_of_who_called_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Else who plans as root could approve that plan as another person on the page."""
+def test_command_under_sudo_is_attributed_to_the_invoking_user(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Otherwise an operator could plan as root and approve the plan as a different web UI user."""
     monkeypatch.setenv("LOGNAME", "root")
     assert current_operator().startswith("root@")
     monkeypatch.setenv("SUDO_USER", "lea")
@@ -101,15 +103,15 @@ def test_an_order_under_sudo_is_that_of_who_called_it(monkeypatch: pytest.Monkey
 
 
 @pytest.mark.parametrize("error", [KeyError("uid not found"), OSError("No username")])
-def test_who_has_no_name_here_gives_orders_by_number(
+def test_user_without_a_name_is_identified_by_uid(
     monkeypatch: pytest.MonkeyPatch, error: Exception
 ) -> None:
-    """As in a CI job's container, where no user of that number is known."""
+    """This happens in CI containers where the UID has no passwd entry."""
 
-    def nobody(_: int) -> None:
+    def raise_error(_: int) -> None:
         raise error
 
-    monkeypatch.setattr("pwd.getpwuid", nobody)
+    monkeypatch.setattr("pwd.getpwuid", raise_error)
     for name in ("SUDO_USER", "LOGNAME", "USER", "LNAME", "USERNAME"):
         monkeypatch.delenv(name, raising=False)
     assert current_operator().startswith(f"uid-{os.getuid()}@")
@@ -117,8 +119,8 @@ def test_who_has_no_name_here_gives_orders_by_number(
 
 
 @pytest.mark.parametrize("words", [("pause", "--why"), ("approve", "abcdef", "--by")])
-def test_a_reason_in_another_encoding_is_refused(desk: Desk, words: tuple[str, ...]) -> None:
-    """A terminal in Latin-1 sends bytes that no journal can hold as text."""
+def test_non_utf_8_argument_is_rejected(desk: Workspace, words: tuple[str, ...]) -> None:
+    """A Latin-1 terminal sends bytes that the journal cannot store as text."""
     desk.had("run-1", "paused")
     before = desk.journal.events("run-1")
     code, _, err = desk.pawl(*words, os.fsdecode("Störung".encode("latin-1")))
@@ -128,7 +130,7 @@ def test_a_reason_in_another_encoding_is_refused(desk: Desk, words: tuple[str, .
 
 @pytest.mark.parametrize("verb", ["pause", "resume", "abort"])
 @pytest.mark.parametrize("outcome", ["done", "aborted"])
-def test_a_run_that_is_over_takes_no_more_orders(desk: Desk, verb: str, outcome: str) -> None:
+def test_finished_run_rejects_further_commands(desk: Workspace, verb: str, outcome: str) -> None:
     desk.had("run-1", outcome)
     before = desk.journal.events("run-1")
     code, _, err = desk.pawl(verb)
@@ -136,7 +138,7 @@ def test_a_run_that_is_over_takes_no_more_orders(desk: Desk, verb: str, outcome:
     assert desk.journal.events("run-1") == before
 
 
-def test_a_run_that_stopped_may_still_be_paused(desk: Desk) -> None:
+def test_a_run_that_stopped_may_still_be_paused(desk: Workspace) -> None:
     desk.had("run-1", "failed")
     code, out, _ = desk.pawl("pause", "--why", "lunch")
     assert (code, "pawl resume run-1" in out) == (0, True)
@@ -146,19 +148,19 @@ def test_a_run_that_stopped_may_still_be_paused(desk: Desk) -> None:
 @pytest.mark.parametrize(
     ("ended", "code"), [("aborted", 0), ("failed", 4), ("interrupted", 130), ("", 130)]
 )
-def test_an_abort_that_could_not_give_back_says_so_by_its_exit_code(ended: str, code: int) -> None:
+def test_abort_exit_code_reflects_a_failed_revert(ended: str, code: int) -> None:
     assert abort_code(_ended(ended)) == code
 
 
 def _ended(outcome: str) -> RunResult:
-    """A run with this outcome; "" for one that was stopped at once."""
-    ended = RunEnded(at=0, run="run-1", outcome=outcome, why="so.") if outcome else None
-    return RunResult(run="run-1", ended=ended)
+    """Return a result with this outcome. An empty outcome means that the run was force-stopped."""
+    event = RunEnded(at=0, run="run-1", outcome=outcome, why="so.") if outcome else None
+    return RunResult(run="run-1", ended=event)
 
 
 @pytest.fixture
-def busy(desk: Desk) -> Iterator[FileLock]:
-    """Another pawl runs something here."""
+def busy(desk: Workspace) -> Iterator[FileLock]:
+    """Hold the lock as if another pawl process were running."""
     desk.had("run-1", "")
     lock = FileLock(desk.at / ".pawl" / "test" / "lock")
     with lock:
@@ -172,8 +174,8 @@ def busy(desk: Desk) -> Iterator[FileLock]:
         ("resume", "will be resumed by the pawl process"),
     ],
 )
-def test_an_order_to_a_run_that_is_under_way_is_left_to_who_runs_it(
-    desk: Desk, busy: FileLock, order: str, told: str
+def test_command_for_an_active_run_is_left_to_its_process(
+    desk: Workspace, busy: FileLock, order: str, told: str
 ) -> None:
     busy.note(LockRecord(holder="here", run="run-1"))
     code, out, _ = desk.pawl(order, *(["--no-probe"] if order == "resume" else []))
@@ -183,10 +185,10 @@ def test_an_order_to_a_run_that_is_under_way_is_left_to_who_runs_it(
 
 
 @pytest.mark.parametrize("order", ["abort", "resume"])
-def test_an_order_that_nobody_carries_out_is_not_told_as_done(
-    desk: Desk, busy: FileLock, order: str
+def test_command_fails_if_no_process_will_execute_it(
+    desk: Workspace, busy: FileLock, order: str
 ) -> None:
-    """The pawl that runs here runs something else, and reads no other run's journal."""
+    """The active pawl process is executing another run and does not read this run's journal."""
     busy.note(LockRecord(holder="here", run="run-0"))
     code, out, err = desk.pawl(order, *(["--no-probe"] if order == "resume" else []))
     assert (code, out, "another pawl (here, run run-0) is running" in err) == (
@@ -200,25 +202,25 @@ def test_an_order_that_nobody_carries_out_is_not_told_as_done(
     ("outcome", "order", "code"),
     [("paused", "resume", 1), ("failed", "resume", 4), ("interrupted", "run", 130)],
 )
-def test_a_run_that_stopped_names_the_command_that_does_go_on(
-    desk: Desk, outcome: str, order: str, code: int, capsys: pytest.CaptureFixture[str]
+def test_stopped_run_suggests_the_right_command_to_continue(
+    desk: Workspace, outcome: str, order: str, code: int, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """`pawl run` of a paused run would stop at once again."""
+    """`pawl run` would immediately stop again for a paused run."""
     result = _ended(outcome)
     assert exit_code(result) == code
     screen = RunScreen("lines")
     screen.on_start(desk.plan, frozenset())
     screen.on_end(result)
-    said = capsys.readouterr()
-    assert said.err == f"continue with: pawl {order} run-1\n"
-    assert said.out == ""  # the lines of the run have told it
+    captured = capsys.readouterr()
+    assert captured.err == f"continue with: pawl {order} run-1\n"
+    assert captured.out == ""  # the run's progress lines already reported it
     screen = RunScreen("live")
     screen.on_start(desk.plan, frozenset())
     screen.on_end(result)
     assert capsys.readouterr().out.endswith(f"{outcome}: so.\n")
 
 
-def test_a_plan_of_another_cluster_is_neither_approved_nor_run(desk: Desk) -> None:
+def test_a_plan_of_another_cluster_is_neither_approved_nor_run(desk: Workspace) -> None:
     foreign = replace(desk.plan, cluster="production").with_digest()
     path = desk.at / "plan.json"
     path.write_bytes(encode(foreign))
@@ -228,36 +230,40 @@ def test_a_plan_of_another_cluster_is_neither_approved_nor_run(desk: Desk) -> No
     assert desk.journal.events("") == ()
 
 
-def test_of_several_approvals_none_is_given_when_one_does_not_exist(desk: Desk) -> None:
+def test_no_approval_is_recorded_if_any_name_is_invalid(desk: Workspace) -> None:
     code, _, err = desk.pawl("approve", desk.plan.digest, "plan", "coffee")
     assert code == 4
     assert "choose from: plan, control-plane-finalize" in err
     assert desk.journal.events("") == ()
 
 
-def _way_back(plan: Plan) -> Plan:
+def _rollback_plan(plan: Plan) -> Plan:
     step = Step(id="rollback/verify", phase="verify", action=plan.steps[-1].action)
     return replace(plan, steps=(step,)).with_digest()
 
 
 @pytest.mark.parametrize("outcome", ["done", "failed"])
-def test_a_second_rollback_does_not_go_forward_again(desk: Desk, outcome: str) -> None:
-    back = _way_back(desk.plan)
-    desk.journal.save_plan(back)
+def test_a_second_rollback_does_not_go_forward_again(desk: Workspace, outcome: str) -> None:
+    rollback = _rollback_plan(desk.plan)
+    desk.journal.save_plan(rollback)
     desk.had("run-1", "failed")
-    desk.had("run-1-rollback", outcome, back)
+    desk.had("run-1-rollback", outcome, rollback)
     code, _, err = desk.pawl("rollback", "--yes")
     assert (code, "run-1-rollback, is already a rollback" in err) == (2, True)
     assert ("pawl resume run-1-rollback" in err) == (outcome == "failed")
 
 
-def test_commands_for_a_person_are_not_given_to_a_program(
+def test_restore_script_is_not_printed_as_json_output(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    """`-o json` of a way that only a snapshot leads had printed a shell script."""
-    way = RollbackOption(exit=RollbackPath(name="snapshot", how="Put it back."), kept="etcd/backup")
+    """Regression test: `-o json` printed a shell script for a snapshot-only rollback."""
+    option = RollbackOption(
+        exit=RollbackPath(name="snapshot", how="Put it back."), kept="etcd/backup"
+    )
     found = RollbackSelection(
-        run="run-1", taken=RollbackProcedure(way=way, commands="#!/bin/sh\nreboot"), alternatives=()
+        run="run-1",
+        taken=RollbackProcedure(way=option, commands="#!/bin/sh\nreboot"),
+        alternatives=(),
     )
     assert _print_restore_script(found, "table", yes=False) == 0
     assert capsys.readouterr().out == "#!/bin/sh\nreboot\n"
@@ -266,12 +272,12 @@ def test_commands_for_a_person_are_not_given_to_a_program(
     assert capsys.readouterr().out == ""
 
 
-def test_a_run_that_was_taken_over_is_not_told_as_refused() -> None:
-    """That would say that nothing was touched."""
+def test_fenced_run_exits_as_busy_rather_than_refused() -> None:
+    """The refused exit code would imply that nothing was changed."""
     assert code_of(Fenced("another has taken this cluster over")) == exit_codes.BUSY
 
 
-def test_a_run_that_is_under_way_is_not_rolled_back(desk: Desk) -> None:
+def test_active_run_is_not_rolled_back(desk: Workspace) -> None:
     desk.had("run-1", "")
     before = desk.journal.events("run-1")
     with FileLock(desk.at / ".pawl" / "test" / "lock"):
@@ -281,7 +287,7 @@ def test_a_run_that_is_under_way_is_not_rolled_back(desk: Desk) -> None:
     assert desk.journal.events("") == ()
 
 
-def test_runs_are_one_line_each_and_nothing_is_cut_where_there_is_no_terminal(desk: Desk) -> None:
+def test_runs_are_listed_one_per_line_without_truncation_in_a_pipe(desk: Workspace) -> None:
     desk.had("20260101-000000-aaaaaa", "done")
     desk.had("20260102-000000-bbbbbb", "")
     code, out, _ = desk.pawl("runs")
@@ -300,8 +306,8 @@ def test_runs_are_one_line_each_and_nothing_is_cut_where_there_is_no_terminal(de
     [(None, "run"), (Paused(at=2e9, run="run-1", why="w", by="b"), "resume"),
      (Aborted(at=2e9, run="run-1", why="w", by="b"), "abort")],
 )  # fmt: skip
-def test_of_a_run_that_nobody_drives_the_command_is_told_that_does_go_on(
-    desk: Desk, order: Paused | Aborted | None, verb: str
+def test_run_without_a_process_suggests_the_right_command(
+    desk: Workspace, order: Paused | Aborted | None, verb: str
 ) -> None:
     desk.had("run-1", "")
     if order is not None:
@@ -309,7 +315,7 @@ def test_of_a_run_that_nobody_drives_the_command_is_told_that_does_go_on(
     assert f"pawl {verb} run-1." in desk.pawl("runs")[1]
 
 
-def test_a_plan_of_another_pawl_is_told_in_a_sentence(desk: Desk) -> None:
+def test_plan_from_another_pawl_version_gives_a_clear_error(desk: Workspace) -> None:
     desk.had("run-1", "failed", replace(desk.plan, digest="ab" * 32))
     desk.journal._db.execute(
         "INSERT INTO plans (digest, body) VALUES (?, ?)", ("ab" * 32, '{"schema": 1}')
@@ -319,7 +325,7 @@ def test_a_plan_of_another_pawl_is_told_in_a_sentence(desk: Desk) -> None:
 
 
 def test_a_terminal_that_cannot_redraw_gets_lines(
-    desk: Desk, monkeypatch: pytest.MonkeyPatch
+    desk: Workspace, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     class Terminal(io.StringIO):
         def isatty(self) -> bool:
@@ -332,7 +338,7 @@ def test_a_terminal_that_cannot_redraw_gets_lines(
     assert isinstance(screen_for("table", desk.plan, set()), LiveView)
 
 
-def test_what_an_earlier_process_did_took_no_time_that_this_one_knows(desk: Desk) -> None:
+def test_steps_of_an_earlier_process_show_no_duration(desk: Workspace) -> None:
     first, second = (s.id for s in desk.plan.steps[:2])
     view = LiveView(desk.plan, {first}, Console(file=io.StringIO()))
     view.event(StepStarted(at=5.0, run="r", step=second, attempt=1))
@@ -340,19 +346,19 @@ def test_what_an_earlier_process_did_took_no_time_that_this_one_knows(desk: Desk
     assert [view._row(step, 1.0, 12.0)[2] for step in (first, second)] == ["", "7 s"]
 
 
-def test_the_live_view_cuts_no_name_and_no_reason_on_a_usual_terminal(desk: Desk) -> None:
-    """The host stands at the end of a step's name."""
+def test_live_view_truncates_nothing_at_80_columns(desk: Workspace) -> None:
+    """The host name is at the end of the step ID."""
     step = max((s.id for s in desk.plan.steps[:6]), key=len)
-    view = LiveView(desk.plan, set(), Console(file=(said := io.StringIO()), width=80))
+    view = LiveView(desk.plan, set(), Console(file=(captured := io.StringIO()), width=80))
     view.event(StepStarted(at=5.0, run="r", step=step, attempt=1))
     view.progress(step, "waits for worker-1")
     view._live.console.print(view._render())
-    assert f"  {step}" in said.getvalue()
-    assert "\n  waits for worker-1" in said.getvalue()
+    assert f"  {step}" in captured.getvalue()
+    assert "\n  waits for worker-1" in captured.getvalue()
 
 
-def _approved(desk: Desk, name: str) -> Plan:
-    """Another plan, told apart by what it was computed from, and approved."""
+def _approved(desk: Workspace, name: str) -> Plan:
+    """Save and approve another plan that has a different source fingerprint."""
     source = replace(desk.plan.source, fingerprint=name)
     other = replace(desk.plan, source=source).with_digest()
     desk.journal.save_plan(other)
@@ -360,7 +366,7 @@ def _approved(desk: Desk, name: str) -> Plan:
     return other
 
 
-def test_what_was_approved_before_an_earlier_upgrade_is_not_meant_any_more(desk: Desk) -> None:
+def test_plan_approved_before_the_last_upgrade_is_not_selected(desk: Workspace) -> None:
     _approved(desk, "stale")
     newer = _approved(desk, "newer")
     assert select_run(desk.journal, "", 0.0)[0] == newer
@@ -369,32 +375,32 @@ def test_what_was_approved_before_an_earlier_upgrade_is_not_meant_any_more(desk:
     assert (code, "nothing to run" in err) == (4, True)
 
 
-def test_a_plan_that_nobody_has_approved_yet_is_named(desk: Desk) -> None:
+def test_unapproved_plan_suggests_the_approve_command(desk: Workspace) -> None:
     code, _, err = desk.pawl("run", "--no-probe")
     assert (code, f"`pawl approve {desk.plan.digest[:12]}`" in err) == (4, True)
     desk.had("run-1", "done")
-    desk.journal.save_plan(_way_back(desk.plan))  # shown by `pawl rollback`, and not meant
+    desk.journal.save_plan(_rollback_plan(desk.plan))  # only previewed by `pawl rollback`
     assert "`pawl plan --to VERSION`" in desk.pawl("run", "--no-probe")[2]
 
 
-def test_of_an_unfinished_run_and_a_newer_plan_a_person_chooses(desk: Desk) -> None:
-    """Who makes a new plan because the run halted does not want the same halt again."""
+def test_unfinished_run_and_newer_plan_require_an_explicit_choice(desk: Workspace) -> None:
+    """An operator who replans after a halt does not want to resume the halted run."""
     desk.had("run-1", "failed")
     newer = _approved(desk, "newer")
     code, _, err = desk.pawl("run", "--no-probe")
-    told = f"pawl run --no-probe run-1 or pawl run --no-probe {newer.digest[:12]}"
-    assert (code, told in err) == (2, True)
+    reported = f"pawl run --no-probe run-1 or pawl run --no-probe {newer.digest[:12]}"
+    assert (code, reported in err) == (2, True)
     assert select_run(desk.journal, newer.digest, 0.0)[0] == newer
     assert select_run(desk.journal, "run-1", 0.0)[1] == "run-1"
 
 
-def test_what_is_unfinished_is_gone_on_with(desk: Desk) -> None:
+def test_unfinished_run_is_resumed_by_default(desk: Workspace) -> None:
     desk.had("run-1", "failed")
     assert select_run(desk.journal, "", 0.0)[1] == "run-1"
 
 
 @pytest.mark.parametrize("nohup", [False, True])
-def test_a_session_that_drops_stops_the_run_at_a_safe_point_but_not_under_nohup(
+def test_sighup_stops_the_run_at_a_safe_point_unless_under_nohup(
     nohup: bool, capsys: pytest.CaptureFixture[str]
 ) -> None:
     stop = StopRequest()
@@ -423,7 +429,7 @@ def test_a_session_that_drops_stops_the_run_at_a_safe_point_but_not_under_nohup(
 
 
 class Prober:
-    """Stands in for the process that measures; `broken` says why it does not start."""
+    """A fake prober. If `broken` is set, starting it fails with that message."""
 
     def __init__(self, broken: str = "") -> None:
         self._broken, self._runs, self.orders = broken, False, list[str]()
@@ -445,7 +451,7 @@ class Prober:
         return self._runs
 
 
-class Told(Progress):
+class RecordingProgress(Progress):
     def __init__(self) -> None:
         self.lines: list[str] = []
 
@@ -453,8 +459,8 @@ class Told(Progress):
         self.lines.append(line)
 
 
-def _measures(
-    desk: Desk,
+def _run_with_prober(
+    desk: Workspace,
     plan: Plan,
     outcome: str,
     prober: Prober,
@@ -462,8 +468,8 @@ def _measures(
     changed: bool = True,
     error: Exception | None = None,
 ) -> list[str]:
-    """Run this plan to that outcome, or error, with the prober beside it; return what was told."""
-    told = Told()
+    """Run the plan with the prober to the given outcome or error, and return the messages."""
+    progress = RecordingProgress()
 
     async def go() -> RunResult:
         if error is not None:
@@ -475,78 +481,80 @@ def _measures(
 
     settings = SimpleNamespace(probes=ProbesConfig(baseline=0.0), cluster=plan.cluster)
     lock = FileLock(desk.at / ".pawl" / "test" / "lock")
-    there = SimpleNamespace(prober=prober, journal=desk.journal, config=settings, lock=lock)
-    anyio.run(run_with_prober, there, plan, "run-1", told, go)
-    return told.lines
+    session = SimpleNamespace(prober=prober, journal=desk.journal, config=settings, lock=lock)
+    anyio.run(run_with_prober, session, plan, "run-1", progress, go)
+    return progress.lines
 
 
 @pytest.mark.parametrize(
     ("outcome", "orders"),
     [("done", ["start", "stop"]), ("failed", ["start"]), ("paused", ["start"])],
 )
-def test_traffic_ends_with_the_run_and_is_told_where_it_stays(
-    desk: Desk, outcome: str, orders: list[str]
+def test_prober_stops_with_a_completed_run_and_is_reported_otherwise(
+    desk: Workspace, outcome: str, orders: list[str]
 ) -> None:
-    """etcd is not written to for the rest of the night."""
+    """The operator must be warned if the prober keeps writing to etcd."""
     prober = Prober()
-    told = _measures(desk, desk.plan, outcome, prober)
+    reported = _run_with_prober(desk, desk.plan, outcome, prober)
     assert prober.orders == orders
-    assert any("pawl probe stop" in line for line in told) == prober.runs()
+    assert any("pawl probe stop" in line for line in reported) == prober.runs()
 
 
-def test_a_run_that_is_refused_before_it_changes_anything_leaves_no_traffic(desk: Desk) -> None:
+def test_run_refused_before_any_change_stops_the_prober(desk: Workspace) -> None:
     prober = Prober()
-    assert _measures(desk, desk.plan, "failed", prober, changed=False) == []
+    assert _run_with_prober(desk, desk.plan, "failed", prober, changed=False) == []
     assert prober.orders == ["start", "stop"]
 
 
-def test_who_comes_second_leaves_the_prober_to_the_run_that_has_the_cluster(desk: Desk) -> None:
-    """One waited for the approval, and whoever gave it typed the command that comes next."""
+def test_second_process_leaves_the_prober_to_the_active_run(desk: Workspace) -> None:
+    """The first process was waiting for an approval, and the approver then also ran `pawl run`."""
     prober, first = Prober(), Locked(LockRecord(holder="host/boot/1/1/1", epoch=1, run="run-1"))
     with pytest.raises(Locked):
-        _measures(desk, desk.plan, "", prober, error=first)
+        _run_with_prober(desk, desk.plan, "", prober, error=first)
     assert prober.orders == ["start"]
     with pytest.raises(Refused):
-        _measures(desk, desk.plan, "", refused := Prober(), error=Refused(["The clock is wrong."]))
+        _run_with_prober(
+            desk, desk.plan, "", refused := Prober(), error=Refused(["The clock is wrong."])
+        )
     assert refused.orders == ["start", "stop"]
 
 
-def test_a_prober_that_cannot_start_names_the_way_without(desk: Desk) -> None:
+def test_prober_startup_failure_suggests_no_probe(desk: Workspace) -> None:
     with pytest.raises(
         PawlError, match=r"did not start\.\nTo run without the prober, pass --no-probe"
     ):
-        _measures(desk, desk.plan, "done", Prober("the prober did not start."))
+        _run_with_prober(desk, desk.plan, "done", Prober("the prober did not start."))
     assert desk.journal.runs() == ()
 
 
-def test_a_prober_that_cannot_start_holds_up_no_way_back(desk: Desk) -> None:
-    back = _way_back(desk.plan)
-    desk.journal.save_plan(back)
-    told = _measures(desk, back, "done", Prober("the prober did not start."))
-    assert told == ["continuing without the prober: the prober did not start."]
+def test_prober_startup_failure_does_not_block_a_rollback(desk: Workspace) -> None:
+    rollback = _rollback_plan(desk.plan)
+    desk.journal.save_plan(rollback)
+    reported = _run_with_prober(desk, rollback, "done", Prober("the prober did not start."))
+    assert reported == ["continuing without the prober: the prober did not start."]
     assert desk.journal.runs() == ("run-1",)
 
 
-def test_a_dry_run_as_json_is_one_effect_a_line(capsys: pytest.CaptureFixture[str]) -> None:
+def test_json_dry_run_prints_one_effect_per_line(capsys: pytest.CaptureFixture[str]) -> None:
     state = cluster()
     etcd = plan_with_checksums(state, Target(etcd="3.6.14", only=("etcd",)), config(state))
 
-    ended, changes, broken = dry_run.simulate_run(etcd, state, config(state))
-    tried = DryRunResult(ended=ended, changes=changes, broken=broken)
-    assert print_dry_run(tried, "json") == 0
+    exited, changes, broken = dry_run.simulate_run(etcd, state, config(state))
+    result = DryRunResult(ended=exited, changes=changes, broken=broken)
+    assert print_dry_run(result, "json") == 0
     *effects, end = [json.loads(line) for line in capsys.readouterr().out.splitlines()]
     assert {"seconds", "effect", "target"} == set(effects[0])
     assert (end["outcome"], end["would_break"]) == ("done", [])
 
 
-def test_no_runs_are_a_sentence(desk: Desk) -> None:
+def test_empty_run_list_prints_a_hint(desk: Workspace) -> None:
     assert desk.pawl("runs") == (0, "", "no run yet; `pawl run` starts one\n")
     assert desk.pawl("runs", "-o", "json")[1].strip() == "[]"
     (desk.at / "pawl.yaml").write_text(CONFIG.replace("cluster: test", "cluster: renamed"))
     assert "no run yet for renamed (there are journals for test)" in desk.pawl("runs")[2]
 
 
-def test_an_approval_names_what_is_typed_next(desk: Desk) -> None:
+def test_approval_prints_the_next_command(desk: Workspace) -> None:
     digest = desk.plan.digest[:12]
     *_, line = desk.pawl("approve", digest, "control-plane-finalize")[1].splitlines()
     assert line == f"The plan needs an approval: pawl approve {digest}."
@@ -565,14 +573,16 @@ def test_an_approval_names_what_is_typed_next(desk: Desk) -> None:
         ("done", ""),
     ],
 )
-def test_the_list_of_runs_names_the_command_that_goes_on(
-    desk: Desk, outcome: str, told: str
+def test_run_list_suggests_the_command_to_continue(
+    desk: Workspace, outcome: str, told: str
 ) -> None:
     desk.had("run-1", outcome)
     assert desk.pawl("runs")[2] == told
 
 
-def test_a_run_at_work_is_told_from_one_whose_process_has_died(desk: Desk, busy: FileLock) -> None:
+def test_active_run_is_distinguished_from_one_whose_process_died(
+    desk: Workspace, busy: FileLock
+) -> None:
     assert "To continue, run: pawl run run-1." in desk.pawl("runs")[1]
     busy.note(LockRecord(holder=holder_identity(), run="run-1"))
     assert "running: between two steps" in desk.pawl("runs")[1]
@@ -582,17 +592,17 @@ def test_a_run_at_work_is_told_from_one_whose_process_has_died(desk: Desk, busy:
     cluster = SimpleNamespace(config=where, journal=desk.journal, lock=busy)
     assert active_run_notice(cluster).startswith("a pawl run is in progress (between two steps)")  # type: ignore[arg-type]
     desk.had("run-1", "waiting")
-    assert active_run_notice(cluster) is None, "it stops nothing until its next window"  # type: ignore[arg-type]
+    assert active_run_notice(cluster) is None, "a waiting run changes nothing until its next window"  # type: ignore[arg-type]
 
 
-def test_runs_shows_the_current_wait(desk: Desk, busy: FileLock) -> None:
+def test_runs_shows_the_current_wait(desk: Workspace, busy: FileLock) -> None:
     busy.note(LockRecord(holder=holder_identity(), run="run-1"))
     desk.journal.append(StepStarted(at=1e9, run="run-1", step="node/a", attempt=1))
     desk.journal.append(Waiting(at=1e9, run="run-1", step="node/a", why="a is not Ready."))
     assert "running: node/a: a is not Ready (" in desk.pawl("runs")[1]
 
 
-def test_support_bundle_is_written_when_the_cluster_is_down(desk: Desk) -> None:
+def test_support_bundle_is_written_when_the_cluster_is_down(desk: Workspace) -> None:
     desk.had("run-1", "failed")
     archive = desk.at / "bundle.tar.gz"
     code, _, err = desk.pawl("support-bundle", "--out", str(archive))

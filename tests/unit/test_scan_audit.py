@@ -1,4 +1,4 @@
-"""Audit logs: the cheap look finds exactly the records that matter, and folds them by client."""
+"""Audit logs: the prefilter finds exactly the relevant records, which are grouped by client."""
 
 from __future__ import annotations
 
@@ -82,14 +82,14 @@ PLAIN = record("apps", "v1", "deployments", removed="")
 
 
 def calls(data: bytes, target: str = "1.25") -> list[Call]:
-    folded = CallAggregator("cp-1")
+    aggregator = CallAggregator("cp-1")
     for line in matching_lines(data, search_patterns(verdicts(target), "1.24")):
-        folded.add(line)
-    assert folded.unparsable == 0
-    return list(folded.facts())
+        aggregator.add(line)
+    assert aggregator.unparsable == 0
+    return list(aggregator.facts())
 
 
-def test_records_are_folded_by_client_and_api() -> None:
+def test_records_are_grouped_by_client_and_api() -> None:
     data = b"\n".join(
         [
             PLAIN,
@@ -107,33 +107,35 @@ def test_records_are_folded_by_client_and_api() -> None:
     assert (second.agent, second.count) == ("other/v2", 1)
 
 
-def test_what_was_never_marked_as_deprecated_is_told_by_its_group_and_version() -> None:
+def test_api_never_marked_deprecated_is_matched_by_group_and_version() -> None:
     unmarked = record("networking.k8s.io", "v1beta1", "servicecidrs", removed="")
     assert [c.resource for c in calls(unmarked, "1.37")] == ["servicecidrs"]
     assert calls(unmarked, "1.36") == []
 
 
-def test_only_what_goes_away_and_is_served_is_looked_for() -> None:
+def test_only_served_apis_that_will_be_removed_are_searched_for() -> None:
     assert search_patterns(verdicts("1.25"), "1.24") == (
         DEPRECATED,
     )  # batch/v1beta1 is marked since 1.21
     assert set(search_patterns(verdicts("1.37"), "1.20")) > {DEPRECATED}
 
 
-def test_a_record_cut_short_is_counted() -> None:
-    folded = CallAggregator("cp-1")
-    folded.add(record()[:-20])
-    assert (folded.unparsable, folded.facts()) == (1, ())
+def test_truncated_record_is_counted() -> None:
+    aggregator = CallAggregator("cp-1")
+    aggregator.add(record()[:-20])
+    assert (aggregator.unparsable, aggregator.facts()) == (1, ())
 
 
 @given(
     st.lists(st.sampled_from([b"", b"x", b"aa", b"ab", b"xabx", b"bb", b"abab"]), max_size=12),
     st.booleans(),
 )
-def test_the_cheap_look_finds_each_matching_line_once(lines: list[bytes], end: bool) -> None:
+def test_prefilter_finds_each_matching_line_once(lines: list[bytes], end: bool) -> None:
     block = b"\n".join(lines) + (b"\n" if end else b"")
-    wanted = (b"ab", b"bb")
-    assert list(matching_lines(block, wanted)) == [x for x in lines if any(w in x for w in wanted)]
+    expected = (b"ab", b"bb")
+    assert list(matching_lines(block, expected)) == [
+        x for x in lines if any(w in x for w in expected)
+    ]
 
 
 @given(st.lists(st.binary(max_size=9).map(lambda b: b.replace(b"\n", b"-")), max_size=9))
@@ -147,7 +149,7 @@ def test_blocks_are_whole_lines_and_lose_nothing(lines: list[bytes]) -> None:
 
 
 @pytest.mark.parametrize("name", ["audit.log", "audit-2026.log.gz"])
-def test_a_local_file(tmp_path: Path, name: str) -> None:
+def test_local_log_file_is_read(tmp_path: Path, name: str) -> None:
     path = tmp_path / name
     data = b"\n".join([PLAIN, record(time="2026-11-23T12:00:00Z"), b""])
     path.write_bytes(gzip.compress(data) if name.endswith(".gz") else data)
@@ -158,7 +160,7 @@ def test_a_local_file(tmp_path: Path, name: str) -> None:
     assert log.first[:13] == "2026-11-23T10"
 
 
-def test_a_local_file_that_cannot_be_read_is_missed(tmp_path: Path) -> None:
+def test_unreadable_local_file_is_reported(tmp_path: Path) -> None:
     (missing,) = read_local_log(tmp_path / "none", [DEPRECATED])
     assert isinstance(missing, Missed)
     cut = tmp_path / "cut.gz"
@@ -166,7 +168,7 @@ def test_a_local_file_that_cannot_be_read_is_missed(tmp_path: Path) -> None:
     assert any(isinstance(f, Missed) for f in read_local_log(cut, [DEPRECATED]))
 
 
-def test_where_the_flags_say_that_the_log_is() -> None:
+def test_audit_log_path_is_derived_from_flags() -> None:
     flags = ["--a=b", "--audit-log-path=/var/log/audit.log"]
     assert audit_log_from_flags("h", flags) == AuditLog(host="h", path="/var/log/audit.log")
     assert audit_log_from_flags("h", ["--a=b"]).path == ""
@@ -175,6 +177,6 @@ def test_where_the_flags_say_that_the_log_is() -> None:
     assert audit_log_from_flags("h", []).path == audit.UNKNOWN
 
 
-def test_the_time_of_a_record() -> None:
+def test_timestamp_is_extracted_from_a_record() -> None:
     assert first_timestamp_in(record()) == "2026-11-23T10:00:00.000001Z"
     assert first_timestamp_in(b"{}") == ""

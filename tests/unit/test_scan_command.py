@@ -1,4 +1,4 @@
-"""What pawl.yaml says counts for scan, versions and watch alike, and a mistake is told at once."""
+"""scan, versions and watch use the same pawl.yaml settings and report errors early."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ WAIVERS = "waivers:\n- {rule: api-removed, owner: ada, expires: 2999-01-01, reas
 
 
 class Widgets:
-    """A scan source with one Widget, judged at once, and what could not be read."""
+    """A scan source with one Widget and an optional unreadable source."""
 
     def __init__(self, verdicts: ApiVerdicts, missed: Missed | None = None) -> None:
         self._lens, self._missed = verdicts, missed
@@ -46,7 +46,7 @@ class Widgets:
 
 
 class Session:
-    """Of a cluster that holds one Widget."""
+    """A fake session for a cluster that contains one Widget."""
 
     clock = SystemClock()
     missed: Missed | None = None
@@ -79,7 +79,7 @@ def session(tmp_path: Path) -> Session:
     return Session(replace(configured, findings=found))
 
 
-def test_scan_takes_corrections_and_waivers_of_the_configuration(session: Session) -> None:
+def test_scan_uses_configured_corrections_and_waivers(session: Session) -> None:
     report = session.scan("1.37")
     assert report.exit_code == 2
     assert "Widget is removed in 1.36" in scan.render_report(report, "text")
@@ -89,8 +89,8 @@ def test_scan_takes_corrections_and_waivers_of_the_configuration(session: Sessio
     assert "waived by ada" in scan.render_report(report, "text")
 
 
-def test_a_waiver_may_cover_what_a_scan_cannot_read(session: Session) -> None:
-    """One damaged release kept the exit code at 3 for ever, whatever was accepted."""
+def test_waiver_can_cover_an_unreadable_scan_source(session: Session) -> None:
+    """Regression test: one corrupt Helm release kept the exit code at 3 regardless of waivers."""
     session.missed = Missed(where="helm/shop/web", why="it is cut short")
     waivers = Path(session.config.findings.waivers)
     waivers.write_text(WAIVERS)
@@ -102,7 +102,7 @@ def test_a_waiver_may_cover_what_a_scan_cannot_read(session: Session) -> None:
     assert "waived by bob" in scan.render_report(report, "text")
 
 
-def test_versions_takes_a_vendors_dates_of_the_configuration(session: Session) -> None:
+def test_versions_uses_configured_vendor_dates(session: Session) -> None:
     Path(session.config.findings.corrections).write_text(
         "releases:\n- {project: kubernetes, minor: '1.36', released: '2026-04-22',"
         " end_of_life: '2031-01-01', source: vendor}\n"
@@ -111,7 +111,9 @@ def test_versions_takes_a_vendors_dates_of_the_configuration(session: Session) -
     assert advise(rows, "1.36.0", "2026-11-28", as_of).end_of_life == "2031-01-01"
 
 
-def test_watch_tells_nobody_of_what_the_plan_accepts(session: Session, tmp_path: Path) -> None:
+def test_watch_uses_the_plan_waivers_unless_it_has_its_own(
+    session: Session, tmp_path: Path
+) -> None:
     assert not load_watch_waivers(session.config).by_rule
     Path(session.config.findings.waivers).write_text(WAIVERS)
     assert [w.owner for w in load_watch_waivers(session.config).by_rule] == ["ada"]
@@ -123,7 +125,7 @@ def test_watch_tells_nobody_of_what_the_plan_accepts(session: Session, tmp_path:
     assert [w.owner for w in load_watch_waivers(named).by_rule] == ["bob"]
 
 
-def test_every_command_has_the_same_tables(session: Session, tmp_path: Path) -> None:
+def test_every_command_uses_the_same_release_data(session: Session, tmp_path: Path) -> None:
     assert (
         release_data_for(session.config).by_api["acme.example/v1alpha1", "Widget"].removed == "1.36"
     )
@@ -133,7 +135,9 @@ def test_every_command_has_the_same_tables(session: Session, tmp_path: Path) -> 
     assert both.by_api["acme.example/v1alpha1", "Widget"].removed == "1.37"
 
 
-def test_a_mistake_is_told_before_anything_is_read(session: Session, tmp_path: Path) -> None:
+def test_invalid_options_are_reported_before_anything_is_read(
+    session: Session, tmp_path: Path
+) -> None:
     nowhere = tmp_path / "there is no such.yaml"
     for command in (scan.scan, inventory.inventory):
         with pytest.raises(ConfigError, match=r"no release data for Kubernetes 1\.99"):
@@ -144,7 +148,7 @@ def test_a_mistake_is_told_before_anything_is_read(session: Session, tmp_path: P
         build_watcher(session, "1.99", history=None, notifiers={}, log=print)  # type: ignore[arg-type]
 
 
-def test_nothing_watched_yet_is_json_too(
+def test_empty_watch_history_is_valid_json(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert watch.show_history(tmp_path / "watch.db", "json") == 0

@@ -1,4 +1,4 @@
-"""`pawl scan`, the pure part: grades of evidence, and what must be nothing."""
+"""The pure part of `pawl scan`: grading evidence and avoiding false findings."""
 
 from __future__ import annotations
 
@@ -40,12 +40,12 @@ from pawl.core.release_data.store import default_release_data
 from support.paths import ROOT
 
 NOW = epoch_seconds("2026-11-24T00:00:00Z")
-OLD, GONE, LIVE = "2024-01-01T00:00:00Z", "batch/v1beta1", "batch/v1"
+OLD, REMOVED, LIVE = "2024-01-01T00:00:00Z", "batch/v1beta1", "batch/v1"
 SERVED = (
-    Served(api_version=GONE, kind="CronJob", resource="cronjobs"),
+    Served(api_version=REMOVED, kind="CronJob", resource="cronjobs"),
     Served(api_version=LIVE, kind="CronJob", resource="cronjobs"),
 )
-"""A 1.24 cluster, as far as these tests go."""
+"""The APIs that a 1.24 cluster serves, as far as these tests need."""
 B, W, INFO = Severity.BLOCKER, Severity.WARNING, Severity.INFO
 
 
@@ -59,18 +59,18 @@ def found(*facts: ScanFact, target: str = "1.25") -> list[tuple[str, Severity, s
     return [(f.rule, f.severity, f.grade) for f in collected(*facts, target=target).findings()]
 
 
-def one(*facts: ScanFact, target: str = "1.25") -> LintFinding:
+def only_finding(*facts: ScanFact, target: str = "1.25") -> LintFinding:
     (finding,) = collected(*facts, target=target).findings()
     return finding
 
 
 def cronjob(*writes: ManagedFieldsEntry, applied: str = "", **more: object) -> Seen:
-    said = ()
+    manifests = ()
     if applied:
         text = {"apiVersion": applied, "kind": "CronJob", "metadata": {"name": "nightly"}}
-        said = (AppliedManifest(annotation=LAST_APPLIED, text=json.dumps(text)),)
+        manifests = (AppliedManifest(annotation=LAST_APPLIED, text=json.dumps(text)),)
     fields = {"api_version": LIVE, "kind": "CronJob", "namespace": "a", "name": "nightly", **more}
-    return Seen(applied=said, writes=writes, **fields)  # type: ignore[arg-type]
+    return Seen(applied=manifests, writes=writes, **fields)  # type: ignore[arg-type]
 
 
 def wrote(manager: str, api: str, time: str = OLD, **more: object) -> ManagedFieldsEntry:
@@ -85,68 +85,70 @@ KUBECTL = "kubectl-client-side-apply"
     ("seen", "expected"),
     [
         pytest.param(cronjob(wrote("ci", LIVE)), [], id="a live version"),
-        pytest.param(cronjob(wrote("ci", GONE)), [(B, "likely")], id="managedFields alone"),
+        pytest.param(cronjob(wrote("ci", REMOVED)), [(B, "likely")], id="managedFields alone"),
         pytest.param(
-            cronjob(wrote("argocd", GONE, operation="Apply")), [(B, "likely")], id="server-side"
+            cronjob(wrote("argocd", REMOVED, operation="Apply")), [(B, "likely")], id="server-side"
         ),
-        pytest.param(cronjob(applied=GONE), [(W, "stale")], id="last-applied alone"),
+        pytest.param(cronjob(applied=REMOVED), [(W, "stale")], id="last-applied alone"),
         pytest.param(
-            cronjob(wrote(KUBECTL, GONE, applied=True), applied=GONE),
+            cronjob(wrote(KUBECTL, REMOVED, applied=True), applied=REMOVED),
             [(B, "likely")],
             id="both, one finding",
         ),
         pytest.param(
-            cronjob(wrote(KUBECTL, LIVE, "2025-01-01T00:00:00Z", applied=True), applied=GONE),
+            cronjob(wrote(KUBECTL, LIVE, "2025-01-01T00:00:00Z", applied=True), applied=REMOVED),
             [],
             id="its writer moved on",
         ),
         pytest.param(
             cronjob(
-                wrote(KUBECTL, GONE, applied=True),
+                wrote(KUBECTL, REMOVED, applied=True),
                 wrote(KUBECTL, LIVE, "2025-01-01T00:00:00Z"),
-                applied=GONE,
+                applied=REMOVED,
             ),
             [],
             id="a newer entry by the same manager clears",
         ),
         pytest.param(
-            cronjob(wrote("ci", GONE), wrote("ci", LIVE, "2023-01-01T00:00:00Z")),
+            cronjob(wrote("ci", REMOVED), wrote("ci", LIVE, "2023-01-01T00:00:00Z")),
             [(B, "likely")],
             id="an older entry does not",
         ),
         pytest.param(
-            cronjob(wrote("ci", GONE), wrote("argo", LIVE, "2025-01-01T00:00:00Z")),
+            cronjob(wrote("ci", REMOVED), wrote("argo", LIVE, "2025-01-01T00:00:00Z")),
             [(B, "likely")],
             id="nor does another manager's",
         ),
         pytest.param(
-            cronjob(wrote("argo", LIVE, "2025-01-01T00:00:00Z"), applied=GONE),
+            cronjob(wrote("argo", LIVE, "2025-01-01T00:00:00Z"), applied=REMOVED),
             [(W, "stale")],
             id="nor for last-applied",
         ),
         pytest.param(
-            cronjob(wrote("velero", LIVE, applied=True), applied=GONE),
+            cronjob(wrote("velero", LIVE, applied=True), applied=REMOVED),
             [(W, "stale")],
             id="a restore copied it",
         ),
         pytest.param(
-            cronjob(wrote("kube-controller-manager", GONE, subresource="status")),
+            cronjob(wrote("kube-controller-manager", REMOVED, subresource="status")),
             [],
             id="Kubernetes itself",
         ),
     ],
 )
-def test_the_grade_of_an_object(seen: Seen, expected: list[tuple[Severity, str]]) -> None:
+def test_object_evidence_is_graded(seen: Seen, expected: list[tuple[Severity, str]]) -> None:
     assert [(s, g) for _, s, g in found(*SERVED, seen)] == expected
 
 
-def test_a_finding_says_who_when_where_and_what_to_do() -> None:
-    finding = one(*SERVED, cronjob(wrote("ci", GONE), owner="team-a", source="Helm release a/x"))
+def test_finding_has_writer_time_location_and_remedy() -> None:
+    finding = only_finding(
+        *SERVED, cronjob(wrote("ci", REMOVED), owner="team-a", source="Helm release a/x")
+    )
     assert finding.path == "live/a/CronJob/nightly"
     assert (finding.rule, finding.minor, finding.replacement) == ("api-removed", "1.25", LIVE)
     assert finding.owner == "team-a"
     assert finding.evidence == (
-        f"ci wrote the object with {GONE} on 2024-01-01 (managedFields)",
+        f"ci wrote the object with {REMOVED} on 2024-01-01 (managedFields)",
         "managed by Helm release a/x",
     )
     (planned,) = plan_findings([finding])
@@ -154,14 +156,14 @@ def test_a_finding_says_who_when_where_and_what_to_do() -> None:
     assert "only the apiVersion" in planned.remedy
 
 
-def test_an_api_that_the_cluster_lacks_already_cannot_be_in_use() -> None:
+def test_api_that_is_no_longer_served_cannot_be_in_use() -> None:
     served = SERVED[1:]
-    assert found(*served, cronjob(wrote("ci", GONE)), target="1.37") == [
+    assert found(*served, cronjob(wrote("ci", REMOVED)), target="1.37") == [
         ("api-removed", W, "stale")
     ]
 
 
-def test_a_copied_annotation_is_not_the_objects_own() -> None:
+def test_copied_last_applied_annotation_is_ignored() -> None:
     """A ControllerRevision carries the annotations of its DaemonSet."""
     text = '{"apiVersion":"extensions/v1beta1","kind":"DaemonSet","metadata":{"name":"agent"}}'
     revision = Seen(
@@ -182,7 +184,7 @@ def test_a_copied_annotation_is_not_the_objects_own() -> None:
     assert found(own, target="1.37") == [("api-removed", W, "stale")]
 
 
-def test_fields_of_what_was_applied() -> None:
+def test_removed_fields_are_found_in_the_last_applied_manifest() -> None:
     text = (
         '{"apiVersion":"v1","kind":"Service","metadata":{"name":"web"},'
         '"spec":{"topologyKeys":["*"]}}'
@@ -200,20 +202,20 @@ def test_fields_of_what_was_applied() -> None:
 
 def test_thousands_of_one_kind_are_counted_not_listed() -> None:
     many = [
-        cronjob(wrote("operator", GONE), name=f"job-{n}") for n in range(MAX_LISTED_OBJECTS + 50)
+        cronjob(wrote("operator", REMOVED), name=f"job-{n}") for n in range(MAX_LISTED_OBJECTS + 50)
     ]
     findings = collected(*SERVED, *many).findings()
     assert len(findings) == MAX_LISTED_OBJECTS + 1
     assert any("50 more objects" in f.message for f in findings)
 
 
-def test_what_was_not_read_makes_the_report_incomplete() -> None:
+def test_unread_source_makes_the_report_incomplete() -> None:
     missed = Missed(where="live/secrets", why="forbidden")
     report = collected(missed, Counted(what="objects", objects=3)).report()
     assert report.exit_code == 3
     assert collected(Counted(what="objects", objects=3)).report().exit_code == 0
-    assert collected(*SERVED, cronjob(wrote("ci", GONE)), missed).report().exit_code == 2
-    assert collected(*SERVED, cronjob(applied=GONE)).report().exit_code == 1
+    assert collected(*SERVED, cronjob(wrote("ci", REMOVED)), missed).report().exit_code == 2
+    assert collected(*SERVED, cronjob(applied=REMOVED)).report().exit_code == 1
 
 
 # -- requests --------------------------------------------------------------------------------------
@@ -223,13 +225,13 @@ VELERO = "velero-server/v1.9.0 (linux/amd64)"
 
 
 def call(agent: str = VELERO, user: str = "system:serviceaccount:v:velero", **more: object) -> Call:
-    fields = {"host": "cp-1", "api_version": GONE, "resource": "cronjobs", "verbs": ("list",),
+    fields = {"host": "cp-1", "api_version": REMOVED, "resource": "cronjobs", "verbs": ("list",),
               "last": RECENT, **more}  # fmt: skip
     return Call(user=user, agent=agent, **fields)  # type: ignore[arg-type]
 
 
 def metric(host: str = "cp-1", **more: object) -> Requested:
-    fields = {"api_version": GONE, "resource": "cronjobs", "removed": "1.25", **more}
+    fields = {"api_version": REMOVED, "resource": "cronjobs", "removed": "1.25", **more}
     return Requested(host=host, **fields)  # type: ignore[arg-type]
 
 
@@ -239,7 +241,7 @@ GC = call(
     "system:serviceaccount:kube-system:generic-garbage-collector",
 )
 
-PREFERRED = Served(api_version=GONE, kind="CronJob", resource="cronjobs", preferred=True)
+PREFERRED = Served(api_version=REMOVED, kind="CronJob", resource="cronjobs", preferred=True)
 
 
 @pytest.mark.parametrize(
@@ -271,14 +273,14 @@ PREFERRED = Served(api_version=GONE, kind="CronJob", resource="cronjobs", prefer
         ),
     ],
 )
-def test_the_grade_of_a_request(
+def test_request_evidence_is_graded(
     facts: list[ScanFact], expected: list[tuple[Severity, str]]
 ) -> None:
     assert [(s, g) for _, s, g in found(*SERVED, *facts)] == expected
 
 
 def test_a_client_is_named_with_its_host_address_and_verbs() -> None:
-    finding = one(
+    finding = only_finding(
         *SERVED,
         call(addresses=("198.18.0.9",), namespaces=("a",), count=4),
         call(host="cp-2", verbs=("watch",)),
@@ -293,7 +295,7 @@ def test_a_client_is_named_with_its_host_address_and_verbs() -> None:
     assert "also reported by the API server metrics on cp-1" in text
 
 
-def test_what_the_tables_lack_is_taken_from_the_record() -> None:
+def test_unknown_api_uses_the_removal_version_from_the_audit_record() -> None:
     odd = call(api_version="example.com/v1alpha1", resource="widgets", removed="1.24")
     assert found(odd) == [("api-removed", B, "proven")]
     odd = call(api_version="example.com/v1alpha1", resource="widgets", removed="1.26")
@@ -307,7 +309,7 @@ LINTED = LintFinding(
     severity=B,
     path="x",
     line=7,
-    api_version=GONE,
+    api_version=REMOVED,
     kind="CronJob",
     name="nightly",
     message="batch/v1beta1 CronJob is removed in 1.25",
@@ -320,19 +322,19 @@ def release(**more: object) -> Release:
     return Release(storage="Secret", **fields)  # type: ignore[arg-type]
 
 
-def test_a_release_is_proven_and_its_hooks_are_not_built_by_an_upgrade() -> None:
-    finding = one(*SERVED, release(findings=(LINTED,)))
+def test_helm_release_blocks_but_its_hooks_only_warn() -> None:
+    finding = only_finding(*SERVED, release(findings=(LINTED,)))
     assert (finding.path, finding.line, finding.namespace) == ("helm/a/web", 7, "a")
     assert (finding.severity, finding.grade, finding.fixable) == (B, "proven", False)
     assert "next helm upgrade of the release will fail" in finding.message
     assert finding.evidence == ("revision 3 (failed), stored in a Secret",)
-    before = one(SERVED[1], release(findings=(LINTED,)))
+    before = only_finding(SERVED[1], release(findings=(LINTED,)))
     assert "already fails" in before.message
     assert before.severity == W  # and this upgrade changes nothing
     assert found(*SERVED, release(hooks=(LINTED,))) == [("api-removed", W, "proven")]
 
 
-def test_what_was_gone_before_is_not_this_upgrades() -> None:
+def test_earlier_removal_is_not_attributed_to_this_upgrade() -> None:
     volume = LintFinding(
         rule="volume-removed", severity=B, path="live/PersistentVolume/x", line=3, api_version="v1",
         kind="PersistentVolume", name="x", message="gone", minor="1.25",
@@ -412,7 +414,9 @@ HOOK = {"kind": "ValidatingWebhookConfiguration", "configuration": "guard", "nam
         (Stored(group="example.com", resource="widgets", count=2), []),
     ],
 )
-def test_extensions(fact: ScanFact, expected: list[tuple[str, Severity]]) -> None:
+def test_crds_webhooks_and_api_services_are_checked(
+    fact: ScanFact, expected: list[tuple[str, Severity]]
+) -> None:
     psp = Served(
         api_version="policy/v1beta1", kind="PodSecurityPolicy", resource="podsecuritypolicies"
     )
@@ -428,7 +432,7 @@ def test_extensions(fact: ScanFact, expected: list[tuple[str, Severity]]) -> Non
         (("x/y",), "Namespace", 60, None),
     ],
 )
-def test_a_deletion_that_does_not_end(
+def test_stuck_deletion_is_reported(
     finalizers: tuple[str, ...], kind: str, age: int, expected: Severity | None
 ) -> None:
     from datetime import UTC, datetime
@@ -454,18 +458,18 @@ def test_every_rule_and_code_is_documented() -> None:
     assert [c for c in CODES.values() if f"### {c}:" not in findings_page] == []
 
 
-# -- whatever the metadata says --------------------------------------------------------------------
+# -- properties for arbitrary metadata --
 
 MANAGERS = st.sampled_from(["ci", "argo", KUBECTL, "kube-controller-manager"])
 TIMES = st.sampled_from(["2023-01-01T00:00:00Z", OLD, "2025-01-01T00:00:00Z", ""])
 WRITES = st.lists(
-    st.builds(wrote, MANAGERS, st.sampled_from([GONE, LIVE]), TIMES, applied=st.booleans()),
+    st.builds(wrote, MANAGERS, st.sampled_from([REMOVED, LIVE]), TIMES, applied=st.booleans()),
     max_size=5,
 )
 
 
-@given(WRITES, st.sampled_from(["", GONE, LIVE]))
-def test_what_a_grade_means_holds_for_any_object(
+@given(WRITES, st.sampled_from(["", REMOVED, LIVE]))
+def test_grading_invariants_hold_for_any_object(
     writes: list[ManagedFieldsEntry], applied: str
 ) -> None:
     seen = cronjob(*writes, applied=applied)
@@ -478,18 +482,18 @@ def test_what_a_grade_means_holds_for_any_object(
     likely = [
         w
         for w in others
-        if w.api_version == GONE
+        if w.api_version == REMOVED
         and not any(
             o.manager == w.manager and o.api_version == LIVE and o.time > w.time for o in writes
         )
     ]
     assert any(f.grade == "likely" for f in findings) == bool(likely)
-    if applied != GONE and not likely:
+    if applied != REMOVED and not likely:
         assert findings == ()
-    # the order in which the API lists the entries means nothing
+    # the order of the managedFields entries does not matter
     again = collected(*SERVED, cronjob(*reversed(writes), applied=applied)).findings()
     assert [f.grade for f in again] == [f.grade for f in findings]
-    # every manager moving on clears everything
+    # after every manager migrates, only stale findings remain
     moved = [wrote(w.manager, LIVE, "2026-01-01T00:00:00Z", applied=w.applied) for w in writes]
     after = collected(*SERVED, cronjob(*writes, *moved, applied=applied)).findings()
     assert all(f.grade == "stale" for f in after)

@@ -1,4 +1,4 @@
-"""In which version an object lies in etcd: what to look for, how a value tells, what is said."""
+"""Storage versions in etcd: which resources to check, how to decode them, and the findings."""
 
 from __future__ import annotations
 
@@ -26,16 +26,20 @@ def names(target: str, *served: tuple[str, str]) -> dict[str, list[str]]:
     return {s.name: sorted(s.versions) for s in found}
 
 
-def test_versions_that_left_the_scheme_of_a_resource_that_lives_on_are_looked_for() -> None:
+def test_undecodable_versions_of_surviving_resources_are_checked() -> None:
     at_1_37 = names("1.37")
     assert at_1_37["priorityclasses.scheduling.k8s.io"] == ["scheduling.k8s.io/v1alpha1"]
     assert at_1_37["servicecidrs.networking.k8s.io"] == ["networking.k8s.io/v1alpha1"]
     assert "priorityclasses.scheduling.k8s.io" not in names("1.35"), "1.35 still reads it"
-    assert "ingresses.networking.k8s.io" not in at_1_37, "v1beta1 is not served, and still read"
-    assert "podsecuritypolicies.policy" not in at_1_37, "nobody reads what is stored of it"
+    assert "ingresses.networking.k8s.io" not in at_1_37, (
+        "v1beta1 is not served but can still be decoded"
+    )
+    assert "podsecuritypolicies.policy" not in at_1_37, (
+        "the resource is removed, so its stored objects are never read"
+    )
 
 
-def test_what_is_off_by_default_is_looked_for_where_it_is_on() -> None:
+def test_disabled_by_default_resource_is_checked_only_if_enabled() -> None:
     served = ("scheduling.k8s.io", "workloads")
     assert "workloads.scheduling.k8s.io" not in names("1.37")
     assert names("1.37", served)["workloads.scheduling.k8s.io"] == [
@@ -53,7 +57,7 @@ def test_no_version_is_unreadable_while_it_is_served() -> None:
         assert minor_sort_key(row.removed) <= minor_sort_key(row.unreadable), row.name
 
 
-def test_the_table_of_stored_versions_is_the_answer_of_a_command() -> None:
+def test_unreadable_storage_versions_can_be_queried() -> None:
     rows = unreadable_storage_versions(default_release_data(), "1.34")
     assert {(r.kind, r.unreadable) for r in rows} >= {("ServiceCIDR", "1.34"), ("CronJob", "1.21")}
     assert all(minor_sort_key(r.unreadable) <= minor_sort_key("1.34") for r in rows)
@@ -68,7 +72,7 @@ def protobuf(version: str, kind: str) -> bytes:
     return b"k8s\x00" + field(1, meta) + field(2, b"\x0a\x03\x0a\x01a")
 
 
-def test_a_value_tells_its_version_in_each_encoding() -> None:
+def test_stored_version_is_decoded_from_json_and_protobuf() -> None:
     body = {"kind": "IPAddress", "apiVersion": "networking.k8s.io/v1alpha1", "spec": {}}
     assert stored_api_version(json.dumps(body).encode()) == "networking.k8s.io/v1alpha1"
     assert (
@@ -89,20 +93,20 @@ def test_a_value_tells_its_version_in_each_encoding() -> None:
         (b"", "unsupported encoding"),
     ],
 )
-def test_what_cannot_be_told_is_said(value: bytes, why: str) -> None:
+def test_undecodable_value_reports_the_reason(value: bytes, why: str) -> None:
     with pytest.raises(UnknownStorageVersion, match=why):
         stored_api_version(value)
 
 
-def test_where_an_api_server_keeps_its_objects() -> None:
+def test_storage_layout_is_derived_from_api_server_flags() -> None:
     assert layout_from_flags(()).prefix == "/registry"
-    told = layout_from_flags(
+    layout = layout_from_flags(
         ("--etcd-prefix=k8s/", "--etcd-servers-overrides=/events#https://e:1,apps/foos#https://f:1")
     )
-    assert (told.prefix, told.overridden_resources) == ("/k8s", ("events", "apps/foos"))
+    assert (layout.prefix, layout.overridden_resources) == ("/k8s", ("events", "apps/foos"))
 
 
-def test_what_the_target_cannot_read_refuses_and_names_the_first_objects() -> None:
+def test_unreadable_objects_block_the_plan_and_are_listed() -> None:
     collector = Collector(ManifestChecker(default_release_data(), "1.37"), now=0.0)
     collector.add(
         [

@@ -1,4 +1,4 @@
-"""Silences end soon after the work on a machine, and soon after the run, whatever ended it."""
+"""Silences expire soon after the work on a host ends, and after the run ends for any reason."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ from pawl.core.verify.checks.silencing import Silencer, SilenceSetup
 WORK = {"w-1": frozenset({"w-1"})}
 
 
-class Kept:
-    """Silences in memory."""
+class FakeSilences:
+    """An in-memory silence store."""
 
     def __init__(self) -> None:
         self.all: dict[str, Silence] = {}
@@ -33,8 +33,8 @@ class Kept:
         return made
 
 
-class Still:
-    """A clock that stands at 1000 s, and whose sleep ends when it is cancelled."""
+class FrozenClock:
+    """A clock fixed at 1000 s whose sleep ends only on cancellation."""
 
     def now(self) -> float:
         return 1000.0
@@ -43,52 +43,52 @@ class Still:
         await anyio.sleep_forever()
 
 
-def test_where_clusters_share_an_alertmanager_only_ones_own_alerts_are_silenced() -> None:
-    kept, labels = Kept(), {"cluster": "shop"}
-    silencing = SilenceSetup(silences=kept, alerts=("KubeletDown",), labels=labels)
+def test_shared_alertmanager_silences_only_this_clusters_alerts() -> None:
+    store, labels = FakeSilences(), {"cluster": "shop"}
+    silencing = SilenceSetup(silences=store, alerts=("KubeletDown",), labels=labels)
     asyncio.run(
-        Silencer(silencing, Still(), "pawl:run", lambda: WORK, lambda why: None).reconcile()
+        Silencer(silencing, FrozenClock(), "pawl:run", lambda: WORK, lambda why: None).reconcile()
     )
-    assert len(kept.all) == 2
-    for silence in kept.all.values():
+    assert len(store.all) == 2
+    for silence in store.all.values():
         assert Matcher(name="cluster", value="shop") in silence.matchers
 
 
-def run(kept: Kept, told: list[str], down: bool = False) -> set[float]:
-    """A run that works on one machine until it is ended; when its silences end then."""
+def run(store: FakeSilences, warnings: list[str], down: bool = False) -> set[float]:
+    """Work on one host until canceled, and return the expiry times of the silences."""
 
     async def go() -> None:
-        silencing = SilenceSetup(silences=kept, alerts=("KubeletDown",), tail=30.0)
-        silencer = Silencer(silencing, Still(), "pawl:run", lambda: WORK, told.append)
+        silencing = SilenceSetup(silences=store, alerts=("KubeletDown",), tail=30.0)
+        silencer = Silencer(silencing, FrozenClock(), "pawl:run", lambda: WORK, warnings.append)
         async with anyio.create_task_group() as group:
             group.start_soon(silencer.keep)
             await anyio.wait_all_tasks_blocked()
-            assert {s.ends for s in kept.all.values()} == {1000.0 + TTL}
-            kept.down = down
+            assert {s.ends for s in store.all.values()} == {1000.0 + TTL}
+            store.down = down
             group.cancel_scope.cancel()
 
     asyncio.run(go())
-    return {s.ends for s in kept.all.values()}
+    return {s.ends for s in store.all.values()}
 
 
-def test_what_a_run_holds_it_gives_back_when_it_ends() -> None:
-    told: list[str] = []
-    assert run(Kept(), told) == {1030.0}
-    assert told == []
+def test_silences_are_shortened_when_the_run_ends() -> None:
+    warnings: list[str] = []
+    assert run(FakeSilences(), warnings) == {1030.0}
+    assert warnings == []
 
 
-def test_an_alertmanager_that_went_away_does_not_stop_a_run_from_ending() -> None:
-    told: list[str] = []
-    assert run(Kept(), told, down=True) == {1000.0 + TTL}
-    assert told == ["alerts could not be silenced: no answer"]
+def test_unreachable_alertmanager_does_not_block_the_end_of_a_run() -> None:
+    warnings: list[str] = []
+    assert run(FakeSilences(), warnings, down=True) == {1000.0 + TTL}
+    assert warnings == ["alerts could not be silenced: no answer"]
 
 
-def test_work_that_is_over_before_the_next_look_is_silenced_too() -> None:
-    kept, working = Kept(), dict[str, frozenset[str]]()
+def test_work_shorter_than_the_poll_interval_is_silenced_too() -> None:
+    store, working = FakeSilences(), dict[str, frozenset[str]]()
 
     async def go() -> None:
-        silencing = SilenceSetup(silences=kept, alerts=("KubeletDown",), tail=30.0)
-        silencer = Silencer(silencing, Still(), "pawl:run", lambda: working, lambda why: None)
+        silencing = SilenceSetup(silences=store, alerts=("KubeletDown",), tail=30.0)
+        silencer = Silencer(silencing, FrozenClock(), "pawl:run", lambda: working, lambda why: None)
         async with anyio.create_task_group() as group:
             group.start_soon(silencer.keep)
             await anyio.wait_all_tasks_blocked()
@@ -99,4 +99,4 @@ def test_work_that_is_over_before_the_next_look_is_silenced_too() -> None:
             group.cancel_scope.cancel()
 
     asyncio.run(go())
-    assert {s.ends for s in kept.all.values()} == {1030.0}
+    assert {s.ends for s in store.all.values()} == {1030.0}

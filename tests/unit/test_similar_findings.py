@@ -1,4 +1,4 @@
-"""What holds of many objects is said once, and nothing that differs is lost."""
+"""Findings shared by many objects are merged, and differing findings are kept separate."""
 
 from __future__ import annotations
 
@@ -19,24 +19,24 @@ def test_a_hundred_nodes_make_one_line() -> None:
     assert str(refused).count("\n") == 1
 
 
-def test_the_place_to_look_at_may_be_on_another_line() -> None:
+def test_findings_with_different_locations_are_merged() -> None:
     flags = [f"PAWL-U001 kubelet on {n} ({n}:/x.env:{i}): has --x." for i, n in enumerate("abc")]
-    (said,) = merge_reasons(flags)
-    assert said == "PAWL-U001 kubelet on a (a:/x.env:0) and 2 more (b, c): has --x."
+    (merged,) = merge_reasons(flags)
+    assert merged == "PAWL-U001 kubelet on a (a:/x.env:0) and 2 more (b, c): has --x."
 
 
-def test_one_cause_is_told_once_whatever_it_hides() -> None:
-    """An API that is down had filled the screen with each list that was not read."""
+def test_one_cause_is_reported_once_for_all_affected_sources() -> None:
+    """Regression test: an API outage filled the screen with one line per unread list."""
     why = "could not be read: https://a:6443 cannot be reached: Connection refused."
     down = [f"PAWL-H001 {what}: {why}" for what in ("nodes", "disruption budgets", "pods")]
-    looks = [f"PAWL-S000 scan of {what}: {why}" for what in ("live/jobs", "helm/secrets")]
-    assert merge_reasons([*down, *looks]) == [
+    scans = [f"PAWL-S000 scan of {what}: {why}" for what in ("live/jobs", "helm/secrets")]
+    assert merge_reasons([*down, *scans]) == [
         f"PAWL-H001 nodes and 2 more (disruption budgets, pods): {why}",
         f"PAWL-S000 scan of live/jobs and 1 more (helm/secrets): {why}",
     ]
 
 
-def test_measured_figures_may_differ() -> None:
+def test_findings_with_different_measurements_are_merged() -> None:
     off = ["PAWL-H005 host a: is +90.0 s off.", "PAWL-H005 host b: is -4.2 s off."]
     assert merge_reasons(off) == ["PAWL-H005 host a and 1 more (b): is +90.0 s off."]
 
@@ -53,5 +53,5 @@ def test_measured_figures_may_differ() -> None:
         ("nothing is known of a", "nothing is known of b"),
     ],
 )  # fmt: skip
-def test_what_differs_stays_apart(different: tuple[str, str]) -> None:
+def test_different_findings_stay_separate(different: tuple[str, str]) -> None:
     assert merge_reasons(different) == list(different)

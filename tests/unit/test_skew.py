@@ -1,4 +1,4 @@
-"""The version skew policy, row by row, and what emulation changes."""
+"""Each rule of the version skew policy, and the effect of emulation."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from support.cluster_states import cluster
 
 
 def with_api(*versions: tuple[str, str]) -> ClusterState:
-    """A cluster whose API servers run (version, emulated minor)."""
+    """Return a cluster whose API servers run the given (version, emulated minor) pairs."""
     s = cluster(control_planes=len(versions), workers=1)
     servers = tuple(
         replace(a, version=v, emulation_version=e or None)
@@ -38,18 +38,18 @@ def test_an_emulating_api_server_counts_as_what_it_emulates() -> None:
     assert not skew.skew_violations(with_controllers(state, "1.36.0"))
 
 
-def test_before_1_33_the_flag_tells_the_emulation() -> None:
+def test_emulation_is_read_from_the_flag_before_1_33() -> None:
     state = with_api(("1.32.0", ""))
     for host in state.hosts:
-        told = ("--emulated-version=kube=1.31",)
-        state = edits.installed(state, host.name, "kube-apiserver", flags=told)
+        flags = ("--emulated-version=kube=1.31",)
+        state = edits.installed(state, host.name, "kube-apiserver", flags=flags)
     assert skew.api_range(state) == (Minor(1, 31), Minor(1, 31))
 
 
 @pytest.mark.parametrize(
     ("one", "other", "fine"), [("1.36.0", "1.37.0", True), ("1.35.0", "1.37.0", False)]
 )
-def test_api_servers_differ_by_one(one: str, other: str, fine: bool) -> None:
+def test_api_servers_may_differ_by_one_minor(one: str, other: str, fine: bool) -> None:
     state = with_api((one, ""), (other, ""))
     state = with_node(with_controllers(state, one), one)
     assert any("API servers span" in b for b in skew.skew_violations(state)) is not fine
@@ -65,13 +65,13 @@ def test_api_servers_differ_by_one(one: str, other: str, fine: bool) -> None:
         ("1.35.0", ("1.36.0", "1.37.0"), False),
     ],
 )
-def test_controllers(controller: str, servers: tuple[str, ...], fine: bool) -> None:
+def test_controller_skew_is_checked(controller: str, servers: tuple[str, ...], fine: bool) -> None:
     state = with_node(with_api(*((v, "") for v in servers)), "1.36.0")
     assert (not skew.skew_violations(with_controllers(state, controller))) is fine
 
 
 @pytest.mark.parametrize("component", ["kubelet", "kube-scheduler"])
-def test_who_asks_the_api_server_beside_it_alone_is_judged_by_that_one(component: str) -> None:
+def test_client_of_only_the_local_api_server_is_checked_against_it(component: str) -> None:
     old = with_node(with_controllers(with_api(("1.37.0", ""), ("1.36.0", "")), "1.36.0"), "1.36.0")
     host = old.api_servers[0].host
     new = edits.controller(old, component, host, version="1.37.0")
@@ -79,8 +79,8 @@ def test_who_asks_the_api_server_beside_it_alone_is_judged_by_that_one(component
         new = replace(old, nodes=(replace(old.nodes[0], host=host, kubelet="1.37.0"),))
     assert skew.skew_violations(new)
     for address, fine in ((old.host(host).address, True), ("198.18.9.9", False)):  # type: ignore[union-attr]
-        asks = {component: f"https://{address}:6443"}
-        assert (not skew.skew_violations(edits.host(new, host, asks=asks))) is fine
+        endpoints = {component: f"https://{address}:6443"}
+        assert (not skew.skew_violations(edits.host(new, host, asks=endpoints))) is fine
 
 
 @pytest.mark.parametrize(
@@ -95,7 +95,7 @@ def test_who_asks_the_api_server_beside_it_alone_is_judged_by_that_one(component
         ("1.24.0", "1.27.0", False),
     ],
 )
-def test_kubelets(kubelet: str, server: str, fine: bool) -> None:
+def test_kubelet_skew_is_checked(kubelet: str, server: str, fine: bool) -> None:
     state = with_controllers(with_api((server, "")), server)
     assert (not skew.skew_violations(with_node(state, kubelet))) is fine
 
@@ -104,7 +104,7 @@ def test_kubelets(kubelet: str, server: str, fine: bool) -> None:
     ("proxy", "kubelet", "fine"),
     [("1.33.0", "1.36.0", True), ("1.36.0", "1.33.0", True), ("1.37.0", "1.36.0", False)],
 )
-def test_kube_proxy(proxy: str, kubelet: str, fine: bool) -> None:
+def test_kube_proxy_skew_is_checked(proxy: str, kubelet: str, fine: bool) -> None:
     state = with_api(("1.36.0", ""))
     assert (not skew.skew_violations(with_node(state, kubelet, proxy))) is fine
 
@@ -120,12 +120,12 @@ def test_kube_proxy(proxy: str, kubelet: str, fine: bool) -> None:
         ("1.37.0", Minor(1, 37), False),
     ],
 )
-def test_what_a_binary_can_emulate(target: str, minor: Minor, offered: bool) -> None:
+def test_emulation_range_depends_on_the_binary(target: str, minor: Minor, offered: bool) -> None:
     assert skew.can_emulate(Version.parse(target), minor) is offered
 
 
 @pytest.mark.parametrize(("port", "beside"), [(6443, True), (8443, False)])
-def test_a_load_balancer_on_the_same_machine_is_no_api_server(port: int, beside: bool) -> None:
+def test_local_load_balancer_is_not_a_local_api_server(port: int, beside: bool) -> None:
     state = edits.installed(cluster(), "cp-1", "kube-apiserver", pod=True)
     own = {h.name: h.address for h in state.hosts}["cp-1"]
     state = edits.host(state, "cp-1", asks={"kubelet": f"https://{own}:{port}"})

@@ -1,4 +1,4 @@
-"""What stops together on a control plane, and when that is half done."""
+"""Components that stop together on a stacked control plane node, and half-completed upgrades."""
 
 from __future__ import annotations
 
@@ -15,11 +15,13 @@ from support.cluster_states import cluster
         ("https://127.0.0.1:2379", True),
         ("https://[::1]:2379", True),
         ("https://127.0.0.1:2379,https://198.18.9.9:2379", False),
-        ("https://[half-an-address", False),  # a host may say anything
+        ("https://[half-an-address", False),  # host output is untrusted
         ("", False),
     ],
 )
-def test_an_api_server_that_asks_the_member_beside_it_alone(servers: str, alone: bool) -> None:
+def test_api_server_that_uses_only_the_local_etcd_member_is_detected(
+    servers: str, alone: bool
+) -> None:
     state = cluster(stacked=True)
     member = state.members[0]
     flags = (f"--etcd-servers={servers}",)
@@ -27,8 +29,8 @@ def test_an_api_server_that_asks_the_member_beside_it_alone(servers: str, alone:
     assert stacked.is_only_etcd_endpoint(member, state) is alone
 
 
-def test_a_new_package_under_the_old_kubelet_is_half_done() -> None:
-    """Else an abort would leave it there, for whatever starts the kubelet next."""
+def test_new_package_with_the_old_kubelet_running_is_half_complete() -> None:
+    """Otherwise an abort would leave the new package to take effect at the next kubelet restart."""
     state = cluster(stacked=True, control_plane_nodes=True)
     action = UpgradeControlPlaneNode(
         node="cp-1", host="cp-1", source="1.36.0", target="1.37.0", changes=()

@@ -13,8 +13,8 @@ from pawl.cli.commands import status
 from support.cluster_states import cluster, config
 
 
-class TwoLooks:
-    """Answers twice, and then is interrupted as by Ctrl-C."""
+class InterruptedObserver:
+    """Returns two observations and then raises KeyboardInterrupt."""
 
     def __init__(self) -> None:
         self.looks = 0
@@ -27,7 +27,7 @@ class TwoLooks:
 
 
 def shown(output: str, *, again: bool = True) -> int:
-    seen = SimpleNamespace(observer=TwoLooks(), config=config(cluster()))
+    seen = SimpleNamespace(observer=InterruptedObserver(), config=config(cluster()))
 
     async def go() -> int:
         if again:
@@ -37,12 +37,12 @@ def shown(output: str, *, again: bool = True) -> int:
     return anyio.run(go)
 
 
-def test_each_look_is_shown_where_there_is_no_terminal(capsys: pytest.CaptureFixture[str]) -> None:
+def test_each_poll_is_printed_without_a_terminal(capsys: pytest.CaptureFixture[str]) -> None:
     assert shown("table") == 0
     assert capsys.readouterr().out.count(", complete") == 2
 
 
-def test_each_look_is_one_document(capfdbinary: pytest.CaptureFixture[bytes]) -> None:
+def test_each_poll_is_one_document(capfdbinary: pytest.CaptureFixture[bytes]) -> None:
     shown("json")
     lines = capfdbinary.readouterr().out.splitlines()
     assert [json.loads(line)["cluster"] for line in lines] == [cluster().cluster] * 2
@@ -51,10 +51,10 @@ def test_each_look_is_one_document(capfdbinary: pytest.CaptureFixture[bytes]) ->
     assert [d["cluster"] for d in documents] == [cluster().cluster] * 2
 
 
-def test_no_name_is_broken_in_two_in_a_pipe(capsys: pytest.CaptureFixture[str]) -> None:
+def test_names_are_not_wrapped_in_a_pipe(capsys: pytest.CaptureFixture[str]) -> None:
     shown("table", again=False)
-    said = capsys.readouterr().out
+    output = capsys.readouterr().out
     for host in cluster().hosts:
-        assert f"{host.name} " in said
-    assert any("kube-controller-manager " in line for line in said.splitlines()), said
-    assert not any(line.endswith(" ") for line in said.splitlines())  # `| less` would wrap them
+        assert f"{host.name} " in output
+    assert any("kube-controller-manager " in line for line in output.splitlines()), output
+    assert not any(line.endswith(" ") for line in output.splitlines())  # `| less` would wrap them

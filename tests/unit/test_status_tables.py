@@ -1,4 +1,4 @@
-"""What `pawl status` puts on top: everything that is not known, then everything not well."""
+"""`pawl status` lists unread sources first, followed by health problems."""
 
 from __future__ import annotations
 
@@ -39,11 +39,11 @@ def problems(state: ClusterState) -> list[tuple[str, str]]:
     return list(status_tables.problems(state, LimitConfig()))
 
 
-def test_a_well_cluster_has_no_problems() -> None:
+def test_healthy_cluster_has_no_problems() -> None:
     assert problems(GOOD) == []
 
 
-def test_what_was_not_read_comes_first() -> None:
+def test_unread_sources_are_listed_first() -> None:
     bad = msgspec.structs.replace(
         GOOD,
         unread=(Unread(source="host cp-2", why="no answer"),),
@@ -63,16 +63,16 @@ def test_what_was_not_read_comes_first() -> None:
     )
     found = problems(bad)
     assert found[0] == ("host cp-2", "could not be read: no answer")
-    told = {f"{what}: {why}" for what, why in found}
-    assert "load balancer member cp-1: admin state drain, check up" in told
-    assert "node w-1: not Ready" in told
-    assert "node w-1: cordoned by someone other than pawl" in told
-    assert "host cp-1: clock is off by -3.0 s" in told
-    assert "host cp-1: 10 B free on /" in told
-    assert "host cp-1: certificate /a.crt (CN=a) expires in 1 day" in told
+    lines = {f"{what}: {why}" for what, why in found}
+    assert "load balancer member cp-1: admin state drain, check up" in lines
+    assert "node w-1: not Ready" in lines
+    assert "node w-1: cordoned by someone other than pawl" in lines
+    assert "host cp-1: clock is off by -3.0 s" in lines
+    assert "host cp-1: 10 B free on /" in lines
+    assert "host cp-1: certificate /a.crt (CN=a) expires in 1 day" in lines
 
 
-def test_tables_say_whether_they_are_complete() -> None:
+def test_tables_show_whether_the_observation_is_complete() -> None:
     def text(state: ClusterState) -> str:
         console = PlainConsole(file=io.StringIO(), width=160)
         console.print(Group(*status_tables.render(state, LimitConfig(), 0.5)))

@@ -1,4 +1,4 @@
-"""Each command that pawl suggests works as it is copied: it names what its user has given."""
+"""Every suggested command works when copied, because it repeats the user's options."""
 
 from __future__ import annotations
 
@@ -22,8 +22,9 @@ from support.pki import CONFIG, credentials
 SUGGESTED = re.compile(r"pawl [a-z][^`;.()\n]*?(?= \(|[`;.()\n]|, |$)")
 
 
-class Place:
-    """A pawl.yaml in a folder with a space in its name, its journal, and a shell elsewhere."""
+class Workspace:
+    """A pawl.yaml and its journal in a folder whose name has a space, run from another
+    directory."""
 
     def __init__(self, at: Path, capsys: pytest.CaptureFixture[str]) -> None:
         self.file, self._capsys = at / "envs of" / "prod", capsys
@@ -37,23 +38,23 @@ class Place:
         self.journal.save_plan(self.plan)
 
     def pawl(self, *argv: str) -> str:
-        """Return what a command says, on both streams."""
+        """Run a command and return its stdout and stderr."""
         with pytest.raises(SystemExit):
             main([*argv])
-        said = self._capsys.readouterr()
-        return str(said.out + said.err)
+        captured = self._capsys.readouterr()
+        return str(captured.out + captured.err)
 
 
 @pytest.fixture
 def place(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
-) -> Place:
+) -> Workspace:
     monkeypatch.chdir(tmp_path)
     monkeypatch.delenv("PAWL_CONFIG", raising=False)
-    return Place(tmp_path, capsys)
+    return Workspace(tmp_path, capsys)
 
 
-def _had(place: Place, outcome: str) -> None:
+def _record_run(place: Workspace, outcome: str) -> None:
     digest = place.plan.digest
     place.journal.append(Approved(at=1e9, run="", digest=digest, name="plan", by="ana"))
     place.journal.append(RunStarted(at=1e9, run="run-1", plan=digest, operator="o"))
@@ -78,29 +79,29 @@ def _had(place: Place, outcome: str) -> None:
         (("rollback",), ""),
     ],
 )
-def test_what_is_suggested_names_the_pawl_yaml_that_was_given(
-    place: Place, argv: tuple[str, ...], outcome: str
+def test_suggested_commands_include_the_given_config(
+    place: Workspace, argv: tuple[str, ...], outcome: str
 ) -> None:
     if outcome:
-        _had(place, outcome)
+        _record_run(place, outcome)
     words = [w.replace("DIGEST", place.plan.digest) for w in argv]
-    said = place.pawl(*words, "--config", str(place.file))
-    found = SUGGESTED.findall(said)
-    assert found, said
+    output = place.pawl(*words, "--config", str(place.file))
+    found = SUGGESTED.findall(output)
+    assert found, output
     for command in found:
         assert shlex.split(command).count(str(place.file)) == 1, command
 
 
-def test_a_suggested_command_is_run_as_it_stands(place: Place) -> None:
-    said = place.pawl("approve", place.plan.digest, "-c", str(place.file))
-    _, _, command = said.splitlines()[-1].partition("next: ")
+def test_suggested_command_runs_unchanged(place: Workspace) -> None:
+    output = place.pawl("approve", place.plan.digest, "-c", str(place.file))
+    _, _, command = output.splitlines()[-1].partition("next: ")
     words = shlex.split(command.partition(";")[0])
     assert words[:2] == ["pawl", "run"]
     assert "no such file" not in place.pawl(*words[1:], "--dry-run")
 
 
-def test_other_options_that_the_next_command_needs(place: Place) -> None:
-    _had(place, "failed")
+def test_suggested_commands_include_other_required_options(place: Workspace) -> None:
+    _record_run(place, "failed")
     options = {"--config": "a.yaml", "--fleet": "fleet.yaml", "--no-probe": ""}
     text = "pawl run run-1 or `pawl resume`; pawl lint"
     assert suggested.with_user_options(text, options) == (
@@ -109,23 +110,23 @@ def test_other_options_that_the_next_command_needs(place: Place) -> None:
     )
 
 
-def test_a_document_for_a_program_stays_as_it_is(place: Place) -> None:
-    _had(place, "failed")
+def test_json_output_is_not_rewritten(place: Workspace) -> None:
+    _record_run(place, "failed")
     assert '"Fix that, then: pawl resume."' in place.pawl(
         "runs", "-o", "json", "--config", str(place.file)
     )
 
 
-def test_a_new_pawl_yaml_is_named_in_what_comes_next(place: Place) -> None:
+def test_init_suggests_commands_with_the_new_config(place: Workspace) -> None:
     file = place.file.with_name("new.yaml")
     hosts = file.with_name("hosts.csv")
     hosts.write_text("cp-1,198.18.0.5,control-plane+etcd\n")
     kubeconfig = str(file.with_name("kubeconfig"))
-    said = place.pawl("init", str(hosts), "--kubeconfig", kubeconfig, "-o", str(file))
-    assert f"`pawl config check --config {shlex.quote(str(file))}`" in said
+    output = place.pawl("init", str(hosts), "--kubeconfig", kubeconfig, "-o", str(file))
+    assert f"`pawl config check --config {shlex.quote(str(file))}`" in output
 
 
-def test_every_command_with_such_an_option_is_known() -> None:
+def test_option_table_lists_every_command_with_that_option() -> None:
     has: dict[str, set[str]] = {name: set() for name in suggested.COMMANDS_BY_OPTION}
     for _, name, _, _ in COMMANDS:
         noun = app[name]

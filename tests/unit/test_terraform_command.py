@@ -1,4 +1,4 @@
-"""How the user's program is called, and what is told when it complains."""
+"""How pawl invokes the Terraform executable and reports its errors."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ exit 1
 
 @pytest.fixture
 def terraform(tmp_path: Path) -> Terraform:
-    """One whose program is `tofu`, while nothing is called `terraform`."""
+    """Return a Terraform adapter that uses `tofu`, with no `terraform` on the PATH."""
     tofu = tmp_path / "bin" / "tofu"
     tofu.parent.mkdir()
     tofu.write_text(TOFU.format(at=tmp_path))
@@ -32,7 +32,7 @@ def terraform(tmp_path: Path) -> Terraform:
     return Terraform(config, tmp_path / "kept", {"PATH": f"{tofu.parent}:{os.defpath}"})
 
 
-def test_what_it_complains_of_is_told_under_its_own_name_and_without_passwords(
+def test_errors_name_the_executable_and_redact_passwords(
     terraform: Terraform,
 ) -> None:
     async def test() -> None:
@@ -43,19 +43,20 @@ def test_what_it_complains_of_is_told_under_its_own_name_and_without_passwords(
 
 
 @pytest.mark.parametrize("written", [True, False])
-def test_a_lock_file_of_another_platform_stays_as_it_was_merged(
+def test_existing_lock_file_is_not_modified(
     terraform: Terraform, tmp_path: Path, written: bool
 ) -> None:
-    """`init` added its own platform's checksums: the next job was refused, for the folder differed
-    from what was merged."""
+    """Regression test: `init` added its platform's checksums, so the next job saw a modified
+    folder."""
     if written:
         (tmp_path / ".terraform.lock.hcl").touch()
     anyio.run(terraform.prepare)
     assert ("-lockfile=readonly" in (tmp_path / "calls").read_text()) is written
 
 
-def test_git_and_the_backend_find_what_they_find_by_hand(tmp_path: Path) -> None:
-    """Else `init` cannot fetch a module by SSH, though the same command works in the same job."""
+def test_git_and_backend_environment_variables_are_passed_through(tmp_path: Path) -> None:
+    """Otherwise `init` cannot fetch a module over SSH, although it works manually in the same
+    job."""
     (tmp_path / "tofu").write_text(f"#!/bin/sh\nenv >{tmp_path}/given")
     (tmp_path / "tofu").chmod(0o755)
     config = TerraformConfig(directory=str(tmp_path), command=(str(tmp_path / "tofu"),))
@@ -65,7 +66,7 @@ def test_git_and_the_backend_find_what_they_find_by_hand(tmp_path: Path) -> None
     assert [f"{k}={v}\n" in given for k, v in mine.items()] == [True, True, False]
 
 
-def test_modules_of_other_folders_are_told(tmp_path: Path) -> None:
+def test_modules_outside_the_folder_are_listed(tmp_path: Path) -> None:
     folder = tmp_path / "envs" / "prod"
     (folder / ".terraform" / "modules").mkdir(parents=True)
     terraform = Terraform(TerraformConfig(directory=str(folder)), tmp_path / "kept", {})
