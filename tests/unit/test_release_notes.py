@@ -65,7 +65,7 @@ def test_table_coverage_is_reported() -> None:
     assert reach("1.36.0", "1.39.0") == (("1.38", "1.39"), ())
 
 
-def complete_facts(*changes: tuple[str, dict[str, object]], **of_all: object) -> Facts:
+def facts_of(*changes: tuple[str, dict[str, object]], **of_all: object) -> Facts:
     """Return facts for a fully read cluster. `changes` are (host, HostUse fields) pairs."""
     state = cluster()
     uses = []
@@ -111,22 +111,22 @@ def variable(value: str) -> dict[str, object]:
 
 
 APPLIES: list[tuple[int, Facts]] = [
-    (139956, complete_facts(("worker-1", {"selinux": "permissive"}))),
-    (138572, complete_facts(("cp-2", flag("--runtime-config=scheduling.k8s.io/v1alpha2=true",
+    (139956, facts_of(("worker-1", {"selinux": "permissive"}))),
+    (138572, facts_of(("cp-2", flag("--runtime-config=scheduling.k8s.io/v1alpha2=true",
                                  "kube-apiserver")))),
-    (138572, complete_facts(("cp-1", flag("--runtime-config=api/alpha=true", "kube-apiserver")))),
-    (117119, complete_facts(("worker-2", setting("eventRecordQPS", "0")))),
-    (117119, complete_facts(("worker-2", flag("--event-qps=0")))),
-    (122082, complete_facts(("worker-1", flag("--keep-terminated-pod-volumes=true")))),
-    (126108, complete_facts(("cp-1", flag("--feature-gates=RecoverVolumeExpansionFailure=true",
+    (138572, facts_of(("cp-1", flag("--runtime-config=api/alpha=true", "kube-apiserver")))),
+    (117119, facts_of(("worker-2", setting("eventRecordQPS", "0")))),
+    (117119, facts_of(("worker-2", flag("--event-qps=0")))),
+    (122082, facts_of(("worker-1", flag("--keep-terminated-pod-volumes=true")))),
+    (126108, facts_of(("cp-1", flag("--feature-gates=RecoverVolumeExpansionFailure=true",
                                  "kube-apiserver")))),
-    (126108, complete_facts(("worker-1", setting("featureGates.RecoverVolumeExpansionFailure", "true")))),
-    (133779, complete_facts(("worker-1", flag("--pod-infra-container-image=pause:3.10")))),
-    (136423, complete_facts(("cp-1", flag("--flex-volume-plugin-dir=/opt", "kube-controller-manager")))),
-    (130401, complete_facts(("worker-1", variable("")))),
-    (131411, complete_facts(*(("cp-1", flag(f"--{name}=/pki/ca.crt", "kube-apiserver"))
+    (126108, facts_of(("worker-1", setting("featureGates.RecoverVolumeExpansionFailure", "true")))),
+    (133779, facts_of(("worker-1", flag("--pod-infra-container-image=pause:3.10")))),
+    (136423, facts_of(("cp-1", flag("--flex-volume-plugin-dir=/opt", "kube-controller-manager")))),
+    (130401, facts_of(("worker-1", variable("")))),
+    (131411, facts_of(*(("cp-1", flag(f"--{name}=/pki/ca.crt", "kube-apiserver"))
                      for name in ("client-ca-file", "requestheader-client-ca-file")))),
-    (136478, complete_facts(("cp-1", flag("--audit-log-path=/var/log/audit.log", "kube-apiserver")))),
+    (136478, facts_of(("cp-1", flag("--audit-log-path=/var/log/audit.log", "kube-apiserver")))),
 ]  # fmt: skip
 
 
@@ -139,7 +139,7 @@ def test_note_applies_with_its_location_as_evidence(pr: int, facts: Facts) -> No
 
 @pytest.mark.parametrize("pr", sorted(RULES))
 def test_a_note_does_not_apply_where_facts_rule_it_out(pr: int) -> None:
-    verdict, evidence = evaluate_note(item(pr), complete_facts(), TABLES)
+    verdict, evidence = evaluate_note(item(pr), facts_of(), TABLES)
     assert verdict == "does not apply"
     assert len(evidence) == 1
 
@@ -147,13 +147,13 @@ def test_a_note_does_not_apply_where_facts_rule_it_out(pr: int) -> None:
 @pytest.mark.parametrize("pr", sorted(RULES))
 def test_incomplete_facts_decide_nothing(pr: int) -> None:
     manual_review: Verdict = "needs a person"
-    unread = complete_facts(unread=(Unread(source="/x", why="permission denied"),))
+    unread = facts_of(unread=(Unread(source="/x", why="permission denied"),))
     incomplete = Facts(unread.state, None, unread.in_use, ApiFacts())
     assert decide(item(pr), incomplete) is None
     assert decide(item(pr), Facts(cluster())) is None
     assert evaluate_note(item(pr), Facts(cluster()), TABLES)[0] == manual_review
     # One host that was not read at all.
-    facts = complete_facts()
+    facts = facts_of()
     short = Facts(facts.state, None, (facts.in_use or ())[1:], ApiFacts())
     assert decide(item(pr), short) is None
 
@@ -162,7 +162,7 @@ def test_incomplete_facts_decide_nothing(pr: int) -> None:
     ("last", "verdict"), [(2**32 - 2, "does not apply"), (2**32 - 1, "applies")]
 )
 def test_id_range_note_applies_only_to_an_unmappable_range(last: int, verdict: str) -> None:
-    decision = RULES[143214](complete_facts(last_subordinate_id=last))
+    decision = RULES[143214](facts_of(last_subordinate_id=last))
     assert decision is not None
     assert decision[0] == verdict
 
@@ -185,17 +185,13 @@ def test_subjects_that_can_read_node_logs_are_listed() -> None:
 def test_log_access_needs_manual_review_with_non_rbac_authorizers(
     host: str, fields: dict[str, object]
 ) -> None:
-    assert (
-        evaluate_note(item(139837), complete_facts((host, fields)), TABLES)[0] == "needs a person"
-    )
+    assert evaluate_note(item(139837), facts_of((host, fields)), TABLES)[0] == "needs a person"
     plain = flag("--authorization-mode=Node,RBAC", "kube-apiserver")
-    assert (
-        evaluate_note(item(139837), complete_facts(("cp-1", plain)), TABLES)[0] == "does not apply"
-    )
+    assert evaluate_note(item(139837), facts_of(("cp-1", plain)), TABLES)[0] == "does not apply"
 
 
 def test_cgroup_v1_and_dynamic_resource_notes_apply() -> None:
-    facts = complete_facts()
+    facts = facts_of()
     assert facts.state is not None
     old = tuple(replace(h, cgroup_version=1) for h in facts.state.hosts)
     v1 = Facts(replace(facts.state, hosts=old), None, facts.in_use)
@@ -208,7 +204,7 @@ def test_kube_proxy_variable_is_looked_up_in_its_daemonset() -> None:
     def verdict(*proxies: HostUse, read: bool = True) -> Verdict:
         api = ApiFacts(proxies=proxies if read else None)
         return evaluate_note(
-            item(130401), Facts(complete_facts().state, None, complete_facts().in_use, api), TABLES
+            item(130401), Facts(facts_of().state, None, facts_of().in_use, api), TABLES
         )[0]
 
     daemons = HostUse(host="DaemonSet kube-system/kube-proxy")
@@ -222,7 +218,7 @@ def test_unmodified_kubeadm_cluster_needs_no_acknowledgement(minor: int) -> None
     pause = FlagUse(
         component="kubelet", flag="--pod-infra-container-image=pause:3.10", path=kubeadm_flags.FILE
     )
-    facts = with_static_pods(complete_facts(("worker-1", {"flags": (pause,)})))
+    facts = with_static_pods(facts_of(("worker-1", {"flags": (pause,)})))
     verdicts = evaluate_notes(notes(f"1.{minor - 1}.0", f"1.{minor}.0"), facts, TABLES)
     assert verdicts
     assert [v.item.id for v in verdicts if v.blocks] == []
@@ -244,8 +240,8 @@ def unreviewed(text: str) -> ReleaseNote:
 
 def test_kubeadm_note_is_ruled_out_only_for_api_servers_that_are_units() -> None:
     note = unreviewed("kubeadm: the upgrade removes a label from control plane nodes.")
-    assert evaluate_note(note, complete_facts(), TABLES)[0] == "does not apply"
-    assert evaluate_note(note, with_static_pods(complete_facts()), TABLES)[0] == "needs a person"
+    assert evaluate_note(note, facts_of(), TABLES)[0] == "does not apply"
+    assert evaluate_note(note, with_static_pods(facts_of()), TABLES)[0] == "needs a person"
 
 
 @pytest.mark.parametrize(
@@ -260,7 +256,7 @@ def test_kubeadm_note_is_ruled_out_only_for_api_servers_that_are_units() -> None
     ],
 )
 def test_unreviewed_note_blocks_unless_it_addresses_only_others(text: str, blocks: bool) -> None:
-    facts = complete_facts()
+    facts = facts_of()
     assert facts.state
     nodes = tuple(replace(n, os_image="Debian GNU/Linux 12") for n in facts.state.nodes)
     linux = Facts(replace(facts.state, nodes=nodes), None, facts.in_use, facts.api)
@@ -268,7 +264,7 @@ def test_unreviewed_note_blocks_unless_it_addresses_only_others(text: str, block
 
 
 def test_cgroup_v1_notes_leave_the_finding_to_the_preflight_check() -> None:
-    facts = complete_facts()
+    facts = facts_of()
     assert facts.state
     hosts = tuple(replace(host, cgroup_version=1) for host in facts.state.hosts)
     old = Facts(replace(facts.state, hosts=hosts), None, facts.in_use, facts.api)
@@ -297,7 +293,7 @@ def test_static_pod_note_applies_when_a_manifest_references_an_api_object(
     (pod,) = from_yaml(f"kind: Pod\nspec: {spec}\n".encode())
     references = tuple(api_references(pod, "/manifests/agent.yaml"))
     verdict, evidence = evaluate_note(
-        item(131837), complete_facts(("cp-1", {"api_references": references})), TABLES
+        item(131837), facts_of(("cp-1", {"api_references": references})), TABLES
     )
     assert verdict == ("applies" if field else "does not apply")
     if field:
