@@ -135,7 +135,7 @@ def test_multiple_errors_are_reported_together(good: dict[str, Any], tmp_path: P
         "hosts[0] and hosts[1]": "two hosts cannot share an address",
         "ssh.prot": "did you mean `port`?",
         "api.endpoint": "https://198.18.0.2:6443",
-        "policy.timeouts.read": "expected a number ≥ 0 (default: 5.0)",
+        "policy.timeouts.read": "expected a duration ≥ 0s, such as 90s, 15m or 1h30m (default: 5s)",
         "etcd.key": "chmod 600",
         "etcd.cert": "is missing",
     }.items():
@@ -193,9 +193,12 @@ def test_invalid_pace_settings_are_reported(good: dict[str, Any], tmp_path: Path
         "0.05)",
         "policy.pace.min_starts: invalid value `0`; expected an integer ≥ 1 and ≤ 100000 "
         "(default: 2)",
-        "policy.pace.settle: invalid value `-1`; expected a number ≥ 0 and ≤ 86400 (default: 10.0)",
-        "policy.pace.ready: invalid value `nan`; expected a number ≥ 0 and ≤ 86400 (default: 10.0)",
-        "policy.pace.boot: invalid value `inf`; expected a number ≥ 0 and ≤ 86400 (default: 60.0)",
+        "policy.pace.settle: invalid value `-1`; expected a duration ≥ 0s and ≤ 1d, such as 90s, "
+        "15m or 1h30m (default: 10s)",
+        "policy.pace.ready: invalid value `nan`; expected a duration ≥ 0s and ≤ 1d, such as 90s, "
+        "15m or 1h30m (default: 10s)",
+        "policy.pace.boot: invalid value `inf`; expected a duration ≥ 0s and ≤ 1d, such as 90s, "
+        "15m or 1h30m (default: 1m)",
     )
 
 

@@ -40,7 +40,7 @@ backend web
 backend apiservers
 	server cp-1 10.0.0.11:6443 check
 """
-TCP_CHECK = {"health_check": "tcp", "detection_time": 6}
+TCP_CHECK = {"health_check": "tcp", "detection_time": "6s"}
 
 
 def pod(component: str, *flags: str) -> SurveyedComponent:
@@ -136,7 +136,7 @@ def written(survey: Survey) -> tuple[dict[str, Any], tuple[str, ...]]:
     data["api"]["kubeconfig"] = "k"
     assert structure.problems_of(data, Config) == []
     assert semantics.problems_of(data, Path("/")) == []
-    msgspec.convert(data, Config)
+    structure.convert(data, Config)
     return data, made.notes
 
 
@@ -462,7 +462,7 @@ def test_discovers_node_local_proxies() -> None:
     survey = replace(kubespray(), endpoint_addresses=("10.0.0.11",))
     worker = replace(survey.hosts["10.0.0.21"], asks="https://localhost:6443")
     data, notes = written(replace(survey, hosts=survey.hosts | {"10.0.0.21": worker}))
-    assert data["load_balancer"] == {"kind": "local", "detection_time": 30}
+    assert data["load_balancer"] == {"kind": "local", "detection_time": "30s"}
     assert "connect directly to cp-1 will see downtime" in notes[0]
 
 

@@ -11,6 +11,7 @@ import msgspec
 
 from pawl.app.discovery.hosts import DiscoveredHost
 from pawl.core.adapters.balancer import configfile
+from pawl.core.model.durations import format_duration_setting
 from pawl.core.model.endpoints import LOOPBACK, host_and_port
 from pawl.core.model.facts.survey import ApiSurvey, Survey, SurveyedHost
 from pawl.core.model.settings.config import sanitize_cluster_name
@@ -29,7 +30,7 @@ UNKNOWN_CHECK = (
     "load_balancer.health_check and load_balancer.detection_time (interval times threshold)"
 )
 
-PROXY_DETECTION_SECONDS = 30.0
+PROXY_DETECTION_TIME = "30s"
 """Time that kubespray's node-local HAProxy needs to detect that an API server has recovered: two
 checks, 15 s apart (v2.31, roles/kubernetes/node/templates/loadbalancer). The nginx variant needs 10
 s."""
@@ -90,7 +91,7 @@ def detect_load_balancer(
             if _uses_local_proxies(survey, planes):
                 return (
                     api,
-                    {"load_balancer": {"kind": "local", "detection_time": PROXY_DETECTION_SECONDS}},
+                    {"load_balancer": {"kind": "local", "detection_time": PROXY_DETECTION_TIME}},
                     [
                         "each node reaches the API through its own local proxy. Clients that "
                         "connect "
@@ -186,7 +187,7 @@ def _health_check(
         return {}, [UNKNOWN_CHECK]
     check = configfile.health_check(seen.balancer, backend)
     seconds = math.ceil(check.seconds)
-    settings = {"health_check": check.target, "detection_time": seconds}
+    settings = {"health_check": check.target, "detection_time": format_duration_setting(seconds)}
     note = f"backend {backend} in {seen.balancer_file} "
     if check.target == "none":
         note += "has no health check"

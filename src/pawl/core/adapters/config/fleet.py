@@ -47,7 +47,7 @@ def _parse_fleet(data: object, path: Path) -> Fleet:
         )
     if problems:
         raise ConfigError(str(path), problems)
-    fleet = msgspec.convert(data, Fleet)
+    fleet = structure.convert(data, Fleet)
     files, unknown = _expand_patterns(fleet.clusters, path.parent.resolve())
     if unknown:
         raise ConfigError(str(path), unknown)

@@ -43,7 +43,7 @@ def parse_config(data: Any, path: Path, *, offline: bool = False) -> Config:
     if problems:
         raise ConfigError(str(path), problems)
     try:
-        config = msgspec.convert(data, Config)
+        config = structure.convert(data, Config)
     except msgspec.ValidationError as error:
         raise ConfigError(str(path), [str(error)]) from error
     return _with_gates(_with_absolute_paths(config, base), path)

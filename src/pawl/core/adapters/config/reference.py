@@ -14,6 +14,7 @@ from typing import Any, get_args, get_type_hints
 import msgspec
 
 from pawl.core.adapters.config import structure
+from pawl.core.model.durations import SETTING_PATTERN, format_duration_setting
 from pawl.core.model.settings.config import Config
 
 INTRO = """\
@@ -26,8 +27,10 @@ add this comment to pawl.yaml: `# yaml-language-server: $schema=pawl.schema.json
 
 pawl uses the file given with `--config`, then `$PAWL_CONFIG`, then `./pawl.yaml`. Local paths are
 relative to the file, and `~` is your home directory. The file never contains secrets. It contains
-the paths of secret files, which must be readable only by their owner. Durations are in seconds and
-sizes are in bytes.
+the paths of secret files, which must be readable only by their owner. Sizes are in bytes.
+
+Write durations with the units `ms`, `s`, `m`, `h` and `d`, such as `500ms`, `90s` or `1h30m`. A
+number without a unit means seconds.
 
 ```yaml
 cluster: shop
@@ -99,11 +102,23 @@ The rest of this page is generated from the source code by `pawl config referenc
 def json_schema() -> dict[str, Any]:
     """Return the JSON Schema (draft 2020-12) of pawl.yaml."""
     schema = msgspec.json.schema(Config)
+    _allow_duration_strings(schema)
     return {
         "$schema": "https://json-schema.org/draft/2020-12/schema",
         "title": "pawl.yaml",
         **schema,
     }
+
+
+def _allow_duration_strings(schema: object) -> None:
+    """Extend the type of every duration in a JSON Schema to strings, in place."""
+    if isinstance(schema, dict):
+        if schema.get("pattern") == SETTING_PATTERN:
+            schema["type"] = ["number", "string"]
+        schema = list(schema.values())
+    if isinstance(schema, list):
+        for child in schema:
+            _allow_duration_strings(child)
 
 
 def reference() -> str:
@@ -135,7 +150,8 @@ def _section(
             place = f"{path}.{info.encode_name}" if path else info.encode_name
             inner.append((f"{place}.NAME" if named else place, section))
             meaning = meaning or _first_sentence(section)
-        parts.append(f"| `{info.encode_name}` | {_value(hint)} | {_default(info)} | {meaning} |")
+        default = _default(info, hint)
+        parts.append(f"| `{info.encode_name}` | {_value(hint)} | {default} | {meaning} |")
     parts.append("")
     for name, section in inner:
         _section(section, name, parts, seen)
@@ -159,15 +175,19 @@ def _value(hint: Any) -> str:
     bare = get_args(hint)[0] if hasattr(hint, "__metadata__") else hint
     if choices := structure.choices_of(bare):
         return " or ".join(f"`{c}`" for c in choices)
+    if structure.is_duration(hint):
+        return f"duration {structure.limits_of(hint)}".removesuffix(" ≥ 0s")
     words = {str: "string", int: "integer", float: "number", bool: "boolean"}
     return " ".join([words.get(bare, "mapping"), structure.limits_of(hint)]).strip()
 
 
-def _default(info: msgspec.structs.FieldInfo) -> str:
+def _default(info: msgspec.structs.FieldInfo, hint: Any) -> str:
     if info.required:
         return "required"
     if info.default is msgspec.NODEFAULT or info.default is None:
         return ""
+    if structure.is_duration(hint):
+        return f"`{format_duration_setting(info.default)}`"
     encoded = msgspec.json.encode(info.default).decode()
     return f"`{encoded}`"
 

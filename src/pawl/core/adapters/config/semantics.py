@@ -18,7 +18,7 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from pawl.core.adapters.config.structure import local_paths, spelling_hint
+from pawl.core.adapters.config.structure import convert, local_paths, spelling_hint
 from pawl.core.model.actions import KINDS
 from pawl.core.model.dates import is_iso_date
 from pawl.core.model.endpoints import is_ip
@@ -315,7 +315,7 @@ def _add_on_problems(add_ons: list[Any]) -> Iterator[str]:
     names: set[str] = set()
     for index, each in enumerate(add_ons):
         with contextlib.suppress(msgspec.ValidationError):
-            add_on, at = msgspec.convert(each, AddOnConfig), f"add_ons[{index}]"
+            add_on, at = convert(each, AddOnConfig), f"add_ons[{index}]"
             if not _WORKLOAD.fullmatch(add_on.workload):
                 yield (
                     f"{at}.workload: `{add_on.workload}` is not NAMESPACE/KIND/NAME of a "
@@ -346,11 +346,11 @@ def schedule_problems(data: Mapping[str, Any], place: str) -> Iterator[str]:
     """Yield the errors in a section's `window` and `freeze` lists, prefixed with `place`."""
     for index, each in enumerate(as_list(data.get("window"))):
         with contextlib.suppress(msgspec.ValidationError):
-            window = msgspec.convert(each, Window)
+            window = convert(each, Window)
             yield from (f"{place}window[{index}].{m}" for m in windows.window_errors(window))
     for index, each in enumerate(as_list(data.get("freeze"))):
         with contextlib.suppress(msgspec.ValidationError):
-            freeze = msgspec.convert(each, Freeze)
+            freeze = convert(each, Freeze)
             yield from (f"{place}freeze[{index}].{m}" for m in windows.freeze_errors(freeze))
 
 

@@ -13,12 +13,19 @@ import re
 import types
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cache
-from typing import Any, Union, get_args, get_origin, get_type_hints
+from typing import Any, TypeVar, Union, get_args, get_origin, get_type_hints
 
 import msgspec
 from msgspec.structs import FieldInfo
 
+from pawl.core.model.durations import (
+    SETTING_PATTERN,
+    format_duration_setting,
+    parse_duration_setting,
+)
+
 _AT = re.compile(r" - at `\$[^`]*`$")
+_S = TypeVar("_S", bound=msgspec.Struct)
 
 
 def problems_of(data: object, struct: type[msgspec.Struct]) -> list[str]:
@@ -26,6 +33,33 @@ def problems_of(data: object, struct: type[msgspec.Struct]) -> list[str]:
     found: list[str] = []
     _check_section(data, struct, "", found)
     return found
+
+
+def convert(data: object, struct: type[_S]) -> _S:
+    """Convert YAML data to a settings struct, in which all durations are in seconds.
+
+    Raises:
+        msgspec.ValidationError: The data is invalid. `problems_of` returns better messages.
+    """
+    return msgspec.convert(_with_seconds(data, struct), struct)
+
+
+def _with_seconds(value: object, hint: Any) -> object:
+    """Return a YAML value with each valid duration, such as "15m", replaced by its seconds."""
+    if isinstance(value, str) and is_duration(hint):
+        seconds = parse_duration_setting(value)
+        return value if seconds is None else seconds
+    if isinstance(value, Mapping) and (section := section_of(hint)):
+        fields, hints = _keys(section)
+        return {
+            key: _with_seconds(each, hints[fields[key].name]) if key in fields else each
+            for key, each in value.items()
+        }
+    if isinstance(value, Mapping) and get_origin(hint) is dict:
+        return {key: _with_seconds(each, get_args(hint)[1]) for key, each in value.items()}
+    if isinstance(value, list | tuple) and (item := item_of(hint)) is not None:
+        return [_with_seconds(each, item) for each in value]
+    return value
 
 
 def spelling_hint(word: str, known: Iterable[str]) -> str:
@@ -85,24 +119,37 @@ def _check_value(
         for index, entry in enumerate(value):
             _check_value(entry, item, f"{path}[{index}]", found)
         return
-    named = named_of(hint)
-    if named is not None and isinstance(value, Mapping):
+    if get_origin(hint) is dict and isinstance(value, Mapping) and _has_checked_values(hint):
         for name, entry in value.items():
-            _check_value(entry, named, _join(path, str(name)), found)
+            _check_value(entry, get_args(hint)[1], _join(path, str(name)), found)
         return
     try:
-        if isinstance(value, float) and not math.isfinite(value):
+        parsed = _with_seconds(value, hint)
+        if isinstance(parsed, float) and not math.isfinite(parsed):
             raise msgspec.ValidationError(f"{value} is not a finite number")
-        msgspec.convert(value, hint)
+        msgspec.convert(parsed, hint)
     except msgspec.ValidationError as error:
         what = _AT.sub("", str(error)).replace("`", "").rstrip(".")
         fix = describe_expected(hint)
         # A string setting may contain a secret, so its value is not repeated in the message.
         if isinstance(value, str | int | float) and "expected a string" not in fix:
             what = f"invalid value `{value}`"
-        if info is not None and not info.required and info.default is not msgspec.NODEFAULT:
-            fix += f" (default: {_format_default(info.default)})"
+        if info is not None and not info.required and info.default not in (msgspec.NODEFAULT, None):
+            fix += f" (default: {_format_default(info.default, hint)})"
         found.append(f"{path}: {what[:1].lower()}{what[1:]}; {fix}")
+
+
+def _has_checked_values(mapping: Any) -> bool:
+    """Return whether the values of a `dict` type are sections or durations."""
+    return named_of(mapping) is not None or is_duration(get_args(mapping)[1])
+
+
+def is_duration(hint: Any) -> bool:
+    """Return whether a setting has the type `Duration`, which may be optional."""
+    if is_union(hint):
+        return any(map(is_duration, get_args(hint)))
+    schemas = (getattr(m, "extra_json_schema", None) for m in getattr(hint, "__metadata__", ()))
+    return {"pattern": SETTING_PATTERN} in schemas
 
 
 def local_path_kind(hint: Any) -> str:
@@ -180,6 +227,8 @@ def describe_expected(hint: Any) -> str:
     if choices := choices_of(bare):
         return "expected one of " + ", ".join(choices)
     limits = limits_of(hint)
+    if is_duration(hint):
+        return f"expected a duration {limits}, such as 90s, 15m or 1h30m"
     words = {bool: "expected true or false", int: "expected an integer", float: "expected a number"}
     return words.get(bare, "expected a string") + (f" {limits}" if limits else "")
 
@@ -193,8 +242,9 @@ def choices_of(hint: Any) -> tuple[str, ...]:
 def limits_of(hint: Any) -> str:
     """Return the bounds of an Annotated numeric type as text, such as "≥ 1 and ≤ 65535"."""
     signs = {"ge": "≥", "gt": ">", "le": "≤", "lt": "<"}
+    formatted = format_duration_setting if is_duration(hint) else "{:g}".format
     parts = [
-        f"{sign} {getattr(meta, name):g}"
+        f"{sign} {formatted(getattr(meta, name))}"
         for meta in getattr(hint, "__metadata__", ())
         for name, sign in signs.items()
         if getattr(meta, name, None) is not None
@@ -208,7 +258,9 @@ def _describe_type(value: object) -> str:
     return {list: "a list", str: "a string", bool: "a boolean"}.get(type(value), "a number")
 
 
-def _format_default(value: object) -> str:
+def _format_default(value: object, hint: Any) -> str:
+    if isinstance(value, float) and is_duration(hint):
+        return format_duration_setting(value)
     if isinstance(value, tuple):
         return "[" + ", ".join(map(str, value)) + "]"
     return '""' if value == "" else str(value)

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import msgspec
-
 from pawl.core.adapters.config import structure
 from pawl.core.adapters.yaml_file import read
 from pawl.core.model.errors import ConfigError
@@ -17,7 +15,7 @@ def load_pack(path: Path) -> Pack:
     data = read(path)
     found = structure.problems_of(data, Pack)
     if not found:
-        pack = msgspec.convert(data, Pack)
+        pack = structure.convert(data, Pack)
         found = problems(pack)
         for check in pack.checks:
             if check.k6 and not (path.parent / check.k6).is_file():

@@ -35,7 +35,7 @@ class AddOnConfig(Section, frozen=True, kw_only=True):
     when: Literal["before", "after"] = "before"
     """When to upgrade the add-on: `before` etcd and the control plane, or `after` the last node."""
     timeout: Seconds = 600.0
-    """Timeout in seconds for the install command."""
+    """Timeout for the install command."""
 
     @property
     def release(self) -> str:

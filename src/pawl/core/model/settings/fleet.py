@@ -11,7 +11,7 @@ from msgspec.structs import asdict, replace
 from pawl.core.model.settings.page import WebUiConfig
 from pawl.core.model.settings.policy import PolicyConfig
 from pawl.core.model.settings.schedule import Freeze, Schedule, Window
-from pawl.core.model.settings.section import Section
+from pawl.core.model.settings.section import Duration, Section
 
 
 class Wave(Section, frozen=True, kw_only=True):
@@ -28,8 +28,8 @@ class Wave(Section, frozen=True, kw_only=True):
     first: Annotated[int, Meta(ge=0)] = 0
     """Maximum number of canary clusters to upgrade before the rest of the wave. pawl picks the
     clusters that together give the widest coverage."""
-    soak: Annotated[float, Meta(ge=0)] = 0.0
-    """Seconds to monitor this wave before the next wave starts."""
+    soak: Annotated[Duration, Meta(ge=0)] = 0.0
+    """Time to monitor this wave before the next wave starts."""
     failures: Annotated[int, Meta(ge=0)] = 0
     """Number of failed clusters that the wave tolerates."""
     after: str = ""

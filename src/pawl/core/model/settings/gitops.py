@@ -20,7 +20,7 @@ class GitopsConfig(Section, frozen=True, kw_only=True):
     """Parts of the cluster that are upgraded by replacing their machines. The other parts are
     upgraded in place."""
     soak: Seconds = 0.0
-    """Seconds that a version must run in this cluster before it is promoted to the next
+    """Time that a version must run in this cluster before it is promoted to the next
     environment."""
     allow_untested: bool = False
     """Plan a minor version that the release data does not cover, like `pawl plan

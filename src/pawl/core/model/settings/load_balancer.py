@@ -37,7 +37,7 @@ class LoadBalancerConfig(Section, frozen=True, kw_only=True):
     """On AWS: the ARN of the API servers' target group, or the name of the classic load
     balancer."""
     detection_time: Seconds = 10.0
-    """Seconds that a load balancer not controlled by pawl needs to detect a change in an API
+    """Time that a load balancer not controlled by pawl needs to detect a change in an API
     server's readiness: its health check interval times its threshold."""
     health_check: Annotated[str, Meta(pattern=r"^(/[A-Za-z0-9_./-]*|tcp|none)$")] = "/readyz"
     """For the kind `health`: the path that the load balancer checks on API servers, `tcp` for a
@@ -49,16 +49,16 @@ class LoadBalancerConfig(Section, frozen=True, kw_only=True):
     config: str = "/etc/haproxy/haproxy.cfg"
     """Path to HAProxy's configuration file. pawl updates it when it adds or removes servers."""
     leaves: Seconds | None = None
-    """Minimum seconds that an API server keeps serving after it is drained. The defaults of this
+    """Minimum time that an API server keeps serving after it is drained. The defaults of this
     and the next three settings depend on `kind`: 1, 0.2, 10 and 0 for `haproxy`; 180, 30, 300 and
     240 for `aws-nlb`; 30, 30, 300 and 30 for `aws-elb`."""
     silent: Seconds | None = None
-    """Seconds that a drained API server must receive no new connections before it is stopped."""
+    """Time that a drained API server must receive no new connections before it is stopped."""
     gives_up: Seconds | None = None
-    """Seconds after which a drained API server is stopped even if it still receives new
+    """Time after which a drained API server is stopped even if it still receives new
     connections."""
     returns: Seconds | None = None
-    """Seconds until the load balancer sends connections to an API server that is ready again. Used
+    """Time until the load balancer sends connections to an API server that is ready again. Used
     for the plan's duration estimate."""
 
     @property

@@ -6,7 +6,14 @@ from typing import Annotated, Literal
 
 from msgspec import Meta, field
 
-from pawl.core.model.settings.section import AccessFile, LocalFile, Seconds, SecretFile, Section
+from pawl.core.model.settings.section import (
+    AccessFile,
+    Duration,
+    LocalFile,
+    Seconds,
+    SecretFile,
+    Section,
+)
 
 Kind = Literal["compare", "trend", "limit"]
 By = Literal["pod", "node", "cluster"]
@@ -76,14 +83,14 @@ class MetricsConfig(Section, frozen=True, kw_only=True):
     labels: dict[str, str] = field(default_factory=dict)
     """Labels that identify this cluster's series on a server shared by several clusters, such as
     {cluster: shop}. All queries and silences are restricted to these labels."""
-    timeout: Annotated[float, Meta(gt=0)] = 30.0
-    """Timeout in seconds for one query."""
-    step: Annotated[float, Meta(ge=1)] = 15.0
-    """Seconds between samples. Use the scrape interval or a multiple of it."""
-    rate_window: Annotated[float, Meta(ge=1)] = 60.0
-    """Value of `$window` in queries, in seconds. Use four times the scrape interval."""
-    warm_up: Annotated[float, Meta(ge=0)] = 120.0
-    """Seconds after a pod starts during which its metrics are ignored. `trend` checks wait 2.5
+    timeout: Annotated[Duration, Meta(gt=0)] = 30.0
+    """Timeout for one query."""
+    step: Annotated[Duration, Meta(ge=1)] = 15.0
+    """Time between samples. Use the scrape interval or a multiple of it."""
+    rate_window: Annotated[Duration, Meta(ge=1)] = 60.0
+    """Value of `$window` in queries. Use four times the scrape interval."""
+    warm_up: Annotated[Duration, Meta(ge=0)] = 120.0
+    """Time after a pod starts during which its metrics are ignored. `trend` checks wait 2.5
     times as long."""
     node_label: str = "node"
     """Label that holds the node name in per-node series."""
@@ -120,5 +127,5 @@ class MetricsConfig(Section, frozen=True, kw_only=True):
     )
     """Alerts to silence. Each silence applies only to the host that is being upgraded."""
     silence_after: Seconds = 300.0
-    """Seconds that a silence stays active after the host's upgrade. Set it to the longest lookback
+    """Time that a silence stays active after the host's upgrade. Set it to the longest lookback
     of your alerting rules."""

@@ -12,10 +12,12 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta
 
+from pawl.core.model.settings.section import Duration
+
 Share = Annotated[float, Meta(ge=0, le=1)]
 AtLeastOne = Annotated[int, Meta(ge=1, le=100_000)]
-Time = Annotated[float, Meta(ge=0, le=86_400)]
-Pause = Annotated[float, Meta(ge=0.1, le=86_400)]
+Time = Annotated[Duration, Meta(ge=0, le=86_400)]
+Pause = Annotated[Duration, Meta(ge=0.1, le=86_400)]
 
 
 class Pace(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
@@ -23,8 +25,7 @@ class Pace(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True
     plan.
 
     The default limits follow common practice (see docs/workloads.md). Estimated durations are used
-    only if pawl cannot measure them from the cluster's pods. Times are in seconds, and shares are
-    fractions between 0 and 1.
+    only if pawl cannot measure them from the cluster's pods.
     """
 
     starts_share: Share = 0.05
@@ -37,10 +38,10 @@ class Pace(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True
     pulls: AtLeastOne = 10
     """Maximum concurrent image pulls from one registry."""
     settle: Time = 10.0
-    """Seconds that a workload must stay Ready before pawl relocates the workloads that depend on
+    """Time that a workload must stay Ready before pawl relocates the workloads that depend on
     it."""
     handover: Time = 2.0
-    """For a single-replica workload, seconds that the replacement pod must be Ready before the old
+    """For a single-replica workload, time that the replacement pod must be Ready before the old
     pod is removed. kube-proxy picks up the new endpoint at its next sync, which happens at most
     once per second (iptables.minSyncPeriod)."""
     slow_start_ratio: Annotated[float, Meta(ge=1)] = 2.0
@@ -51,20 +52,20 @@ class Pace(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True
     """If a backing service uses more than this fraction of its CPU limit, pawl halves the number of
     concurrent pod starts."""
     backoff_interval: Time = 5.0
-    """Minimum seconds between two reductions of concurrent pod starts, because one cause often
+    """Minimum time between two reductions of concurrent pod starts, because one cause often
     produces several signals."""
     recover_after: AtLeastOne = 3
     """Number of batches without a backoff after which pawl allows one more concurrent pod start, up
     to the maximum."""
     retry_delay: Pause = 1.0
-    """Minimum seconds before a rejected eviction is retried. Each delay is random, up to three
+    """Minimum time before a rejected eviction is retried. Each delay is random, up to three
     times the previous one, so that retries are spread out. `kubectl drain` uses 5 s."""
     max_retry_delay: Pause = 30.0
-    """Maximum seconds before a rejected eviction is retried."""
+    """Maximum time before a rejected eviction is retried."""
     unschedulable_timeout: Time = 60.0
-    """Seconds that a replacement pod may remain unschedulable before the run pauses."""
+    """Time that a replacement pod may remain unschedulable before the run pauses."""
     last_ready_timeout: Time = 60.0
-    """Minimum seconds that pawl waits for the last replacement pods after a node is drained.
+    """Minimum time that pawl waits for the last replacement pods after a node is drained.
     Otherwise the drain timeout (`policy.timeouts.eviction`) applies."""
     schedule: Time = 1.0
     """Estimated seconds to schedule a pod."""

@@ -8,7 +8,7 @@ from msgspec import Meta, field
 
 from pawl.core.model.settings.pace import Pace
 from pawl.core.model.settings.schedule import Freeze, Schedule, Window
-from pawl.core.model.settings.section import LocalFile, LocalPath, Seconds, Section
+from pawl.core.model.settings.section import Duration, LocalFile, LocalPath, Seconds, Section
 
 
 class BackupConfig(Section, frozen=True, kw_only=True):
@@ -21,12 +21,12 @@ class BackupConfig(Section, frozen=True, kw_only=True):
     """Number of most recent snapshots to keep for this cluster. pawl never deletes other clusters'
     snapshots or a snapshot that a run may still need."""
     max_age: Seconds = 600.0
-    """Maximum age in seconds of the snapshot at a point of no return. If the latest snapshot is
+    """Maximum age of the snapshot at a point of no return. If the latest snapshot is
     older, for example after a late approval, pawl takes a new one."""
 
 
 class SoakConfig(Section, frozen=True, kw_only=True):
-    """Soak times in seconds: how long pawl monitors the cluster before a run continues."""
+    """Soak times: how long pawl monitors the cluster before a run continues."""
 
     etcd: Seconds = 900.0
     """Soak time before the last etcd member is upgraded, while a binary rollback is still
@@ -44,7 +44,7 @@ class SoakConfig(Section, frozen=True, kw_only=True):
 
 
 class TimeoutConfig(Section, frozen=True, kw_only=True):
-    """Timeouts in seconds. After a timeout, pawl treats the outcome as unknown rather than failed,
+    """Timeouts. After a timeout, pawl treats the outcome as unknown rather than failed,
     and checks the state again."""
 
     read: Seconds = 5.0
@@ -96,7 +96,7 @@ class LimitConfig(Section, frozen=True, kw_only=True):
     """In a kubeadm cluster, certificates that expire within this many days are renewed just before
     the control plane restarts for its upgrade. 0 disables renewal."""
     clock_offset: Seconds = 1.0
-    """Maximum clock skew of a host, in seconds."""
+    """Maximum clock skew of a host."""
     disk_free_ratio_of_db: Annotated[float, Meta(ge=1)] = 3.0
     """Minimum free disk space on an etcd member, as a multiple of its database size."""
     disk_free_bytes: Annotated[int, Meta(ge=0)] = 2_000_000_000
@@ -130,13 +130,13 @@ class GatesConfig(Section, frozen=True, kw_only=True):
     """How health check results affect a run: `off`, `watch`, `proven` or `block`."""
     false_alarms: Annotated[float, Meta(ge=0, le=1)] = 0.02
     """Maximum fraction of historical time windows with a false alarm, for the `proven` mode."""
-    interval: Annotated[float, Meta(ge=1)] = 30.0
-    """Seconds between evaluations of the health checks. A failure counts only if the next
+    interval: Annotated[Duration, Meta(ge=1)] = 30.0
+    """Time between evaluations of the health checks. A failure counts only if the next
     evaluation confirms it."""
-    window: Annotated[float, Meta(ge=60)] = 3600.0
-    """Maximum lookback of a health check evaluation, in seconds."""
+    window: Annotated[Duration, Meta(ge=60)] = 3600.0
+    """Maximum lookback of a health check evaluation."""
     soak_extension: Seconds = 900.0
-    """Maximum seconds by which a soak is extended while the health checks are inconclusive. After
+    """Maximum time by which a soak is extended while the health checks are inconclusive. After
     that, an operator must decide."""
     on_fail: Literal["pause", "roll-back-nodes"] = "pause"
     """Action when a health check fails. `pause` pauses the run. `roll-back-nodes` automatically
@@ -163,14 +163,14 @@ class PolicyConfig(Section, frozen=True, kw_only=True):
     packs: tuple[LocalFile, ...] = ()
     """Verification packs to execute before, during and after each run. See docs/verify.md."""
     durations: dict[str, Seconds] = field(default_factory=dict)
-    """Estimated duration in seconds by step kind (such as "upgrade-api-server"). Overrides the
+    """Estimated duration by step kind (such as "upgrade-api-server"). Overrides the
     estimates that pawl has learned from earlier runs."""
     attempts: Annotated[int, Meta(ge=1)] = 3
     """Maximum number of attempts for a failing step before the run halts."""
     retry_delay: Seconds = 5.0
-    """Seconds to wait before retrying a failed step."""
+    """Time to wait before retrying a failed step."""
     recovery_timeout: Seconds = 600.0
-    """Seconds that a run waits for the cluster to become healthy again before it halts."""
+    """Time that a run waits for the cluster to become healthy again before it halts."""
 
     @property
     def schedule(self) -> Schedule:

@@ -43,12 +43,12 @@ class ProbesConfig(Section, frozen=True, kw_only=True):
     etcd_writers: Annotated[int, Meta(ge=1)] = 6
     """Number of concurrent etcd writers."""
     deadline: Seconds = 10.0
-    """Seconds after which a probe request counts as failed."""
+    """Time after which a probe request counts as failed."""
     baseline: Seconds = 10.0
-    """Seconds of traffic to measure before a run starts. The report compares the run with this
+    """Time of traffic to measure before a run starts. The report compares the run with this
     baseline."""
     max_hours: Annotated[float, Meta(gt=0)] = 12.0
     """Hours after which the prober exits automatically."""
     give_up: Seconds = 1800.0
-    """The prober exits after this many seconds without any response, because the cluster may have
+    """The prober exits after this time without any response, because the cluster may have
     been deleted. `pawl resume` restarts it."""

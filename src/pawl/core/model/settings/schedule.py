@@ -10,6 +10,8 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta, field
 
+from pawl.core.model.settings.section import Duration
+
 FIRST_DAY = "2024-01-01"
 """Default start date of recurrence rules (a Monday)."""
 
@@ -22,8 +24,8 @@ class Window(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
     rule: str
     """When the window opens, as an RFC 5545 (iCalendar) RRULE, such as
     `FREQ=WEEKLY;BYDAY=SA;BYHOUR=22`."""
-    lasts: Annotated[float, Meta(ge=60, le=2_678_400)]
-    """Length of the window in wall-clock seconds. A window of 28800 that opens at 22:00 closes at
+    lasts: Annotated[Duration, Meta(ge=60, le=2_678_400)]
+    """Length of the window in wall-clock time. A window of `8h` that opens at 22:00 closes at
     06:00, even across a daylight saving time change."""
     zone: str = "UTC"
     """Time zone, such as Europe/Berlin."""

@@ -7,7 +7,11 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta
 
-Seconds = Annotated[float, Meta(ge=0)]
+from pawl.core.model.durations import SETTING_PATTERN
+
+Duration = Annotated[float, Meta(extra_json_schema={"pattern": SETTING_PATTERN})]
+"""A number of seconds, which a file may also write with units, such as `90s` or `1h30m`."""
+Seconds = Annotated[Duration, Meta(ge=0)]
 Port = Annotated[int, Meta(ge=1, le=65535)]
 
 LocalPath = Annotated[str, Meta(extra={"local": "path"})]

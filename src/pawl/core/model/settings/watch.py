@@ -6,7 +6,7 @@ from typing import Annotated, Literal
 
 from msgspec import Meta
 
-from pawl.core.model.settings.section import LocalFile, LocalPath, Port, Seconds, Section
+from pawl.core.model.settings.section import Duration, LocalFile, LocalPath, Port, Seconds, Section
 
 
 class NotifierConfig(Section, frozen=True, kw_only=True):
@@ -46,7 +46,7 @@ class NotifierConfig(Section, frozen=True, kw_only=True):
     """Email domains. An owner whose name is an email address in one of these domains is notified
     even without an entry in the ownership file."""
     timeout: Seconds = 10.0
-    """Timeout in seconds for delivering one notification."""
+    """Timeout for delivering one notification."""
 
 
 class RunSubscriberConfig(Section, frozen=True, kw_only=True):
@@ -65,8 +65,8 @@ class WatchConfig(Section, frozen=True, kw_only=True):
     """Target Kubernetes minor version. Defaults to the next minor version."""
     deadline: str = ""
     """Date of the planned upgrade, such as 2027-01-31."""
-    interval: Annotated[float, Meta(ge=60)] = 21_600.0
-    """Seconds between scans of the cluster."""
+    interval: Annotated[Duration, Meta(ge=60)] = 21_600.0
+    """Time between scans of the cluster."""
     owners: LocalFile = ""
     """Path to the ownership file. See docs/inventory.md for its format."""
     waivers: LocalFile = ""

@@ -21,6 +21,8 @@ from typing import Annotated, Literal
 import msgspec
 from msgspec import Meta
 
+from pawl.core.model.settings.section import Duration
+
 Phase = Literal["before", "during", "after"]
 Experiment = Literal[
     "pod-kill", "node-power-off", "network-delay", "network-loss", "redis-restart", "api-latency"
@@ -57,8 +59,8 @@ class Check(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     k6: str = ""
     chaos: Experiment | None = None
     fails: tuple[int, ...] = (1,)
-    timeout: Annotated[float, Meta(gt=0)] = 300.0
-    every: Annotated[float, Meta(ge=1)] = 60.0
+    timeout: Annotated[Duration, Meta(gt=0)] = 300.0
+    every: Annotated[Duration, Meta(ge=1)] = 60.0
     env: dict[str, str] = {}
     machine: str = ""
     namespace: str = "default"
